@@ -21,7 +21,7 @@ import (
 
 const twice = "document: {dsl: 1.0.3, namespace: shop, name: twice, version: 1.0.0}\ndo: [twice: {set: '{n: (.n * 2)}'}]\n"
 
-// program is a Run with one workflow.
+// program is a running sidestep.Run that serves one workflow.
 type program struct {
 	*testing.T
 	workflow, admin string

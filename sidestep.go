@@ -2,8 +2,8 @@
 //
 //	err := sidestep.Run(ctx, sidestep.Config{Files: []string{"flows.yaml"}, Data: "data"})
 //
-// Events are stored by a JetStream server within the process, or on NATS, and large payloads in a folder.
-// SQLite and the clients of Kafka, S3, PostgreSQL and trace collectors are large, so a program has only those that its Config names.
+// Events are stored on an embedded JetStream server or on NATS, and large payloads in a folder. SQLite and the clients for Kafka,
+// S3, PostgreSQL and trace collectors are large, so they are linked in only if the program sets them in its Config.
 package sidestep
 
 import (
@@ -22,15 +22,15 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Config says what Run runs, and where. Files and Data are required.
+// Config configures Run. Files and Data are required.
 type Config struct {
 	// Files are YAML files, or folders of them. Edits apply while Run runs.
 	Files []string
-	// Data is the folder for stored events. It is made if it is missing, and serves one Run at a time.
+	// Data is the folder for stored events. It is created if it is missing. Only one Run can use it at a time.
 	Data string
-	// Listen takes events, without TLS or authentication. Default: 127.0.0.1:8080. Port 0 chooses a free one.
+	// Listen is the address for events, without TLS or authentication. Default: 127.0.0.1:8080. Port 0 picks a free port.
 	Listen string
-	// Admin serves the page of flows, the API and metrics, to anyone who reaches it. Default: 127.0.0.1:9090.
+	// Admin is the address of the web page, the API and metrics, without authentication. Default: 127.0.0.1:9090.
 	Admin string
 	// Secrets is a folder with the files NAMESPACE/NAME/KEY of the secrets that workflows may use. Default: none.
 	Secrets string
@@ -38,8 +38,8 @@ type Config struct {
 	Env map[string]string
 	// Drain is how long calls in progress may take once the context has ended. Default: 30 s.
 	Drain time.Duration
-	// Ready is called for each flow, Broker and channel once its address takes events, also for
-	// those that an edit adds. Further edits wait until it returns.
+	// Ready is called for each flow, Broker and channel once it accepts events, including any that an edit adds later. Further
+	// edits wait until Ready returns.
 	Ready func(Address)
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
@@ -57,16 +57,16 @@ type Config struct {
 	Postgres func(login func(context.Context) (url, password string, err error)) *sql.DB
 }
 
-// Address is the URL at which an object of the files takes events.
+// Address is the URL at which a flow, Broker or channel accepts events.
 type Address = manifest.Address
 
-// Run delivers events until ctx ends, and then stops in order and returns nil. Mistakes in the files are
-// returned as manifest.Problems before anything starts.
+// Run delivers events until ctx ends, then shuts down gracefully and returns nil. Mistakes in the files are returned as
+// manifest.Problems before anything starts.
 func Run(ctx context.Context, c Config) error {
 	if len(c.Files) == 0 {
 		return errors.New("sidestep.Config.Files is empty: name a YAML file, or a folder of them")
 	}
-	if c.Data == "" { // the dispatcher's default folder may have the events of other flows
+	if c.Data == "" { // no default: the dispatcher's default folder may hold the events of other flows
 		return errors.New("sidestep.Config.Data is empty: name a folder for stored events")
 	}
 	if c.Ready == nil {

@@ -23,8 +23,8 @@ type Trigger struct {
 	Delivery   *Delivery
 }
 
-// Expand returns the channel that takes the Broker's events, and its only Subscription, which hands
-// on the events that several Triggers want.
+// Expand returns the channel that receives the Broker's events, and its only Subscription, which fans out the events that match
+// several Triggers.
 func (b *Broker) Expand() (Channel, Subscription) {
 	c := Channel{
 		APIVersion: SidestepVersion, Kind: SidestepKind, Namespace: b.Namespace, Name: b.ChannelName(),
@@ -33,8 +33,8 @@ func (b *Broker) Expand() (Channel, Subscription) {
 	return c, Subscription{Namespace: b.Namespace, Name: b.Name, Channel: c.localRef()}
 }
 
-// Expand returns the channel that takes the events of b that the Trigger wants, and its only
-// Subscription: it calls the subscriber, and hands the answers to b.
+// Expand returns the channel that receives the events of b that match the Trigger, and its only Subscription, which calls the
+// subscriber and sends the replies back to b.
 func (t *Trigger) Expand(b *Broker) (Channel, Subscription) {
 	c := Channel{
 		APIVersion: SidestepVersion, Kind: SidestepKind, Namespace: t.Namespace, Name: t.ChannelName(),

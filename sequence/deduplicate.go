@@ -7,10 +7,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// DeduplicateAnnotation is ChannelSpec.Deduplicate for a Broker.
+// DeduplicateAnnotation is the annotation that sets ChannelSpec.Deduplicate on a Broker.
 const DeduplicateAnnotation = "sidestep.dev/deduplicate"
 
-// ParseDeduplicate reads ChannelSpec.Deduplicate.
+// ParseDeduplicate parses a value for ChannelSpec.Deduplicate, from one second to one week.
 func ParseDeduplicate(text string) (time.Duration, error) {
 	d, err := notation.ParseDuration(text)
 	if err != nil || d < time.Second || d > 7*24*time.Hour {

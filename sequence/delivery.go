@@ -1,12 +1,10 @@
 package sequence
 
-// Deliveries returns the delivery spec that the subscription controller writes
-// into the channel's spec.subscribers for a Subscription: its own, or else the
-// channel's as a whole; the dead letter sink alone is the channel's whenever
-// the Subscription names none. Nil: neither asks for anything.
+// Deliveries returns a Subscription's effective delivery spec, as Knative's subscription controller writes it into the channel's
+// spec.subscribers. The Subscription's own spec replaces the channel's entirely, except that a missing dead letter sink is
+// inherited from the channel. The result is nil if both are nil.
 //
-// Knative v0.50.0 leaves the format out when it copies a delivery spec; here a format that is asked
-// for is kept.
+// Knative v0.50.0 drops the format when it copies a delivery spec. Deliveries keeps it.
 func Deliveries(subscription, channel *Delivery) *Delivery {
 	switch {
 	case channel == nil:
@@ -21,9 +19,9 @@ func Deliveries(subscription, channel *Delivery) *Delivery {
 	return &d
 }
 
-// Silent reports whether d, which may be nil, says neither how often an event is tried nor
-// where it goes in the end. On a cluster a channel is then given no delivery spec at all. The
-// format does not count, as channels are not told of it. Nor does BackoffMax, which alone would limit no pause.
+// Silent reports whether d is nil or sets no retry, timeout or dead letter option. On a cluster, the channel then receives no
+// delivery spec at all. Format is ignored because Knative does not pass it to channels, and BackoffMax because it has no effect
+// on its own.
 func (d *Delivery) Silent() bool {
 	return d == nil || d.DeadLetterSink == nil && d.Retry == nil && d.Timeout == nil &&
 		d.BackoffPolicy == "" && d.BackoffDelay == nil && d.RetryAfterMax == nil

@@ -1,6 +1,6 @@
-// Package sequence expands a Sequence, a Parallel or a Channel as Knative does: into the same
-// channels and Subscriptions, with the same names and wiring. It is pure: it reads no file, no YAML
-// and no clock, and imports nothing that does.
+// Package sequence expands a Sequence, a Parallel or a Channel into the same channels and Subscriptions as Knative does, with the
+// same names and wiring. It also expands Brokers and Triggers, and parses the values of their settings. It is pure: it reads no
+// file, no YAML and no clock, and imports nothing that does.
 //
 //	Sequence pics                 SidestepChannel           Subscription
 //	  steps:                        (= the address)
@@ -20,10 +20,9 @@
 // Names and wiring match the reconcilers of knative.dev/eventing v0.50.0; hack/conformance runs the
 // two side by side.
 //
-// [Deliveries] merges a Subscription's delivery spec with its channel's, as
-// Knative's subscription controller does. [NewGraph] answers which step
-// follows which without a choice, and [Graph.Chain] strings them together.
+// [Deliveries] merges a Subscription's delivery spec with its channel's, as Knative's subscription controller does. [NewGraph]
+// finds the steps that have exactly one successor, and [Graph.Chain] links such steps into a chain.
 //
-// Nothing here starts a goroutine. All values may be read by any number of goroutines; this package
-// changes none of its arguments, and its results share their pointers.
+// The package starts no goroutines, and all values are safe for concurrent reads. Functions never modify their arguments, but
+// results may share pointers with the arguments.
 package sequence

@@ -9,7 +9,7 @@ import (
 // ErrDuration is wrapped by every error of ParseDuration.
 var ErrDuration = notation.ErrISODuration
 
-// ParseDuration reads a duration of Knative's DeliverySpec: ISO 8601, not negative, with a decimal
-// fraction (of '.' or ',') in any of its fields. Knative accepts every string that ParseDuration
-// does. Knative keeps one digit of a fraction, ParseDuration as many as fit into nanoseconds.
+// ParseDuration parses a duration of Knative's DeliverySpec: non-negative ISO 8601, where any field may have a decimal fraction
+// after '.' or ','. Knative accepts every string that ParseDuration accepts. Knative keeps only one digit of a fraction, whereas
+// ParseDuration has nanosecond precision.
 func ParseDuration(s string) (time.Duration, error) { return notation.ParseISODuration(s) }

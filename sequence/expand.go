@@ -25,9 +25,9 @@ func (s *Sequence) Expand() ([]Channel, []Subscription) {
 	return channels, subs
 }
 
-// Expand returns the channels and Subscriptions that Knative's reconciler makes for the Parallel:
-// the channel in front, then each branch's channel; and for each branch its filter's Subscription,
-// then its subscriber's. Events for the Parallel go to the first channel.
+// Expand returns the channels and Subscriptions that Knative's reconciler creates for the Parallel. The first channel receives
+// the Parallel's events, and one channel per branch follows. Each branch has two Subscriptions: first the filter's, then the
+// subscriber's.
 func (p *Parallel) Expand() ([]Channel, []Subscription) {
 	channels := make([]Channel, 0, len(p.Branches)+1)
 	subs := make([]Subscription, 0, 2*len(p.Branches))
@@ -40,8 +40,8 @@ func (p *Parallel) Expand() ([]Channel, []Subscription) {
 	return channels, subs
 }
 
-// filter runs the filter of a branch, if there is one, and hands the events that pass to the
-// branch's channel. The branch's delivery spec is not for it.
+// filter returns the Subscription that calls the filter of branch i, if it has one, and forwards the events that pass to the
+// branch's channel. The branch's delivery spec does not apply to the filter.
 func (p *Parallel) filter(i int, branch *Destination) Subscription {
 	sub := Subscription{
 		Namespace:  p.Namespace,
@@ -71,8 +71,8 @@ func (p *Parallel) subscriber(i int) Subscription {
 	return sub
 }
 
-// Backing returns the spec of the SidestepChannel that Knative's channel reconciler makes behind a
-// Channel: a delivery spec in its template replaces the Channel's as a whole.
+// Backing returns the spec of the SidestepChannel that Knative creates to back a Channel. A delivery spec in the template
+// completely replaces the Channel's own.
 func Backing(template ChannelSpec, delivery *Delivery) ChannelSpec {
 	if template.Delivery == nil {
 		template.Delivery = delivery

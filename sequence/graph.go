@@ -1,30 +1,28 @@
 package sequence
 
-// MaxChain bounds a chain, in steps.
+// MaxChain is the maximum number of steps in a chain.
 const MaxChain = 64
 
-// Hop is a Subscription as a Graph sees it. Channels and subscriptions are
-// named as the caller likes, as long as no two share a name.
+// Hop describes a Subscription to a Graph. The caller may use any unique names for channels and subscriptions.
 type Hop struct {
 	// Subscription names the hop.
 	Subscription string
-	// Channel is the channel that it reads.
+	// Channel is the channel that the subscription reads.
 	Channel string
-	// Reply is the channel that its answers go to, "" when they go
-	// elsewhere or nowhere.
+	// Reply is the channel that receives the subscription's replies, or "" if they do not go to a channel.
 	Reply string
 }
 
-// Graph tells which step follows which. It does not change once it was made.
+// Graph records which step follows which. It is immutable.
 type Graph struct {
 	next map[string]string
 }
 
-// NewGraph links hops: a hop's successor is the only Subscription of the channel that a hop replies
-// to. Two Subscriptions there, or none, end it, as does a channel that the caller keeps out of
-// chains: through, unless nil, is asked once for each channel that has exactly one Subscription.
+// NewGraph links each hop to its successor, which is the only Subscription of the hop's reply channel. A hop has no successor if
+// that channel has no Subscription or several, or if through returns false for it. through may be nil. It is called once for each
+// channel that has exactly one Subscription.
 func NewGraph(hops []Hop, through func(channel string) bool) *Graph {
-	only := make(map[string]string, len(hops)) // by channel; "" for several
+	only := make(map[string]string, len(hops)) // channel -> its only subscription, or "" if it has several
 	for _, h := range hops {
 		if _, several := only[h.Channel]; several {
 			only[h.Channel] = ""
@@ -46,12 +44,11 @@ func NewGraph(hops []Hop, through func(channel string) bool) *Graph {
 	return g
 }
 
-// Next returns the step that follows, "" if there is none or no single one.
+// Next returns the step that follows subscription, or "" unless there is exactly one.
 func (g *Graph) Next(subscription string) string { return g.next[subscription] }
 
-// Chain returns the steps that follow one another without a choice from the one given, which comes
-// first. It names each Subscription once, also where the channels form a circle, and no more than
-// MaxChain of them. The caller owns the slice.
+// Chain returns first and its successors, in order. It lists each Subscription once, even if the channels form a cycle, and stops
+// at MaxChain steps. The caller owns the slice.
 func (g *Graph) Chain(first string) []string {
 	chain := []string{first}
 	seen := map[string]bool{first: true}

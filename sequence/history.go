@@ -2,15 +2,15 @@ package sequence
 
 import "time"
 
-// HistoryAnnotation is ChannelSpec.History for a Broker, in YAML or JSON.
+// HistoryAnnotation is the annotation that sets ChannelSpec.History on a Broker. Its value is YAML or JSON.
 const HistoryAnnotation = "sidestep.dev/history"
 
-// History says what is remembered of a flow's runs. The zero value is the default: a week for a workflow, and else nothing.
+// History configures the recording of a flow's runs. The zero value keeps a workflow's runs for a week, and no other runs.
 type History struct {
-	// Keep is how long a run is remembered after its end; negative: not at all.
+	// Keep is how long a run stays in the history after it ends. A negative value turns recording off.
 	Keep time.Duration
-	// Data: inputs, outputs and the details of errors are remembered, too.
+	// Data also records inputs, outputs and the details of errors.
 	Data bool
-	// Labels names the attributes by which runs can be found, with commas between them.
+	// Labels is a comma-separated list of the event attributes by which runs can be searched.
 	Labels string
 }

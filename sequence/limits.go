@@ -8,10 +8,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// MaxPlaces is the most that ParsePlaces takes: no server is sent more events at a time.
+// MaxPlaces is the largest value that ParsePlaces accepts. No server is sent more events at a time.
 const MaxPlaces = notation.MaxInFlight
 
-// ParsePlaces reads how many events the steps of a Service take at a time.
+// ParsePlaces parses a Service's limit on concurrent calls.
 func ParsePlaces(s string) (int, error) {
 	n, err := strconv.Atoi(s)
 	if err != nil || n < 1 || n > MaxPlaces {
@@ -20,12 +20,10 @@ func ParsePlaces(s string) (int, error) {
 	return n, nil
 }
 
-// ParseRate reads how many events the steps of a Service take in a time, and returns it for a
-// second: "50", "50/s", "30/m" or "100/h".
+// ParseRate parses a Service's rate limit, such as "50", "50/s", "30/m" or "100/h", and returns events per second.
 func ParseRate(s string) (float64, error) { return notation.ParseRate(s) }
 
-// ParseShare reads how many of all events are meant, and returns that as a part of 1: "10%", or "100%"
-// for all.
+// ParseShare parses a percentage of events, such as "10%" or "100%", and returns it as a fraction of 1.
 func ParseShare(s string) (float64, error) {
 	number, percent := strings.CutSuffix(s, "%")
 	n, err := strconv.ParseFloat(strings.TrimSpace(number), 64)

@@ -21,8 +21,8 @@ const (
 	hashedNameHead = maxNameLength - hashLength
 )
 
-// FlowName returns the name of the Sequence or Parallel whose first channel is "namespace/name", or else the name of
-// the channel.
+// FlowName takes a channel's "namespace/name". It returns the name of the Sequence or Parallel that starts with that channel, or
+// else the channel's own name.
 func FlowName(channel string) string {
 	name := channel[strings.IndexByte(channel, '/')+1:]
 	return strings.TrimSuffix(strings.TrimSuffix(name, sequenceInfix+"0"), parallelInfix)
@@ -89,9 +89,9 @@ func IsInner(channel string) bool {
 
 // Part is a Subscription's role in a Sequence or Parallel. The zero value means that it is in neither.
 type Part struct {
-	// Flow is the beginning that the names of all steps or branches have in common.
+	// Flow is the common prefix of the names of all steps or branches.
 	Flow string
-	// Number of the step or branch.
+	// Number is the index of the step or branch.
 	Number int
 	// Parallel is set for a Subscription in a branch of a Parallel, and Filter too if it is the
 	// branch's filter.
@@ -122,8 +122,8 @@ func PartOf(channel, subscription string) Part {
 // ServiceName returns the name of a channel's Service.
 func ServiceName(channel string) string { return ChildName(channel, serviceSuffix) }
 
-// ChannelOfService is the reverse of ServiceName, and reports whether the Service is a channel's. A long name
-// stays shortened.
+// ChannelOfService reverses ServiceName, and reports whether the Service belongs to a channel. It cannot restore a name that
+// ServiceName has shortened.
 func ChannelOfService(service string) (channel string, ok bool) {
 	return strings.CutSuffix(service, serviceSuffix)
 }
@@ -137,7 +137,7 @@ func Host(namespace, channel, domain string) string {
 	return strings.ToLower(ServiceName(channel) + "." + namespace + ".svc." + domain)
 }
 
-// ServiceAt returns the Service that a cluster has at a host name, "" and "" for none.
+// ServiceAt returns the Service that a cluster-local host name refers to, or two empty strings for any other host.
 func ServiceAt(host string) (namespace, name string) {
 	parts := strings.Split(strings.ToLower(host), ".")
 	if len(parts) < 3 || parts[2] != "svc" || parts[0] == "" || parts[1] == "" {
@@ -155,8 +155,7 @@ func ChildName(parent, suffix string) string {
 	if keep := hashedNameHead - len(suffix); keep > 0 {
 		return parent[:keep] + hash(parent) + suffix
 	}
-	// The suffix leaves no room for the parent: the hash is of both, and
-	// stands between the beginnings of the two.
+	// The suffix is too long to keep in full. Put a hash of both strings between the truncated parent and the truncated suffix.
 	name := parent[:min(len(parent), hashedNameHead)] + hash(parent+suffix)
 	if room := maxNameLength - len(name); room > 0 {
 		name += suffix[:room]

@@ -19,8 +19,8 @@ const (
 	EventingVersion = "eventing.knative.dev/v1"
 	BrokerKind      = "Broker"
 	TriggerKind     = "Trigger"
-	// CaptureVersion and CaptureKind identify an event in a file, with the flow that it went through.
-	// No cluster knows them.
+	// CaptureVersion and CaptureKind identify a captured event, which is saved in a file together with its flow. The kind does
+	// not exist on clusters.
 	CaptureVersion = "sidestep.dev/v1alpha1"
 	CaptureKind    = "Capture"
 )
@@ -63,7 +63,7 @@ type Delivery struct {
 	// BackoffPolicy is BackoffLinear, BackoffExponential or "".
 	BackoffPolicy string
 	BackoffDelay  *time.Duration
-	// BackoffMax is the longest pause; 0: none was given.
+	// BackoffMax is the longest pause between attempts. Zero means unset.
 	BackoffMax    time.Duration
 	RetryAfterMax *time.Duration
 	// Format is FormatJSON, FormatBinary or "".
@@ -92,56 +92,55 @@ type ChannelSpec struct {
 	Ordering string
 	// ShortCircuit is one of the ShortCircuit constants or "" for the default.
 	ShortCircuit string
-	// Durability of a workflow's runs is DurableStart, or DurableCalls, which "" means too.
+	// Durability applies to a workflow's runs. It is DurableStart or DurableCalls; "" means DurableCalls.
 	Durability string
-	// KeepDeadLetters is how long events are kept that failed for good and have no dead letter
-	// sink. 0: as long as the settings say; negative: they are dropped.
+	// KeepDeadLetters is how long events are stored that failed permanently and have no dead letter sink. Zero means the
+	// configured default, and a negative value drops them.
 	KeepDeadLetters time.Duration
-	// Retain is how long events are kept that were delivered, to be sent again. 0: they are not.
+	// Retain is how long delivered events are stored for replay. Zero means that they are not stored.
 	Retain time.Duration
-	// MaxBacklog is how many events the slowest subscription may have left before the channel takes
-	// no more. 0: the configured default.
+	// MaxBacklog is the backlog of the slowest subscription, in events, at which the channel rejects new events. Zero means the
+	// configured default.
 	MaxBacklog int64
-	// Carry names the attributes that pass from each step's event to its answer, with commas between them.
+	// Carry is a comma-separated list of the attributes that are copied from each step's event to its answer.
 	Carry string
-	// JoinWithin is how long the answers of a Parallel's branches wait for each other. 0: they are not joined.
-	// JoinContinues: when time is up they go on, and are no dead letter.
+	// JoinWithin is how long a Parallel waits to join the answers of its branches. Zero means no join. If JoinContinues is set, a
+	// join that times out continues with the answers so far instead of becoming a dead letter.
 	JoinWithin    time.Duration
 	JoinContinues bool
-	// Deduplicate is how long posts with one source and id are one run. 0: each is a run.
+	// Deduplicate is the window in which events with the same source and id start only one run. Zero turns it off.
 	Deduplicate time.Duration
-	// History says what is remembered of the runs that begin in the channel.
+	// History configures the recording of the runs that begin in the channel.
 	History History
 	// Answers says whether callers and outer flows get the answers to the channel's events. nil: the configured default.
 	Answers *bool
-	// AwaitFlows: a step that is a flow or a channel answers. Otherwise an event that it has taken goes no further.
+	// AwaitFlows makes a step that is itself a flow or channel return an answer. Otherwise the outer flow ends at that step.
 	AwaitFlows bool
-	// Partitions of the log, which as many dispatchers can share. 0: the configured default.
+	// Partitions is the log's number of partitions, which dispatchers divide among them. Zero means the configured default.
 	Partitions int
-	// Replicas and Retention of the channel's topics, while it is on Kafka. Older events are deleted,
-	// delivered or not. 0: the configured default.
+	// Replicas and Retention apply to the channel's topics while it is on Kafka. Events older than Retention are deleted, even if
+	// undelivered. Zero means the configured default.
 	Replicas  int
 	Retention time.Duration
 	// Delivery applies to Subscriptions that have none of their own.
 	Delivery *Delivery
 }
 
-// Template is a channelTemplate: the channels to make.
+// Template is a flow's channelTemplate, which describes the channels to create.
 type Template struct {
 	APIVersion, Kind string
-	// Spec is the spec of the SidestepChannel behind each channel made.
+	// Spec is the spec of the SidestepChannel that backs each created channel.
 	Spec ChannelSpec
 }
 
-// Channel is a channel to be: a SidestepChannel, or a Channel whose backing
-// SidestepChannel has the same name.
+// Channel describes a channel to create: a SidestepChannel, or a Knative Channel whose backing SidestepChannel has the same name.
 type Channel struct {
 	APIVersion, Kind string
 	Namespace, Name  string
 	Spec             ChannelSpec
 }
 
-// Ref refers to the channel from any namespace.
+// Ref returns a reference to the channel that is valid from any namespace.
 func (c *Channel) Ref() Ref {
 	return Ref{APIVersion: c.APIVersion, Kind: c.Kind, Namespace: c.Namespace, Name: c.Name}
 }
@@ -151,7 +150,7 @@ type Subscription struct {
 	Namespace, Name string
 	// Channel is in the Subscription's own namespace.
 	Channel Ref
-	// Subscriber is the step; Reply is where its answers go, nil: nowhere.
+	// Subscriber is the step to call. Reply, if not nil, receives its answers.
 	Subscriber, Reply *Destination
 	Delivery          *Delivery
 }
@@ -161,7 +160,7 @@ type Sequence struct {
 	Namespace, Name string
 	Steps           []Step
 	Template        Template
-	// Reply is where the last step's answers go, nil: nowhere.
+	// Reply, if not nil, receives the last step's answers.
 	Reply *Destination
 }
 
@@ -182,8 +181,7 @@ type Parallel struct {
 
 // Branch is one branch of a Parallel.
 type Branch struct {
-	// Filter decides, by answering with an event or not, whether the branch
-	// runs; nil: it always does.
+	// Filter is called first, and the branch runs only if Filter answers with an event. If Filter is nil, the branch always runs.
 	Filter     *Destination
 	Subscriber Destination
 	Reply      *Destination

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// printAddresses tells where events for the objects are posted.
+// printAddresses prints the URL at which each object accepts events.
 func printAddresses(w io.Writer, addresses []manifest.Address, asJSON bool) error {
 	enc := json.NewEncoder(w)
 	enc.SetEscapeHTML(false)

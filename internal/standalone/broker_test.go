@@ -9,8 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// answers starts a step of a Trigger: it answers with an event of another type, or with nothing if
-// that is "".
+// answers starts a subscriber for a Trigger. It replies with an event of type eventType, or with no event if that is "".
 func (s *site) answers(name, eventType string) (url string) {
 	s.t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -55,7 +54,7 @@ func TestABrokerRunsFromFilesAndFollowsEdits(t *testing.T) {
 		t.Errorf("a Trigger's channel answers %d to events from outside, want 404", got)
 	}
 
-	// One more wants what is paid, and nobody wants orders.
+	// Add a second Trigger for "paid" events, and remove the Trigger for orders.
 	s.write("shop.yaml", brokerYAML+ship+triggerYAML("thank", "paid", s.answers("thank", "")))
 	r.applied(1)
 	r.accept(path, "2")
@@ -63,7 +62,7 @@ func TestABrokerRunsFromFilesAndFollowsEdits(t *testing.T) {
 		return r.metric(`sidestep_unwanted_events_total{channel="shop-kn-broker",namespace="default"} 1`)
 	})
 
-	// The same Trigger wants something else.
+	// Change the filters of the existing Triggers.
 	s.write("shop.yaml", brokerYAML+triggerYAML("ship", "t", s.answers("ship", ""))+triggerYAML("thank", "t", s.answers("thank", "")))
 	r.applied(2)
 	r.accept(path, "3")

@@ -26,17 +26,17 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// How logs move from one backend to another.
+// Settings for moving logs from one backend to another.
 const (
-	// movePoll is how often logs that move are looked at.
+	// movePoll is the poll interval while logs are being moved.
 	movePoll = 50 * time.Millisecond
-	// moveLimit bounds the logs that take a step at once.
+	// moveLimit is the maximum number of moves that are advanced concurrently.
 	moveLimit = 256
-	// openAgain is the pause before a backend is opened again that could not be.
-	openAgain = 5 * time.Second
+	// reopenInterval is the pause between attempts to open a backend.
+	reopenInterval = 5 * time.Second
 )
 
-// brokers are the backends that logs are on, and the loop that moves logs between them.
+// brokers manages the backends that store the logs, and runs the loop that moves logs between them.
 //
 //	config-sidestep: backend, namespaces --use--> open --> active: where logs are wanted
 //	                                                |          |
@@ -49,29 +49,29 @@ type brokers struct {
 	swap       *swapbackend.Backend
 	pool       *backends.Pool
 	state      *state
-	reconciler *reconciler // its lock guards state
+	reconciler *reconciler // reconciler.mu guards state
 	payloads   atomic.Pointer[claimcheck.Checkroom]
 	logger     *slog.Logger
 
-	// wanted is the configuration in the files, active the last configuration whose backends are all
-	// open, and homes where logs belong by that.
+	// wanted is the configuration in the files. active is the last configuration whose backends could all be opened. homes
+	// assigns logs to backends according to active.
 	wanted, active atomic.Pointer[manifest.Config]
 	homes          atomic.Pointer[backends.Homes]
 	opening        sync.Mutex    // held while backends are opened or closed, and while active changes
-	wake           chan struct{} // one place
-	// specs has the backends.Spec of every backend that a log may be placed on, by ID. A step of a move can end
-	// after the files have ceased to name its backend.
+	wake           chan struct{} // capacity 1; wakes run
+	// specs maps the ID of every backend that may store a log to its backends.Spec. Old entries stay, because a step of a move
+	// can finish after its backend was removed from the files.
 	specs sync.Map
-	// absent are the IDs of former backends that the start could not open. Only open and run use it.
+	// absent lists the IDs of former backends that could not be opened at startup. Only open and run use it.
 	absent                  []string
-	unreachable, formerAway atomic.Bool
-	// pinned is the ID of the backend whose server has payloads too, or nil. It stays open.
+	unreachable, formerDown atomic.Bool
+	// pinned is the ID of the backend whose server also stores payloads, or nil. That backend is never closed as unused.
 	pinned atomic.Pointer[string]
-	// held is how many logs stay where they are, as nobody works from them.
+	// held counts the logs that are not moved because their channels were removed and nothing reads them.
 	held atomic.Int64
 	// behind is the size of state.behind, for the metrics.
 	behind  atomic.Int64
-	leaving singleflight.Group // calls of leaveTombstone
+	leaving singleflight.Group // deduplicates concurrent calls of leaveTombstone
 }
 
 func newBrokers(s *state, embedded backends.Open, kafka backends.Kafka, logger *slog.Logger) *brokers {
@@ -104,7 +104,7 @@ func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 			if b.swap.Member(id) == nil && failed[id] == nil {
 				failed[id] = b.openEarlier(ctx, id, c)
 			}
-			// New events need no former backend, unless they must not overtake the events there.
+			// Startup can do without a former backend, unless new events must not overtake the events stored there.
 			if err := failed[id]; err != nil && (p.Ordered || !slices.Contains(p.Former, id) || errors.Is(err, errNoAddress)) {
 				return fmt.Errorf("channel %s may still have events on an earlier backend: %w", log, err)
 			}
@@ -119,14 +119,14 @@ func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 			b.absent = append(b.absent, id)
 		}
 	}
-	b.formerAway.Store(len(b.absent) > 0)
+	b.formerDown.Store(len(b.absent) > 0)
 	return b.openPayloadServer(ctx, c)
 }
 
 var errNoAddress = errors.New("the state file lacks its address")
 
-// openEarlier opens a backend that the state file has logs on. Earlier releases could lose its Spec: then an unused
-// section of the files may have it.
+// openEarlier opens a backend on which the state file lists logs. Earlier releases could lose the backend's Spec, so it falls
+// back on a matching, unused section of the configuration.
 func (b *brokers) openEarlier(ctx context.Context, id string, c *manifest.Config) error {
 	spec := b.state.Brokers[id]
 	if spec.Kind == "" {
@@ -139,14 +139,14 @@ func (b *brokers) openEarlier(ctx context.Context, id string, c *manifest.Config
 	return b.pool.Add(ctx, spec, c.ClaimCheck.Threshold)
 }
 
-// openAbsent tries again to open the former backends that were away at the start.
+// openAbsent tries again to open the former backends that were unavailable at startup.
 func (b *brokers) openAbsent(ctx context.Context) {
 	b.opening.Lock()
 	defer b.opening.Unlock()
 	b.absent = slices.DeleteFunc(b.absent, func(id string) bool {
 		return b.pool.Add(ctx, b.spec(id), b.active.Load().ClaimCheck.Threshold) == nil
 	})
-	b.formerAway.Store(len(b.absent) > 0)
+	b.formerDown.Store(len(b.absent) > 0)
 }
 
 func (b *brokers) spec(id string) backends.Spec {
@@ -155,13 +155,13 @@ func (b *brokers) spec(id string) backends.Spec {
 	return spec
 }
 
-// instance names this process to a backend, and none else: with the data goes the key.
+// instance returns the name that identifies this process to backend id. It derives from the key in the data folder.
 func (b *brokers) instance(id string) string {
 	sum := sha256.Sum256(append([]byte("instance\x00"+id+"\x00"), b.state.identity()...))
 	return hex.EncodeToString(sum[:8])
 }
 
-// addressKeys are the settings that name the servers of external backends. Errors give the key, as an address may have a password.
+// addressKeys names the address setting of each external backend. Errors cite the setting, as an address may contain a password.
 var addressKeys = map[string]string{manifest.BackendNATS: "nats.url", manifest.BackendKafka: "kafka.brokers"}
 
 // openWanted opens the backends of the wanted configuration that are not open yet, and makes it the active one.
@@ -190,8 +190,8 @@ func (b *brokers) openWanted(ctx context.Context) (err error) {
 	return nil
 }
 
-// use begins to move logs to the backends that the files name. An error says that they stay where
-// they are until these can be reached; that is tried again.
+// use starts to move logs to the backends that c names. If a backend cannot be opened, use returns an error, and the logs stay
+// where they are while run retries.
 func (b *brokers) use(ctx context.Context, c *manifest.Config) error {
 	b.wanted.Store(c)
 	err := b.openWanted(ctx)
@@ -202,8 +202,8 @@ func (b *brokers) use(ctx context.Context, c *manifest.Config) error {
 	return err
 }
 
-// place writes down where the logs of a table are, before they are made. It is called
-// with the reconciler's lock held, and before the state is saved.
+// place records in the state which backend each log of t is on, before the logs are created. The caller holds the reconciler's
+// lock, and saves the state afterwards.
 func (b *brokers) place(t *channel.Table) error {
 	if b.state.Places == nil {
 		b.state.Places = make(map[string]swapbackend.Place)
@@ -215,7 +215,7 @@ func (b *brokers) place(t *channel.Table) error {
 		case !known:
 			p = swapbackend.Place{Home: b.homes.Load().Of(c.Namespace), Ordered: c.Ordered, Partitions: c.Partitions}
 		case c.Partitions > max(p.Partitions, 1):
-			p.Growing = c.Partitions // until they are made: see grown
+			p.Growing = c.Partitions // grown activates the new partitions once they exist
 		default:
 			continue
 		}
@@ -228,13 +228,13 @@ func (b *brokers) place(t *channel.Table) error {
 	return nil
 }
 
-// growing reports whether partitions have been made that get no records yet.
+// growing reports whether a channel of t has new partitions that receive no records yet.
 func (b *brokers) growing(t *channel.Table) bool {
 	return slices.ContainsFunc(t.Channels, func(c *channel.Channel) bool { return b.state.Places[c.Log().Name].Growing > 0 })
 }
 
-// grown has records go to partitions that have been made, with all groups. It is called with the
-// reconciler's lock held.
+// grown starts routing records to new partitions, which must already exist with all their groups. The caller holds the
+// reconciler's lock.
 func (b *brokers) grown(t *channel.Table) error {
 	changed := false
 	for _, c := range t.Channels {
@@ -263,7 +263,7 @@ func (b *brokers) grown(t *channel.Table) error {
 	return nil
 }
 
-// describe notes how the backends are reached that logs are on.
+// describe records in the state how to connect to each backend in use.
 func (b *brokers) describe() {
 	specs := backends.Specs(b.active.Load())
 	for _, p := range b.state.Places {
@@ -276,11 +276,11 @@ func (b *brokers) describe() {
 	b.state.Brokers = specs
 }
 
-// run moves logs to where they are wanted, until ctx ends.
+// run moves logs to their configured backends until ctx ends.
 func (b *brokers) run(ctx context.Context) {
 	opened := time.Now()
 	for {
-		if time.Since(opened) >= openAgain {
+		if time.Since(opened) >= reopenInterval {
 			b.reopen(ctx)
 			opened = time.Now()
 		}
@@ -301,7 +301,7 @@ func (b *brokers) run(ctx context.Context) {
 func (b *brokers) reopen(ctx context.Context) {
 	if b.wanted.Load() != b.active.Load() {
 		if err := b.openWanted(ctx); err != nil {
-			b.logger.Error("a backend cannot be used; all stays where it is, and it is tried again", "pause", openAgain, "error", err)
+			b.logger.Error("a backend cannot be used; all stays where it is, and it is tried again", "pause", reopenInterval, "error", err)
 		}
 	}
 	if len(b.absent) > 0 {
@@ -309,22 +309,21 @@ func (b *brokers) reopen(ctx context.Context) {
 	}
 }
 
-// move is a log that is not where it is wanted.
+// move describes a log that has yet to reach its configured backend.
 type move struct {
 	log    backend.Log
 	groups []string
-	paused []string // of the groups
+	paused []string // the groups that are paused
 	to     string
 	next   swapbackend.Place
 	err    error
 
 	namespace string
-	// waitsToReturn is set while logs of the namespace are still leaving the backend that it is to return to.
+	// waitsToReturn is set if the namespace is moving back to a backend that some of its logs are still leaving.
 	waitsToReturn bool
 }
 
-// round moves each log that is not where it is wanted one step further, and reports whether the
-// next round is to follow at once.
+// round advances each pending move by one step, and reports whether the next round should follow right away.
 func (b *brokers) round(ctx context.Context) bool {
 	moves, tombstones := b.heedTombstones(ctx, b.moves())
 	if len(moves) == 0 {
@@ -360,10 +359,10 @@ func (b *brokers) moves() []*move {
 			continue
 		}
 		if b.state.isHeld(l.Name) {
-			held++ // nobody empties it: it moves once it is named again
+			held++ // nothing drains a held log, so it moves only once its channel is back in the files
 			continue
 		}
-		l.Groups = b.state.groupsToMake(c) // another process may publish to the new log as soon as it exists
+		l.Groups = b.state.groupsToCreate(c) // another process may publish to the new log as soon as it exists
 		m := &move{log: l, to: to, namespace: c.Namespace}
 		for _, s := range c.Subscriptions {
 			m.groups = append(m.groups, s.UID)
@@ -377,7 +376,7 @@ func (b *brokers) moves() []*move {
 	return moves
 }
 
-// savePlaces writes down where the logs are after their steps, and then tells the backend.
+// savePlaces saves the new placement of each log in the state, and then applies it to the swap backend.
 func (b *brokers) savePlaces(ctx context.Context, moves []*move) error {
 	b.reconciler.mu.Lock()
 	defer b.reconciler.mu.Unlock()
@@ -391,10 +390,10 @@ func (b *brokers) savePlaces(ctx context.Context, moves []*move) error {
 		old, known := b.state.Places[m.log.Name]
 		switch {
 		case !known:
-			// The channel was removed meanwhile; the step may have made a log.
+			// The channel was removed in the meantime. Delete any log that the move has just created.
 			errs = append(errs, b.swap.Forget(ctx, m.log.Name, m.to))
 		case !old.Equal(m.next):
-			m.next.Partitions, m.next.Growing = old.Partitions, old.Growing // which may have changed meanwhile
+			m.next.Partitions, m.next.Growing = old.Partitions, old.Growing // an edit may have changed the partitions
 			b.state.Places[m.log.Name] = m.next
 			b.notePayloadServer(old, m.next)
 			changed = append(changed, m)
@@ -416,7 +415,7 @@ func (b *brokers) savePlaces(ctx context.Context, moves []*move) error {
 	return errors.Join(errs...)
 }
 
-// closeUnused closes the backends that no log is on, and that none is wanted on.
+// closeUnused closes the backends that store no log and are no longer configured.
 func (b *brokers) closeUnused(ctx context.Context) {
 	b.opening.Lock()
 	defer b.opening.Unlock()
@@ -427,7 +426,7 @@ func (b *brokers) closeUnused(ctx context.Context) {
 	b.pool.Keep(ctx, func(id string) bool { return slices.Contains(ids, id) })
 }
 
-// moving returns how many logs have yet to reach the backends that the files name, also while these cannot be opened.
+// moving counts the logs that have yet to reach their configured backends, even if those backends cannot be opened.
 func (b *brokers) moving() int {
 	wanted := backends.HomesOf(b.wanted.Load())
 	return max(0, b.swap.MovingTo(wanted.OfLog)-int(b.held.Load()))
@@ -436,7 +435,7 @@ func (b *brokers) moving() int {
 // gauges registers the metrics that are read at each scrape.
 func (b *brokers) gauges(reg prometheus.Registerer) {
 	telemetry.Backends(reg, b.moving, func() bool {
-		return b.unreachable.Load() || b.formerAway.Load() || b.pool.AnyAway()
+		return b.unreachable.Load() || b.formerDown.Load() || b.pool.AnyAway()
 	})
 	reg.MustRegister(behindGauge("backend", func() float64 { return float64(b.behind.Load()) }))
 	reg.MustRegister(behindGauge("flow", func() float64 { return float64(b.reconciler.dispatcher.FlowsBehind()) }))

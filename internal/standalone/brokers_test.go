@@ -28,8 +28,8 @@ func (r *running) finish() {
 	}
 }
 
-// changeBackDuringAStep leaves the data folder of a process whose backend was changed to a NATS server, and changed
-// back while the flow's log was being made there. An event waits in that log.
+// changeBackDuringAStep prepares a data folder. It switches a process's backend to a NATS server, and switches back while the
+// flow's log is being created there. One undelivered event remains in the log.
 func changeBackDuringAStep(t *testing.T, natsURL string) *site {
 	t.Helper()
 	s := newSite(t)
@@ -78,7 +78,7 @@ func TestAStartGoesOnAfterTheBackendWasChangedBack(t *testing.T) {
 	changeBackDuringAStep(t, startServer(t, server.Options{}).ClientURL()).wantBackOnEmbedded()
 }
 
-// Earlier releases have written such state files.
+// Earlier releases could write a state file that lacks a backend's address.
 func TestAStartTakesALostAddressOfABackendFromTheFiles(t *testing.T) {
 	t.Parallel()
 	url := startServer(t, server.Options{}).ClientURL()
@@ -124,7 +124,7 @@ func TestAStartGoesOnWhileAFormerBackendIsAway(t *testing.T) {
 	await.For(t, "the move to end", func() bool { return r.settled() && r.metric("sidestep_backend_unreachable 0") })
 }
 
-// People stop their old servers once the metric is 0.
+// Operators stop their old servers once the metric of moving logs is 0, so it must not drop early.
 func TestLogsCountAsMovingWhileTheirNewBackendIsAway(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -139,7 +139,7 @@ func TestLogsCountAsMovingWhileTheirNewBackendIsAway(t *testing.T) {
 	await.For(t, "the change to be taken back", r.settled)
 }
 
-// A round has found no log to move, and then waits while the new backend is opened.
+// This is a race: a round finds no log to move, and then waits to close unused backends while the new backend is opened.
 func TestABackendIsNotClosedBeforeItsLogsHaveBegunToMove(t *testing.T) {
 	t.Parallel()
 	var warnings strings.Builder
@@ -160,7 +160,7 @@ func TestABackendIsNotClosedBeforeItsLogsHaveBegunToMove(t *testing.T) {
 	}
 }
 
-// A server goes on closing its files when the time for Close is over.
+// An embedded server may still be closing its files after Close has timed out.
 func TestAFolderHasOneEmbeddedServerAtATime(t *testing.T) {
 	t.Parallel()
 	logger, spec := slog.New(slog.DiscardHandler), backends.Spec{Kind: manifest.BackendEmbedded}
@@ -176,7 +176,7 @@ func TestAFolderHasOneEmbeddedServerAtATime(t *testing.T) {
 	} else if !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
-	_ = first.Close(over) // it may report that the time is over
+	_ = first.Close(over) // may return a timeout
 	next, err := open(t.Context(), spec, logger)
 	if err != nil {
 		t.Fatal(err)

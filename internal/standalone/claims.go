@@ -18,14 +18,14 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// claimFolder is where payloads are kept unless the files say otherwise, under --data.
+// claimFolder is the default folder for payloads, under --data.
 const claimFolder = "claims"
 
-// claimLedger is the list of stores in the state file.
+// claimLedger keeps the list of payload stores in the state file.
 type claimLedger struct {
 	state *state
-	lock  sync.Locker // of state
-	// stores is a copy, as each edit reads it, and must not wait while a removal has the lock.
+	lock  sync.Locker // guards state
+	// stores caches state.ClaimStores. Each edit reads the list, and must not wait while a removal holds the lock.
 	stores atomic.Pointer[[]string]
 }
 
@@ -83,8 +83,7 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 	return channel.NewClaims(channel.ClaimsConfig{Room: p.claims.Room(), LinkBase: p.base(), SpoolDir: p.Data})
 }
 
-// syncsPayloads reports whether payloads in files are to survive a loss of power: they do
-// where the log does.
+// syncsPayloads reports whether payload files must be synced to disk. They must survive a power loss if the log does.
 func syncsPayloads(c *manifest.Config) bool {
 	return c.NATS.SyncAlways || onExternalBackend(c)
 }
@@ -97,7 +96,7 @@ func onExternalBackend(c *manifest.Config) bool {
 // claimURL returns the URL of the store that the files name, or of the default.
 func (p *process) claimURL(configured string) string { return cmp.Or(configured, p.state.OwnClaims) }
 
-// ownClaims returns the URL that the default store has now, and notes it if it is the first.
+// ownClaims returns the current URL of the default payload store. On first use it also records the URL in the state.
 func (p *process) ownClaims() (string, error) {
 	dir, err := filepath.Abs(filepath.Join(p.Data, claimFolder))
 	if err != nil {
@@ -106,6 +105,6 @@ func (p *process) ownClaims() (string, error) {
 	here := payloadstores.FolderURL(dir)
 	p.reconciler.mu.Lock()
 	defer p.reconciler.mu.Unlock()
-	p.state.OwnClaims = cmp.Or(p.state.OwnClaims, here) // it is saved with the first table
+	p.state.OwnClaims = cmp.Or(p.state.OwnClaims, here) // saved along with the first table
 	return here, nil
 }

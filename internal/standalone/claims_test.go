@@ -21,7 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// A folder that payloads were in, and that the files still name, is not made anew.
+// If a configured folder that held payloads goes missing, it must not be recreated empty.
 func TestStoreThatIsAwayIsNotMadeAnew(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -63,7 +63,7 @@ func TestTheDataFolderMayHaveAnyName(t *testing.T) {
 	}
 }
 
-// postData sends an event with large data, and headers beside.
+// postData sends an event with the given data and extra headers.
 func (r *running) postData(path, id string, data []byte, header ...string) int {
 	r.t.Helper()
 	req, err := http.NewRequest(http.MethodPost, r.base+path, bytes.NewReader(data))
@@ -82,13 +82,12 @@ func (r *running) postData(path, id string, data []byte, header ...string) int {
 	return res.StatusCode
 }
 
-// hasher is a last step that keeps what it got by its hash, and holds its requests
-// while it is shut.
+// hasher is a final step that records the hash of each event's data. It blocks requests while it is shut.
 type hasher struct {
 	mu     sync.Mutex
-	sums   map[string]string // by id
+	sums   map[string]string // hashes, keyed by event ID
 	header map[string]http.Header
-	shut   chan struct{} // nil: open
+	shut   chan struct{} // nil while requests may pass
 }
 
 func (h *hasher) serve(t *testing.T) string {
@@ -167,8 +166,7 @@ func payloadsIn(t *testing.T, dir string) (n int) {
 	return len(files)
 }
 
-// The store's URL is edited in the middle of traffic, with events waiting that are in
-// the former one; then the process starts again.
+// The payload store's URL is changed under load, while waiting events still have payloads in the old store. Then the process restarts.
 func TestStoreIsChangedWhileLargeEventsFlow(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"Never", "Always"} {
@@ -221,7 +219,7 @@ func TestStoreIsChangedWhileLargeEventsFlow(t *testing.T) {
 	}
 }
 
-// A client may say what it likes: none of it is taken for ours, or fetched.
+// A payload reference that a client sends must never be trusted or fetched.
 func TestClientCannotForgeAReference(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -257,7 +255,7 @@ func TestClientCannotForgeAReference(t *testing.T) {
 			t.Errorf("the dataref %s arrived as %s", header[j+1], h.Get("Ce-Dataref"))
 		}
 	}
-	// An attribute's name has no hyphen.
+	// Hyphens are invalid in CloudEvents attribute names.
 	if got := r.postData(path, "x", nil, "ce-sidestep-claim", forged); got != http.StatusBadRequest {
 		t.Errorf("ce-sidestep-claim: status %d, want 400", got)
 	}
@@ -269,7 +267,7 @@ func TestClientCannotForgeAReference(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		req.URL.Opaque = path // as it is
+		req.URL.Opaque = path // send the path verbatim
 		res, err := client.Transport.RoundTrip(req)
 		if err != nil {
 			t.Fatal(err)

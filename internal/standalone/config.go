@@ -19,9 +19,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Config of a standalone process.
+// Config configures a standalone process.
 type Config struct {
-	// Paths of files and folders with YAML. At least one, unless there is a Flow.
+	// Paths lists YAML files, or folders of them. At least one is required unless Flow is set.
 	Paths []string
 	// Flow is run in place of the files.
 	Flow *Flow
@@ -29,40 +29,38 @@ type Config struct {
 	Listen, Admin string
 	// Data is the folder for the data that must outlive the process; "" is DefaultData().
 	Data string
-	// Key is the file of the key that this process shares with others that run the same files on the
-	// same external broker. It is made if it is absent; "" for none.
+	// Key is the path of a key file that is shared by all processes that run the same files on the same external broker. It is
+	// optional. A missing file is created.
 	Key string
 	// Secrets is the folder of the secrets that workflows may use; "" for none.
 	Secrets string
 	// Env overrides values of the workflows' $env.
 	Env map[string]string
-	// JSON prints addresses as one JSON object a line instead of text.
+	// JSON prints each address as a line of JSON instead of text.
 	JSON bool
 	// DiscardRemoved discards the events of flows that the files no longer name, if they cannot be
 	// delivered within dispatch.drainOnDelete. Without it they are kept until the files name the flow
 	// again.
 	DiscardRemoved bool
-	// ShowPayloads: the page at the admin address shows the data of events.
+	// ShowPayloads lets the admin web page show the data of events.
 	ShowPayloads bool
-	// Drain is how long the events in flight may take when Run is told to stop.
+	// Drain is how long events in flight may take to finish at shutdown.
 	Drain time.Duration
-	// SlipKey is the file of the Ed25519 key that signs slips, made if it is
-	// absent; "" for none.
+	// SlipKey is the path of the Ed25519 key that signs routing slips. It is optional. A missing file is created.
 	SlipKey string
-	// Zone is where the process runs: LocalPods of it are preferred. "": none is.
+	// Zone, if set, is the zone that the process runs in. LocalPods in the same zone are preferred.
 	Zone    string
 	Clients Clients
-	// Guest: the process is another program's, so Run leaves its garbage collector alone.
+	// Guest is set when Sidestep is embedded in another program. Run then does not tune the garbage collector.
 	Guest bool
-	// Announce, if set, gets the addresses in place of Stdout.
+	// Announce, if set, is called with each flow's address instead of printing it to Stdout.
 	Announce func(manifest.Address)
-	// Stdout gets the addresses, once they are ready.
+	// Stdout is where the addresses of flows are printed once they accept events.
 	Stdout io.Writer
 	Logger *slog.Logger
 }
 
-// Clients are large, and so are handed in: a program compiles only the clients that it names. Each
-// may be nil.
+// Clients holds the optional clients. They are large, so a program passes in, and links, only the ones it needs. Each may be nil.
 type Clients struct {
 	Kafka    backends.Kafka
 	Buckets  func(ctx context.Context, url string) (claimcheck.Store, error)
@@ -71,12 +69,12 @@ type Clients struct {
 	Postgres runhistory.Postgres
 }
 
-// Flow is a flow that a caller runs privately, in place of files: it sends no traces.
+// Flow is a flow that the caller passes in directly, in place of files. Running it exports no traces.
 type Flow struct {
 	Set *manifest.Set
-	// Amend changes the table that was made of the Set, before it is used. uid is manifest.TableOptions.UID.
+	// Amend modifies the table built from Set before the table is applied. For uid, see manifest.TableOptions.UID.
 	Amend func(t *channel.Table, uid func(kind, namespace, name string) string) error
-	// Began is called once events are taken, with the address for them and the admin server's address.
+	// Began is called with the ingress and admin addresses once the process accepts events.
 	Began func(events, admin string)
 }
 

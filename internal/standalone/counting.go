@@ -6,29 +6,29 @@ import (
 	"time"
 )
 
-// The events of removals are counted under the reconciler's lock, which takes seconds on a busy backend. An edit does not
-// wait for that: else it would apply late, together with the next one, and events could not tell which step is which.
+// The events of removed channels are counted under the reconciler's lock, which takes seconds on a busy backend. Edits interrupt
+// the count. A delayed edit would merge with the next edit, and stored events could then not be matched to their steps.
 
-// countAtLeast is how often a count goes on to its end, however many edits come.
-const countAtLeast = time.Minute
+// fullCountInterval is how often a count is allowed to finish, however many edits arrive.
+const fullCountInterval = time.Minute
 
 // counting lets edits interrupt a count. The zero value is ready for use.
 type counting struct {
 	mu     sync.Mutex
-	edits  int // that wait for the reconciler's lock
+	edits  int // number of edits waiting for the reconciler's lock
 	cancel context.CancelFunc
-	since  time.Time // when the first of the interrupted counts began; zero if the last one has ended
+	since  time.Time // start of the first interrupted count; zero if the last count finished
 }
 
-// begin returns the context of a count. end reports whether the count went on to its end.
-func (c *counting) begin(ctx context.Context) (_ context.Context, end func() (whole bool)) {
+// begin starts a count and returns its context. end reports whether the count finished without interruption.
+func (c *counting) begin(ctx context.Context) (_ context.Context, end func() (complete bool)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ctx, cancel := context.WithCancel(ctx)
 	if c.since.IsZero() {
 		c.since = time.Now()
 	}
-	if time.Since(c.since) < countAtLeast {
+	if time.Since(c.since) < fullCountInterval {
 		if c.cancel = cancel; c.edits > 0 {
 			cancel()
 		}
@@ -36,16 +36,16 @@ func (c *counting) begin(ctx context.Context) (_ context.Context, end func() (wh
 	return ctx, func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		whole := ctx.Err() == nil
-		if c.cancel = nil; whole {
+		complete := ctx.Err() == nil
+		if c.cancel = nil; complete {
 			c.since = time.Time{}
 		}
 		cancel()
-		return whole
+		return complete
 	}
 }
 
-// lockForEdit takes the reconciler's lock, and interrupts a count that has it.
+// lockForEdit acquires the reconciler's lock, interrupting any count that holds it.
 func (c *counting) lockForEdit(lock *sync.Mutex) {
 	c.mu.Lock()
 	if c.edits++; c.cancel != nil {

@@ -7,8 +7,7 @@ import (
 	"path/filepath"
 )
 
-// lockData makes the folder and takes it for this process. Two processes that
-// write to one store would destroy it.
+// lockData creates the data folder and locks it. Two processes that write to the same store would corrupt it.
 func lockData(dir string) (unlock func(), err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("make data folder: %w", err)
@@ -23,7 +22,7 @@ func lockData(dir string) (unlock func(), err error) {
 	return unlock, nil
 }
 
-// lockFile makes a file and locks it. errLocked: it is locked already, by this process or another.
+// lockFile creates a file and locks it. It returns errLocked if this or another process already holds the lock.
 func lockFile(name string) (unlock func(), err error) {
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// With this variable set to a folder the test binary takes the folder, says so,
-// and holds it until its stdin ends.
+// holdFolder is an environment variable. If it names a folder, the test binary locks that folder, prints a confirmation, and
+// holds the lock until stdin is closed.
 const holdFolder = "SIDESTEP_TEST_HOLD_FOLDER"
 
 func hold(dir string) {
@@ -51,7 +51,7 @@ func TestDataFolderIsRefusedToASecondProcessUntilTheFirstIsDead(t *testing.T) {
 	if err := child.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	_ = child.Wait() // it was killed
+	_ = child.Wait() // fails because the child was killed
 	unlock, err := lockData(dir)
 	if err != nil {
 		t.Fatalf("the folder of a dead process: %v", err)
@@ -98,7 +98,7 @@ func TestDefaultDataFollowsTheBaseDirectorySpecification(t *testing.T) {
 	fallback := filepath.Join(home, ".local", "state", "sidestep")
 	for state, want := range map[string]string{
 		"":         fallback,
-		"relative": fallback, // the specification: to be ignored
+		"relative": fallback, // the XDG specification says to ignore a relative path
 		"/state":   "/state/sidestep",
 	} {
 		t.Setenv("XDG_STATE_HOME", state)

@@ -15,24 +15,24 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 )
 
-// Other clients of the broker can write to a state log, and an adopted copy goes into the state file, where a
-// mistake would fail every later start. So only entries that a process could have written are taken from it.
+// Other clients of the broker can write to a state log. An adopted copy is saved in the state file, where a bad entry would break
+// every later startup. Decoding therefore keeps only the entries that Sidestep itself could have written.
 
-// Limits of a copy, unpacked: enough for 100,000 channels. An object takes far more memory than its text.
+// Limits on a decompressed state copy, enough for 100,000 channels. A decoded object takes far more memory than its JSON.
 const (
 	maxCopyBytes   = 64 << 20
 	maxCopyObjects = 1 << 19
-	// maxCopyPartitions is the most partitions that the files can give a channel.
+	// maxCopyPartitions is the maximum number of partitions that a manifest can give a channel.
 	maxCopyPartitions = 256
 )
 
-// errNoCopy: a record of a state log is of no use to any release.
+// errNoCopy means that a record in a state log is not a valid state copy for any release.
 var errNoCopy = errors.New("it is no copy of a state")
 
 // groupName matches the names that backend.Group allows.
 var groupName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,128}$`)
 
-// decodeCopy returns the sound part of a copy.
+// decodeCopy decodes a copy of the state and drops its invalid entries.
 func decodeCopy(data []byte) (*stateCopy, error) {
 	text, err := unpack(data)
 	if err != nil {
@@ -41,7 +41,7 @@ func decodeCopy(data []byte) (*stateCopy, error) {
 	c := new(stateCopy)
 	err = json.Unmarshal(text, c)
 	switch {
-	case c.Version > stateVersion: // all else may look different
+	case c.Version > stateVersion: // checked before err: a newer format may fail to decode
 		return nil, fmt.Errorf("the copy of a state has version %d, this program knows %d", c.Version, stateVersion)
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", errNoCopy, err)
@@ -52,7 +52,7 @@ func decodeCopy(data []byte) (*stateCopy, error) {
 	return c, nil
 }
 
-// unpack reads to the end, where the checksum is.
+// unpack decompresses data. It reads to the end, so that gzip verifies the checksum.
 func unpack(data []byte) ([]byte, error) {
 	packed, err := gzip.NewReader(bytes.NewReader(data))
 	if err != nil {
@@ -65,11 +65,10 @@ func unpack(data []byte) ([]byte, error) {
 	return text, err
 }
 
-// dropDamaged removes and counts the entries that no process writes. Of two entries that contradict each other, the
-// first stays.
+// dropDamaged removes and counts the invalid entries. If two entries contradict each other, the first one wins.
 func (c *stateCopy) dropDamaged() {
 	before := c.entries()
-	type owner struct{ log, name string } // the log of leftovers counts as the channel that they are from
+	type owner struct{ log, name string } // for leftovers, log is the channel that they came from
 	owners, logs := make(map[string]owner), make(map[string]bool)
 	var sound []*channel.Channel
 	for _, ch := range c.Table.Channels {
@@ -108,7 +107,7 @@ func (c *stateCopy) dropDamaged() {
 	c.damaged = before - c.entries()
 }
 
-// isSound reports whether a log can have the name and the settings of a channel.
+// isSound reports whether the name and settings of c are valid for a log.
 func isSound(c *channel.Channel) bool {
 	if c == nil {
 		return false

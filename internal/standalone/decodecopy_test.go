@@ -35,8 +35,8 @@ spec:
 ---
 `
 
-// everyKind returns the files' table with a flow of every kind, and the copy of a state that also has the
-// leftovers of a subscription.
+// everyKind returns a builder for a table with a flow of every kind, and a matching state copy that also contains the leftovers
+// of a removed subscription.
 func everyKind(t testing.TB) (build func(uid func(kind, namespace, name string) string) (*channel.Table, error), c *stateCopy) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "flows.yaml")
@@ -93,8 +93,8 @@ func TestARecordWithAWrongChecksumOrTooManyObjectsIsNoCopy(t *testing.T) {
 	}
 }
 
-// Whatever a copy says, the process that goes on from it starts, serves all its flows, calls no address of the copy,
-// and can start again.
+// Whatever a state copy contains, the process that adopts it must start, serve all its flows, call no address from the copy, and
+// be able to restart.
 func FuzzAStartFromACopy(f *testing.F) {
 	build, c := everyKind(f)
 	f.Add(jsonOf(f, c))
@@ -117,7 +117,7 @@ func FuzzAStartFromACopy(f *testing.F) {
 				}
 				after(time.Second)
 			}
-			want, _ := build(uidKey) // it has not failed before
+			want, _ := build(uidKey) // build has already succeeded once
 			v := w.d.Hold()
 			defer v.Release()
 			for _, c := range want.Channels {

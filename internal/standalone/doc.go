@@ -8,50 +8,47 @@
 //	                                               | the removals
 //	                                               +--> LocalPods, routing: Replica.SetPods
 //
-// The engine, its servers and the order of their end come from internal/dispatcher/replica, the backends are opened
-// by internal/dispatcher/backends and payload stores by internal/dispatcher/payloadstores: a dispatcher of a cluster has the same.
+// The engine, its servers and their shutdown order come from internal/dispatcher/replica. Backends are opened by
+// internal/dispatcher/backends and payload stores by internal/dispatcher/payloadstores, just as on a cluster.
 //
-// A Flow that a caller gives is run in place of files: package replay does so for one event.
+// A caller can set Config.Flow to run a flow without files. Package replay uses this to run a single event.
 //
-// # The start
+// # Startup
 //
-// replica.Opening serves the admin address from the beginning, while the backends are opened,
-// the embedded server reads its log, and the first table is applied. Serve comes after.
+// replica.Opening serves the admin address throughout startup, while the backends are opened, the embedded server reads its log,
+// and the first table is applied. Replica.Serve then starts to accept events.
 //
 // # Removal
 //
-// An object that was removed from the files drains first. A channel stays for as long as an event may need it, so a
-// deleted flow goes as a whole. If events are left after dispatch.drainOnDelete, it is held until the files name it
-// again, somebody decides (held.go), or a start with Config.DiscardRemoved. A position that a living flow has lost
-// drains until it is empty. internal/dispatcher/remover decides, removal.go does it with internal/dispatcher/remover, and
-// the deadlines in state.json say which state each removal has.
-// Where only a subscription was removed, and its channel stays, its events are moved to a log of
-// their own: leftovers.go.
+// An object that was removed from the files drains first. A channel stays for as long as an event may need it, so the channels of
+// a flow are deleted together. If events remain after dispatch.drainOnDelete, the flow is held (stored, but not delivered) until
+// it is back in the files, an operator delivers or drops its events (held.go), or the process starts with Config.DiscardRemoved.
+// A position that was removed from a live flow drains until it is empty. internal/dispatcher/remover decides on each transition,
+// removal.go carries it out, and the deadlines in state.json encode the state of each removal. If a subscription is removed from
+// a channel that stays, its remaining events move to a log of their own (leftovers.go).
 //
 // # Goroutines
 //
-// Run starts and awaits the replica's goroutines, and: the reconciler that deletes drained
-// removals, with one for each subscription whose leftovers it moves, brokers that move logs, the
-// sweeper of payloads, and the watcher of the files.
+// Run starts and awaits the replica's goroutines, the reconciler (which deletes drained objects, and starts a goroutine for each
+// subscription whose leftovers it moves), the loop that moves logs between backends, the payload sweeper and the file watcher.
 //
 // # Decisions
 //
-//   - state.json has the UIDs, by kind, namespace and name. They name the groups, so an object that keeps its name
-//     keeps its position. A change is written there first, so no crash forgets the name of a group. One process at a
-//     time has --data, by a lock of the kernel.
-//   - The state has a copy beside the embedded server's log, which is of no use without it. On an external broker a
-//     copy without keys is in an ordered log, whose single reader shows whether the writer has ended. Others can
-//     write there, so only the sound entries of a copy are used.
-//   - Processes with a common key derive the same UIDs, and know nothing else of each other. Each process removes the
-//     logs and groups that its own files have lost, behind a fence, and makes again the logs and groups that its files
-//     still name (repair.go). A move between backends leaves a tombstone, which stops that (sharedmove.go).
-//   - Each edit is read at once, and only the newest is applied. Flows remember the versions between (unapplied.go).
-//   - An empty file changes nothing, because the shell empties it first in "kustomize build > flow.yaml". Paths are
-//     followed anew after each change: a mounted ConfigMap is a link to a link.
-//   - A start with another spec.ordering goes on with the old one, since a process that does not start delivers
-//     nothing.
-//   - A start has no time limit while it makes progress. After a kill the embedded server reads its whole log, about
-//     2 s for a million records, and cannot be interrupted.
-//   - A held channel drains until the year 9999, so an older program goes on delivering it. It keeps its backend open
-//     and its payloads.
+//   - state.json stores the UIDs by kind, namespace and name. Consumer groups are named by UID, so an object that keeps its name
+//     keeps its position in the log. Changes are written to the file first, so a crash cannot lose a group's name. A kernel file
+//     lock restricts --data to one process at a time.
+//   - A copy of the state is stored next to the embedded server's log, which is useless without it. On an external broker, a copy
+//     without keys is stored in an ordered log. Such a log has one reader at a time, which reveals whether the copy's owner still
+//     runs. Other clients can write to that log, so only valid entries are used.
+//   - Processes that share a key derive the same UIDs, and know nothing else of each other. Each process fences and deletes the
+//     logs and groups that were removed from its own files, and recreates any that its files still name (repair.go). A move
+//     between backends leaves a tombstone, so that the logs are not recreated on the old backend (sharedmove.go).
+//   - Each edit is read at once, and only the newest is applied. Flows remember the skipped versions (unapplied.go).
+//   - An empty file changes nothing, because the shell empties it first in "kustomize build > flow.yaml". Paths are resolved
+//     again after each change, because a mounted ConfigMap is a symlink to a symlink.
+//   - If spec.ordering has changed at startup, the old ordering is used: a process that refused to start would deliver nothing.
+//   - Startup has no time limit while it makes progress. After a kill the embedded server reads its whole log, which takes about
+//     2 s for a million records and cannot be interrupted.
+//   - A held channel is stored as draining until the year 9999, so an older release continues to deliver its events. The
+//     channel's backend stays open, and its payloads are not deleted.
 package standalone

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// applied waits until so many edits were applied.
+// applied waits until n edits have been applied.
 func (r *running) applied(n int) {
 	r.t.Helper()
 	await.For(r.t, "the edit to be applied", func() bool {
@@ -67,7 +67,7 @@ func TestStepsAreAddedChangedAndRemovedWhileItRuns(t *testing.T) {
 	await.For(t, "the address that is new", func() bool { return r.stdout.String() == want })
 }
 
-// The events are in the channel of a step that waits; then its Sequence goes.
+// A Sequence is removed while its events are queued at a stalled step.
 func TestRemovedSequenceLosesNoStoredEvent(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"Always", "Never"} {
@@ -107,7 +107,7 @@ func TestRemovedSequenceLosesNoStoredEvent(t *testing.T) {
 	}
 }
 
-// The file was removed while nobody watched.
+// The file is removed while no process is running.
 func TestSequenceRemovedBetweenTwoRunsIsDrainedByTheSecond(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -158,7 +158,7 @@ func TestBrokenEditKeepsTheTableAndSaysWhatIsWrong(t *testing.T) {
 	s.wantDelivered("b", "2")
 }
 
-// As soon as an address is printed, and at whatever moment before.
+// An edit must be detected even if it is made just as the first address is printed, or earlier.
 func TestEditMadeAtTheStartIsSeen(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -172,7 +172,7 @@ func TestEditMadeAtTheStartIsSeen(t *testing.T) {
 	s.wantDelivered("b", "1")
 }
 
-// Somebody else writes into the folder all the time.
+// Another program constantly writes to an unrelated file in the watched folder.
 func TestOtherFilesInTheFolderDoNotHoldUpAnEdit(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -274,7 +274,7 @@ func TestAFileThatIsEmptyForAMomentChangesNothing(t *testing.T) {
 	a := s.step("a")
 	flow := sequenceYAML("seq", "Never", a)
 	s.write("a.yaml", flow)
-	s.write("empty.yaml", "") // always was
+	s.write("empty.yaml", "") // a file that was always empty does not block edits
 	release := s.stall("a")
 	r := s.start()
 	r.accept("/default/seq-kn-sequence-0", "1")
@@ -295,7 +295,7 @@ func TestAFileThatIsEmptyForAMomentChangesNothing(t *testing.T) {
 	release()
 	s.wantDelivered("a", "1", "meanwhile0", "meanwhile1")
 
-	// A comment is no accident.
+	// A file with only a comment was emptied on purpose, so the edit is applied.
 	s.write("a.yaml", "# nothing for now\n")
 	r.applied(2)
 	if got := r.post("/default/seq-kn-sequence-0", "late"); got != http.StatusNotFound {

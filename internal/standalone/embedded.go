@@ -19,14 +19,13 @@ import (
 // storeFolder is where the embedded server keeps its files, under --data.
 const storeFolder = "jetstream"
 
-// embeddedAckWait is how long the records that were in flight wait after a restart. Nothing but
-// this process has to keep up with it.
+// embeddedAckWait is how long in-flight records wait for redelivery after a restart. It can be short, because this process is the
+// server's only client.
 const embeddedAckWait = 5 * time.Second
 
-// openEmbedded starts the embedded server, with its files under a folder, and connects
-// to it. The time that a backend has to open is for servers elsewhere, which answer or do
-// not; this one answers once it has read its log. So only the end of life, the process's,
-// ends it.
+// openEmbedded returns a function that starts the embedded server, with its files under data, and connects to it. The usual
+// timeout for opening a backend does not apply, because the server answers only after it has read its whole log. Only life, the
+// context of the process, cancels the wait.
 func openEmbedded(life context.Context, data string, p *progress) backends.Open {
 	return func(ctx context.Context, s backends.Spec, logger *slog.Logger) (backend.Backend, error) {
 		unlock, err := lockStore(ctx, data)
@@ -58,7 +57,7 @@ func openEmbedded(life context.Context, data string, p *progress) backends.Open 
 	}
 }
 
-// lacksEmbeddedFiles reports whether the state has a log in the embedded server, and the server's folder is gone.
+// lacksEmbeddedFiles reports whether the state lists a log on the embedded server although the server's folder is missing.
 func (s *state) lacksEmbeddedFiles() bool {
 	for _, place := range s.Places {
 		if s.Brokers[place.Home].Kind == manifest.BackendEmbedded {
@@ -69,8 +68,8 @@ func (s *state) lacksEmbeddedFiles() bool {
 	return false
 }
 
-// lockStore waits until no other server has the files under a data folder. The former server may still be closing
-// them, if the backend was changed and changed back.
+// lockStore locks the embedded server's files, waiting if necessary. The previous server may still be closing them, if the
+// backend was changed and changed back.
 func lockStore(ctx context.Context, data string) (unlock func(), err error) {
 	for {
 		if unlock, err = lockFile(filepath.Join(data, storeFolder+".lock")); !errors.Is(err, errLocked) {
@@ -82,12 +81,12 @@ func lockStore(ctx context.Context, data string) (unlock func(), err error) {
 	}
 }
 
-// connectEmbedded goes on trying while the server is too slow to answer in time.
+// connectEmbedded connects to the embedded server, and retries after each timeout.
 func connectEmbedded(life context.Context, server *natsbackend.Server, s *backends.Spec, logger *slog.Logger) (*natsbackend.Backend, error) {
 	for {
 		b, err := natsbackend.Connect(life, natsbackend.Config{
 			Server: server, Replicas: 1, Memory: s.NATS.Memory, AckWait: embeddedAckWait, Logger: logger,
-			// Where each write is synced, a group is on the disk long before its first record.
+			// With SyncAlways, groups are created up front, so they are on disk long before their first record.
 			LateGroups: !s.NATS.SyncAlways,
 		})
 		if err == nil || life.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
@@ -97,9 +96,9 @@ func connectEmbedded(life context.Context, server *natsbackend.Server, s *backen
 	}
 }
 
-// headStart returns channel.Config.HeadStart. Only this process reads the embedded store, and a
-// head start is worth while where the store syncs each write. c is the configuration at the start:
-// another one would need a restart of the store.
+// headStart returns channel.Config.HeadStart, which lets a chain start while its record is still being written. That is safe on
+// the embedded store, which only this process reads, and pays off if the store syncs each write. c is the configuration at
+// startup, because changing the sync mode needs a restart.
 func (b *brokers) headStart(c *manifest.Config) func(log string) bool {
 	embedded := backends.SpecOf(c, manifest.BackendEmbedded).ID()
 	if !c.NATS.SyncAlways {
@@ -118,7 +117,7 @@ func (b *brokers) headStart(c *manifest.Config) func(log string) bool {
 type embedded struct {
 	*natsbackend.Backend
 	server *natsbackend.Server
-	unlock func() // of the server's files
+	unlock func() // releases the lock on the server's files
 	logger *slog.Logger
 }
 
@@ -131,7 +130,7 @@ func (e *embedded) Close(ctx context.Context) error {
 	return err
 }
 
-// closeServer stops the server. Its files stay locked until it has closed them, also if ctx ends first.
+// closeServer stops the server. Its files stay locked until it has closed them, even if ctx ends first.
 func (e *embedded) closeServer(ctx context.Context) error {
 	closed := make(chan error, 1)
 	go func() {

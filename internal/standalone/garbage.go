@@ -9,29 +9,28 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// startPercent is the garbage collector's target (GOGC) during a start.
+// startPercent is the garbage collector's target (GOGC) during startup.
 const startPercent = 50
 
-// trimAfter is when the extra memory of a start is no longer needed: by then all subscriptions are open.
+// trimAfter is how long after startup unused memory is released. By then all subscriptions are open.
 const trimAfter = 10 * time.Second
 
-// starting are the processes that start; in tests there are several in one.
+// starting counts the calls of Run that are starting up, and saves the usual GOGC. Tests start several at once.
 var starting struct {
 	sync.Mutex
 	n, usual int
 }
 
-// collectOften makes the garbage collector run more often until started is called. A start with
-// thousands of channels makes four times as much garbage as it keeps, scattered among the objects
-// that it keeps: with the usual target a tenth of the heap are holes, which cannot be given back
-// and are not needed for the little that an idle process allocates. It takes more processor time,
-// of which a start has enough: it waits for the disk.
+// collectOften makes the garbage collector run more often until started is called. Starting thousands of channels creates four
+// times as much garbage as live data, scattered among the live objects. With the usual target, a tenth of the heap ends up as
+// holes, which cannot be returned to the OS and which an idle process never fills. The extra CPU time is affordable, because
+// startup mostly waits for the disk.
 func collectOften() (started func()) {
 	starting.Lock()
 	defer starting.Unlock()
 	if starting.n++; starting.n == 1 {
 		starting.usual = debug.SetGCPercent(startPercent)
-		if starting.usual < startPercent { // as the user wants: more often still, or never
+		if starting.usual < startPercent { // respect a GOGC that is even lower, or off
 			debug.SetGCPercent(starting.usual)
 		}
 	}
@@ -44,8 +43,8 @@ func collectOften() (started func()) {
 	})
 }
 
-// trim gives back to the system, once, the memory that a start with thousands of
-// channels took and an idle process would keep for minutes.
+// trim returns unused memory to the OS once. Starting thousands of channels takes a lot of memory, which an idle process would
+// otherwise keep for minutes.
 func trim(ctx context.Context) {
 	if sleep.For(ctx, trimAfter) {
 		debug.FreeOSMemory()

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// percent is GOGC as it is now.
+// percent returns the current GOGC.
 func percent() int {
 	now := debug.SetGCPercent(-1)
 	debug.SetGCPercent(now)
@@ -17,14 +17,14 @@ func TestAStartLeavesTheCollectorAsItWas(t *testing.T) {
 		restore := debug.SetGCPercent(usual)
 		one, two := collectOften(), collectOften()
 		want := startPercent
-		if usual < startPercent { // also "never"
+		if usual < startPercent { // includes GOGC=off
 			want = usual
 		}
 		if got := percent(); got != want {
 			t.Errorf("GOGC is %d during a start, want %d", got, want)
 		}
 		one()
-		one() // again is nothing
+		one() // a second call has no effect
 		if got := percent(); got != want {
 			t.Errorf("GOGC is %d while another starts, want %d", got, want)
 		}

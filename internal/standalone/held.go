@@ -19,28 +19,26 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
-// Events that could not be delivered to a removed channel or subscription, within
-// dispatch.drainOnDelete, are held: their logs and groups stay, and nobody works from them. An
-// object that is named again goes on from there.
+// forever is the deadline that marks a removed channel or subscription as held. An object is held if it still has events after
+// dispatch.drainOnDelete: its logs and groups stay, but nothing reads them. Delivery resumes if it returns to the files.
 //
-// In the state file a held channel drains until forever. A program that does not know of this goes
-// on delivering its events, rather than losing them.
+// An older release takes forever for an ordinary drain deadline, so it delivers the events rather than losing them.
 var forever = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// heldPoll is how often held events are counted anew. Only other processes on the same broker, or
-// its retention, can have changed their number.
+// heldPoll is how often the events of held channels are recounted. Only other processes on the same broker, or the broker's
+// retention, can change their number.
 const heldPoll = time.Minute
 
-// recountLimit bounds the count for a listing, which holds up edits.
-const recountLimit = 2 * time.Second
+// recountTimeout limits how long Removed counts events, because counting blocks edits.
+const recountTimeout = 2 * time.Second
 
 // isHeld reports whether a channel ("namespace/name") or subscription (by UID) is held.
 func (s *state) isHeld(key string) bool { return s.Deadlines[key].Equal(forever) }
 
-// served returns t with the channels and subscriptions that are held in Table.Held. The engine does not run them: an
-// idle subscription costs it memory.
+// served returns the table for the engine: a copy of t in which held channels and subscriptions are moved to Table.Held. The
+// engine does not run those, because even an idle subscription costs memory.
 func (s *state) served(t *channel.Table) *channel.Table {
-	leftovers := make(map[string][]*channel.Channel) // by the channel that they are from
+	leftovers := make(map[string][]*channel.Channel) // keyed by the original channel
 	for _, c := range t.Channels {
 		if from, is := leftoversFrom(c); is {
 			leftovers[from] = append(leftovers[from], c)
@@ -67,7 +65,7 @@ func (s *state) served(t *channel.Table) *channel.Table {
 	return out
 }
 
-// heldOf returns a copy of c with copies of the subscriptions that served lacks.
+// heldOf returns a copy of c that contains only the subscriptions missing from served. They are copied, too.
 func heldOf(c, served *channel.Channel) *channel.Channel {
 	held := *c
 	held.Subscriptions = nil
@@ -79,8 +77,8 @@ func heldOf(c, served *channel.Channel) *channel.Channel {
 	return &held
 }
 
-// servedOf returns c without the subscriptions that are held, and without an ordered channel's
-// subscriptions whose leftovers are older and come first.
+// servedOf returns c without its held subscriptions. On an ordered channel it also omits a subscription that has older events in
+// a leftovers log, because those must be delivered first.
 func (s *state) servedOf(c *channel.Channel, leftovers []*channel.Channel) *channel.Channel {
 	waits := func(sub *channel.Subscription) bool {
 		return s.isHeld(sub.UID) || c.Ordered && slices.ContainsFunc(leftovers, func(a *channel.Channel) bool {
@@ -103,20 +101,20 @@ const (
 	subscriptionRemoved = "subscription-removed"
 )
 
-// tally counts the events that removals have left. The reconciler's lock guards it.
+// tally counts the events that remain in removed channels and subscriptions. The reconciler's lock guards it.
 type tally struct {
-	of    map[string]*counted // by removal.key
+	of    map[string]*counted // keyed by removal.key
 	gauge *prometheus.GaugeVec
 }
 
 type counted struct {
 	events int64
-	state  remover.State // of the removal at that time
-	next   time.Time     // when they are to be counted anew
-	told   bool
-	// foreign are groups of other processes in its log, whose events count too. A deletion that they stop finds them.
+	state  remover.State // the removal's state when the events were counted
+	next   time.Time     // when to count again
+	logged bool
+	// foreign lists other processes' groups in the log, whose events count too. They are found when they block a deletion.
 	foreign []string
-	// inner more events were in inner flows when these were last searched.
+	// inner is the number of additional events that the last search found in inner flows.
 	inner    int64
 	searched time.Time
 }
@@ -145,7 +143,7 @@ func (t *tally) count(r removal, events int64) {
 	known.events, known.next = events, time.Now().Add(heldPoll)
 }
 
-// recount has the events of a removal counted at the next look, with those of further groups.
+// recount makes the next poll count r's events again, including the events of the given foreign groups.
 func (t *tally) recount(r removal, foreign []string) {
 	if known := t.of[r.key()]; known != nil {
 		known.next, known.foreign = time.Time{}, append(known.foreign, slices.DeleteFunc(foreign, func(uid string) bool {
@@ -168,8 +166,7 @@ func (t *tally) events(r removal) int64 {
 	return 0
 }
 
-// report sets the gauge, and logs once for each flow how many events its removals have left. It
-// forgets removals that have ended.
+// report sets the gauge, and logs once for each removed flow how many events remain. It forgets finished removals.
 func (t *tally) report(removals []removal, logger *slog.Logger) {
 	type line struct {
 		flow string
@@ -191,10 +188,10 @@ func (t *tally) report(removals []removal, logger *slog.Logger) {
 		if l.held {
 			sums[r.reason()] += n
 		}
-		if known.told || n == 0 || !l.held && !r.until.Before(untilDelivered) {
+		if known.logged || n == 0 || !l.held && !r.until.Before(untilDelivered) {
 			continue
 		}
-		known.told = true
+		known.logged = true
 		if events[l] == 0 {
 			lines = append(lines, l)
 		}
@@ -222,7 +219,7 @@ func (r removal) reason() string {
 	return channelRemoved
 }
 
-// flow returns the name under which the files declared the object that r is about.
+// flow returns the kind and name under which the files declared the removed object.
 func (r removal) flow() string {
 	kind, name := adminapi.FlowOfRemoved(r.channel.Name)
 	if slices.ContainsFunc(r.channel.Subscriptions, func(s *channel.Subscription) bool { return s.Workflow != nil }) {
@@ -234,12 +231,12 @@ func (r removal) flow() string {
 	return kind + " " + r.channel.Namespace + "/" + name
 }
 
-// Removed implements adminapi.Holder. It counts anew, as other processes may have delivered events or added some; while
-// the backend is away it tells the last count.
+// Removed implements adminapi.Holder. It recounts the events, as other processes may have delivered or added some. While the
+// backend is unavailable it returns the last count.
 func (l *reconciler) Removed(ctx context.Context) (all []adminapi.Removed, _ error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, recountLimit)
+	ctx, cancel := context.WithTimeout(ctx, recountTimeout)
 	defer cancel()
 	sides := sync.OnceValues(func() ([]string, error) { return sideLogs(ctx, l.backend) })
 	var names []string
@@ -266,10 +263,10 @@ func (l *reconciler) Removed(ctx context.Context) (all []adminapi.Removed, _ err
 	return all, nil
 }
 
-// mostRead limits the records that a listing reads to tell the events of a flow apart.
-const mostRead = 1000
+// maxRead is the maximum number of records that eventsOf reads to count a flow's distinct events.
+const maxRead = 1000
 
-// eventsOf counts the events that the held removals of one flow have. If it cannot read their records, it counts these.
+// eventsOf counts the distinct events of one held flow. If it cannot read the records, it returns the number of records.
 func (l *reconciler) eventsOf(ctx context.Context, held []removal) int64 {
 	var stored, inner int64
 	var groups []records.Group
@@ -282,7 +279,7 @@ func (l *reconciler) eventsOf(ctx context.Context, held []removal) int64 {
 		}
 	}
 	events, isMoving := make(remover.Events), func(r removal) bool { return r.sub != nil }
-	if stored > mostRead || slices.ContainsFunc(held, isMoving) || stored > 0 && events.AddStored(ctx, l.backend, groups) != nil {
+	if stored > maxRead || slices.ContainsFunc(held, isMoving) || stored > 0 && events.AddStored(ctx, l.backend, groups) != nil {
 		return stored + inner
 	}
 	for _, r := range held {
@@ -290,7 +287,7 @@ func (l *reconciler) eventsOf(ctx context.Context, held []removal) int64 {
 			return stored + inner
 		}
 	}
-	return cmp.Or(int64(len(events)), stored) // whatever keeps a flow held has to be listed
+	return cmp.Or(int64(len(events)), stored) // a flow with any stored record must be listed, so avoid 0
 }
 
 // Decide implements adminapi.Holder.
@@ -302,7 +299,7 @@ func (l *reconciler) Decide(ctx context.Context, flow string, deliver bool) erro
 	return l.redriveReturned(ctx, delivered)
 }
 
-// decide returns the removals that are served again.
+// decide drops the events of a held flow, or resumes their delivery. It returns the removals that were resumed.
 func (l *reconciler) decide(ctx context.Context, flow string, deliver bool) ([]removal, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -343,7 +340,7 @@ func (l *reconciler) decide(ctx context.Context, flow string, deliver bool) ([]r
 	return held, err
 }
 
-// drop deletes the held removals of a flow with their events.
+// drop deletes the held channels and subscriptions of a flow, along with their events.
 func (l *reconciler) drop(ctx context.Context, flow string, held []removal) error {
 	stay, err := l.remove(ctx, held, func(removal) bool { return true })
 	if err != nil {

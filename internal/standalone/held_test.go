@@ -16,13 +16,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// keptNow are the records that the metric tells of, for a reason.
+// keptNow returns the value of sidestep_removed_records_kept for reason.
 func (w *world) keptNow(reason string) float64 {
 	w.t.Helper()
 	return gaugeOf(w.t, w.l.tally.gauge, reason)
 }
 
-// restart has the process be another one, which knows what is in the file.
+// restart simulates a restart, after which the reconciler knows only what is in the state file.
 func (w *world) restart() {
 	w.t.Helper()
 	w.l.mu.Lock()
@@ -35,8 +35,8 @@ func (w *world) restart() {
 	w.late.end()
 }
 
-// A flow whose step is away, and that the files no longer name: another file was given, or
-// it is gone for a while.
+// A flow disappears from the files while its step is down, for example because the wrong file was given or a file is temporarily
+// missing.
 func TestWhatCannotBeDeliveredToARemovedFlowIsKeptUntilItIsNamedAgain(t *testing.T) {
 	t.Parallel()
 	for _, restart := range []bool{false, true} {
@@ -84,7 +84,7 @@ func TestWhatCannotBeDeliveredToARemovedFlowIsKeptUntilItIsNamedAgain(t *testing
 				}
 				asked, called := w.backend.Calls(faultbackend.Lag), w.called("http://s0")
 				after(10 * time.Minute)
-				if n := w.backend.Calls(faultbackend.Lag) - asked; n > 100 { // 10 looks at a few logs each
+				if n := w.backend.Calls(faultbackend.Lag) - asked; n > 100 { // 10 polls of a few logs each
 					t.Errorf("what is kept was asked for %d times in 10 minutes", n)
 				}
 				if w.called("http://s0") != called {
@@ -135,7 +135,7 @@ func TestWhatIsKeptIsDiscardedWhenThatIsAskedFor(t *testing.T) {
 	})
 }
 
-// branches is a channel with a subscription for each name.
+// branches returns a channel with a subscription for each name.
 func branches(ordered bool, names ...string) *channel.Channel {
 	c := &channel.Channel{Namespace: "ns", Name: "fan", Ordered: ordered}
 	for _, n := range names {
@@ -146,7 +146,7 @@ func branches(ordered bool, names ...string) *channel.Channel {
 	return c
 }
 
-// ids has a step keep the ids of what it takes.
+// ids installs a step at url that records the IDs of the events it receives.
 func (w *world) ids(url string) *[]string {
 	ids := new([]string)
 	w.step(url, func(r *egress.Request) egress.Result {
@@ -158,8 +158,7 @@ func (w *world) ids(url string) *[]string {
 	return ids
 }
 
-// The channel goes on, and its log must not keep every event from then on for a
-// subscription that is not there any more.
+// The channel stays in use, so its log must not retain every new event for the removed subscription.
 func TestARemovedSubscriptionOfAChannelThatStaysHasItsEventsSetAside(t *testing.T) {
 	t.Parallel()
 	for _, ordered := range []bool{false, true} {
@@ -216,7 +215,7 @@ func TestARemovedSubscriptionOfAChannelThatStaysHasItsEventsSetAside(t *testing.
 	}
 }
 
-// It is named again while its events are on their way.
+// The subscription is added again while its events are being moved to the leftovers log.
 func TestASubscriptionThatIsBackEarlyLosesNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -248,7 +247,7 @@ func TestASubscriptionThatIsBackEarlyLosesNothing(t *testing.T) {
 	})
 }
 
-// Two files have a subscription of one name, on a channel of their own each.
+// Two files declare subscriptions with the same name on different channels.
 func TestASubscriptionOfTheSameNameElsewhereIsAnotherOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -287,8 +286,8 @@ func TestASubscriptionOfTheSameNameElsewhereIsAnotherOne(t *testing.T) {
 	})
 }
 
-// The engine sets events aside that wait, or failed for good. They are left of a removal
-// like all others, and go where its other events go.
+// The engine stores waiting events and dead letters in side logs. When their subscription is removed, they must be counted and
+// moved like its other events.
 func TestWhatTheEngineHasSetAsideIsKeptWithTheRest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -297,7 +296,7 @@ func TestWhatTheEngineHasSetAsideIsKeptWithTheRest(t *testing.T) {
 		first := time.Now()
 		letter := func(log, uid string) string {
 			t.Helper()
-			name := backend.SideLog(log, uid, "dead-letters") // which are read by nobody
+			name := backend.SideLog(log, uid, "dead-letters") // a side log that has no reader
 			_, err := w.backend.EnsureLog(t.Context(), backend.Log{Name: name})
 			err = errors.Join(err, w.backend.EnsureGroup(t.Context(), name, backend.Group{Name: uid}),
 				w.backend.Publish(t.Context(), name, &backend.Record{Data: []byte("letter")}))
@@ -389,7 +388,7 @@ func TestSomebodyDecidesAboutEventsOfARemovedFlow(t *testing.T) {
 	}
 }
 
-// adopt goes on as a process does that has nothing but the broker's copy of the state.
+// adopt simulates a process that starts with nothing but the broker's copy of the state.
 func (w *world) adopt() {
 	w.l.mu.Lock()
 	defer w.l.mu.Unlock()
@@ -410,7 +409,7 @@ func TestEventsOfASubscriptionThatWasRemovedWithTheDataFolderWaitForIt(t *testin
 		if err != nil || len(all) != 1 || all[0].Events != 1 {
 			t.Fatalf("%+v wait, %v", all, err)
 		}
-		// The copy has no addresses.
+		// Delivery must be refused, because the state copy has no step addresses.
 		if err := w.l.Decide(t.Context(), all[0].Name, true); err == nil || !strings.Contains(err.Error(), "in the files again") {
 			t.Errorf("deliver: %v", err)
 		}

@@ -78,7 +78,7 @@ func TestAHeldRunIsFoundAndStaysCancelledWhenItsStepReturns(t *testing.T) {
 	}
 }
 
-// A journal also has marks, and parts that have gone on.
+// A join's journal also contains markers and parts that were already joined. Neither counts as an event.
 func TestOnlyWaitingPartsCountAsEventsOfARemovedFlow(t *testing.T) {
 	t.Parallel()
 	for name, waiting := range map[string]int64{"one waits": 1, "none waits": 0} {
@@ -102,7 +102,7 @@ func TestOnlyWaitingPartsCountAsEventsOfARemovedFlow(t *testing.T) {
 					t.Fatalf("%d waits have ended: %v", n, err)
 				}
 				after(time.Second)
-				w.mustApply(flow(true)) // so that nobody trims the journal
+				w.mustApply(flow(true)) // keeps the journal from being trimmed
 				w.mustApply()
 				after(drainTime + 10*time.Second)
 				if n := w.keptNow(channelRemoved); n != float64(waiting) || w.exists("ns/c0", "u0") != (waiting > 0) {

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// awaitWhy waits until the event "1" is said to be at one place, with some words.
+// awaitWhy waits until the admin API reports one location for the event "1", with a description that contains want.
 func awaitWhy(t *testing.T, api *adminapi.Client, want string) {
 	t.Helper()
 	await.For(t, "why to say "+want, func() error {

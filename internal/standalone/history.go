@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// openHistory prepares the database of runs. Its file is made when the first run is recorded.
+// openHistory prepares the run history database. Its file is created when the first run is recorded.
 func (p *process) openHistory(undo *closers) {
 	p.history = &runhistory.Keeper{Postgres: p.Clients.Postgres, Logger: p.Logger}
 	if p.Clients.SQLite != nil {

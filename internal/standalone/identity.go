@@ -12,17 +12,17 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// identify gives each subscription that is wanted the UID of its position. A removed subscription keeps
-// its UID for as long as it has events. An object of the same name on another channel is a different
-// subscription, and so is an object that is back when its leftovers are in a log of their own.
+// identify assigns each subscription in want its UID, which names its consumer group. A removed subscription keeps its UID for as
+// long as it has events. A subscription of the same name on another channel gets a different UID. So does a subscription that is
+// added again after its remaining events were moved to a leftovers log.
 //
 //	a.yaml: subscription s of channel c   UID 1, and 3 events
 //	b.yaml: subscription s of channel d   UID 2
 //	a.yaml again                          UID 1, and the 3 events
 func (s *state) identify(want *channel.Table) *channel.Table {
 	known, wanted := byLog(&s.Table), byLog(want)
-	taken := make(map[string]string) // channels that are no longer wanted, by the UIDs in them
-	held := make(map[string]string)  // wanted channels, by the UIDs of their held subscriptions
+	taken := make(map[string]string) // subscription UID -> its channel, for channels that are not in want
+	held := make(map[string]string)  // UID of a held subscription -> its channel, for channels in want
 	for _, c := range s.Table.Channels {
 		log := c.Log().Name
 		for _, sub := range c.Subscriptions {
@@ -52,8 +52,8 @@ func (s *state) identify(want *channel.Table) *channel.Table {
 	return out
 }
 
-// position returns the UID of a subscription on the log of c: its UID in was, the previous version
-// of c, or else its own, unless that is taken, or held on another channel.
+// position returns the UID that sub uses on c's log. It prefers the UID from was, the previous version of c, and then sub.UID. If
+// sub.UID is in taken or held, it generates a new UID.
 func (s *state) position(was, c *channel.Channel, sub *channel.Subscription, taken, held map[string]string) string {
 	if was != nil {
 		for _, old := range was.Subscriptions {
@@ -82,7 +82,7 @@ func kindIn(c *channel.Channel) string {
 
 func uidKey(kind, namespace, name string) string { return kind + "/" + namespace + "/" + name }
 
-// newUID makes an object's UID. Processes that share a key make the same.
+// newUID generates a UID for an object. Processes that share a signing key derive the same UID.
 func (s *state) newUID(key string) string {
 	if s.shared == nil {
 		return uuid.NewString()

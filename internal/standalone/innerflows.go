@@ -11,10 +11,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
-// A deleted flow also drains, and is held, for the events that it has handed to inner flows. One that returns while the flow is
-// held becomes a dead letter of the inner flow, and goes on counting.
+// Events that a deleted flow has handed to inner flows also keep it draining, and later held. An event that returns while the
+// flow is held becomes a dead letter of the inner flow, and still counts as an event of the deleted flow.
 
-// innerPoll is how often the inner flows of a draining flow are searched while they have some of its events.
+// innerPoll is how often inner flows are searched again for the outstanding events of a draining flow.
 const innerPoll = 2 * time.Second
 
 // callsFlows reports whether r is a whole channel with a step that awaits an inner flow.
@@ -22,7 +22,7 @@ func (r removal) callsFlows() bool {
 	return r.sub == nil && slices.ContainsFunc(r.channel.Subscriptions, func(s *channel.Subscription) bool { return s.Calls != "" })
 }
 
-// awaitsInnerFlows reports whether a removal, which was just counted, has events in inner flows.
+// awaitsInnerFlows reports whether r has events in inner flows. r must already be in the tally.
 func (l *reconciler) awaitsInnerFlows(ctx context.Context, r removal) (bool, error) {
 	known, pause := l.tally.of[r.key()], innerPoll
 	if r.state() == remover.Held {
@@ -38,7 +38,7 @@ func (l *reconciler) awaitsInnerFlows(ctx context.Context, r removal) (bool, err
 	return known.inner > 0, nil
 }
 
-// redriveReturned sends on the events that could not return to some removals while these were held.
+// redriveReturned redrives the events that could not return from inner flows because the given removals were held.
 func (l *reconciler) redriveReturned(ctx context.Context, removals []removal) error {
 	if removals = slices.DeleteFunc(removals, func(r removal) bool { return !r.callsFlows() }); len(removals) == 0 {
 		return nil

@@ -66,7 +66,7 @@ func TestADeletedFlowIsHeldForItsEventInAnInnerFlow(t *testing.T) {
 	}
 }
 
-// An event is stored for its next step before its record is settled, and its flow may be held in between.
+// An event is stored for its next step before its old record is acked. If its flow is held in between, both records remain.
 func TestAHeldEventWithTwoRecordsCountsOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -74,7 +74,7 @@ func TestAHeldEventWithTwoRecordsCountsOnce(t *testing.T) {
 		w.step("http://s0", slow(time.Hour))
 		w.mustApply(channels...)
 		w.publish("greet-kn-sequence-0", "e")
-		w.publish("greet-kn-sequence-0", "e") // another event of the same name
+		w.publish("greet-kn-sequence-0", "e") // a different event with the same ID
 		w.mustApply()
 		after(drainTime + time.Second)
 		for rec, err := range records.OfGroup(t.Context(), w.late, "ns/greet-kn-sequence-0", "u0", backend.Position{}) {

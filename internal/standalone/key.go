@@ -12,13 +12,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 )
 
-// sharedKeys returns the keys in the file that several processes share: one key, in base64url
-// without padding as in the Secret of a cluster, or more since it was replaced. The file is made
-// unless it exists: if several processes try, one succeeds.
+// sharedKeys reads the key file that several processes share. The file holds one key in unpadded base64url, like the Secret on a
+// cluster, or several keys after a rotation. A missing file is created; if processes race to create it, one wins.
 func sharedKeys(file string) ([]signing.Key, error) {
 	keys, err := signing.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		if err = makeKey(file); err == nil {
+		if err = createKey(file); err == nil {
 			keys, err = signing.ReadFile(file)
 		}
 	}
@@ -34,8 +33,8 @@ func newKey() []byte {
 	return key
 }
 
-// makeKey writes the file in one step, unless it is there by then.
-func makeKey(file string) error {
+// createKey atomically creates the key file, unless it already exists.
+func createKey(file string) error {
 	f, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".*")
 	if err != nil {
 		return err
@@ -51,8 +50,8 @@ func makeKey(file string) error {
 	return err
 }
 
-// ReplaceKey replaces the key that signs in the folder data, whose process must not run. Stored
-// records stay readable; links to payloads that it has signed are refused if it has leaked.
+// ReplaceKey replaces the signing key in the folder data, which no process may be using. Stored records stay readable. If leaked
+// is set, payload links that were signed with the old key are refused.
 func ReplaceKey(data string, leaked bool) (err error) {
 	if data == "" {
 		if data, err = DefaultData(); err != nil {
@@ -71,8 +70,8 @@ func ReplaceKey(data string, leaked bool) (err error) {
 	return p.state.replaceKey(newKey(), leaked, time.Now())
 }
 
-// NextKey adds a key to a file that processes have in common. They accept it from then on, at the
-// latest after signing.Poll, and sign with it once ReplaceSharedKey was called.
+// NextKey adds a new key to a shared key file. Running processes accept the key within signing.Poll, and start to sign with it
+// after ReplaceSharedKey.
 func NextKey(file string) error {
 	keys, err := signing.ReadFile(file)
 	if err != nil {
@@ -81,7 +80,7 @@ func NextKey(file string) error {
 	named := false
 	for _, k := range keys {
 		if k.Role == signing.Next {
-			return nil // it was called off before it was replaced
+			return nil // an interrupted rotation has already added the next key
 		}
 		named = named || k.Role == signing.Names
 	}

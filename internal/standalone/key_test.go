@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Two processes with the same files share the groups of a broker: each event is
-// delivered by one of them, and all by the one that is left.
+// Two processes with the same files share the consumer groups on a broker. Each event is delivered by one of them. When one
+// process stops, the other delivers everything.
 func TestProcessesWithAKeyInCommonShareABroker(t *testing.T) {
 	t.Parallel()
 	n := startServer(t, server.Options{})
@@ -82,7 +82,7 @@ func TestAKeyIsMadeOnce(t *testing.T) {
 	}
 }
 
-// largeFlow is a flow in front of a step that is ill, and an event whose payload is in the store.
+// largeFlow starts a flow whose step fails. send posts an event that is large enough to go to the payload store.
 func largeFlow(t *testing.T, edit ...func(*Config)) (s *site, w *ward, r *running, send func(*running, string)) {
 	t.Helper()
 	s, w = newSite(t), newWard(t)
@@ -122,7 +122,7 @@ func TestWhatIsStoredOutlivesTheKeyThatHasSignedIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	was := mustOpen(t, s.data)
-	for range 2 { // once more than it takes
+	for range 2 { // a second replacement must do no harm
 		if err := ReplaceKey(s.data, true); err != nil {
 			t.Fatal(err)
 		}

@@ -17,9 +17,9 @@ func groupsOf(log string, subs []*channel.Subscription) []channel.Group {
 	return groups
 }
 
-// eachLag calls tell with the lag of groups, in their logs and in the named side logs that belong
-// to them. A missing group has nothing left.
-func eachLag(ctx context.Context, b backend.Backend, groups []channel.Group, sides []string, tell func(channel.Group, backend.Lag)) error {
+// eachLag calls report with the lag of each group in its main log, and in each of its side logs that is listed in sides. Groups
+// that do not exist are skipped.
+func eachLag(ctx context.Context, b backend.Backend, groups []channel.Group, sides []string, report func(channel.Group, backend.Lag)) error {
 	of := make(map[channel.Group]bool, len(groups))
 	for _, g := range groups {
 		of[g] = true
@@ -38,17 +38,17 @@ func eachLag(ctx context.Context, b backend.Backend, groups []channel.Group, sid
 		if err != nil {
 			return err
 		}
-		tell(g, lag)
+		report(g, lag)
 	}
 	return nil
 }
 
-// withoutRetained leaves out the side logs that keep delivered events, which nobody has to settle.
+// withoutRetained filters out the side logs of delivered events, whose records need no ack.
 func withoutRetained(sides []string) []string {
 	return slices.DeleteFunc(slices.Clone(sides), backend.IsRetained)
 }
 
-// sideLogs lists all side logs; none if the backend does not know them.
+// sideLogs lists all side logs. It returns nil if the backend does not support them.
 func sideLogs(ctx context.Context, b backend.Backend) ([]string, error) {
 	keeper, ok := b.(backend.SideKeeper)
 	if !ok {

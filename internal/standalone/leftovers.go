@@ -11,32 +11,32 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A channel that stays goes on taking events, and its log keeps each of them for every group that
-// there is. So a subscription that was removed from it cannot keep its group there: its remaining
-// events, its leftovers, move to a log of its own, and the group goes.
+// A live channel keeps accepting events, and its log retains each event for every consumer group. So a subscription that was
+// removed from the channel cannot keep its group there. Its remaining events, called leftovers, move to a log of their own, and
+// the group is deleted.
 //
 //	fan (branches x, y)  --y is removed, and its step is down-->  fan (x)
 //	                                                              fan/<UID of y>: y's events, held
 //	                     --y is named again------------------->   fan (x, y), and fan/<UID of y>
 //	                                                              until that is empty
 //
-// In the table such a log is a channel with a slash in its name, which no object has.
+// In the table, a leftovers log is a channel with a slash in its name. Users cannot declare such a name.
 
-// untilEmpty is the deadline of the leftovers of a subscription that is back, and of a channel that a living flow
-// has lost.
+// untilEmpty is the deadline that means "drain until empty". It applies to the leftovers of a subscription that was added again,
+// and to a channel that was removed from a live flow.
 var untilEmpty = forever.AddDate(-1, 0, 0)
 
-// leftoversOf returns the channel for the leftovers of a subscription of c. The subscription keeps
-// its UID, as the progress headers of its events contain it.
+// leftoversOf returns the channel that stores the remaining events of sub after its removal from c. The subscription keeps its
+// UID, because the progress headers of its events refer to that UID.
 func leftoversOf(c *channel.Channel, sub *channel.Subscription) *channel.Channel {
 	return &channel.Channel{
 		Namespace: c.Namespace, Name: c.Name + "/" + sub.UID, URL: c.URL, Ordered: c.Ordered, Draining: true,
-		// Its events may share their payloads with other subscriptions' events.
+		// The moved events may share their payloads with other subscriptions' events.
 		Shared: true, Subscriptions: []*channel.Subscription{sub}, Replicas: c.Replicas, Retention: c.Retention,
 	}
 }
 
-// getsLeftovers reports whether more events are to move to a channel of leftovers, by the table t.
+// getsLeftovers reports whether, according to t, events are still being moved into the channel leftovers.
 func (s *state) getsLeftovers(t *channel.Table, leftovers *channel.Channel) bool {
 	from, is := leftoversFrom(leftovers)
 	return is && slices.ContainsFunc(t.Channels, func(c *channel.Channel) bool {
@@ -45,15 +45,15 @@ func (s *state) getsLeftovers(t *channel.Table, leftovers *channel.Channel) bool
 	})
 }
 
-// leftoversFrom returns the name of the channel that c has leftovers of, false if it has none.
+// leftoversFrom returns the name of the channel that c's events came from, and whether c is a leftovers channel.
 func leftoversFrom(c *channel.Channel) (string, bool) {
 	name, _, ok := strings.Cut(c.Name, "/")
 	return c.Namespace + "/" + name, ok
 }
 
-// back returns c, a channel of leftovers, as the subscription that is named again wants it; nil if
-// it is not named.
-func back(c *channel.Channel, want *channel.Table) *channel.Channel {
+// revivedLeftovers returns a copy of the leftovers channel c with its subscription's new settings, if that subscription is back
+// in want. Otherwise it returns nil.
+func revivedLeftovers(c *channel.Channel, want *channel.Table) *channel.Channel {
 	from, leftovers := leftoversFrom(c)
 	if !leftovers {
 		return nil
@@ -76,8 +76,8 @@ func back(c *channel.Channel, want *channel.Table) *channel.Channel {
 	return nil
 }
 
-// makeLeftovers makes the log that a subscription's records are to go to. moved brings them there.
-func (l *reconciler) makeLeftovers(ctx context.Context, r removal) error {
+// createLeftovers creates the log for the remaining records of a removed subscription. The method moved fills it.
+func (l *reconciler) createLeftovers(ctx context.Context, r removal) error {
 	to := leftoversOf(r.channel, r.sub)
 	if l.state.channel(to.Log().Name) != nil {
 		return nil
@@ -93,8 +93,8 @@ func (l *reconciler) makeLeftovers(ctx context.Context, r removal) error {
 	return l.add(ctx, to, forever)
 }
 
-// moved reports whether the records of a held subscription are in the log of its leftovers, and has them
-// moved there. It is called again and again.
+// moved reports whether all records of a held subscription have reached its leftovers log. The first call starts the move in the
+// background, and later calls poll it.
 func (l *reconciler) moved(ctx context.Context, r removal) (all bool) {
 	done := l.moves[r.key()]
 	if done == nil {
@@ -104,7 +104,7 @@ func (l *reconciler) moved(ctx context.Context, r removal) (all bool) {
 	}
 	select {
 	case all = <-done:
-		delete(l.moves, r.key()) // a failed move begins anew
+		delete(l.moves, r.key()) // if the move failed, the next call restarts it
 	default:
 	}
 	return all
@@ -112,7 +112,7 @@ func (l *reconciler) moved(ctx context.Context, r removal) (all bool) {
 
 func (l *reconciler) move(ctx context.Context, r removal) (all bool) {
 	from, to := r.channel.Log(), leftoversOf(r.channel, r.sub)
-	// A former process may have ended before anything was there: a group that got nothing may be gone.
+	// A group that never received a record may not have survived a restart, so make sure that the target exists.
 	err := l.ensureChannel(ctx, to)
 	if err == nil {
 		err = (&records.Move{

@@ -9,8 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// The payload of an event that is too large for a record is still that event's when the
-// subscription was removed, and is named again.
+// An event that is too large for a record keeps its payload when its subscription is removed and then added again.
 func TestLargeEventsOfARemovedSubscriptionKeepTheirPayloads(t *testing.T) {
 	t.Parallel()
 	s, w := newSite(t), newWard(t)
@@ -26,7 +25,7 @@ func TestLargeEventsOfARemovedSubscriptionKeepTheirPayloads(t *testing.T) {
 	s.write("fan.yaml", settings+"---\n"+fanYAML)
 	await.For(t, "the event to be kept", func() bool {
 		const kept = `sidestep_removed_records_kept{reason="subscription-removed"} `
-		return r.metric(kept+"1") || r.metric(kept+"2") // the drain may end while it is being stored for a retry
+		return r.metric(kept+"1") || r.metric(kept+"2") // 2 if the drain ends while the event is being stored for a retry
 	})
 	w.ill.Store(false)
 	s.write("fan.yaml", with)

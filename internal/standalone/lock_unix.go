@@ -7,17 +7,17 @@ import (
 	"syscall"
 )
 
-// errLocked says that another process has the lock.
+// errLocked means that another process holds the lock.
 const errLocked = syscall.EWOULDBLOCK
 
-// lock takes f for this process, until it is closed.
+// lock acquires an exclusive lock on f, without blocking. The lock lasts until f is closed.
 func lock(f *os.File) error {
 	return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 }
 
-// closeLocked gives up the lock and closes f. Closing is not enough: a child process that is just being started
-// has a copy of f.
+// closeLocked releases the lock and closes f. Closing alone is not enough, because a child process that is just being started has
+// a copy of the descriptor.
 func closeLocked(f *os.File) {
-	_ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN) // if it fails, the lock ends with the last copy
+	_ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN) // on failure, closing the last descriptor releases the lock
 	f.Close()
 }

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// A program that embeds Sidestep may start a child at any moment. Until its exec, the child has all open files.
+// A program that embeds Sidestep may fork at any moment. Until it calls exec, the child shares all open files.
 func TestADataFolderIsFreeAlthoughAChildHasACopyOfItsLock(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

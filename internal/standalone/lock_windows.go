@@ -6,10 +6,10 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// errLocked says that another process has the lock.
+// errLocked means that another process holds the lock.
 const errLocked = windows.ERROR_LOCK_VIOLATION
 
-// lock takes f for this process, until it is closed.
+// lock acquires an exclusive lock on f, without blocking. The lock lasts until f is closed.
 func lock(f *os.File) error {
 	const how = windows.LOCKFILE_EXCLUSIVE_LOCK | windows.LOCKFILE_FAIL_IMMEDIATELY
 	return windows.LockFileEx(windows.Handle(f.Fd()), how, 0, 1, 0, new(windows.Overlapped))

@@ -16,14 +16,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
-// A process with a common key keeps no copy of its state on the broker. If it starts with a new data folder and a shorter
-// Sequence, only the backend knows of the positions behind the last step, which may still have events.
+// A process with a shared key keeps no copy of its state on the broker. If it starts with a new data folder and a shortened
+// Sequence, only the backend knows of the positions after the last step. These lost positions may still contain events.
 
-// forgottenStep is the address of such a position. Its events leave without a call. One whose record does not name
-// its steps fails here, and so is kept as a dead letter.
+// forgottenStep is the placeholder URL of a removed step that only the backend knows of. Events normally move on without calling
+// it. An event whose record does not list its steps fails at this URL, and is stored as a dead letter.
 const forgottenStep = "http://127.0.0.1:0/removed-step"
 
-// findLostPositions puts these positions into an empty state, so that they drain like those of any edit.
+// findLostPositions adds to an empty state the flow positions that exist only on the backend, so that they drain as usual.
 func (l *reconciler) findLostPositions(ctx context.Context, want *channel.Table) error {
 	if l.state.shared == nil || len(l.state.Table.Channels) > 0 {
 		return nil
@@ -33,7 +33,7 @@ func (l *reconciler) findLostPositions(ctx context.Context, want *channel.Table)
 	g.SetLimit(quietLimit)
 	for i, c := range want.Channels {
 		if slices.ContainsFunc(c.Subscriptions, (*channel.Subscription).IsBranch) {
-			continue // a branch needs its filter too, and an empty state has no channel for that
+			continue // a lost branch also needs its filter, and an empty state has no channel to put the filter in
 		}
 		g.Go(func() (err error) {
 			lost[i], err = l.positionsAfter(ctx, c, wanted)
@@ -47,22 +47,22 @@ func (l *reconciler) findLostPositions(ctx context.Context, want *channel.Table)
 	return nil
 }
 
-// positionsAfter returns the positions that follow c on the backend, up to the first that is known.
+// positionsAfter returns the channels that follow c in its flow and exist on the backend. It stops at the first one in known.
 func (l *reconciler) positionsAfter(ctx context.Context, c *channel.Channel, known map[string]*channel.Channel) (lost []*channel.Channel, _ error) {
 	for next := l.state.positionAfter(c); next != nil && known[next.LogName()] == nil; next = l.state.positionAfter(next) {
 		switch _, err := l.backend.Lag(ctx, next.LogName(), next.Subscriptions[0].UID); {
 		case errors.Is(err, backend.ErrNotFound):
 			return lost, nil
 		case err != nil:
-			return nil, passingError{fmt.Errorf("look for events in channel %s: %w", next.LogName(), err)}
+			return nil, transientError{fmt.Errorf("look for events in channel %s: %w", next.LogName(), err)}
 		}
 		lost = append(lost, next)
 	}
 	return lost, nil
 }
 
-// drainAbandoned adds the positions that only an abandoned version of some released flows had, so that they drain like those of
-// any edit. No process would read their events otherwise, and joins would wait for them.
+// drainAbandoned drains the positions that existed only in an abandoned version of the flows that released selects. Otherwise no
+// process would read the events at those positions, and joins would wait for them.
 func (l *reconciler) drainAbandoned(ctx context.Context, released func(*channel.Channel, *channel.Subscription) bool) error {
 	l.counting.lockForEdit(&l.mu)
 	defer l.mu.Unlock()
@@ -103,7 +103,7 @@ func (l *reconciler) drainAbandoned(ctx context.Context, released func(*channel.
 	return err
 }
 
-// withFilterOf returns the first channel of a Parallel with a draining filter for a lost branch.
+// withFilterOf returns first, the entry channel of a Parallel, with a draining filter subscription added for branch.
 func (l *reconciler) withFilterOf(first, branch *channel.Channel) *channel.Channel {
 	filter := *branch.Subscriptions[0]
 	filter.Name, filter.Part.Filter = fmt.Sprintf("%s-filter-%d", filter.Part.Flow, filter.Part.Number), true
@@ -116,7 +116,7 @@ func (l *reconciler) withFilterOf(first, branch *channel.Channel) *channel.Chann
 	return first
 }
 
-// positionAfter returns the channel that would follow c in its Sequence or among its Parallel's branches, draining; nil if c is in none.
+// positionAfter returns a draining channel for the Sequence step or Parallel branch after c, or nil if c is in neither.
 func (s *state) positionAfter(c *channel.Channel) *channel.Channel {
 	at := slices.IndexFunc(c.Subscriptions, func(sub *channel.Subscription) bool { return sub.Part.Flow != "" && !sub.Part.Filter })
 	if at < 0 {

@@ -18,10 +18,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
-// patience is for what must happen; what must not is not waited for.
-const patience = 30 * time.Second
+// testTimeout limits the wait for something that must happen. Tests never wait it out to show that nothing happens.
+const testTimeout = 30 * time.Second
 
-// TestMain is also the process that holds a data folder; see TestDataFolder….
+// TestMain doubles as the child process that locks a data folder; see holdFolder.
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(holdFolder); dir != "" {
 		hold(dir)
@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	if brokertest.IsBroker() {
 		os.Exit(brokertest.Serve())
 	}
-	http.DefaultClient.Transport = new(http.Transport) // a test server that ends closes the connections of the default one
+	http.DefaultClient.Transport = new(http.Transport) // httptest.Server.Close closes http.DefaultTransport's idle connections
 	os.Exit(kafkabroker.RunTests(m))
 }
 
@@ -79,7 +79,7 @@ func (b *logbook) String() string {
 type output struct {
 	mu    sync.Mutex
 	b     bytes.Buffer
-	first func() // called once, before the first line is taken
+	first func() // called once, before the first write
 }
 
 func (o *output) Write(p []byte) (int, error) {
@@ -109,7 +109,7 @@ func counter(t *testing.T, c prometheus.Collector) float64 {
 	return families[0].GetMetric()[0].GetCounter().GetValue()
 }
 
-// gaugeOf is the value of a gauge with one label.
+// gaugeOf returns the value of a gauge that has one label.
 func gaugeOf(t *testing.T, c prometheus.Collector, label string) float64 {
 	t.Helper()
 	r := prometheus.NewRegistry()

@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// The secrets of an external server are files that config-sidestep names.
+// The credentials for an external server are read from files that config-sidestep names.
 func TestFlowsRunOnAServerThatAsksWhoWeAre(t *testing.T) {
 	t.Parallel()
 	const password = "s3cret-of-the-test"
@@ -53,7 +53,7 @@ func startServer(t *testing.T, o server.Options) *server.Server {
 		n.Shutdown()
 		n.WaitForShutdown()
 	})
-	if !n.ReadyForConnections(patience) {
+	if !n.ReadyForConnections(testTimeout) {
 		t.Fatal("nats-server is not ready")
 	}
 	return n

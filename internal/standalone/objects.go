@@ -9,21 +9,20 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// objects answers with the files' current objects, one a line. They are read anew: nothing is kept
-// in memory for that.
+// objects serves the objects in the files as JSON Lines. It reads the files on each request, to keep nothing in memory.
 func (p *process) objects(w http.ResponseWriter, _ *http.Request) {
 	all, err := manifest.Objects(p.Paths)
 	if err != nil {
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusServiceUnavailable)
-		_ = json.NewEncoder(w).Encode(adminapi.Error{Text: err.Error()}) // or else the client has left
+		_ = json.NewEncoder(w).Encode(adminapi.Error{Text: err.Error()}) // fails only if the client has disconnected
 		return
 	}
 	w.Header().Set("Content-Type", "application/jsonl")
 	lines := json.NewEncoder(w)
 	for _, o := range all {
 		if lines.Encode(capture.Plain(o)) != nil {
-			return // the client has left
+			return // the client has disconnected
 		}
 	}
 }

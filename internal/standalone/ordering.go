@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// keepOrdering has a start go on with the order that the channels' logs were made with. An edit that changes
-// spec.ordering is refused while a process runs, but a start that ends for that would deliver nothing. Later
-// edits are not refused for what the start has let pass.
+// keepOrdering resets each channel in want to the ordering that its log was created with, at startup. A running process rejects
+// an edit of spec.ordering, but a process that refused to start would deliver nothing. A mismatch that was tolerated at startup
+// is also tolerated in later edits.
 func (l *reconciler) keepOrdering(ctx context.Context, want *channel.Table) error {
 	known := byLog(&l.state.Table)
 	if l.dispatcher.Epoch() > 0 {

@@ -12,10 +12,10 @@ import (
 //
 //	kustomize build . > flow.yaml
 //
-// So a file that had content and has none is taken to be in the middle of a write, and not for the
-// wish to remove all its objects. (For that, delete the file, or leave a comment in it.)
+// So a file that has become empty is treated as a write in progress, not as a request to remove all its objects. (To remove them,
+// delete the file, or leave a comment in it.)
 
-// emptied names a file that had content, and has none in a snapshot.
+// emptied returns an error if a file that used to have content is empty in the snapshot.
 func emptied(filled map[string]bool, files *manifest.Snapshot) error {
 	for _, f := range files.Files {
 		if filled[f.Name] && !hasContent(f) {
@@ -25,7 +25,7 @@ func emptied(filled map[string]bool, files *manifest.Snapshot) error {
 	return nil
 }
 
-// withContent tells which files are not empty.
+// withContent returns, by file name, whether each file has content.
 func withContent(files *manifest.Snapshot) map[string]bool {
 	filled := make(map[string]bool, len(files.Files))
 	for _, f := range files.Files {

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// defaultPartitions returns the number of partitions of a new channel that names none.
+// defaultPartitions returns the number of partitions for a new channel that does not set spec.partitions.
 func (l *reconciler) defaultPartitions() int {
 	if l.brokers == nil {
 		return 0
@@ -18,9 +18,9 @@ func (l *reconciler) defaultPartitions() int {
 	return l.brokers.active.Load().Dispatch.Partitions
 }
 
-// partition decides how many partitions the channels of a wanted table have. Existing channels keep
-// their number unless they ask for more: the records in a partition have to be delivered, and on an
-// ordered channel a key would leave its waiting events behind in its old partition.
+// partition sets the number of partitions of each channel in want. An existing channel cannot shrink, because the records in its
+// partitions must still be delivered. An ordered channel cannot grow either, because a key would leave its waiting events behind
+// in its old partition.
 func (s *state) partition(want *channel.Table, otherwise int) error {
 	several := func(c *channel.Channel) bool { return c.Partitions > 0 }
 	if otherwise == 0 && !slices.ContainsFunc(want.Channels, several) && !slices.ContainsFunc(s.Table.Channels, several) {
@@ -51,9 +51,9 @@ func (s *state) partition(want *channel.Table, otherwise int) error {
 	return nil
 }
 
-// fillPartitions has records go to partitions that have been made, once nobody publishes by a table
-// in which there were fewer: a chain may have a head start by that, and waits for its record in the
-// first partition. It is called with the lock held.
+// fillPartitions starts routing records to newly created partitions. It first waits for older tables to go out of use: under such
+// a table, a chain may have started before its record was stored, and expects the record in the first partition. The caller holds
+// l.mu.
 func (l *reconciler) fillPartitions(ctx context.Context, t *channel.Table, epoch uint64) {
 	for i := 0; i < observeTries && l.dispatcher.Observed() < epoch; i++ {
 		if !sleep.For(ctx, observePoll) {

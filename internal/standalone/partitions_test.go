@@ -58,7 +58,7 @@ func partitionedYAML(ordering, partitions, step string) string {
 		"{shortCircuit: Never, ordering: "+ordering+", partitions: "+partitions+"}", 1)
 }
 
-// Partitions are added while events flow, and what each of them has outlives the process.
+// Partitions are added under load, and the events in each partition survive a restart.
 func TestPartitionsAreAddedWhileEventsFlow(t *testing.T) {
 	s := newSite(t)
 	one := s.step("one")
@@ -86,7 +86,7 @@ func TestPartitionsAreAddedWhileEventsFlow(t *testing.T) {
 		t.Error(err)
 	}
 	release()
-	r = s.start() // what all partitions had comes again
+	r = s.start() // the pending events of all partitions are redelivered
 	s.wantDelivered("one", more...)
 	if p := r.places(t)[log]; p.Partitions != 6 {
 		t.Errorf("after a restart it is at %+v", p)

@@ -10,11 +10,11 @@ import (
 	flows "github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// A subscription is paused by its name, and not by its UID or in the table: so it stays paused
-// when the files are edited, and also its leftovers, if it was removed and comes back. In a Sequence
-// or Parallel the name is that of a position, so an edit hands the pause on: see followPauses.
+// Pauses are stored by subscription name, not by UID or in the table. A pause therefore survives edits, and also covers the
+// leftovers of a subscription that was removed and added again. In a Sequence or Parallel the name identifies a position, so an
+// edit that moves a step must move its pause too: see followPauses.
 
-// pause pauses subscriptions, or resumes them. That outlives a restart.
+// pause pauses or resumes subscriptions. The change survives a restart.
 func (l *reconciler) pause(_ context.Context, subscriptions []string, paused bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -29,7 +29,7 @@ func (l *reconciler) pause(_ context.Context, subscriptions []string, paused boo
 			l.state.Paused[name] = time.Now()
 		}
 	}
-	l.state.followPauses(&l.state.Table) // frees the positions that a flow has lost
+	l.state.followPauses(&l.state.Table) // resumes the positions that were removed from a flow
 	err := l.state.save()
 	if err == nil {
 		_, err = l.dispatcher.Apply(l.state.served(&l.state.Table))
@@ -46,7 +46,7 @@ func (l *reconciler) pause(_ context.Context, subscriptions []string, paused boo
 	return nil
 }
 
-// followPauses has the pauses be where their steps are in next, the table after s.Table. It leaves the former map as it is.
+// followPauses moves each pause to its step's position in the table next. It replaces s.Paused without modifying the old map.
 func (s *state) followPauses(next *channel.Table) {
 	if len(s.Paused) == 0 {
 		return
@@ -62,7 +62,7 @@ func (s *state) followPauses(next *channel.Table) {
 	s.Paused = now
 }
 
-// endPauses resumes the subscriptions of some removals. It leaves the former map as it is.
+// endPauses resumes the subscriptions of the given removals. It replaces s.Paused without modifying the old map.
 func (s *state) endPauses(removals []removal) {
 	s.Paused = maps.Clone(s.Paused)
 	for _, r := range removals {

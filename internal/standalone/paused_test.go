@@ -14,8 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// A step that is paused stays so when the files are edited and when the process is started again.
-// It has lost nothing when it goes on.
+// A paused step stays paused across edits and restarts. Once resumed, it receives all its events.
 func TestAPausedStepStaysPausedUntilItIsResumed(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -63,7 +62,7 @@ func TestAPausedStepStaysPausedUntilItIsResumed(t *testing.T) {
 	}
 }
 
-// weakYAML is a flow with one step, whose Service has an annotation that limits it.
+// weakYAML returns a flow with one step, whose Service has the given limit annotation.
 func weakYAML(address, limit, value string) string {
 	return fmt.Sprintf(`apiVersion: v1
 kind: Service
@@ -106,7 +105,7 @@ func TestAPauseEndsTheQueueAtASlowStep(t *testing.T) {
 	s.wantDelivered("slow", ids...)
 }
 
-// A step that is weak gets as many events at a time as its Service says.
+// A step receives no more concurrent calls than its Service's annotation allows.
 func TestAStepGetsNoMoreAtATimeThanItsServiceSays(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -131,7 +130,7 @@ func TestAStepGetsNoMoreAtATimeThanItsServiceSays(t *testing.T) {
 	}
 }
 
-// A rate is kept, and another one is heard by events that wait already.
+// The rate limit is enforced, and a changed limit also applies to events that are already waiting.
 func TestAStepGetsNoMoreASecondThanItsServiceSays(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -158,7 +157,7 @@ func TestAStepGetsNoMoreASecondThanItsServiceSays(t *testing.T) {
 	}
 }
 
-// What is held for a paused step moves to another backend with its log.
+// The events that wait for a paused step move to the new backend along with the log.
 func TestAMoveBetweenBackendsDoesNotWaitForAPausedStep(t *testing.T) {
 	t.Parallel()
 	broker := brokertest.Start(t)

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// flowYAML is the Sequence or Parallel "f", with a step for each letter.
+// flowYAML returns a Sequence or Parallel named "f", with a step for each letter in steps.
 func flowYAML(urls map[rune]string, kind, steps string) string {
 	text := "apiVersion: flows.knative.dev/v1\nkind: " + kind + "\nmetadata: {name: f}\nspec:\n" +
 		"  channelTemplate: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel}\n"
@@ -28,9 +28,9 @@ func TestAPauseFollowsItsStepThroughAnEdit(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name, kind, edited string
-		pause              string // of a, b and c, by number; "": the flow
-		paused             string // the numbers after the edit
-		gets               string // the step that has the event in the end
+		pause              string // index of the step to pause among a, b and c; "" pauses the whole flow
+		paused             string // indexes of the steps that are paused after the edit
+		gets               string // the step that finally receives the event
 	}{
 		{"moved", "Sequence", "bc", "1", "0", "b"},
 		{"moved from a lost position", "Sequence", "bc", "2", "1", "c"},

@@ -15,15 +15,15 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// A nats:// store without a url is on the server that was the backend when the store was first used. Payloads do not move with
-// the logs, so the state remembers that server.
+// A nats:// payload store without a url parameter lives on the server that was the backend when the store was first used.
+// Payloads do not move with the logs, so the state remembers that server.
 
 // dial makes one more connection to the JetStream server for payloads.
 func (b *brokers) dial(ctx context.Context, name string) (*nats.Conn, error) {
 	var ids []string
 	if id := b.pinned.Load(); id != nil {
 		b.opening.Lock()
-		err := b.pool.Add(ctx, b.spec(*id), b.active.Load().ClaimCheck.Threshold) // it may have been away at the start
+		err := b.pool.Add(ctx, b.spec(*id), b.active.Load().ClaimCheck.Threshold) // the server may have been down at startup
 		b.opening.Unlock()
 		if err != nil {
 			return nil, err
@@ -42,7 +42,8 @@ func (b *brokers) dial(ctx context.Context, name string) (*nats.Conn, error) {
 	return nil, fmt.Errorf("%w: a nats:// store needs the parameter url, as the backend is no JetStream", payloadstores.ErrURL)
 }
 
-// notePayloadServer is called for each step of a move, with the reconciler's lock held, and before the state is saved.
+// notePayloadServer records which server stores the payloads when a log moves off that server. It is called after each step of a
+// move, with the reconciler's lock held, and before the state is saved.
 func (b *brokers) notePayloadServer(from, to swapbackend.Place) {
 	switch id := b.pinned.Load(); {
 	case id == nil || from.Home != *id || from.Moving():
@@ -58,7 +59,8 @@ func (b *brokers) notePayloadServer(from, to swapbackend.Place) {
 	}
 }
 
-// openPayloadServer opens the remembered server at a start unless it is away, or forgets it if no store is left there.
+// openPayloadServer opens the recorded payload server at startup, and tolerates an outage. It forgets the server if no payload
+// store uses it any more.
 func (b *brokers) openPayloadServer(ctx context.Context, c *manifest.Config) error {
 	spec := b.state.PayloadServer
 	if spec == nil || !slices.ContainsFunc(b.state.ClaimStores, payloadstores.NeedsNATS) {

@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
-// plan joins the table that the files describe with the previous table. A channel or subscription
-// that is no longer described stays in it, draining until its deadline, and is held from then on if
-// anything is left. A channel that a living flow has lost has no deadline. It changes neither argument but state's deadlines.
+// plan merges want, the table from the files, with the previous table. A removed channel or subscription stays in the result and
+// drains until its deadline; after that it is held if events remain. A channel that was removed from a live flow drains until it
+// is empty. plan updates s.Deadlines, but modifies neither table.
 func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*channel.Table, error) {
 	if err := s.checkMoves(want); err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*
 		if wanted[log] != nil {
 			continue
 		}
-		if again := back(old, want); again != nil {
+		if again := revivedLeftovers(old, want); again != nil {
 			s.Deadlines[log] = untilEmpty
 			next.Channels = append(next.Channels, again)
 			continue
@@ -55,15 +55,15 @@ func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*
 	return next, nil
 }
 
-// lacksAddresses reports whether a channel is held, and only a copy of the state tells of its subscriptions.
+// lacksAddresses reports whether c is held and has a subscription that came from a state copy, which omits step addresses.
 func (s *state) lacksAddresses(c *channel.Channel) bool {
 	return s.isHeld(c.Log().Name) && slices.ContainsFunc(c.Subscriptions, func(sub *channel.Subscription) bool {
 		return s.isHeld(sub.UID) && s.isAdopted(c, sub)
 	})
 }
 
-// sharing returns last, the table being worked from, with Shared set on each channel that has one
-// more group in next; nil if there is none. See channel.Channel.Shared.
+// sharing returns a copy of the current table, last, with Shared set on each channel that gains a subscription in next. It
+// returns nil if no channel does. See channel.Channel.Shared.
 func sharing(last, next *channel.Table) *channel.Table {
 	wanted := byLog(next)
 	out, any := &channel.Table{Held: last.Held}, false
@@ -81,10 +81,10 @@ func sharing(last, next *channel.Table) *channel.Table {
 	return out
 }
 
-// checkMoves refuses a subscription that would leave its channel for another: it
-// is a position in one log. Knative refuses it, too.
+// checkMoves returns an error if a subscription would switch channels, because a subscription is a position in one particular
+// log. Knative rejects such a change, too.
 func (s *state) checkMoves(want *channel.Table) error {
-	at := make(map[string]string) // channel by UID
+	at := make(map[string]string) // subscription UID -> channel
 	for _, c := range want.Channels {
 		for _, sub := range c.Subscriptions {
 			at[sub.UID] = c.Log().Name
@@ -102,7 +102,7 @@ func (s *state) checkMoves(want *channel.Table) error {
 	return nil
 }
 
-// joined returns c with the subscriptions that old had beside its own, draining.
+// joined returns a copy of c plus the subscriptions that exist only in old. Those subscriptions get a drain deadline.
 func (s *state) joined(c, old *channel.Channel, now time.Time, drain time.Duration) *channel.Channel {
 	c = clone(c)
 	for _, sub := range c.Subscriptions {
@@ -151,11 +151,11 @@ func (s *state) channel(log string) *channel.Channel {
 // removal is a whole channel that was removed, or one subscription of a channel that stays.
 type removal struct {
 	channel *channel.Channel
-	sub     *channel.Subscription // nil: the whole channel
+	sub     *channel.Subscription // nil if the whole channel was removed
 	until   time.Time
 }
 
-// state returns the state of r as its deadline in the state file says it.
+// state derives r's state from its deadline.
 func (r removal) state() remover.State {
 	if r.until.Equal(forever) {
 		return remover.Held
@@ -182,7 +182,7 @@ func (r removal) key() string {
 	return r.sub.UID
 }
 
-// groups returns the groups whose records have yet to be settled before r can be done.
+// groups returns the subscriptions whose records must all be acked before r can be deleted.
 func (r removal) groups() []*channel.Subscription {
 	if r.sub != nil {
 		return []*channel.Subscription{r.sub}
@@ -207,9 +207,9 @@ func (s *state) removals() []removal {
 	return out
 }
 
-// without returns the table after removals are done.
+// without returns a copy of the table without the given channels and subscriptions.
 func (s *state) without(removals ...removal) *channel.Table {
-	gone := make(map[*channel.Channel][]*channel.Subscription, len(removals)) // nil: the whole channel
+	gone := make(map[*channel.Channel][]*channel.Subscription, len(removals)) // a nil value stands for the whole channel
 	for _, r := range removals {
 		if r.sub == nil {
 			gone[r.channel] = nil
@@ -232,14 +232,14 @@ func (s *state) without(removals ...removal) *channel.Table {
 	return next
 }
 
-// done forgets removals.
+// done deletes finished removals from the state.
 func (s *state) done(removals ...removal) {
 	s.Table = *s.without(removals...)
 	uids := make(map[string]bool)
 	for _, r := range removals {
 		delete(s.Deadlines, r.key())
 		for _, sub := range r.groups() {
-			// A draining subscription of a channel that drains as a whole, too.
+			// A subscription of a draining channel may have a deadline of its own.
 			delete(s.Deadlines, sub.UID)
 			uids[sub.UID] = true
 		}

@@ -35,7 +35,7 @@ func picture(s *state, t *channel.Table) string {
 	return strings.Join(parts, " ")
 }
 
-// ch is a channel in which the subscriptions have the UIDs given.
+// ch returns a channel whose subscriptions have the given UIDs.
 func ch(name string, uids ...string) *channel.Channel {
 	c := &channel.Channel{Namespace: "ns", Name: name}
 	for _, u := range uids {
@@ -82,7 +82,7 @@ func TestPlanKeepsWhatIsNoLongerWantedUntilItHasDrained(t *testing.T) {
 	}
 }
 
-// The dispatcher works from tables that were planned before.
+// The dispatcher may still be using an earlier table, so plan must not modify it.
 func TestPlanChangesNoTableThatWasApplied(t *testing.T) {
 	t.Parallel()
 	s := &state{unapplied: new(unapplied), Deadlines: map[string]time.Time{}}

@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// readSlipKey reads or makes the key that slips are signed with.
+// readSlipKey reads or creates the key that signs routing slips.
 func (p *process) readSlipKey() (err error) {
 	if p.SlipKey != "" {
 		if p.slipKey, err = signing.SlipKeyFile(p.SlipKey); err != nil {
@@ -27,7 +27,7 @@ func (p *process) checkPods(set *manifest.Set) error {
 	return nil
 }
 
-// podMap returns the map of the pods in the files, for a process in a zone.
+// podMap builds the map of the LocalPods in set, for a process that runs in zone.
 func podMap(set *manifest.Set, zone string) *colocate.Map {
 	m := &colocate.Map{Zone: zone}
 	services := set.ColocatedServices()
@@ -41,7 +41,7 @@ func podMap(set *manifest.Set, zone string) *colocate.Map {
 				pod.Ports[name] = s.Port
 			}
 		}
-		if len(pod.Ports) > 0 { // else all of its Services opted out
+		if len(pod.Ports) > 0 { // skip a pod whose Services have all opted out
 			m.Pods = append(m.Pods, pod)
 		}
 	}

@@ -54,7 +54,7 @@ func (s *site) sidecarOf(pub string, steps ...string) (url string) {
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
 	s.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		if err := server.Shutdown(ctx); err != nil {
 			s.t.Errorf("stop the sidecar: %v", err)
@@ -169,7 +169,7 @@ func TestZonesAreThoseOfTheFlagAndOfTheFiles(t *testing.T) {
 	}
 }
 
-// seriesOf is the line of a text that begins with a prefix.
+// seriesOf returns the line of text that begins with prefix.
 func seriesOf(text, prefix string) string {
 	for l := range strings.Lines(text) {
 		if strings.HasPrefix(l, prefix) {
@@ -179,8 +179,7 @@ func seriesOf(text, prefix string) string {
 	return ""
 }
 
-// A payload that is in the store goes through a pod by value, as it would to each
-// step by itself, and is stored again only where it leaves the pod.
+// A stored payload is sent to a pod by value, just as to a single step. It is stored again only when it leaves the pod.
 func TestALargePayloadGoesThroughAPod(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

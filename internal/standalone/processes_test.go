@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 )
 
-// twoProcesses share a broker and a key.
+// twoProcesses returns two simulated processes that share a broker and a key.
 func twoProcesses(t *testing.T) (a, b *world) {
 	t.Helper()
 	store := membackend.NewStore(membackend.Options{})
@@ -29,7 +29,7 @@ func twoProcesses(t *testing.T) (a, b *world) {
 	return a, b
 }
 
-// greet is the Sequence ns/greet with n steps, which are patient.
+// greet returns the channels of the Sequence ns/greet, with n steps that are retried for a long time.
 func greet(n int) []*channel.Channel {
 	channels := line(n, channel.Never)
 	for i, c := range channels {
@@ -93,7 +93,7 @@ func TestAProcessThatNeverLearnsOfARemovalGoesOn(t *testing.T) {
 	})
 }
 
-// A remover that hangs behind its fence is, to others, one that has died there.
+// To other processes, a process that hangs after fencing a log looks as if it had died at that point.
 func TestTheFenceOfADeadProcessIsLifted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -111,7 +111,7 @@ func TestTheFenceOfADeadProcessIsLifted(t *testing.T) {
 	})
 }
 
-// The other process is ahead: its files have the channel again, with another subscription.
+// The other process has newer files, in which the removed channel is back with a different subscription.
 func TestEventsOfAGroupThatOnlyAnotherProcessKnowsAreNotDeleted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -198,7 +198,7 @@ func TestALostPositionIsHeldAndDeliveredWithItsFlow(t *testing.T) {
 	})
 }
 
-// The call of a removed flow hangs past the drain, by a table from before the removal.
+// A call that began before its flow was removed hangs past the drain deadline.
 func TestAnEventWhoseCallHangsIsListedAsRemoved(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

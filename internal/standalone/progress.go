@@ -10,22 +10,22 @@ import (
 	"time"
 )
 
-// A start takes as long as it makes progress: after a kill a full log is read as a whole,
-// which on a slow machine takes minutes. /readyz and the log say how far it is.
+// Startup has no time limit while it makes progress. After a kill, the embedded server reads its whole log, which takes minutes
+// on a slow machine. /readyz and log messages report the progress.
 
-// sayEvery is the pause between two lines of the log about it.
-const sayEvery = 10 * time.Second
+// progressInterval is the minimum time between two log messages about startup progress.
+const progressInterval = 10 * time.Second
 
-// progress of a start.
+// progress tracks and logs the progress of startup.
 type progress struct {
 	logger *slog.Logger
 	text   atomic.Pointer[string]
-	next   atomic.Int64 // when the log is told, in Unix nanoseconds
+	next   atomic.Int64 // earliest time of the next log message, in Unix nanoseconds
 }
 
 func newProgress(logger *slog.Logger) *progress {
 	p := &progress{logger: logger}
-	p.next.Store(time.Now().Add(sayEvery).UnixNano())
+	p.next.Store(time.Now().Add(progressInterval).UnixNano())
 	return p
 }
 
@@ -36,29 +36,29 @@ func (p *progress) String() string {
 	return ""
 }
 
-func (p *progress) say(format string, v ...any) {
+func (p *progress) report(format string, v ...any) {
 	text := fmt.Sprintf(format, v...)
 	p.text.Store(&text)
 	now, next := time.Now(), p.next.Load()
-	if now.UnixNano() >= next && p.next.CompareAndSwap(next, now.Add(sayEvery).UnixNano()) {
+	if now.UnixNano() >= next && p.next.CompareAndSwap(next, now.Add(progressInterval).UnixNano()) {
 		p.logger.Info("still starting", "progress", text)
 	}
 }
 
-// end silences the log: later edits make logs too, but are no start.
+// end stops the progress messages, which later edits would otherwise trigger when they create channels.
 func (p *progress) end() { p.next.Store(math.MaxInt64) }
 
-// reading is told how much of the log was read.
+// reading records how many bytes of its log the embedded server has read.
 func (p *progress) reading(read, of int64) {
 	const mib = 1 << 20
-	p.say("about %d of %d MiB of the log read", read/mib, of/mib)
+	p.report("about %d of %d MiB of the log read", read/mib, of/mib)
 }
 
-// ensuring is told how many channels have their logs.
-func (p *progress) ensuring(done, of int64) { p.say("%d of %d channels have their logs", done, of) }
+// ensuring records for how many channels the logs have been created.
+func (p *progress) ensuring(done, of int64) { p.report("%d of %d channels have their logs", done, of) }
 
-// begin applies the first set. A backend may be too slow to answer in time for thousands
-// of channels at once: it is asked again for as long as there are more each time.
+// begin applies the files for the first time. A backend may time out when it creates thousands of channels at once, so begin
+// retries for as long as each attempt completes more channels than the last.
 func (p *process) begin(ctx context.Context) error {
 	return retryWhileProgressing(ctx, p.reconciler.ensured.Load, func() error {
 		err := p.reload(ctx, p.set)
@@ -69,14 +69,14 @@ func (p *process) begin(ctx context.Context) error {
 	})
 }
 
-// retryWhileProgressing repeats try after a timeout, unless it has come no further than before.
+// retryWhileProgressing calls try again after each timeout, as long as the value of done keeps growing.
 func retryWhileProgressing(ctx context.Context, done func() int64, try func() error) error {
-	for most := int64(-1); ; {
+	for best := int64(-1); ; {
 		err := try()
 		now := done()
-		if err == nil || ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded) || now <= most {
+		if err == nil || ctx.Err() != nil || !errors.Is(err, context.DeadlineExceeded) || now <= best {
 			return err
 		}
-		most = now
+		best = now
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// The time that other backends have to answer is over before a full log is read.
+// Reading a full log can take longer than the timeout for opening other backends.
 func TestTheEmbeddedServerOpensHoweverLongItTakes(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithDeadline(t.Context(), time.Now())
@@ -55,7 +55,7 @@ func TestAStartGoesOnWhileThereIsProgress(t *testing.T) {
 	}
 }
 
-// A server that does not answer yet is as slow as one that reads its log.
+// A server that does not answer yet stands in for an embedded server that is reading its log.
 func TestReadyzSaysThatItStartsWhileABackendIsOpened(t *testing.T) {
 	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// The subscriber of one namespace is dead. When the quota of its log is used up its senders are told
-// so, and nobody else is.
+// The subscriber of one namespace is down. Once that namespace has used up its log quota, its events are rejected, but other
+// namespaces are not affected.
 func TestTheQuotaOfANamespaceStopsItAlone(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -53,7 +53,7 @@ func TestTheQuotaOfANamespaceStopsItAlone(t *testing.T) {
 		t.Error("the metric does not name the namespace")
 	}
 
-	// More is allowed while it runs.
+	// Raise the quota while the process runs.
 	s.write("config.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep}\ndata: {quotas: \"log: 1Gi\"}\n")
 	await.For(t, "room", func() bool { return r.post(toDead, "2") == http.StatusAccepted })
 	release()

@@ -20,48 +20,47 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// ensureLimit bounds the calls under way to make logs and groups. Many at once are cheap, and a
-// backend may make waiting logs together: JetStream spends most of its time on each change of a
-// stream's subjects.
+// ensureLimit is the maximum number of concurrent calls that create logs and groups. It is high because such calls are cheap, and
+// a backend may batch them: JetStream spends most of its time on each change of a stream's subjects.
 const ensureLimit = 1 << 15
 
-// quietLimit is that for quiet logs, which wait for no change.
+// quietLimit replaces ensureLimit for quiet logs (see isQuiet), whose creation waits for no change of subjects.
 const quietLimit = 1 << 8
 
-// reconciler makes the logs and groups that a table needs before the table is applied, and removes
-// obsolete logs and groups once no older table is in use. On a cluster the controller does this.
+// reconciler creates the logs and groups that a table needs before the table is applied, and removes obsolete logs and groups
+// once no older table is in use. On a cluster the controller does this.
 type reconciler struct {
 	backend    backend.Backend
-	brokers    *brokers // that logs are placed on; nil: there is one backend
+	brokers    *brokers // places logs on backends; nil if there is only one backend
 	dispatcher *channel.Dispatcher
 	logger     *slog.Logger
 
-	// ensured counts the channels that have their logs and groups, since it was begun to see to
-	// that, and ensuring is told of those of a new table; nil: nobody is.
+	// ensured counts the channels whose logs and groups the latest call of ensureAll has set up. ensuring, if not nil, receives
+	// that count while a new table is applied.
 	ensured  atomic.Int64
 	ensuring func(done, of int64)
 
-	// discard drops the events that a removal has left when its time to drain is over. discarded counts them.
+	// discard says to drop the events that remain at a removal's drain deadline. discarded counts the dropped events.
 	discard   bool
 	discarded prometheus.Counter
 
 	mu         sync.Mutex // held while the table changes
 	state      *state
 	tally      *tally
-	misordered map[string]bool      // logs whose spec.ordering was not obeyed at the start
-	moves      map[string]chan bool // by the UID of the subscription
-	running    sync.WaitGroup       // moves
+	misordered map[string]bool      // logs whose changed spec.ordering was ignored at startup
+	moves      map[string]chan bool // results of the running moves of leftovers, keyed by subscription UID
+	running    sync.WaitGroup       // the goroutines that move leftovers
 
-	// sharesVersions stays set after a move to the embedded backend, as the dispatcher goes on heeding the order of versions.
+	// sharesVersions stays set after a move to the embedded backend, because the dispatcher still orders flow versions.
 	sharesVersions bool
-	drainTime      time.Duration // of the last files that were applied
+	drainTime      time.Duration // dispatch.drainOnDelete, as last applied
 
 	refused  refusals
 	counting counting
 }
 
-// apply brings the logs, groups and the dispatcher's table in line with the table that build makes with
-// the UIDs that it is given. An error leaves the table as it was; logs and groups may have been added.
+// apply calls build for the wanted table, and updates the logs, the groups and the dispatcher to match it. After an error the
+// table is unchanged, but logs and groups may have been added.
 func (l *reconciler) apply(
 	ctx context.Context, drain time.Duration, build func(uid func(kind, namespace, name string) string) (*channel.Table, error),
 ) error {
@@ -86,7 +85,7 @@ func (l *reconciler) apply(
 	next, err := l.state.plan(want, time.Now(), drain)
 	if err == nil {
 		if shared := sharing(&table, next); shared != nil {
-			table = *shared // also if this fails: groups may have been made
+			table = *shared // keep Shared even if apply fails, as groups may have been created
 		}
 		l.state.followPauses(next)
 		if l.state.shared != nil && (l.brokers == nil || onExternalBackend(l.brokers.wanted.Load())) || l.sharesVersions {
@@ -96,8 +95,7 @@ func (l *reconciler) apply(
 		err = l.carryOut(ctx, sharing(served, next), next)
 	}
 	if err != nil {
-		// The file may be ahead of the actual state. A restart makes the logs and groups that it names,
-		// or drains them.
+		// The state file may already contain the new table. A restart then creates its logs and groups, or drains them.
 		l.state.Table, l.state.Deadlines, l.state.Paused = table, deadlines, paused
 		return err
 	}
@@ -106,8 +104,8 @@ func (l *reconciler) apply(
 	return nil
 }
 
-// carryOut writes the state file before it makes logs and groups: the UIDs name groups, and an
-// event that was accepted into a group whose UID is forgotten is lost.
+// carryOut saves next in the state file, creates its logs and groups, and applies it. Saving comes first because groups are named
+// by UID: if a crash lost a UID, the events in its group would be lost too.
 func (l *reconciler) carryOut(ctx context.Context, shared, next *channel.Table) error {
 	l.state.Table = *next
 	if l.brokers != nil {
@@ -116,7 +114,7 @@ func (l *reconciler) carryOut(ctx context.Context, shared, next *channel.Table) 
 		}
 	}
 	if err := l.state.save(); err != nil {
-		return passingError{err}
+		return transientError{err}
 	}
 	if shared != nil && l.dispatcher.Epoch() > 0 {
 		if _, err := l.dispatcher.Apply(shared); err != nil {
@@ -124,7 +122,7 @@ func (l *reconciler) carryOut(ctx context.Context, shared, next *channel.Table) 
 		}
 	}
 	if err := l.ensure(ctx, next.Channels, l.ensuring); err != nil {
-		return passingError{err}
+		return transientError{err}
 	}
 	epoch, err := l.dispatcher.Apply(l.state.served(next))
 	if err == nil && l.brokers != nil && l.brokers.growing(next) {
@@ -133,9 +131,8 @@ func (l *reconciler) carryOut(ctx context.Context, shared, next *channel.Table) 
 	return err
 }
 
-// ensure makes the missing logs and groups. A subscription is part of the table only when its group
-// has a position: an event published from then on reaches it. Held logs and groups exist, or were
-// lost, and are not made. progress may be nil.
+// ensure creates the missing logs and groups. A subscription may be served only once its group exists, so that it receives every
+// event published from then on. Held logs and groups are skipped: they either exist or were lost. progress may be nil.
 func (l *reconciler) ensure(ctx context.Context, channels []*channel.Channel, progress func(done, of int64)) error {
 	if l.brokers == nil || l.state.shared == nil {
 		return l.ensureAll(ctx, channels, progress)
@@ -149,7 +146,7 @@ func (l *reconciler) ensureAll(ctx context.Context, channels []*channel.Channel,
 	quiet.SetLimit(quietLimit)
 	others.SetLimit(ensureLimit)
 	l.ensured.Store(0)
-	// In any order: processes that start together then make most logs once.
+	// A random order keeps processes that start together from creating the same logs at the same time.
 	order := rand.Perm(len(channels))
 	for g, wanted := range map[*errgroup.Group]bool{&quiet: true, &others: false} {
 		all.Go(func() error {
@@ -174,16 +171,16 @@ func (l *reconciler) ensureAll(ctx context.Context, channels []*channel.Channel,
 	return all.Wait()
 }
 
-// isQuiet reports whether events pass a channel's log by.
+// isQuiet reports whether events normally bypass c's log.
 func isQuiet(c *channel.Channel) bool {
 	return c.ShortCircuit == channel.Always && !c.Ordered && sequence.IsInner(c.Name)
 }
 
-// ensureTries is how often a log is made that other processes remove meanwhile. Each of them does so once.
+// ensureTries limits the attempts to create a log that other processes are deleting. Each process deletes it only once.
 const ensureTries = 10
 
-// groupsToMake returns the groups that a channel's log must have before it takes a record.
-func (s *state) groupsToMake(c *channel.Channel) *backend.Groups {
+// groupsToCreate returns the groups that must exist on c's log before it accepts a record.
+func (s *state) groupsToCreate(c *channel.Channel) *backend.Groups {
 	var groups backend.Groups
 	_, leftovers := leftoversFrom(c)
 	for _, sub := range c.Subscriptions {
@@ -194,10 +191,10 @@ func (s *state) groupsToMake(c *channel.Channel) *backend.Groups {
 	return &groups
 }
 
-// ensureChannel makes a log together with its groups: another process may publish to it as soon as it exists.
+// ensureChannel creates a log together with its groups, because another process may publish as soon as the log exists.
 func (l *reconciler) ensureChannel(ctx context.Context, c *channel.Channel) error {
 	log := c.Log()
-	log.Quiet, log.Groups = isQuiet(c), l.state.groupsToMake(c)
+	log.Quiet, log.Groups = isQuiet(c), l.state.groupsToCreate(c)
 	pauses := sleep.Backoff{First: 20 * time.Millisecond, Max: time.Second}
 	for try := 1; ; try++ {
 		_, err := l.backend.EnsureLog(ctx, log)
@@ -211,8 +208,8 @@ func (l *reconciler) ensureChannel(ctx context.Context, c *channel.Channel) erro
 	}
 }
 
-// oldest returns when the oldest record of a namespace that some group has yet to settle was
-// stored; zero if there is none. Side logs count, including kept dead letters.
+// oldest returns when the oldest unacked record of a namespace was stored, or zero if there is none. It includes side logs, such
+// as those of dead letters.
 func (l *reconciler) oldest(ctx context.Context, namespace string) (time.Time, error) {
 	l.mu.Lock()
 	channels, since := l.state.Table.Channels, maps.Clone(l.state.Since)
@@ -226,7 +223,7 @@ func (l *reconciler) oldest(ctx context.Context, namespace string) (time.Time, e
 	return l.oldestOf(ctx, groups, since)
 }
 
-// oldestOf groups. since tells it of logs whose records were stored before, elsewhere.
+// oldestOf is like oldest, for the given groups. since has the original times for logs whose records were moved there.
 func (l *reconciler) oldestOf(ctx context.Context, groups []channel.Group, since map[string]time.Time) (oldest time.Time, err error) {
 	sides, err := sideLogs(ctx, l.backend)
 	if err != nil {

@@ -13,15 +13,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
-// patient is a policy that outlasts any removal.
+// patient is a retry policy that outlasts any drain deadline.
 var patient = egress.Policy{Retry: 1000, Backoff: egress.Linear, Delay: time.Second}
 
 func unavailable(*egress.Request) egress.Result {
 	return egress.Result{Status: 503, Err: egress.ErrStatus}
 }
 
-// What is stored in the first channel of a flow has yet to go through all that
-// follow: an empty channel in its middle must not be removed before it.
+// Events in a flow's first channel still have to pass through all later channels. So an empty channel in the middle must not be
+// deleted before the first.
 func TestRemovedFlowIsDrainedFromItsBeginningToItsEnd(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []channel.ShortCircuit{channel.Never, channel.Always} {
@@ -55,8 +55,7 @@ func TestRemovedFlowIsDrainedFromItsBeginningToItsEnd(t *testing.T) {
 	}
 }
 
-// The records that wait behind a full window begin after the edit, by the table
-// in which their flow drains.
+// Records that are queued behind the in-flight limit start only after the edit, under the table in which their flow drains.
 func TestRecordsThatBeginAfterTheRemovalRunToTheEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -109,7 +108,7 @@ func TestRemovalEndsAtItsDeadlineAndSaysWhatItDiscardsIfThatIsWanted(t *testing.
 	})
 }
 
-// A removal is not put off by a later edit, and not by a restart.
+// Neither a later edit nor a restart postpones a removal's deadline.
 func TestDeadlineIsSetOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -197,7 +196,7 @@ func TestTwoSubscriptionsOfOneChannelAreRemovedTogether(t *testing.T) {
 	})
 }
 
-// A step of a channel that stays is drained before its position goes.
+// A subscription that is removed from a live channel drains before its consumer group is deleted.
 func TestRemovedSubscriptionGetsWhatWasStoredBefore(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -292,8 +291,7 @@ func TestEditThatTheBackendCannotFollowLeavesTheTable(t *testing.T) {
 	})
 }
 
-// A process that dies right after an event was accepted must know, when it is
-// back, the name of the group that has it.
+// A process that crashes right after accepting an event must still know the name of the event's group after the restart.
 func TestGroupIsWrittenDownBeforeItIsMade(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -330,7 +328,7 @@ func groupsOnDisk(t *testing.T, dir string) map[string]bool {
 	return uids
 }
 
-// What payloads are swept is decided by it: it must not be younger than the truth.
+// The payload sweeper relies on the time of the oldest record, so the reported time must never be too recent.
 func TestOldestRecordOfANamespaceIsKnown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -343,7 +341,7 @@ func TestOldestRecordOfANamespaceIsKnown(t *testing.T) {
 			}
 		}
 		want("ns", time.Time{})
-		// They think, rather than fail: what waits for another attempt may be stored anew.
+		// The steps block rather than fail, because a retry could store the event again with a newer time.
 		var answers [2]atomic.Bool
 		for i := range answers {
 			w.step(fmt.Sprintf("http://s%d", i), func(r *egress.Request) egress.Result {
@@ -363,7 +361,7 @@ func TestOldestRecordOfANamespaceIsKnown(t *testing.T) {
 		w.publish("c0", "2")
 		want("ns", first)
 		want("other", time.Time{})
-		w.mustApply() // what is removed has records, too
+		w.mustApply() // the records of removed channels count too
 		want("ns", first)
 		w.mustApply(channels...)
 		answers[1].Store(true)
@@ -384,7 +382,7 @@ func TestOldestRecordOfANamespaceIsKnown(t *testing.T) {
 	})
 }
 
-// A table of thousands of channels takes its time to change.
+// Changing a table of thousands of channels is slow, so removals must be batched.
 func TestFlowsAreRemovedTogether(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

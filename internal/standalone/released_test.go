@@ -12,8 +12,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
-// The files in testdata are those of released programs. Each had three events for a Sequence and for a
-// subscription, whose steps were away when both were removed.
+// The state files in testdata were written by earlier releases. In each, a Sequence and a subscription were removed while their
+// steps were down and three events were waiting.
 func TestRemovalsInStateFilesOfReleasesAreGoneOnWith(t *testing.T) {
 	t.Parallel()
 	const greet, last, to4 = "channel default/greet-kn-sequence-0", "channel default/greet-kn-sequence-1", "subscription default/to-4"
@@ -33,7 +33,7 @@ func TestRemovalsInStateFilesOfReleasesAreGoneOnWith(t *testing.T) {
 				t.Fatal(err)
 			}
 			s := mustOpen(t, dir)
-			groups := make(map[string]string) // by subscription
+			groups := make(map[string]string) // group names, keyed by subscription
 			for _, r := range s.removals() {
 				if got, known := want[r.String()]; !known || got != r.state() {
 					t.Errorf("%s has state %d, want %d", r, r.state(), got)

@@ -22,22 +22,23 @@ const (
 	reloadFailed  = "failed"
 )
 
-// An edit that failed for a passing reason is applied again, after pauses between these two.
+// Bounds of the backoff for retrying an edit after a transient error.
 const (
-	applyAgain    = time.Second
-	applyAgainMax = 5 * time.Second
+	minApplyPause = time.Second
+	maxApplyPause = 5 * time.Second
 )
 
-// passingError is a failure to apply valid files that can end by itself: a backend is away, or a disk is full.
-type passingError struct{ error }
+// transientError is a temporary failure to apply valid files, such as an unavailable backend or a full disk.
+type transientError struct{ error }
 
-func (e passingError) Unwrap() error { return e.error }
+func (e transientError) Unwrap() error { return e.error }
 
-// mostUnparsed limits the snapshots of the files that wait in memory. Beyond it several edits count as one.
-const mostUnparsed = 64
+// maxUnparsed limits the file snapshots that are queued for parsing. When the queue is full, several edits merge into one.
+const maxUnparsed = 64
 
-// readEdits reads the files after each edit, from now until undo. It waits neither for the start nor for an edit that is
-// being parsed or applied: each can take long enough for several more edits, and events need each version to find their steps.
+// readEdits starts goroutines that read the files after each edit, until undo stops them. Reading waits neither for startup nor
+// for an earlier edit to be parsed or applied. Waiting could miss edits, and stored events need every version of a flow to find
+// their steps.
 func (p *process) readEdits(ctx context.Context, undo *closers) {
 	if p.files == nil {
 		return
@@ -45,7 +46,7 @@ func (p *process) readEdits(ctx context.Context, undo *closers) {
 	if len(p.state.Table.Channels) > 0 {
 		p.noteVersions(p.set)
 	}
-	p.unparsed = make(chan *manifest.Snapshot, mostUnparsed)
+	p.unparsed = make(chan *manifest.Snapshot, maxUnparsed)
 	p.edited, p.invalid = make(chan *manifest.Set, 1), make(chan error, 1)
 	var reading sync.WaitGroup
 	ctx, stop := context.WithCancel(ctx)
@@ -77,7 +78,7 @@ func (p *process) parseSnapshots(ctx context.Context) {
 	}
 }
 
-// parseEdit hands the files to follow if they are valid.
+// parseEdit parses a snapshot of the files and, if it is valid, queues the result for p.follow.
 func (p *process) parseEdit(files *manifest.Snapshot) error {
 	if err := emptied(p.filled, files); err != nil {
 		return err
@@ -95,7 +96,7 @@ func (p *process) parseEdit(files *manifest.Snapshot) error {
 	return nil
 }
 
-// sendNewest replaces what waits in c, which has room for one value and no other sender.
+// sendNewest sends v on c, replacing any buffered value. c must have capacity 1 and no other sender.
 func sendNewest[T any](c chan T, v T) {
 	select {
 	case <-c:
@@ -104,11 +105,11 @@ func sendNewest[T any](c chan T, v T) {
 	c <- v
 }
 
-// noteVersions notes the versions of the flows in a set, which a later set may overtake.
+// noteVersions records the flow versions in set, in case a later edit supersedes set before it is applied.
 func (p *process) noteVersions(set *manifest.Set) {
 	table, _, err := set.Table(manifest.TableOptions{BaseURL: p.base(), UID: uidKey})
 	if err != nil {
-		return // applying the set reports it
+		return // the same error is reported when the set is applied
 	}
 	if err := p.state.unapplied.add(table); err != nil {
 		p.Logger.Warn("cannot write down an edit: after a crash it would count as part of the next one", "error", err)
@@ -118,8 +119,8 @@ func (p *process) noteVersions(set *manifest.Set) {
 // follow applies the newest files that were read, until ctx ends. Invalid files change nothing.
 func (p *process) follow(ctx context.Context) {
 	var last *manifest.Set     // the last valid files, until they are applied
-	var again <-chan time.Time // nil: nothing is to be applied again
-	pauses := sleep.Backoff{First: applyAgain, Max: applyAgainMax}
+	var again <-chan time.Time // retry timer; nil if no retry is pending
+	pauses := sleep.Backoff{First: minApplyPause, Max: maxApplyPause}
 	for {
 		select {
 		case <-ctx.Done():
@@ -140,8 +141,8 @@ func (p *process) follow(ctx context.Context) {
 	}
 }
 
-// applyEdit applies valid files, and reports whether that is to be tried again. Storage and flows are applied
-// separately, so the log says which of them has failed.
+// applyEdit applies valid files, and reports whether to retry. Storage and flows are applied separately, so that the log message
+// can say which of the two failed.
 func (p *process) applyEdit(ctx context.Context, set *manifest.Set) (again bool) {
 	storageErr := errors.Join(p.useBackends(ctx, set), p.useStore(ctx, set))
 	flowsErr := p.reload(ctx, set)
@@ -159,9 +160,9 @@ func (p *process) applyEdit(ctx context.Context, set *manifest.Set) (again bool)
 	return false
 }
 
-// notApplied logs and counts a failed edit, and reports whether it is to be tried again.
+// notApplied logs and counts a failed edit, and reports whether to retry it.
 func (p *process) notApplied(text string, err error) (again bool) {
-	if again = errors.As(err, new(passingError)); again {
+	if again = errors.As(err, new(transientError)); again {
 		text += ", and trying again"
 	}
 	p.Logger.Error(text, "error", err)
@@ -169,7 +170,7 @@ func (p *process) notApplied(text string, err error) (again bool) {
 	return again
 }
 
-// warnRestart names the edited settings that only a restart applies.
+// warnRestart logs the edited settings that take effect only after a restart.
 func (p *process) warnRestart(set *manifest.Set) {
 	if keys := set.Config.NeedRestart(&p.set.Config); len(keys) > 0 {
 		p.Logger.Warn("what was changed is applied with a restart, and not before", "changed", strings.Join(keys, ", "))
@@ -187,12 +188,12 @@ func (p *process) useBackends(ctx context.Context, set *manifest.Set) error {
 // useStore makes new payloads go to the store that the files name.
 func (p *process) useStore(ctx context.Context, set *manifest.Set) error {
 	if err := p.claims.Use(ctx, p.claimURL(set.Config.ClaimCheck.Store)); err != nil {
-		return passingError{fmt.Errorf("claim-check: payloads go on to the store that they went to before: %w", err)}
+		return transientError{fmt.Errorf("claim-check: payloads go on to the store that they went to before: %w", err)}
 	}
 	return nil
 }
 
-// reload applies a set.
+// reload applies the settings, flows and pods in set.
 func (p *process) reload(ctx context.Context, set *manifest.Set) error {
 	if err := p.checkPods(set); err != nil {
 		return err

@@ -36,7 +36,7 @@ func TestAnEditDuringAnOutageIsAppliedAfterIt(t *testing.T) {
 	s.wantDelivered("two", "e")
 }
 
-// A broken file changes nothing: not even that an earlier edit is yet to be applied.
+// An invalid file changes nothing. In particular, it does not cancel the retries of an earlier edit.
 func TestAnEditIsAppliedOnceItsPayloadStoreCanBeOpened(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
-// drainPoll is how often removals are looked at.
+// drainPoll is how often removed channels and subscriptions are checked.
 const drainPoll = 250 * time.Millisecond
 
 // How long a removal waits for older tables to go out of use.
@@ -28,11 +28,11 @@ const (
 	observeTries = 100
 )
 
-// run takes removals from state to state, until ctx ends.
+// run advances pending removals periodically, until ctx ends.
 func (l *reconciler) run(ctx context.Context) {
 	defer l.running.Wait()
 	ctx, stop := context.WithCancel(ctx)
-	defer stop() // after a panic, too
+	defer stop() // stops the background moves, even after a panic
 	tick := time.NewTicker(drainPoll)
 	defer tick.Stop()
 	for {
@@ -41,14 +41,14 @@ func (l *reconciler) run(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		if err := l.look(ctx); err != nil && ctx.Err() == nil {
+		if err := l.poll(ctx); err != nil && ctx.Err() == nil {
 			l.logger.Error("removing channels and subscriptions; trying again", "error", err)
 		}
 	}
 }
 
-// look decides about each removal once, and repairs what other processes have removed.
-func (l *reconciler) look(ctx context.Context) error {
+// poll advances each removal once, and recreates the logs and groups that other processes have deleted.
+func (l *reconciler) poll(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var err error
@@ -59,8 +59,9 @@ func (l *reconciler) look(ctx context.Context) error {
 	return errors.Join(err, l.repair(ctx))
 }
 
-// removalsThatCanEnd leaves out the positions that a Parallel has lost, if other processes may share it. One that has not read the
-// edit still accepts events for them, and a group cannot be fenced as a log can. They go with their Parallel.
+// removalsThatCanEnd returns the removals, except for the removed branches of a live Parallel that other processes may share. A
+// process that has not read the edit still accepts events for those branches, and unlike a log, a group cannot be fenced. The
+// branches are deleted along with their Parallel.
 func (s *state) removalsThatCanEnd() []removal {
 	removals := s.removals()
 	if s.shared == nil || len(removals) == 0 {
@@ -73,13 +74,13 @@ func (s *state) removalsThatCanEnd() []removal {
 	})
 }
 
-// advance takes removals to their next states. Drained removals are deleted together: a file that is deleted may have
-// named thousands, and each change of the table takes as long as that is large. A failed removal holds up no other flow.
+// advance moves each removal to its next state. Drained removals are deleted in one batch, because a deleted file may have
+// declared thousands, and each table change takes time proportional to the table's size. A failure blocks no other flow.
 func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 	counting, endCount := l.counting.begin(ctx)
-	// Listed once for this round, when first needed.
+	// Side logs are listed at most once per round.
 	sides := sync.OnceValues(func() ([]string, error) { return sideLogs(counting, l.backend) })
-	// Before the events are counted: else one may come, and its sender end, in between.
+	// Read the epochs before counting. Otherwise a sender on an old table could store an event and finish between the two.
 	observed, epoch := l.dispatcher.ObservedOf(logsOf(removals)...), l.dispatcher.Epoch()
 	flows := remover.FlowsOf(&l.state.Table)
 	facts, errs := make([]remover.Facts, len(removals)), make([]error, len(removals))
@@ -93,7 +94,7 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 		f, log := &facts[i], r.channel.LogName()
 		*f = remover.Facts{Growing: observed[log] < epoch, Late: !time.Now().Before(r.until), Shared: r.sub != nil, Dropped: l.discard}
 		if r.sub != nil && r.sub.Part.Parallel && flows.Lives(log) {
-			f.Late = false // its events may be for a branch that remains
+			f.Late = false // ignore the deadline: the subscription's events may be for a branch that remains
 		}
 		var err error
 		if r.state() == remover.Held && r.sub != nil {
@@ -109,7 +110,7 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 		}
 	}
 	needed := flows.Needed(busy...)
-	for i, r := range removals { // last, as it reads records
+	for i, r := range removals { // inner flows are checked last, because that reads records
 		log := r.channel.LogName()
 		if needed[log] || !r.callsFlows() || flows.Lives(log) || r.isDropped(facts[i]) {
 			continue
@@ -120,7 +121,7 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 		}
 	}
 	if !endCount() {
-		return nil // the next look counts by the edited table
+		return nil // an edit interrupted the count; the next poll uses the new table
 	}
 	next := make(map[remover.State][]removal)
 	for i, r := range removals {
@@ -135,7 +136,7 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 	return errors.Join(append(errs, err)...)
 }
 
-// isDropped reports whether r goes now, whatever events it has.
+// isDropped reports whether r is to be deleted now, even if it still has events.
 func (r removal) isDropped(f remover.Facts) bool {
 	return f.Dropped && (f.Late || r.state() == remover.Held)
 }
@@ -148,25 +149,25 @@ func logsOf(removals []removal) []string {
 	return logs
 }
 
-// moveLeftovers is count for a held subscription of a channel that stays.
+// moveLeftovers moves a held subscription's events to its leftovers log, and sets f.Left until the move is done.
 func (l *reconciler) moveLeftovers(ctx context.Context, r removal, f *remover.Facts) error {
-	if err := l.makeLeftovers(ctx, r); err != nil { // an adopted subscription is held without them
+	if err := l.createLeftovers(ctx, r); err != nil { // a subscription adopted from a state copy has no leftovers log yet
 		return err
 	}
 	f.Left = !l.moved(ctx, r)
 	return nil
 }
 
-// count finds out whether a removal has events left, or gets more from a Broker or as leftovers.
+// count sets f.Left if r still has events, and f.Growing if more may arrive from a Broker or from a move of leftovers.
 func (l *reconciler) count(ctx context.Context, r removal, sides func() ([]string, error), f *remover.Facts) (err error) {
 	held := r.state() == remover.Held
 	switch {
 	case r.sub == nil && l.state.getsLeftovers(&l.state.Table, r.channel):
 		if f.Growing = true; held {
-			return nil // they are counted once all are there
+			return nil // count the leftovers only once all have arrived
 		}
 	case !f.Late && !held && !f.Growing && r.channel.Trigger != nil:
-		// Before its events are counted: one may go from the Broker's log to the Trigger's.
+		// Check the Broker before counting, because an event may move from the Broker's log to the Trigger's.
 		if f.Growing, err = l.handsOut(ctx, r.channel.Trigger.Broker); err != nil {
 			return err
 		}
@@ -193,14 +194,14 @@ func (l *reconciler) handsOut(ctx context.Context, broker string) (bool, error) 
 	return left > 0, err
 }
 
-// hold takes removals out of service with all events that they have.
+// hold stops delivery for the given removals, and keeps their events.
 func (l *reconciler) hold(ctx context.Context, removals []removal) error {
 	var errs []error
 	removals = slices.DeleteFunc(removals, func(r removal) bool {
 		if r.state() == remover.Held || r.sub == nil {
 			return r.state() == remover.Held
 		}
-		err := l.makeLeftovers(ctx, r)
+		err := l.createLeftovers(ctx, r)
 		errs = append(errs, err)
 		return err != nil
 	})
@@ -210,7 +211,7 @@ func (l *reconciler) hold(ctx context.Context, removals []removal) error {
 	return errors.Join(append(errs, l.setDeadlines(ctx, removals, forever))...)
 }
 
-// setDeadlines has removals drain until a time, and serves the table that follows from it.
+// setDeadlines sets the drain deadline of the removals, applies the resulting table, and saves the state.
 func (l *reconciler) setDeadlines(ctx context.Context, removals []removal, until time.Time) error {
 	var revived []*channel.Channel // a held channel that never had a record may lack its groups
 	for _, r := range removals {
@@ -227,13 +228,13 @@ func (l *reconciler) setDeadlines(ctx context.Context, removals []removal, until
 	}
 	if err != nil {
 		for _, r := range removals {
-			l.state.Deadlines[r.key()] = r.until // its turn comes again
+			l.state.Deadlines[r.key()] = r.until // roll back, so that the change can be retried
 		}
 	}
 	return err
 }
 
-// groupsWith returns the groups of r, and some that other processes have in its log.
+// groupsWith returns r's groups plus the foreign groups, which other processes have created in the same log.
 func (r removal) groupsWith(foreign []string) []channel.Group {
 	groups := groupsOf(r.channel.LogName(), r.groups())
 	for _, uid := range foreign {
@@ -242,10 +243,9 @@ func (r removal) groupsWith(foreign []string) []channel.Group {
 	return groups
 }
 
-// left counts the unsettled records of a removal, and of other processes' groups in its log. Side logs count. Their
-// list from the start of this round is enough to show that records are left. That none are, only the engine can
-// tell, as it knows how events move between side logs. Nobody trims the journal of a held join, so there only the parts
-// that wait are counted.
+// left counts the unacked records of r and of the foreign groups in its log, including side logs. The side logs from list may be
+// out of date, so they can only prove that records remain. A count of zero is confirmed with the engine, which knows how events
+// move between side logs. The journal of a held join is never trimmed, so only its waiting parts are counted.
 func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list func() ([]string, error)) (left int64, err error) {
 	groups := r.groupsWith(foreign)
 	sides, err := list()
@@ -276,7 +276,7 @@ func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list
 	}
 	all, err := channel.BacklogOf(ctx, l.backend, groups...)
 	if errors.Is(err, backend.ErrNotFound) {
-		return 0, nil // a removal that broke off had come so far
+		return 0, nil // an interrupted removal has already deleted the log or group
 	}
 	left = all.Unsettled.Records - min(all.Journaled, journaled) + all.Kept.Records
 	if err != nil || left > 0 || all.Retained.Records == 0 || r.channel.Retain <= 0 || r.state() == remover.Held {
@@ -290,8 +290,8 @@ func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list
 	return 0, nil
 }
 
-// remove takes removals out of the table and deletes them, those for which drop is true with their events. It puts
-// back each flow that cannot go whole, and returns how many removals stay.
+// remove takes the removals out of the table and deletes them. If drop returns true for a removal, its events are deleted too. A
+// flow that cannot be deleted completely is put back. remove returns the number of removals that remain.
 func (l *reconciler) remove(ctx context.Context, removals []removal, drop func(removal) bool) (stay int, _ error) {
 	if len(removals) == 0 {
 		return 0, nil
@@ -300,7 +300,7 @@ func (l *reconciler) remove(ctx context.Context, removals []removal, drop func(r
 	if err != nil {
 		return len(removals), err
 	}
-	// This only saves work: an event that meets the fence starts again where it was last stored.
+	// Waiting is only an optimization: an event that hits a fenced log restarts from where it was last stored.
 	reached, err := l.awaitObserved(ctx, removals, epoch)
 	if err != nil {
 		return len(removals), err
@@ -321,7 +321,7 @@ func (l *reconciler) remove(ctx context.Context, removals []removal, drop func(r
 			return nil
 		})
 	}
-	_ = g.Wait() // errs has the failures
+	_ = g.Wait() // failures are collected in errs
 	var there []string
 	for i, r := range removals {
 		if gone[i] {
@@ -356,13 +356,13 @@ func (l *reconciler) noteDeleted(r removal, dropped bool) {
 	case dropped && n > 0:
 		l.discarded.Add(float64(n))
 		l.logger.Warn("removed before it was drained; the rest is dropped", "what", r.String(), "records", n)
-	case r.sub == nil || r.state() != remover.Held: // else its events have moved
+	case r.sub == nil || r.state() != remover.Held: // a held subscription's events were only moved, so log nothing for it
 		l.logger.Info("removed", "what", r.String())
 	}
 }
 
-// awaitObserved waits a while until nobody works from a table older than epoch. It returns the logs that somebody
-// may still reach by one.
+// awaitObserved waits briefly for tables older than epoch to go out of use. It returns the logs that can still be reached through
+// such a table.
 func (l *reconciler) awaitObserved(ctx context.Context, removals []removal, epoch uint64) (reached map[string]uint64, _ error) {
 	logs := logsOf(removals)
 	for try := 0; ; try++ {
@@ -377,8 +377,8 @@ func (l *reconciler) awaitObserved(ctx context.Context, removals []removal, epoc
 	}
 }
 
-// delete takes r out of the backend, unless it is a channel that has got events meanwhile. foreign are the groups
-// that only other processes have in its log.
+// delete deletes r from the backend, unless r is a channel that has received events in the meantime. foreign lists the groups in
+// r's log that belong only to other processes.
 func (l *reconciler) delete(ctx context.Context, r removal, drop bool) (gone bool, foreign []string, err error) {
 	if r.sub != nil {
 		err := l.backend.DeleteGroup(ctx, r.channel.LogName(), r.sub.UID)
@@ -388,21 +388,21 @@ func (l *reconciler) delete(ctx context.Context, r removal, drop bool) (gone boo
 		foreign = slices.DeleteFunc(groups, func(uid string) bool { return has(r.channel, uid) })
 		return l.left(ctx, r, foreign, func() ([]string, error) {
 			if r.state() != remover.Held {
-				return nil, nil // the engine's count lists them
+				return nil, nil // channel.BacklogOf lists the side logs itself
 			}
 			return sideLogs(ctx, l.backend)
 		})
 	}}
 	if drop {
-		log.Drop = func() { l.tellDropped(ctx, r) }
+		log.Drop = func() { l.notifyDropped(ctx, r) }
 	}
 	gone, err = remover.Delete(ctx, l.backend, log)
 	return gone, foreign, err
 }
 
-// tellDropped tells the callers and links of the events that a removed channel has left. A failure does not hold up the
-// removal: dropping may be the way out of a full payload store.
-func (l *reconciler) tellDropped(ctx context.Context, r removal) {
+// notifyDropped notifies the waiting callers and late-answer links that r's events are dropped. A failure does not block the
+// removal, because dropping events may be the only way to free a full payload store.
+func (l *reconciler) notifyDropped(ctx context.Context, r removal) {
 	if l.tally.events(r) == 0 {
 		return
 	}

@@ -9,14 +9,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 )
 
-// An event that could not be stored for its step pauses in memory, where nobody counts it, and then goes on by the table
-// in which the step's channel drains.
+// An event that could not be stored for its step waits in memory, where the drain does not count it. It then continues under the
+// table in which the step's channel drains.
 func TestAnEventThatIsStoredWhileItsChannelLeavesIsDelivered(t *testing.T) {
 	t.Parallel()
-	const patience = observeTries * observePoll
+	const testTimeout = observeTries * observePoll
 	for name, storing := range map[string]time.Duration{
-		"while the removal waits for older tables": drainPoll + patience/2,
-		"just after it has stopped waiting":        drainPoll + patience + drainPoll,
+		"while the removal waits for older tables": drainPoll + testTimeout/2,
+		"just after it has stopped waiting":        drainPoll + testTimeout + drainPoll,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

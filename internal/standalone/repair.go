@@ -10,11 +10,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Processes that share a backend read an edit at different times, or never. So another process may have deleted a
-// log or group that this one still works with, or may have died behind its fence. This process then makes it again,
-// and removes it when its own files say so.
+// Processes that share a backend read an edit at different times, or never. So another process may have deleted a log or group
+// that this process still uses, or may have crashed after fencing it. This process then recreates the log or group, and deletes
+// it only once it is removed from its own files.
 
-// refusals are the logs that have refused a record as missing or sealed, since the last repair.
+// refusals collects the logs that have rejected a record since the last repair because they were missing or sealed.
 type refusals struct {
 	mu   sync.Mutex
 	logs map[string]bool
@@ -36,10 +36,10 @@ func (r *refusals) take() (logs map[string]bool) {
 	return logs
 }
 
-// repair makes the logs and groups again that the engine has missed. It is called with the lock held.
+// repair recreates the logs and groups that the engine has found missing. The caller holds l.mu.
 func (l *reconciler) repair(ctx context.Context) error {
 	refused := l.refused.take()
-	// Nobody else deletes on an embedded server, and asking every subscription is not free.
+	// Checking every subscription has a cost, so skip it on an embedded server, where no other process deletes anything.
 	shared := l.brokers == nil || onExternalBackend(l.brokers.active.Load())
 	deaf := shared && errors.Is(l.dispatcher.Err(), backend.ErrNotFound)
 	if len(refused) == 0 && !deaf {
@@ -62,10 +62,10 @@ func (l *reconciler) repair(ctx context.Context) error {
 	return l.restore(ctx, channels)
 }
 
-// restore makes the logs and groups of channels of the table that may have been deleted, or fenced.
+// restore recreates the logs and groups of the given channels, which may have been deleted or fenced.
 func (l *reconciler) restore(ctx context.Context, channels []*channel.Channel) error {
 	for _, c := range channels {
-		if p, placed := l.state.Places[c.LogName()]; placed && l.brokers != nil { // a deletion forgets the place
+		if p, placed := l.state.Places[c.LogName()]; placed && l.brokers != nil { // deleting a log also erased its placement
 			if err := l.brokers.swap.Set(c.LogName(), p); err != nil {
 				return err
 			}

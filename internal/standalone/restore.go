@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
 )
 
-// The state says which groups the logs have, and for which subscriptions: without it their events
-// reach nobody. So a copy lies in the folder of the embedded server, and goes where its logs go.
+// The state maps the groups in the logs to their subscriptions, and stored events cannot be delivered without it. A copy is
+// therefore kept in the embedded server's folder, so that it is moved or backed up along with the logs.
 //
 //	DATA/state.json
 //	DATA/jetstream/state.json    the copy
@@ -20,7 +20,7 @@ import (
 // copyPath returns the path of the state's copy.
 func (s *state) copyPath() string { return filepath.Join(filepath.Dir(s.path), storeFolder, stateFile) }
 
-// saveCopy is called when the file was saved.
+// saveCopy writes the backup copy of the state file.
 func (s *state) saveCopy(content []byte) error {
 	path := s.copyPath()
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
@@ -29,8 +29,8 @@ func (s *state) saveCopy(content []byte) error {
 	return replaceFile(path, content)
 }
 
-// begin makes the file, which is not there: from its copy, or with a new key if there is
-// nothing yet that it would have to say anything of.
+// begin creates the missing state file. It restores the backup copy if there is one. Otherwise it starts with a new key, but only
+// if no logs are stored yet.
 func (s *state) begin() error {
 	b, err := os.ReadFile(s.copyPath())
 	switch {
@@ -61,7 +61,7 @@ func (s *state) missing() error {
 		s.path, filepath.Dir(s.copyPath()))
 }
 
-// damaged adds to an error that the copy can replace a damaged state file.
+// damaged adds a hint to err that the backup copy, if there is one, can replace the damaged state file.
 func (s *state) damaged(err error) error {
 	if _, missing := os.Stat(s.copyPath()); missing != nil || s.restored {
 		return err

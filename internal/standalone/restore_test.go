@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// Deleted by hand, or not in the backup.
+// The state file may have been deleted by hand, or left out of a backup.
 func TestAStateFileThatIsMissingIsRestoredWithItsKeyAndPositions(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -73,7 +73,7 @@ func TestALogWithoutAnyStateIsRefusedWithWhatToDo(t *testing.T) {
 			if _, err := os.Stat(st.path); !os.IsNotExist(err) {
 				t.Errorf("a file was made: %v", err)
 			}
-			// As it says.
+			// Follow the advice in the error message.
 			if err := os.RemoveAll(filepath.Dir(st.copyPath())); err != nil {
 				t.Fatal(err)
 			}

@@ -15,20 +15,20 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Releases before version 0.1 know no side logs. Waiting events are brought to plain logs, which
-// the state file has them deliver: as channels that were removed, and drain.
+// Releases before version 0.1 do not read side logs. A rollback therefore moves waiting events to plain logs, and lists those
+// logs in the state file as removed channels, which the old release drains.
 //
 //	default/greet-0//<uid>/retry-4s  -->  default/greet-0.<new uid>, draining for as long as it takes
 //
-// Today's release does the same with them.
+// The current release drains such channels in the same way.
 
-// untilDelivered is their deadline.
+// untilDelivered is the deadline of a channel that drains for as long as it takes.
 var untilDelivered = forever.AddDate(-2, 0, 0)
 
 // RollBack prepares the data under c.Data for a release before version 0.1. It returns how many
 // events waited, and how many dead letters were written to letters.
 func RollBack(ctx context.Context, c Config, letters io.Writer) (waited, written int, err error) {
-	// Nothing is served; the engine has its addresses all the same.
+	// A rollback serves no requests, but the replica still needs addresses to listen on.
 	c.Listen, c.Admin = "127.0.0.1:0", "127.0.0.1:0"
 	if err := c.Validate(); err != nil {
 		return 0, 0, err
@@ -45,7 +45,7 @@ func RollBack(ctx context.Context, c Config, letters io.Writer) (waited, written
 	if p.replica, err = replica.New(replica.Config{Listen: p.Listen, Admin: p.Admin, Logger: p.Logger}); err != nil {
 		return 0, 0, err
 	}
-	defer func() { err = errors.Join(err, p.replica.Close()) }() // before its backends and stores
+	defer func() { err = errors.Join(err, p.replica.Close()) }() // close the replica before its backends and stores
 	payloads, err := p.openStores(ctx, &undo)
 	if err != nil {
 		return 0, 0, err
@@ -72,7 +72,7 @@ func (s *state) refusePartitions() error {
 	return nil
 }
 
-// plainLogs makes the logs for waiting events.
+// plainLogs creates the plain logs to which a rollback moves waiting events.
 type plainLogs struct {
 	reconciler *reconciler
 	made       map[string]*channel.Channel
@@ -89,7 +89,7 @@ func (p *plainLogs) log(ctx context.Context, log, uid string, answers bool) (*ch
 	defer l.mu.Unlock()
 	from := l.state.channel(log)
 	if from == nil {
-		return nil, nil // see channel.Rollback
+		return nil, nil // unknown channel: see channel.Rollback
 	}
 	for _, sub := range from.Subscriptions {
 		if sub.UID != uid {
@@ -102,11 +102,11 @@ func (p *plainLogs) log(ctx context.Context, log, uid string, answers bool) (*ch
 		p.made[key] = c
 		return c, nil
 	}
-	return nil, nil // likewise
+	return nil, nil // unknown subscription: see channel.Rollback
 }
 
-// plainLog returns a channel for the waiting events of a subscription of from. It has a UID of its
-// own: a program that has removed the channel forgets that.
+// plainLog returns a draining channel for the waiting events of sub, a subscription of from. It uses a new subscription UID,
+// because deleting the drained channel also deletes its UID from the state.
 func plainLog(from *channel.Channel, sub *channel.Subscription, answers bool) *channel.Channel {
 	to := *sub
 	to.UID, to.Shadow = uuid.NewString(), nil
@@ -123,7 +123,7 @@ func plainLog(from *channel.Channel, sub *channel.Subscription, answers bool) *c
 	}
 }
 
-// add adds a channel that drains until a time, with its log. It is called with the lock held.
+// add adds c to the table with the drain deadline until, and creates its log. The caller holds l.mu.
 func (l *reconciler) add(ctx context.Context, c *channel.Channel, until time.Time) error {
 	next := &channel.Table{Channels: append(slices.Clone(l.state.Table.Channels), c)}
 	if l.brokers != nil {

@@ -15,14 +15,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// ward is a server whose paths are steps, sinks and reply addresses; while it is ill only
-// /answers does its work, and /bad never does.
+// ward is a test server whose paths act as steps, sinks and reply addresses. While ill is set, only /answers succeeds. /bad
+// always fails.
 type ward struct {
 	*httptest.Server
 	ill atomic.Bool
 
 	mu  sync.Mutex
-	got map[string][]string // ids, data's size and code of dead letters, by path
+	got map[string][]string // event ID, data size and dead letter code of each delivery, keyed by path
 	hit map[string]int
 }
 
@@ -78,8 +78,8 @@ spec:
 %s`, name, step, more)
 }
 
-// What waits, for whatever reason, is left in logs that programs without side logs read, and
-// each event goes on from where it was, to the one subscription that it waited for.
+// A rollback moves every waiting event to a log that releases without side logs can read. Each event resumes where it was, and is
+// delivered only to the subscription that it waited for.
 func TestWhatWaitsIsReturnedToPlainLogs(t *testing.T) {
 	t.Parallel()
 	s, w := newSite(t), newWard(t)

@@ -21,23 +21,22 @@ import (
 	"github.com/sidestep-dev/sidestep/with/s3"
 )
 
-// client fails where another would wait until all tests are timed out.
+// client has a timeout, so that a hanging request fails one test instead of the whole run.
 var client = &http.Client{
-	Timeout:   2 * patience,
-	Transport: new(http.Transport), // a test server that ends closes the connections of the default one
+	Timeout:   2 * testTimeout,
+	Transport: new(http.Transport), // httptest.Server.Close closes http.DefaultTransport's idle connections
 }
 
-// site is where a whole process runs: files, a data folder, and steps that are
-// HTTP servers.
+// site is the environment of a standalone process under test: files, a data folder, and HTTP servers as steps.
 type site struct {
 	t    *testing.T
-	dir  string // of the YAML files
+	dir  string // folder of the YAML files
 	data string
 
 	mu   sync.Mutex
 	seen map[string][]string // ids of events, by step
 	hold map[string]chan struct{}
-	came chan string // "step id", when a request begins
+	came chan string // receives "STEP ID" when a request begins
 }
 
 func newSite(t *testing.T) *site {
@@ -49,7 +48,7 @@ func newSite(t *testing.T) *site {
 	return s
 }
 
-// step starts a server that answers with the event it gets; it keeps the ids.
+// step starts a server that echoes each event and records its ID.
 func (s *site) step(name string) (url string) {
 	s.t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -63,7 +62,7 @@ func (s *site) step(name string) (url string) {
 		s.mu.Unlock()
 		select {
 		case s.came <- name + " " + id:
-		default: // nobody waits for any
+		default: // the test is not reading s.came
 		}
 		if hold != nil {
 			select {
@@ -84,7 +83,7 @@ func (s *site) step(name string) (url string) {
 	return server.URL
 }
 
-// stall has a step hold its requests until the function returned is called.
+// stall makes a step block its requests until release is called.
 func (s *site) stall(name string) (release func()) {
 	c := make(chan struct{})
 	s.mu.Lock()
@@ -100,7 +99,7 @@ func (s *site) stall(name string) (release func()) {
 	return once
 }
 
-// got tells which ids a step has answered.
+// got returns how often a step has answered each event ID.
 func (s *site) got(name string) map[string]int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -124,10 +123,10 @@ func (s *site) wantDelivered(step string, ids ...string) {
 	})
 }
 
-// waitFor a request to a step.
+// waitFor waits until the given request arrives at a step.
 func (s *site) waitFor(want string) {
 	s.t.Helper()
-	timeout := time.After(patience)
+	timeout := time.After(testTimeout)
 	for {
 		select {
 		case got := <-s.came:
@@ -140,7 +139,7 @@ func (s *site) waitFor(want string) {
 	}
 }
 
-// write a file the way an editor does.
+// write saves a file the way an editor does.
 func (s *site) write(name, content string) {
 	s.t.Helper()
 	file := filepath.Join(s.dir, name)
@@ -152,7 +151,7 @@ func (s *site) write(name, content string) {
 	}
 }
 
-// sequenceYAML is a Sequence that calls the URLs in order.
+// sequenceYAML returns a Sequence that calls the URLs in order.
 func sequenceYAML(name, shortCircuit string, urls ...string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "apiVersion: flows.knative.dev/v1\nkind: Sequence\nmetadata: {name: %s}\nspec:\n"+
@@ -164,10 +163,10 @@ func sequenceYAML(name, shortCircuit string, urls ...string) string {
 	return b.String()
 }
 
-// channelYAML is a channel that nobody subscribes to: a file must hold something.
+// channelYAML is a channel without subscribers, for files that must not be empty.
 const channelYAML = "apiVersion: messaging.sidestep.dev/v1alpha1\nkind: SidestepChannel\nmetadata: {name: other}\n"
 
-// running is a process in this process.
+// running is a call of Run in progress within the test process.
 type running struct {
 	*site
 	base, admin string
@@ -193,7 +192,7 @@ func (s *site) start(edit ...func(*Config)) *running {
 	return r
 }
 
-// begin runs the site.
+// begin starts Run without waiting until it serves.
 func (s *site) begin(edit ...func(*Config)) *running {
 	s.t.Helper()
 	events, admin := brokertest.FreeAddress(s.t), brokertest.FreeAddress(s.t)
@@ -203,7 +202,7 @@ func (s *site) begin(edit ...func(*Config)) *running {
 		stdout: new(output), logs: new(logbook), stop: stop, done: make(chan error, 1),
 	}
 	c := Config{
-		Paths: []string{s.dir}, Listen: events, Admin: admin, Data: s.data, Drain: patience,
+		Paths: []string{s.dir}, Listen: events, Admin: admin, Data: s.data, Drain: testTimeout,
 		Stdout: r.stdout, Logger: slog.New(r.logs),
 		Clients: Clients{Kafka: kafka.Connect, Buckets: s3.Open, Traces: otlp.Exporter},
 	}
@@ -216,7 +215,7 @@ func (s *site) begin(edit ...func(*Config)) *running {
 		if !r.ended {
 			select {
 			case <-r.done:
-			case <-time.After(2 * patience):
+			case <-time.After(2 * testTimeout):
 				s.t.Error("it did not end")
 			}
 		}
@@ -227,14 +226,14 @@ func (s *site) begin(edit ...func(*Config)) *running {
 	return r
 }
 
-// end waits for the process to end and returns what Run did.
+// end waits for Run to return, and returns its error.
 func (r *running) end() error {
 	r.t.Helper()
 	select {
 	case err := <-r.done:
 		r.ended = true
 		return err
-	case <-time.After(2 * patience):
+	case <-time.After(2 * testTimeout):
 		r.t.Fatal("it did not end")
 		return nil
 	}
@@ -250,7 +249,7 @@ func (r *running) post(path, id string) int {
 	return status
 }
 
-// send is post that a failure does not end.
+// send is like post, but returns an error instead of failing the test.
 func (r *running) send(path, id string) (status int, err error) { return r.sendData(path, id, "data") }
 
 func (r *running) sendData(path, id, data string) (status int, err error) {
@@ -280,7 +279,7 @@ func (r *running) accept(path string, ids ...string) {
 	}
 }
 
-// get asks the admin server.
+// get sends a GET request to the admin server, and returns the status and body.
 func (r *running) get(path string) (int, string) {
 	r.t.Helper()
 	res, err := client.Get(r.admin + path)
@@ -295,7 +294,7 @@ func (r *running) get(path string) (int, string) {
 	return res.StatusCode, string(b)
 }
 
-// metric is whether a line of /metrics is there.
+// metric reports whether /metrics contains line.
 func (r *running) metric(line string) bool {
 	_, text := r.get("/metrics")
 	return strings.Contains("\n"+text, "\n"+line+"\n")

@@ -174,7 +174,7 @@ func TestStartThatIsCalledOffIsNoFailure(t *testing.T) {
 	s := newSite(t)
 	s.write("a.yaml", channelYAML)
 	r := s.begin()
-	r.stop() // at whatever point it has come to
+	r.stop() // interrupts startup at an arbitrary point
 	if err := r.end(); err != nil {
 		t.Errorf("got %v, want nil", err)
 	}
@@ -208,7 +208,7 @@ func TestReadinessFollowsTheLife(t *testing.T) {
 	}
 }
 
-// What was in flight was settled: it does not come back.
+// Events in flight are acked during shutdown, so they are not redelivered.
 func TestStopFinishesWhatIsInFlight(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []string{"Always", "Never"} {
@@ -252,7 +252,7 @@ func TestDrainThatTakesTooLongEndsAndLosesNothing(t *testing.T) {
 	r.accept("/default/seq-kn-sequence-0", "1", "2")
 	s.waitFor("b 1")
 	r.stop()
-	if err := r.end(); err != nil { // and end fails if it does not come
+	if err := r.end(); err != nil { // end also fails the test if Run never returns
 		t.Errorf("Run returned %v, want nil", err)
 	}
 	if r.logs.find("not all that was in flight could be finished") == "" {

@@ -13,18 +13,18 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
-// maxSecret bounds all keys of a secret, in bytes, as Kubernetes does.
+// maxSecret limits the total size of a secret in bytes, as Kubernetes does.
 const maxSecret = 1 << 20
 
-// secretsIn reads the secrets of workflows from the files FOLDER/NAMESPACE/NAME/KEY, anew for each call. So they are in no table
-// or state, and a file that is changed or removed counts at once. It returns nil without a folder.
+// secretsIn returns a function that reads workflow secrets from the files FOLDER/NAMESPACE/NAME/KEY, or nil if folder is "". Each
+// call rereads the files, so secrets never enter the table or the state, and changes take effect at once.
 func secretsIn(folder string) channel.Secrets {
 	if folder == "" {
 		return nil
 	}
 	return func(_ context.Context, namespace, name string) (map[string]string, error) {
 		keys, err := readSecret(filepath.Join(folder, namespace, name))
-		where := namespace + "/" + name + " in the folder of --secrets" // callers see this, and need not know the machine
+		where := namespace + "/" + name + " in the folder of --secrets" // callers see the error, so hide the local path
 		switch failed := (*fs.PathError)(nil); {
 		case errors.Is(err, fs.ErrNotExist), err == nil && len(keys) == 0:
 			return nil, fmt.Errorf("make the folder %s, with a file for each key", where)

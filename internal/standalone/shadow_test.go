@@ -37,7 +37,7 @@ func priced(t *testing.T, price func(id string) string) (url string, shadowed, a
 	return s.URL, shadowed, all
 }
 
-// shadowedYAML is a flow whose first step has a Service with annotations; the second one is at a URL.
+// shadowedYAML returns a flow whose first step is a Service with the given annotations, and whose second step is a URL.
 func shadowedYAML(price, annotations, last string) string {
 	return fmt.Sprintf(`apiVersion: v1
 kind: Service
@@ -57,8 +57,7 @@ spec:
 `, price, annotations, last)
 }
 
-// A team tries the next version of a step with real events, sees what is different, and ends that. The
-// flow notices nothing of it.
+// A team shadows a step with its next version, inspects the differences, and removes the shadow. The flow is not affected.
 func TestANewVersionOfAStepIsTriedBesideTheOldOne(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -122,7 +121,7 @@ func TestANewVersionOfAStepIsTriedBesideTheOldOne(t *testing.T) {
 	}
 }
 
-// A shadow that hangs, or hangs up, changes nothing for the flow, and holds up no stop.
+// A shadow that hangs or drops the connection neither affects the flow nor delays shutdown.
 func TestAShadowThatFailsOrHangsIsNotTheFlowsProblem(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -155,7 +154,7 @@ func TestAShadowThatFailsOrHangsIsNotTheFlowsProblem(t *testing.T) {
 		if err := r.end(); err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(began); took > patience/2 {
+		if took := time.Since(began); took > testTimeout/2 {
 			t.Errorf("it took %v to stop", took)
 		}
 	}

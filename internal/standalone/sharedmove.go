@@ -15,22 +15,22 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Processes with a common key each move the same logs, and cannot ask each other how far they are. So a process leaves a
-// tombstone for a namespace on a backend before it seals the first log there. Nobody makes a log of that namespace beside
-// a tombstone, and a process whose files still name that backend is behind: it neither accepts nor delivers the namespace's
-// events. Only a move back deletes the tombstone.
+// Processes that share a key all move the same logs, and cannot query each other's progress. So before a process seals the first
+// log of a namespace on a backend, it leaves a tombstone there. While the tombstone exists, no process creates a log of that
+// namespace on that backend. A process whose files still name the backend is "behind": it neither accepts nor delivers the
+// namespace's events. Only a move back deletes the tombstone.
 
-// tombstoneLog has the tombstones as empty side logs, so that one request lists them all.
+// tombstoneLog is the parent log of all tombstones. Each is an empty side log, so that one request lists them all.
 const tombstoneLog = stateLogs + "moved"
 
 // tombstones says which namespaces have left which backends.
 type tombstones struct {
 	state *state
-	names map[string][]string // by the ID of a backend
-	errs  map[string]error    // of the backends that did not answer
+	names map[string][]string // tombstone names, keyed by backend ID
+	errs  map[string]error    // errors from listing the tombstones, keyed by backend ID
 }
 
-// tombstoneOf depends on the key, so processes with another key can still use the backend.
+// tombstoneOf returns the name of a namespace's tombstone. It depends on the key, so processes with another key ignore it.
 func (s *state) tombstoneOf(namespace string) string {
 	return backend.SideLog(tombstoneLog, s.newUID("moved/"+namespace), backend.FlagPrefix+"moved")
 }
@@ -39,7 +39,7 @@ func (t *tombstones) has(id, namespace string) bool {
 	return len(t.names[id]) > 0 && slices.Contains(t.names[id], t.state.tombstoneOf(namespace))
 }
 
-// err returns nil if all these backends have answered.
+// err returns an error if the tombstones of any of the given backends could not be listed.
 func (t *tombstones) err(ids ...string) error {
 	for _, id := range ids {
 		if err := t.errs[id]; err != nil {
@@ -70,7 +70,7 @@ func (b *brokers) listTombstones(ctx context.Context, ids []string) *tombstones 
 
 // hasLeft implements swapbackend.Config.Left.
 func (b *brokers) hasLeft(ctx context.Context, log, id string) (bool, error) {
-	// Most backends have never been left, and to look up one log is cheaper than a list.
+	// Most backends have no tombstones, and looking up one log is cheaper than listing side logs.
 	if m, ok := b.swap.Member(id).(backend.OrderTeller); ok && b.isShared(id) {
 		if _, err := m.IsOrdered(ctx, tombstoneLog); err != nil {
 			return false, backend.IgnoreNotFound(err)
@@ -81,7 +81,7 @@ func (b *brokers) hasLeft(ctx context.Context, log, id string) (bool, error) {
 	return t.has(id, namespace), t.err(id)
 }
 
-// step is swapbackend.Backend.Step for a log that other processes may have moved already.
+// step advances a move like swapbackend.Backend.Step, but allows for other processes having moved the log already.
 func (b *brokers) step(ctx context.Context, m *move, t *tombstones) (swapbackend.Place, error) {
 	p := b.swap.Place(m.log.Name)
 	if err := t.err(p.All()...); err != nil {
@@ -90,13 +90,13 @@ func (b *brokers) step(ctx context.Context, m *move, t *tombstones) (swapbackend
 	left := t.has(p.Home, m.namespace)
 	switch {
 	case len(p.Former) > 0 && left && !t.has(p.Former[0], m.namespace):
-		// The others have finished this move and gone back, so the former backend has their live log.
+		// Other processes have finished this move and then moved back, so the live log is on the former backend.
 		p.Home, p.Former = p.Former[0], append(slices.Clone(p.Former[1:]), p.Home)
 		return p, nil
-	case t.has(p.Next, m.namespace): // the others have finished this move and begun another
+	case t.has(p.Next, m.namespace): // other processes have finished this move and begun another
 		p.Next = ""
 		return p, nil
-	case p.Next != "" && left: // the log may be deleted on its home, and then no reader can join it there
+	case p.Next != "" && left: // skip the Joined check: the log may already be deleted on p.Home
 		return b.swap.Step(ctx, m.log, m.groups, m.to)
 	case !p.Moving() && t.err(m.to) != nil:
 		return p, t.err(m.to)
@@ -105,7 +105,7 @@ func (b *brokers) step(ctx context.Context, m *move, t *tombstones) (swapbackend
 			return p, nil
 		}
 		return p, b.swap.Forget(ctx, b.state.tombstoneOf(m.namespace), m.to)
-	case !p.Moving() && left: // Step would make the log on its home again
+	case !p.Moving() && left: // Step would recreate the log on the backend that it has left
 		p.Next = m.to
 		return p, b.swap.Prepare(ctx, m.log, m.groups, m.to)
 	case !b.swap.Joined(m.log.Name):
@@ -133,7 +133,7 @@ func (b *brokers) leaveTombstone(ctx context.Context, id, namespace string) erro
 	return err
 }
 
-// heedTombstones finds the namespaces in which this process is behind, and returns the moves of the other namespaces.
+// heedTombstones marks the namespaces that other processes have moved off the configured backend, and filters out their moves.
 func (b *brokers) heedTombstones(ctx context.Context, moves []*move) ([]*move, *tombstones) {
 	if b.state.shared == nil {
 		return moves, new(tombstones)
@@ -144,7 +144,7 @@ func (b *brokers) heedTombstones(ctx context.Context, moves []*move) ([]*move, *
 		ids = append(append(ids, m.to), b.swap.Place(m.log.Name).All()...)
 	}
 	t := b.listTombstones(ctx, ids)
-	current, leaving := make(map[string]bool), make(map[string]bool) // by namespace
+	current, leaving := make(map[string]bool), make(map[string]bool) // keyed by namespace
 	for _, m := range moves {
 		all := b.swap.Place(m.log.Name).All()
 		current[m.namespace] = current[m.namespace] || !t.has(all[len(all)-1], m.namespace)
@@ -169,7 +169,7 @@ func (b *brokers) heedTombstones(ctx context.Context, moves []*move) ([]*move, *
 	return slices.DeleteFunc(moves, func(m *move) bool { return behind[m.namespace] }), t
 }
 
-// setBehind is called with the reconciler's lock held.
+// setBehind sets state.behind and applies the resulting table. The caller holds the reconciler's lock.
 func (b *brokers) setBehind(behind map[string]bool) error {
 	before := b.state.behind
 	if maps.Equal(before, behind) {
@@ -187,8 +187,8 @@ func (b *brokers) setBehind(behind map[string]bool) error {
 	return nil
 }
 
-// markBehind closes the channels of these namespaces in a table that is about to be served. Their subscriptions are paused, so
-// that they give back the records that the move is waiting for.
+// markBehind makes the channels of the namespaces in s.behind refuse events, in a table that is about to be served. It also
+// pauses their subscriptions, so that they nack the records that the move is waiting for.
 func (s *state) markBehind(t *channel.Table) {
 	for i, c := range t.Channels {
 		if !s.behind[c.Namespace] {
@@ -200,14 +200,14 @@ func (s *state) markBehind(t *channel.Table) {
 			paused := *sub
 			paused.Paused, c.Subscriptions[k] = true, &paused
 		}
-		if t.Channels[i] = c; !sequence.IsInner(c.Name) { // an inner channel that refuses would count as half edited
+		if t.Channels[i] = c; !sequence.IsInner(c.Name) { // Refuses on an inner channel would make its flow look half edited
 			c.Refuses = flows.ErrLogMoved.Error()
 		}
 	}
 }
 
-// ensureUnmoved calls ensure with the channels whose logs may be made where they are placed. The other logs only get their
-// groups, where they still exist. It is called with the reconciler's lock held.
+// ensureUnmoved calls ensure with the channels whose backends have no tombstone for their namespace. For the other channels it
+// only adds groups to the logs that still exist. The caller holds the reconciler's lock.
 func (b *brokers) ensureUnmoved(ctx context.Context, channels []*channel.Channel, ensure func([]*channel.Channel) error) error {
 	channels = slices.DeleteFunc(slices.Clone(channels), func(c *channel.Channel) bool { return b.state.isHeld(c.LogName()) })
 	var ids []string
@@ -227,12 +227,12 @@ func (b *brokers) ensureUnmoved(ctx context.Context, channels []*channel.Channel
 			return err
 		}
 	}
-	return ensure(unmoved) // if a move has passed since the look at the tombstones, hasLeft finds it
+	return ensure(unmoved) // hasLeft detects any move that happened after the tombstones were listed
 }
 
 func (b *brokers) ensureGroups(ctx context.Context, c *channel.Channel, p swapbackend.Place, t *tombstones) error {
 	log := c.Log()
-	log.Groups = b.state.groupsToMake(c)
+	log.Groups = b.state.groupsToCreate(c)
 	if p.Next != "" && !t.has(p.Next, c.Namespace) {
 		if err := b.swap.Prepare(ctx, log, nil, p.Next); err != nil {
 			return err

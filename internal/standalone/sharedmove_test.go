@@ -20,7 +20,7 @@ import (
 
 const movingLog, movingGroup = "ns/greet-kn-sequence-0", "u0"
 
-// twoMovers share a key and a log, and want the log on another NATS server. The test runs their rounds.
+// twoMovers returns two processes that share a key and must move the same log to another NATS server. The test calls round.
 func twoMovers(t *testing.T) (first, late *brokers) {
 	t.Helper()
 	newServer := func() *manifest.Config {
@@ -103,7 +103,7 @@ func TestAProcessThatMovesALogAfterAnotherLosesNoEvent(t *testing.T) {
 	wantOneRecord(t, first, movingLog)
 }
 
-// wakingBackend calls made as soon as it has made a log.
+// wakingBackend calls its hook, made, right after it creates a log.
 type wakingBackend struct {
 	backend.SideKeeper
 	made func()
@@ -147,9 +147,9 @@ func TestMove_ALogThatAFrozenProcessMakesAgainAcceptsNothing(t *testing.T) {
 
 const orders = "/default/order-kn-sequence-0"
 
-// fleet makes processes that have a key and a payload store in common, and each its own files and data folder.
+// fleet creates processes that share a key and a payload store. Each has its own files and data folder.
 type fleet struct {
-	*site // has the steps
+	*site // hosts the shared steps
 	key   string
 }
 

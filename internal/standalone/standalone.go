@@ -34,7 +34,7 @@ import (
 // shutdownGrace limits the last steps of a shutdown, once draining is over.
 const shutdownGrace = 5 * time.Second
 
-// process is a running standalone process: a replica that files feed.
+// process is a running standalone process: a dispatcher replica that is configured from files.
 type process struct {
 	Config
 	replica    *replica.Replica
@@ -43,30 +43,30 @@ type process struct {
 	brokers    *brokers
 	claims     *payloadstores.Stores
 	claimKeys  claimcheck.Keys
-	slipKey    ed25519.PrivateKey // nil: none
+	slipKey    ed25519.PrivateKey // nil without Config.SlipKey
 	reconciler *reconciler
 	history    *runhistory.Keeper
 	progress   *progress
 	scheduler  *schedule.Scheduler
-	successor  *successor        // nil: others have the same names, or nobody needs them later
-	tracer     *telemetry.Tracer // nil: none
+	successor  *successor        // nil if Config.Key or Config.Flow is set
+	tracer     *telemetry.Tracer // nil without tracing
 	reloads    *prometheus.CounterVec
-	addresses  []manifest.Address // of the last set
+	addresses  []manifest.Address // addresses of the flows that were last loaded
 	printed    []manifest.Address
-	filled     map[string]bool                   // files with content, as they were read last
-	noticed    map[string]bool                   // the notices about the files that were logged
-	names      atomic.Pointer[map[string]string] // of steps, by their addresses
+	filled     map[string]bool                   // files that had content when they were last read
+	noticed    map[string]bool                   // notices that have already been logged
+	names      atomic.Pointer[map[string]string] // step names, keyed by address
 	page       *page.Page
-	files      *watcher // nil: see unseen
-	unseen     error    // why edits to the files are not seen
+	files      *watcher // nil if the files are not watched
+	watchErr   error    // why the files cannot be watched
 
 	unparsed chan *manifest.Snapshot
-	edited   chan *manifest.Set // the newest valid files that follow has yet to take
-	invalid  chan error         // likewise, why files were not valid
+	edited   chan *manifest.Set // the newest valid files, queued for p.follow
+	invalid  chan error         // the newest parse error, queued for p.follow
 }
 
-// Run serves until ctx ends, and then stops in order. Problems with the files
-// are reported, as manifest.Problems, before anything is started or changed.
+// Run serves until ctx ends, and then shuts down gracefully. Problems with the files are returned as manifest.Problems before
+// anything is started or changed.
 func Run(ctx context.Context, c Config) error {
 	if err := c.Validate(); err != nil {
 		return err
@@ -104,11 +104,11 @@ func runOnce(ctx context.Context, c Config) (err error) {
 		if ctx.Err() == nil {
 			return err
 		}
-		// The error of a cancelled start is no failure.
+		// Startup was cancelled, which is not a failure.
 		p.Logger.Info("stopped while starting", "because", err)
 		return nil
 	}
-	p.set = &manifest.Set{Config: p.set.Config} // the rest is in the table
+	p.set = &manifest.Set{Config: p.set.Config} // keep only the settings; the flows are in the table now
 	p.progress.end()
 	started()
 	return p.replica.Serve(ctx, p.life())
@@ -120,24 +120,24 @@ func (p *process) read() (err error) {
 		p.set = p.Flow.Set
 		return nil
 	}
-	// Before they are read: no edit falls in between.
-	p.files, p.unseen = openWatcher(p.Paths)
+	// Watch the files before reading them, so that no edit is missed.
+	p.files, p.watchErr = openWatcher(p.Paths)
 	files := p.snapshot()
 	if p.set, err = files.Parse(); err != nil {
 		return err
 	}
-	if err := p.set.CheckEnv("--env", p.Env); err != nil { // not for an edit, which may remove the last workflow with a name
+	if err := p.set.CheckEnv("--env", p.Env); err != nil { // only at startup: an edit may remove the last use of a variable
 		return err
 	}
 	p.notice(p.set)
-	for _, n := range p.set.NeverMatch { // earlier releases ran such files without a word
+	for _, n := range p.set.NeverMatch { // only warn, because earlier releases accepted such files
 		p.Logger.Warn(n.Error() + "; an edit of the files is applied once this is right")
 	}
 	p.filled = withContent(files)
 	return nil
 }
 
-// notice logs the parts of the files that are passed over here, and their traps, each once.
+// notice logs the ignored parts of the files and their likely mistakes. Each message is logged only once.
 func (p *process) notice(set *manifest.Set) {
 	if p.noticed == nil {
 		p.noticed = make(map[string]bool)
@@ -154,7 +154,7 @@ func (p *process) notice(set *manifest.Set) {
 	once(p.Logger.Warn, set.Traps())
 }
 
-// closers close the opened resources, the last first.
+// closers closes resources in the reverse order of their opening.
 type closers []func() error
 
 func (c *closers) add(f func() error) { *c = append(*c, f) }
@@ -167,8 +167,8 @@ func (c *closers) close() error {
 	return errors.Join(errs...)
 }
 
-// open takes the addresses and makes all parts, with the first table. Events are not
-// taken yet; the admin address says how far it is.
+// open binds the listen addresses, creates all components, and applies the first table. Events are not accepted yet, but the
+// admin server reports the progress.
 func (p *process) open(ctx context.Context, undo *closers) (err error) {
 	r, err := replica.New(replica.Config{Listen: p.Listen, Admin: p.Admin, Drain: p.Drain, Logger: p.Logger})
 	if err != nil {
@@ -183,7 +183,7 @@ func (p *process) open(ctx context.Context, undo *closers) (err error) {
 		return r.Close()
 	})
 	p.page = page.New("", p.ShowPayloads)
-	p.page.Name, _, _ = net.SplitHostPort(p.Admin) // which listens already
+	p.page.Name, _, _ = net.SplitHostPort(p.Admin) // cannot fail: the replica already listens on this address
 	early := profiles()
 	for pattern, h := range early {
 		early[pattern] = p.page.Wrap(h)
@@ -197,7 +197,7 @@ func (p *process) open(ctx context.Context, undo *closers) (err error) {
 		if err != nil {
 			return err
 		}
-		if err = p.succeed(ctx); err != nil {
+		if err = p.takeOver(ctx); err != nil {
 			return err
 		}
 		if err = p.openTracer(ctx, undo); err != nil {
@@ -245,7 +245,7 @@ func (p *process) openData(undo *closers) (err error) {
 // openStores opens the backends and the stores of payloads.
 func (p *process) openStores(ctx context.Context, undo *closers) (*channel.Claims, error) {
 	p.brokers = newBrokers(p.state, openEmbedded(ctx, p.Data, p.progress), p.Clients.Kafka, p.Logger)
-	undo.add(inTime(shutdownGrace, p.brokers.swap.Close))
+	undo.add(withTimeout(shutdownGrace, p.brokers.swap.Close))
 	if err := p.brokers.open(ctx, &p.set.Config); err != nil {
 		return nil, err
 	}
@@ -262,9 +262,9 @@ func (p *process) openStores(ctx context.Context, undo *closers) (*channel.Claim
 	return claims, err
 }
 
-// succeed goes on from the state that an earlier process has left on an external broker, if the folder has none.
-// Processes that share a key make the same names anyway.
-func (p *process) succeed(ctx context.Context) error {
+// takeOver adopts the state that an earlier process has left on an external broker, if the data folder has none. Processes that
+// share a key skip this, because they derive the same UIDs anyway.
+func (p *process) takeOver(ctx context.Context) error {
 	if p.Flow != nil || p.Key != "" {
 		return nil
 	}
@@ -276,7 +276,7 @@ func (p *process) succeed(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := p.successor.find(ctx, wanted, p.progress.say); errors.Is(err, natsbackend.ErrNoLeader) {
+	if err := p.successor.find(ctx, wanted, p.progress.report); errors.Is(err, natsbackend.ErrNoLeader) {
 		return err
 	} else if err != nil && ctx.Err() == nil {
 		p.Logger.Warn("cannot tell whether an earlier process has left events on the broker: beginning anew", "error", err)
@@ -285,7 +285,7 @@ func (p *process) succeed(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// adviseKey says what needs --key. It is for a start with a new data folder and without that flag.
+// adviseKey logs which features need --key. It is called on a startup with a new data folder and without that flag.
 func (p *process) adviseKey() {
 	const needKey = "nested flows, joins, late answers and links need --key FILE to outlive a data folder"
 	switch {
@@ -296,8 +296,8 @@ func (p *process) adviseKey() {
 	}
 }
 
-// inTime gives f a context that ends after d.
-func inTime(d time.Duration, f func(context.Context) error) func() error {
+// withTimeout returns a function that calls f with a timeout of d.
+func withTimeout(d time.Duration, f func(context.Context) error) func() error {
 	return func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), d)
 		defer cancel()
@@ -326,7 +326,7 @@ func (p *process) openTracer(ctx context.Context, undo *closers) (err error) {
 	if p.tracer, err = telemetry.OpenTracer(ctx, c, p.Clients.Traces, telemetry.Service, p.Logger); err != nil {
 		return err
 	}
-	undo.add(inTime(shutdownGrace, p.tracer.Shutdown))
+	undo.add(withTimeout(shutdownGrace, p.tracer.Shutdown))
 	return nil
 }
 
@@ -357,7 +357,7 @@ func (p *process) openEngine(payloads *channel.Claims) error {
 		Help: "Times that the files were read again, by result.",
 	}, []string{"result"})
 	for _, result := range []string{reloadApplied, reloadFailed} {
-		p.reloads.WithLabelValues(result) // from 0 on, so that an increase is seen
+		p.reloads.WithLabelValues(result) // export the counter at 0, so that its first increase is visible
 	}
 	p.reconciler.dispatcher = p.replica.Dispatcher
 	p.replica.Registry.MustRegister(p.reloads, p.reconciler.discarded, p.reconciler.tally.gauge)
@@ -379,7 +379,7 @@ func (p *process) life() replica.Life {
 			func(ctx context.Context) { p.scheduler.Run(ctx, p.replica.Dispatcher) },
 			func(ctx context.Context) { p.claims.Run(ctx, p.reconciler.oldest) },
 		},
-		// Print only then: a reader of an address may use it at once.
+		// Addresses are printed only once the servers run, because a client may use them at once.
 		Begun:    p.begun,
 		Ready:    p.replica.Dispatcher.Err,
 		Handlers: p.handlers(),
@@ -400,15 +400,15 @@ func (p *process) life() replica.Life {
 	}
 	switch {
 	case p.Flow != nil:
-	case p.unseen != nil:
-		p.Logger.Error("edits to the files will not be seen", "error", p.unseen)
+	case p.watchErr != nil:
+		p.Logger.Error("edits to the files will not be seen", "error", p.watchErr)
 	default:
 		life.Run = append(life.Run, p.follow)
 	}
 	return life
 }
 
-// begun says where events are posted, and where people can see them.
+// begun announces the addresses that accept events, and the URL of the admin page.
 func (p *process) begun() error {
 	events, _, admin := p.replica.Addresses()
 	if p.Flow != nil {

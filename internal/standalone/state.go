@@ -17,11 +17,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 )
 
-// stateFile holds the state that must outlive the process beside the logs themselves.
+// stateFile is the file for the state that must survive a restart, apart from the logs themselves.
 const stateFile = "state.json"
 
-// stateVersion is the format of the file. A file of a newer version is refused: guessing at it
-// could delete the logs that it names.
+// stateVersion is the format version of the state file. A newer file is rejected, because misreading it could delete logs.
 const stateVersion = 1
 
 // state has the facts that a restart needs. In a cluster these facts are in API objects; here they
@@ -30,44 +29,44 @@ type state struct {
 	Version int `json:"version"`
 	// Key signs internal headers on the log.
 	Key []byte `json:"key"`
-	// Keys are all accepted keys, as package signing writes them, and FirstKey is the original Key;
-	// both are empty until it is replaced. A program that does not know of them accepts Key alone.
+	// Keys lists all accepted keys in the format of package signing, and FirstKey is the original Key. Both are empty until Key
+	// is first replaced. Older releases ignore them and accept only Key.
 	Keys     string `json:"keys,omitempty"`
 	FirstKey []byte `json:"firstKey,omitempty"`
-	// UIDs of objects, by "kind/namespace/name". They name groups in the
-	// logs: an object that keeps its name keeps its position.
+	// UIDs maps "kind/namespace/name" to an object's UID. Consumer groups are named by UID, so an object that keeps its name
+	// keeps its position in the log.
 	UIDs map[string]string `json:"uids"`
 	// Table is the last table applied, including draining channels and subscriptions.
 	Table channel.Table `json:"table"`
-	// Deadlines until when removed channels ("namespace/name") and subscriptions (by UID) are
-	// drained. Held ones have the deadline forever.
+	// Deadlines has the drain deadlines of removed channels (keyed by "namespace/name") and subscriptions (keyed by UID). The
+	// special value forever marks an entry as held.
 	Deadlines map[string]time.Time `json:"deadlines"`
-	// Since is when a removed subscription's oldest event was stored, by the log of its leftovers.
+	// Since maps the leftovers log of a removed subscription to the time when its oldest event was first stored.
 	Since map[string]time.Time `json:"since,omitempty"`
-	// Paused are the subscriptions, by "namespace/name", that nothing is delivered to, and since
-	// when. A program that does not know of it delivers their events.
+	// Paused maps the "namespace/name" of each paused subscription to the time when it was paused. Older releases ignore this
+	// field and deliver the events.
 	Paused map[string]time.Time `json:"paused,omitempty"`
 	// ClaimStores are the URLs of the stores that payloads may be in, the current store first.
 	ClaimStores []string `json:"claimStores,omitempty"`
-	// OwnClaims is the URL that the payloads' folder under --data had at first. Stored events name that store by it, wherever
-	// the folder is now.
+	// OwnClaims is the original URL of the payload folder under --data. Stored events refer to the store by this URL, even after
+	// the folder has moved.
 	OwnClaims string `json:"ownClaims,omitempty"`
-	// PayloadServer has the nats:// stores that name no server. It is nil until a log has left that backend.
+	// PayloadServer is the backend that hosts nats:// payload stores without a url. It is nil until a log moves off it.
 	PayloadServer *backends.Spec `json:"payloadServer,omitempty"`
-	// Places of the channels' logs, by "namespace/name", and how the backends that
-	// these name are reached.
+	// Places maps each channel's "namespace/name" to the backends that store its log. Brokers has the connection settings of
+	// those backends.
 	Places  map[string]swapbackend.Place `json:"places,omitempty"`
 	Brokers map[string]backends.Spec     `json:"brokers,omitempty"`
 
-	// StateLog is the log on an external broker that has a copy of the state; nil: there is none yet.
+	// StateLog is the log on an external broker that stores a copy of the state, or nil if there is none yet.
 	StateLog *stateLogRef `json:"stateLog,omitempty"`
 
 	path     string
-	restored bool  // from the copy
+	restored bool  // the state file was restored from its backup copy
 	saved    int64 // counts the calls of save
-	// shared are the keys in the file Config.Key, if there is one, which take the place of Key.
+	// shared has the keys from the file Config.Key, if that is set. They are used instead of Key.
 	shared []signing.Key
-	// behind has the namespaces that have left the backend which the files name: see sharedmove.go.
+	// behind is the set of namespaces that other processes have moved off the configured backend: see sharedmove.go.
 	behind map[string]bool
 
 	unapplied *unapplied
@@ -98,7 +97,7 @@ func openState(dir string) (*state, error) {
 
 // read decodes the state file.
 func (s *state) read(b []byte) error {
-	// The version first: all else may look different in another.
+	// Check the version first, because another version may have a different structure.
 	var v struct {
 		Version int `json:"version"`
 	}
@@ -119,7 +118,7 @@ func (s *state) read(b []byte) error {
 	return nil
 }
 
-// save replaces the file in one step: a crash leaves the old one or the new.
+// save replaces the state file atomically, so a crash leaves either the old or the new content.
 func (s *state) save() error {
 	s.saved++
 	b, err := json.MarshalIndent(s, "", " ")
@@ -140,7 +139,7 @@ func replaceFile(path string, content []byte) error {
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name()) // nothing to remove once it was renamed
+	defer os.Remove(f.Name()) // a no-op after a successful rename
 	_, err = f.Write(content)
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
@@ -157,8 +156,7 @@ func (s *state) uid(kind, namespace, name string) string {
 	return s.UIDs[key]
 }
 
-// keys returns the keys for internal headers and payloads. The first signs, and the others'
-// signatures are accepted.
+// keys returns the keys for internal headers and payloads. The first key signs; the others only verify.
 func (s *state) keys() ([]signing.Key, error) {
 	switch {
 	case s.shared != nil:
@@ -169,7 +167,7 @@ func (s *state) keys() ([]signing.Key, error) {
 	return []signing.Key{{Bytes: s.Key}}, nil
 }
 
-// replaceKey has key sign from now on.
+// replaceKey makes key the signing key, and saves the state.
 func (s *state) replaceKey(key []byte, leaked bool, now time.Time) error {
 	keys, err := s.keys()
 	if err != nil {
@@ -191,7 +189,7 @@ func (s *state) identity() []byte {
 	return s.Key
 }
 
-// forget drops the objects that have the UIDs, so that a later object of the same name gets a new UID.
+// forget deletes the given UIDs, so that a later object of the same name gets a new UID.
 func (s *state) forget(uids map[string]bool) {
 	maps.DeleteFunc(s.UIDs, func(_, uid string) bool { return uids[uid] })
 }

@@ -59,7 +59,7 @@ func TestStateComesBackAsItWas(t *testing.T) {
 	}
 }
 
-// A UID names a group: an object that gets another one loses its position.
+// Consumer groups are named by UID, so an object whose UID changed would lose its position in the log.
 func TestUIDIsTheSameAfterARestartAndForNobodyElse(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -144,7 +144,7 @@ func TestStateThatCannotBeSavedLeavesTheOldOne(t *testing.T) {
 	}
 }
 
-// Kafka takes a process that was started again for the one that it was, and for no other.
+// Kafka must recognize a restarted process as the same instance, and must not confuse it with another process.
 func TestAProcessIsTheSameToABrokerAfterARestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -11,9 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 )
 
-// stateCopy is the part of the state that a process needs to go on from another process's logs:
-// which groups the logs have, and for which subscriptions. It has no keys and no addresses of
-// steps, since others read the broker's logs.
+// stateCopy is the part of the state that a process needs to take over another process's logs: which group belongs to which
+// subscription. It omits keys and step addresses, because other clients can read the broker's logs.
 type stateCopy struct {
 	Version int `json:"version"`
 	// Process names the process that wrote the copy.
@@ -23,7 +22,7 @@ type stateCopy struct {
 	Since   map[string]time.Time `json:"since,omitempty"`
 	Paused  map[string]time.Time `json:"paused,omitempty"`
 
-	damaged int // entries that decodeCopy has left out
+	damaged int // number of invalid entries that decodeCopy dropped
 }
 
 // copyFor returns a copy of the state. The reconciler's lock is held.
@@ -35,7 +34,7 @@ func (s *state) copyFor(process string) *stateCopy {
 	return c
 }
 
-// outline returns the part of a channel that a copy has.
+// outline returns a channel with only the fields that belong in a stateCopy.
 func outline(from *channel.Channel) *channel.Channel {
 	to := &channel.Channel{
 		Namespace: from.Namespace, Name: from.Name, Ordered: from.Ordered, Partitions: from.Partitions,
@@ -47,14 +46,14 @@ func outline(from *channel.Channel) *channel.Channel {
 	return to
 }
 
-// succeed goes on from a copy, and writes that down.
-func (s *state) succeed(c *stateCopy, from *stateLogRef) error {
+// takeOver adopts the copy c and saves the state.
+func (s *state) takeOver(c *stateCopy, from *stateLogRef) error {
 	s.adopt(c)
 	s.StateLog = from
 	return s.save()
 }
 
-// adopt goes on from a copy: all its channels are held until the files name them, too.
+// adopt replaces the state with the copy c. Each of its channels is held (not delivered) until the files declare it.
 func (s *state) adopt(c *stateCopy) {
 	s.UIDs, s.Table, s.Since, s.Paused = c.UIDs, c.Table, c.Since, c.Paused
 	if s.UIDs == nil {
@@ -70,15 +69,15 @@ func (s *state) adopt(c *stateCopy) {
 	}
 }
 
-// isAdopted reports whether only a copy tells of a subscription of c.
+// isAdopted reports whether sub is known only from a state copy, and therefore has no destination.
 func (s *state) isAdopted(c *channel.Channel, sub *channel.Subscription) bool {
-	if c.Broker { // its subscription has no address anyway
+	if c.Broker { // a Broker's subscription never has an address
 		return s.isHeld(sub.UID)
 	}
 	return sub.Subscriber == nil && sub.Reply == nil && sub.Calls == "" && sub.Workflow == nil
 }
 
-// stateLog returns the name of the log on a backend that has the copy of the state, "" if there is none.
+// stateLog returns the name of the log that stores the state copy on the backend home, or "" if there is none.
 func (l *reconciler) stateLog(home string) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -88,8 +87,8 @@ func (l *reconciler) stateLog(home string) string {
 	return ""
 }
 
-// copyState returns a copy of the state, which a log is to have, and how often the state had been saved by then.
-// It returns nil if that is as often as last time.
+// copyState returns a copy of the state for the given state log, and the state's save count. The copy is nil if the count still
+// equals last.
 func (l *reconciler) copyState(to *stateLogRef, process string, last int64) (c *stateCopy, saved int64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -105,8 +104,8 @@ func (l *reconciler) copyState(to *stateLogRef, process string, last int64) (c *
 	return l.state.copyFor(process), l.state.saved, nil
 }
 
-// rename gives all subscriptions of the table the names that they have in the copy in a log. Without a log they get
-// new ones: the groups that they had are another process's.
+// rename switches all subscriptions to the UIDs in c, the copy that was read from the given state log. If that log is nil, they
+// get new UIDs, because another process has taken over their groups.
 func (l *reconciler) rename(ctx context.Context, c *stateCopy, in *stateLogRef) error {
 	l.mu.Lock()
 	was := *l.state
@@ -146,7 +145,7 @@ func (l *reconciler) rename(ctx context.Context, c *stateCopy, in *stateLogRef) 
 	return err
 }
 
-// complete adds the UIDs that the copy lacks: if that is damage, their groups still have events.
+// complete adds the UIDs that are missing from c. If they are missing because c was damaged, their groups still have events.
 func (c *stateCopy) complete(uids map[string]string) {
 	all := maps.Clone(uids)
 	maps.Copy(all, c.UIDs)
@@ -154,7 +153,7 @@ func (c *stateCopy) complete(uids map[string]string) {
 	c.dropDamaged()
 }
 
-// names reports whether the copy has one of the channels of a table.
+// names reports whether the copy contains any channel of t.
 func (c *stateCopy) names(t *channel.Table) bool {
 	known := byLog(&c.Table)
 	for _, wanted := range t.Channels {

@@ -12,35 +12,35 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
-// The logs of an external broker outlive the data folder, for example in a container without a volume. So
-// a copy of the state is in a log beside them, without the keys, since others may read and write there. A
-// process that starts without a state file goes on from the copy of a process that has ended:
+// The logs on an external broker can outlive the data folder, for example in a container without a volume. So a copy of the state
+// is stored on the broker, in a state log. It omits the keys, since other clients may read and write there. A process that starts
+// without a state file takes over the copy of a process that has exited:
 //
 //	sidestep.standalone/0   read by process A: the copy of its state
 //	sidestep.standalone/1   read by nobody: process B has ended; the next process that runs B's channels goes on from it
 //
-// The log is ordered, so one process at a time reads it. That process alone goes on with the state.
+// A state log is ordered, so it has one active reader at a time, its leader. Only the leader may use the copy.
 const (
 	stateLogs     = "sidestep.standalone/" // no namespace has a dot in its name
 	stateLogGroup = "process"
 )
 
 const (
-	// stateLogLimit limits a request to the broker.
-	stateLogLimit = 10 * time.Second
-	// probeLimit is short, as a client would otherwise sit out an outage and report none.
-	probeLimit = 3 * time.Second
+	// stateLogTimeout is the timeout of a request to the broker.
+	stateLogTimeout = 10 * time.Second
+	// probeTimeout is short, because the client would otherwise wait out an outage without reporting it.
+	probeTimeout = 3 * time.Second
 )
 
-// stateLog is one of these logs, as a member of the group of its readers.
+// stateLog is this process's subscription to a log that stores copies of the state.
 type stateLog struct {
 	name    string
 	backend backend.Backend
 	sub     backend.Subscription
-	latest  *backend.Delivery // the newest copy; it stays unsettled until a newer one is stored
+	latest  *backend.Delivery // the newest copy; it stays unacked until a newer one is stored
 }
 
-// openStateLog joins the readers of a log. backend.ErrNotFound: there is no such log.
+// openStateLog subscribes to a state log. It returns backend.ErrNotFound if the log does not exist.
 func openStateLog(ctx context.Context, b backend.Backend, name string) (*stateLog, error) {
 	sub, err := b.Subscribe(ctx, name, stateLogGroup, backend.Options{})
 	if err != nil {
@@ -49,8 +49,8 @@ func openStateLog(ctx context.Context, b backend.Backend, name string) (*stateLo
 	return &stateLog{name: name, backend: b, sub: sub}, nil
 }
 
-// makeStateLog makes the log unless it exists, and joins its readers.
-func makeStateLog(ctx context.Context, b backend.Backend, name string) (*stateLog, error) {
+// createStateLog creates the state log unless it exists, and subscribes to it.
+func createStateLog(ctx context.Context, b backend.Backend, name string) (*stateLog, error) {
 	groups := backend.Groups{{Name: stateLogGroup}}
 	if _, err := b.EnsureLog(ctx, backend.Log{Name: name, Ordered: true, Retention: backend.Forever, Groups: &groups}); err != nil {
 		return nil, err
@@ -58,8 +58,8 @@ func makeStateLog(ctx context.Context, b backend.Backend, name string) (*stateLo
 	return openStateLog(ctx, b, name)
 }
 
-// turn returns the term in which this process leads the log, or 0.
-func (l *stateLog) turn() uint64 {
+// term returns the current leadership term if this process is the log's leader, or else 0.
+func (l *stateLog) term() uint64 {
 	leader, ok := l.sub.(backend.Leader)
 	if !ok {
 		return 0
@@ -68,18 +68,18 @@ func (l *stateLog) turn() uint64 {
 	return term
 }
 
-// read returns the newest copy, nil if there is none. It is for the process whose turn it is. Records that are
-// no copies are settled.
+// read returns the newest state copy, or nil if there is none. Only the log's leader may call it. Records that are not state
+// copies are acked and skipped.
 func (l *stateLog) read(ctx context.Context, logger *slog.Logger) (*stateCopy, error) {
-	// A copy that was on its way to the last reader comes only when the broker has given up on that reader.
-	ctx, cancel := context.WithTimeout(ctx, deadReader+stateLogLimit)
+	// A copy that was in flight to the previous reader is redelivered only after the broker has given up on that reader.
+	ctx, cancel := context.WithTimeout(ctx, deadReaderTimeout+stateLogTimeout)
 	defer cancel()
 	lag, err := l.backend.Lag(ctx, l.name, stateLogGroup)
 	if err != nil {
 		return nil, err
 	}
 	var newest *stateCopy
-	var unknown error // the newest copy is of a later release
+	var unknown error // set if a later release wrote the newest copy
 	l.latest = nil
 	for range lag.Records {
 		d, err := l.sub.Receive(ctx)
@@ -104,15 +104,15 @@ func (l *stateLog) read(ctx context.Context, logger *slog.Logger) (*stateCopy, e
 
 // probe returns nil if the broker answers.
 func (l *stateLog) probe(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, probeLimit)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	_, err := l.backend.Lag(ctx, l.name, stateLogGroup)
 	return err
 }
 
-// writer returns the process that wrote the newest copy, "" if there is none. It needs no turn.
+// writer returns the process that wrote the newest copy, or "" if there is none. The caller need not be the leader.
 func (l *stateLog) writer(ctx context.Context) (process string, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, stateLogLimit)
+	ctx, cancel := context.WithTimeout(ctx, stateLogTimeout)
 	defer cancel()
 	for d, err := range records.OfGroup(ctx, l.backend, l.name, stateLogGroup, backend.Position{}) {
 		if err != nil {
@@ -127,13 +127,13 @@ func (l *stateLog) writer(ctx context.Context) (process string, _ error) {
 
 // isLost reports whether the broker has lost the log, or its copy.
 func (l *stateLog) isLost(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, stateLogLimit)
+	ctx, cancel := context.WithTimeout(ctx, stateLogTimeout)
 	defer cancel()
 	lag, err := l.backend.Lag(ctx, l.name, stateLogGroup)
 	return err == nil && lag.Records == 0 || errors.Is(err, backend.ErrNotFound) || errors.Is(err, backend.ErrLost)
 }
 
-// replace settles the copy that d replaces.
+// replace makes d the latest copy, and acks the previous one.
 func (l *stateLog) replace(d *backend.Delivery) error {
 	old := l.latest
 	l.latest = d
@@ -143,13 +143,13 @@ func (l *stateLog) replace(d *backend.Delivery) error {
 	return l.sub.Ack(old)
 }
 
-// write stores a copy, and then settles the one before.
+// write stores a copy of the state, and then acks the previous copy.
 func (l *stateLog) write(ctx context.Context, c *stateCopy) error {
 	data, err := c.encode()
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, stateLogLimit)
+	ctx, cancel := context.WithTimeout(ctx, stateLogTimeout)
 	defer cancel()
 	if err := l.backend.Publish(ctx, l.name, &backend.Record{Key: stateLogGroup, Data: data}); err != nil {
 		return err

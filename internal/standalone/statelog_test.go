@@ -30,12 +30,12 @@ const firstStateLog = stateLogs + "0"
 func packed(text []byte) []byte {
 	var out bytes.Buffer
 	w := gzip.NewWriter(&out)
-	_, _ = w.Write(text) // into memory
+	_, _ = w.Write(text) // writing to memory cannot fail
 	_ = w.Close()
 	return out.Bytes()
 }
 
-// awaitCopies waits until the first state log has so many unsettled records.
+// awaitCopies waits until the first state log has n unacked records.
 func awaitCopies(t *testing.T, b backend.Backend, n int64) {
 	t.Helper()
 	await.For(t, fmt.Sprint(n, " copies of the state"), func() bool {
@@ -139,7 +139,7 @@ func TestALostCopyOfTheStateIsWrittenAnew(t *testing.T) {
 	}
 	for info := range js.ListStreams(t.Context()).Info() {
 		if info.Config.Retention != jetstream.InterestPolicy {
-			continue // the catalog
+			continue // skip the catalog's stream
 		}
 		stream, err := js.Stream(t.Context(), info.Config.Name)
 		if err == nil {
@@ -153,8 +153,8 @@ func TestALostCopyOfTheStateIsWrittenAnew(t *testing.T) {
 	awaitCopies(t, b, 1)
 }
 
-// ownKafka gives processes a catalog of their own on the shared broker: other tests have state logs there, too. Their
-// calls meet the faults of a plan. It also returns a client of the catalog, and the YAML that names the broker.
+// ownKafka isolates a test from other tests' state logs by giving it its own catalog on the shared Kafka broker. It returns a
+// Config option that also injects the faults in plan, a client for the catalog, and the YAML that names the broker.
 func ownKafka(t *testing.T, settings string, plan faultbackend.Plan) (apart func(*Config), client *kafkabackend.Backend, yaml string) {
 	t.Helper()
 	address := kafkabroker.Shared(t).Address
@@ -201,7 +201,7 @@ func TestTheCopyOfTheStateOutlivesKafkasRetention(t *testing.T) {
 	if got := described.Resources[0].ConfigEntries[0].ConfigValue; got != "-1" {
 		t.Errorf("the copy is kept for %s ms, want for ever", got)
 	}
-	// Some services keep nothing for ever.
+	// Some Kafka services expire every topic, so the copy must be rewritten periodically.
 	first, err := b.Lag(ctx, firstStateLog, stateLogGroup)
 	if err != nil {
 		t.Fatal(err)

@@ -14,51 +14,51 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// successor keeps a copy of the state on the external broker that new logs are on, and finds the copy that a
-// process without a state file goes on from:
+// successor keeps a copy of the state on the default external broker. If the process starts without a state file, successor looks
+// there for a copy to take over:
 //
 //	start without a state file --find--> a copy with our channels, whose process has ended: go on from it
 //	                              '----> none: begin with new names
 //	run: the state was saved, or the broker has lost the copy or may soon --> write the copy
 //	     another process reads our state log, as it went on while we were away --> go on beside it, with new names
 type successor struct {
-	reconciler *reconciler // its lock guards the state
+	reconciler *reconciler // reconciler.mu guards the state
 	brokers    *brokers
 	logger     *slog.Logger
 
-	log     *stateLog // nil: there is none yet
-	home    string    // the backend that log is on
-	since   time.Time // from when this process has waited for its turn, with a broker that answers
-	term    uint64    // in which log was read last; 0: it is another's turn
-	written int64     // how often the state had been saved when it was copied
-	wrote   time.Time // when that was
-	checked time.Time // when the broker was last asked about the copy
+	log     *stateLog // nil while not subscribed
+	home    string    // ID of the backend that stores the state log
+	since   time.Time // start of the wait for leadership; reset whenever the broker is unreachable
+	term    uint64    // leadership term in which the log was last read; 0 if not the leader
+	written int64     // value of state.saved when the last copy was written
+	wrote   time.Time // when the last copy was written
+	checked time.Time // when the copy on the broker was last checked
 	failed  bool
 }
 
-// stateLogRef is the state log that has the copy of a state.
+// stateLogRef identifies the log that stores a copy of the state.
 type stateLogRef struct {
 	Name string `json:"name"`
-	Home string `json:"home"` // a backend
+	Home string `json:"home"` // backend ID
 }
 
 const (
-	// deadReader is longer than a broker takes to see that the reader of an ordered log is dead.
-	deadReader = 15 * time.Second
-	// twinWait is how long a process waits for a turn that no successor has taken. A process that runs on a copy of its
-	// data folder may have it: that one writes under the same name.
+	// deadReaderTimeout is longer than a broker takes to detect that the reader of an ordered log is dead.
+	deadReaderTimeout = 15 * time.Second
+	// twinWait is how long a process waits for leadership when no other process appears to have written a copy. The leader may
+	// then be running on a clone of this data folder, and so write under the same name.
 	twinWait = 5 * time.Minute
-	// turnPoll is the pause between two looks at whose turn it is.
-	turnPoll = 250 * time.Millisecond
-	// lastCopy is how long a stop waits for the broker to take the copy.
-	lastCopy = 2 * time.Second
+	// leaderPoll is how often a process checks whether it leads the state log.
+	leaderPoll = 250 * time.Millisecond
+	// lastCopyTimeout is how long shutdown waits for the broker to store the final state copy.
+	lastCopyTimeout = 2 * time.Second
 	// copyPoll is how often the broker is asked whether it still has the copy.
 	copyPoll = 5 * time.Second
-	// copiesPerRetention is how often the copy is written within Kafka's retention: some services keep no topic for ever.
+	// copiesPerRetention is how often the copy is rewritten per Kafka retention period. Some services expire every topic.
 	copiesPerRetention = 8
 )
 
-// place returns the backend that the copy belongs on, nil for the embedded one: that has a copy in its folder.
+// place returns the backend for the state copy. It returns nil for the embedded backend, which has a copy in its folder.
 func (s *successor) place() (home string, b backend.Backend) {
 	if s.brokers.active.Load().Backend == manifest.BackendEmbedded {
 		return "", nil
@@ -67,11 +67,11 @@ func (s *successor) place() (home string, b backend.Backend) {
 	return home, s.brokers.swap.Member(home)
 }
 
-// process names this process in the copies that it writes.
+// process returns the name that identifies this process in the state copies that it writes.
 func (s *successor) process() string { return s.brokers.instance("state") }
 
-// find looks for a copy that names a channel of a table and whose process has ended, and goes on from it.
-func (s *successor) find(ctx context.Context, wanted *channel.Table, say func(format string, v ...any)) error {
+// find takes over the first state copy that contains a channel of wanted and whose process has exited.
+func (s *successor) find(ctx context.Context, wanted *channel.Table, report func(format string, v ...any)) error {
 	home, b := s.place()
 	if b == nil {
 		return nil
@@ -79,7 +79,7 @@ func (s *successor) find(ctx context.Context, wanted *channel.Table, say func(fo
 	var logs []*stateLog
 	defer func() {
 		for _, l := range logs {
-			_ = l.close() // the broker takes the turn from a reader that is gone
+			_ = l.close() // even if this fails, the broker revokes the leadership of a dead reader
 		}
 	}()
 	for {
@@ -93,9 +93,9 @@ func (s *successor) find(ctx context.Context, wanted *channel.Table, say func(fo
 		logs = append(logs, l)
 	}
 	read := make(map[*stateLog]bool, len(logs))
-	for end := time.Now().Add(deadReader); len(read) < len(logs) && time.Now().Before(end); {
+	for end := time.Now().Add(deadReaderTimeout); len(read) < len(logs) && time.Now().Before(end); {
 		for i, l := range logs {
-			term := l.turn()
+			term := l.term()
 			if term == 0 || read[l] {
 				continue
 			}
@@ -111,10 +111,10 @@ func (s *successor) find(ctx context.Context, wanted *channel.Table, say func(fo
 			logs = append(logs[:i], logs[i+1:]...)
 			s.log, s.home, s.term, s.written = l, home, term, -1
 			s.logger.Info("the data folder is new: going on with the events that an earlier process has left on the broker", "log", l.name)
-			return s.reconciler.state.succeed(c, &stateLogRef{Name: l.name, Home: home})
+			return s.reconciler.state.takeOver(c, &stateLogRef{Name: l.name, Home: home})
 		}
-		say("looking whether one of %d earlier processes on the broker has ended", len(logs)-len(read))
-		if !sleep.For(ctx, turnPoll) {
+		report("looking whether one of %d earlier processes on the broker has ended", len(logs)-len(read))
+		if !sleep.For(ctx, leaderPoll) {
 			return ctx.Err()
 		}
 	}
@@ -125,10 +125,10 @@ func (s *successor) find(ctx context.Context, wanted *channel.Table, say func(fo
 	return nil
 }
 
-// run looks after the copy until ctx ends.
+// run keeps the state copy on the broker up to date until ctx ends.
 func (s *successor) run(ctx context.Context) {
-	for sleep.For(ctx, turnPoll) {
-		err := s.look(ctx)
+	for sleep.For(ctx, leaderPoll) {
+		err := s.poll(ctx)
 		if err != nil && !s.failed && ctx.Err() == nil {
 			s.logger.Warn("cannot copy the state to the broker; trying again. Keep the data folder meanwhile: a process with a new folder needs that copy", "error", err)
 		}
@@ -137,20 +137,20 @@ func (s *successor) run(ctx context.Context) {
 	s.finish(context.WithoutCancel(ctx))
 }
 
-// finish copies the state if it was saved since the last look, and leaves the log.
+// finish writes a final copy if the state has changed since the last poll, and unsubscribes from the state log.
 func (s *successor) finish(ctx context.Context) {
 	defer s.leave()
-	if s.term == 0 || s.log.turn() != s.term {
+	if s.term == 0 || s.log.term() != s.term {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, lastCopy)
+	ctx, cancel := context.WithTimeout(ctx, lastCopyTimeout)
 	defer cancel()
 	if err := s.write(ctx); err != nil {
 		s.logger.Warn("the broker's copy of the state lacks the last edit: keep the data folder for the next start", "error", err)
 	}
 }
 
-func (s *successor) look(ctx context.Context) error {
+func (s *successor) poll(ctx context.Context) error {
 	home, b := s.place()
 	if s.log != nil && s.home != home {
 		s.leave()
@@ -163,8 +163,8 @@ func (s *successor) look(ctx context.Context) error {
 			return err
 		}
 	}
-	switch term := s.log.turn(); {
-	case term == 0 && s.term != 0: // it holds a record, which the next reader waits for
+	switch term := s.log.term(); {
+	case term == 0 && s.term != 0: // leadership was lost: release the unacked copy, which the next leader waits for
 		s.leave()
 		return nil
 	case term == 0:
@@ -190,7 +190,7 @@ func (s *successor) look(ctx context.Context) error {
 	return s.write(ctx)
 }
 
-// join joins the readers of the log that has the copy, or makes a new one.
+// join subscribes to this process's state log. If it has none, join creates one under the first free name.
 func (s *successor) join(ctx context.Context, home string, b backend.Backend) (err error) {
 	name := s.reconciler.stateLog(home)
 	for n := 0; name == ""; n++ {
@@ -203,16 +203,16 @@ func (s *successor) join(ctx context.Context, home string, b backend.Backend) (e
 		if err != nil {
 			return err
 		}
-		_ = l.close() // as above
+		_ = l.close() // opened only to see whether the log exists
 	}
-	if s.log, err = makeStateLog(ctx, b, name); err != nil {
+	if s.log, err = createStateLog(ctx, b, name); err != nil {
 		return fmt.Errorf("make log %s: %w", name, err)
 	}
 	s.home, s.since, s.term, s.written = home, time.Now(), 0, -1
 	return nil
 }
 
-// leave lets others read the log.
+// leave unsubscribes from the state log, so that another process can lead it.
 func (s *successor) leave() {
 	if s.log != nil {
 		_ = s.log.close()
@@ -220,15 +220,15 @@ func (s *successor) leave() {
 	s.log, s.term = nil, 0
 }
 
-// isTaken reports whether the turn that this process waits for is another's. It may also be nobody's, as after a
-// restart of the broker, and a process that yields then leaves its events to nobody. So only the time counts in which
-// the broker has answered, and a successor must have shown itself by writing a copy.
+// isTaken reports whether another process leads the state log. The log may also have no leader, as after a broker restart, and
+// yielding then would orphan this process's events. So the wait counts only while the broker is reachable, and until twinWait has
+// passed, the other process must have proved that it exists by writing a copy.
 func (s *successor) isTaken(ctx context.Context) (bool, error) {
 	if err := s.log.probe(ctx); err != nil {
 		s.since = time.Now()
 		return false, err
 	}
-	if time.Since(s.since) < deadReader || time.Since(s.checked) < copyPoll {
+	if time.Since(s.since) < deadReaderTimeout || time.Since(s.checked) < copyPoll {
 		return false, nil
 	}
 	if time.Since(s.since) >= twinWait {
@@ -239,11 +239,11 @@ func (s *successor) isTaken(ctx context.Context) (bool, error) {
 	return writer != "" && writer != s.process(), err
 }
 
-// yield leaves the log to the process that reads it.
+// yield gives up the state log to its current leader, and continues with new UIDs.
 func (s *successor) yield(ctx context.Context) error {
 	defer s.leave()
 	if s.reconciler.stateLog(s.home) == "" {
-		return nil // two processes have made it at the same moment
+		return nil // two processes created the log at the same moment
 	}
 	if err := s.reconciler.rename(ctx, new(stateCopy), nil); err != nil {
 		return err
@@ -252,8 +252,8 @@ func (s *successor) yield(ctx context.Context) error {
 	return nil
 }
 
-// resume reads the copy when it is this process's turn. If another one has gone on with the events meanwhile,
-// and has ended, this process goes on from there.
+// resume reads the state copy after this process has become the leader. If another process took over in the meantime and has
+// since exited, this process adopts that process's state.
 func (s *successor) resume(ctx context.Context) error {
 	c, err := s.log.read(ctx, s.logger)
 	if err != nil || c == nil || c.Process == s.process() || s.reconciler.stateLog(s.home) == "" {
@@ -263,7 +263,7 @@ func (s *successor) resume(ctx context.Context) error {
 	return s.reconciler.rename(ctx, c, &stateLogRef{Name: s.log.name, Home: s.home})
 }
 
-// write copies the state if it was saved since.
+// write copies the state to the broker if it was saved since the last copy.
 func (s *successor) write(ctx context.Context) error {
 	c, saved, err := s.reconciler.copyState(&stateLogRef{Name: s.log.name, Home: s.home}, s.process(), s.written)
 	if err != nil || c == nil {

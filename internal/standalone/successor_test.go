@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// natsYAML has the files use an external server.
+// natsYAML returns a config-sidestep that selects the external server s.
 func natsYAML(s *server.Server) string {
 	return "---\n" + configDataYAML(fmt.Sprintf("  backend: nats\n  nats: 'url: %s'\n", s.ClientURL()))
 }
@@ -80,14 +80,14 @@ func goOnWithAnEmptyFolder(t *testing.T, broker string) {
 	a.wantDelivered("step", ids("e", 100)...)
 }
 
-// The copy is written a moment after an edit. A stop within that moment must not leave it behind.
+// The state copy is written shortly after an edit. A shutdown within that delay must still write it.
 func TestAStopRightAfterAnEditLeavesItsEventsToTheSuccessor(t *testing.T) {
 	t.Parallel()
 	a := newSite(t)
 	a.write("flow.yaml", sequenceYAML("flow", "Always", a.step("step"))+natsYAML(startServer(t, server.Options{})))
 	first := a.start()
 	a.awaitStateLog()
-	time.Sleep(turnPoll / 4)                                                   // so that the edit is applied just after the next look
+	time.Sleep(leaderPoll / 4)                                                 // so that the edit is applied just after the next poll
 	a.write("late.yaml", sequenceYAML("late", "Always", "http://127.0.0.1:9")) // nothing listens there
 	first.applied(1)
 	first.accept("/default/late-kn-sequence-0", "e")
@@ -115,7 +115,7 @@ func TestTwoProcessesWithTheSameFilesEachGetAllEvents(t *testing.T) {
 	}
 }
 
-// The new process cannot check what the former one has signed.
+// The new process has a new key, so it cannot verify the headers that its predecessor signed.
 func TestEventsThatWaitForARetryAreGoneOnWith(t *testing.T) {
 	t.Parallel()
 	nats := startServer(t, server.Options{})
@@ -145,7 +145,7 @@ func TestEventsThatWaitForARetryAreGoneOnWith(t *testing.T) {
 	a.wantDelivered("step", ids("e", 50)...)
 }
 
-// A copy that is on its way to a process that stops is delivered again only after the broker's ack wait.
+// A state copy that is in flight when its process stops is redelivered only after the broker's ack wait.
 func TestASuccessorWaitsForACopyThatNobodyGaveBack(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes as long as an ack wait")
@@ -161,13 +161,13 @@ func TestASuccessorWaitsForACopyThatNobodyGaveBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	held := takeStateCopy(t, broker)
-	defer time.AfterFunc(2*time.Second, func() { _ = held.InProgress() }).Stop() // the wait ends well after the start
+	defer time.AfterFunc(2*time.Second, func() { _ = held.InProgress() }).Stop() // extends the ack wait well past the successor's startup
 	if logs := a.elsewhere().start().logs.String(); !strings.Contains(logs, "going on with the events that an earlier process has left") {
 		t.Errorf("the successor did not go on from the copy:\n%s", logs)
 	}
 }
 
-// takeStateCopy fetches the copy of a state from the broker, and does not settle it.
+// takeStateCopy fetches the state copy from the broker without acking it.
 func takeStateCopy(t *testing.T, broker *server.Server) jetstream.Msg {
 	t.Helper()
 	conn, err := nats.Connect(broker.ClientURL())
@@ -191,7 +191,7 @@ func takeStateCopy(t *testing.T, broker *server.Server) jetstream.Msg {
 			}
 			consumer, err := stream.Consumer(t.Context(), info.Name)
 			if err == nil {
-				held, err = consumer.Next(jetstream.FetchMaxWait(patience))
+				held, err = consumer.Next(jetstream.FetchMaxWait(testTimeout))
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -225,16 +225,16 @@ func TestAProcessThatComesBackDoesNotTakeTheEventsOfItsSuccessor(t *testing.T) {
 	b.wantDelivered("step", ids("e", 20)...)
 }
 
-// A broker that has restarted takes a while to say whose turn it is. Nobody has gone on with the events then, and
-// under new names nobody would get them.
+// After a restart, a broker takes a while to pick the state log's leader. The process must not mistake that for a takeover: if it
+// switched to new UIDs, its stored events would never be delivered.
 func TestAProcessKeepsItsEventsWhileItsTurnIsLate(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		writer string        // of the newest copy, if that is another process
-		outage time.Duration // from the start
+		writer string        // the process that wrote the newest copy, if not this one
+		outage time.Duration // how long the broker is down after startup
 	}{
 		"its own copy":                    {},
-		"another's copy, after an outage": {"another", deadReader - 2*time.Second},
+		"another's copy, after an outage": {"another", deadReaderTimeout - 2*time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -258,12 +258,12 @@ func TestAProcessKeepsItsEventsWhileItsTurnIsLate(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			await.For(t, "the turn", func() bool { return turn.turn() != 0 })
+			await.For(t, "the turn", func() bool { return turn.term() != 0 })
 			release := s.stall("step")
 			s.write("flow.yaml", sequenceYAML("flow", "Always", s.step("step"))+config)
 			r = s.start(apart)
 			back.Store(time.Now().Add(c.outage).UnixNano())
-			time.Sleep(deadReader + 2*time.Second)
+			time.Sleep(deadReaderTimeout + 2*time.Second)
 			if err := turn.close(); err != nil {
 				t.Fatal(err)
 			}

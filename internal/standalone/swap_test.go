@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
-// configDataYAML is config-sidestep with these data.
+// configDataYAML returns a config-sidestep with the given data section.
 func configDataYAML(data string) string {
 	return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep}\ndata:\n" + data
 }
@@ -49,7 +49,7 @@ func (r *running) traffic(path, prefix string) (stop func() []string) {
 	})
 }
 
-// places are what the state file says of them.
+// places returns the placements of the logs from the state file.
 func (r *running) places(t *testing.T) map[string]swapbackend.Place {
 	t.Helper()
 	s, err := openState(r.data)
@@ -63,7 +63,7 @@ func (r *running) settled() bool {
 	return r.metric("sidestep_logs_moving 0") && r.metric("sidestep_records_in_flight 0")
 }
 
-// Under load the backend is changed from any to any other, and back.
+// The backend is switched under load between every pair of backends, in both directions.
 func TestNothingIsLostWhenTheBackendChanges(t *testing.T) {
 	broker := brokertest.Start(t)
 	backends := []struct{ name, data string }{
@@ -83,7 +83,7 @@ func TestNothingIsLostWhenTheBackendChanges(t *testing.T) {
 	stop := r.traffic("/default/flow-kn-sequence-0", "e")
 	defer stop()
 	for i, b := range backends {
-		time.Sleep(300 * time.Millisecond) // some traffic in between
+		time.Sleep(300 * time.Millisecond) // let some events flow between the changes
 		s.write("config.yaml", configDataYAML(b.data))
 		await.For(t, fmt.Sprintf("change %d, to %s, to be over", i, b.name), func() bool {
 			for _, p := range r.places(t) {
@@ -105,7 +105,7 @@ func TestNothingIsLostWhenTheBackendChanges(t *testing.T) {
 		for _, n := range s.got(step) {
 			twice += n - 1
 		}
-		// Nothing died, and no connection broke.
+		// No process crashed and no connection broke, so there must be no duplicates.
 		if twice > 0 {
 			t.Errorf("step %s got %d events again", step, twice)
 		}
@@ -116,14 +116,14 @@ func TestNothingIsLostWhenTheBackendChanges(t *testing.T) {
 	}
 }
 
-// kafkaAddress is that of a real broker, "" if there can be none here.
+// kafkaAddress returns the address of a real Kafka broker, or "" if none can run on this machine.
 func kafkaAddress(t *testing.T) (address string) {
 	t.Helper()
 	t.Run("is there a Kafka broker", func(t *testing.T) { address = kafkabroker.Shared(t).Address })
 	return address
 }
 
-// A backend that cannot be reached changes nothing, and is used once it can be.
+// While the new backend is unreachable, logs stay where they are. They move once it is reachable.
 func TestABackendThatIsAwayLeavesAllWhereItIs(t *testing.T) {
 	broker := brokertest.Start(t)
 	broker.Kill()
@@ -147,7 +147,7 @@ func TestABackendThatIsAwayLeavesAllWhereItIs(t *testing.T) {
 	}
 }
 
-// A restart in the middle of a move goes on with it.
+// A move between backends resumes after a restart.
 func TestAMoveGoesOnAfterARestart(t *testing.T) {
 	broker := brokertest.Start(t)
 	s := newSite(t)

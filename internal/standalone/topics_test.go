@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// A retention that is edited reaches the log at once, and what is on Kafka has it again after a move.
+// An edited retention is applied to the Kafka topic at once, and is applied again after a move between backends.
 func TestALogOnKafkaGoesByItsChannel(t *testing.T) {
 	cluster, err := kfake.NewCluster(kfake.NumBrokers(1))
 	if err != nil {

@@ -16,7 +16,7 @@ func TestHopsAreSentToACollector(t *testing.T) {
 	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
-		io.Copy(&got, r.Body) // what is missing is seen
+		io.Copy(&got, r.Body) // a short read fails the checks below
 	}))
 	defer collector.Close()
 	s := newSite(t)
@@ -27,7 +27,7 @@ func TestHopsAreSentToACollector(t *testing.T) {
 	r.post("/default/seq-kn-sequence-0", "1")
 	s.wantDelivered("b", "1")
 	r.stop()
-	if err := r.end(); err != nil { // which sends what has not been sent
+	if err := r.end(); err != nil { // shutdown flushes the pending spans
 		t.Fatal(err)
 	}
 	mu.Lock()

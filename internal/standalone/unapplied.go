@@ -10,18 +10,18 @@ import (
 	flows "github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// unappliedFile is beside the state file while edits wait to be applied, so that a crash does not make one edit of them.
+// unappliedFile stores the edits that are not applied yet, next to the state file, so that a crash does not merge them.
 const unappliedFile = "unapplied.json"
 
-// unapplied has the versions of flows that were read from the files, until the state has them. It has a lock and a file of
-// its own, as the state's lock may be held for seconds. The zero value has no versions.
+// unapplied holds the flow versions that were read from the files but are not in the state yet. It has its own lock and file,
+// because the state's lock may be held for seconds. The zero value is empty.
 type unapplied struct {
 	mu       sync.Mutex
 	path     string
 	versions flows.Unapplied
 }
 
-// open reads what an earlier process has left in dir. The file is not synced, so a loss of power may damage it: then it is passed over.
+// open loads the versions that an earlier process left in dir. The file is not synced, so a damaged one is ignored.
 func (u *unapplied) open(dir string) {
 	u.path = filepath.Join(dir, unappliedFile)
 	if b, err := os.ReadFile(u.path); err != nil || json.Unmarshal(b, &u.versions) != nil || u.versions == nil {
@@ -42,13 +42,13 @@ func (u *unapplied) remember(former, next *channel.Table) {
 	u.versions.Remember(former, next)
 }
 
-// applied is called once the state file has the table.
+// applied drops the versions that t covers. It is called once t is saved in the state file.
 func (u *unapplied) applied(t *channel.Table) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if len(u.versions) > 0 {
 		u.versions.Applied(t)
-		_ = u.save() // versions that both files have count once
+		_ = u.save() // a failure is harmless: a version that is also in the state file counts only once
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Compared at once, [a b c] and [a x y c] leave it open which step b is. The version between them tells.
+// Comparing [a b c] directly with [a x y c] does not reveal what became of step b. The intermediate version does.
 func TestEditsThatAreAppliedTogetherStillTellWhichStepIsWhich(t *testing.T) {
 	t.Parallel()
 	for _, restart := range []bool{false, true} {
@@ -32,15 +32,15 @@ func TestEditsThatAreAppliedTogetherStillTellWhichStepIsWhich(t *testing.T) {
 			r.accept("/default/seq-kn-sequence-0", "1")
 			s.waitFor("b 1")
 
-			between, wantX := []string{a, c}, 1 // b answers, and both are new steps behind it
+			between, wantX := []string{a, c}, 1 // b answers, and x and y are new steps after it
 			if restart {
 				between, wantX = []string{a, x, b, c}, 0 // b is called again, at its new address y
 			}
-			write("spec: {ordering: PerKey}\n", between...) // the other channel keeps this from being applied
+			write("spec: {ordering: PerKey}\n", between...) // the other channel's invalid change blocks this edit
 			await.For(t, "the edit to fail", func() bool { return r.metric(`sidestep_reloads_total{result="failed"} 1`) })
 			if restart {
 				r.stop()
-				_ = r.end() // it may say that it has cut off the call
+				_ = r.end() // Run may report that it aborted the call
 				write("", a, x, y, c)
 				s.start()
 			} else {
@@ -63,8 +63,8 @@ func TestFilesAreReadWhileAnEarlierEditIsNotParsedYet(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.write("a.yaml", channelYAML)
-	p := &process{Config: Config{Paths: []string{s.dir}, Logger: slog.New(new(logbook))}, unparsed: make(chan *manifest.Snapshot, mostUnparsed)}
-	if err := errors.Join(p.read(), p.unseen); err != nil {
+	p := &process{Config: Config{Paths: []string{s.dir}, Logger: slog.New(new(logbook))}, unparsed: make(chan *manifest.Snapshot, maxUnparsed)}
+	if err := errors.Join(p.read(), p.watchErr); err != nil {
 		t.Fatal(err)
 	}
 	var watching sync.WaitGroup
@@ -87,7 +87,7 @@ func TestFilesAreReadWhileAnEarlierEditIsNotParsedYet(t *testing.T) {
 	}
 }
 
-// Each edit asks for them before it interrupts the count of a removal.
+// Each edit lists the payload stores before it interrupts a removal's count, so listing must not need the lock.
 func TestThePayloadStoresAreListedWhileARemovalHasTheLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -9,10 +9,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// No process sees both versions of the flow: only the state tells the second one of the first.
+// No process sees both versions of the flow. The second process knows the first version only from the state file.
 func TestAnEventKeepsItsKeyIfAnAddressIsCorrectedBetweenTwoRuns(t *testing.T) {
 	t.Parallel()
-	var keys sync.Map // by path
+	var keys sync.Map // Idempotency-Key, keyed by request path
 	steps := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if keys.Store(r.URL.Path, r.Header.Get("Idempotency-Key")); r.URL.Path == "/wrong" {
 			w.WriteHeader(http.StatusInternalServerError)

@@ -15,22 +15,21 @@ import (
 	"github.com/fsnotify/fsnotify"
 )
 
-// settle is how long files must have been quiet: editors write in several steps.
-const settle = 200 * time.Millisecond
+// debounce is how long files must be unchanged before they are read, because editors write in several steps.
+const debounce = 200 * time.Millisecond
 
-// watcher sees edits to files, from the moment it was opened. Paths may be links, lead through
-// links, and name folders that hold some; the targets count.
+// watcher detects edits to files from the moment it is opened. It follows symlinks, both in the paths and inside the folders that
+// the paths name.
 //
 //	-f flow.yaml --> /config/flow.yaml --> /config/..data/flow.yaml --> /config/..2026/flow.yaml
 //	                 (a mounted ConfigMap: ..data is replaced when it changes)
 //
-// Folders are watched, rather than files: editors replace a file, and Kubernetes a link, by
-// another of its name.
+// It watches folders rather than files, because editors replace a file, and Kubernetes a symlink, with a new one of the same name.
 type watcher struct {
 	notify  *fsnotify.Watcher
-	paths   []string        // as they were given
-	names   map[string]bool // files, and links and folders on the way to them
-	folders map[string]bool // whose YAML files are read
+	paths   []string        // the configured paths, with symlinks unresolved
+	names   map[string]bool // the resolved paths, and the symlinks that lead to them
+	folders map[string]bool // the folders whose YAML files are read
 }
 
 func openWatcher(paths []string) (*watcher, error) {
@@ -39,16 +38,15 @@ func openWatcher(paths []string) (*watcher, error) {
 		return nil, fmt.Errorf("watch files: %w", err)
 	}
 	w := &watcher{notify: n, paths: paths}
-	if err := w.look(); err != nil {
+	if err := w.rescan(); err != nil {
 		n.Close()
 		return nil, err
 	}
 	return w, nil
 }
 
-// look finds the files and folders to watch, and watches them. They may change with every change
-// that is seen.
-func (w *watcher) look() error {
+// rescan resolves the paths and watches the resulting folders. Any change on disk may alter what the paths resolve to.
+func (w *watcher) rescan() error {
 	w.names, w.folders = make(map[string]bool), make(map[string]bool)
 	for _, path := range w.paths {
 		if path == stdin {
@@ -60,7 +58,7 @@ func (w *watcher) look() error {
 		}
 		entries, err := os.ReadDir(at)
 		if err != nil {
-			continue // a file, or missing: Load reports that
+			continue // a plain file, or a missing path, which Load reports
 		}
 		w.folders[at] = true
 		for _, e := range entries {
@@ -73,7 +71,7 @@ func (w *watcher) look() error {
 	}
 	var errs []error
 	for dir := range w.watched() {
-		// Anew, also if it is watched: another folder may have its name by now.
+		// Renew an existing watch, too, because the folder may have been replaced by another of the same name.
 		_ = w.notify.Remove(dir)
 		if err := w.notify.Add(dir); err != nil {
 			errs = append(errs, fmt.Errorf("watch %s: %w", dir, err))
@@ -91,43 +89,43 @@ func (w *watcher) watched() map[string]bool {
 	return dirs
 }
 
-// stdin is read once, and has no edits.
+// stdin is the path that stands for standard input, which is read once and not watched.
 const stdin = "-"
 
-// maxLinks is how many links may follow one another.
+// maxLinks is the maximum number of symlinks that are followed in one path.
 const maxLinks = 40
 
-// follow notes every link on the way that path takes, and where it leads, which it returns.
+// follow resolves path and returns the result. It adds the result, and every symlink that it passes, to w.names.
 func (w *watcher) follow(path string) (string, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
 		return "", fmt.Errorf("watch %s: %w", path, err)
 	}
-	at, rest := begin(path)
+	at, rest := splitPath(path)
 	links := 0
 	for len(rest) > 0 && links < maxLinks {
 		next := filepath.Join(at, rest[0])
 		rest = rest[1:]
 		to, err := os.Readlink(next)
 		if err != nil {
-			at = next // no link
+			at = next // not a symlink
 			continue
 		}
 		links++
 		w.names[next] = true
-		root, way := begin(filepath.FromSlash(to))
+		root, elements := splitPath(filepath.FromSlash(to))
 		if filepath.IsAbs(to) {
 			at = root
 		}
-		rest = append(way, rest...)
+		rest = append(elements, rest...)
 	}
 	w.names[at] = true
 	return at, nil
 }
 
-// begin divides a path into where it begins, if it is an absolute one, and the names on its way:
-// / on Unix, and C:\ or \\server\share\ on Windows.
-func begin(path string) (root string, names []string) {
+// splitPath splits path into its root and its elements. The root, which matters only for an absolute path, is / on Unix, and C:\
+// or \\server\share\ on Windows.
+func splitPath(path string) (root string, names []string) {
 	const separator = string(filepath.Separator)
 	volume := filepath.VolumeName(path)
 	return volume + separator, strings.Split(path[len(volume):], separator)
@@ -150,14 +148,14 @@ func (w *watcher) run(ctx context.Context, logger *slog.Logger, changed func()) 
 			return
 		case e := <-w.notify.Events:
 			if e.Op != fsnotify.Chmod && w.concerns(e.Name) {
-				quiet.Reset(settle)
+				quiet.Reset(debounce)
 			}
 		case err := <-w.notify.Errors:
 			logger.Warn("watching files: some changes may have been missed", "error", err)
-			quiet.Reset(settle)
+			quiet.Reset(debounce)
 		case <-quiet.C:
-			// Before they are read: no edit falls in between.
-			if err := w.look(); err != nil {
+			// Update the watches before the files are read, so that no edit is missed.
+			if err := w.rescan(); err != nil {
 				logger.Warn("watching files: some changes may be missed", "error", err)
 			}
 			changed()
@@ -165,15 +163,15 @@ func (w *watcher) run(ctx context.Context, logger *slog.Logger, changed func()) 
 	}
 }
 
-// concerns reports whether a file is among the files to be read. Other files in the same folder, a
-// log for instance, may be written all the time: the files would never be quiet.
+// concerns reports whether a change to name affects the manifests. Other files in the same folder, such as a log file, may change
+// constantly, and would keep resetting the debounce timer.
 func (w *watcher) concerns(name string) bool {
 	name = filepath.Clean(name)
 	base := filepath.Base(name)
-	return w.names[name] || w.folders[filepath.Dir(name)] && (isManifest(base) || strings.HasPrefix(base, "..")) // as ..data
+	return w.names[name] || w.folders[filepath.Dir(name)] && (isManifest(base) || strings.HasPrefix(base, "..")) // such as a ConfigMap's ..data
 }
 
-// isManifest reports whether a file in a folder is read, by its name.
+// isManifest reports whether a file with this name is loaded when its folder is given as a path.
 func isManifest(base string) bool {
 	switch strings.ToLower(filepath.Ext(base)) {
 	case ".yaml", ".yml", ".json":

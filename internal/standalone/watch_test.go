@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// mount is a folder as Kubernetes mounts a ConfigMap, with one file.
+// mount is a folder with one file, laid out like a ConfigMap that Kubernetes has mounted.
 type mount struct {
 	dir string
 	n   int
@@ -33,7 +33,7 @@ func (m *mount) write(content string) error {
 	return errors.Join(err, os.RemoveAll(filepath.Join(m.dir, "..2026_"+strconv.Itoa(m.n-1))))
 }
 
-// Each edit is seen, also the one after the first, which may have changed where a link leads.
+// Later edits must be detected too, even if the first edit changed the target of a symlink.
 func TestFilesAreWatchedForWhatTheyLeadTo(t *testing.T) {
 	t.Parallel()
 	write := func(name, content string) error { return os.WriteFile(name, []byte(content), 0o600) }
@@ -107,7 +107,7 @@ func TestFilesAreWatchedForWhatTheyLeadTo(t *testing.T) {
 				}
 				select {
 				case <-changed:
-				case <-time.After(patience / 3):
+				case <-time.After(testTimeout / 3):
 					t.Fatalf("edit %d is not seen", i+1)
 				}
 			}

@@ -35,7 +35,7 @@ type world struct {
 	ended   sync.WaitGroup
 
 	mu    sync.Mutex
-	steps map[string]func(*egress.Request) egress.Result // by URL
+	steps map[string]func(*egress.Request) egress.Result // keyed by URL
 	calls map[string]int
 }
 
@@ -43,13 +43,13 @@ const drainTime = 30 * time.Second
 
 func newWorld(t *testing.T) *world { return newWorldWith(t, nil) }
 
-// newWorldWith is newWorld with a payload store, unless that is nil.
+// newWorldWith is like newWorld, with an optional payload store.
 func newWorldWith(t *testing.T, claims *channel.Claims) *world {
 	t.Helper()
 	return newWorldOn(t, membackend.NewStore(membackend.Options{}), claims)
 }
 
-// newWorldOn is one of the processes that share a broker.
+// newWorldOn creates a world on store, which several worlds can share like a broker.
 func newWorldOn(t *testing.T, store *membackend.Store, claims *channel.Claims) *world {
 	t.Helper()
 	late := newLateGroups(t, store)
@@ -92,8 +92,8 @@ func newWorldOn(t *testing.T, store *membackend.Store, claims *channel.Claims) *
 	return w
 }
 
-// lateGroups is a backend that forgets a group with the end of the process if its log never got a
-// record, as the embedded server does.
+// lateGroups is a backend that mimics the embedded server: when the process exits, it loses the groups of logs that never
+// received a record.
 type lateGroups struct {
 	*membackend.Backend
 	t *testing.T
@@ -154,7 +154,7 @@ func (l *lateGroups) Lag(ctx context.Context, log, group string) (backend.Lag, e
 	return l.Backend.Lag(ctx, log, group)
 }
 
-// end is that of the process.
+// end simulates the exit of the process.
 func (l *lateGroups) end() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -186,7 +186,7 @@ func (w *world) called(url string) int {
 	return w.calls[url]
 }
 
-// apply has the channels be what is wanted.
+// apply applies a table with exactly the given channels.
 func (w *world) apply(channels ...*channel.Channel) error {
 	return w.l.apply(w.t.Context(), drainTime, func(func(string, string, string) string) (*channel.Table, error) {
 		return &channel.Table{Channels: channels}, nil
@@ -220,7 +220,7 @@ func (w *world) exists(log, uid string) bool {
 	return err == nil
 }
 
-// deadlines is a copy of the state's.
+// deadlines returns a copy of state.Deadlines.
 func (w *world) deadlines() map[string]time.Time {
 	w.l.mu.Lock()
 	defer w.l.mu.Unlock()
@@ -233,7 +233,7 @@ func after(d time.Duration) {
 	synctest.Wait()
 }
 
-// line is n steps in channels c0, c1 …, each of which replies to the next.
+// line returns n channels c0, c1, …, each with one step that replies to the next channel.
 func line(n int, mode channel.ShortCircuit) []*channel.Channel {
 	var out []*channel.Channel
 	for i := range n {
@@ -253,7 +253,7 @@ func line(n int, mode channel.ShortCircuit) []*channel.Channel {
 	return out
 }
 
-// slow is a step that takes its time.
+// slow returns a step that takes d to answer.
 func slow(d time.Duration) func(*egress.Request) egress.Result {
 	return func(r *egress.Request) egress.Result {
 		time.Sleep(d)

@@ -6,16 +6,16 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// maxAliased bounds the values that the aliases of a file stand for. Ten lines can stand for a billion.
+// maxAliased limits the number of values that a file's YAML aliases expand to. Ten lines can expand to a billion.
 const maxAliased = 2_000_000
 
-// aliases measures the documents of a file before they are read. An alias may name an anchor of an earlier document.
+// aliases measures the alias expansion of a whole file before decoding, as an alias may refer to an earlier document.
 type aliases struct {
-	sizes map[*yaml.Node]int // of the nodes with anchors, once they are measured
+	sizes map[*yaml.Node]int // expanded sizes of the anchored nodes measured so far
 	total int
 }
 
-// size returns how many values n stands for. A long text counts as several. If that is too many, it returns the alias to blame.
+// size returns how many values n expands to; a long string counts as several. On excess or a cycle, it returns the guilty alias.
 func (a *aliases) size(n *yaml.Node) (size int, wrong *yaml.Node, why string) {
 	if n.Kind == yaml.AliasNode {
 		size = a.sizes[n.Alias]

@@ -12,9 +12,8 @@ import (
 const (
 	classAnnotation = "eventing.knative.dev/broker.class"
 	brokerClass     = "Sidestep"
-	// shortCircuitAnnotation is of a Broker, orderingAnnotation of a Trigger: they are as in the
-	// spec of a SidestepChannel. Knative's Broker on Kafka has an annotation of its own for the
-	// latter, which is understood as well.
+	// shortCircuitAnnotation (on a Broker) and orderingAnnotation (on a Trigger) mirror the fields of a SidestepChannel's spec.
+	// The ordering annotation of Knative's Kafka Broker is accepted as well.
 	shortCircuitAnnotation  = annotationPrefix + "short-circuit"
 	orderingAnnotation      = annotationPrefix + "ordering"
 	kafkaOrderingAnnotation = "kafka.eventing.knative.dev/delivery.order"
@@ -48,7 +47,7 @@ func (d *document) decodeBroker(root value) {
 	}
 	root.object(d.fields(fields{"spec": func(v value) {
 		v.object(fields{
-			"config":   ignored, // only for brokers that are made of channels
+			"config":   ignored, // used only by Knative's channel-based brokers
 			"delivery": func(v value) { b.Delivery = d.delivery(v) },
 		})
 	}}))
@@ -90,7 +89,7 @@ func (d *document) decodeTrigger(root value) {
 		},
 	}, "subscriber")
 	if len(spec.All) > 0 {
-		spec.Attributes = nil // filters take the place of filter
+		spec.Attributes = nil // spec.filters overrides spec.filter
 	}
 	if !d.broken {
 		var err error
@@ -112,7 +111,7 @@ func (d *document) decodeTrigger(root value) {
 	d.load.set.triggers = append(d.load.set.triggers, t)
 }
 
-// ordering reads whether a Trigger wants the events of a key one after the other.
+// ordering reads a Trigger's delivery ordering from its annotations.
 func (d *document) ordering() string {
 	if at, ok := d.meta.annotationAt[orderingAnnotation]; ok {
 		return at.oneOf(sequence.Unordered, sequence.PerKey)
@@ -123,7 +122,7 @@ func (d *document) ordering() string {
 	return ""
 }
 
-// filterSpec reads one filter, which says one thing.
+// filterSpec reads one filter expression, which may use only one operator.
 func filterSpec(v value) filter.Spec {
 	var s filter.Spec
 	var said []string
@@ -175,7 +174,7 @@ func (s *Set) expandBrokers() (channels []sequence.Channel, subs []sequence.Subs
 		channels, subs = append(channels, c), append(subs, sub)
 	}
 	for _, t := range s.triggers {
-		if b := brokers[t.broker]; b != nil { // else that is reported
+		if b := brokers[t.broker]; b != nil { // a missing Broker is reported by decodeTrigger
 			c, sub := t.Expand(b)
 			channels, subs = append(channels, c), append(subs, sub)
 		}

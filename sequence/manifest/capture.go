@@ -11,15 +11,15 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// LoadCapture is Load for a flow that was captured, together with an event, where it ran: name and
-// data are the file's. It adapts the flow to this machine:
+// LoadCapture is like Load for a capture file, which holds an event together with its flow. name and data are the file's name and
+// content. It adapts the flow to this machine:
 //
 //   - An object in one of the files at paths replaces the object of the same name in the capture.
 //   - A step that has no address in the files gets its cluster address. The caller must make sure
 //     that nothing is called there against the user's will.
-//   - A URL of a Service on a cluster is its address here, if the files declare one.
-//   - Settings are the defaults, even if the files have others: their brokers and stores belong to
-//     the place where the flow ran.
+//   - The URL of a cluster Service is replaced by the Service's local address, if the files declare one.
+//   - Settings in the files are ignored in favour of the defaults, because they name the brokers and stores of the original
+//     installation.
 func LoadCapture(name string, data []byte, paths []string) (*Set, error) {
 	l := newLoading()
 	l.set.captured = true
@@ -64,14 +64,14 @@ func (ix *index) here(u *url.URL) *url.URL {
 	return &moved
 }
 
-// Objects returns the objects in the files that events pass through, and the Services that steps
-// refer to. They are as written there, in the form in which a cluster would return them.
+// Objects returns the objects in the files that events pass through, and the Services that steps refer to. Each is an
+// unstructured map with the fields as written, like an object from the Kubernetes API.
 func Objects(paths []string) ([]map[string]any, error) {
 	l := newLoading()
 	var all []map[string]any
 	l.keep = func(n *yaml.Node) {
 		var o map[string]any
-		if n.Decode(&o) == nil { // a failure is reported as a problem of the files
+		if n.Decode(&o) == nil { // l.finish reports an object that cannot be decoded
 			all = append(all, o)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// captured is a flow as a cluster has it: none of its steps has an address here.
+// captured is a flow captured on a cluster. None of its steps has a local address.
 const captured = `apiVersion: sidestep.dev/v1alpha1
 kind: Capture
 event: {attributes: {id: "1"}}
@@ -33,7 +33,7 @@ metadata: {name: config-sidestep}
 data: {backend: kafka, kafka: "brokers: [broker.example.com:9092]"}
 `
 
-// stepsOf are the addresses that the steps of a flow have.
+// stepsOf returns the addresses of the steps in set.
 func stepsOf(t *testing.T, set *manifest.Set) string {
 	t.Helper()
 	table, _, err := set.Table(manifest.TableOptions{UID: uid})
@@ -82,7 +82,7 @@ metadata: {name: print, namespace: shop, annotations: {sidestep.dev/address: htt
 	}
 }
 
-// Whoever runs the file as any other is told of steps without an address, as ever.
+// Loading a capture as an ordinary file reports the steps without an address, as usual.
 func TestACaptureIsAFileAsAnyOther(t *testing.T) {
 	t.Parallel()
 	if _, err := manifest.Parse("capture.yaml", []byte(captured)); err == nil || !strings.Contains(err.Error(), "capture.yaml:10: ") {

@@ -24,7 +24,7 @@ func (d *document) decodeChannel(root value) {
 	d.load.set.channels = append(d.load.set.channels, c)
 }
 
-// maxPartitions of a channel: each is a log at the broker.
+// maxPartitions limits the partitions of a channel, because each is a separate log on the broker.
 const maxPartitions = 256
 
 // sidestepSpec reads the spec of a SidestepChannel.
@@ -75,7 +75,7 @@ func carried(v value) string {
 	v.list(func(item value) {
 		name := item.word("the name of an attribute")
 		switch err := flow.CheckCarry(name); {
-		case !isString(item.node): // word has said so
+		case !isString(item.node): // item.word has already reported the problem
 		case err != nil:
 			item.problem("%v", err)
 		case slices.Contains(names, name):
@@ -90,8 +90,8 @@ func carried(v value) string {
 	return strings.Join(names, ",")
 }
 
-// channelTopics reads a channel's own topic settings. The channel may be elsewhere, as it was moved
-// from Kafka or is to go there.
+// channelTopics reads a channel's Kafka topic settings. On another backend they cause only a notice, because the channel may have
+// moved from Kafka or be about to move there.
 func (d *document) channelTopics(v value, s *sequence.ChannelSpec) {
 	v.object(fields{
 		"replicationFactor": func(v value) { s.Replicas = replicas(v) },
@@ -127,7 +127,7 @@ func notYours(v value) {
 	v.problem("is written by Knative; declare a Subscription instead")
 }
 
-// foreignChannel returns the kind of a Subscription's channel if that is another project's, and else "".
+// foreignChannel returns the kind of a Subscription's channel if another project implements that kind, or else "".
 func foreignChannel(root value) (kind string) {
 	root.within("spec", func(spec value) {
 		spec.within("channel", func(ref value) {

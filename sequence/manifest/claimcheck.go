@@ -8,30 +8,29 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/payloadstores"
 )
 
-// ClaimCheck is the data key claim-check: where payloads are kept that are too
-// large for the log.
+// ClaimCheck is the section claim-check of config-sidestep. It configures the storage of payloads too large for the log.
 type ClaimCheck struct {
-	// Store is the URL of the store, see package stores; "": the process's default store.
+	// Store is the URL of the payload store (see package payloadstores), or "" for the process's default store.
 	Store string
-	// Secret has the Store's credentials, on a cluster: its key credentials holds the file that the
-	// parameter credentials-file names elsewhere.
+	// Secret names the Secret with the store's credentials on a cluster. Its key "credentials" takes the place of the URL
+	// parameter credentials-file.
 	Secret string
-	// Threshold is the most bytes of data that travel in a record.
+	// Threshold is the largest event data, in bytes, that is stored inline in a log record.
 	Threshold int64
-	// TTL is how long a payload is kept that nothing refers to any more.
+	// TTL is how long an unreferenced payload is kept.
 	TTL time.Duration
-	// MaxEventBytes is the most bytes of data that an event may have;
-	// MaxStructuredBytes bounds an event in structured mode, which is read into memory.
+	// MaxEventBytes is the maximum size of an event's data. MaxStructuredBytes is the maximum size of an event in structured
+	// mode, which is read into memory.
 	MaxEventBytes, MaxStructuredBytes int64
-	// LinkTTL is how long a receiver of a reference may use it.
+	// LinkTTL is how long a link to a payload stays valid.
 	LinkTTL time.Duration
 }
 
-// Bounds and defaults of ClaimCheck. A payload must not expire while it comes in.
+// Limits and defaults of ClaimCheck. The minimum TTL keeps a payload from expiring during its upload.
 const (
 	defaultClaimTTL        = 7 * 24 * time.Hour
-	leastClaimTTL          = time.Hour
-	leastLinkTTL           = time.Minute
+	minClaimTTL            = time.Hour
+	minLinkTTL             = time.Minute
 	defaultStructuredBytes = 8 << 20
 )
 
@@ -52,8 +51,8 @@ func claimCheck(v value, c *ClaimCheck) {
 		},
 		"secret":             secret(&c.Secret, "the store's parameter credentials-file"),
 		"threshold":          func(v value) { c.Threshold = byteCount(v, 1) },
-		"ttl":                func(v value) { c.TTL = goDuration(v, leastClaimTTL) },
-		"linkTTL":            func(v value) { c.LinkTTL = goDuration(v, leastLinkTTL) },
+		"ttl":                func(v value) { c.TTL = goDuration(v, minClaimTTL) },
+		"linkTTL":            func(v value) { c.LinkTTL = goDuration(v, minLinkTTL) },
 		"maxEventBytes":      func(v value) { c.MaxEventBytes = byteCount(v, 1) },
 		"maxStructuredBytes": func(v value) { c.MaxStructuredBytes = byteCount(v, 1) },
 	})
@@ -63,7 +62,7 @@ func claimCheck(v value, c *ClaimCheck) {
 	if c.MaxEventBytes < c.Threshold {
 		v.problem("maxEventBytes is %d, less than the threshold of %d bytes", c.MaxEventBytes, c.Threshold)
 	}
-	// So that any event that fits into a record may come in either mode.
+	// Any event that fits into a record must be accepted in both binary and structured mode.
 	if c.MaxStructuredBytes < c.Threshold {
 		v.problem("maxStructuredBytes is %d, less than the threshold of %d bytes", c.MaxStructuredBytes, c.Threshold)
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 )
 
-// The backends of this version.
+// The supported backends.
 const (
 	BackendEmbedded = "embedded"
 	BackendNATS     = "nats"
@@ -35,7 +35,7 @@ const (
 type Config struct {
 	// Backend is BackendEmbedded, the default, BackendNATS or BackendKafka.
 	Backend string
-	// Namespaces have a backend of their own.
+	// Namespaces overrides Backend for individual namespaces.
 	Namespaces map[string]string
 	NATS       NATS
 	Kafka      Kafka
@@ -53,16 +53,16 @@ type Config struct {
 	Tracing     Tracing
 }
 
-// History is the data key history: how much each dispatcher remembers of events, in memory. 0 is
-// the default; negative (0 in the file): nothing.
+// History is the section history of config-sidestep. It limits each dispatcher's in-memory record of recent events. In both
+// fields, zero means the default, and a negative value (0 in the file) means none.
 type History struct {
 	MaxBytes int64
 	// Sample is the share of ordinary events, up to 1, that is remembered for longer.
 	Sample float64
 }
 
-// Quotas is the data key quotas: how many bytes each namespace may keep in its logs, and in
-// large payloads. 0: as many as are still free; negative (0 in the file): any number.
+// Quotas is the section quotas of config-sidestep: how many bytes each namespace may store in logs and in large payloads. Zero
+// limits a namespace to as many bytes as are still free. A negative value (0 in the file) means no limit.
 type Quotas struct {
 	Log, Payloads int64
 }
@@ -73,44 +73,42 @@ type Tracing struct {
 	SamplingRate       float64
 }
 
-// Dispatch is the data key dispatch.
+// Dispatch is the section dispatch of config-sidestep.
 type Dispatch struct {
-	// MaxInFlight is how many records of one subscription may be under way;
-	// 0: the engine's default.
+	// MaxInFlight limits the records in flight for each subscription. Zero means the engine's default.
 	MaxInFlight int
 	// ByteBudget bounds the bytes of events in memory; 0: the engine's
 	// default.
 	ByteBudget int64
 	// DiskBudget is as in channel.Tuning.
 	DiskBudget int64
-	// ShortCircuit is the default for channels that set none; channel.Unsaid: there is no such default.
+	// ShortCircuit is the default for channels that do not set it, or channel.Unsaid if no default is configured.
 	ShortCircuit channel.ShortCircuit
-	// Retry is for steps that have no delivery: see Retries. 0: DefaultRetry; negative (0
-	// in the file): one attempt.
+	// Retry is the number of retries for steps without a delivery spec; see Retries. Zero means DefaultRetry, and a negative
+	// value (0 in the file) means no retries.
 	Retry int
-	// CheckpointAfter bounds the work at risk. 0: the engine's default;
-	// negative (0s in the file): every hop is stored.
+	// CheckpointAfter is how long a chain of steps may run before its progress is stored. Zero means the engine's default, and a
+	// negative value (0s in the file) stores every hop.
 	CheckpointAfter time.Duration
-	// Partitions of the logs of new channels that do not say. 0: one.
+	// Partitions is the default number of partitions for new channels. Zero means one.
 	Partitions int
-	// MaxBacklog is how many events the slowest subscription of a channel that does not say may have
-	// left before it takes no more. 0: any number.
+	// MaxBacklog is the default backlog limit: a channel rejects new events when its slowest subscription is this many events
+	// behind. Zero means no limit.
 	MaxBacklog int64
-	// NoAnswers: channels that do not say give no answers.
+	// NoAnswers turns off answers to callers for the channels that do not set spec.answers.
 	NoAnswers bool
-	// Routing chooses among the pods that hold the same steps.
+	// Routing is the load balancing policy among pods that run the same steps.
 	Routing balance.Policy
 	// DrainOnDelete is how long a removed channel or subscription may drain.
 	DrainOnDelete time.Duration
-	// WaitForStore: no chain begins before its event is stored. Otherwise it may, on the embedded
-	// store with nats.sync: always.
+	// WaitForStore keeps a chain from starting before its event is stored. Without it, a chain may start early on the embedded
+	// store with "nats.sync: always".
 	WaitForStore bool
-	// Direct: steps that are Knative Services are called without the gateway, where that is
-	// possible.
+	// Direct bypasses the gateway, where possible, when calling steps that are Knative Services.
 	Direct bool
-	// PastGuards: Direct is also for Services whose ingress authorizes requests, or may do so.
+	// PastGuards extends Direct to Services whose ingress authorizes requests, or might do so.
 	PastGuards bool
-	// AnswerURL is where links for late answers lead, without a slash at its end; "": to the dispatchers' own address.
+	// AnswerURL is the base URL of links for late answers, without a trailing slash. "" means the dispatchers' own address.
 	AnswerURL string
 }
 
@@ -139,8 +137,8 @@ func (c *Config) NeedRestart(was *Config) (keys []string) {
 	return keys
 }
 
-// usedAlike reports whether a backend's settings need no restart. A backend with another address or
-// other Secrets is opened anew, so it needs none.
+// usedAlike reports whether the changes to a backend's settings since was can be applied without a restart. A backend with a new
+// address or new Secrets is reopened, so it needs no restart.
 func (c *Config) usedAlike(kind string, was *Config) bool {
 	switch kind {
 	case BackendKafka:
@@ -186,11 +184,11 @@ func (c *Config) Tuning() channel.Tuning {
 	}
 }
 
-// DefaultRetry outlasts a rollout: with the pauses of a policy that names none the last
-// attempt is 13 minutes after the first.
+// DefaultRetry is the default number of retries. It is enough to outlast a rollout: with the default backoff, the last attempt
+// comes 13 minutes after the first.
 const DefaultRetry = 20
 
-// Retries returns how many attempts may follow the first at a step that has no delivery.
+// Retries returns the number of retries for a step without a delivery spec.
 func (d *Dispatch) Retries() int { return max(0, cmp.Or(d.Retry, DefaultRetry)) }
 
 func defaultConfig() Config {
@@ -200,7 +198,7 @@ func defaultConfig() Config {
 	}
 }
 
-// decodeConfigMap reads one of the ConfigMaps that say anything here.
+// decodeConfigMap reads config-sidestep or config-observability, and skips other ConfigMaps.
 func (d *document) decodeConfigMap(root value) {
 	if name := nameOf(root); name != "" && name != configName && name != observabilityName {
 		if at := root.at("metadata.name"); !oneEdit(name, configName) && !oneEdit(name, observabilityName) {
@@ -240,7 +238,7 @@ func (d *document) decodeConfig(root value) {
 		"immutable": ignored,
 		"data": func(v value) {
 			v.object(fields{
-				"_example":    ignored, // Knative's ConfigMaps explain themselves there
+				"_example":    ignored, // Knative's ConfigMaps keep their documentation under this key
 				"backend":     func(v value) { c.Backend = backend(v); chosen[c.Backend] = v },
 				"nats":        func(v value) { v.embedded(func(v value) { c.NATS = nats(v) }) },
 				"kafka":       func(v value) { v.embedded(func(v value) { c.Kafka = kafka(v) }) },
@@ -254,7 +252,7 @@ func (d *document) decodeConfig(root value) {
 				},
 				"delivered": func(v value) {
 					v.embedded(func(v value) {
-						v.object(fields{"maxBytes": func(v value) { c.RetainBytes = byteCount(v, leastDeadLetterBytes) }})
+						v.object(fields{"maxBytes": func(v value) { c.RetainBytes = byteCount(v, minDeadLetterBytes) }})
 					})
 				},
 				"quotas":      func(v value) { v.embedded(func(v value) { quotas(v, &c.Quotas) }) },
@@ -339,19 +337,19 @@ func dispatch(v value, d *Dispatch) {
 
 const (
 	maxRetry = 1_000_000
-	// leastDeadLetterBytes has room for some events of the usual size.
-	leastDeadLetterBytes = 1 << 20
+	// minDeadLetterBytes is enough for a few events of typical size.
+	minDeadLetterBytes = 1 << 20
 )
 
-// deadLetters reads the data key dead-letters.
+// deadLetters reads the section dead-letters of config-sidestep.
 func deadLetters(v value, l *channel.DeadLetterLimits) {
 	v.object(fields{
 		"keep":     func(v value) { l.Keep = keepFor(v) },
-		"maxBytes": func(v value) { l.Bytes = byteCount(v, leastDeadLetterBytes) },
+		"maxBytes": func(v value) { l.Bytes = byteCount(v, minDeadLetterBytes) },
 	})
 }
 
-// keepFor returns how long dead letters are kept: negative for 0s, which drops them.
+// keepFor reads a retention time. It returns -1 for 0s, which means "keep nothing".
 func keepFor(v value) time.Duration {
 	if d := goDuration(v, 0); d > 0 {
 		return d
@@ -359,7 +357,7 @@ func keepFor(v value) time.Duration {
 	return -1
 }
 
-// quotas reads the data key quotas.
+// quotas reads the section quotas of config-sidestep.
 func quotas(v value, q *Quotas) {
 	bytes := func(to *int64) func(value) {
 		return func(v value) {
@@ -371,7 +369,7 @@ func quotas(v value, q *Quotas) {
 	v.object(fields{"log": bytes(&q.Log), "payloads": bytes(&q.Payloads)})
 }
 
-// history reads the data key history.
+// history reads the section history of config-sidestep.
 func history(v value, h *History) {
 	v.object(fields{
 		"maxBytes": func(v value) { h.MaxBytes = historyBytes(v) },
@@ -389,8 +387,8 @@ func routing(v value) balance.Policy {
 	return p
 }
 
-// secret reads the name of a Secret in the namespace of the installation; files names the fields to
-// use where there are no Secrets.
+// secret returns a decoder for the name of a Secret in Sidestep's own namespace. Outside a cluster the decoder reports a problem,
+// and suggests the fields listed in files instead.
 func secret(to *string, files string) func(value) {
 	return func(v value) {
 		if !v.doc.load.secrets {
@@ -448,40 +446,40 @@ func (v value) embedded(decode func(value)) {
 	}
 }
 
-// goDuration reads a duration as ParseDuration does, or 0.
-func goDuration(v value, least time.Duration) time.Duration {
+// goDuration reads a duration as ParseDuration does. After reporting a problem it returns the minimum.
+func goDuration(v value, minimum time.Duration) time.Duration {
 	if v.node.Kind != yaml.ScalarNode {
 		v.problem("%v, got %s", notation.ErrGoDuration, v.kind())
-		return least
+		return minimum
 	}
 	d, err := ParseDuration(v.node.Value)
 	switch {
 	case err != nil && strings.Trim(v.node.Value, "0123456789.") == "":
-		v.problem("%v, at least %v, got %s: name the unit", notation.ErrGoDuration, least, v.kind())
+		v.problem("%v, at least %v, got %s: name the unit", notation.ErrGoDuration, minimum, v.kind())
 	case err != nil && !errors.Is(err, notation.ErrGoDuration):
 		v.problem("%v", err)
-	case err != nil || d < least:
-		v.problem("%v, at least %v, got %q", notation.ErrGoDuration, least, v.text())
+	case err != nil || d < minimum:
+		v.problem("%v, at least %v, got %q", notation.ErrGoDuration, minimum, v.text())
 	default:
 		return d
 	}
-	return least
+	return minimum
 }
 
 // byteCount reads a number of bytes as ParseBytes does.
-func byteCount(v value, least int64) int64 {
+func byteCount(v value, minimum int64) int64 {
 	if v.node.Kind != yaml.ScalarNode {
 		v.problem("%v, got %s", errQuantity, v.kind())
-		return least
+		return minimum
 	}
 	n, err := ParseBytes(v.node.Value)
 	switch {
 	case err != nil:
 		v.problem("%v, got %q", err, v.text())
-	case n < least:
-		v.problem("%v, at least %d, got %q", errQuantity, least, v.text())
+	case n < minimum:
+		v.problem("%v, at least %d, got %q", errQuantity, minimum, v.text())
 	default:
 		return n
 	}
-	return least
+	return minimum
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// parsed is the table of a Sequence of steps, each in YAML's flow style, and of a
-// config-sidestep with what dispatch says.
+// parsed builds the table for a Sequence with the given steps, each in YAML's flow style. dispatch is the content of that section
+// of config-sidestep.
 func parsed(t *testing.T, dispatch, template string, steps ...string) (*channel.Table, *manifest.Set) {
 	t.Helper()
 	text := "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep}\ndata: {dispatch: \"{" + dispatch + "}\"}\n" +
@@ -56,7 +56,7 @@ func TestOnlyWhoSaysNothingOfAttemptsGetsThoseOfTheSettings(t *testing.T) {
 		{"", "", "", manifest.DefaultRetry},
 		{"retry: 3", "", "", 3},
 		{"retry: 0", "", "", 0},
-		// On a cluster these do not reach the channel.
+		// On a cluster, Knative does not pass these delivery specs to the channel.
 		{"", "", "delivery: {}", manifest.DefaultRetry},
 		{"", "", "delivery: {format: json}", manifest.DefaultRetry},
 		{"", "", "delivery: {timeout: PT5S}", 0},

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// reference is a decoded Ref and where its parts stand.
+// reference is a decoded Ref with the source positions of its fields.
 type reference struct {
 	ref                        sequence.Ref
 	at, apiVersion, kind, name value
@@ -33,7 +33,7 @@ func (r *reference) part(p part) value {
 	}
 }
 
-// reference reads a KReference. local: it cannot name a namespace.
+// reference reads a KReference. If local is set, the reference must not name a namespace.
 func (d *document) reference(v value, local bool) reference {
 	r := reference{at: v}
 	v.object(fields{
@@ -62,8 +62,8 @@ func (d *document) reference(v value, local bool) reference {
 	return r
 }
 
-// destination reads a Destination, and the fields of the object around it if
-// they are mixed. It is resolved when all objects are known.
+// destination reads a Destination, which is resolved once all objects are known. If the Destination is inlined in another object,
+// mixed has the decoders for that object's other fields.
 func (d *document) destination(v value, mixed fields) *sequence.Destination {
 	dest := &sequence.Destination{}
 	if d.load.places != nil {
@@ -154,8 +154,8 @@ func (d *document) delivery(v value) *sequence.Delivery {
 		},
 		"backoffDelay": func(v value) { out.BackoffDelay = isoDuration(v) },
 		"backoffMax": func(v value) {
-			if most := isoDuration(v); most != nil {
-				if out.BackoffMax = *most; *most == 0 {
+			if limit := isoDuration(v); limit != nil {
+				if out.BackoffMax = *limit; *limit == 0 {
 					v.problem("want more than no time, got %q", v.text())
 				}
 			}
@@ -166,7 +166,7 @@ func (d *document) delivery(v value) *sequence.Delivery {
 	return out
 }
 
-// isoDuration reads an ISO 8601 duration, nil after a report.
+// isoDuration reads an ISO 8601 duration. It returns nil after reporting a problem.
 func isoDuration(v value) *time.Duration {
 	s := v.word("an ISO 8601 duration such as PT0.5S")
 	if !isString(v.node) {
@@ -176,7 +176,7 @@ func isoDuration(v value) *time.Duration {
 	if err != nil {
 		hint := ""
 		if d, other := ParseDuration(s); other == nil && d >= 0 {
-			hint = "; write " + writeISO(d) // a cluster takes no other
+			hint = "; write " + writeISO(d) // a cluster accepts only ISO 8601
 		}
 		v.problem("%v%s", err, hint)
 		return nil

@@ -1,18 +1,18 @@
 package manifest
 
-// Dispatchers is the data key dispatchers: the range within which the controller scales the
-// dispatchers of a cluster. The zero value leaves that to others.
+// Dispatchers is the section dispatchers of config-sidestep: the range within which the controller scales the dispatchers of a
+// cluster. With the zero value, the controller does not scale them.
 type Dispatchers struct {
 	Min, Max int
 }
 
 const (
-	// defaultLeastDispatchers keeps one dispatcher running when the other is updated, or dies.
-	defaultLeastDispatchers = 2
-	maxDispatchers          = 1000
+	// defaultMinDispatchers keeps one dispatcher running when the other is updated, or dies.
+	defaultMinDispatchers = 2
+	maxDispatchers        = 1000
 )
 
-// dispatchers reads the data key dispatchers.
+// dispatchers reads the section dispatchers of config-sidestep.
 func dispatchers(v value, d *Dispatchers) {
 	v.object(fields{
 		"min": func(v value) { d.Min = int(v.integer(1, maxDispatchers)) },
@@ -22,7 +22,7 @@ func dispatchers(v value, d *Dispatchers) {
 	case d.Max == 0:
 		v.problem("say how many dispatchers there may be at most: max: 10")
 	case d.Min == 0:
-		d.Min = min(defaultLeastDispatchers, d.Max)
+		d.Min = min(defaultMinDispatchers, d.Max)
 	case d.Min > d.Max:
 		v.problem("min is %d, and more than max, which is %d", d.Min, d.Max)
 	}

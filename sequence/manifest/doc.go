@@ -1,5 +1,5 @@
-// Package manifest reads the YAML that would be applied to a cluster and makes a [channel.Table] of it,
-// for the standalone dispatcher: a flow that runs here from files runs on a cluster from the same files.
+// Package manifest reads the YAML that would be applied to a cluster and builds a [channel.Table] from it for the standalone
+// dispatcher. The same files therefore run both locally and on a cluster.
 //
 //	pics.yaml ----+
 //	              |      documents          objects            Set
@@ -9,12 +9,11 @@
 //	                          |               |                |
 //	                          +---------------+----------------+--> Problems: file:line: field: message
 //
-// The kinds it knows are flows.knative.dev/v1 Sequence and Parallel, messaging.knative.dev/v1
-// Channel and Subscription, messaging.sidestep.dev/v1alpha1 SidestepChannel and SidestepWorkflow, v1 and
-// serving.knative.dev/v1 Service, the v1 ConfigMap config-sidestep, and a v1 List of these. Fields
-// follow the real schemas, and their rules Knative's webhook (knative.dev/eventing v0.50.0); status
-// is passed over. Expansion and names are package sequence's. Other objects in an application's
-// files, such as a Deployment, are listed in Set.Notices.
+// It reads flows.knative.dev/v1 Sequence and Parallel, messaging.knative.dev/v1 Channel and Subscription, eventing.knative.dev/v1
+// Broker and Trigger, messaging.sidestep.dev/v1alpha1 SidestepChannel and SidestepWorkflow, v1 and serving.knative.dev/v1
+// Service, the ConfigMaps config-sidestep and config-observability, a v1 List of these, and plain workflow files. Fields follow
+// the real schemas, and validation follows Knative's webhook (knative.dev/eventing v0.50.0); status is ignored. Package sequence
+// expands and names the objects. Other objects, such as a Deployment, are skipped and listed in Set.Notices.
 //
 // A reference to a Service needs an address that this process can call. The
 // Service declares it with an annotation, which a cluster does not look at:
@@ -26,12 +25,10 @@
 //	  annotations:
 //	    sidestep.dev/address: http://127.0.0.1:9102
 //
-// A pod of this machine is a sidestep.dev/v1alpha1 LocalPod: the URL of its sidecar,
-// and the ports of the Services whose steps are beside it. Services opt out with the
-// annotation sidestep.dev/colocate: "false"; with sidestep.dev/repeatable: "false" their
-// steps are not called twice for one event, as far as that can be helped.
+// A sidestep.dev/v1alpha1 LocalPod describes a pod on this machine: the URL of its sidecar, and the ports of the Services that
+// run next to the sidecar. Services opt out with the annotation sidestep.dev/colocate: "false". With sidestep.dev/repeatable:
+// "false", their steps are not called twice for one event, as far as that can be avoided.
 //
-// Load reports everything that is wrong, and decides nothing by halves: a Set
-// is only returned if all files are right. Nothing here starts a goroutine. A
-// Set may be used by any number of goroutines.
+// Load reports all problems at once, and returns a Set only if every file is valid. The package starts no goroutines. A Set is
+// safe for concurrent use.
 package manifest

@@ -11,17 +11,17 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// document is one YAML document on its way to an object.
+// document is one YAML document that is being decoded.
 type document struct {
 	load *loading
 	file string
-	// broken: a problem was found in it. listed: it is an item of a List.
+	// broken is set once a problem was found in the document. listed is set if the document is an item of a List.
 	broken, listed bool
 
 	apiVersion, kind string
 	meta             metadata
 
-	workflow  *workflowFile     // nil unless it is one
+	workflow  *workflowFile     // nil unless the document is a workflow
 	objectEnv map[string]string // spec.env of a SidestepWorkflow
 }
 
@@ -39,12 +39,12 @@ type metadata struct {
 	nameAt          value
 	annotations     map[string]string
 	annotationAt    map[string]value
-	stored          bool // it was read from a cluster
+	stored          bool // the object has a UID, so it was exported from a cluster
 }
 
 // kindOf knows how to decode a kind.
 type kindOf struct {
-	versions []string // of the API; the first is the usual one
+	versions []string // accepted API versions; the first is the usual one
 	decode   func(d *document, root value)
 }
 
@@ -92,7 +92,7 @@ func (d *document) decode(root value) {
 		return
 	}
 	if d.kind == "" && d.apiVersion == "" && (root.has("workflow") || root.has("cases") || root.has("$schema")) {
-		return // tests and the editor's schemas lie beside their workflows
+		return // skip workflow tests and editor schemas, which live next to their workflows
 	}
 	if d.kind == "" {
 		if !d.broken {
@@ -103,7 +103,7 @@ func (d *document) decode(root value) {
 	d.take(root, apiVersionAt, kindAt)
 }
 
-// take hands a document to the decoder of its kind, or passes it over.
+// take passes a document to the decoder for its kind, or skips it.
 func (d *document) take(root, apiVersionAt, kindAt value) {
 	if d.kind == inMemoryKind && d.apiVersion == sequence.MessagingVersion {
 		d.noteInMemory(kindAt)
@@ -112,7 +112,7 @@ func (d *document) take(root, apiVersionAt, kindAt value) {
 	k, ok := kinds()[d.kind]
 	switch {
 	case d.kind == listKind && d.listed:
-		kindAt.problem("a List within a List") // by an alias it could be within itself
+		kindAt.problem("a List within a List") // with a YAML alias, a List could contain itself
 	case d.kind == listKind && d.apiVersion == "v1":
 		d.decodeList(root)
 	case ok && slices.Contains(k.versions, d.apiVersion):
@@ -154,7 +154,7 @@ func (d *document) take(root, apiVersionAt, kindAt value) {
 // listKind is the kind in which kubectl get -o yaml wraps several objects.
 const listKind = "List"
 
-// decodeList takes in the objects of a List, each as a document of its own.
+// decodeList decodes each item of a List as a separate document.
 func (d *document) decodeList(root value) {
 	root.object(d.fields(fields{"items": func(v value) {
 		v.list(func(item value) {
@@ -164,18 +164,18 @@ func (d *document) decodeList(root value) {
 	}}))
 }
 
-// pass notes that a document means nothing here.
+// pass adds a notice, typically that part of a document is ignored. Unlike a problem, a notice does not fail the load.
 func (d *document) pass(at value, format string, args ...any) {
 	d.load.set.Notices = append(d.load.set.Notices,
 		&Problem{File: d.file, Line: at.line, Field: at.path, Message: fmt.Sprintf(format, args...)})
 }
 
-// foreign reports whether a kind has nothing to do with events, such as the Deployment that a file
-// has beside its step. A likely typo is not foreign, nor is a kind that a flow would miss.
+// foreign reports whether a kind is unrelated to eventing, such as a step's Deployment, and can be skipped. It returns false for
+// likely typos, and for kinds that a flow could depend on.
 func foreign(apiVersion, kind string) bool {
 	group, _, named := strings.Cut(apiVersion, "/")
 	if !named {
-		group = "" // Kubernetes' own: v1
+		group = "" // the core API group, as in "v1"
 	}
 	switch group {
 	case "flows.knative.dev", "messaging.sidestep.dev", "sidestep.dev":
@@ -198,8 +198,8 @@ func foreign(apiVersion, kind string) bool {
 	return true
 }
 
-// madeBy names the Sequence or other Knative object that has made an object and would make it again, or
-// returns "" if a person wrote it. Such objects come along when a cluster's objects are saved.
+// madeBy returns the kind and name of the Sequence or other owner that generated the object, or "" if a person wrote it.
+// Generated objects appear in exports from a cluster, and their owner would generate them again.
 func madeBy(root value) (maker string) {
 	root.within("metadata", func(meta value) {
 		meta.within("ownerReferences", func(owners value) {
@@ -221,7 +221,7 @@ func madeBy(root value) (maker string) {
 	return maker
 }
 
-// fields adds the fields that every object has to own.
+// fields returns the given decoders plus no-op decoders for the fields that all Kubernetes objects have.
 func (d *document) fields(own fields) fields {
 	all := fields{"apiVersion": ignored, "kind": ignored, "metadata": ignored, "status": ignored}
 	for k, f := range own {
@@ -238,7 +238,7 @@ var (
 // nameRule is a rule of Kubernetes for names.
 type nameRule struct {
 	pattern *regexp.Regexp
-	most    int
+	maxLen  int
 	words   string
 }
 
@@ -252,7 +252,7 @@ func subdomainName() nameRule {
 }
 
 func (r nameRule) check(v value, name string) {
-	if name != "" && (len(name) > r.most || !r.pattern.MatchString(name)) {
+	if name != "" && (len(name) > r.maxLen || !r.pattern.MatchString(name)) {
 		v.problem("%q is not a valid name: want %s", v.text(), r.words)
 	}
 }

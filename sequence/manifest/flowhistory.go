@@ -30,7 +30,7 @@ func labelAttributes(v value) string {
 	var names []string
 	v.list(func(item value) {
 		switch name := item.word("the name of an attribute"); {
-		case !isString(item.node): // word has said so
+		case !isString(item.node): // item.word has already reported the problem
 		case !labelAttribute.MatchString(name):
 			item.problem("want the name of an attribute, of up to 32 small letters and digits, such as subject, got %q", name)
 		case slices.Contains(names, name):

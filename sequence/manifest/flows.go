@@ -6,8 +6,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// decodeSpec reads an object's spec, which it must have, with the fields that
-// are required in it.
+// decodeSpec reads an object's spec. It reports a problem if the spec or any of the required fields is missing.
 func (d *document) decodeSpec(root value, spec fields, required ...string) {
 	root.object(d.fields(fields{"spec": func(v value) {
 		v.object(spec)
@@ -76,8 +75,7 @@ func sidestepTemplate() sequence.Template {
 	return sequence.Template{APIVersion: sequence.SidestepVersion, Kind: sequence.SidestepKind}
 }
 
-// template reads the channelTemplate of a Sequence or Parallel: SidestepChannels
-// or Channels that SidestepChannels are behind.
+// template reads the channelTemplate of a Sequence or Parallel. Its kind is SidestepChannel, or a Channel backed by one.
 func (d *document) template(v value) sequence.Template {
 	switch t := d.templateType(v, sequence.SidestepKind, sequence.ChannelKind); t.Kind {
 	case sequence.SidestepKind:
@@ -98,7 +96,7 @@ func templateFields(spec func(value)) fields {
 // inMemoryKind is the channel kind that Knative's samples use.
 const inMemoryKind = "InMemoryChannel"
 
-// noteInMemory notes, once, that channels of that kind run as SidestepChannels.
+// noteInMemory adds a notice, once per load, that InMemoryChannels run as SidestepChannels.
 func (d *document) noteInMemory(at value) {
 	if !d.load.inMemory {
 		d.load.inMemory = true

@@ -10,8 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// FuzzParse: any bytes are either a Set that makes a table, or Problems that
-// say where.
+// FuzzParse checks that any input yields either a Set that can build a table, or Problems with source positions.
 func FuzzParse(f *testing.F) {
 	for _, pattern := range []string{"testdata/problems/*.txt", "testdata/tables/*.txt", "../../config/samples/*.yaml"} {
 		paths, err := filepath.Glob(pattern)

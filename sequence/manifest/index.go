@@ -24,7 +24,7 @@ const (
 	uriPart
 )
 
-// unresolved says why a destination leads nowhere.
+// unresolved explains why a destination cannot be resolved.
 type unresolved struct {
 	part    part
 	message string
@@ -40,20 +40,20 @@ func nowhere(p part, format string, args ...any) *unresolved {
 type referent struct {
 	channel string // "namespace/name"
 	address string
-	why     *unresolved // neither
+	why     *unresolved // set if the Ref could not be resolved
 
 	annotations tables.Annotations
-	knative     bool // it is a Knative Service
+	knative     bool // set for a Knative Service
 }
 
 // index resolves destinations.
 type index struct {
-	base      *url.URL // without a path
+	base      *url.URL // the ingress URL, without a path
 	channels  map[string]*sequence.Channel
 	hosts     map[string]string // host -> channel
 	referents map[objectKey]referent
-	versions  map[string][]string // by kind
-	captured  bool                // see Set
+	versions  map[string][]string // accepted API versions, keyed by kind
+	captured  bool                // see Set.captured
 }
 
 // index builds an index of the set's current objects.
@@ -76,7 +76,7 @@ func (s *Set) index(o TableOptions) *index {
 		ix.channels[log] = c
 		ix.hosts[sequence.Host(c.Namespace, c.Name, o.ClusterDomain)] = log
 		ix.referents[objectKey{c.Kind, c.Namespace, c.Name}] = referent{channel: log}
-		// The one behind a Channel has its name.
+		// The SidestepChannel that backs a Channel has the same name.
 		ix.referents[objectKey{sequence.SidestepKind, c.Namespace, c.Name}] = referent{channel: log}
 	}
 	for _, q := range s.sequences {
@@ -91,7 +91,7 @@ func (s *Set) index(o TableOptions) *index {
 	for _, b := range s.brokers {
 		ix.referents[objectKey{sequence.BrokerKind, b.Namespace, b.Name}] = referent{channel: b.Namespace + "/" + b.ChannelName()}
 	}
-	sharing := make(map[string]int) // Services, by server
+	sharing := make(map[string]int) // number of Services at each server address
 	for _, svc := range s.services {
 		sharing[svc.server()]++
 	}
@@ -179,7 +179,7 @@ func (ix *index) resolve(d *sequence.Destination, namespace string) (channel.Des
 		return channel.Destination{Channel: p.channel}, nil
 	}
 	base, why := parseURL(p.address)
-	if why != "" { // reported where it stands
+	if why != "" { // the bad address is reported at the Service
 		return channel.Destination{}, nil
 	}
 	u := base.ResolveReference(relative)
@@ -199,13 +199,13 @@ func (ix *index) step(r *sequence.Ref, namespace string) (s tables.Step) {
 		s.Annotations = ix.find(*r, namespace).annotations
 	}
 	if s.Shadow != "" {
-		at, _ := ix.shadowAt(s.Shadow, cmp.Or(r.Namespace, namespace)) // a problem is reported where it stands
+		at, _ := ix.shadowAt(s.Shadow, cmp.Or(r.Namespace, namespace)) // an invalid shadow is reported at the Service
 		s.ShadowURL, s.OfShadow = at.address, at.annotations
 	}
 	return s
 }
 
-// shadowAt returns where a shadow is: a URL, or a Service of the namespace.
+// shadowAt resolves the value of a shadow annotation, which is a URL or the name of a Service in namespace.
 func (ix *index) shadowAt(says, namespace string) (referent, *unresolved) {
 	if !strings.Contains(says, "://") {
 		p, declared := ix.referents[objectKey{serviceKind, namespace, says}]

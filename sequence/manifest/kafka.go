@@ -5,57 +5,54 @@ import (
 	"time"
 )
 
-// Kafka is the data key kafka: the brokers, the login, and the settings of topics. Files are read
-// anew for each connection.
+// Kafka is the section kafka of config-sidestep: the brokers, the login, and the topic settings. Credential files are read again
+// for each connection.
 type Kafka struct {
-	// Brokers are some of the cluster's, host:port. Required for BackendKafka.
+	// Brokers lists the bootstrap brokers as host:port. It is required for BackendKafka.
 	Brokers []string
 	SASL    KafkaSASL
-	// TLS has the connections encrypted; the mechanism AWS_MSK_IAM implies it. Without a CAFile in Files the
-	// system's authorities are trusted. On a cluster the Secret TLSSecret has the files, as ca.crt, tls.crt and
-	// tls.key.
+	// TLS encrypts the connections; the mechanism AWS_MSK_IAM implies it. Without Files.CAFile, the system's CAs are trusted. On
+	// a cluster, TLSSecret names a Secret that holds the files as ca.crt, tls.crt and tls.key.
 	TLS       bool
 	Files     NATSTLS
 	TLSSecret string
-	// Partitions of a new topic, and ReplicationFactor of every new topic; 0: the
-	// backend's default, and as many copies as the cluster makes by default.
+	// Partitions and ReplicationFactor apply to new topics. Zero means the backend's default for Partitions, and the Kafka
+	// cluster's default for ReplicationFactor.
 	Partitions, ReplicationFactor int
-	// Retention is how long a record is kept, settled or not; 0: for ever.
+	// Retention is how long a record is kept, whether or not it was acked. Zero means forever.
 	Retention time.Duration
-	// Settled is remove or keep, for records that all groups have settled. "" removes them from new
-	// topics only.
+	// Settled says whether to "remove" or "keep" the records that all groups have acked. "" removes them from new topics only.
 	Settled string
-	// TopicTemplate names topics; "": the backend's default.
+	// TopicTemplate is the template for topic names, or "" for the backend's default.
 	TopicTemplate string
-	// Compression of published records: gzip, snappy, lz4, zstd; "": none.
+	// Compression is the codec for published records: gzip, snappy, lz4, zstd, or "" for none.
 	Compression string
-	// MaxRequestBytes is the largest request that the brokers take; 0: any.
+	// MaxRequestBytes is the largest request that the brokers accept. Zero means no limit.
 	MaxRequestBytes int
 }
 
-// KafkaSASL is the login. Mechanism is one of the backend's mechanisms, or "" for no login. Secret
-// stands for the files on a cluster: its keys are user and password, or token for a TokenFile, or
-// credentials for a CredentialsFile.
+// KafkaSASL configures SASL authentication, which is off if Mechanism is "". On a cluster, Secret names a Secret that replaces
+// the files. Its keys are "user" and "password", or "token" (for TokenFile), or "credentials" (for CredentialsFile).
 type KafkaSASL struct {
 	Mechanism, UserFile, PasswordFile, Secret string
-	// TokenFile or TokenURL, with a Scope, are for OAUTHBEARER. The client's id and secret at
-	// the URL are in UserFile and PasswordFile.
+	// OAUTHBEARER uses either TokenFile, or TokenURL with a Scope. With TokenURL, UserFile and PasswordFile hold the OAuth client
+	// ID and client secret.
 	TokenFile, TokenURL, Scope string
 	// Region and CredentialsFile are for AWS_MSK_IAM; both may be "".
 	Region, CredentialsFile string
 }
 
-const leastRetention = time.Minute
+const minRetention = time.Minute
 
-// replicas and retention read the same fields for all topics and for one channel's topics.
+// replicas reads a replication factor, either from config-sidestep or from a channel's spec.
 func replicas(v value) int { return int(v.integer(1, 100)) }
 
 func retention(v value) time.Duration {
-	if d, err := ParseDuration(v.node.Value); err == nil && d < leastRetention {
-		v.problem("want at least %v, got %s: events that are older are removed, also those that are yet to be delivered", leastRetention, v.text())
-		return leastRetention
+	if d, err := ParseDuration(v.node.Value); err == nil && d < minRetention {
+		v.problem("want at least %v, got %s: events that are older are removed, also those that are yet to be delivered", minRetention, v.text())
+		return minRetention
 	}
-	return goDuration(v, leastRetention)
+	return goDuration(v, minRetention)
 }
 
 func kafka(v value) Kafka {
@@ -108,16 +105,16 @@ func kafka(v value) Kafka {
 		"settled":           func(v value) { k.Settled = v.oneOf("remove", "keep") },
 		"topicTemplate":     path(&k.TopicTemplate),
 		"compression":       func(v value) { k.Compression = v.oneOf("gzip", "snappy", "lz4", "zstd") },
-		"maxRequestBytes":   func(v value) { k.MaxRequestBytes = int(v.integer(leastRequestBytes, 1<<30)) },
+		"maxRequestBytes":   func(v value) { k.MaxRequestBytes = int(v.integer(minRequestBytes, 1<<30)) },
 	})
-	k.TLS = k.TLS || k.SASL.Mechanism == saslMSK // Amazon MSK offers IAM with TLS alone
+	k.TLS = k.TLS || k.SASL.Mechanism == saslMSK // Amazon MSK supports IAM only over TLS
 	return k
 }
 
 const (
 	saslBearer, saslMSK = "OAUTHBEARER", "AWS_MSK_IAM"
-	// leastRequestBytes is the request size that the backend needs for its own topics.
-	leastRequestBytes = 600_000
+	// minRequestBytes is the request size that the backend needs for its own topics.
+	minRequestBytes = 600_000
 )
 
 // problem describes a conflict between the fields of a login, or returns "".

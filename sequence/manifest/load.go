@@ -20,7 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// maxFileBytes bounds a file. A thousand Sequences are far below.
+// maxFileBytes is the maximum size of a file, far more than a thousand Sequences need.
 const maxFileBytes = 16 << 20
 
 // Stdin is the path that stands for the standard input, which is read once: a later Load gets the
@@ -32,10 +32,10 @@ var stdin = sync.OnceValues(func() ([]byte, error) { return readAll(os.Stdin) })
 
 func readAll(r io.Reader) ([]byte, error) { return io.ReadAll(io.LimitReader(r, maxFileBytes+1)) }
 
-// Load reads files, and the files in folders that end in .yaml, .yml or .json (or .YAML), in the order of
-// paths and, in a folder, of names. Like kubectl it does not descend into folders within a folder; it
-// passes over hidden files, which editors leave. A file that is named twice is read once. A folder
-// without such a file is a problem: more often its volume is not mounted than it is meant to be empty.
+// Load reads the given files and folders, in order. In a folder it reads the files that end in .yaml, .yml or .json (in any
+// letter case), sorted by name. It skips subfolders, as kubectl does, and hidden files, which editors leave behind. A file that
+// is named twice is read once. A folder without any such file is an error, because that usually means that a volume is not
+// mounted.
 //
 // The error, unless nil, is of type Problems.
 func Load(paths []string) (*Set, error) { return Loader{}.Load(paths) }
@@ -47,8 +47,7 @@ func Parse(name string, data []byte) (*Set, error) {
 	return l.finish()
 }
 
-// ParseOnCluster is Parse where Secrets can be read: config-sidestep may name them in
-// place of files.
+// ParseOnCluster is like Parse, but allows config-sidestep to name Secrets in place of credential files.
 func ParseOnCluster(name string, data []byte) (*Set, error) {
 	l := newLoading()
 	l.secrets = true
@@ -58,22 +57,22 @@ func ParseOnCluster(name string, data []byte) (*Set, error) {
 
 // loading is the state of one Load.
 type loading struct {
-	env      map[string]string // see Loader
+	env      map[string]string // see Loader.Env
 	decode   func(*document, value)
-	secrets  bool                // may be named
-	keep     func(*yaml.Node)    // gets each object; nil: nobody does
-	replaced map[objectKey]value // objects that are passed over, as others have taken their place
+	secrets  bool                // whether config-sidestep may name Secrets
+	keep     func(*yaml.Node)    // if not nil, called with each object
+	replaced map[objectKey]value // objects of a capture that are skipped because other files override them
 	files    []string
-	known    map[string]bool // files, by absolute path
+	known    map[string]bool // files already read, keyed by absolute path
 	problems Problems
 
-	places map[*sequence.Destination]Problem // gets where each destination stands; nil: nobody asks
+	places map[*sequence.Destination]Problem // if not nil, collects the source position of each destination
 
-	inMemory bool // the note on InMemoryChannels was given
+	inMemory bool // the notice about InMemoryChannels was already added
 
 	set      *Set
-	declared map[objectKey]value // where each object's name stands
-	configs  map[string]value    // where the ConfigMaps' names stand
+	declared map[objectKey]value // source position of each object's name
+	configs  map[string]value    // source position of each ConfigMap's name
 	checks   []func(*index)      // checks that need all objects
 }
 
@@ -87,7 +86,7 @@ func newLoading() *loading {
 	}
 }
 
-// Limits of what is kept of a file's problems. Aliases repeat them, and each has the names of all fields around it.
+// Limits on the problems kept in memory. YAML aliases can multiply problems, and each problem stores its full field path.
 const (
 	maxProblems = 10_000
 	maxField    = 1 << 10
@@ -133,7 +132,7 @@ func (l *loading) list(path string) []string {
 			continue
 		}
 		file := filepath.Join(path, name)
-		if strings.TrimSuffix(name, ext) == "kustomization" { // it is about the files beside it
+		if strings.TrimSuffix(name, ext) == "kustomization" { // kustomize's own configuration, not a manifest
 			l.set.Notices = append(l.set.Notices, &Problem{File: file, Message: "is passed over: give what kustomize makes of it with -f -"})
 			continue
 		}
@@ -160,7 +159,7 @@ func (l *loading) unreadable(path string, err error) {
 
 func (l *loading) readFile(file string) { l.fetch(file, l.read) }
 
-// fetch passes the content of a file to take, unless it has done so before.
+// fetch reads a file and passes its content to take, unless the file was already read.
 func (l *loading) fetch(file string, take func(name string, data []byte)) {
 	abs, err := filepath.Abs(file)
 	if err != nil {
@@ -184,7 +183,7 @@ func (l *loading) fetch(file string, take func(name string, data []byte)) {
 		l.unreadable(file, err)
 		return
 	}
-	defer f.Close() // it was only read
+	defer f.Close()
 	data, err := readAll(f)
 	if err != nil {
 		l.unreadable(file, err)
@@ -193,7 +192,7 @@ func (l *loading) fetch(file string, take func(name string, data []byte)) {
 	take(file, data)
 }
 
-// read takes in the documents of a file.
+// read decodes the documents of a file.
 func (l *loading) read(file string, data []byte) {
 	l.files = append(l.files, file)
 	if len(data) > maxFileBytes {
@@ -204,7 +203,7 @@ func (l *loading) read(file string, data []byte) {
 		l.add(&Problem{File: file, Line: line, Message: "is not in UTF-8: save it in that encoding"})
 		return
 	}
-	// Files that were joined have a byte order mark within.
+	// Concatenated files can have byte order marks in the middle.
 	data = bytes.ReplaceAll(data, []byte("\n"+byteOrderMark), []byte("\n"))
 	known := len(l.problems)
 	l.documents(file, data)
@@ -214,10 +213,10 @@ func (l *loading) read(file string, data []byte) {
 	}
 }
 
-// unseenIndent is a line that looks indented, and is not.
+// unseenIndent matches a line that is indented with a no-break space, which YAML does not count as indentation.
 var unseenIndent = regexp.MustCompile(`(?m)^[ -]*\x{a0}`)
 
-// documents reads a file of YAML documents, or of JSON objects in a row.
+// documents reads a file of YAML documents, or of concatenated JSON objects.
 func (l *loading) documents(file string, data []byte) {
 	line := 0
 	for _, part := range jsonObjects(data) {
@@ -226,10 +225,10 @@ func (l *loading) documents(file string, data []byte) {
 	}
 }
 
-// jsonEscape matches each escape in the strings of JSON, and a pair of surrogates as one.
+// jsonEscape matches an escape sequence in a JSON string. A surrogate pair is a single match.
 var jsonEscape = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|\\.`)
 
-// jsonAsYAML replaces the two escapes of JSON that the parser of YAML refuses. Other texts stay as they are.
+// jsonAsYAML unescapes \/ and surrogate pairs in JSON, which the YAML parser rejects. Text that is not JSON is unchanged.
 func jsonAsYAML(text []byte) []byte {
 	if !json.Valid(text) {
 		return text
@@ -243,7 +242,7 @@ func jsonAsYAML(text []byte) []byte {
 	})
 }
 
-// jsonObjects splits a file after each of its JSON objects. A file with anything else in it stays whole.
+// jsonObjects splits a file of concatenated JSON objects. Any other file is returned as a single part.
 func jsonObjects(data []byte) (parts [][]byte) {
 	whole := [][]byte{data}
 	if !bytes.HasPrefix(bytes.TrimLeft(data, " \t\r\n"), []byte("{")) {
@@ -263,7 +262,7 @@ func jsonObjects(data []byte) (parts [][]byte) {
 	}
 }
 
-// yamlDocuments reads the YAML documents in a part of a file that begins after the first before lines.
+// yamlDocuments reads the YAML documents in data, a part of file. before is the number of lines that precede data.
 func (l *loading) yamlDocuments(file string, data []byte, before int) {
 	decoder := yaml.NewDecoder(bytes.NewReader(data))
 	var aliased aliases
@@ -296,12 +295,12 @@ func (l *loading) yamlDocuments(file string, data []byte, before int) {
 
 var syntaxLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
 
-// syntaxProblem moves the line out of the parser's message, and adds the cause if the parser does
-// not name it. text is the parser's input.
+// syntaxProblem converts a YAML parser error to a Problem. It extracts the line number, and states the likely cause if it can
+// find one. text is the parser's input.
 func syntaxProblem(file, text string, err error) *Problem {
 	p := &Problem{File: file, Message: "is not YAML: " + err.Error(), cause: err}
 	if m := syntaxLine.FindStringSubmatch(err.Error()); m != nil {
-		p.Line, _ = strconv.Atoi(m[1]) // 0 when there is none
+		p.Line, _ = strconv.Atoi(m[1]) // 0 if the message has no line number
 		p.Message = "is not YAML: " + err.Error()[len(m[0]):]
 	}
 	if line, why := cause(text, p.Line, p.Message); why != "" {
@@ -313,7 +312,7 @@ func syntaxProblem(file, text string, err error) *Problem {
 // afterColon matches a no-break space after a colon, where YAML needs a plain space.
 var afterColon = regexp.MustCompile(`:\x{a0}`)
 
-// bareExpression matches an expression of a workflow that YAML takes for the name of a field.
+// bareExpression matches an unquoted workflow expression that contains a colon, which YAML mistakes for a key.
 var bareExpression = regexp.MustCompile(`: \$\{.*: `)
 
 // cause finds a reason for a syntax error that the parser does not name, on the reported line or
@@ -346,8 +345,7 @@ func cause(text string, near int, message string) (line int, why string) {
 
 const byteOrderMark = "\ufeff"
 
-// notText returns the line of the first byte that is no UTF-8, 0 if there is none. UTF-16 with a
-// byte order mark is accepted.
+// notText returns the line of the first invalid UTF-8 byte, or 0 if there is none. UTF-16 with a byte order mark is accepted.
 func notText(data []byte) (line int) {
 	if bytes.HasPrefix(data, []byte{0xff, 0xfe}) || bytes.HasPrefix(data, []byte{0xfe, 0xff}) || utf8.Valid(data) {
 		return 0

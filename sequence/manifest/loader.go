@@ -16,11 +16,11 @@ import (
 type Loader struct {
 	// Env overrides the values of $env in the workflows that declare these names. See Set.CheckEnv.
 	Env map[string]string
-	// Partial: the Services, flows and Brokers that workflows name need not be in the files. Such a Set is for tests.
+	// Partial lets workflows refer to Services, flows and Brokers that are not in the files. It is meant for tests.
 	Partial bool
 }
 
-// Load is the function Load, with the options.
+// Load is like the package-level Load, but applies the options in o.
 func (o Loader) Load(paths []string) (*Set, error) { return o.Snapshot(paths).Parse() }
 
 func (l *loading) assumeBrokers() {
@@ -35,7 +35,7 @@ func (l *loading) assumeBrokers() {
 	}
 }
 
-// ReadDocuments reads a file as Load does, and returns its documents, whatever they are. The error is of type Problems.
+// ReadDocuments reads a file as Load does, and returns its YAML documents undecoded. The error is of type Problems.
 func ReadDocuments(file string) (all []*yaml.Node, _ error) {
 	l := newLoading()
 	l.decode = func(_ *document, root value) { all = append(all, root.node) }
@@ -45,8 +45,8 @@ func ReadDocuments(file string) (all []*yaml.Node, _ error) {
 	return all, nil
 }
 
-// CheckEnv fails for the names that no workflow declares: with a misspelt one, a file would run with its own value.
-// source says where they were given. The error is of type Problems.
+// CheckEnv returns Problems for the names in env that no workflow declares. Otherwise a misspelt name would silently leave the
+// file's own value in effect. source names the origin of env in the messages.
 func (s *Set) CheckEnv(source string, env map[string]string) error {
 	declared := map[string]any{}
 	for _, w := range s.workflows {
@@ -68,7 +68,7 @@ func undeclaredEnv(name string, declared map[string]any) string {
 	return fmt.Sprintf("%.64q is not declared under %s in document.metadata%s", name, workflow.EnvKey, didYouMean(name, maps.Keys(declared)))
 }
 
-// overrides returns the values of $env from outside the workflow's text. The Loader's win over those of its object.
+// overrides returns the $env values that are set outside the workflow's text. Loader.Env wins over the object's spec.env.
 func (d *document) overrides() map[string]string {
 	all := map[string]string{}
 	maps.Copy(all, d.objectEnv)

@@ -9,19 +9,18 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// localPodKind is a pod of this machine: a sidecar, and the steps that it may call.
+// The kind and API version of a LocalPod, which declares a sidecar on this machine and the steps that it may call.
 const (
 	localPodKind    = "LocalPod"
 	localPodVersion = "sidestep.dev/v1alpha1"
 )
 
-// LocalPod is a sidecar and the steps beside it. Several may hold the same
-// Services: they are replicas.
+// LocalPod is a sidecar and the steps that run next to it. LocalPods that list the same Services are replicas.
 type LocalPod struct {
 	Namespace, Name string
 	// Sidecar is http://HOST:PORT.
 	Sidecar string
-	// Zone is "" if it does not say; Weight is then 1.
+	// Zone and Weight are optional, and default to "" and 1.
 	Zone   string
 	Weight int
 	Steps  []LocalStep
@@ -29,14 +28,13 @@ type LocalPod struct {
 
 // LocalStep is a Service's port on the loopback address of a LocalPod.
 type LocalStep struct {
-	Service string // in the namespace of the LocalPod
+	Service string // name of a Service in the LocalPod's namespace
 	Port    uint16
 }
 
 // maxWeight bounds a LocalPod's weight.
 const maxWeight = 1000
 
-// decodeLocalPod takes in a LocalPod.
 func (d *document) decodeLocalPod(root value) {
 	d.decodeMeta(root, subdomainName())
 	root.require("spec")
@@ -53,7 +51,7 @@ func (d *document) decodeLocalPod(root value) {
 	d.load.set.pods = append(d.load.set.pods, p)
 }
 
-// sidecarURL returns the URL of a sidecar, "" after a report.
+// sidecarURL returns the URL of a sidecar, or "" after reporting a problem.
 func sidecarURL(v value) string {
 	s := checkedAddress(v, v.word("a URL"))
 	if s != "" && !strings.HasPrefix(s, "http://") {

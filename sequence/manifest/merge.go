@@ -39,12 +39,12 @@ type merging struct {
 	isMergeKey func(*yaml.Node) bool
 	pairs      []*yaml.Node
 	has        map[string]bool
-	seen       map[*yaml.Node]bool // as an object may contain an alias of itself
-	before     []string            // names of fields that stand before the first merge key
-	replaces   string              // a field in before that a merged object has, too
+	seen       map[*yaml.Node]bool // guards against cycles: an object may contain an alias of itself
+	before     []string            // names of the fields that precede the first merge key
+	replaces   string              // a field that precedes the merge key and also occurs in a merged object
 }
 
-// take adds the fields of an object that are not there yet, and returns the values of its merge keys.
+// take adds the fields of object that were not collected yet, and returns the values of its merge keys.
 func (m *merging) take(object *yaml.Node) (from []*yaml.Node) {
 	m.seen[object] = true
 	known := len(m.pairs)
@@ -60,12 +60,12 @@ func (m *merging) take(object *yaml.Node) (from []*yaml.Node) {
 		}
 	}
 	for i := known; i < len(m.pairs); i += 2 {
-		m.has[m.pairs[i].Value] = true // only now: a key twice in one object must stay, to be reported
+		m.has[m.pairs[i].Value] = true // set last, so that duplicate keys within one object survive and get reported
 	}
 	return from
 }
 
-// merge adds the fields of an object, or of all objects in a list. It reports whether n is one or the other.
+// merge adds the fields of n, which must be an object or a list of objects. It returns false for anything else.
 func (m *merging) merge(n *yaml.Node) bool {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
@@ -74,7 +74,7 @@ func (m *merging) merge(n *yaml.Node) bool {
 	case m.seen[n]:
 	case n.Kind == yaml.MappingNode:
 		for _, from := range m.take(n) {
-			m.merge(from) // problems of from are reported at its own place
+			m.merge(from) // a bad nested merge is reported where its object is defined
 		}
 	case n.Kind == yaml.SequenceNode:
 		m.seen[n] = true

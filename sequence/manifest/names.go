@@ -6,8 +6,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// ServiceNames returns the names of the Services whose address is in the files, by that address
-// without a slash at its end. Where several have one, the first in the alphabet names it.
+// ServiceNames maps each Service address in the files, without a trailing slash, to the Service's name. If several Services share
+// an address, the alphabetically first name wins.
 func (s *Set) ServiceNames() map[string]string {
 	names := make(map[string]string)
 	for key, of := range s.services {
@@ -19,9 +19,8 @@ func (s *Set) ServiceNames() map[string]string {
 	return names
 }
 
-// StepName returns the name that the files give the step at an address: the Service's name, and the
-// path behind its address. services is the result of ServiceNames. It returns "" if the files have
-// no name for the step.
+// StepName returns the name of the step at address: the name of its Service, followed by the URL's path. services is the result
+// of ServiceNames. It returns "" if no Service has that address.
 func StepName(services map[string]string, address string) string {
 	scheme, rest, ok := strings.Cut(address, "://")
 	if !ok {
@@ -38,8 +37,8 @@ func withPath(name, path string) string {
 	return name + "/" + path
 }
 
-// stepName returns the name of a Subscription's step: the name of its Trigger, of the object that
-// its subscriber refers to, or of the Service at its address. sharesHost: the step has a path of its own there.
+// stepName names a Subscription's step after its Trigger, the object that its subscriber refers to, or the Service at its
+// address. sharesHost is set in the last case if the address has a path.
 func (b *tableBuilder) stepName(s *sequence.Subscription, log, address string) (name string, sharesHost bool) {
 	switch {
 	case b.kinds[log] == sequence.TriggerKind:

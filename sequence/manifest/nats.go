@@ -9,47 +9,47 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// NATS is the data key nats: the server, the login, and the storage settings. Storage and Sync are
-// for the embedded server, too. Files are read anew for each connection.
+// NATS is the section nats of config-sidestep: the server, the login, and the storage settings. The keys storage and sync also
+// apply to the embedded server. Credential files are read again for each connection.
 type NATS struct {
 	// URL has the URLs of one or more servers (nats:// or tls://), separated by commas. Required for
 	// BackendNATS.
 	URL string
-	// CredentialsFile is the path of a .creds file, NKeyFile the path of a user's seed, TokenFile the
-	// path of a token; User comes with PasswordFile. One of these at most; "": none.
+	// At most one login may be set: CredentialsFile (a .creds file), NKeyFile (a user's seed), TokenFile, or User together with
+	// PasswordFile.
 	CredentialsFile, NKeyFile, TokenFile, User, PasswordFile string
-	// Secret stands for the files, on a cluster: its keys are creds, nkey, token or
-	// password (the User's), and ca.crt, tls.crt and tls.key.
+	// Secret names a Secret that replaces the files on a cluster. Its keys are creds, nkey, token or password (for User), and
+	// ca.crt, tls.crt and tls.key.
 	Secret string
-	// TLS has the connection encrypted; TLSFirst: before the server says anything.
+	// TLS has the files for an encrypted connection. TLSFirst starts the handshake before the server's greeting.
 	TLS      NATSTLS
 	TLSFirst bool
-	// Domain is the JetStream domain to use, APIPrefix where its API is if another
-	// account shares it; one of them at most. "": the server's own.
+	// Domain is the JetStream domain. APIPrefix is the prefix of a JetStream API that another account shares. At most one may be
+	// set; by default the server's own JetStream is used.
 	Domain, APIPrefix string
-	// InboxPrefix begins the subjects of answers; "": _INBOX.
+	// InboxPrefix is the prefix of reply subjects. "" means _INBOX.
 	InboxPrefix string
-	// Replicas of each stream, 1 to 5; 0: the backend's default.
+	// Replicas is the number of replicas of each stream, from 1 to 5. Zero means the backend's default.
 	Replicas int
 	// Streams is how many streams logs are spread over, 1 to 64; 0: the backend's default.
 	Streams int
-	// MaxBytes is the most that all streams keep together; 0: no bound.
+	// MaxBytes limits the total size of all streams. Zero means no limit.
 	MaxBytes int64
-	// Memory: streams are kept in memory and not in files.
+	// Memory stores streams in memory instead of files.
 	Memory bool
-	// SyncAlways: every write reaches the disk before it is confirmed.
+	// SyncAlways syncs every write to disk before it is acknowledged.
 	SyncAlways bool
 	// SyncInterval is how often writes reach the disk; 0: the server's
 	// default of 2 minutes.
 	SyncInterval time.Duration
 }
 
-// NATSTLS are files in PEM: the authorities that a server's certificate may come
-// from ("": the system's), and a certificate and key of our own ("": none).
+// NATSTLS names PEM files. CAFile has the CAs that verify the server, and defaults to the system's. CertFile and KeyFile are an
+// optional client certificate and its key.
 type NATSTLS struct{ CAFile, CertFile, KeyFile string }
 
-// leastNATSBytes is less than any server can do with.
-const leastNATSBytes = 1 << 20
+// minNATSBytes is the lower limit for nats.maxBytes. Any real server needs more.
+const minNATSBytes = 1 << 20
 
 func nats(v value) NATS {
 	var n NATS
@@ -85,7 +85,7 @@ func nats(v value) NATS {
 		"inboxPrefix": subject(&n.InboxPrefix),
 		"replicas":    func(v value) { n.Replicas = int(v.integer(1, 5)) },
 		"streams":     func(v value) { n.Streams = int(v.integer(1, 64)) },
-		"maxBytes":    func(v value) { n.MaxBytes = byteCount(v, leastNATSBytes) },
+		"maxBytes":    func(v value) { n.MaxBytes = byteCount(v, minNATSBytes) },
 		"storage":     func(v value) { n.Memory = v.oneOf("file", "memory") == "memory" },
 		"sync": func(v value) {
 			switch s := v.node.Value; {
@@ -159,7 +159,7 @@ func (n *NATS) checkIdentity(v value) {
 	}
 }
 
-// checkServers looks at each URL of a list with commas.
+// checkServers validates each URL in a comma-separated list.
 func checkServers(v value, list string) {
 	if !isString(v.node) {
 		return

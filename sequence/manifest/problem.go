@@ -41,11 +41,10 @@ func (p *Problem) Unwrap() error { return p.cause }
 // files and lines.
 type Problems []*Problem
 
-// maxShown of the problems are spelled out by Problems.Error.
+// maxShown is the maximum number of problems that Problems.Error prints.
 const maxShown = 20
 
-// Error has a line for each of the first 20 problems, and tells how many more
-// there are.
+// Error returns one line for each of the first 20 problems, followed by the number of remaining problems.
 func (ps Problems) Error() string {
 	var b strings.Builder
 	for i, p := range ps {

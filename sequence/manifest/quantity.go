@@ -41,11 +41,10 @@ func ParseBytes(s string) (int64, error) {
 	return n.Num().Int64(), nil
 }
 
-// unitOf returns how many bytes a suffix stands for: M is a million, Mi 2^20; a B after it, and the
-// case of letters, change nothing.
+// unitOf returns the number of bytes for a suffix: M is a million and Mi is 2^20. A trailing B and letter case are ignored.
 func unitOf(suffix string) (int64, error) {
 	if suffix == "m" || suffix == "g" || suffix == "t" {
-		// A thousandth, to Kubernetes, and 2^20 to others.
+		// These suffixes are ambiguous: "m" means a thousandth to Kubernetes, but 2^20 to other programs.
 		return 0, fmt.Errorf("%w: write %sB for a power of 1000, %[2]si for one of 1024", errQuantity, strings.ToUpper(suffix))
 	}
 	letters := strings.TrimSuffix(strings.ToLower(suffix), "b")
@@ -65,11 +64,10 @@ func unitOf(suffix string) (int64, error) {
 
 var errOctal = errors.New("to some programs a number that begins with 0 is octal; write it without the 0")
 
-// octal reports whether programs differ over a number: 010 is 8 in YAML 1.1, and 10 in 1.2.
+// octal reports whether s has a leading zero, which is ambiguous: 010 is 8 in YAML 1.1, and 10 in YAML 1.2.
 func octal(s string) bool { return len(s) > 1 && s[0] == '0' && '0' <= s[1] && s[1] <= '9' }
 
-// ParseDuration reads a duration as people write it in settings: 500ms, 1m30s, 7d, and
-// PT1M, as in a delivery. It may be negative.
+// ParseDuration parses a duration in a setting, such as 500ms, 1m30s, 7d, or ISO 8601's PT1M. It may be negative.
 func ParseDuration(s string) (time.Duration, error) { return notation.ParseDuration(s) }
 
 // writeISO formats d as an ISO 8601 duration, as in a delivery spec.

@@ -5,24 +5,24 @@ import (
 	"slices"
 )
 
-// RunHistory is the data key run-history: the database of runs.
+// RunHistory is the section run-history of config-sidestep, which configures the database of runs.
 type RunHistory struct {
-	// MaxBytes caps its size. 0: the default; negative (0 in the file): history is off.
+	// MaxBytes caps the database's size. Zero means the default, and a negative value (0 in the file) turns history off.
 	MaxBytes int64
 	// Postgres takes the place of SQLite, if it has a URL.
 	Postgres Postgres
-	// Namespaces have a backend of their own, and want their runs in this database all the same.
+	// Namespaces lists the namespaces whose runs are recorded in this database although they have their own backend.
 	Namespaces []string
 }
 
-// Postgres says how a PostgreSQL is reached.
+// Postgres holds the settings for connecting to PostgreSQL.
 type Postgres struct {
-	// URL has no password: that is in PasswordFile, or on a cluster in Secret.
+	// URL must not contain the password, which is read from PasswordFile, or from Secret on a cluster.
 	URL, PasswordFile, Secret string
 }
 
-// KeepsHistoryOf reports whether a namespace's runs may be in the database. A backend of its own often means that its
-// data is to stay there.
+// KeepsHistoryOf reports whether a namespace's runs may be recorded in the database. A namespace with its own backend must opt
+// in, because its data is often meant to stay on that backend.
 func (c *Config) KeepsHistoryOf(namespace string) bool {
 	return c.BackendOf(namespace) == c.Backend || slices.Contains(c.RunHistory.Namespaces, namespace)
 }
@@ -54,7 +54,7 @@ func postgres(v value, p *Postgres) {
 	}
 }
 
-// postgresURL never quotes the URL, which may have a password.
+// postgresURL reads a PostgreSQL URL. Its messages never quote the URL, which may contain a password.
 func postgresURL(v value) string {
 	text := v.word("a URL")
 	if !isString(v.node) {
@@ -72,16 +72,16 @@ func postgresURL(v value) string {
 	return text
 }
 
-// leastHistoryBytes has room for some thousand hops, or some hundred runs.
-const leastHistoryBytes = 1 << 20
+// minHistoryBytes is enough for a few thousand hops, or a few hundred runs.
+const minHistoryBytes = 1 << 20
 
-// historyBytes reads the cap of history or run-history: negative for 0, which turns it off.
+// historyBytes reads maxBytes of the section history or run-history. It returns -1 for 0, which turns that history off.
 func historyBytes(v value) int64 {
 	n := byteCount(v, 0)
 	if n == 0 {
 		return -1
 	}
-	if n < leastHistoryBytes {
+	if n < minHistoryBytes {
 		v.problem("want 0 for no history, or at least 1Mi, got %q", v.text())
 	}
 	return n

@@ -22,7 +22,7 @@ import (
 
 const byteOrderMark = "\ufeff"
 
-// inUTF16 is a text as PowerShell's > writes it.
+// inUTF16 returns a function that encodes text as UTF-16, like PowerShell's > operator.
 func inUTF16(order binary.ByteOrder) func(string) string {
 	return func(s string) string {
 		var b []byte
@@ -36,7 +36,7 @@ func inUTF16(order binary.ByteOrder) func(string) string {
 	}
 }
 
-// eachLine changes the lines of a text that are no comments.
+// eachLine returns a function that applies change to each non-comment line of a text.
 func eachLine(change func(string) string) func(string) string {
 	return func(s string) string {
 		var b strings.Builder
@@ -50,7 +50,7 @@ func eachLine(change func(string) string) func(string) string {
 	}
 }
 
-// decoded are the documents of a text.
+// decoded returns the YAML documents in text.
 func decoded(t *testing.T, text string) (docs []*yaml.Node) {
 	t.Helper()
 	for d := yaml.NewDecoder(strings.NewReader(text)); ; {
@@ -66,7 +66,7 @@ func decoded(t *testing.T, text string) (docs []*yaml.Node) {
 	}
 }
 
-// encoded writes the documents of a text anew, each scalar and each collection in a style.
+// encoded re-encodes the YAML documents in text with the given indentation and styles.
 func encoded(t *testing.T, text string, indent int, scalar, collection yaml.Style) string {
 	t.Helper()
 	var restyle func(n *yaml.Node)
@@ -96,7 +96,7 @@ func encoded(t *testing.T, text string, indent int, scalar, collection yaml.Styl
 	return b.String()
 }
 
-// asList is a text as kubectl get -o yaml, or -o json, shows its objects.
+// asList wraps the objects in text in a List, as kubectl get -o yaml or -o json does.
 func asList(t *testing.T, text string, write func(any) ([]byte, error)) string {
 	t.Helper()
 	list := map[string]any{"apiVersion": "v1", "kind": "List", "metadata": map[string]any{"resourceVersion": ""}}
@@ -119,7 +119,7 @@ func asList(t *testing.T, text string, write func(any) ([]byte, error)) string {
 
 var documentStart = regexp.MustCompile(`(?m)^---$`)
 
-// saved are the ways in which people and their programs save one file.
+// saved returns transformations that mimic how different editors and tools save the same file.
 func saved(t *testing.T) map[string]func(string) string {
 	t.Helper()
 	again := func(indent int, scalar, collection yaml.Style) func(string) string {
@@ -150,7 +150,7 @@ func saved(t *testing.T) map[string]func(string) string {
 	}
 }
 
-// meaning is all that a file comes to.
+// meaning parses a file and describes the result, so that two files can be compared.
 func meaning(t *testing.T, name, text string) string {
 	t.Helper()
 	set, err := manifest.Parse(name, []byte(text))
@@ -182,7 +182,7 @@ func TestFilesMeanTheSameHoweverTheyWereSaved(t *testing.T) {
 		}
 		text := string(b)
 		if strings.Contains(path, "config-sidestep") {
-			text, _, _ = strings.Cut(text, "\n---\n") // the other document is a process's own
+			text, _, _ = strings.Cut(text, "\n---\n") // keep only the first document
 			text += "\n  dispatch: |\n    maxInFlight: 7\n    byteBudget: 0.5Gi\n  claim-check: |\n    ttl: 7d\n"
 		}
 		want := meaning(t, path, text)

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 )
 
-// The annotations of a Service that need more than tables.Annotations.
+// Service annotations that need handling beyond what tables.Annotations does.
 const (
 	annotationPrefix   = "sidestep.dev/"
 	addressAnnotation  = annotationPrefix + "address"
@@ -19,7 +19,7 @@ const (
 	shadowAnnotation   = annotationPrefix + "shadow"
 )
 
-// decodeService takes in where a Service is reached from this process.
+// decodeService reads a Service's local address and its annotations.
 func (d *document) decodeService(root value) {
 	d.decodeMeta(root, labelName())
 	var external, kind string
@@ -27,7 +27,7 @@ func (d *document) decodeService(root value) {
 	out := service{knative: d.apiVersion == servingVersion}
 	root.object(d.fields(fields{"spec": func(v value) {
 		if out.knative {
-			return // it is about containers, and where they run
+			return // a Knative Service's spec describes containers, which do not matter here
 		}
 		fs := serviceFields()
 		fs["type"] = func(v value) { kind = v.oneOf("ClusterIP", "NodePort", "LoadBalancer", "ExternalName") }
@@ -60,7 +60,7 @@ func (d *document) annotations(s *service) {
 			s.address = checkedAddress(at, text)
 		case key == colocateAnnotation:
 			s.apart = parsed(at, text, tables.Choice("false", "true"))
-		case key == stepsAnnotation: // for the sidecar in a Knative Service's pods
+		case key == stepsAnnotation: // used only for the sidecar in a Knative Service's pods
 		case strings.HasPrefix(key, annotationPrefix):
 			all := append(slices.Collect(maps.Keys(known)), addressAnnotation, colocateAnnotation)
 			slices.Sort(all)
@@ -76,7 +76,7 @@ func (d *document) annotations(s *service) {
 	}
 }
 
-// parsed returns the value of a text, and reports a problem if it has none.
+// parsed returns parse(text), and reports any error as a problem at the given position.
 func parsed[T any](at value, text string, parse func(string) (T, error)) T {
 	n, err := parse(text)
 	if err != nil {
@@ -85,8 +85,8 @@ func parsed[T any](at value, text string, parse func(string) (T, error)) T {
 	return n
 }
 
-// checkedAddress returns the scheme and host of an address, "" after a report. It has no path: on a
-// cluster the address of a Service has none either.
+// checkedAddress returns the scheme and host of the address s, or "" after reporting a problem. A path is not allowed, because a
+// Service's address on a cluster has none.
 func checkedAddress(v value, s string) string {
 	if v.node == nil || s == "" {
 		return ""
@@ -123,15 +123,15 @@ func parseURL(s string) (u *url.URL, why string) {
 	return u, ""
 }
 
-// withoutURL returns the reason in an error of url.Parse, which repeats the URL.
+// withoutURL returns the message of a url.Parse error without the URL that it quotes.
 func withoutURL(err error) string {
-	if e, ok := err.(*url.Error); ok { // Parse does not wrap it
+	if e, ok := err.(*url.Error); ok { // url.Parse returns a *url.Error unwrapped
 		return e.Err.Error()
 	}
 	return err.Error()
 }
 
-// serviceFields returns the fields of a v1 Service's spec. None but two mean anything here.
+// serviceFields returns decoders for the fields of a v1 Service's spec that are accepted but have no effect here.
 func serviceFields() fields {
 	fs := make(fields)
 	for _, k := range []string{

@@ -9,13 +9,13 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// Set is the result of a Load: all of it valid, every reference resolved. It does not change.
+// Set is the result of Load. All its objects are valid and all references resolve. It is immutable.
 type Set struct {
 	// Config is the ConfigMap config-sidestep, or the defaults.
 	Config Config
 	// Files are the files that were read, in that order.
 	Files []string
-	// Notices are the parts of the files that mean nothing here, and were passed over.
+	// Notices lists non-fatal findings, such as the parts of the files that were ignored.
 	Notices Problems
 	// NeverMatch are the parts of Triggers' filters that no event can match.
 	NeverMatch Problems
@@ -29,21 +29,21 @@ type Set struct {
 	subscriptions []*sequence.Subscription
 	services      map[objectKey]service
 	pods          []LocalPod
-	// stepsAt says where the step of each subscription is written, by "namespace/name".
+	// stepsAt has the source position of each subscription's step, keyed by "namespace/name".
 	stepsAt map[string]Problem
-	// misplaced are our annotations on objects that do not take them.
+	// misplaced has the warnings about Sidestep annotations on objects that do not support them.
 	misplaced Problems
-	// captured: a step without an address here gets its cluster address. See LoadCapture and ParseWorkflow.
+	// captured makes a step without a local address use its cluster address. See LoadCapture and ParseWorkflow.
 	captured bool
 }
 
-// service is where a Service is reached; broken: that was reported.
+// service is a decoded Service. broken is set if a problem with it has already been reported.
 type service struct {
 	address string
 	broken  bool
-	// knative: it is a Service of Knative Serving, which makes a v1 Service of the same name.
+	// knative is set for a Knative Service, which also implies a v1 Service of the same name.
 	knative bool
-	// apart: its steps are never called through a sidecar.
+	// apart is set if the Service's steps must never be called through a sidecar.
 	apart       bool
 	annotations tables.Annotations
 }
@@ -52,7 +52,7 @@ func newSet() *Set {
 	return &Set{Config: defaultConfig(), services: make(map[objectKey]service), stepsAt: make(map[string]Problem)}
 }
 
-// expand returns every channel and Subscription, declared or made.
+// expand returns every channel and Subscription, whether declared directly or generated for a flow.
 func (s *Set) expand() ([]sequence.Channel, []sequence.Subscription) {
 	var channels []sequence.Channel
 	var subs []sequence.Subscription
@@ -78,8 +78,7 @@ func (s *Set) expand() ([]sequence.Channel, []sequence.Subscription) {
 	return append(channels, cs...), append(subs, ss...)
 }
 
-// checkClashes reports objects that would be, or make, the same channel or
-// Subscription.
+// checkClashes reports objects that declare or generate a channel or Subscription of the same name.
 func (l *loading) checkClashes() {
 	owners := make(map[objectKey]objectKey)
 	claim := func(owner objectKey, channels []sequence.Channel, subs []sequence.Subscription) {
@@ -131,7 +130,7 @@ func (l *loading) checkClashes() {
 	}
 }
 
-// String counts the objects in the set, for people.
+// String returns a summary such as "2 sequences, 1 service".
 func (s *Set) String() string {
 	var counts []string
 	for _, c := range []struct {

@@ -12,17 +12,15 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// TableOptions say where the channels of a Table are reached, and under which
-// UIDs its Subscriptions are known.
+// TableOptions supplies the addresses of a Table's channels and the UIDs of its Subscriptions.
 type TableOptions struct {
 	// BaseURL is the URL of ingress, without a path; channels are beneath it as /NAMESPACE/NAME. ""
 	// means http://127.0.0.1:8080.
 	BaseURL string
-	// ClusterDomain ends the host names of channels; "" means cluster.local.
+	// ClusterDomain is the suffix of the channels' host names; "" means cluster.local.
 	ClusterDomain string
-	// UID is the UID of an object, the same at each call. The caller makes
-	// and keeps them: a Subscription's UID is its position in the log.
-	// Required; it is asked for the kinds Subscription, Broker and Trigger.
+	// UID returns the UID of a Subscription, Broker or Trigger. It is required. It must always return the same UID for an object,
+	// so the caller has to store them: a Subscription's UID identifies its position in the log.
 	UID func(kind, namespace, name string) string
 }
 
@@ -59,9 +57,9 @@ type Address struct {
 	URL                   string
 }
 
-// Table makes the table of all channels and their Subscriptions, in the order of their names, and the
-// addresses of the declared objects: Sequences, Parallels, workflows, Brokers, Channels and SidestepChannels, in
-// this order and then by namespace and name. Each call makes a table of its own, which the caller owns.
+// Table builds the table of all channels and their Subscriptions, sorted by name. It also returns the addresses of the declared
+// Sequences, Parallels, workflows, Brokers, Channels and SidestepChannels, sorted by kind in that order and then by namespace and
+// name. Each call returns a new table, which the caller owns.
 func (s *Set) Table(o TableOptions) (*channel.Table, []Address, error) {
 	if err := o.validate(); err != nil {
 		return nil, nil, fmt.Errorf("make table: %w", err)
@@ -107,7 +105,7 @@ type tableBuilder struct {
 	options TableOptions
 	index   *index
 	build   tables.Builder
-	// kinds of the objects whose Subscriptions are made for them, by channel.
+	// kinds maps the channel of each Broker and Trigger to that object's kind.
 	kinds map[string]string
 	// services are the set's ServiceNames.
 	services map[string]string
@@ -125,7 +123,7 @@ func (b *tableBuilder) route(channels map[string]*channel.Channel) {
 		c := channels[log]
 		c.Trigger, b.kinds[log] = &channel.Trigger{Broker: b.index.referents[t.broker].channel, Filter: t.filter}, sequence.TriggerKind
 		c.Join = t.join
-		c.Hosts = nil // it takes nothing from outside
+		c.Hosts = nil // a Trigger's channel accepts no events from outside
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// A channel may have settings for Kafka while it is elsewhere, and hears of it.
+// A channel on another backend may have Kafka settings, which cause a notice.
 func TestTopicsOfAChannelHaveSettingsOfTheirOwn(t *testing.T) {
 	t.Parallel()
 	const channel = "apiVersion: messaging.sidestep.dev/v1alpha1\nkind: SidestepChannel\nmetadata: {name: c}\n" +

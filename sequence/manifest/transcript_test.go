@@ -16,11 +16,11 @@ import (
 
 var update = flag.Bool("update", false, "write what was got into testdata")
 
-// transcript is a file of testdata: comment, "-- name --" lines each followed
-// by the file of that name, and last what is expected.
+// transcript is a file in testdata. It has a comment, then input files that each start with a "-- name --" line, and finally the
+// expected output.
 type transcript struct {
 	path, comment, want string
-	files               []string // names and contents in turn
+	files               []string // alternating file names and contents
 	wantName            string
 }
 
@@ -72,7 +72,7 @@ func (tr *transcript) load(t *testing.T) (*manifest.Set, error) {
 	return manifest.Load(names)
 }
 
-// check compares, or with -update writes.
+// check compares got with the expected output, or rewrites the transcript if -update is set.
 func (tr *transcript) check(t *testing.T, root, got string) {
 	t.Helper()
 	if got == tr.want {

@@ -14,11 +14,11 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// Traps returns the steps and annotations that can be used and are most likely mistakes, in the order of files and lines.
+// Traps returns warnings about steps and annotations that are valid but probably mistakes, sorted by file and line.
 func (s *Set) Traps() (all Problems) {
 	t, _, err := s.Table(TableOptions{UID: func(kind, namespace, name string) string { return kind + " " + namespace + "/" + name }})
 	if err != nil {
-		return nil // the Set cannot be run either, and that says why
+		return nil // running the Set will report the same error
 	}
 	v, err := flow.NewView(0, t, nil)
 	if err != nil {
@@ -37,7 +37,7 @@ func (s *Set) Traps() (all Problems) {
 	return slices.Concat(all, s.misplaced, s.missedAnnotations(), s.missedRepeats()).sorted(s.Files)
 }
 
-// missedRepeats returns the workflows with deduplicate that a Broker without it starts. Repeats are told only where a run enters.
+// missedRepeats warns if a workflow sets deduplicate but its Broker does not. Duplicates are detected only where events enter.
 func (s *Set) missedRepeats() (all Problems) {
 	for _, w := range s.workflows {
 		passesRepeats := func(b *sequence.Broker) bool {
@@ -54,10 +54,10 @@ func (s *Set) missedRepeats() (all Problems) {
 	return all
 }
 
-// missedAnnotations returns the steps that have only a uri, at the address of a Service with annotations. They do not get
-// those, since in files unrelated steps often share a port. A path that no ref to the Service has is such a step.
+// missedAnnotations warns about steps that call an annotated Service by uri instead of by ref. They do not get its annotations,
+// since unrelated local steps often share a port. A path that no ref to the Service uses is assumed to be unrelated.
 func (s *Set) missedAnnotations() (all Problems) {
-	annotated := make(map[string][]objectKey) // by server
+	annotated := make(map[string][]objectKey) // annotated Services, keyed by server address
 	for key, svc := range s.services {
 		if svc.annotations != (tables.Annotations{}) {
 			annotated[svc.server()] = append(annotated[svc.server()], key)
@@ -95,13 +95,13 @@ func (s *Set) missedAnnotations() (all Problems) {
 	return all
 }
 
-// placeStep notes where the step of a subscription is written.
+// placeStep records the source position of a subscription's step.
 func (d *document) placeStep(subscription string, v value) {
 	d.load.set.stepsAt[d.meta.namespace+"/"+subscription] = Problem{File: d.file, Line: v.line, Field: v.path}
 }
 
-// warnOfMisplacedAnnotations notes our annotations that have no effect on a flow. Released builds run such files, so
-// they are not refused.
+// warnOfMisplacedAnnotations warns about Sidestep annotations that have no effect on this kind of object. They are not errors,
+// because earlier releases accept such files.
 func (d *document) warnOfMisplacedAnnotations() {
 	var known []string
 	switch d.kind {

@@ -15,8 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// value is a YAML node with its position. Its methods report problems and go on, so that one run
-// finds them all.
+// value is a YAML node with its position. Its methods report problems and continue, so that one pass finds them all.
 type value struct {
 	doc  *document
 	node *yaml.Node // never an alias
@@ -29,7 +28,7 @@ type value struct {
 // fields maps each key of an object to its decoder. Any other key is a problem.
 type fields map[string]func(value)
 
-// ignored is for fields that mean nothing here, but that a cluster knows.
+// ignored is the decoder for fields that are valid on a cluster but have no effect here.
 func ignored(value) {}
 
 // problem reports a problem at v.
@@ -38,7 +37,7 @@ func (v value) problem(format string, args ...any) {
 	v.doc.load.add(&Problem{File: v.doc.file, Line: v.line, Field: v.path, Message: fmt.Sprintf(format, args...)})
 }
 
-// at returns the field of that name, whether it is there or not; without a node it serves only to report.
+// at returns a value for reporting problems at the named field of v, which need not exist. The result has no node.
 func (v value) at(name string) value {
 	v.node = nil
 	if v.path != "" {
@@ -48,8 +47,7 @@ func (v value) at(name string) value {
 	return v
 }
 
-// of gives v another node and its line. An alias is resolved; the nodes within its target keep
-// their own lines.
+// of returns a copy of v with the node n and its line. An alias is resolved; the nodes within its target keep their own lines.
 func (v value) of(n *yaml.Node) value {
 	v.node, v.line = n, n.Line+v.offset
 	for v.node.Kind == yaml.AliasNode && v.node.Alias != nil {
@@ -83,21 +81,21 @@ func (v value) kind() string {
 		return "null"
 	}
 	if !isString(v.node) {
-		return "the boolean " + v.text() // to a cluster
+		return "the boolean " + v.text() // a word such as "yes", which a cluster reads as a boolean
 	}
 	return "the string " + strconv.Quote(v.text())
 }
 
-// text returns the scalar as it was written, shortened for a reader.
+// text returns the scalar as it was written, truncated for an error message.
 func (v value) text() string {
-	const most = 80
-	if s := v.node.Value; len(s) > most {
-		return strings.ToValidUTF8(s[:most], "") + "..."
+	const maximum = 80
+	if s := v.node.Value; len(s) > maximum {
+		return strings.ToValidUTF8(s[:maximum], "") + "..."
 	}
 	return v.node.Value
 }
 
-// object hands each field of v to its function, in the order of the file.
+// object calls the decoder for each field of v, in file order, and reports unknown fields.
 func (v value) object(known fields) {
 	v.eachField(func(key string, field value) {
 		set, ok := known[key]
@@ -110,8 +108,7 @@ func (v value) object(known fields) {
 	})
 }
 
-// eachField calls f for each key of an object once, and reports keys that are
-// there twice or are no strings.
+// eachField calls f once for each key of an object, and reports duplicate and non-string keys.
 func (v value) eachField(f func(key string, field value)) {
 	if v.null() {
 		return
@@ -143,8 +140,7 @@ func (v value) eachField(f func(key string, field value)) {
 	}
 }
 
-// eachFieldQuietly is eachField without reports. It is for an extra pass over an object whose keys
-// eachField checks.
+// eachFieldQuietly is like eachField, but reports no problems. It is for an extra pass over an object that eachField checks.
 func (v value) eachFieldQuietly(f func(key string, field value)) {
 	if v.null() || v.node.Kind != yaml.MappingNode {
 		return
@@ -164,7 +160,7 @@ func (v value) eachFieldQuietly(f func(key string, field value)) {
 	}
 }
 
-// within calls f for a field that is there, quietly.
+// within calls f with the named field, unless that is missing or null. It reports no problems.
 func (v value) within(name string, f func(field value)) {
 	v.eachFieldQuietly(func(key string, field value) {
 		if key == name && !field.null() {
@@ -173,8 +169,8 @@ func (v value) within(name string, f func(field value)) {
 	})
 }
 
-// has reports whether an object has a field that is not null. It is true for a value that is no
-// object, as that problem was reported already.
+// has reports whether v has the named field with a non-null value. It also returns true if v is not an object, because that
+// problem was already reported.
 func (v value) has(name string) bool {
 	if v.null() || v.node.Kind != yaml.MappingNode {
 		return !v.null()
@@ -214,7 +210,7 @@ func (v value) list(f func(item value)) {
 	}
 }
 
-// nonEmptyList is list, and reports an empty list.
+// nonEmptyList is like list, but reports an empty list as a problem.
 func (v value) nonEmptyList(f func(item value)) {
 	if v.node.Kind == yaml.SequenceNode && len(v.node.Content) == 0 {
 		v.problem("is empty: want at least one")
@@ -222,8 +218,8 @@ func (v value) nonEmptyList(f func(item value)) {
 	v.list(f)
 }
 
-// str returns the string v, or "" after reporting that it is no string. It is for fields that take
-// any text, so the report advises quotes.
+// str returns v as a string, or "" after reporting that it is not one. It is for fields that accept any text, so the message
+// suggests quoting the value.
 func (v value) str() string {
 	if v.node.Kind == yaml.ScalarNode && !isString(v.node) {
 		v.problem("want a string, got %s; quote it", v.kind())
@@ -232,8 +228,8 @@ func (v value) str() string {
 	return v.word("a string")
 }
 
-// word returns the string v, or "" after reporting that it is no string. want describes the
-// expected value, for fields where quotes alone would not help.
+// word returns v as a string, or "" after reporting that it is not one. want describes the expected value, for fields where
+// quoting alone would not help.
 func (v value) word(want string) string {
 	if !isString(v.node) {
 		v.problem("want %s, got %s", want, v.kind())
@@ -242,7 +238,7 @@ func (v value) word(want string) string {
 	return v.node.Value
 }
 
-// boolean returns the boolean v, or false after a report. Like a cluster, it takes the words of YAML 1.1, such as yes.
+// boolean returns v as a bool, or false after reporting a problem. Like a cluster, it accepts YAML 1.1 words such as yes.
 func (v value) boolean() (b bool) {
 	if isString(v.node) || v.node.Decode(&b) != nil {
 		v.problem("want true or false, got %s", v.kind())
@@ -250,30 +246,29 @@ func (v value) boolean() (b bool) {
 	return b
 }
 
-// integer returns the whole number v within bounds, or least after a report.
-func (v value) integer(least, most int64) int64 {
-	n, ok := whole(v.node)
+// integer returns v as an integer within the given bounds. After reporting a problem it returns the lower bound.
+func (v value) integer(minimum, maximum int64) int64 {
+	n, ok := parseInteger(v.node)
 	switch {
 	case !ok:
 		v.problem("want a whole number, got %s%s", v.kind(), numberHint(v.node))
-		return least
-	case n < least || n > most:
-		v.problem("want a whole number from %d to %d, got %s", least, most, v.text())
-		return least
+		return minimum
+	case n < minimum || n > maximum:
+		v.problem("want a whole number from %d to %d, got %s", minimum, maximum, v.text())
+		return minimum
 	}
 	return n
 }
 
-// whole returns a node's whole number, as a cluster would read it. A program that made the file may
-// have written 3 as 3.0, and a million as 1e+06.
-func whole(n *yaml.Node) (int64, bool) {
+// parseInteger parses a node as an integer, as a cluster would. Generated files may write 3 as 3.0, and a million as 1e+06.
+func parseInteger(n *yaml.Node) (int64, bool) {
 	if n.Kind != yaml.ScalarNode || octal(strings.TrimLeft(n.Value, "+-")) {
 		return 0, false
 	}
 	switch n.ShortTag() {
 	case "!!int":
 		i, err := strconv.ParseInt(n.Value, 0, 64)
-		return i, err == nil || errors.Is(err, strconv.ErrRange) // then i is beyond all bounds
+		return i, err == nil || errors.Is(err, strconv.ErrRange) // on overflow, i is clamped and left to the caller's range check
 	case "!!float":
 		f, err := strconv.ParseFloat(n.Value, 64)
 		return int64(f), err == nil && f == math.Trunc(f) && math.Abs(f) < 1<<53
@@ -347,7 +342,7 @@ func wordList(words []string, conjunction string) string {
 
 // suggestion names the known field that key most likely stands for.
 func suggestion(key string, known fields) string {
-	return didYouMean(strings.TrimSpace(key), maps.Keys(known)) // of no-break spaces, which nobody sees
+	return didYouMean(strings.TrimSpace(key), maps.Keys(known)) // TrimSpace also removes invisible no-break spaces
 }
 
 // didYouMean suggests the nearest known word, ignoring case.
@@ -364,6 +359,5 @@ func didYouMean(word string, known iter.Seq[string]) string {
 	return "; did you mean " + best + "?"
 }
 
-// oneEdit reports whether one letter added, left out or exchanged makes a of b. Words of one or two letters
-// are too short to tell.
+// oneEdit reports whether a and b are one typo apart (edit distance 1). Words of one or two letters never match.
 func oneEdit(a, b string) bool { return min(len(a), len(b)) > 2 && notation.EditDistance(a, b) == 1 }

@@ -28,7 +28,7 @@ const (
 	channelKey = annotationPrefix + "channel"
 )
 
-// workflowFile is a file of the Open Workflow Specification. It becomes one channel with one Subscription, both of its name.
+// workflowFile is an Open Workflow Specification file. It becomes one channel and one Subscription, both named after it.
 type workflowFile struct {
 	*workflow.Program
 	spec    sequence.ChannelSpec
@@ -67,12 +67,12 @@ func (d *document) decodeWorkflow(root value) {
 		}
 		return
 	}
-	p = p.Description() // a Set lasts as long as its files, and compiled workflows are kept only while they run
+	p = p.Description() // drop the compiled code: a Set is long-lived, and the code is needed only while the workflow runs
 	w := &workflowFile{Program: p, targets: map[string]*sequence.Destination{}}
 	d.workflow = w
 	noticed := len(d.load.set.Notices)
 	root.within("document", func(header value) {
-		if d.kind == WorkflowKind { // it is within a SidestepWorkflow
+		if d.kind == WorkflowKind { // the definition is embedded in a SidestepWorkflow
 			p.Namespace, p.Name = d.meta.namespace, d.meta.name
 		} else {
 			d.kind, d.meta.namespace, d.meta.name = WorkflowKind, p.Namespace, p.Name
@@ -122,7 +122,7 @@ func checkLabel(v value, name string) {
 	labelName().check(v, name)
 }
 
-// placeIn returns a place of a workflow as a value to report at.
+// placeIn converts a position within a workflow to a value at which problems can be reported.
 func (d *document) placeIn(root value, p workflow.Place) value {
 	return value{doc: d, path: p.Field, line: p.Line + root.offset}
 }
@@ -163,10 +163,10 @@ func (d *document) workflowMetadata(metadata value, w *workflowFile) {
 				}
 			})
 		},
-		workflow.OverlapKey:  ignored, // it is part of the Schedule
-		workflow.RetryKey:    ignored, // the Program has it
-		workflow.LabelsKey:   ignored, // likewise
-		workflow.KeepKey:     ignored, // likewise
+		workflow.OverlapKey:  ignored, // package workflow reads this key and the next three
+		workflow.RetryKey:    ignored,
+		workflow.LabelsKey:   ignored,
+		workflow.KeepKey:     ignored,
 		flow.LifecycleTarget: func(v value) { w.targets[flow.LifecycleTarget] = d.destination(v, nil) },
 		webhook.MetadataKey:  checkWebhook,
 		replyKey:             func(v value) { w.reply = d.destination(v, nil) },
@@ -194,7 +194,7 @@ func (d *document) workflowMetadata(metadata value, w *workflowFile) {
 
 var secretName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9.-]{0,251}[a-zA-Z0-9])?$`)
 
-// checkWebhook keeps nothing: a table takes the webhook from the definition, as on a cluster.
+// checkWebhook only validates the webhook settings. The table reads them from the definition's text, as on a cluster.
 func checkWebhook(v value) {
 	if v.null() {
 		v.problem("want a scheme and a secret, such as {scheme: stripe, secret: NAME}")
@@ -217,7 +217,7 @@ func (d *document) workflowTarget(v value, w *workflowFile) *sequence.Destinatio
 	d.load.checks = append(d.load.checks, func(ix *index) {
 		to, why := ix.resolve(target, w.Namespace)
 		switch step := ix.step(target.Ref, w.Namespace); {
-		case why != nil: // that is reported
+		case why != nil: // already reported by d.destination
 		case to.Channel == w.Namespace+"/"+w.Name:
 			v.problem("is the workflow itself; loop with for or then")
 		case target.Ref != nil && target.Ref.Kind == sequence.BrokerKind:
@@ -265,7 +265,7 @@ func (d *document) triggerOf(w *workflowFile, on value) {
 	d.load.declared[key], d.load.set.triggers = on, append(d.load.set.triggers, t)
 }
 
-// addWorkflows makes steps of the Subscriptions of the workflows.
+// addWorkflows attaches each workflow to its Subscription, as the step to run.
 func (b *tableBuilder) addWorkflows(channels map[string]*channel.Channel) error {
 	for _, w := range b.set.workflows {
 		c := channels[w.Namespace+"/"+w.Name]
@@ -284,7 +284,7 @@ func (b *tableBuilder) addWorkflows(channels map[string]*channel.Channel) error 
 			}
 			if ref := target.Ref; b.set.captured && ref != nil && to.Channel == "" &&
 				slices.Contains([]string{sequence.SequenceKind, sequence.ParallelKind, workflowObjectKind}, ref.Kind) {
-				to = &flow.Destination{Channel: ref.Namespace + "/" + ref.Name} // it is a flow, although the files lack it
+				to = &flow.Destination{Channel: ref.Namespace + "/" + ref.Name} // treat the target as a flow, although the files do not declare it
 			}
 			step.Targets[name] = *to
 			if b.index.step(target.Ref, w.Namespace).Unrepeatable {

@@ -10,12 +10,12 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// workflowObjectKind is the kind that has a workflow file as text. Its name and namespace count, not the file's: so
-// tools such as kustomize can change them.
+// workflowObjectKind is the kind of object that embeds a workflow file as a string. The object's name and namespace override the
+// file's, so that tools such as kustomize can change them.
 const workflowObjectKind = "SidestepWorkflow"
 
 func (d *document) decodeWorkflowObject(root value) {
-	d.kind = WorkflowKind // a file of the same name is the same workflow
+	d.kind = WorkflowKind // so that it clashes with a plain workflow file of the same name
 	d.decodeMeta(root, labelName())
 	var definition, env value
 	d.decodeSpec(root, fields{"definition": func(v value) { definition = v }, "env": func(v value) { env = v }}, "definition")
@@ -55,29 +55,29 @@ func (d *document) decodeDefinition(text value) {
 	}
 }
 
-// Workflow has the needs of a SidestepWorkflow's definition on a cluster. Its references are not resolved.
+// Workflow describes what a SidestepWorkflow's definition requires on a cluster. Its references are not resolved.
 type Workflow struct {
-	// Definition, Hosts and Listens are flow.Workflow's.
+	// Definition, Hosts and Listens are as in flow.Workflow.
 	Definition string
 	Hosts      []string
 	Listens    []flow.Listen
-	// Channel is the spec of its channel.
+	// Channel is the spec of the workflow's channel.
 	Channel sequence.ChannelSpec
-	// Broker is the name of a Broker in its namespace, or "".
+	// Broker is the name of a Broker in the workflow's namespace, or "".
 	Broker string
-	// Targets include the workflows that "run" names.
+	// Targets has the destinations that the workflow calls, by name, including the workflows of its "run" tasks.
 	Targets map[string]*sequence.Destination
 	Reply   *sequence.Destination
-	// Triggers bring it events of the Broker.
+	// Triggers deliver events from the Broker to the workflow.
 	Triggers []WorkflowTrigger
-	// Notices are the parts that are most likely mistakes.
+	// Notices lists the parts of the definition that are probably mistakes.
 	Notices Problems
 
 	brokerAt Problem
 	places   map[*sequence.Destination]Problem
 }
 
-// WorkflowTrigger is a Trigger that a workflow stands for.
+// WorkflowTrigger is a Trigger that is generated for a workflow.
 type WorkflowTrigger struct {
 	Name string
 	// Filters are alternatives: an event must have all attributes of one filter. Without any, all events match.
@@ -89,11 +89,11 @@ func ParseWorkflow(namespace, name, definition string) (*Workflow, error) {
 	return Loader{}.ParseWorkflow(namespace, name, definition)
 }
 
-// ParseWorkflow is the function ParseWorkflow, with Env as the object's spec.env.
+// ParseWorkflow is like the package-level ParseWorkflow, with o.Env as the object's spec.env.
 func (o Loader) ParseWorkflow(namespace, name, definition string) (*Workflow, error) {
 	l := newLoading()
 	l.env = o.Env
-	l.set.captured, l.places = true, make(map[*sequence.Destination]Problem) // the cluster has the objects that it names
+	l.set.captured, l.places = true, make(map[*sequence.Destination]Problem) // the referenced objects are on the cluster, not in files
 	d := &document{load: l, file: "spec.definition", kind: WorkflowKind, meta: metadata{namespace: namespace, name: name}}
 	d.decodeDefinition(value{doc: d, line: 1, node: &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Style: yaml.DoubleQuotedStyle, Value: definition}})
 	set, err := l.finish()
@@ -111,14 +111,14 @@ func (o Loader) ParseWorkflow(namespace, name, definition string) (*Workflow, er
 	if w.broker != nil {
 		out.Broker = w.broker.name
 	}
-	for _, inner := range slices.Backward(w.Flows) { // a problem is told where a name stands first
+	for _, inner := range slices.Backward(w.Flows) { // backward, so that problems point to the first use of a name
 		to := &sequence.Destination{Ref: &sequence.Ref{APIVersion: sequence.SidestepVersion, Kind: workflowObjectKind, Namespace: namespace, Name: inner.Name}}
 		out.Targets[inner.Name], out.places[to] = to, Problem{File: d.file, Line: inner.Line, Field: inner.Field}
 	}
 	return out, nil
 }
 
-// ProblemAt returns an error with the place where one of the workflow's destinations is written, or for nil its Broker.
+// ProblemAt returns why as a Problem at the source position of the destination d, or of the Broker's name if d is nil.
 func (w *Workflow) ProblemAt(d *sequence.Destination, why error) *Problem {
 	p := w.brokerAt
 	if d != nil {
@@ -128,7 +128,7 @@ func (w *Workflow) ProblemAt(d *sequence.Destination, why error) *Problem {
 	return &p
 }
 
-// place returns where v stands; nowhere for the zero value.
+// place returns a Problem with only the source position of v. It is empty for the zero value.
 func (v value) place() Problem {
 	if v.doc == nil {
 		return Problem{}

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// workflowObject has a definition from its line 6 on.
+// workflowObject returns a SidestepWorkflow in YAML. The definition starts on line 6.
 func workflowObject(definition string) string {
 	return "apiVersion: messaging.sidestep.dev/v1alpha1\nkind: SidestepWorkflow\nmetadata: {name: buy, namespace: test}\nspec:\n  definition: |\n    " +
 		strings.ReplaceAll(definition, "\n", "\n    ") + "\n"

@@ -1,5 +1,4 @@
-// Command pictures draws the pictures of the samples, so that the repository
-// has some that are nobody's, and small:
+// Command pictures draws the sample pictures, so that the repository has small images that need no third-party licence:
 //
 //	scene: colour at (x, y) --> [ render: 4 samples a pixel ] --> encode --> NAME.jpg, NAME.png
 //
@@ -17,7 +16,7 @@ import (
 
 //go:generate go run .
 
-// quality of the JPEGs: under 100 KiB, and nothing to be seen of it.
+// quality is the JPEG quality. It keeps each file under 100 KiB without visible artifacts.
 const quality = 84
 
 func main() {
@@ -40,7 +39,7 @@ func writeAll(folder string) error {
 	return nil
 }
 
-// picture is a scene and how it is kept.
+// picture is a scene with the name and dimensions of its file.
 type picture struct {
 	file          string
 	width, height int

@@ -12,9 +12,8 @@ import (
 	"testing"
 )
 
-// What the repository keeps is what the generator makes. Pixels are compared,
-// and not bytes: encoders may change with Go, and the last bit of a sine with
-// the processor.
+// The checked-in pictures must match the generator's output. The test compares pixels rather than bytes, because encoders may
+// change between Go versions, and the last bit of a sine between processors.
 func TestThePicturesDoNotDriftFromTheirGenerator(t *testing.T) {
 	t.Parallel()
 	for _, p := range pictures() {
@@ -76,7 +75,7 @@ func decode(t *testing.T, data []byte) *image.RGBA {
 	return dst
 }
 
-// difference is the mean over all values.
+// difference returns the mean difference between the pixel values of a and b.
 func difference(t *testing.T, a, b *image.RGBA) float64 {
 	t.Helper()
 	if a.Bounds() != b.Bounds() {

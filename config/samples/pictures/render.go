@@ -6,8 +6,7 @@ import (
 	"math"
 )
 
-// scene is the colour at a place: y runs from 0 at the top to 1 at the bottom,
-// and x from 0 at the left by the same measure.
+// scene returns the colour at a point. y runs from 0 at the top to 1 at the bottom. x starts at 0 on the left, on the same scale.
 type scene func(x, y float64) rgb
 
 // rgb is a colour, each part from 0 to 1.
@@ -21,19 +20,19 @@ func (c rgb) add(d rgb) rgb { return rgb{c.r + d.r, c.g + d.g, c.b + d.b} }
 
 func (c rgb) times(f float64) rgb { return rgb{c.r * f, c.g * f, c.b * f} }
 
-// mix is a where t is 0, and b where it is 1.
+// mix interpolates linearly from a (t = 0) to b (t = 1).
 func mix(a, b rgb, t float64) rgb {
 	t = min(max(t, 0), 1)
 	return a.times(1 - t).add(b.times(t))
 }
 
-// bands is mix in steps, as a screen printer would do it.
+// bands is like mix, but in discrete steps, as in a screen print.
 func bands(a, b rgb, t float64, steps int) rgb {
 	n := float64(steps)
 	return mix(a, b, math.Floor(min(max(t, 0), 1)*n)/(n-1))
 }
 
-// render samples each pixel in four places: edges come out smooth.
+// render draws a scene. It averages four samples per pixel to smooth the edges.
 func render(w, h int, at scene) *image.RGBA {
 	img := image.NewRGBA(image.Rect(0, 0, w, h))
 	for py := range h {
@@ -56,13 +55,12 @@ func level(v float64) uint8 { return uint8(math.Round(255 * min(max(v, 0), 1))) 
 // disc reports whether (x, y) is less than r from (cx, cy).
 func disc(x, y, cx, cy, r float64) bool { return math.Hypot(x-cx, y-cy) < r }
 
-// ridge is the height of rolling land at x; seed makes them differ.
+// ridge returns the height of rolling hills at x. Each seed gives a different outline.
 func ridge(x, seed float64) float64 {
 	return 0.5*math.Sin(3.1*x+seed) + 0.3*math.Sin(7.3*x+2.1*seed) + 0.2*math.Sin(13.7*x+3.7*seed)
 }
 
-// speck is a number from 0 to 1 that looks random, the same for all places in a
-// cell of a grid.
+// speck returns a pseudo-random number from 0 to 1 that is constant within each cell of the unit grid.
 func speck(x, y float64) float64 {
 	v := uint32(int32(math.Floor(x)))*374761393 + uint32(int32(math.Floor(y)))*668265263
 	v = (v ^ v>>13) * 1274126177

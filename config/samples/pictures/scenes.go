@@ -2,7 +2,7 @@ package main
 
 import "math"
 
-// harbour: an evening in few colours, with two boats.
+// harbour draws an evening scene with two boats, in a few colours.
 func harbour(x, y float64) rgb {
 	const horizon = 0.6
 	sunX, sunY := 0.95, 0.43
@@ -35,7 +35,7 @@ func harbour(x, y float64) rgb {
 	return bands(hex(0xb0646a), hex(0x1f2d4d), depth, 7)
 }
 
-// boat has its water line at y = 0, and is about 1 high.
+// boat draws a boat that is about 1 unit high, with its waterline at y = 0.
 func boat(x, y float64) (rgb, bool) {
 	switch {
 	case y > -0.12 && y < 0.06 && math.Abs(x) < 0.42-1.1*(y+0.12):
@@ -50,7 +50,7 @@ func boat(x, y float64) (rgb, bool) {
 	return rgb{}, false
 }
 
-// dunes: ridges of sand one behind another, each lit from the left.
+// dunes draws ridges of sand one behind another, each lit from the left.
 func dunes(x, y float64) rgb {
 	c := mix(hex(0x6fa8c9), hex(0xf7dfb8), y/0.5)
 	if disc(x, y, 0.32, 0.2, 0.055) {
@@ -72,7 +72,7 @@ func dunes(x, y float64) rgb {
 	return c
 }
 
-// lighthouse: a clear night, and a beam that sweeps over the sea.
+// lighthouse draws a clear night with a beam of light over the sea.
 func lighthouse(x, y float64) rgb {
 	const lampX, lampY, horizon = 0.4, 0.25, 0.78
 	if c, ok := tower(x-lampX, y, lampY); ok {
@@ -86,7 +86,7 @@ func lighthouse(x, y float64) rgb {
 		c = mix(hex(0x1d3357), hex(0x070d1c), (y-horizon)/(1-horizon))
 		c = c.times(1 + 0.35*math.Sin(900*(y-horizon)*(1.3-y)+3*math.Sin(25*x)))
 	} else {
-		// One star at most in a cell of the sky, somewhere within it.
+		// Each cell of the sky has at most one star, at a random position.
 		const cells = 42
 		cx, cy := math.Floor(cells*x), math.Floor(cells*y)
 		if bright := speck(cx, cy); bright > 0.72 {
@@ -103,7 +103,7 @@ func lighthouse(x, y float64) rgb {
 	return c.add(hex(0xffe2a0).times(0.5 * math.Exp(-30*math.Hypot(x-lampX, y-lampY))))
 }
 
-// tower stands at x = 0 with its lamp at height lampY.
+// tower draws the lighthouse tower at x = 0, with its lamp at height lampY.
 func tower(x, y, lampY float64) (rgb, bool) {
 	switch {
 	case y > lampY+0.05 && y < 0.82 && math.Abs(x) < 0.045+0.05*(y-lampY):
@@ -122,7 +122,7 @@ func tower(x, y, lampY float64) (rgb, bool) {
 	return rgb{}, false
 }
 
-// balloons: three of them over green hills.
+// balloons draws three balloons over green hills.
 func balloons(x, y float64) rgb {
 	for _, b := range []struct {
 		x, y, size float64
@@ -149,11 +149,11 @@ func balloons(x, y float64) rgb {
 	return bands(hex(0x58a4d6), hex(0xe4f1f4), y/0.85, 10)
 }
 
-// balloon has its envelope about the origin, with radius 1.
+// balloon draws a hot-air balloon of radius 1, centred on the origin.
 func balloon(x, y float64, one, other rgb) (rgb, bool) {
 	width := math.Sqrt(max(0, 1-y*y))
 	if y > 0.35 {
-		width = max(0.16, 0.937-0.98*(y-0.35)) // it tapers towards the basket
+		width = max(0.16, 0.937-0.98*(y-0.35)) // the balloon tapers towards the basket
 	}
 	switch {
 	case y > -1 && y < 1.15 && math.Abs(x) < width:

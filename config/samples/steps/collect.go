@@ -11,8 +11,7 @@ import (
 	cloudevents "github.com/cloudevents/sdk-go/v2"
 )
 
-// collector writes the data of events to files, one for each event id: an event that comes twice is
-// kept once.
+// collector writes each event's data to a file named after the event ID, so a duplicate event creates no second file.
 type collector struct{ folder string }
 
 func (c *collector) step(_ context.Context, _ string, in cloudevents.Event) (outcome, error) {
@@ -27,7 +26,7 @@ func (c *collector) step(_ context.Context, _ string, in cloudevents.Event) (out
 	return out, nil
 }
 
-// write makes the file beside its place first: a file that is there is whole.
+// write writes to a temporary file and renames it, so that readers never see a partial file.
 func (c *collector) write(path string, data []byte) error {
 	if err := os.MkdirAll(c.folder, 0o750); err != nil {
 		return err
@@ -49,8 +48,7 @@ func (c *collector) write(path string, data []byte) error {
 	return err
 }
 
-// fileName is made of the event's subject and id. They come from outside: no
-// path can be made with them.
+// fileName builds a file name from the event's subject and ID. Both are untrusted, so they are sanitized to prevent path traversal.
 func fileName(in cloudevents.Event) string {
 	const most = 60
 	clean := func(s string) string {
@@ -73,5 +71,5 @@ func fileName(in cloudevents.Event) string {
 	case bytes.HasPrefix(data, jpegMagic):
 		return name + ".jpg"
 	}
-	return name + ".bin" // a dead letter may be anything
+	return name + ".bin" // a dead letter may contain any data
 }

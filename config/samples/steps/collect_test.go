@@ -70,7 +70,7 @@ func TestFlakyFailsTwiceForEachEventAndAlwaysForBadOnes(t *testing.T) {
 		status, _ := b.post(t, b.urls["flaky"], e)
 		got = append(got, status)
 	}
-	want := []int{503, 503, 503, 200, 503} // the last begins anew
+	want := []int{503, 503, 503, 200, 503} // the count restarts after a success
 	for i := range want {
 		if got[i] != want[i] {
 			t.Fatalf("got %v, want %v", got, want)

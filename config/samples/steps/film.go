@@ -24,7 +24,7 @@ const (
 
 type claimKey struct{}
 
-// withClaim notes whether the request came with the header.
+// withClaim records in the context whether the request had the Sidestep-Claim header.
 func withClaim(ctx context.Context, claim bool) context.Context {
 	return context.WithValue(ctx, claimKey{}, claim)
 }
@@ -32,13 +32,13 @@ func withClaim(ctx context.Context, claim bool) context.Context {
 // film reads an uncompressed film (YUV4MPEG2, 4:2:0), in parts.
 type film struct {
 	width, height int
-	rate          string // frames in seconds, such as 25:1
+	rate          string // frames per second as a ratio, such as 25:1
 	head, frames  int64  // bytes before the first frame; number of frames
 
-	data []byte // all of it, or else
-	url  string // where it is
+	data []byte // the whole film, if it was sent by value
+	url  string // the film's URL, if it was sent by reference
 	size int64
-	read int64 // of url so far
+	read int64 // bytes downloaded so far
 }
 
 // Limits for the header of a film.
@@ -48,8 +48,8 @@ const (
 	frameMark   = "FRAME\n"
 )
 
-// openFilm reads the head of the film that an event is about. A dataref is followed only if it is
-// Sidestep's: a dataref that some client sent could lead anywhere.
+// openFilm reads the header of the event's film. It follows a dataref only if Sidestep set it, because a client's dataref could
+// point anywhere.
 func openFilm(ctx context.Context, in cloudevents.Event) (*film, error) {
 	f := &film{data: in.Data(), size: int64(len(in.Data()))}
 	if url, ok := in.Extensions()[dataref].(string); ok && f.size == 0 {
@@ -94,7 +94,7 @@ func (f *film) String() string {
 	return fmt.Sprintf("%dx%d, %d frames at %s per second", f.width, f.height, f.frames, f.rate)
 }
 
-// part reads some of the film: of a reference, nothing but that is transferred.
+// part reads n bytes of the film at offset from. For a film sent by reference, it downloads only that range.
 func (f *film) part(ctx context.Context, from, n int64) ([]byte, error) {
 	if f.url == "" {
 		if from >= f.size {
@@ -127,7 +127,7 @@ func (f *film) part(ctx context.Context, from, n int64) ([]byte, error) {
 	return part, nil
 }
 
-// probe adds a film's size and number of frames to its event, and passes on the film as it came.
+// probe adds a film's size and number of frames to its event, and passes the film on unchanged.
 func probe(ctx context.Context, _ string, in cloudevents.Event) (outcome, error) {
 	f, err := openFilm(ctx, in)
 	if err != nil {
@@ -174,7 +174,7 @@ func (f *film) note(what string) string {
 	return fmt.Sprintf("%s; read %d of %d bytes", what, f.read, f.size)
 }
 
-// planes is a frame as a picture.
+// planes wraps the Y, Cb and Cr planes of a raw frame as an image.
 func planes(frame []byte, width, height int) *image.YCbCr {
 	luma := width * height
 	return &image.YCbCr{

@@ -13,7 +13,7 @@ import (
 	cloudevents "github.com/cloudevents/sdk-go/v2"
 )
 
-// aFilm has ten grey frames, each lighter than the last.
+// aFilm returns a film of ten grey frames, each lighter than the last.
 func aFilm() []byte {
 	const width, height = 32, 16
 	b := bytes.NewBufferString("YUV4MPEG2 W32 H16 F25:1 Ip A1:1 C420jpeg\n")
@@ -40,7 +40,7 @@ func filmEvent(t *testing.T, data []byte) cloudevents.Event {
 	return e
 }
 
-// serveFilm serves it as a claim's link is served, and counts what is read.
+// serveFilm serves aFilm like a payload link, and counts the bytes that are read.
 func serveFilm(t *testing.T) (url string, read *int64) {
 	t.Helper()
 	read = new(int64)
@@ -122,7 +122,7 @@ func TestWhatIsNoFilmIsRefused(t *testing.T) {
 }
 
 func asRefusal(err error, to **refusal) bool {
-	r, ok := err.(*refusal) // a step returns it as it is
+	r, ok := err.(*refusal) // steps do not wrap a refusal
 	*to = r
 	return ok
 }

@@ -10,8 +10,8 @@ import (
 	cloudevents "github.com/cloudevents/sdk-go/v2"
 )
 
-// flaky has a bad day: it answers 503 to the first two attempts at each event,
-// and 400 to events whose type ends in ".bad". The third attempt goes to step.
+// flaky simulates an unreliable service. It answers 400 to events whose type ends in ".bad", and 503 to the first two attempts at
+// any other event. It passes the third attempt to step.
 type flaky struct {
 	step step
 
@@ -36,7 +36,7 @@ func (f *flaky) handle(ctx context.Context, path string, in cloudevents.Event) (
 	return out, err
 }
 
-// attempt counts; after so many failures it starts anew.
+// attempt returns the number of this attempt for key. The count restarts once it exceeds failures.
 func (f *flaky) attempt(key string, failures int) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()

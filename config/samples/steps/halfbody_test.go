@@ -20,7 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
-// order is data of which every step of the manual could use the first half.
+// order is padded JSON whose first half is valid by itself, so a careless step would accept a truncated body.
 var order = append([]byte(`{"total": 1}`), bytes.Repeat([]byte(" "), 1<<20)...)
 
 // begin sends an event with the first n bytes of order.
@@ -38,14 +38,14 @@ func begin(t *testing.T, address string, n int) *net.TCPConn {
 	return c.(*net.TCPConn)
 }
 
-// reset ends a request as a dispatcher does whose step before has failed.
+// reset aborts a request with a TCP reset, as the dispatcher does when the previous step has failed.
 func reset(c *net.TCPConn) {
 	c.SetLinger(0)
 	c.Close()
 }
 
-// answerToHalf returns the first line of the step's answer to half a body, or "". The request comes through a proxy,
-// which turns the reset into an ordinary close. The test stands between proxy and step, as the proxy reads no answer.
+// answerToHalf sends half a body and returns the first line of the step's answer, or "". A proxy turns the client's reset into an
+// ordinary close. The test listens between the proxy and the step, because the proxy would not read the answer.
 func answerToHalf(t *testing.T, step string) string {
 	t.Helper()
 	tap, err := net.Listen("tcp", "127.0.0.1:0")
@@ -86,7 +86,7 @@ func answerToHalf(t *testing.T, step string) string {
 }
 
 func firstLine(r io.Reader) string {
-	answer, _ := io.ReadAll(r) // a reset is no answer
+	answer, _ := io.ReadAll(r) // a connection reset counts as no answer
 	line, _, _ := strings.Cut(string(answer), "\r\n")
 	return line
 }
@@ -94,7 +94,7 @@ func firstLine(r io.Reader) string {
 func TestNoSampleStepActsOnHalfABody(t *testing.T) {
 	b := newBench(t)
 	for name, address := range b.urls {
-		// Another status would make a dead letter of a sound event.
+		// A status that is not retried would turn a valid event into a dead letter.
 		if got := answerToHalf(t, strings.TrimPrefix(address, "http://")); !strings.Contains(got, " 408 ") {
 			t.Errorf("%s answers %q, want 408", name, got)
 		}
@@ -122,7 +122,7 @@ func TestNoStepOfTheManualActsOnHalfABodyOrDiesOfIt(t *testing.T) {
 		}
 		for _, m := range example.FindAllStringSubmatch(string(text), -1) {
 			if m[1] == "go" && !strings.Contains(m[2], "ListenAndServe") {
-				continue // it is no step
+				continue // this code block is not a step
 			}
 			found++
 			t.Run(filepath.Base(page)+" "+m[1], func(t *testing.T) {
@@ -142,7 +142,7 @@ func TestNoStepOfTheManualActsOnHalfABodyOrDiesOfIt(t *testing.T) {
 	}
 }
 
-// startProgram runs a step of the manual as it stands there, but for the port, and returns its address.
+// startProgram runs a step from the manual, changing only its port, and returns its address.
 func startProgram(t *testing.T, language, code string) string {
 	t.Helper()
 	address, err := freeport.Address()
@@ -159,11 +159,11 @@ func startProgram(t *testing.T, language, code string) string {
 		t.Skip(err)
 	}
 	step := exec.CommandContext(t.Context(), command[0], command[1:]...)
-	step.Dir = t.TempDir() // for the files that it writes
+	step.Dir = t.TempDir() // the step may write files
 	if err := step.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = step.Wait() }) // the context has ended it
+	t.Cleanup(func() { _ = step.Wait() }) // the test's context has already killed the process
 	await.For(t, "the step to listen", func() error {
 		conn, err := net.Dial("tcp", address)
 		if err == nil {

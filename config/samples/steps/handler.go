@@ -15,19 +15,18 @@ import (
 	cehttp "github.com/cloudevents/sdk-go/v2/protocol/http"
 )
 
-// step handles an event. path is the request's path. A *refusal as the error chooses the status;
-// any other is the step's own trouble, a 500.
+// step handles an event. path is the request's path. An error of type *refusal sets the response status; any other error is a 500.
 type step func(ctx context.Context, path string, in cloudevents.Event) (outcome, error)
 
 // outcome is the result of handling an event.
 type outcome struct {
 	event *cloudevents.Event // the answer, or nil for none
-	note  string             // for people
-	file  string             // that was written
-	bytes int                // in file
+	note  string             // a human-readable summary
+	file  string             // path of the file that the step wrote, if any
+	bytes int                // size of the written file
 }
 
-// refusal is an error that the sender gets to see with its status.
+// refusal is an error with the HTTP status to answer with.
 type refusal struct {
 	status int
 	reason string
@@ -39,7 +38,7 @@ func refuse(status int, format string, args ...any) error {
 	return &refusal{status, fmt.Sprintf(format, args...)}
 }
 
-// stepNames are in the order of their ports.
+// stepNames returns the names of the steps in the order of their ports.
 func stepNames() []string {
 	return []string{
 		"resize", "caption", "frame", "collect", "sort", "flaky", "sepia", "album", "lost", "probe", "poster", "gallery",
@@ -73,18 +72,17 @@ func steps(out string) map[string]step {
 // maxEventBytes limits the size of a request's body.
 const maxEventBytes = 32 << 20
 
-// handler makes an HTTP handler of a step, with the SDK's codec. (The SDK's
-// receiver hands an event to the goroutine of any request that is under way,
-// whose context may end before the event's own.)
+// handler wraps a step in an HTTP handler, using only the SDK's codec. The SDK's receiver is avoided because it may hand an event
+// to the goroutine of another request, whose context can end too early.
 func handler(name string, do step, p *printer) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// net/http compares the body with its Content-Length, and ends a shorter one with an error.
+		// net/http returns an error if the body is shorter than its Content-Length.
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxEventBytes))
 		if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
 			http.Error(w, fmt.Sprintf("want at most %d bytes", tooLarge.Limit), http.StatusRequestEntityTooLarge)
 			return
 		} else if err != nil {
-			// Nothing is wrong with the event: after a 408 it comes again.
+			// The event itself is fine, so answer 408, which the sender retries.
 			http.Error(w, "the body broke off: "+err.Error(), http.StatusRequestTimeout)
 			return
 		}

@@ -101,7 +101,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	return serve(ctx, servers, listeners)
 }
 
-// listen opens n listeners on ports that follow one another, or on any.
+// listen opens n listeners on consecutive ports, or on any free ports if the port in address is 0.
 func listen(ctx context.Context, address string, n int) ([]net.Listener, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {

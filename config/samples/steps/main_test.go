@@ -76,8 +76,8 @@ func TestBadFlagsAreToldBeforeAnythingListens(t *testing.T) {
 	}
 }
 
-// What the samples say is what the program serves, and what the standalone
-// dispatcher accepts: file by file, and the folder that they are in.
+// The sample YAML must use the addresses that this program serves. It must also load in the standalone dispatcher, both file by
+// file and as a folder.
 func TestTheSamplesLoadWithoutProblems(t *testing.T) {
 	t.Parallel()
 	pics, prints := filepath.Join("..", "pics.yaml"), filepath.Join("..", "prints.yaml")
@@ -144,7 +144,7 @@ func TestEveryStepOfTheSamplesIsServedWhereTheySay(t *testing.T) {
 	}
 	for _, c := range table.Channels {
 		for _, s := range c.Subscriptions {
-			if s.Subscriber != nil { // a Broker's own has none
+			if s.Subscriber != nil { // a Broker's own subscription has no subscriber
 				see(&channel.Destination{Target: *s.Subscriber})
 			}
 			see(s.Reply)

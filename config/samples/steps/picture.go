@@ -24,17 +24,17 @@ const (
 	jpegQuality = 88
 )
 
-// How the data of pictures begin.
+// The magic bytes at the start of PNG and JPEG files.
 var (
 	pngMagic  = []byte("\x89PNG\r\n\x1a\n")
 	jpegMagic = []byte("\xff\xd8\xff")
 )
 
-// edit makes a picture of a picture; in is the event that brought it.
+// edit transforms the picture src, which arrived in the given event.
 type edit func(in cloudevents.Event, src image.Image) image.Image
 
-// picture makes a step of an edit. The answer is the event that came, with another picture and a
-// type that names the edit.
+// picture turns an edit into a step. The step answers with a copy of the incoming event that has the edited picture, and a type
+// that ends in done.
 func picture(done string, do edit) step {
 	return func(_ context.Context, _ string, in cloudevents.Event) (outcome, error) {
 		src, err := decode(in.Data())
@@ -159,7 +159,7 @@ func frame(_ cloudevents.Event, src image.Image) image.Image {
 	for y := range h {
 		for x := range w {
 			c := dst.RGBAAt(mat+x, mat+y)
-			// 0 in the middle, 1 at the end of an axis.
+			// dx and dy are 0 at the centre and ±1 at the edges.
 			dx, dy := float64(2*x-w)/float64(w), float64(2*y-h)/float64(h)
 			light := 1 - 0.35*(dx*dx+dy*dy)/2
 			dst.SetRGBA(mat+x, mat+y, color.RGBA{

@@ -22,7 +22,7 @@ func (p *printer) line(text string, object any) {
 	if p.json {
 		b, err := json.Marshal(object)
 		if err != nil {
-			return // there are only strings and numbers
+			return // cannot happen: the objects contain only plain values
 		}
 		text = string(b)
 	}

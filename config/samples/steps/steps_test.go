@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// bench is all steps, each behind a real server.
+// bench runs all the steps, each on a real HTTP server.
 type bench struct {
 	out    string
 	stdout *bytes.Buffer
@@ -72,7 +72,7 @@ func (b *bench) post(t *testing.T, url string, in cloudevents.Event) (status int
 	return resp.StatusCode, got
 }
 
-// sample is an event with a picture of the repository.
+// sample returns an event that carries one of the sample pictures.
 func sample(t *testing.T, file string) cloudevents.Event {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join("..", "pictures", file))
@@ -91,7 +91,7 @@ func sample(t *testing.T, file string) cloudevents.Event {
 	return e
 }
 
-// mustPost wants an answer with a picture, and all else of the event as it was.
+// mustPost posts an event, and requires an answer that has a picture and keeps the event's other attributes.
 func (b *bench) mustPost(t *testing.T, name string, in cloudevents.Event) (cloudevents.Event, image.Image) {
 	t.Helper()
 	status, out := b.post(t, b.urls[name], in)

@@ -1,4 +1,4 @@
-// Package cli has the commands that work on files, and ask no dispatcher. The programs dispatcher and sidestep share them.
+// Package cli implements the commands that work on files and need no running dispatcher. Both dispatcher and sidestep offer them.
 package cli
 
 import (
@@ -16,12 +16,12 @@ import (
 const (
 	ExitOK    = 0
 	ExitError = 1
-	ExitUsage = 2 // and files that cannot be used: nothing was started
+	ExitUsage = 2 // bad arguments or invalid files; nothing was started
 )
 
 // Program is the program that offers a command.
 type Program struct {
-	// Name is as the user types it.
+	// Name is the program's name as the user types it.
 	Name           string
 	Clients        standalone.Clients
 	Stdout, Stderr io.Writer
@@ -36,12 +36,12 @@ type Command struct {
 // Run runs a command, prints its error, and returns the exit status.
 func (p Program) Run(ctx context.Context, c Command, args []string) int {
 	var usage usageError
-	var told toldError
+	var reported reportedError
 	switch err := c.Run(ctx, p, args); {
 	case err == nil, errors.Is(err, flag.ErrHelp):
 		return ExitOK
-	case errors.As(err, &told):
-		return told.status
+	case errors.As(err, &reported):
+		return reported.status
 	case errors.As(err, &usage):
 		fmt.Fprintln(p.Stderr, terminal.Lines(err.Error()))
 		return ExitUsage
@@ -51,7 +51,7 @@ func (p Program) Run(ctx context.Context, c Command, args []string) int {
 	}
 }
 
-// usageError is the caller's to mend: nothing was started.
+// usageError is a mistake in the user's arguments or files. Nothing was started.
 type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }
@@ -59,8 +59,8 @@ func (e usageError) Unwrap() error { return e.error }
 // Usagef returns an error that ends the program with ExitUsage.
 func Usagef(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
 
-// toldError is an error that the user has been told of already.
-type toldError struct {
+// reportedError is an error that has already been shown to the user.
+type reportedError struct {
 	error
 	status int
 }

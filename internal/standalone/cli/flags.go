@@ -16,8 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// parseFlags reads the arguments of a command. An error is printed last, where a terminal shows it,
-// and without a page of usage.
+// parseFlags parses a command's flags. On an error it suppresses the usage text, which would scroll the error out of view.
 func (p Program) parseFlags(f *flag.FlagSet, args []string) error {
 	usage := f.Usage
 	f.Usage = func() {}
@@ -35,7 +34,7 @@ func (p Program) parseFlags(f *flag.FlagSet, args []string) error {
 	return nil
 }
 
-// parseArguments is parseFlags for a command with other arguments, which it returns. Flags may follow them.
+// parseArguments is like parseFlags, but also returns the positional arguments. Flags may follow them.
 func (p Program) parseArguments(f *flag.FlagSet, args []string) (others []string, _ error) {
 	for {
 		if err := p.parseFlags(f, args); err != nil || f.NArg() == 0 {
@@ -58,7 +57,7 @@ func envFlag(f *flag.FlagSet) map[string]string {
 	return env
 }
 
-// nearFlag names the flag that was most likely meant by an undefined flag.
+// nearFlag returns a "did you mean" hint if err is about an undefined flag that resembles a known one.
 func nearFlag(f *flag.FlagSet, err error) string {
 	_, name, undefined := strings.Cut(err.Error(), "not defined: -")
 	if !undefined {
@@ -67,7 +66,7 @@ func nearFlag(f *flag.FlagSet, err error) string {
 	var flags []string
 	f.VisitAll(func(known *flag.Flag) { flags = append(flags, known.Name) })
 	near := notation.Nearest(name, slices.Values(flags))
-	if len(near) < 2 { // any short word is near a single letter
+	if len(near) < 2 { // do not suggest one-letter flags, which resemble any short word
 		return ""
 	}
 	return "; did you mean --" + near + "?"
@@ -102,7 +101,7 @@ func newLogger(w io.Writer, level, format string) (*slog.Logger, error) {
 	return nil, usageError{fmt.Errorf("--log-format is %q: want text or json", format)}
 }
 
-// inUse names the flag whose address somebody else listens on; other errors stay as they are.
+// inUse adds the name of the responsible flag to an "address in use" error. It returns other errors unchanged.
 func inUse(err error, c *standalone.Config) error {
 	var op *net.OpError
 	if !errors.Is(err, errInUse) || !errors.As(err, &op) || op.Addr == nil {

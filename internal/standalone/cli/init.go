@@ -32,7 +32,7 @@ var Schema = Command{
 //go:embed starter
 var starter embed.FS
 
-// onlyArgument reads the arguments of a command that has no flags.
+// onlyArgument returns the single optional argument of a command without flags. The default is usual.
 func (p Program) onlyArgument(name, usage, usual string, args []string) (string, error) {
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	flags.Usage = func() { fmt.Fprintf(p.Stderr, "Usage: %s %s %s\n", p.Name, name, usage) }
@@ -53,7 +53,7 @@ func runInit(_ context.Context, p Program, args []string) error {
 	}
 	files := map[string][]byte{
 		".sidestep/workflow.json": []byte(schemas.Workflow), ".sidestep/test.json": []byte(schemas.Test),
-		".sidestep/.gitignore": []byte("/data\n"), // it has a key, and the data of runs
+		".sidestep/.gitignore": []byte("/data\n"), // the data folder contains a key and the data of runs
 	}
 	for _, name := range []string{"order.yaml", "order.test.yaml", "shop.py"} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
@@ -94,7 +94,7 @@ Run it, each in a terminal of its own:
 	return err
 }
 
-// createFile returns os.ErrExist if anything has that path, even a link that leads nowhere.
+// createFile writes a new file. It returns os.ErrExist if path exists, even as a dangling symlink.
 func createFile(path string, data []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
 	if err != nil {

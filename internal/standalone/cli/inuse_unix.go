@@ -4,5 +4,5 @@ package cli
 
 import "syscall"
 
-// errInUse says that somebody else listens on an address.
+// errInUse means that another process already listens on the address.
 const errInUse = syscall.EADDRINUSE

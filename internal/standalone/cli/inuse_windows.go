@@ -2,5 +2,5 @@ package cli
 
 import "golang.org/x/sys/windows"
 
-// errInUse says that somebody else listens on an address.
+// errInUse means that another process already listens on the address.
 const errInUse = windows.WSAEADDRINUSE

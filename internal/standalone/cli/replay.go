@@ -12,13 +12,13 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// replayFlag has standalone run one captured event, and end.
+// replayFlag makes standalone run one captured event and exit.
 const (
 	replayFlag  = "replay"
 	replayUsage = "`FILE` of \"sidestep capture\": run its event here, say what became of it, and end; --replay FILE --help lists the flags for that"
 )
 
-// isReplay reports whether the flag is among the arguments.
+// isReplay reports whether args contains --replay.
 func isReplay(args []string) bool {
 	return slices.ContainsFunc(args, func(arg string) bool {
 		name, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(arg, "-"), "-"), "=")
@@ -38,9 +38,9 @@ func runReplay(ctx context.Context, p Program, args []string) error {
 	case errors.As(err, &problems):
 		return usageError{problems}
 	case errors.Is(err, replay.ErrFailed):
-		return toldError{err, ExitError}
+		return reportedError{err, ExitError}
 	case errors.Is(err, replay.ErrHeld):
-		return toldError{err, ExitUsage}
+		return reportedError{err, ExitUsage}
 	case ctx.Err() != nil && err != nil:
 		return errors.New("stopped before the end of the event was known")
 	}

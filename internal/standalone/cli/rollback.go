@@ -63,13 +63,13 @@ func runRollback(ctx context.Context, p Program, args []string) error {
 	return nil
 }
 
-// rollback writes the file last: an older one stays until all is well.
+// rollback runs standalone.RollBack and writes the dead letters to file. An existing file is replaced only on success.
 func rollback(ctx context.Context, c standalone.Config, file string) (waited, letters int, err error) {
 	f, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".*")
 	if err != nil {
 		return 0, 0, fmt.Errorf("--dead-letters: %w", err)
 	}
-	defer os.Remove(f.Name()) // nothing to remove once it was renamed
+	defer os.Remove(f.Name()) // a no-op after a successful rename
 	waited, letters, err = standalone.RollBack(ctx, c, f)
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil || letters == 0 {
 		return waited, letters, err

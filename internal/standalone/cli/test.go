@@ -54,9 +54,9 @@ func runTest(ctx context.Context, p Program, args []string) error {
 	}
 	switch passed, failed, unusable := report.Count(); {
 	case unusable > 0:
-		return toldError{errors.New("a file cannot be used"), ExitUsage}
+		return reportedError{errors.New("a file cannot be used"), ExitUsage}
 	case failed > 0:
-		return toldError{errors.New("a case has failed"), ExitError}
+		return reportedError{errors.New("a case has failed"), ExitError}
 	case passed == 0:
 		return Usagef("--run %q matches the name of no case", names)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// amender changes a table for one run.
+// amender adapts a table for a replay.
 type amender struct {
 	*replay
 	table *channel.Table
@@ -21,16 +21,16 @@ type amender struct {
 	added []*channel.Channel
 }
 
-// amend adapts the table to a run on this machine: each step is called once, dead letters stay
-// where they are seen, and events for remote steps are held before the call.
+// amend adapts the table to a run on this machine. Steps are not retried, dead letters stay in the store so that they can be
+// reported, and remote steps are paused so that they are not called.
 func (r *replay) amend(t *channel.Table, uid func(kind, namespace, name string) string) error {
 	r.remote = make(map[string]string)
 	a := &amender{replay: r, table: t, uid: uid}
 	for _, c := range t.Channels {
-		c.KeepDeadLetters = 0 // they are kept for as long as by default
+		c.KeepDeadLetters = 0 // keep dead letters for the default time
 		c.Retain = 0
 		for _, s := range c.Subscriptions {
-			// Its other fields, such as a dead letter sink or a shadow, could lead elsewhere.
+			// Copy only the safe fields. Others, such as a dead letter sink or a shadow, could send events to another machine.
 			*s = channel.Subscription{
 				UID: s.UID, Namespace: s.Namespace, Name: s.Name, Step: s.Step, Subscriber: s.Subscriber, Reply: s.Reply,
 				Policy: s.Policy, Unrepeatable: s.Unrepeatable, Calls: s.Calls, AnswersWithin: s.AnswersWithin,
@@ -56,13 +56,13 @@ func (r *replay) isCalled(address string) bool {
 	return err == nil && !capture.Hidden(address) && (r.Remote || capture.IsLocal(u)) && !isAdmin(address)
 }
 
-// isAdmin reports whether an address has a dispatcher change something. Older dispatchers obey events.
+// isAdmin reports whether address is an admin route with side effects. Older dispatchers act on an event posted to one.
 func isAdmin(address string) bool {
 	u, err := url.Parse(address)
 	return err == nil && adminapi.Acts(u.Path)
 }
 
-// hold has the answers of a step wait in a channel, and not go to where they are not to go.
+// hold diverts the replies of s to a paused channel, because their real destination must not be called.
 func (a *amender) hold(c *channel.Channel, s *channel.Subscription) {
 	to := s.Reply.Target
 	held := a.add(c, "answers-of-"+s.Name, &channel.Subscription{Subscriber: &to, Paused: true})
@@ -70,7 +70,7 @@ func (a *amender) hold(c *channel.Channel, s *channel.Subscription) {
 	s.Reply = &channel.Destination{Channel: held.Log().Name}
 }
 
-// add makes a channel beside c, with one subscription.
+// add creates a channel in c's namespace, with s as its only subscription.
 func (a *amender) add(c *channel.Channel, name string, s *channel.Subscription) *channel.Channel {
 	for a.channel(c.Namespace+"/"+name) != nil {
 		name += "-"
@@ -78,7 +78,7 @@ func (a *amender) add(c *channel.Channel, name string, s *channel.Subscription) 
 	if s.Name == "" {
 		s.Namespace, s.Name = c.Namespace, name
 	}
-	s.UID = a.uid("Replay", c.Namespace, name) // no kind of the files
+	s.UID = a.uid("Replay", c.Namespace, name) // "Replay" cannot collide with a kind in the files
 	made := &channel.Channel{
 		Namespace: c.Namespace, Name: name, URL: strings.TrimSuffix(c.URL, c.Name) + name, ShortCircuit: c.ShortCircuit,
 		Subscriptions: []*channel.Subscription{s},
@@ -96,8 +96,7 @@ func (a *amender) channel(name string) *channel.Channel {
 	return nil
 }
 
-// enter finds where the event is posted. An event that failed at a step goes to that step alone, by
-// a channel of its own.
+// enter chooses the channel to post the event to. An event that failed at a step gets a new channel that leads only to that step.
 func (a *amender) enter() error {
 	at := &a.captured.Enters
 	c := a.channel(at.Channel)
@@ -123,7 +122,7 @@ func (a *amender) enter() error {
 	return nil
 }
 
-// missing returns the addresses that are not called, of the subscriptions that of selects.
+// missing returns the sorted addresses that the replay must not call, for the subscriptions that match the predicate.
 func (r *replay) missing(of func(subscription string) bool) (all []string) {
 	for subscription, address := range r.remote {
 		if of(subscription) {
@@ -134,7 +133,7 @@ func (r *replay) missing(of func(subscription string) bool) (all []string) {
 	return slices.Compact(all)
 }
 
-// remedy says how to give an address on this machine in place of one.
+// remedy returns advice on how to replace address with one that the replay may call.
 func remedy(address string) string {
 	if isAdmin(address) {
 		return "write the address of a step in place of " + egress.Display(address) + ", which has a dispatcher change something"

@@ -5,8 +5,7 @@
 //	                                                  |
 //	         the hops, dead letters and steps of a process of its own --> report.go
 //
-// The process has a folder of its own, which goes when it ends, takes ports that are free, and sends
-// nothing to other machines unless it is told to.
+// A replay uses a temporary data folder and free ports. It sends nothing to other machines unless Config.Remote is set.
 //
-// Goroutines: the process, which Run awaits.
+// Run starts one goroutine for standalone.Run, and waits for it.
 package replay

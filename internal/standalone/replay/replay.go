@@ -24,39 +24,39 @@ import (
 type Config struct {
 	// File is the capture's file; "-" is the standard input.
 	File string
-	// Paths of files whose objects replace the capture's objects.
+	// Paths lists files whose objects replace the objects of the same name in the capture.
 	Paths []string
-	// Remote: steps are called that are not on this machine, too.
+	// Remote also allows calls to steps on other machines.
 	Remote bool
-	// JSON has the report be one JSON object, and not for people.
+	// JSON prints the report as one JSON object instead of text.
 	JSON           bool
 	Stdout, Stderr io.Writer
 	Logger         *slog.Logger
 }
 
-// Run's errors if the event did not go through. The report has said so.
+// Errors that Run returns if the event did not complete its flow. The printed report already has the details.
 var (
 	ErrFailed = errors.New("the event failed again")
 	ErrHeld   = errors.New("the event came to a step that has no address here")
 )
 
-// drain is how long attempts under way may take when the run is stopped.
+// drain is how long calls in flight may take when the replay is stopped.
 const drain = time.Second
 
-// replay is one run.
+// replay holds the state of one call of Run.
 type replay struct {
 	Config
-	name     string // of the file, for people
+	name     string // the file's name in messages
 	captured *capture.Capture
 	data     []byte
 	set      *manifest.Set
 
 	entry  string            // "namespace/name" of the channel that the event is posted to
-	remote map[string]string // addresses that are not called, by subscription
+	remote map[string]string // addresses that must not be called, keyed by subscription
 }
 
-// Run runs the event, and writes to Stdout its outcome. Invalid files are an error of type
-// manifest.Problems, and nothing was started.
+// Run replays the event and writes the outcome to c.Stdout. If the files are invalid, it returns manifest.Problems without
+// starting anything.
 func Run(ctx context.Context, c Config) error {
 	r := &replay{Config: c}
 	if err := r.read(); err != nil {
@@ -78,7 +78,7 @@ func Run(ctx context.Context, c Config) error {
 	return r.report(s)
 }
 
-// read takes in the file.
+// read loads the flow and the event from the capture file.
 func (r *replay) read() (err error) {
 	if r.name = r.File; r.File == manifest.Stdin {
 		r.name = "<stdin>"
@@ -87,7 +87,7 @@ func (r *replay) read() (err error) {
 	if err != nil {
 		return r.wrong("cannot be read: %v", err)
 	}
-	// First, as its errors about YAML are the best.
+	// Load the flow first, because package manifest has the better messages for YAML errors.
 	if r.set, err = manifest.LoadCapture(r.name, text, r.Paths); err != nil {
 		return err
 	}
@@ -109,13 +109,13 @@ func readFile(path string) ([]byte, error) {
 		if f, err = os.Open(path); err != nil {
 			var of *os.PathError
 			if errors.As(err, &of) {
-				err = of.Err // the error that is printed has the path anyway
+				err = of.Err // the caller adds the path
 			}
 			return nil, err
 		}
-		defer f.Close() // it was only read
+		defer f.Close()
 	}
-	return io.ReadAll(io.LimitReader(f, capture.MaxBytes+1)) // which is then refused as too large
+	return io.ReadAll(io.LimitReader(f, capture.MaxBytes+1)) // the extra byte lets the parser detect an oversized file
 }
 
 // wrong returns an error about the file.
@@ -123,8 +123,8 @@ func (r *replay) wrong(format string, v ...any) error {
 	return manifest.Problems{{File: r.name, Message: fmt.Sprintf(format, v...)}}
 }
 
-// run has a process of its own deliver the event, and ends it.
-func (r *replay) run(ctx context.Context, dir string) (s *story, err error) {
+// run starts a private standalone dispatcher, posts the event, waits for the outcome, and stops the dispatcher.
+func (r *replay) run(ctx context.Context, dir string) (s *result, err error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	type addresses struct{ events, admin string }
@@ -172,28 +172,28 @@ func (r *replay) post(ctx context.Context, url string) error {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusAccepted {
-		const most = 1024
-		why, _ := io.ReadAll(io.LimitReader(resp.Body, most)) // for the message
+		const maxBytes = 1024
+		why, _ := io.ReadAll(io.LimitReader(resp.Body, maxBytes)) // best effort: only used in the error message
 		return r.wrong("has an event that is not accepted: %s", bytes.TrimSpace(why))
 	}
 	return nil
 }
 
-// story is the outcome of the event.
-type story struct {
+// result records what happened to the replayed event.
+type result struct {
 	events []adminapi.Event
 	dead   []adminapi.DeadLetter
-	held   []adminapi.Step // not called
-	later  int64           // to be delivered later
+	held   []adminapi.Step // steps that the event reached but that must not be called
+	later  int64           // number of events scheduled for later delivery
 }
 
 const (
-	lookEvery = 50 * time.Millisecond
-	// tellEvery is the pause between two lines of progress.
-	tellEvery = 5 * time.Second
+	pollInterval = 50 * time.Millisecond
+	// progressInterval is the time between two progress messages.
+	progressInterval = 5 * time.Second
 )
 
-// now returns the step that has the event, in words, if there is one.
+// now returns ", now at STEP" for a progress message, or "" if at is empty.
 func (r *replay) now(at string) string {
 	if at == "" {
 		return ""
@@ -201,9 +201,9 @@ func (r *replay) now(at string) string {
 	return ", now at " + r.drawer(nil).Name(at)
 }
 
-// follow waits until nothing goes on any more.
-func (r *replay) follow(ctx context.Context, api *adminapi.Client) (*story, error) {
-	began, told := time.Now(), time.Now()
+// follow polls the admin API until the flow is idle, and returns the result.
+func (r *replay) follow(ctx context.Context, api *adminapi.Client) (*result, error) {
+	began, reported := time.Now(), time.Now()
 	for hops := -1; ; {
 		steps, err := api.Flows(ctx, adminapi.Choice{})
 		if err != nil {
@@ -213,7 +213,7 @@ func (r *replay) follow(ctx context.Context, api *adminapi.Client) (*story, erro
 		if err != nil {
 			return nil, err
 		}
-		s, busy, at := &story{events: seen.Events}, false, ""
+		s, busy, at := &result{events: seen.Events}, false, ""
 		for _, step := range steps {
 			s.later += step.Later
 			switch {
@@ -227,8 +227,8 @@ func (r *replay) follow(ctx context.Context, api *adminapi.Client) (*story, erro
 		for i := range seen.Events {
 			count += len(seen.Events[i].Hops)
 		}
-		// Twice the same: an event may have left one step, and not have come to the next, while
-		// they were asked one after the other.
+		// Require two idle polls with the same hop count. Steps are queried one by one, so a single poll can miss an event that
+		// is between two steps.
 		if !busy && count == hops {
 			s.dead, err = api.DeadLetters(ctx, adminapi.Choice{}, false)
 			return s, err
@@ -236,15 +236,15 @@ func (r *replay) follow(ctx context.Context, api *adminapi.Client) (*story, erro
 		if hops = count; busy {
 			hops = -1
 		}
-		if time.Since(told) >= tellEvery {
-			told = time.Now()
+		if time.Since(reported) >= progressInterval {
+			reported = time.Now()
 			fmt.Fprintf(r.Stderr, "under way since %s, %s so far%s; Ctrl-C ends it\n",
 				terminal.Age(time.Since(began)), terminal.Count(count, "hop"), r.now(at))
 		}
 		select {
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
-		case <-time.After(lookEvery):
+		case <-time.After(pollInterval):
 		}
 	}
 }

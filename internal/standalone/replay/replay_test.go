@@ -20,7 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// steps notes which steps were called with what, and answers with the event.
+// steps is a test server that records the calls of each step, and echoes the event.
 type steps struct {
 	*httptest.Server
 	mu     sync.Mutex
@@ -90,7 +90,7 @@ spec:
   subscriber: {uri: %[2]s/bill}
 `
 
-// address is where the Service two is.
+// address is the YAML template that gives the Service "two" an address.
 const address = "apiVersion: v1\nkind: Service\nmetadata: {name: two, namespace: shop, annotations: {sidestep.dev/address: %q}}\n"
 
 func write(t *testing.T, text string) string {
@@ -159,8 +159,8 @@ func TestAnEventRunsFromWhereItEntersAndEachStepOnce(t *testing.T) {
 	}
 }
 
-// Older dispatchers take any POST for a command. So an event for a step whose address is in a dispatcher's
-// admin API could drop stored events, or send them to any address.
+// Older dispatchers treat any POST to their admin API as a command. So replaying an event to a step with such an address could
+// drop stored events, or send them anywhere.
 func TestNoStepHasADispatcherChangeSomething(t *testing.T) {
 	s := newSteps(t)
 	for _, path := range []string{"/api/v1/dead-letters/drop?all=true", "/x/../api/v1//delivered/%72eplay?all=true&to=http://elsewhere.example"} {
@@ -175,7 +175,7 @@ func TestNoStepHasADispatcherChangeSomething(t *testing.T) {
 	}
 }
 
-// A shadow may be anywhere, and is no part of the flow.
+// A replay must not call a step's shadow, which may be on any machine and is not part of the flow.
 func TestTheShadowOfAStepGetsNothing(t *testing.T) {
 	s, shadow := newSteps(t), newSteps(t)
 	service := strings.Replace(fmt.Sprintf(address, s.URL), "annotations: {", "annotations: {sidestep.dev/shadow: \""+shadow.URL+"\", ", 1)
@@ -230,7 +230,7 @@ func TestWhatIsWrongWithAFileIsToldBeforeAnythingStarts(t *testing.T) {
 func TestARunCanBeStopped(t *testing.T) {
 	came := make(chan struct{}, 1)
 	step := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		io.Copy(io.Discard, r.Body) // or else it is not told that the client has left
+		io.Copy(io.Discard, r.Body) // net/http detects a disconnect only once the body is read
 		came <- struct{}{}
 		<-r.Context().Done()
 	}))

@@ -14,15 +14,15 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
-// Outcomes in a report for programs.
+// Values of the field outcome in the JSON report.
 const (
 	through = "through"
 	failed  = "failed"
 	held    = "held"
 )
 
-// outcome returns the end of the story, and the error that Run ends with.
-func (s *story) outcome() (string, error) {
+// outcome returns the name of the outcome, and the matching error for Run to return.
+func (s *result) outcome() (string, error) {
 	switch {
 	case len(s.dead) > 0:
 		return failed, ErrFailed
@@ -32,23 +32,23 @@ func (s *story) outcome() (string, error) {
 	return through, nil
 }
 
-// report tells the story.
-func (r *replay) report(s *story) error {
+// report prints the result, and returns ErrFailed or ErrHeld if the event did not complete its flow.
+func (r *replay) report(s *result) error {
 	name, end := s.outcome()
 	if r.JSON {
 		return cmp.Or(r.printJSON(s, name), end)
 	}
 	out := terminal.New(r.Stdout, false)
 	d := r.drawer(out)
-	for i := range slices.Backward(s.events) { // the first one first
+	for i := range slices.Backward(s.events) { // oldest first
 		out.Printf("%s\n", d.Draw(journey(d, &s.events[i])))
 	}
 	id := out.Cut(terminal.Text(r.captured.Event.Attributes["id"]), out.Width/2)
 	for i := range s.dead {
-		r.tellDead(out, d, id, &s.dead[i])
+		r.printDead(out, d, id, &s.dead[i])
 	}
 	if name == held {
-		r.tellHeld(out, d, id, s.held)
+		r.printHeld(out, d, id, s.held)
 	}
 	if name == through {
 		out.Printf("%s %s\n", id, out.Green("went through"))
@@ -59,7 +59,7 @@ func (r *replay) report(s *story) error {
 	return end
 }
 
-// drawer draws steps by the names of their Services. out nil: for a line of text.
+// drawer returns a Drawer that labels steps with their Service names. A nil out selects unstyled text.
 func (r *replay) drawer(out *terminal.Screen) *timeline.Drawer {
 	d := &timeline.Drawer{Names: r.set.ServiceNames()}
 	if out != nil {
@@ -75,8 +75,8 @@ func journey(d *timeline.Drawer, e *adminapi.Event) *timeline.Journey {
 	return &timeline.Journey{Title: id, About: d.Cut(about, d.Width-4-terminal.Columns(id)), Hops: e.Hops}
 }
 
-// tellDead says why a step has not taken the event, and why it had failed when it was captured.
-func (r *replay) tellDead(out *terminal.Screen, d *timeline.Drawer, id string, l *adminapi.DeadLetter) {
+// printDead prints why a step rejected the event, and why the event had failed when it was captured.
+func (r *replay) printDead(out *terminal.Screen, d *timeline.Drawer, id string, l *adminapi.DeadLetter) {
 	field := func(name, value string) {
 		if value = strings.TrimSpace(value); value != "" {
 			out.Printf("  %s  %s\n", out.Dim(name), out.Cut(terminal.Text(value), out.Width-10))
@@ -99,13 +99,13 @@ func why(status int, reason string) string {
 	return "gave no answer: " + terminal.Text(reason)
 }
 
-// mostMissing are listed of the steps that the event might have come to.
-const mostMissing = 10
+// maxMissing is the maximum number of further steps without a local address that the report lists.
+const maxMissing = 10
 
-// tellHeld says which steps were not called, and how to have them called.
-func (r *replay) tellHeld(out *terminal.Screen, d *timeline.Drawer, id string, at []adminapi.Step) {
+// printHeld prints which steps were not called, and what the user can do about each.
+func (r *replay) printHeld(out *terminal.Screen, d *timeline.Drawer, id string, at []adminapi.Step) {
 	reached := make(map[string]bool)
-	tell := func(address string) {
+	printStep := func(address string) {
 		out.Printf("  %s\n    %s\n", d.Name(egress.Display(address)), out.Dim(remedy(address)))
 	}
 	out.Printf("%s %s, as this step has no address on this machine:\n", id, out.Yellow("is held"))
@@ -113,14 +113,14 @@ func (r *replay) tellHeld(out *terminal.Screen, d *timeline.Drawer, id string, a
 		reached[at[i].Subscription] = true
 	}
 	for _, address := range r.missing(func(subscription string) bool { return reached[subscription] }) {
-		tell(address)
+		printStep(address)
 	}
 	if others := r.missing(func(subscription string) bool { return !reached[subscription] }); len(others) > 0 {
 		out.Printf("It may also come to these, which have none either:\n")
-		for _, address := range others[:min(len(others), mostMissing)] {
-			tell(address)
+		for _, address := range others[:min(len(others), maxMissing)] {
+			printStep(address)
 		}
-		if more := len(others) - mostMissing; more > 0 {
+		if more := len(others) - maxMissing; more > 0 {
 			out.Printf("  ... and %d more\n", more)
 		}
 	}
@@ -130,8 +130,8 @@ func (r *replay) tellHeld(out *terminal.Screen, d *timeline.Drawer, id string, a
 	}
 }
 
-// printJSON tells it to a program.
-func (r *replay) printJSON(s *story, outcome string) error {
+// printJSON prints the result as one JSON object.
+func (r *replay) printJSON(s *result, outcome string) error {
 	var at []string
 	for i := range s.held {
 		at = append(at, egress.Display(r.remote[s.held[i].Subscription]))

@@ -17,28 +17,28 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Each replica of a stream with interest retention drops the messages that none of its own consumers wants. Messages come by
-// the stream's Raft log and consumers by the cluster's, in no common order. So a member that was away or slow drops confirmed
-// messages, counts as current, and passes over them once it leads their consumer. A barrier orders the two logs. It holds back
-// a stream's entries
+// With interest retention, each replica drops the messages that match none of the consumers it knows. Messages arrive through the
+// stream's Raft log and consumers through the cluster's, with no ordering between the two. A member that was down or slow can
+// thus drop confirmed messages and still count as current. The messages are lost if it later leads their consumer. A barrier
+// orders the two logs by pausing the stream's entries:
 //
-//	at a mark, which a client publishes after it has made a consumer,    until the member has that consumer
-//	at the start and at a snapshot, which may stand for any marks,       until it has all the stream's consumers
+//   - at a marker, which a client publishes after creating a consumer, until the member has that consumer;
+//   - at startup and at a snapshot, which may hide any number of markers, until the member has all the stream's consumers.
 //
-// The member still writes its Raft log and votes meanwhile, so the others go on.
+// A paused member still writes its Raft log and votes, so the other members are not blocked.
 
 const (
 	// monitorStarts is the server's debug message just before a replica applies its first entry.
 	monitorStarts = "Starting stream monitor for '%s > %s' [%s]"
-	// A mark has a subject with markToken, and a payload of markPrefix and markFormat.
+	// A marker's subject contains markToken. Its payload is markPrefix followed by the fields in markFormat.
 	markToken  = ".anchor."
 	markPrefix = "new consumer "
 	markFormat = "%s %d\n"
-	// barrierPatience is how long a stream is held before that is logged, and another member is made its leader.
-	barrierPatience = 10 * time.Second
+	// barrierTimeout is how long a stream may be paused before the member logs a warning and steps down as its leader.
+	barrierTimeout = 10 * time.Second
 )
 
-// Mark returns the payload of the anchor that has to precede a new consumer's messages.
+// Mark returns the payload of the marker message that must be published before a new consumer's first message.
 func Mark(consumer string, created time.Time) []byte {
 	return fmt.Appendf(nil, markPrefix+markFormat, consumer, created.UnixNano())
 }
@@ -46,7 +46,7 @@ func Mark(consumer string, created time.Time) []byte {
 // ConsumerNames asks the cluster's leader for the consumers of a stream.
 type ConsumerNames func(ctx context.Context, stream string) ([]string, error)
 
-// Barriers gives each replica on a server a barrier. It has to be the server's logger, with debug messages, before the server starts.
+// Barriers installs a barrier on each stream replica of a server. Set it as the server's logger, with debug enabled, before the start.
 type Barriers struct {
 	server.Logger
 	server *server.Server
@@ -58,11 +58,11 @@ type Barriers struct {
 	running sync.WaitGroup
 }
 
-// barrierVersions are the versions of the server on which a store of three has passed its tests with SIDESTEP_LONG=1. A patch
-// release can reword monitorStarts, and the store would then lose records without a sign.
+// barrierVersions lists the server versions on which a three-member store has passed the tests with SIDESTEP_LONG=1. Even a patch
+// release could reword the monitorStarts message, and the store would then silently lose records.
 var barrierVersions = []string{"2.15.2"}
 
-// CheckBarriers returns an error unless Barriers were tested with a version of the server.
+// CheckBarriers returns an error if Barriers has not been tested with the given server version.
 func CheckBarriers(version string) error {
 	if slices.Contains(barrierVersions, version) {
 		return nil
@@ -71,19 +71,19 @@ func CheckBarriers(version string) error {
 		strings.Join(barrierVersions, " or "), version)
 }
 
-// NewBarriers returns Barriers that pass the server's log on to next, without debug messages.
+// NewBarriers returns a Barriers that forwards the server's log messages, except debug messages, to next.
 func NewBarriers(s *server.Server, names ConsumerNames, next server.Logger, log *slog.Logger) *Barriers {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Barriers{Logger: next, server: s, names: names, log: log, ctx: ctx, cancel: cancel}
 }
 
-// Close is to be called after the server has ended.
+// Close stops the barriers' goroutines. Call it after the server has shut down.
 func (all *Barriers) Close() {
 	all.cancel()
 	all.running.Wait()
 }
 
-// Debugf installs a barrier. The server makes no other call between starting a replica and filling it.
+// Debugf installs a barrier when the server logs monitorStarts. That is the only hook before a new replica applies entries.
 func (all *Barriers) Debugf(format string, v ...any) {
 	if format != monitorStarts {
 		return
@@ -93,30 +93,30 @@ func (all *Barriers) Debugf(format string, v ...any) {
 	}
 }
 
-// barrier hides the entries in a replica's queue by moving the read position behind them. They stay in the queue, as the
-// server empties it when it goes back to a snapshot.
+// barrier hides the entries in a replica's apply queue by moving the read position past them. The entries stay in the queue so
+// that the server can still discard them when it reverts to a snapshot.
 type barrier struct {
 	*Barriers
 	stream string
 	node   server.RaftNode
 
-	mu       *sync.Mutex // the queue's; guards the fields below
+	mu       *sync.Mutex // the apply queue's own mutex; guards the fields below
 	entries  *[]*server.CommittedEntry
 	position *int
 	signal   chan struct{} // wakes the queue's reader
-	awaited  []mark        // the queue is hidden while there are any
+	awaited  []marker      // consumers to wait for; entries stay hidden until this is empty
 }
 
-// mark is a consumer that a replica needs. The zero mark stands for all consumers.
-type mark struct {
+// marker identifies a consumer that a replica must wait for. The zero value means all of the stream's consumers.
+type marker struct {
 	consumer string
-	created  int64 // in nanoseconds; an earlier consumer may have had the same name
+	created  int64 // Unix nanoseconds; distinguishes consumers that reuse a name
 }
 
 func (all *Barriers) install(stream, group string) {
 	node := raftNode(all.server, group)
 	if node == nil {
-		return // it was stopped meanwhile
+		return // the replica has already been stopped
 	}
 	queue := reflect.ValueOf(node.ApplyQ()).Elem()
 	b := &barrier{
@@ -127,17 +127,17 @@ func (all *Barriers) install(stream, group string) {
 	size := pointer[func(*server.CommittedEntry) uint64](queue, "calc")
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if *size == nil { // else a former reader of this queue has left its barrier
+	if *size == nil { // otherwise the queue already has a barrier
 		*size, *b.position = b.inspect, len(*b.entries)
-		b.await(mark{})
+		b.await(marker{})
 	}
 }
 
-// inspect is called by the queue for the size of each entry that it is about to append, with b.mu held.
+// inspect checks an entry for markers. The queue calls it as its size callback before each append, with b.mu held.
 func (b *barrier) inspect(committed *server.CommittedEntry) uint64 {
 	if committed != nil {
 		for _, e := range committed.Entries {
-			if m, ok := markIn(e); ok {
+			if m, ok := markerIn(e); ok {
 				b.await(m)
 			}
 		}
@@ -148,7 +148,7 @@ func (b *barrier) inspect(committed *server.CommittedEntry) uint64 {
 	return 0
 }
 
-func markIn(e *server.Entry) (m mark, ok bool) {
+func markerIn(e *server.Entry) (m marker, ok bool) {
 	const subjectAt = 19 // after the operation, the sequence, the time, and the subject's length
 	if e.Type != server.EntryNormal || len(e.Data) < subjectAt {
 		return m, e.Type == server.EntrySnapshot
@@ -161,56 +161,56 @@ func markIn(e *server.Entry) (m mark, ok bool) {
 	if !ok {
 		return m, false
 	}
-	var read mark // m would move to the heap for every entry
+	var read marker // scanning into m would make it escape to the heap on every call
 	_, err := fmt.Fscanf(bytes.NewReader(text), markFormat, &read.consumer, &read.created)
 	return read, err == nil
 }
 
-// await adds a mark. With b.mu held.
-func (b *barrier) await(m mark) {
+// await adds a marker to wait for, and starts the run goroutine if needed. b.mu must be held.
+func (b *barrier) await(m marker) {
 	if b.awaited = append(b.awaited, m); len(b.awaited) == 1 {
 		b.running.Go(b.run)
 	}
 }
 
-// run shows the queue when no marks are left.
+// run waits for all awaited consumers, and then makes the queue's entries visible again.
 func (b *barrier) run() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for len(b.awaited) > 0 {
-		marks, arrived := b.awaited, true
+		markers, arrived := b.awaited, true
 		b.mu.Unlock()
-		if err := reach(func() { arrived = b.waitFor(marks) }); err != nil {
+		if err := reach(func() { arrived = b.waitFor(markers) }); err != nil {
 			b.log.Error("this member may drop the records of new subscriptions", "reason", err)
 		}
 		b.mu.Lock()
 		if !arrived {
 			return
 		}
-		b.awaited = b.awaited[len(marks):]
+		b.awaited = b.awaited[len(markers):]
 	}
 	*b.position = 0
 	wake(b.signal)
 }
 
-// waitFor reports whether the member has come to have the consumers before the replica was stopped.
-func (b *barrier) waitFor(marks []mark) bool {
+// waitFor blocks until this member has the marked consumers. It returns false if the replica is stopped first.
+func (b *barrier) waitFor(markers []marker) bool {
 	backoff, since := sleep.Backoff{First: 2 * time.Millisecond, Max: 250 * time.Millisecond}, time.Now()
 	var cluster *clusterView
 	for b.node.State() != server.Closed {
 		own, drops := consumersOf(b.server, b.stream)
-		lacks := func(m mark) bool { created, has := own[m.consumer]; return !has || created < m.created }
-		if !drops || !slices.ContainsFunc(marks, lacks) {
+		lacks := func(m marker) bool { created, has := own[m.consumer]; return !has || created < m.created }
+		if !drops || !slices.ContainsFunc(markers, lacks) {
 			return true
 		}
-		// A marked consumer may have been deleted since, and never come.
+		// Ask the cluster's leader too, because a marked consumer may have been deleted and would then never arrive.
 		if cluster = b.askLeader(cluster); cluster != nil && cluster.reached(b.server, own) {
 			return true
 		}
-		if time.Since(since) > barrierPatience {
+		if time.Since(since) > barrierTimeout {
 			since = time.Now()
 			b.log.Warn("a stream's copy waits until this member knows its consumers", "stream", b.stream)
-			_ = b.node.StepDown() // fails unless it leads
+			_ = b.node.StepDown() // fails harmlessly if this member is not the leader
 		}
 		if !sleep.For(b.ctx, backoff.Next()) {
 			break
@@ -219,13 +219,13 @@ func (b *barrier) waitFor(marks []mark) bool {
 	return false
 }
 
-// clusterView is what the cluster had when its leader first answered. Later consumers have marks of their own.
+// clusterView is a snapshot of a stream's consumers from the cluster leader's first response. Later consumers have their own markers.
 type clusterView struct {
 	consumers []string
-	index     uint64 // of the cluster's Raft log
+	index     uint64 // last index of the cluster's Raft log at that time
 }
 
-// askLeader returns the first view, or the known view without the consumers that were deleted since.
+// askLeader fetches the stream's consumers. It returns a new view if known is nil, and otherwise removes deleted consumers from known.
 func (b *barrier) askLeader(known *clusterView) *clusterView {
 	ctx, cancel := context.WithTimeout(b.ctx, 2*time.Second) // without a leader there is no answer
 	defer cancel()
@@ -242,8 +242,8 @@ func (b *barrier) askLeader(known *clusterView) *clusterView {
 	return known
 }
 
-// reached reports whether a member has caught up with the view. Names alone would not show a consumer that was made anew, or
-// that the member is itself the leader, and behind.
+// reached reports whether this member has caught up with the view. It also compares Raft indexes, because names alone would miss
+// a recreated consumer, or a stale list if this member is itself a lagging leader.
 func (v *clusterView) reached(s *server.Server, own map[string]int64) bool {
 	last, applied, ok := clusterProgress(s)
 	return ok && applied >= min(v.index, last) &&

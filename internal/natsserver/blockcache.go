@@ -6,19 +6,19 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// The server holds a block of 4 MiB that it has loaded by a weak pointer, so the garbage collector can take it. But a
-// block that is read while it is written keeps a strong pointer until nobody has read it for ten seconds. Records that
-// are read and stay, like the parts of a join, so take as much memory as ten seconds of writing.
+// The server normally caches a 4 MiB block through a weak pointer, so the garbage collector can free it. But a block that is read
+// while being written keeps a strong pointer until it has been idle for ten seconds. Records that are read but not removed, such
+// as the parts of a join, can thus pin ten seconds' worth of writes in memory.
 
 const (
-	// keptBlocks stay in memory beside each stream's last block, for readers that are a little behind.
+	// keptBlocks is how many full blocks stay cached for slightly lagging readers, in addition to each stream's current block.
 	keptBlocks = 4
-	// newBlocks is more than a stream writes between two calls of BoundCache.
+	// newBlocks is how many recent blocks BoundCache examines per stream. A stream writes fewer than this between two calls.
 	newBlocks = 64
 )
 
-// BoundCache leaves all full blocks of s but a few new ones to the garbage collector. It is to be called a few times
-// a second. An error says that the server is of another version, and so will every later call.
+// BoundCache lets the garbage collector free the cached blocks of s, except for the newest few. Call it a few times per second.
+// An error means that the server version is unsupported, so later calls will fail too.
 func BoundCache(s *server.Server) error {
 	return reach(func() {
 		var streams [][]reflect.Value
@@ -55,8 +55,8 @@ func fullBlocksOf(stream fileStream) (blocks []reflect.Value) {
 	return blocks
 }
 
-// weaken leaves only the weak pointer to the cache of a block, unless the cache has bytes that are not in the file.
-// It does no more than the server's msgBlock.finishedWithCache and elastic.Pointer.Weaken.
+// weaken drops the strong pointers to a block's cache, unless the cache has unwritten bytes. It mirrors the server's
+// msgBlock.finishedWithCache and elastic.Pointer.Weaken.
 func weaken(block reflect.Value) {
 	strong := field(field(block, "ecache"), "strong")
 	if cache := strong.Elem(); int64(field(cache, "buf").Len()) <= field(cache, "wp").Int() {

@@ -15,27 +15,27 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// blocks syncs the files in which a stream keeps its messages. Its pointers lead into the server's fileStore.
+// blocks syncs the files that hold a stream's messages. Its pointer fields refer to private fields of the server's fileStore.
 type blocks struct {
 	log   *slog.Logger
 	store server.StreamStore
 
-	// syncing keeps the server's own periodic sync away, which clears a block's needSync before it has synced.
+	// syncing locks out the server's own periodic sync, which clears a block's needSync flag before the data is on disk.
 	syncing *sync.Mutex
 	synced  uint64 // the last sequence that is on the disk; guarded by syncing
-	// gated: the stream's answers wait for our syncs. Until then it has to sync each write by itself.
+	// gated is true once the stream's responses wait for our syncs. Until then the stream must sync every write itself.
 	gated atomic.Bool
 
 	mu                      *sync.RWMutex // guards the fields below
-	list                    reflect.Value // of *msgBlock, the oldest first
+	list                    reflect.Value // a []*msgBlock, oldest first
 	state                   *server.StreamState
 	config                  *server.FileStreamInfo
 	options                 *server.FileStoreConfig
 	failure                 *error
 	stored                  *server.StorageUpdateHandler
 	syncAlways, syncOnFlush *atomic.Bool
-	// oldest is the index of the first block that may have unsynced writes. shared: the stream has left syncs to us,
-	// and may still need one. Both change under syncing and mu.
+	// oldest is the index of the first block that may have unsynced writes. shared is true while the stream relies on us to sync.
+	// Changing either requires both syncing and mu.
 	oldest uint32
 	shared bool
 }
@@ -51,12 +51,12 @@ func blocksOf(files reflect.Value, log *slog.Logger) *blocks {
 	}
 }
 
-// block leads into a msgBlock of the server.
+// block points to private fields of one of the server's msgBlocks.
 type block struct {
 	index    uint32
 	mu       *sync.RWMutex // guards the fields below
 	name     *string       // "" once the file is removed
-	open     **os.File     // nil unless the server writes to it
+	open     **os.File     // nil unless the server has the file open for writing
 	needSync *bool
 }
 
@@ -73,56 +73,56 @@ func (b *blocks) mayShare() bool {
 	return b.mayShareLocked()
 }
 
-// mayShareLocked is false for a stream whose limits remove a message when another one comes, like the catalog: the
-// removal could reach the disk first. Atomic batches change the mode by themselves.
+// mayShareLocked reports whether the stream can safely share syncs. It cannot if a new message evicts an old one, as in the
+// catalog, because the removal could reach the disk first. Nor can it with atomic batches, which change the sync mode themselves.
 func (b *blocks) mayShareLocked() bool {
 	c := b.config
 	return b.options.SyncAlways && !b.options.AsyncFlush && c.Replicas == 1 && !c.AllowAtomicPublish &&
 		c.Discard == server.DiscardNew && (c.MaxMsgsPer <= 0 || c.DiscardNewPer)
 }
 
-// mostUnsynced is more blocks, of 8 MB each, than a stream fills during one sync.
-const mostUnsynced = 32
+// maxUnsynced is an upper bound on the number of 8 MB blocks that a stream fills during one sync.
+const maxUnsynced = 32
 
-// takeOver prepares the first sync. It panics if the server's blocks have other fields, which no later call then does.
+// takeOver prepares the first sync. It checks msgBlock's fields up front and panics on a mismatch, so that later calls cannot.
 func (b *blocks) takeOver() {
 	blockOf(reflect.New(b.list.Type().Elem().Elem()).Elem())
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	// A killed process may have left unsynced messages in the last blocks.
-	for i := max(0, b.list.Len()-mostUnsynced); i < b.list.Len(); i++ {
+	for i := max(0, b.list.Len()-maxUnsynced); i < b.list.Len(); i++ {
 		block := blockOf(b.list.Index(i).Elem())
 		block.mu.Lock()
 		*block.needSync = true
 		block.mu.Unlock()
 	}
 	b.shared = true
-	if tell := *b.stored; b.config.AllowRollup && tell != nil {
-		// The server calls this before a rollup removes the subject's former message, such as an object's entry.
+	if notify := *b.stored; b.config.AllowRollup && notify != nil {
+		// Sync the new message before a rollup removes the subject's previous one, such as an object's metadata.
 		*b.stored = func(messages, bytes int64, sequence uint64, subject string) {
 			if messages > 0 && b.store.SubjectsTotals(subject)[subject] > 1 {
 				_, _ = b.sync(false) // after an error the stream removes nothing
 			}
-			tell(messages, bytes, sequence, subject)
+			notify(messages, bytes, sequence, subject)
 		}
 	}
 }
 
-// afterStoring has the stream call do for each message that it stores from now on.
+// afterStoring registers do to be called for each message that the stream stores from now on.
 func (b *blocks) afterStoring(do func(sequence uint64)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if tell := *b.stored; tell != nil {
+	if notify := *b.stored; notify != nil {
 		*b.stored = func(messages, bytes int64, sequence uint64, subject string) {
 			if messages > 0 {
 				do(sequence)
 			}
-			tell(messages, bytes, sequence, subject)
+			notify(messages, bytes, sequence, subject)
 		}
 	}
 }
 
-// wantTending reports whether the last block has unsynced writes, or the stream syncs each write though it need not.
+// wantTending reports whether the last block has unsynced writes, or the stream needlessly syncs every write itself.
 func (b *blocks) wantTending() bool {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -138,8 +138,8 @@ func (b *blocks) wantTending() bool {
 	return *last.needSync
 }
 
-// sync returns the last sequence when all messages are on the disk; with tidy, all removals as well. After an error the
-// stream stores nothing any more: the system may have dropped the bytes that it could not write.
+// sync flushes all messages to disk and returns the last sequence. If tidy is true, it flushes all removals too. An error stops
+// the stream from storing anything more, because the operating system may have dropped the unwritten data.
 func (b *blocks) sync(tidy bool) (last uint64, err error) {
 	b.syncing.Lock()
 	defer b.syncing.Unlock()
@@ -161,7 +161,7 @@ func (b *blocks) sync(tidy bool) (last uint64, err error) {
 func (b *blocks) unsynced(tidy bool) (files []blockFile, last uint64, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.syncAlways.Load() && b.gated.Load() && b.mayShareLocked() { // each change of a stream's configuration turns it on again
+	if b.syncAlways.Load() && b.gated.Load() && b.mayShareLocked() { // every stream update turns syncAlways back on
 		b.syncOnFlush.Store(true)
 		b.syncAlways.Store(false)
 		b.shared = true
@@ -189,7 +189,7 @@ func (b *blocks) unsynced(tidy bool) (files []blockFile, last uint64, err error)
 	return files, last, nil
 }
 
-// openPause is between attempts to open a file while the process has too many open.
+// openPause is the delay before retrying an open that failed with "too many open files".
 const openPause = 10 * time.Millisecond
 
 // blockFile is the file of a block. The server may close or remove it at any time.
@@ -198,7 +198,7 @@ type blockFile struct {
 	open *os.File
 }
 
-// sync syncs the file, unless the server has removed it with its last message.
+// sync syncs the file. It is not an error if the server has already removed the file because its messages are gone.
 func (file blockFile) sync() error {
 	if file.open != nil {
 		if err := file.open.Sync(); !errors.Is(err, os.ErrClosed) {

@@ -9,9 +9,9 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// This file reads what a member knows of its cluster. Its functions are called within reach.
+// This file reads a server's private cluster state. Its functions may panic, so they must be called through reach.
 
-// raftNode returns the member's part in a Raft group, or nil.
+// raftNode returns the server's node in the named Raft group, or nil.
 func raftNode(s *server.Server, group string) server.RaftNode {
 	v := reflect.ValueOf(s).Elem()
 	mu := pointer[sync.RWMutex](v, "rnMu")
@@ -20,8 +20,8 @@ func raftNode(s *server.Server, group string) server.RaftNode {
 	return (*pointer[map[string]server.RaftNode](v, "raftNodes"))[group]
 }
 
-// clusterProgress returns the last and the last applied entry of the cluster's Raft log. They mean nothing while the member
-// recovers or catches up: it then counts entries as applied, and acts on them at the end.
+// clusterProgress returns the last index and the applied index of the cluster's Raft log. ok is false without a leader, and
+// during recovery or catch-up, when the member counts entries as applied before it has acted on them.
 func clusterProgress(s *server.Server) (last, applied uint64, ok bool) {
 	node := raftNode(s, "_meta_")
 	if node == nil {
@@ -32,7 +32,7 @@ func clusterProgress(s *server.Server) (last, applied uint64, ok bool) {
 	readLocked(js, func(js reflect.Value) { ok = !*pointer[bool](js, "metaRecovering") })
 	ok = ok && !node.Leaderless() && !catchesUp(node)
 	if applied > 0 && applies(node) {
-		applied-- // it may be acting on a catch-up that ended with this entry
+		applied-- // the member may still be processing a catch-up that ended with this entry
 	}
 	return last, applied, ok
 }
@@ -54,7 +54,7 @@ func applies(node server.RaftNode) bool {
 	return field(queue, "elts").Len() > 0 || atomic.LoadInt64(pointer[int64](queue, "inprogress")) > 0
 }
 
-// consumersOf returns when each of the member's consumers of a stream was made, and whether the stream may drop messages that they do not want.
+// consumersOf returns the creation times of a stream's consumers on this member, and whether the stream may drop unmatched messages.
 func consumersOf(s *server.Server, name string) (created map[string]int64, drops bool) {
 	var stream reflect.Value
 	readLocked(accountStreams(s), func(js reflect.Value) {

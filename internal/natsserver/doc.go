@@ -1,21 +1,20 @@
-// Package natsserver gives a NATS server in this process four abilities that it has no option for: messages that
-// come together share a sync (sharedsync.go), stored messages do not fill the memory (blockcache.go), they can be read
-// quickly (read.go), and a replica keeps the messages of consumers that it has yet to hear of (barrier.go).
+// Package natsserver adds four features to an in-process NATS server: concurrent messages share one fsync (sharedsync.go), the
+// message cache is bounded (blockcache.go), stored messages can be read directly (read.go), and a replica keeps the messages of
+// consumers that it does not know yet (barrier.go). The subpackage store runs such a server as its own process.
 //
-// All reach into the server's private fields, under the server's locks (fields.go). A server of another version is
-// left alone, and works as its options say.
+// All four access the server's private fields, under the server's own locks (fields.go). A server of an unknown version is left
+// unmodified.
 //
-// Goroutines: one for each stream whose answers wait for a sync or whose entries wait at a barrier, and one from ShareSyncs until its stop.
+// ShareSyncs runs one goroutine until it is stopped. Each stream also runs one while it waits for a sync or at a barrier.
 //
 // # Decisions
 //
-//   - A server without SyncAlways and a sync of our own would lose confirmed messages: it replaces a compacted block
-//     by a file that it has not synced.
-//   - Atomic batches are written to files of their own first, and cost six syncs. Purging settled messages in bulk
-//     is no faster than acking them.
-//   - One sync of the whole file system would serve all streams. But it also waits for what other programs have
-//     written, and on some file systems it does nothing.
-//   - The answers wait in the server and not in its clients, so clients of every release are safe.
-//   - Streams with several replicas share no syncs: their Raft log takes messages that come together in one entry.
-//   - A barrier before every entry would need no marks, but a round trip between members for each message.
+//   - Turning off SyncAlways and syncing ourselves would lose confirmed messages, because the server would then replace a
+//     compacted block with an unsynced file.
+//   - Atomic batches do not help: they are staged in separate files and cost six syncs. Purging in bulk is no faster than acking.
+//   - Syncing the whole file system would cover all streams at once. But it also waits for other programs' writes, and does
+//     nothing on some file systems.
+//   - Responses are held back in the server and not in the clients, so clients of every release are safe.
+//   - Replicated streams do not share syncs, because their Raft log already batches concurrent messages into one entry.
+//   - A barrier before every entry would need no markers, but would cost a round trip between members per message.
 package natsserver

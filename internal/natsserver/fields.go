@@ -9,17 +9,17 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// knownVersion begins the versions of the server whose source was read for this package. Before you change it, check
-// what the other files say of the server. Shared syncs ask for more: see powerCutVersions.
+// knownVersion is the prefix of the server versions whose source this package was written against. Before changing it, recheck
+// what the other files assume about the server. Shared syncs require an exact version; see powerCutVersions.
 const knownVersion = "2.15."
 
-// reach calls use, which may read private fields. An error says that the server is of another version.
+// reach calls use, which may access the server's private fields. It returns an error if the version or the fields are unexpected.
 func reach(use func()) (err error) {
 	if !strings.HasPrefix(server.VERSION, knownVersion) {
 		return fmt.Errorf("the server has version %s, and only %sx is known", server.VERSION, knownVersion)
 	}
 	defer func() {
-		if p := recover(); p != nil { // of package reflect, or of a type assertion
+		if p := recover(); p != nil { // a failed reflect call or type assertion
 			err = fmt.Errorf("the server %s has other fields than expected: %v", server.VERSION, p)
 		}
 	}()
@@ -29,11 +29,11 @@ func reach(use func()) (err error) {
 
 // fileStream is a stream of the server that keeps its messages in files.
 type fileStream struct {
-	files  reflect.Value // its fileStore
-	outbox reflect.Value // the jsOutQ of its answers and deliveries; not valid while the stream is being made
+	files  reflect.Value // the stream's fileStore
+	outbox reflect.Value // the jsOutQ for responses and deliveries; invalid while the stream is being created
 }
 
-// accountStreams returns the jsAccount that has the server's streams. It is not valid while JetStream is off.
+// accountStreams returns the jsAccount that holds the server's streams, or an invalid Value if JetStream is disabled.
 func accountStreams(s *server.Server) (js reflect.Value) {
 	readLocked(reflect.ValueOf(s.GlobalAccount()).Elem(), func(a reflect.Value) { js = field(a, "js").Elem() })
 	return js
@@ -73,7 +73,7 @@ func locked(v reflect.Value, use func(reflect.Value)) {
 
 func readLocked(v reflect.Value, use func(reflect.Value)) { with(v, use, (*sync.RWMutex).RLocker) }
 
-// with calls use with a struct while it holds the struct's mutex. It does nothing for the struct of a nil pointer.
+// with calls use(v) while holding the mutex v.mu. It does nothing if v is invalid, as when it came from a nil pointer.
 func with(v reflect.Value, use func(reflect.Value), locker func(*sync.RWMutex) sync.Locker) {
 	if !v.IsValid() {
 		return

@@ -8,34 +8,34 @@ import (
 	"unsafe"
 )
 
-// gate holds back the confirmations and deliveries of a stream until the stream's messages are on the disk. All of
-// them pass the stream's outbox, a queue that can ask a function for the size of each entry, and refuses entries that
-// are too large. The gate is that function: it keeps the entry, has it refused, and appends it after the sync.
+// gate holds back a stream's confirmations and deliveries until its messages are on disk. They all pass through the stream's
+// outbox, a queue that calls a size function for each entry and rejects oversized ones. The gate installs itself as that
+// function. It saves the entry, reports it as too large, and appends it to the outbox after the sync.
 type gate struct {
 	blocks *blocks
 	layout entryLayout
 
-	mu     *sync.Mutex       // the outbox's; guards the fields below
-	outbox *[]unsafe.Pointer // of *jsPubMsg
+	mu     *sync.Mutex       // the outbox's own mutex; guards the fields below
+	outbox *[]unsafe.Pointer // the elements are *jsPubMsg
 	signal chan struct{}     // wakes the outbox's reader
 
 	held, spare []unsafe.Pointer
-	last        uint64    // the last sequence that the stream has stored; 0: not known
+	last        uint64    // the last sequence that the stream has stored, or 0 if unknown
 	synced      uint64    // the last sequence that is known to be on the disk
-	aloneFrom   time.Time // a message that comes later is taken to come alone
-	running     bool      // a sync is under way, or about to be
+	aloneFrom   time.Time // a message stored after this time is synced immediately, without batching
+	running     bool      // a sync is running or about to start
 	busy        bool      // an entry was held or a message stored since tend was last called
-	tidy        bool      // the next sync includes the writes that nobody waits for
+	tidy        bool      // the next sync must also cover removals, which no client waits for
 }
 
-// The outbox takes entries up to outboxLimit, and the gate says that each has the size refused.
+// The outbox's size limit is set to outboxLimit. To hold an entry back, the gate reports the larger size refused.
 const (
 	outboxLimit = 1
 	refused     = 2
 )
 
-// A message comes alone after a pause. The more messages have shared the last sync, the likelier are others to follow:
-// the pause is the time of that sync for each of them, and at most longestPause such times.
+// A message that follows a pause is synced immediately. The required pause is the duration of the last sync times the number of
+// messages that shared it, because a large batch suggests that more will follow. longestPause caps that multiplier.
 const longestPause = 16
 
 func installGate(outbox reflect.Value, b *blocks) *gate {
@@ -61,7 +61,7 @@ func installGate(outbox reflect.Value, b *blocks) *gate {
 	return g
 }
 
-// hold is called by the outbox for each entry, with g.mu held.
+// hold is the outbox's size callback. It holds an entry back unless its message is already synced. It runs with g.mu held.
 func (g *gate) hold(entry unsafe.Pointer) uint64 {
 	allSynced := g.last > 0 && g.last <= g.synced
 	if !g.running && (g.layout.deliversUpTo(entry, g.synced) || allSynced && g.layout.confirms(entry)) {
@@ -72,8 +72,8 @@ func (g *gate) hold(entry unsafe.Pointer) uint64 {
 	return refused
 }
 
-// stored is called by the stream for each message, before it confirms that. A message that comes alone is synced
-// right here: another goroutine would first have to be woken, and would wait its turn behind the message's steps.
+// stored is called for each message before the stream confirms it. An isolated message is synced inline, which avoids the latency
+// of waking and scheduling another goroutine.
 func (g *gate) stored(sequence uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -88,7 +88,7 @@ func (g *gate) stored(sequence uint64) {
 	}
 }
 
-// tend syncs the removals of a stream that has come to rest. A busy stream syncs them with its next message.
+// tend syncs the removals of an idle stream, and reports whether the stream was busy. A busy one syncs them with its next message.
 func (g *gate) tend() (busy bool) {
 	unsynced := g.blocks.wantTending()
 	g.mu.Lock()
@@ -101,7 +101,7 @@ func (g *gate) tend() (busy bool) {
 	return busy
 }
 
-// start sees to it that run runs. With g.mu held.
+// start starts the run goroutine unless a sync is already running. g.mu must be held.
 func (g *gate) start() {
 	if !g.running {
 		g.running = true
@@ -109,7 +109,7 @@ func (g *gate) start() {
 	}
 }
 
-// run syncs and lets entries pass until none is held. The entries that come during one sync share the next.
+// run syncs and releases entries until none are waiting. Entries that arrive during one sync share the next.
 func (g *gate) run() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -119,7 +119,7 @@ func (g *gate) run() {
 	g.running = false
 }
 
-// syncOnce lets the entries pass that are held now. With g.mu held, which it gives up during the sync.
+// syncOnce syncs and then releases the entries that were waiting. g.mu must be held, and is unlocked during the sync.
 func (g *gate) syncOnce() {
 	entries, tidy := g.held, g.tidy
 	g.held, g.tidy = g.spare, false
@@ -127,7 +127,7 @@ func (g *gate) syncOnce() {
 	began := time.Now()
 	synced, err := g.blocks.sync(tidy)
 	g.mu.Lock()
-	if err == nil { // after an error the stream is silent, as after one of its own
+	if err == nil { // on error, drop the responses, as the server does after its own write errors
 		if synced > g.synced {
 			g.aloneFrom = time.Now().Add(time.Since(began) * time.Duration(min(synced-g.synced, longestPause)))
 		}
@@ -139,8 +139,8 @@ func (g *gate) syncOnce() {
 	g.spare = entries[:0]
 }
 
-// takeCovered moves the held deliveries whose messages are synced to the end of entries. They follow their
-// confirmations by a moment, and would wait for one more sync. They overtake confirmations, and nothing else.
+// takeCovered appends to entries the waiting deliveries whose messages are already synced. A delivery is queued just after its
+// confirmation, and would otherwise wait for another sync. Deliveries may overtake confirmations, but no other entries.
 func (g *gate) takeCovered(entries []unsafe.Pointer) []unsafe.Pointer {
 	overtaking := true
 	g.held = slices.DeleteFunc(g.held, func(entry unsafe.Pointer) bool {
@@ -159,7 +159,7 @@ func (g *gate) pass(entries []unsafe.Pointer) {
 	wake(g.signal)
 }
 
-// entryLayout has the offsets of fields in an entry of the outbox. Package reflect would be too slow for each entry.
+// entryLayout holds the field offsets of an outbox entry, because using reflect on every entry would be too slow.
 type entryLayout struct{ consumer, sequence, headers uintptr }
 
 func layoutOf(entry reflect.Type) entryLayout {
@@ -185,7 +185,7 @@ func (l entryLayout) deliversUpTo(entry unsafe.Pointer, last uint64) bool {
 	return l.ofConsumer(entry) && sequence > 0 && sequence <= last
 }
 
-// confirms reports whether an entry answers a publisher. The status of a request for messages has headers.
+// confirms reports whether an entry is a publish confirmation. Unlike the status of a pull request, a confirmation has no headers.
 func (l entryLayout) confirms(entry unsafe.Pointer) bool {
 	return !l.ofConsumer(entry) && len(*(*[]byte)(unsafe.Add(entry, l.headers))) == 0
 }

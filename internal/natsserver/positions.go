@@ -10,26 +10,26 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// positionInterval is how often the consumers of a busy stream write their positions. The server would do it ten
-// times as often, with two syncs each time, which for many flows is more than their messages take. No message waits for
-// a position, and a message that all consumers have acked is gone whatever their positions say.
+// positionInterval is how often the consumers of a busy stream persist their positions. The server's default is ten times as
+// often, at two syncs each, which often costs more than the messages do. The delay is safe: no message waits for a position to be
+// written, and a fully acked message is removed regardless.
 const positionInterval = time.Second
 
-// positions paces the writes of a stream's consumers. Each consumer has a writer, which it wakes by a channel when its
-// position changes. While the stream is busy, the consumer has another channel, whose signal is passed on from here.
+// positions throttles the state writes of a stream's consumers. A consumer normally wakes its writer goroutine through a channel.
+// While the stream is busy, we substitute our own channel and forward the signal once per positionInterval.
 type positions struct {
 	mu        *sync.RWMutex // guards consumers
 	consumers *[]server.ConsumerStore
 
 	paced map[server.ConsumerStore]pacedConsumer
-	calls int  // of tend
-	busy  bool // since the last turn
+	calls int  // number of calls to tend
+	busy  bool // whether the stream was busy during the current interval
 }
 
-// pacedConsumer leads into a consumerFileStore of the server.
+// pacedConsumer points to private fields of one of the server's consumerFileStores.
 type pacedConsumer struct {
 	mu      *sync.Mutex    // guards changed
-	changed *chan struct{} // what the consumer signals on
+	changed *chan struct{} // the channel on which the consumer signals a position change
 	writer  chan struct{}
 }
 
@@ -42,7 +42,7 @@ func positionsOf(files reflect.Value) *positions {
 	}
 }
 
-// tend is to be called every tendInterval. The consumers of a stream at rest write each change at once, as ever.
+// tend must be called every tendInterval. It throttles the consumers of a busy stream, and stops throttling once it is idle.
 func (p *positions) tend(busy bool) {
 	p.busy = p.busy || busy
 	if p.calls++; p.calls%callsOfATurn != 0 {
@@ -59,7 +59,7 @@ func (p *positions) tend(busy bool) {
 	p.busy = false
 }
 
-// paceAll takes in the new consumers, and forgets the deleted ones.
+// paceAll starts throttling new consumers, and forgets deleted ones.
 func (p *positions) paceAll() {
 	p.mu.RLock()
 	stores := slices.Clone(*p.consumers)
@@ -83,7 +83,7 @@ func pace(store reflect.Value) pacedConsumer {
 	return c
 }
 
-// passOn wakes the writer if the position has changed. With release the consumer does that by itself again.
+// passOn wakes the writer if the position has changed. If release is true, it also restores the consumer's original channel.
 func (c pacedConsumer) passOn(release bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -96,7 +96,7 @@ func (c pacedConsumer) passOn(release bool) {
 	}
 }
 
-// wake signals on a channel of capacity 1, unless a signal is waiting there.
+// wake sends on a channel of capacity 1 without blocking.
 func wake(signal chan struct{}) {
 	select {
 	case signal <- struct{}{}:

@@ -17,7 +17,7 @@ func TestTheConsumersOfABusyStreamWriteTheirPositionsOnceInATurn(t *testing.T) {
 	t.Parallel()
 	s, js := startUntended(t, jetstream.StreamConfig{Discard: jetstream.DiscardNew})
 	consumer, err := js.CreateConsumer(t.Context(), "s", jetstream.ConsumerConfig{Durable: "c"})
-	if err == nil { // it has no file
+	if err == nil { // also add an in-memory consumer, which has no state file
 		_, err = js.CreateConsumer(t.Context(), "s", jetstream.ConsumerConfig{Durable: "m", MemoryStorage: true})
 	}
 	if err != nil {

@@ -8,10 +8,10 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// A client's quickest way, a direct get, copies the headers of a message six times, to add six of its own. That is
-// most of the time that reading a long log so takes.
+// Reading the store directly is faster than any client API. Even a direct get copies each message's headers six times to add six
+// of its own, which dominates the time to read a long log.
 
-// Message is a stored message. Bytes begin with its header block if it is Headed.
+// Message is a stored message. If Headed is true, Bytes starts with the header block.
 type Message struct {
 	Sequence uint64
 	Stored   time.Time
@@ -19,8 +19,8 @@ type Message struct {
 	Headed   bool
 }
 
-// Read calls show with the messages of one subject from a sequence on, until show returns false. It may show a message
-// whose sync is under way. After an error the caller asks the server as a client.
+// Read calls show for each message on subject, starting at sequence from, until show returns false. It may include messages that
+// are not synced yet. On error, the caller should fall back to the client API.
 func Read(s *server.Server, stream, subject string, from uint64, show func(Message) bool) error {
 	var store server.StreamStore
 	var m server.StoreMsg
@@ -36,7 +36,7 @@ func Read(s *server.Server, stream, subject string, from uint64, show func(Messa
 		err = server.ErrStoreClosed
 	}
 	for ; err == nil; from = *sequence + 1 {
-		m = server.StoreMsg{} // the caller keeps the bytes
+		m = server.StoreMsg{} // use a new buffer, because show may retain the previous one
 		if _, _, err = store.LoadNextMsg(subject, false, from, &m); errors.Is(err, server.ErrStoreEOF) {
 			return nil
 		}

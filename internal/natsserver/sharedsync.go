@@ -13,30 +13,30 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// With SyncAlways the server syncs after each message and after each removal, one after the other. For streams behind
-// a Raft log it has another mode, syncOnFlush: appends are not synced, while every file that replaces another one
-// still is. ShareSyncs puts streams of one replica into that mode, and lets nothing leave them that is not on the disk:
+// With SyncAlways, the server syncs serially after every message and every removal. Replicated streams use another mode,
+// syncOnFlush, which syncs replaced files but not appends. ShareSyncs puts single-replica streams into that mode, and holds back
+// their output until it is on disk:
 //
 //	publish --> append to a block --> confirmation --.
 //	                  '--> consumer --> delivery ----+--> gate: wait for a sync of the blocks --> client
 //
-// So no client acts on a message that a power cut can take, and a message is acked only after its successor was
-// confirmed. A removal may be lost, and its message delivered again. A consumer's position may be behind
-// (positions.go), or ahead of a stream that has lost unconfirmed messages; the server sets it back when it starts
+// No client can thus act on a message that a power failure could lose, and a message is acked only after the message that it
+// produced is confirmed. A removal may be lost, which causes a redelivery. A consumer's position may lag (positions.go), or be
+// ahead of a stream that lost unconfirmed messages. The server corrects the latter at startup
 // (consumer.reconcileStateWithStream).
 
-// tendInterval is how long a new stream may sync each write by itself, and about how long a write that nobody waits
-// for stays unsynced.
+// tendInterval is how often streams are scanned. It bounds how long a new stream syncs every write itself, and roughly how long a
+// removal stays unsynced.
 const tendInterval = 250 * time.Millisecond
 
-// powerCutVersions are the versions of the server that have passed the store's tests with SIDESTEP_LONG=1. A patch release
-// can keep all fields and change the order of its writes, and a program that imports Sidestep chooses its own.
+// powerCutVersions lists the server versions that have passed the store's tests with SIDESTEP_LONG=1. Even a patch release could
+// reorder its writes, and a program that imports Sidestep may build with a different server version.
 var powerCutVersions = []string{"2.15.2"}
 
 const unshared = "the store syncs each write by itself, which is slower"
 
-// ShareSyncs makes the messages that come together share a sync, on a started server with SyncAlways. stop is to be
-// called when the server ends. If the server is of another version, a warning is logged and each write is synced.
+// ShareSyncs makes concurrent messages share one fsync on a running server with SyncAlways. Call stop when the server shuts down.
+// With an untested server version, ShareSyncs logs a warning and the server keeps syncing every write.
 func ShareSyncs(s *server.Server, log *slog.Logger) (stop func()) {
 	return shareSyncs(s, server.VERSION, log)
 }
@@ -66,13 +66,13 @@ func shareSyncs(s *server.Server, version string, log *slog.Logger) (stop func()
 	}
 }
 
-// tended is a stream that shares its syncs.
+// tended holds the state of one stream that uses shared syncs.
 type tended struct {
 	gate      *gate
 	positions *positions
 }
 
-// tend gives new streams a gate, and returns all that have one by the address of their fileStore.
+// tend installs a gate on new streams and maintains existing ones. It returns all gated streams, keyed by fileStore address.
 func tend(s *server.Server, known map[unsafe.Pointer]tended, log *slog.Logger) map[unsafe.Pointer]tended {
 	all := make(map[unsafe.Pointer]tended, len(known))
 	for _, stream := range fileStreamsOf(s) {

@@ -15,11 +15,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// The power is cut in internal/natsserver/store.
+// The power failure tests are in internal/natsserver/store.
 
-const patience = 30 * time.Second
+const testTimeout = 30 * time.Second
 
-// startUntended starts a server that syncs, with the stream "s".
+// startUntended starts a server with SyncAlways and a stream "s", but without shared syncs.
 func startUntended(t *testing.T, c jetstream.StreamConfig) (*server.Server, jetstream.JetStream) {
 	t.Helper()
 	s, err := server.NewServer(&server.Options{DontListen: true, NoSigs: true, JetStream: true, StoreDir: t.TempDir(), SyncAlways: true})
@@ -33,7 +33,7 @@ func startUntended(t *testing.T, c jetstream.StreamConfig) (*server.Server, jets
 		t.Fatal(err)
 	}
 	t.Cleanup(conn.Close)
-	js, err := jetstream.New(conn, jetstream.WithDefaultTimeout(patience))
+	js, err := jetstream.New(conn, jetstream.WithDefaultTimeout(testTimeout))
 	if err == nil {
 		c.Name = "s"
 		_, err = js.CreateStream(t.Context(), c)
@@ -44,7 +44,7 @@ func startUntended(t *testing.T, c jetstream.StreamConfig) (*server.Server, jets
 	return s, js
 }
 
-// startStream is startUntended for a stream that is tended once, and has stored one message since.
+// startStream is like startUntended, but also calls tend once and then publishes one message.
 func startStream(t *testing.T, c jetstream.StreamConfig, log *slog.Logger) (*server.Server, jetstream.JetStream) {
 	t.Helper()
 	s, js := startUntended(t, c)
@@ -63,7 +63,7 @@ func TestOnlyVersionsThatHaveHadAPowerCutShareSyncs(t *testing.T) {
 	for version, want := range map[string]bool{server.VERSION: true, server.VERSION + "0": false, server.VERSION + "-RC.1": false} {
 		s, js := startUntended(t, jetstream.StreamConfig{Discard: jetstream.DiscardNew})
 		var logged strings.Builder
-		shareSyncs(s, version, slog.New(slog.NewTextHandler(&logged, nil)))() // it tends once before it stops
+		shareSyncs(s, version, slog.New(slog.NewTextHandler(&logged, nil)))() // stopping immediately still runs one pass of tend
 		if _, err := js.Publish(t.Context(), "s", nil); err != nil {
 			t.Fatal(err)
 		}
@@ -104,7 +104,7 @@ func TestOnlyStreamsThatKeepTheirMessagesShareSyncs(t *testing.T) {
 	}
 }
 
-// A rollup may come between takeOver and installGate.
+// A rollup can trigger a sync between takeOver and installGate.
 func TestAStreamSyncsEachWriteUntilItHasAGate(t *testing.T) {
 	t.Parallel()
 	s, js := startUntended(t, jetstream.StreamConfig{Discard: jetstream.DiscardNew, AllowRollup: true})
@@ -120,7 +120,7 @@ func TestAStreamSyncsEachWriteUntilItHasAGate(t *testing.T) {
 	}
 }
 
-// A publisher that tries again is told that its message is there, wherever the killed process has left it.
+// After a kill, a retried publish is confirmed as a duplicate. The original must then be on disk, whichever block it is in.
 func TestTheFirstSyncCoversTheBlocksThatAKilledProcessHasFilledAtOnce(t *testing.T) {
 	t.Parallel()
 	const blocks = 6
@@ -163,7 +163,7 @@ func TestAMessageThatCannotBeSyncedIsNotConfirmed(t *testing.T) {
 	defer logged()
 	log := slog.New(slog.NewTextHandler(writerFunc(func(p []byte) (int, error) { logged(); return len(p), nil }), nil))
 	s, js := startStream(t, jetstream.StreamConfig{Discard: jetstream.DiscardNew}, log)
-	// The null device takes writes, and refuses a sync.
+	// Writing to the null device succeeds, but syncing it fails.
 	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -184,8 +184,8 @@ func TestAMessageThatCannotBeSyncedIsNotConfirmed(t *testing.T) {
 	case <-first.Ok():
 		t.Fatal("it is confirmed")
 	}
-	// The embedded server is started again when its health says this.
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	// The health check must report a write error, because that is what triggers a restart of the embedded server.
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	for {
 		_ = js.Conn().Publish("s", nil) // the stream learns of the error with its next message

@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
-// runConfigured runs a server with a configuration file in its own language. ADDRESS in
-// it is a free one, which is returned, and FOLDER an empty folder.
+// runConfigured runs a server from a nats-server configuration, and returns its address. It replaces ADDRESS in config with a
+// free address, and FOLDER with an empty directory.
 func runConfigured(t *testing.T, config string, trace ...server.Logger) (address string) {
 	t.Helper()
 	address = brokertest.FreeAddress(t)
@@ -41,13 +41,13 @@ func runConfigured(t *testing.T, config string, trace ...server.Logger) (address
 	}
 	s.Start()
 	t.Cleanup(func() { s.Shutdown(); s.WaitForShutdown() })
-	if !s.ReadyForConnections(patience) {
+	if !s.ReadyForConnections(testTimeout) {
 		t.Fatal("the server does not become ready")
 	}
 	return address
 }
 
-// everything does once what a channel's life takes.
+// everything performs each operation of a channel's lifecycle once.
 func everything(t *testing.T, b *Backend) {
 	t.Helper()
 	for _, ordered := range []bool{false, true} {
@@ -98,7 +98,7 @@ func TestAccountsWithLimits(t *testing.T) {
 	c.MaxBytes, c.Streams = 100_000_000, 4
 	everything(t, connectTo(t, c))
 
-	// The number stays, whatever somebody else wants.
+	// The stored stream count wins over a later process's setting.
 	var l testlog.Buffer
 	c.Streams, c.Logger = 64, l.Logger()
 	b := connectTo(t, c)
@@ -127,7 +127,7 @@ func TestTooManyStreamsForAnAccountSayWhatToDo(t *testing.T) {
 	}
 }
 
-// Who made logs without saying how many streams there are spread them over all.
+// A catalog that has logs but no stream count comes from an earlier release, which always used all 64 streams.
 func TestLogsOfBeforeStayWhereTheyAre(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, ServerConfig{})
@@ -147,8 +147,7 @@ func TestLogsOfBeforeStayWhereTheyAre(t *testing.T) {
 	publish(t, again, log, "1")
 }
 
-// The servers that we connect to have no JetStream: it is in another domain, which they
-// are leaf nodes of.
+// The client connects to a leaf node without JetStream, and reaches JetStream in another domain through it.
 func TestJetStreamInAnotherDomain(t *testing.T) {
 	t.Parallel()
 	leaves := brokertest.FreeAddress(t)
@@ -156,7 +155,7 @@ func TestJetStreamInAnotherDomain(t *testing.T) {
 		server_name: hub, listen: "ADDRESS"
 		jetstream: {store_dir: "FOLDER", domain: hub}
 		leafnodes: {listen: %q}`, leaves))
-	// Permissions are those of the page, for the domain.
+	// Use the documented permissions, adapted to the domain.
 	leaf := runConfigured(t, fmt.Sprintf(`
 		server_name: leaf, listen: "ADDRESS"
 		authorization: {users: [{user: a, password: a, %s}]}
@@ -169,7 +168,7 @@ func TestJetStreamInAnotherDomain(t *testing.T) {
 	wantNoViolation(t, &complaints)
 }
 
-// Another account has JetStream, and shares its API under a name of its choice.
+// JetStream belongs to another account, which exports its API under a custom prefix.
 func TestJetStreamOfAnotherAccount(t *testing.T) {
 	t.Parallel()
 	address := runConfigured(t, `

@@ -14,45 +14,44 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// An embedded server with SyncAlways settles records more slowly than it takes new ones, as it syncs a file
-// for each ack. Acks wait in its memory, and would be lost with the process. So acks are also written to
-// files of our own, without a sync: a lost ack only means that its record is delivered once more.
+// With SyncAlways, an embedded server syncs a file for each ack, so it processes acks more slowly than new records. Acks queue up
+// in its memory and would be lost in a crash. We therefore also write acks to our own files. These files are not synced, because
+// a lost ack only causes a redelivery.
 //
 //	ack --> acks-1, acks-2, acks-3 ...   a file for every ackFileTime
 //	          \--> deleted when the server has settled all records in it
 //
-// The next process reads the files. If the server delivers a record whose ack is there, the process acks it
-// again.
+// After a restart the process reads the files. If the server redelivers a record listed there, the process just acks it again.
 const (
 	ackFilePrefix = "acks-"
 	ackFileTime   = 10 * time.Second
-	ackWrite      = 50 * time.Millisecond // how long an ack waits to be written
-	consumerName  = 20                    // bytes
-	ackSize       = consumerName + 8 + 8  // the sequence, and when the record was stored
+	ackWrite      = 50 * time.Millisecond // how often buffered acks are written
+	consumerName  = 20                    // length of a consumer name in bytes
+	ackSize       = consumerName + 8 + 8  // consumer name, stream sequence, and the record's timestamp
 )
 
 // ackFiles stores the acks of an embedded server. A nil *ackFiles stores nothing.
 type ackFiles struct {
 	dir  string
 	log  *slog.Logger
-	adds bool // whether acks are written: Server.SyncAlways
+	adds bool // whether new acks are written (ServerConfig.SyncAlways)
 
 	mu    sync.Mutex
 	buf   []byte
-	files []*ackFile // the last one is written to
+	files []*ackFile // new acks are appended to the last file
 	next  int
-	// left has the acks of ended members, and of the process before, by consumer.
+	// left holds the acks inherited from closed members and from the previous process, keyed by consumer.
 	left map[string]recentAcks
 }
 
 type ackFile struct {
 	name  string
 	began time.Time
-	file  *os.File          // nil: nothing more is written to it
-	last  map[string]uint64 // greatest sequence in the file, of each consumer with unsettled records there
+	file  *os.File          // nil unless open for writing
+	last  map[string]uint64 // highest sequence in the file, for each consumer whose acks are still needed
 }
 
-// openAckFiles reads the acks that the process before has left in dir.
+// openAckFiles reads the ack files that the previous process left in dir.
 func openAckFiles(dir string, adds bool, log *slog.Logger) (*ackFiles, error) {
 	a := &ackFiles{dir: dir, log: log, adds: adds, left: make(map[string]recentAcks)}
 	names, err := filepath.Glob(filepath.Join(escape(dir), ackFilePrefix+"*"))
@@ -83,7 +82,7 @@ func openAckFiles(dir string, adds bool, log *slog.Logger) (*ackFiles, error) {
 	return a, nil
 }
 
-// take returns the acks that a former member of a consumer has left.
+// take removes and returns the acks inherited from the consumer's previous member.
 func (a *ackFiles) take(consumer string) recentAcks {
 	if a == nil {
 		return recentAcks{}
@@ -95,7 +94,7 @@ func (a *ackFiles) take(consumer string) recentAcks {
 	return acks
 }
 
-// leave keeps the acks of a member that ends, for the next member of its consumer.
+// leave saves the acks of a closing member for the next member of the same consumer.
 func (a *ackFiles) leave(consumer string, acks recentAcks) {
 	if a == nil || acks.len() == 0 {
 		return
@@ -105,7 +104,7 @@ func (a *ackFiles) leave(consumer string, acks recentAcks) {
 	a.left[consumer] = acks
 }
 
-// add notes an ack, which run writes to a file.
+// add buffers an ack. The run goroutine writes it to a file later.
 func (a *ackFiles) add(consumer string, m *metadata) {
 	if a == nil || !a.adds {
 		return
@@ -126,7 +125,7 @@ func (a *ackFiles) add(consumer string, m *metadata) {
 	a.buf = binary.LittleEndian.AppendUint64(a.buf, uint64(m.stored.UnixNano()))
 }
 
-// run writes the noted acks to files until ctx ends.
+// run writes the buffered acks to files until ctx is done.
 func (a *ackFiles) run(ctx context.Context) {
 	var spare []byte
 	for failed := false; ; {
@@ -155,7 +154,7 @@ func (a *ackFiles) run(ctx context.Context) {
 	}
 }
 
-// write appends b to the file. If over, the file is complete and gets closed.
+// write appends b to the file, and then closes the file if over is true.
 func (f *ackFile) write(b []byte, over bool) (err error) {
 	if f.file == nil {
 		if f.file, err = os.OpenFile(f.name, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600); err != nil {
@@ -170,8 +169,7 @@ func (f *ackFile) write(b []byte, over bool) (err error) {
 	return err
 }
 
-// settled notes that the server has settled all records of a consumer up to floor. It deletes the files that
-// are not needed any more.
+// settled records that the server has processed the consumer's acks up to floor, and deletes files that are no longer needed.
 func (a *ackFiles) settled(consumer string, floor uint64) {
 	if a == nil {
 		return

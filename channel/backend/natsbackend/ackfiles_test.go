@@ -13,8 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
-// The next process knows the acks of the process before. The files are deleted when the server has settled
-// their records.
+// A restarted process reads its predecessor's acks. The files are deleted once the server has processed those acks.
 func TestAckFilesOutliveTheirProcessAndNotTheirUse(t *testing.T) {
 	dir := t.TempDir()
 	var said testlog.Buffer
@@ -79,7 +78,7 @@ func TestAckFilesOutliveTheirProcessAndNotTheirUse(t *testing.T) {
 	}
 }
 
-// A server that settles slowly may deliver records again that were acked long ago.
+// A server that processes acks slowly may redeliver records that were acked long ago.
 func TestRecentAcksAreKeptUntilTheServerHasSettledThem(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{SyncAlways: true})})

@@ -12,8 +12,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// EnsureLog implements backend.Admin. The entry in the catalog comes first and the subject second.
-// A process that finds the entry without the subject adds the subject.
+// EnsureLog implements backend.Admin. It writes the catalog entry first, and then adds the log's subject to the stream. If it is
+// interrupted in between, any process that finds the subject missing adds it.
 func (b *Backend) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarnation, error) {
 	read := b.catalog.probable
 	for late := 0; ; {
@@ -25,7 +25,7 @@ func (b *Backend) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarna
 		if errors.Is(err, errConflict) {
 			continue
 		}
-		if late++; !again(ctx, err, late) {
+		if late++; !shouldRetry(ctx, err, late) {
 			return "", fmt.Errorf("ensure log %q: %w", l.Name, err)
 		}
 	}
@@ -37,11 +37,10 @@ func (b *Backend) IsOrdered(ctx context.Context, log string) (bool, error) {
 	return e.Ordered, err
 }
 
-// entryReader is catalog.read, or stands in for it.
+// entryReader looks up a log's catalog entry. It is either catalog.read or catalog.probable.
 type entryReader func(ctx context.Context, log string) (entry, error)
 
-// ensureLog makes the log unless it is there. unsure: we may have begun to make it
-// ourselves, and not know how far we came.
+// ensureLog creates the log if it does not exist. Set unsure if an earlier attempt timed out and may have partly created the log.
 func (b *Backend) ensureLog(ctx context.Context, l backend.Log, read entryReader, unsure bool) (backend.Incarnation, error) {
 	e, known := b.liveEntry(l.Name)
 	var made bool
@@ -51,12 +50,12 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log, read entryReader
 	}
 	switch {
 	case known:
-	case errors.Is(err, jetstream.ErrStreamNotFound): // of the log's shard
+	case errors.Is(err, jetstream.ErrStreamNotFound): // the log's stream does not exist yet
 		if err = b.shards[b.names.shardOf(l.Name)].add(ctx, b.names.anchorSubject(b.names.shardOf(l.Name))); err == nil {
 			err = errConflict
 		}
 	case err != nil:
-	case e.State == deleting: // a process died while deleting it
+	case e.State == deleting: // a process died while deleting the log
 		if _, err = b.finishDelete(ctx, e); err == nil {
 			err = errConflict
 		}
@@ -64,11 +63,11 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log, read entryReader
 		if _, err = b.lift(ctx, e); err == nil {
 			err = errConflict
 		}
-	case b.late.takes(&e):
+	case b.late.appliesTo(&e):
 		if e.State == live {
 			b.late.note(e.Incarnation, l.Quiet)
 		}
-	case l.Quiet: // publishAnew adds its subject
+	case l.Quiet: // publishUncached adds the subject with the first record
 	case made, unsure && e.State == live:
 		err = b.addSubject(ctx, e)
 	}
@@ -83,8 +82,8 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log, read entryReader
 	return e.Incarnation, err
 }
 
-// addSubject has a log that was just made take records. Another process may be removing the log of a side log, or
-// a name that was deleted lately: only these are checked, as a start makes thousands of other logs.
+// addSubject adds a new log's subject to its stream, so that the log accepts records. It checks for a concurrent deletion only
+// for side logs and recently deleted names, because startup creates thousands of other logs.
 func (b *Backend) addSubject(ctx context.Context, e entry) error {
 	if e.Of == "" && !e.reused {
 		return b.shards[e.shard].add(ctx, e.subject)
@@ -94,27 +93,27 @@ func (b *Backend) addSubject(ctx context.Context, e entry) error {
 		return errConflict
 	}
 	if errors.Is(err, backend.ErrLost) {
-		return nil // publishAnew adds it, once the log counts as found
+		return nil // publishUncached adds the subject once the log is no longer marked as lost
 	}
 	return err
 }
 
-// ensureEntry adds the log to the catalog if it is not there, unless it is being deleted.
+// ensureEntry returns the log's catalog entry, creating it if needed. It does not replace the entry of a log being deleted.
 func (b *Backend) ensureEntry(ctx context.Context, l backend.Log, read entryReader) (e entry, made bool, err error) {
 	b.entries.enter()
 	defer b.entries.leave()
-	of, err := b.mainLife(ctx, l.Name)
+	of, err := b.mainIncarnation(ctx, l.Name)
 	if err != nil {
 		return e, false, err
 	}
 	if e, err = read(ctx, l.Name); err != nil || e.State != deleted {
-		if err == nil && e.Of != of { // the log that it belonged to is gone
+		if err == nil && e.Of != of { // a side log left over from a deleted main log
 			e, err = b.condemn(ctx, e)
 		}
 		return e, false, err
 	}
 	if l.Ordered {
-		if err := b.mustForget(ctx); err != nil {
+		if err := b.requireTTL(ctx); err != nil {
 			return e, false, err
 		}
 	}
@@ -137,7 +136,7 @@ func (b *Backend) ensureEntry(ctx context.Context, l backend.Log, read entryRead
 // DeleteLog implements backend.Admin.
 func (b *Backend) DeleteLog(ctx context.Context, log string) error { return b.deleteLog(ctx, log, "") }
 
-// deleteLog is DeleteLog. If of is not "", it leaves a side log alone that belongs to another life of its log.
+// deleteLog implements DeleteLog. If of is set, it deletes a side log only if it belongs to that incarnation of the main log.
 func (b *Backend) deleteLog(ctx context.Context, log string, of backend.Incarnation) error {
 	for {
 		e, err := b.catalog.read(ctx, log)
@@ -159,7 +158,7 @@ func (b *Backend) deleteLog(ctx context.Context, log string, of backend.Incarnat
 	}
 }
 
-// condemn marks a log as being deleted, if there is one.
+// condemn marks a live or sealed log as being deleted. It does nothing in other states.
 func (b *Backend) condemn(ctx context.Context, e entry) (entry, error) {
 	if e.State != live && e.State != sealed {
 		return e, nil
@@ -169,9 +168,9 @@ func (b *Backend) condemn(ctx context.Context, e entry) (entry, error) {
 	return b.catalog.write(ctx, e)
 }
 
-// finishDelete removes every part of a log that is marked as being deleted: its subject, so that
-// nothing more comes in; its consumers; its records; its side logs. The entry comes last, since it
-// is the only sign that the deletion is unfinished.
+// finishDelete removes a log that is marked as being deleted. It removes the subject first, to stop new records, and then the
+// consumers, records and side logs. It updates the catalog entry last, because only the entry shows that the deletion is
+// unfinished.
 func (b *Backend) finishDelete(ctx context.Context, e entry) (entry, error) {
 	if err := b.deleteGroups(ctx, &e); err != nil {
 		return e, err
@@ -231,7 +230,7 @@ func (b *Backend) empty(ctx context.Context, stream jetstream.Stream, subject st
 	return stream.Purge(ctx, jetstream.WithPurgeSubject(subject))
 }
 
-// Seal implements backend.Admin: it takes the subject away.
+// Seal implements backend.Admin. It removes the log's subject from the stream, so that publishes fail.
 func (b *Backend) Seal(ctx context.Context, log string) error {
 	for {
 		e, err := b.catalog.fetch(ctx, log)
@@ -248,7 +247,7 @@ func (b *Backend) Seal(ctx context.Context, log string) error {
 			}
 		}
 		b.late.seal(e.Incarnation)
-		// Remove the subject even if the log was sealed: the process that sealed it may have died first.
+		// Remove the subject even if the log was already sealed, in case the sealing process died before removing it.
 		return b.shards[e.shard].remove(ctx, e.subject)
 	}
 }
@@ -257,7 +256,7 @@ func (b *Backend) Seal(ctx context.Context, log string) error {
 func (b *Backend) EnsureGroup(ctx context.Context, log string, g backend.Group) error {
 	for late := 1; ; late++ {
 		err := b.ensureGroup(ctx, log, g)
-		if err == nil || !again(ctx, err, late) {
+		if err == nil || !shouldRetry(ctx, err, late) {
 			return err
 		}
 	}
@@ -272,7 +271,7 @@ func (b *Backend) ensureGroup(ctx context.Context, log string, g backend.Group) 
 }
 
 func (b *Backend) ensureGroupOf(ctx context.Context, e entry, group string) (err error) {
-	if b.late.takes(&e) {
+	if b.late.appliesTo(&e) {
 		err = b.ensureLateGroup(ctx, e, group)
 	} else {
 		err = b.ensureConsumer(ctx, e, group)
@@ -286,10 +285,10 @@ func (b *Backend) ensureGroupOf(ctx context.Context, e entry, group string) (err
 	return nil
 }
 
-// ensureConsumer makes a group's consumer unless it exists.
+// ensureConsumer creates a group's consumer if it does not exist.
 func (b *Backend) ensureConsumer(ctx context.Context, e entry, group string) error {
 	name, strangers := consumer(e.Incarnation, group), b.consumers.strangers.Load()
-	// The server writes a file to make a consumer, even if it is there already.
+	// Check first, because a create request makes the server write a file even if the consumer exists.
 	i, err := b.consumerInfo(ctx, e.shard, name)
 	if err == nil && i.TimeStamp.Sub(i.Created) > beginsWithin {
 		b.sawConsumer(&e, name, group, strangers)
@@ -301,7 +300,7 @@ func (b *Backend) ensureConsumer(ctx context.Context, e entry, group string) err
 		}
 	}
 	if errors.Is(err, jetstream.ErrStreamNotFound) && e.State == live {
-		// This makes the stream. The log's subject comes with its first record, unless the log is fenced.
+		// Adding the anchor subject creates the stream. The log's own subject is added with its first record, unless it is fenced.
 		if err = b.shards[e.shard].add(ctx, b.names.anchorSubject(e.shard)); err == nil {
 			err = b.createConsumer(ctx, e, group)
 		}
@@ -313,15 +312,15 @@ func (b *Backend) ensureConsumer(ctx context.Context, e entry, group string) err
 	return err
 }
 
-// beginsWithin is an upper bound on the time between a consumer becoming visible and choosing its start.
+// beginsWithin is the longest that a new consumer can be visible before it has chosen its start sequence.
 const beginsWithin = 10 * time.Second
 
-// awaitBegin waits until a consumer has chosen where it starts. In a cluster it is visible before
-// that, and would skip records published until then. It answers pull requests only afterwards, so
-// awaitBegin sends one: a malformed request, which fetches nothing.
+// awaitBegin waits until a new consumer has chosen its start sequence. In a cluster the consumer is visible earlier, and would
+// skip records published in between. Only a started consumer answers pull requests, so awaitBegin probes it with a malformed
+// request, which fetches nothing.
 func (b *Backend) awaitBegin(ctx context.Context, shard int, consumer string) error {
 	if b.config.Server != nil {
-		return nil // it is no cluster
+		return nil // an embedded server is never clustered
 	}
 	ctx, cancel := context.WithTimeout(ctx, b.config.RequestTimeout)
 	defer cancel()
@@ -343,10 +342,10 @@ func (b *Backend) awaitBegin(ctx context.Context, shard int, consumer string) er
 	}
 }
 
-// beginPoll is the first pause between two looks at a consumer that has yet to begin.
+// beginPoll is the initial interval for polling a consumer that has not started yet.
 const beginPoll = 5 * time.Millisecond
 
-// createConsumer makes a consumer that starts behind the log's last record.
+// createConsumer creates a consumer that starts after the log's last record.
 func (b *Backend) createConsumer(ctx context.Context, e entry, group string) error {
 	c := jetstream.ConsumerConfig{
 		Durable:       consumer(e.Incarnation, group),
@@ -356,7 +355,7 @@ func (b *Backend) createConsumer(ctx context.Context, e entry, group string) err
 		AckPolicy:     jetstream.AckExplicitPolicy,
 		AckWait:       b.config.AckWait,
 		MaxDeliver:    -1,
-		MaxAckPending: -1, // members ask for no more than they may hold
+		MaxAckPending: -1, // unlimited, because each member enforces its own window
 	}
 	if b.config.trims() {
 		// With DeliverNew, a leader that lacks the consumer's state would start at the end of its own copy.
@@ -369,7 +368,7 @@ func (b *Backend) createConsumer(ctx context.Context, e entry, group string) err
 	err := b.shards[e.shard].createConsumer(ctx, c)
 	if errors.Is(err, jetstream.ErrConsumerExists) || hasCode(err, codeConsumerExists) ||
 		hasCode(err, codeConsumerNameExists) {
-		return nil // it exists with other settings; only its position matters
+		return nil // the consumer exists with other settings, but only its position matters
 	}
 	return err
 }
@@ -426,12 +425,11 @@ func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, erro
 		return backend.Lag{}, fmt.Errorf("lag of group %s of log %q: %w", group, log, err)
 	}
 	lag := backend.Lag{Records: int64(i.NumPending) + int64(i.NumAckPending)}
-	// All up to the floor are acked, and the first record of this log above
-	// it is not.
+	// The oldest unacked record is the log's first record above the ack floor.
 	floor := ackFloor(i)
 	if lag.Records == 0 {
-		// The server counts a record for its groups a moment after it has confirmed it. A caller that
-		// removes drained logs must not miss that record.
+		// The server updates a consumer's pending count shortly after it confirms a publish. Look for such an uncounted record,
+		// or the caller might delete the log as drained.
 		lag.Records, floor = 1, max(floor, i.Delivered.Stream)
 	}
 	oldest, err := b.nextRecord(ctx, &e, floor+1)
@@ -439,20 +437,20 @@ func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, erro
 		return lag, fmt.Errorf("see the oldest record: %w", err)
 	}
 	if oldest == nil {
-		return backend.Lag{}, nil // it was acked meanwhile
+		return backend.Lag{}, nil // no unacked record is left
 	}
 	lag.Oldest = oldest.Stored
 	return lag, nil
 }
 
-// lacksPending reports whether a consumer counts no pending records although its ack floor says that there are some. A new leader
-// answers so until it has read its state. A log would then seem drained, and an ordered one would deliver past those records.
+// lacksPending reports whether a consumer claims to have no unacked records although its ack floor shows that it has some. A new
+// leader answers this way until it has loaded its state. Trusting the answer would make a log seem drained, or break its order.
 func lacksPending(i *jetstream.ConsumerInfo) bool {
 	return i.NumAckPending == 0 && i.AckFloor.Consumer < i.Delivered.Consumer
 }
 
-// consumerInfo returns the state of a group's consumer. ErrNotFound: the consumer is gone for good.
-// A missing stream is a different error, as the stream may come back with its groups.
+// consumerInfo returns the state of a group's consumer, or ErrNotFound if the consumer is permanently gone. A lost stream returns
+// a different error, because the stream may be restored with its consumers.
 func (b *Backend) consumerInfo(ctx context.Context, shard int, name string) (*jetstream.ConsumerInfo, error) {
 	look := func(ctx context.Context) (jetstream.Consumer, error) {
 		for began := time.Now(); ; {
@@ -460,7 +458,7 @@ func (b *Backend) consumerInfo(ctx context.Context, shard int, name string) (*je
 			if err != nil || b.config.Replicas == 1 {
 				return c, err
 			}
-			// A node that starts answers before it has the consumer's state, with zeros and without a cluster.
+			// A starting node that has not loaded the consumer's state answers with zeros and no cluster info. Retry in that case.
 			if i := c.CachedInfo(); i.Cluster != nil && (!lacksPending(i) || time.Since(began) > b.config.RequestTimeout/askTries/2) {
 				return c, nil
 			}
@@ -476,7 +474,7 @@ func (b *Backend) consumerInfo(ctx context.Context, shard int, name string) (*je
 		switch {
 		case err == nil && stream == nil:
 			return nil, backend.ErrNotFound
-		case err == nil: // it was being made
+		case err == nil: // the stream has just been created
 			c, err = ask(ctx, b.catalog.requests, b.config.RequestTimeout, look)
 		}
 	}

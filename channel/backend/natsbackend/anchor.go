@@ -8,15 +8,13 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// The server keeps a stream in files of some MiB. When the last record in the file that it writes
-// to is acked, it begins another file and deletes the old one: 0.2 ms of system calls, which a
-// stream whose records are settled as fast as they come pays for every one of them. So a stream in
-// use holds an anchor: a message that stays for a while, and that nobody fetches. A new anchor
-// every second, and every anchorBytes, keeps pace with the file.
+// The server stores a stream in files of a few MiB. When the last record in the current file is acked, the server deletes the
+// file and starts a new one, which takes 0.2 ms. A stream whose records are acked immediately would pay that for every record. To
+// keep the file from emptying, we publish anchors: short-lived messages that no one fetches. An active stream gets a new anchor
+// every second and every anchorBytes, so that the current file contains one.
 //
-// An anchor also follows every change to a stream, within a second: no stream may end with a record
-// for long. A server may delete the last message of a stream whose files it tidies up, though
-// nobody has acked it (see lastmessage.go).
+// An anchor is also published within a second of any change to a stream, so that a record is never the last message for long.
+// When the server compacts its files, it may delete a stream's last message even if it is unacked (see lastmessage.go).
 const (
 	anchorConsumer = "anchor"
 	anchorInterval = time.Second
@@ -25,7 +23,7 @@ const (
 	ttlHeader      = "Nats-TTL"
 )
 
-// use is called before each publish to the shard, with the record's size.
+// use counts the bytes of a record about to be published, and requests an anchor when one is due.
 func (s *shard) use(size int) {
 	n := s.used.Add(int64(size))
 	if n > int64(size) && n < anchorBytes {
@@ -33,19 +31,18 @@ func (s *shard) use(size int) {
 	}
 	select {
 	case s.b.unanchored <- s:
-	default: // the next publish or tick sees to it
+	default: // the queue is full; the next publish or tick triggers the anchor
 	}
 }
 
-// touch is called after each publish, ack and deletion. It writes only if that changes something,
-// as many goroutines call it often.
+// touch flags the shard as needing an anchor after a publish, ack or deletion. It loads the flag first to avoid write contention.
 func (s *shard) touch() {
 	if !s.touched.Load() {
 		s.touched.Store(true)
 	}
 }
 
-// anchor keeps anchors in the streams that we publish to.
+// anchor publishes anchor messages to the streams that this process uses, until the Backend is closed.
 func (b *Backend) anchor() {
 	t := time.NewTicker(anchorInterval)
 	defer t.Stop()
@@ -54,7 +51,7 @@ func (b *Backend) anchor() {
 		case s := <-b.unanchored:
 			if s.used.Load() >= anchorBytes || time.Since(s.anchored) > anchorInterval {
 				s.used.Store(0)
-				s.anchor() // records in flight may land after the anchor; touch covers that
+				s.anchor() // if records in flight land after this anchor, touch triggers another
 			}
 		case <-t.C:
 			for i := range b.shards {
@@ -71,15 +68,15 @@ func (b *Backend) anchor() {
 
 // anchor publishes an anchor. If that fails, the next activity or reconnect publishes another.
 func (s *shard) anchor() {
-	if !s.b.catalog.forgets.Load() {
-		return // it would stay for ever
+	if !s.b.catalog.supportsTTL.Load() {
+		return // without TTL support the anchor would never expire
 	}
 	subject := s.b.names.anchorSubject(s.number)
-	// With limits retention the anchor needs no consumer, and that consumer tells of an older process: see olderprocesses.go.
+	// With limits retention the anchor needs no consumer. Creating one would make us look like an older release (olderprocesses.go).
 	if life := s.b.catalog.life.Load(); s.anchorable.Load() != life && !s.b.config.trims() {
-		// Before the request: the notice of a deletion, which clears it, may come before the answer.
+		// Set this before the request, because a deletion advisory that clears it may arrive before the response.
 		s.anchorable.Store(life)
-		// The stream drops messages that no consumer wants.
+		// The anchor needs a consumer, because interest retention drops messages that match none.
 		ctx, cancel := context.WithTimeout(s.b.ctx, s.b.config.RequestTimeout)
 		defer cancel()
 		err := s.createConsumer(ctx, jetstream.ConsumerConfig{

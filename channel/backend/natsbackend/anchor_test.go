@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// anchors are the messages on a shard's anchor subject.
+// anchors returns the number of messages on a shard's anchor subject.
 func anchors(t testing.TB, b *Backend, shard int) (uint64, error) {
 	s, err := b.js.Stream(ctxOf(t), b.names.shardStream(shard))
 	if err != nil {
@@ -41,7 +41,7 @@ func TestAStreamThatIsNotPublishedToHasNoAnchor(t *testing.T) {
 	const used, idle = 3, 4
 	log := makeLogInShard(t, b, used)
 	makeLogInShard(t, b, idle)
-	for range 2 { // a second one comes with the next tick, which looks at all
+	for range 2 { // the second anchor comes from the periodic tick, which visits all shards
 		publish(t, b, log, "")
 		was, err := anchors(t, b, used)
 		if err != nil {

@@ -16,11 +16,11 @@ import (
 	"time"
 )
 
-// authority makes certificates.
+// authority is a certificate authority for tests.
 type authority struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
-	file string // with its own
+	file string // path of the CA's own certificate
 }
 
 func newAuthority(t *testing.T) *authority {
@@ -41,7 +41,7 @@ func (a *authority) pool() *x509.CertPool {
 	return p
 }
 
-// server is a certificate for a server on the loopback interface.
+// server issues a certificate for a server on the loopback interface.
 func (a *authority) server(t *testing.T, hosts ...string) tls.Certificate {
 	t.Helper()
 	c := &x509.Certificate{
@@ -56,7 +56,7 @@ func (a *authority) server(t *testing.T, hosts ...string) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-// client is a certificate for a client, and its key, in files.
+// client issues a client certificate, and returns the paths of the certificate and key files.
 func (a *authority) client(t *testing.T) (certFile, keyFile string) {
 	t.Helper()
 	key, der := newCertificate(t, &x509.Certificate{
@@ -71,7 +71,7 @@ func (a *authority) client(t *testing.T) (certFile, keyFile string) {
 	return file(t, inPEM("CERTIFICATE", der)), file(t, inPEM("EC PRIVATE KEY", private))
 }
 
-// newCertificate makes a key and its certificate; by nil: signed by itself.
+// newCertificate creates a key and its certificate. If by is nil, the certificate is self-signed.
 func newCertificate(t *testing.T, c, parent *x509.Certificate, by *ecdsa.PrivateKey) (*ecdsa.PrivateKey, []byte) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -97,7 +97,7 @@ func inPEM(kind string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
-// file is one that holds the text.
+// file writes text to a temporary file and returns its path.
 func file(t *testing.T, text string) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "file")
@@ -105,7 +105,7 @@ func file(t *testing.T, text string) string {
 	return name
 }
 
-// write replaces a file as the kubelet and careful people do: at once.
+// write replaces a file atomically, as the kubelet does.
 func write(t *testing.T, name, text string) {
 	t.Helper()
 	next := name + ".next"

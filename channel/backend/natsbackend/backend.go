@@ -15,11 +15,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Backend is one connection to JetStream. Connect makes it.
+// Backend is one connection to JetStream. Create it with Connect.
 type Backend struct {
 	config    Config
 	names     names
-	next      string // where records are asked for, with a trailing dot
+	next      string // subject prefix for pull requests, with a trailing dot
 	nc        *nats.Conn
 	js        jetstream.JetStream
 	catalog   *catalog
@@ -27,62 +27,59 @@ type Backend struct {
 	quota     quota
 	publisher *publisher
 	shards    [shardCount]shard
-	entries   callCounter   // logs that are being written to the catalog
-	gather    time.Duration // gatherLimit
+	entries   callCounter   // counts the logs being added to the catalog
+	gather    time.Duration // how long subject changes wait to be batched; see gatherLimit
 	changes   semaphore     // limits concurrent changes to streams' subjects
 	deleting  semaphore     // limits concurrent batches of deletions
 	late      *lateLogs     // nil unless Config.LateGroups
 	acks      *ackFiles     // nil unless Config.Server
-	maxBytes  int64         // of each stream that holds records; 0: no bound
+	maxBytes  int64         // size limit of each shard's stream; 0 means unlimited
 	limits    backend.Limits
-	holder    []byte // names this connection in leases
+	holder    []byte // identifies this connection as a lease holder
 
 	// deliveries receives the messages for all members; one goroutine distributes them.
 	deliveries chan *nats.Msg
-	// large limits the records that are fetched although they exceed a
-	// member's buffer.
+	// large is a semaphore that limits concurrent fetches of records too large for a member's buffer.
 	large chan struct{}
-	// unanchored are shards that are used again.
+	// unanchored queues the shards that may need a new anchor message.
 	unanchored chan *shard
 
-	ctx     context.Context // ends with the Backend
+	ctx     context.Context // canceled when the Backend is closed
 	stop    context.CancelCauseFunc
 	running sync.WaitGroup
 
 	spreads   spreads
 	giving    giving
 	consumers knownConsumers
-	notedAt   uint64 // the revision of the note of the number of streams: see watchLosses
+	notedAt   uint64 // catalog revision of the stored stream count; watchLosses uses it to detect a purge
 
 	mu      sync.RWMutex
 	members map[*nats.Subscription]*member
 	closed  bool
 
-	storeFull  atomic.Bool // see watchStoreDisk
-	mayNotList atomic.Bool // the user has no permission for listConnections
+	storeFull  atomic.Bool // whether the store's disk is full; set by watchStoreDisk
+	mayNotList atomic.Bool // set if the NATS user is not permitted to list connections
 }
 
 var _ backend.SideKeeper = (*Backend)(nil)
 
 const (
-	// deliveryQueue is the most messages that have arrived and are not yet handed on, a matter of
-	// microseconds. The client library drops further messages, which come back after AckWait.
+	// deliveryQueue is the capacity of the deliveries channel, where messages normally wait for microseconds. If it is full, the
+	// client library drops messages, and the broker redelivers them after AckWait.
 	deliveryQueue = 64 << 10
-	// largeAtOnce bounds the memory for records beyond a member's buffer.
+	// largeAtOnce is how many oversized records may be fetched at a time, which bounds their memory use.
 	largeAtOnce = 8
-	// A broken connection is tried again after reconnectFirst, and then with
-	// a doubled pause.
+	// The reconnect delay starts at reconnectFirst and doubles up to reconnectMax.
 	reconnectFirst = 20 * time.Millisecond
 	reconnectMax   = 500 * time.Millisecond
-	// renewPause is between attempts to see the catalog on a new connection.
+	// renewPause is the delay between attempts to check the catalog after a reconnect.
 	renewPause = time.Second
-	// pingInterval finds a connection that is cut without a word.
+	// pingInterval is how often the server is pinged to detect a silently dropped connection.
 	pingInterval = 10 * time.Second
 )
 
-// Connect opens a Backend; Close frees it. ctx bounds the call. A broker that
-// cannot be reached is ErrUnavailable. From then on a connection that breaks is
-// made again for ever.
+// Connect opens a Backend, which the caller must Close. ctx applies only to this call. Connect returns ErrUnavailable if the
+// broker is unreachable. Once connected, the Backend reconnects indefinitely.
 func Connect(ctx context.Context, c Config) (*Backend, error) {
 	b, err := newBackend(ctx, c)
 	if err != nil {
@@ -91,7 +88,7 @@ func Connect(ctx context.Context, c Config) (*Backend, error) {
 	b.running.Go(b.hand)
 	b.running.Go(b.tick)
 	b.running.Go(b.anchor)
-	b.running.Go(b.look)
+	b.running.Go(b.checkServer)
 	b.running.Go(b.watchQuotas)
 	b.running.Go(b.watchLosses)
 	if c.trims() {
@@ -133,7 +130,7 @@ func newBackend(ctx context.Context, c Config) (*Backend, error) {
 	for i := range b.shards {
 		b.shards[i].b, b.shards[i].number = b, i
 	}
-	// A connection that is being made ends with ctx.
+	// Abort the connection attempt if ctx is canceled.
 	waiting := context.AfterFunc(ctx, func() { b.stop(context.Cause(ctx)) })
 	err := b.open(ctx)
 	if err == nil && !waiting() {
@@ -150,7 +147,7 @@ func newBackend(ctx context.Context, c Config) (*Backend, error) {
 	return b, nil
 }
 
-// open connects, once or until it succeeds.
+// open connects to the server. With Config.Persist it retries until it succeeds or ctx is done.
 func (b *Backend) open(ctx context.Context) error {
 	for attempts := 0; ; attempts++ {
 		err := b.connect(ctx)
@@ -158,7 +155,7 @@ func (b *Backend) open(ctx context.Context) error {
 			return nil
 		}
 		if b.nc != nil {
-			// A forbidden request gets no answer either, but waiting would not help.
+			// A request without permission times out just like one during an election, but waiting would not help.
 			if denied := b.nc.LastError(); errors.Is(err, ErrNoLeader) && errors.Is(denied, nats.ErrPermissionViolation) {
 				err = fmt.Errorf("%w: grant the subjects of docs/permissions.md: %w", denied, backend.ErrUnavailable)
 			}
@@ -199,7 +196,7 @@ func (b *Backend) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b.publisher = newPublisher(b.nc, b.config.RequestTimeout, b.takes)
+	b.publisher = newPublisher(b.nc, b.config.RequestTimeout, b.checkAccepts)
 	answers, err := b.nc.Subscribe(b.publisher.inbox+"*", b.publisher.confirm)
 	if err == nil {
 		err = answers.SetPendingLimits(-1, -1)
@@ -225,7 +222,7 @@ func (b *Backend) connect(ctx context.Context) error {
 	if err == nil && b.config.trims() {
 		err = b.ensureOlderNote(ctx)
 	}
-	// Only now: a connection that is given up before has nothing to lose.
+	// Install the handlers last, because a connection that fails during setup has no state to recover.
 	b.nc.SetDisconnectErrHandler(func(_ *nats.Conn, err error) { b.disconnected(err) })
 	b.nc.SetReconnectHandler(func(*nats.Conn) { b.reconnected() })
 	return err
@@ -260,7 +257,7 @@ func (b *Backend) options(d *dialer) ([]nats.Option, error) {
 	if err != nil {
 		return nil, err
 	}
-	if b.config.secure() && b.config.Plain == nil { // else the dialer sees to it
+	if b.config.secure() && b.config.Plain == nil { // if plain text is allowed as a fallback, the dialer decides about TLS
 		if _, err := b.config.tls(); err != nil {
 			return nil, err
 		}
@@ -281,8 +278,7 @@ func (b *Backend) options(d *dialer) ([]nats.Option, error) {
 		nats.Name(b.config.connectionName()),
 		nats.MaxReconnects(-1),
 		nats.CustomReconnectDelay(pause),
-		// A server that refuses us today may know us tomorrow: secrets are
-		// replaced on one side first.
+		// Keep reconnecting after an authentication error, because client and server rotate a secret at different times.
 		nats.IgnoreAuthErrorAbort(),
 		// While the connection is down a publish fails at once: the caller decides whether to retry.
 		nats.ReconnectBufSize(-1),
@@ -323,12 +319,12 @@ func (b *Backend) disconnected(err error) {
 func (b *Backend) reconnected() {
 	b.publisher.connected()
 	b.config.Logger.Info("JetStream connection is back", "server", b.nc.ConnectedServerName())
-	// Confirmations of messages sent just before may have been lost after disconnected was called.
+	// Reset the members again, because requests sent just after disconnected ran may have been lost too.
 	b.eachMember((*member).reconnected)
 	b.side.doubt.Store(true)
 	b.quota.again.Store(true)
 	b.spawn(func() {
-		// It may be another server, and an anchor may have been lost.
+		// Recheck the catalog and the anchors: this may be a different server, and an anchor may have been lost.
 		for attempts := 0; ; attempts++ {
 			err := b.catalog.renew(b.ctx)
 			if err == nil {
@@ -341,19 +337,19 @@ func (b *Backend) reconnected() {
 				return
 			}
 		}
-		b.look()
+		b.checkServer()
 	})
 }
 
-// look is called for each new connection, as it may lead to another server.
-func (b *Backend) look() {
-	if !b.catalog.forgets.Load() && b.ctx.Err() == nil {
-		b.config.Logger.Warn("the NATS server is older than 2.11, or one of its cluster is", "error", errForgetsNothing)
+// checkServer warns about an old server and anchors the streams. It runs after every connect, as the server may have changed.
+func (b *Backend) checkServer() {
+	if !b.catalog.supportsTTL.Load() && b.ctx.Err() == nil {
+		b.config.Logger.Warn("the NATS server is older than 2.11, or one of its cluster is", "error", errNoTTL)
 	}
 	b.secureLastMessages()
 }
 
-// spawn runs f in a goroutine that Close waits for; false: it is closed.
+// spawn runs f in a goroutine that Close waits for. It returns false without running f if the Backend is closed.
 func (b *Backend) spawn(f func()) bool {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -399,7 +395,7 @@ func (b *Backend) flush(ctx context.Context) error {
 	return nil
 }
 
-// hand gives each message to the member that it is for.
+// hand routes each incoming message to the member that requested it.
 func (b *Backend) hand() {
 	for {
 		select {
@@ -410,7 +406,7 @@ func (b *Backend) hand() {
 			if to != nil {
 				to.arrive(m)
 			} else if m.Reply != "" {
-				_ = b.nc.Publish(m.Reply, nak) // its member is closed
+				_ = b.nc.Publish(m.Reply, nak) // the member has closed
 			}
 		case <-b.ctx.Done():
 			b.returnAll()
@@ -419,7 +415,7 @@ func (b *Backend) hand() {
 	}
 }
 
-// returnAll gives back the records that arrived and were not handed to a member.
+// returnAll nacks the records that are still queued in b.deliveries.
 func (b *Backend) returnAll() {
 	for {
 		select {

@@ -10,16 +10,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/percent"
 )
 
-// A record travels as the CloudEvents NATS protocol binding says, in binary
-// mode: the headers of the message are the record's, its payload the data. To
-// these come
+// A record is encoded in the binary mode of the CloudEvents NATS protocol binding: its headers become message headers, and its
+// data becomes the payload. Two headers may be added:
 //
 //	Nats-Msg-Id    for deduplication, if the record has a Dedup
 //	sidestep-key   the key, percent-encoded, unless ce-partitionkey says it
 //
-// The header block is encoded and read here rather than by the client library,
-// which keeps headers in a map: that loses their order and costs an allocation
-// for each of them on every delivery. See wire for how it gets past the library.
+// This file encodes and decodes the header block itself. The client library keeps headers in a map, which loses their order and
+// costs an allocation per header on every delivery. See wire for how the block bypasses the library.
 const (
 	headerLine   = "NATS/1.0\r\n"
 	newline      = "\r\n"
@@ -29,17 +27,16 @@ const (
 	keyAttribute = "ce-partitionkey"
 )
 
-// wireOverhead is the most bytes that a message needs beyond Record.Size: the header line, the
-// message id, the key's header; packed, the lengths beyond the 4 bytes that Size allows for each
-// entry (only entries above 16 KiB need more).
+// wireOverhead is the maximum number of bytes by which a message exceeds Record.Size. It covers the version line, the message ID
+// and the key header. In a packed record it covers the length prefixes of headers above 16 KiB, which need more than the 4 bytes
+// that Size counts.
 const wireOverhead = 4096
 
-// maxHeaders bounds the headers of a record in the binding, in bytes. JetStream
-// takes 64 KiB, the message id included.
+// maxHeaders is the maximum size in bytes of record headers sent as NATS headers. JetStream allows 64 KiB, including the message ID.
 const maxHeaders = 48 << 10
 
-// appendMessage appends r as a message of the log i: a block of headers, of the
-// length that is returned, and the payload.
+// appendMessage appends r to dst as a message for log incarnation i: a header block followed by the payload. It also returns the
+// length of the header block.
 func appendMessage(dst []byte, i backend.Incarnation, r *backend.Record) (message []byte, headers int) {
 	bound := expressible(r)
 	if !bound && r.Dedup == "" {
@@ -48,7 +45,7 @@ func appendMessage(dst []byte, i backend.Incarnation, r *backend.Record) (messag
 	start := len(dst)
 	dst = append(dst, headerLine...)
 	if r.Dedup != "" {
-		// Logs that share a stream share its memory of ids.
+		// Deduplication is per stream and logs share streams, so prefix the ID with the log's incarnation.
 		dst = append(append(dst, idHeader...), separator...)
 		dst = append(append(dst, i...), '.')
 		dst = append(appendEscaped(dst, r.Dedup), newline...)
@@ -81,10 +78,9 @@ func appendHeaders(dst []byte, r *backend.Record) []byte {
 	return dst
 }
 
-// expressible reports whether the binding gives back r as it is. If not, r goes
-// packed: when its headers are too large or not such as the contract wants, when
-// the broker or a client library would take one of them for its own, and when
-// there are none, since that is how a packed record is told.
+// expressible reports whether r survives a round trip through NATS headers. If not, r must be packed. That is the case if its
+// headers are too large, invalid, or reserved by the broker or a client library. A record with neither headers nor key is packed
+// too, because the absence of headers is what identifies a packed record.
 func expressible(r *backend.Record) bool {
 	if len(r.Header) == 0 && r.Key == "" {
 		return false
@@ -102,7 +98,7 @@ func expressible(r *backend.Record) bool {
 	return size <= maxHeaders
 }
 
-// plainName reports whether s is a token (RFC 9110) that means nothing to NATS, nor to decodeMessage.
+// plainName reports whether s is a valid header name (an RFC 9110 token) that neither NATS nor decodeMessage reserves.
 func plainName(s string) bool {
 	if s == "" {
 		return false
@@ -114,7 +110,7 @@ func plainName(s string) bool {
 	}
 	switch s[0] | 0x20 {
 	case 'n':
-		return !brokers(s)
+		return !isBrokerHeader(s)
 	case 's':
 		return !strings.EqualFold(s, keyHeader) && !strings.EqualFold(s, "status")
 	case 'd':
@@ -123,8 +119,8 @@ func plainName(s string) bool {
 	return true
 }
 
-// brokers reports whether a header is between the broker and its clients.
-func brokers(name string) bool {
+// isBrokerHeader reports whether a header name is reserved for NATS.
+func isBrokerHeader(name string) bool {
 	const prefix = "nats-"
 	return len(name) >= len(prefix) && strings.EqualFold(name[:len(prefix)], prefix)
 }
@@ -148,8 +144,7 @@ var tokens = func() (t [256]bool) {
 	return t
 }()
 
-// appendEscaped appends s percent-encoded where it is not visible ASCII, for
-// percent.Decode.
+// appendEscaped appends s to dst, percent-encoding '%' and all bytes that are not visible ASCII. percent.Decode reverses it.
 func appendEscaped(dst []byte, s string) []byte {
 	const hex = "0123456789ABCDEF"
 	for i := range len(s) {
@@ -162,9 +157,8 @@ func appendEscaped(dst []byte, s string) []byte {
 	return dst
 }
 
-// decodeMessage reads a message into r; headed: p begins with a header block.
-// r.Data shares p's memory; the key and the headers are parts of one copy. A
-// message that others wrote may be anything: it is read as it is.
+// decodeMessage decodes the message p into r. If headed is true, p begins with a header block. r.Data aliases p, while the key
+// and headers share one copied string. Messages from other programs are decoded as they are, without validation.
 func decodeMessage(p []byte, headed bool, r *backend.Record) error {
 	if !headed {
 		return decodePayload(p, r)
@@ -186,7 +180,7 @@ func decodeMessage(p []byte, headed bool, r *backend.Record) error {
 	return nil
 }
 
-// decodeHeaders reads lines; false: none is a record's.
+// decodeHeaders parses header lines into r. It reports whether any of them belongs to the record and not to NATS.
 func decodeHeaders(lines string, r *backend.Record) bool {
 	r.Header = make([]backend.Header, 0, strings.Count(lines, "\n"))
 	var key, attribute string
@@ -200,8 +194,8 @@ func decodeHeaders(lines string, r *backend.Record) bool {
 			value = value[1:]
 		}
 		switch {
-		// The library of another client would have refused a value like that.
-		case !ok, name == "", strings.IndexByte(line, '\r') >= 0, strings.IndexByte(line, 0) >= 0, brokers(name):
+		// Skip NATS's own headers, and malformed lines that a client library would have rejected.
+		case !ok, name == "", strings.IndexByte(line, '\r') >= 0, strings.IndexByte(line, 0) >= 0, isBrokerHeader(name):
 			continue
 		case name == keyHeader:
 			key, keyed = percent.Decode(value), true

@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// head is a header of names and values.
+// head builds record headers from alternating names and values.
 func head(pairs ...string) []backend.Header {
 	var h []backend.Header
 	for i := 0; i < len(pairs); i += 2 {
@@ -25,7 +25,7 @@ func head(pairs ...string) []backend.Header {
 	return h
 }
 
-// roundTrip is what a reader gets of r.
+// roundTrip encodes r as a message and decodes it again.
 func roundTrip(t *testing.T, r *backend.Record) (backend.Record, bool) {
 	t.Helper()
 	p, n := appendMessage(nil, "INC", r)
@@ -109,8 +109,7 @@ func TestEscapedIdsAreDistinct(t *testing.T) {
 	}
 }
 
-// What others write may be anything; it must be read, and may not reach further
-// than a record's contract allows.
+// Other programs may publish arbitrary messages. Each must decode into a record that satisfies the backend.Record contract.
 func TestMessagesOfOthersAreRead(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
@@ -168,8 +167,7 @@ func FuzzDecodeMessage(f *testing.F) {
 		var r backend.Record
 		err := decodeMessage(p, headed, &r)
 		runtime.ReadMemStats(&after)
-		// A line of one byte becomes an entry of 32. The rest is for other
-		// goroutines of the fuzzing process.
+		// A one-byte line can allocate a 32-byte header. The remaining allowance is for the fuzzer's other goroutines.
 		if got, most := after.TotalAlloc-before.TotalAlloc, uint64(64*len(p)+1<<20); got > most {
 			t.Fatalf("%d bytes had %d allocated", len(p), got)
 		}
@@ -185,7 +183,7 @@ func FuzzDecodeMessage(f *testing.F) {
 	})
 }
 
-// client is another program on the broker, with nothing of ours.
+// client returns a plain JetStream client, which stands in for another program.
 func client(t *testing.T, s *Server) jetstream.JetStream {
 	t.Helper()
 	nc, err := nats.Connect("", nats.InProcessServer(s))
@@ -237,7 +235,7 @@ func TestOthersReadRecordsAsHeadersAndData(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, place := range []string{jetstream.StreamHeader, jetstream.SubjectHeader, jetstream.SequenceHeader, jetstream.TimeStampHeaer} {
-		delete(m.Header, place) // which the server adds to what it is asked for
+		delete(m.Header, place) // the server adds these headers to a fetched message
 	}
 	want := nats.Header{
 		"ce-id": {"1"}, "ce-subject": {""}, "content-type": {"a/b"},
@@ -264,7 +262,7 @@ func TestWhatOthersPublishIsDelivered(t *testing.T) {
 			{Data: []byte(`{"partitionkey":"k"}`)},
 			{},
 			{Data: []byte("NATS/1.0\r\na: b\r\n\r\n")},
-			{Header: nats.Header{"Nats-Msg-Id": {log}, "a": {"b"}}}, // both logs may be in one stream
+			{Header: nats.Header{"Nats-Msg-Id": {log}, "a": {"b"}}}, // the ID must be unique, as both logs may share a stream
 		} {
 			m.Subject = subject
 			if _, err := js.PublishMsg(ctxOf(t), m); err != nil {
@@ -293,8 +291,7 @@ func TestWhatOthersPublishIsDelivered(t *testing.T) {
 	}
 }
 
-// An upgrade finds what the version before it stored: packed, with the id as the
-// only header.
+// Records stored by an earlier release must stay readable. They are packed, with the message ID as their only header.
 func TestRecordsFromBeforeTheBindingAreRead(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

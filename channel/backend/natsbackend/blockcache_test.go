@@ -9,12 +9,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// The leader of a join reads each part back that it has appended. The test is not parallel: it measures the heap.
+// The test reads each record right after appending it, as the leader of a join does. It measures the heap, so it is not parallel.
 func TestRecordsThatAreReadAsTheyComeDoNotStayInMemory(t *testing.T) {
 	const size, records, most = 1 << 20, 96, 64 << 20
 	inUse := func() int {
 		var m runtime.MemStats
-		for range 4 { // a block goes to a cleanup, and from there through a sync.Pool
+		for range 4 { // freeing a block takes several GC cycles: a cleanup, then a sync.Pool
 			runtime.GC()
 		}
 		runtime.ReadMemStats(&m)
@@ -42,8 +42,8 @@ func TestRecordsThatAreReadAsTheyComeDoNotStayInMemory(t *testing.T) {
 		publish(t, b, side, data)
 		read, _ = readAfter(read)
 	}
-	// The server drops a block by itself when nobody has read it for ten seconds, so all are read again and again.
-	for end := time.Now().Add(patience); ; {
+	// Keep rereading all records, because the server would evict a block by itself after ten idle seconds.
+	for end := time.Now().Add(testTimeout); ; {
 		if _, n := readAfter(backend.Position{}); n != records {
 			t.Fatalf("%d of %d records are read", n, records)
 		}

@@ -15,30 +15,29 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/natsserver"
 )
 
-// A side log has one group, and a record is removed when the group settles it. So all records
-// that are left on the log's subject are unsettled. The server returns one record a request, the first of a
-// subject from a sequence on:
+// A side log has one group, and a record is removed when that group acks it, so every record left on the log's subject is
+// unacked. Each request returns one record: the subject's first at or after a given sequence. Browse sends several in parallel:
 //
 //	sequences  41 42 43 44 45 46 47 48      requested from 41, 42, 43 and 44 at once
 //	records    a     b        c     d       answers: a, b, b and c; the next request is from 47 on
 //
-// The store of an embedded server is read without requests.
+// An embedded server's store is read directly, without requests.
 const (
-	// browseMost limits how many records are requested at once, browseBatch how many from an embedded server.
-	// The number grows only while the records of a round have less than browseBytes together.
-	browseMost  = 32
-	browseBatch = 512
-	browseBytes = 256 << 10
+	// maxBrowseRequests limits the records requested in parallel, and browseBatch those read at once from an embedded server. The
+	// batch size grows only while a batch totals less than browseBytes.
+	maxBrowseRequests = 32
+	browseBatch       = 512
+	browseBytes       = 256 << 10
 )
 
-// errNoStream: the server does not have the stream of a log.
+// errNoStream means that the log's stream does not exist on the server.
 var errNoStream = fmt.Errorf("read a record: stream not found: %w", backend.ErrUnavailable)
 
 var _ backend.GroupBrowser = (*Backend)(nil)
 
 // Browse implements backend.Browser.
 func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
-	// A call log is read after each write. New records show that it is still there, which saves a request to the catalog.
+	// A call log is read after every write, so try the cached entry first. Finding new records proves that the log still exists.
 	if e, known := b.catalog.lastSeen(log); known && e.Incarnation == after.Incarnation && strings.HasSuffix(log, backend.CallLog) {
 		shown := false
 		err := b.browse(ctx, &e, 1, after, func(d *backend.Delivery) bool {
@@ -50,7 +49,7 @@ func (b *Backend) Browse(ctx context.Context, log string, after backend.Position
 		}
 	}
 	e, err := b.entryOf(ctx, log)
-	if errors.Is(err, backend.ErrLost) { // another process may have made it anew, and a reader needs no groups
+	if errors.Is(err, backend.ErrLost) { // another process may have recreated the log, and browsing needs no groups
 		if now, failed := b.catalog.read(ctx, log); failed != nil || now.State == live {
 			e, err = now, failed
 		}
@@ -61,8 +60,8 @@ func (b *Backend) Browse(ctx context.Context, log string, after backend.Position
 	return b.browse(ctx, &e, 1, after, show)
 }
 
-// BrowseGroup implements backend.GroupBrowser. The server keeps a record until all groups have settled it, and does not
-// tell which of the delivered records one group has settled.
+// BrowseGroup implements backend.GroupBrowser. It may include records that the group has acked: the server keeps a record until
+// all groups have acked it, and does not report a group's individual acks.
 func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after backend.Position, show func(*backend.Delivery) bool) error {
 	e, err := b.entryOf(ctx, log)
 	if err != nil {
@@ -85,14 +84,14 @@ func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after back
 	})
 }
 
-// browse shows the records of a log from a sequence on that are behind a position.
+// browse calls show for the log's records, starting at sequence from and skipping those up to the position after.
 func (b *Backend) browse(ctx context.Context, e *entry, from uint64, after backend.Position, show func(*backend.Delivery) bool) error {
 	if after.Incarnation == e.Incarnation {
 		from = max(from, after.Offset+1)
 	}
-	read, most := b.recordsFrom, browseMost
+	read, limit := b.recordsFrom, maxBrowseRequests
 	if b.config.Server != nil {
-		read, most = b.embeddedFrom, browseBatch
+		read, limit = b.embeddedFrom, browseBatch
 	}
 	for width := 1; ; {
 		found, err := read(ctx, e, from, width)
@@ -111,15 +110,14 @@ func (b *Backend) browse(ctx context.Context, e *entry, from uint64, after backe
 		}
 		from = found[len(found)-1].Offset + 1
 		if width = len(found); size < browseBytes {
-			width = min(2*width, most)
+			width = min(2*width, limit)
 		}
 	}
 }
 
-// recordsFrom returns the next records of a log from a sequence on, up to most of them. It returns none only
-// if none are left.
-func (b *Backend) recordsFrom(ctx context.Context, e *entry, from uint64, most int) ([]*backend.Delivery, error) {
-	found := make([]*backend.Delivery, most)
+// recordsFrom returns up to limit records of a log, starting at sequence from. An empty result means the end of the log.
+func (b *Backend) recordsFrom(ctx context.Context, e *entry, from uint64, limit int) ([]*backend.Delivery, error) {
+	found := make([]*backend.Delivery, limit)
 	g, ctx := errgroup.WithContext(ctx)
 	for i := range found {
 		g.Go(func() (err error) {
@@ -144,18 +142,18 @@ func (b *Backend) recordsFrom(ctx context.Context, e *entry, from uint64, most i
 	return records, nil
 }
 
-// embeddedFrom is recordsFrom for an embedded server. If its store cannot be read, the server is asked, and says why.
-func (b *Backend) embeddedFrom(ctx context.Context, e *entry, from uint64, most int) ([]*backend.Delivery, error) {
+// embeddedFrom is like recordsFrom, but reads the embedded server's store directly. On failure it falls back to recordsFrom.
+func (b *Backend) embeddedFrom(ctx context.Context, e *entry, from uint64, limit int) ([]*backend.Delivery, error) {
 	if ctx.Err() == nil && b.nc.IsConnected() {
-		if found, err := b.storedFrom(e, from, most); err == nil {
+		if found, err := b.storedFrom(e, from, limit); err == nil {
 			return found, nil
 		}
 	}
-	return b.recordsFrom(ctx, e, from, min(most, browseMost))
+	return b.recordsFrom(ctx, e, from, min(limit, maxBrowseRequests))
 }
 
 // storedFrom reads records from the store of the embedded server.
-func (b *Backend) storedFrom(e *entry, from uint64, most int) (found []*backend.Delivery, _ error) {
+func (b *Backend) storedFrom(e *entry, from uint64, limit int) (found []*backend.Delivery, _ error) {
 	s := b.config.Server
 	s.mu.Lock()
 	running := s.current
@@ -167,29 +165,29 @@ func (b *Backend) storedFrom(e *entry, from uint64, most int) (found []*backend.
 	err := natsserver.Read(running, b.names.shardStream(e.shard), e.subject, from, func(m natsserver.Message) bool {
 		d := &backend.Delivery{Incarnation: e.Incarnation, Offset: m.Sequence, Stored: m.Stored}
 		if decodeMessage(m.Bytes, m.Headed, &d.Record) != nil {
-			d.Record = backend.Record{Data: m.Bytes} // as Receive returns it
+			d.Record = backend.Record{Data: m.Bytes} // return an undecodable record raw, as Receive does
 		}
 		found, size = append(found, d), size+len(m.Bytes)
-		return len(found) < most && size < browseBytes
+		return len(found) < limit && size < browseBytes
 	})
 	return found, err
 }
 
-// nextRecord returns the first record of a log from a sequence on, or nil.
+// nextRecord returns the log's first record at or after sequence from, or nil if there is none.
 func (b *Backend) nextRecord(ctx context.Context, e *entry, from uint64) (*backend.Delivery, error) {
 	d, err := b.askForRecord(ctx, e, from)
 	if !errors.Is(err, errNoStream) {
 		return d, err
 	}
-	// A log is in the catalog before its stream is made. Its maker may be at it, or may have died.
+	// A log's catalog entry is written before its stream is created. The creating process may not have finished, or may have died.
 	if stream, err := b.shards[e.shard].stream(ctx); err != nil || stream == nil {
 		return nil, adminError("read a record", err)
 	}
 	return b.askForRecord(ctx, e, from)
 }
 
-// askForRecord is nextRecord in a stream that exists. It decodes the answer itself, as the client library would
-// decode the headers into a map.
+// askForRecord sends the request for nextRecord, and returns errNoStream if the stream is missing. It decodes the response
+// itself, because the client library would put the headers in a map and lose their order.
 func (b *Backend) askForRecord(ctx context.Context, e *entry, from uint64) (*backend.Delivery, error) {
 	question := []byte(`{"seq":` + strconv.FormatUint(from, 10) + `,"next_by_subj":"` + e.subject + `"}`)
 	answer, err := ask(ctx, b.catalog.requests, b.config.RequestTimeout, func(ctx context.Context) ([]byte, error) {
@@ -202,7 +200,7 @@ func (b *Backend) askForRecord(ctx context.Context, e *entry, from uint64) (*bac
 	if err != nil {
 		return nil, adminError("read a record", err)
 	}
-	var told struct {
+	var response struct {
 		Error *struct {
 			Code int    `json:"err_code"`
 			Text string `json:"description"`
@@ -214,21 +212,21 @@ func (b *Backend) askForRecord(ctx context.Context, e *entry, from uint64) (*bac
 			Time     time.Time `json:"time"`
 		} `json:"message"`
 	}
-	switch err := json.Unmarshal(answer, &told); {
+	switch err := json.Unmarshal(answer, &response); {
 	case err != nil:
 		return nil, fmt.Errorf("read a record: %w", errors.Join(err, backend.ErrUnavailable))
-	case told.Error != nil && told.Error.Code == codeNoMessage:
+	case response.Error != nil && response.Error.Code == codeNoMessage:
 		return nil, nil
-	case told.Error != nil && told.Error.Code == codeNoStream:
+	case response.Error != nil && response.Error.Code == codeNoStream:
 		return nil, errNoStream
-	case told.Error != nil:
-		return nil, fmt.Errorf("read a record: %w", apiError(told.Error.Code, told.Error.Text))
+	case response.Error != nil:
+		return nil, fmt.Errorf("read a record: %w", apiError(response.Error.Code, response.Error.Text))
 	}
-	m := &told.Message
+	m := &response.Message
 	d := &backend.Delivery{Incarnation: e.Incarnation, Offset: m.Sequence, Stored: m.Time}
 	message := append(m.Headers, m.Data...)
 	if decodeMessage(message, len(m.Headers) > 0, &d.Record) != nil {
-		d.Record = backend.Record{Data: message} // as Receive returns it
+		d.Record = backend.Record{Data: message} // return an undecodable record raw, as Receive does
 	}
 	return d, nil
 }

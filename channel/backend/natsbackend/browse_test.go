@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// To see a few records costs the server as much in a log of any length.
+// Browsing the first few records must take the same number of requests however long the log is.
 func TestTheFirstRecordsOfALongLogTakeAsFewRequests(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{URL: startListening(t, server.Options{})})
@@ -40,7 +40,7 @@ func TestTheFirstRecordsOfALongLogTakeAsFewRequests(t *testing.T) {
 	}
 }
 
-// Only a store in files can be read without requests.
+// Only file storage can be read directly, so an in-memory stream must fall back to requests.
 func TestAnEmbeddedStreamInMemoryCanBeBrowsed(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{}), Memory: true})

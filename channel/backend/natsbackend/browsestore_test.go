@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A new version of the server, or another field in it, would only make searches slow.
+// If a server upgrade broke direct reads, Browse would silently fall back to slow requests. This test catches that.
 func TestTheEmbeddedServersStoreShowsWhatItsProtocolDoes(t *testing.T) {
 	t.Parallel()
 	s, err := StartServer(ServerConfig{Dir: t.TempDir()})
@@ -37,7 +37,7 @@ func TestTheEmbeddedServersStoreShowsWhatItsProtocolDoes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, err := b.recordsFrom(t.Context(), &e, 1, browseMost)
+	want, err := b.recordsFrom(t.Context(), &e, 1, maxBrowseRequests)
 	if err != nil || len(want) != 9 {
 		t.Fatalf("the protocol shows %d records: %v", len(want), err)
 	}

@@ -15,32 +15,31 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// catalog is the authority on which logs there are. It is a stream with one
-// message per subject; a change names the revision that it is made from, so
-// that of two at the same time one fails. It also holds leases.
+// catalog is the source of truth for which logs exist, and also stores leases. It is a stream with one message per subject.
+// Writes are compare-and-swap on the subject's revision, so only one of two concurrent writes succeeds.
 type catalog struct {
 	names    names
 	js       jetstream.JetStream
 	stream   jetstream.Stream
 	ownStore bool
 	replicas int
-	maxBytes int64         // of the stream; 0: no bound
-	limit    time.Duration // of one exchange
+	maxBytes int64         // size limit of the stream; 0 means unlimited
+	limit    time.Duration // timeout of one request
 	requests semaphore     // limits concurrent administrative requests
-	// forgets: the server minds the TTL of messages, as far as we know (see versions.go).
-	forgets atomic.Bool
-	fresh   atomic.Bool // there were no logs when this process started, or when it made the catalog anew
-	watched watchedLeases
+	// supportsTTL is true if the server is believed to expire messages by their TTL (see versions.go).
+	supportsTTL atomic.Bool
+	fresh       atomic.Bool // no logs existed when this process started or recreated the catalog
+	watched     watchedLeases
 
 	renewing sync.Mutex   // guards created and missing
 	created  time.Time    // when the catalog's stream was created
-	missing  time.Time    // since when a cluster has had no catalog
+	missing  time.Time    // when the catalog was first found missing in a cluster
 	emptied  func(int)    // called with the number of logs that were lost with the stream
-	life     atomic.Int64 // counts the streams that this process has seen
+	life     atomic.Int64 // generation, incremented when the catalog is replaced or restored after a purge
 
 	mu    sync.RWMutex
 	known map[string]entry    // live and sealed logs, as last seen
-	lost  map[string]struct{} // logs to be made anew: see renew
+	lost  map[string]struct{} // logs that must be recreated; see renew
 }
 
 // entry is the catalog's record of a log.
@@ -49,18 +48,18 @@ type entry struct {
 	Incarnation backend.Incarnation `json:"incarnation"`
 	Ordered     bool                `json:"ordered,omitempty"`
 	State       state               `json:"state"`
-	// Unfenced is the state that a log has once its fence is lifted; "": it has none.
+	// Unfenced is the state to restore when the log's fence is lifted. It is empty if the log is not fenced.
 	Unfenced state `json:"unfenced,omitempty"`
-	// Of a side log: which life of the log it belongs to.
+	// Of is set for a side log. It is the incarnation of the main log that the side log belongs to.
 	Of backend.Incarnation `json:"of,omitempty"`
-	// Bytes are the name where it is not UTF-8, which JSON cannot hold.
+	// Bytes holds the name if it is not valid UTF-8, which a JSON string cannot represent.
 	Bytes []byte `json:"bytes,omitempty"`
 
-	grouped  bool // this process knows that the group of a side log has its consumer
-	reused   bool // this process has made the log under a name that was deleted lately
+	grouped  bool // the side log's consumer is known to exist
+	reused   bool // this process created the log under a recently deleted name
 	revision uint64
-	shard    int    // follows from the name
-	subject  string // follows from the incarnation
+	shard    int    // derived from Name
+	subject  string // derived from Incarnation
 }
 
 // complete sets the derived fields.
@@ -73,7 +72,7 @@ type state string
 const (
 	live     state = "live"
 	sealed   state = "sealed"
-	deleting state = "deleting" // its subject, consumers and records are being removed
+	deleting state = "deleting" // the log's subject, consumers and records are being removed
 	deleted  state = "deleted"  // nothing remains
 )
 
@@ -81,7 +80,7 @@ const (
 // since a killed server may undo its last erasure and bring back an older entry.
 const forgetAfter = time.Hour
 
-// errConflict: somebody else changed it first.
+// errConflict means that a write lost a race with another process.
 var errConflict = errors.New("changed by another process")
 
 func openCatalog(ctx context.Context, n names, js jetstream.JetStream, config *Config) (*catalog, error) {
@@ -98,7 +97,7 @@ func openCatalog(ctx context.Context, n names, js jetstream.JetStream, config *C
 	return c, err
 }
 
-// ensureStream makes the catalog's stream, or corrects its settings.
+// ensureStream creates the catalog's stream, or corrects its settings.
 func (c *catalog) ensureStream(ctx context.Context) (jetstream.Stream, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.limit)
 	defer cancel()
@@ -111,19 +110,19 @@ func (c *catalog) ensureStream(ctx context.Context) (jetstream.Stream, error) {
 		Replicas:          c.replicas,
 	}
 	if c.maxBytes > 0 {
-		// Refuse new entries when full: no log may be forgotten to make room for another.
+		// When the stream is full, reject new entries instead of evicting those of existing logs.
 		config.MaxBytes, config.Discard = c.maxBytes, jetstream.DiscardNew
 	}
 	s, err := catalogStream(ctx, c.js, c.names, config, c.ownStore)
 	if err != nil {
 		return nil, adminError("open catalog", err)
 	}
-	c.forgets.Store(s.CachedInfo().Config.AllowMsgTTL)
+	c.supportsTTL.Store(s.CachedInfo().Config.AllowMsgTTL)
 	return s, nil
 }
 
-// catalogStream makes the stream, or changes it, where that is needed only: a server
-// that is killed meanwhile may have lost it (docs/design/jetstream.md).
+// catalogStream returns the catalog's stream. It creates or updates the stream only when necessary, because a server that is
+// killed during an update may lose the stream (docs/design/jetstream.md).
 func catalogStream(ctx context.Context, js jetstream.JetStream, n names, c jetstream.StreamConfig, keepCopies bool) (jetstream.Stream, error) {
 	s, err := js.Stream(ctx, c.Name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
@@ -132,7 +131,7 @@ func catalogStream(ctx context.Context, js jetstream.JetStream, n names, c jetst
 		if orphan, err = anyStream(ctx, js, n.logSubject(">")); err != nil {
 			return nil, err
 		}
-		s, err = js.Stream(ctx, c.Name) // somebody may have made both meanwhile
+		s, err = js.Stream(ctx, c.Name) // another process may have just created both streams
 		if errors.Is(err, jetstream.ErrStreamNotFound) && orphan != "" {
 			return nil, fmt.Errorf("stream %s, which says whose records stream %s holds, is gone: see in the broker's log why, and restore it; or, "+
 				"to begin anew without those records, delete the streams %s-*: %w", c.Name, orphan, n.prefix, backend.ErrUnavailable)
@@ -147,26 +146,26 @@ func catalogStream(ctx context.Context, js jetstream.JetStream, n names, c jetst
 		if keepCopies {
 			c.Replicas = max(c.Replicas, is.Replicas)
 		}
-		forgets := is.AllowMsgTTL || tooOld(js.Conn().ConnectedServerVersion()) != nil
+		supportsTTL := is.AllowMsgTTL || tooOld(js.Conn().ConnectedServerVersion()) != nil
 		bounded := c.MaxBytes == 0 || is.MaxBytes == c.MaxBytes
-		if slices.Equal(is.Subjects, c.Subjects) && is.MaxMsgsPerSubject == c.MaxMsgsPerSubject && forgets && bounded && is.Replicas == c.Replicas {
+		if slices.Equal(is.Subjects, c.Subjects) && is.MaxMsgsPerSubject == c.MaxMsgsPerSubject && supportsTTL && bounded && is.Replicas == c.Replicas {
 			return s, nil
 		}
 	}
 	return putStream(ctx, js, c)
 }
 
-// anyStream returns the name of a stream that takes subject, or "".
+// anyStream returns the name of a stream whose subjects match subject, or "" if there is none.
 func anyStream(ctx context.Context, js jetstream.JetStream, subject string) (name string, err error) {
 	list := js.StreamNames(ctx, jetstream.WithStreamListSubject(subject))
-	for n := range list.Name() { // to the end: so that the list's goroutine ends
+	for n := range list.Name() { // drain the channel so that the lister's goroutine exits
 		name = n
 	}
 	return name, list.Err()
 }
 
-// lookup returns the entry of a log as last seen, asking the broker only if it
-// was never seen. ErrNotFound: the log does not exist, or is being deleted. ErrLost: it has to be made anew.
+// lookup returns a log's cached entry, and queries the broker only on a cache miss. It returns ErrNotFound if the log does not
+// exist or is being deleted, and ErrLost if the log must be recreated.
 func (c *catalog) lookup(ctx context.Context, log string) (entry, error) {
 	if e, ok := c.lastSeen(log); ok {
 		return e, nil
@@ -181,8 +180,8 @@ func (c *catalog) lastSeen(log string) (entry, bool) {
 	return e, ok
 }
 
-// probable returns the entry of a log, guessing without a request where it can. After a wrong
-// guess, writing the entry fails with errConflict.
+// probable is like read, but saves the request if the catalog started out empty: it assumes that an unseen log does not exist. If
+// that guess is wrong, writing the entry fails with errConflict.
 func (c *catalog) probable(ctx context.Context, log string) (entry, error) {
 	if _, seen := c.lastSeen(log); c.fresh.Load() && !seen {
 		return entry{Name: log, State: deleted}, nil
@@ -190,7 +189,7 @@ func (c *catalog) probable(ctx context.Context, log string) (entry, error) {
 	return c.read(ctx, log)
 }
 
-// liveIn returns the logs of a shard that took records when they were last seen.
+// liveIn returns the cached entries of the shard's live logs.
 func (c *catalog) liveIn(shard int) (logs []entry) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
@@ -204,7 +203,7 @@ func (c *catalog) liveIn(shard int) (logs []entry) {
 
 // fetch reads the entry of a log from the broker. It returns the same errors as lookup.
 func (c *catalog) fetch(ctx context.Context, log string) (entry, error) {
-	wasLost := c.isLost(log) // it may be made anew just after the broker has answered that it is missing
+	wasLost := c.isLost(log) // check first too: the log may be recreated just after the broker reports it missing
 	e, err := c.read(ctx, log)
 	if err != nil {
 		return entry{}, err
@@ -218,7 +217,7 @@ func (c *catalog) fetch(ctx context.Context, log string) (entry, error) {
 	return e, nil
 }
 
-// read returns the entry in any state; deleted if there never was one.
+// read fetches a log's entry from the broker, whatever its state. A log without an entry is reported as deleted.
 func (c *catalog) read(ctx context.Context, log string) (entry, error) {
 	before, seen := c.lastSeen(log)
 	m, err := ask(ctx, c.requests, c.limit, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
@@ -291,7 +290,7 @@ func (c *catalog) remember(e entry) {
 	}
 }
 
-// noteGroup remembers that the group of a side log has its consumer, for as long as that log lives.
+// noteGroup records in the cached entry of a side log that its consumer exists.
 func (c *catalog) noteGroup(e entry) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -301,8 +300,8 @@ func (c *catalog) noteGroup(e entry) {
 	}
 }
 
-// write stores e if its revision is still the last; revision 0 means that there must be no entry
-// yet. Otherwise it returns errConflict. It returns e with its new revision.
+// write stores e and returns it with its new revision. It returns errConflict if the stored revision is no longer e.revision.
+// Revision 0 requires that no entry exists yet.
 func (c *catalog) write(ctx context.Context, e entry) (entry, error) {
 	if !utf8.ValidString(e.Name) {
 		e.Bytes = []byte(e.Name)
@@ -327,7 +326,7 @@ func (c *catalog) write(ctx context.Context, e entry) (entry, error) {
 	return e, err
 }
 
-// put writes a subject if its last revision is still the given one.
+// put publishes data to subject if the subject is still at the given revision, and otherwise returns errConflict.
 func (c *catalog) put(ctx context.Context, subject string, data []byte, revision uint64, o ...jetstream.PublishOpt) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.limit)
 	defer cancel()
@@ -341,26 +340,25 @@ func (c *catalog) put(ctx context.Context, subject string, data []byte, revision
 	return a.Sequence, nil
 }
 
-// lease is a claim on something that one process at a time may do. The broker
-// forgets it when it has not been renewed for its time.
+// lease is a lock shared between processes and stored in the catalog. It expires unless it is renewed within ttl.
 type lease struct {
 	c        *catalog
 	subject  string
 	holder   []byte
 	ttl      time.Duration
 	revision uint64
-	until    time.Time // by our clock, from before the broker's began
+	until    time.Time // expiry by the local clock, counted from before the request was sent
 	other    overdue
 }
 
-// acquire takes the lease, or renews it. errConflict: another holds it; a
-// lease that was lost stays lost until acquire says nil again.
+// acquire takes or renews the lease. It returns errConflict if another holder has it. A lost lease stays lost until acquire
+// succeeds again.
 func (l *lease) acquire(ctx context.Context) error {
 	began := time.Now()
 	r, err := l.c.put(ctx, l.subject, l.holder, l.revision, jetstream.WithMsgTTL(l.ttl))
 	if errors.Is(err, errConflict) {
 		l.revision, l.until = 0, time.Time{}
-		if over := l.other.look(ctx, l.c, l.subject); over != 0 {
+		if over := l.other.check(ctx, l.c, l.subject); over != 0 {
 			began = time.Now()
 			r, err = l.c.put(ctx, l.subject, l.holder, over, jetstream.WithMsgTTL(l.ttl))
 		}
@@ -372,10 +370,10 @@ func (l *lease) acquire(ctx context.Context) error {
 	return nil
 }
 
-// held reports whether the lease is surely ours still.
+// held reports whether we are certain to still hold the lease.
 func (l *lease) held() bool { return l.revision != 0 && time.Now().Before(l.until) }
 
-// release gives the lease back. If another member holds the lease, release only remembers how long it has been watched.
+// release gives up the lease. If we do not hold it, release saves what we saw of the current holder, for the next contender.
 func (l *lease) release(ctx context.Context) {
 	if l.revision == 0 {
 		l.c.watched.leave(l.subject, l.other)
@@ -383,13 +381,12 @@ func (l *lease) release(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.c.limit)
 	defer cancel()
-	// By its sequence: another's lease has another. If this fails, the
-	// broker forgets the lease in its time.
+	// Delete by sequence, so that another holder's lease is never removed. If this fails, the lease expires by its TTL.
 	_ = l.c.stream.DeleteMsg(ctx, l.revision)
 	l.revision, l.until = 0, time.Time{}
 }
 
-// clearLeases forgets all leases: of holders that are known to be dead.
+// clearLeases deletes all leases. Call it only when all holders are known to be dead.
 func (c *catalog) clearLeases(ctx context.Context) error {
 	err := c.stream.Purge(ctx, jetstream.WithPurgeSubject(c.names.lease(">")))
 	return adminError("clear leases", err)

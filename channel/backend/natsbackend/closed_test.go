@@ -9,8 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// A publisher that finds no subject for a live log adds it. The log may be sealed, or deleted, after
-// it has looked and before that is done.
+// A publisher adds the missing subject of a live log. Here the log is sealed or deleted between the publisher's check and that change.
 func TestAPublisherDoesNotOpenALogThatIsClosedMeanwhile(t *testing.T) {
 	t.Parallel()
 	for state, want := range map[state]error{sealed: backend.ErrSealed, deleting: backend.ErrNotFound} {
@@ -47,11 +46,11 @@ func TestAPublisherDoesNotOpenALogThatIsClosedMeanwhile(t *testing.T) {
 			select {
 			case err := <-done:
 				wantError(t, "Publish", err, want)
-			case <-time.After(patience):
+			case <-time.After(testTimeout):
 				t.Fatal("Publish does not return")
 			}
-			// Whoever has not heard of it yet is refused as before.
-			if err := other.publisher.publish(ctxOf(t), e, &backend.Record{Data: []byte("later")}); !errors.Is(err, errNobody) {
+			// A publisher with a stale catalog entry must still be rejected.
+			if err := other.publisher.publish(ctxOf(t), e, &backend.Record{Data: []byte("later")}); !errors.Is(err, errNoResponders) {
 				t.Errorf("the log takes records again: %v", err)
 			}
 		})

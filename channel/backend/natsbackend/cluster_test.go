@@ -18,14 +18,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// replicated is a connection to all of a cluster, with every record on three of
-// its nodes. A cluster that has just begun does not know of them all yet.
+// replicated returns a Config for a cluster with three replicas. It sets Persist, because a new cluster takes time to form.
 func replicated(addresses []string) Config {
 	return Config{URL: "nats://" + strings.Join(addresses, ",nats://"), Replicas: 3, AckWait: testAckWait, Persist: true}
 }
 
-// A node, or each in turn if there is time, is killed under load and started again;
-// the others carry on meanwhile.
+// One node is killed under load and restarted while the others keep working. The long version does this to each node in turn.
 func TestALostNodeLosesNoRecord(t *testing.T) {
 	t.Parallel()
 	c := brokertest.StartCluster(t)
@@ -33,7 +31,7 @@ func TestALostNodeLosesNoRecord(t *testing.T) {
 	var backends []*Backend
 	for _, ordered := range []bool{false, true} {
 		config := replicated(c.Addresses())
-		config.RequestTimeout = 3 * time.Second // a publish that waits for a dead node takes as long
+		config.RequestTimeout = 3 * time.Second // a publish sent to a dead node blocks for this long
 		b := connectTo(t, config)
 		loads, backends = append(loads, backendtest.StartLoad(t, b, ordered)), append(backends, b)
 	}
@@ -55,8 +53,8 @@ func TestALostNodeLosesNoRecord(t *testing.T) {
 	}
 }
 
-// A node that starts answers for a consumer before it has its state, with zeros and without a cluster. One that is being
-// elected knows the deliveries, but not yet which of them are pending.
+// A starting node reports zeros and no cluster info for a consumer whose state it has not loaded. A node being elected reports
+// the deliveries, but not yet which of them are unacked.
 func TestTheEmptyAnswerOfANodeThatStartsIsNotBelieved(t *testing.T) {
 	t.Parallel()
 	const records = 20
@@ -68,7 +66,7 @@ func TestTheEmptyAnswerOfANodeThatStartsIsNotBelieved(t *testing.T) {
 	if _, err := b.nc.Subscribe(b.config.api()+".CONSUMER.INFO.*.*", func(m *nats.Msg) {
 		switch asked.Add(1) % 4 {
 		case 1:
-			_ = m.Respond([]byte(`{"name":"starting"}`)) // it is often quicker than the leader
+			_ = m.Respond([]byte(`{"name":"starting"}`)) // a starting node often responds before the leader
 		case 3:
 			_ = m.Respond([]byte(`{"name":"elected","cluster":{},"delivered":{"consumer_seq":20,"stream_seq":1000}}`))
 		}
@@ -85,8 +83,7 @@ func TestTheEmptyAnswerOfANodeThatStartsIsNotBelieved(t *testing.T) {
 	}
 }
 
-// inSync waits until every replica of the log's stream, and of the catalog, has
-// what the others have: only then may the next be killed.
+// inSync waits until all replicas of the log's stream and of the catalog are current, so that it is safe to kill another node.
 func inSync(t *testing.T, b *Backend, log string) {
 	t.Helper()
 	stream, _ := subjectOf(t, b, log)
@@ -112,9 +109,8 @@ func inSync(t *testing.T, b *Backend, log string) {
 	}
 }
 
-// TestReplicated is a cluster of three, all of which is killed at once where the
-// suite kills the broker. It takes its time, for which TestALostNodeLosesNoRecord
-// stands in otherwise.
+// TestReplicated runs the conformance suite on a three-node cluster, killing all nodes at once wherever the suite kills the
+// broker. It is slow, so normal runs rely on TestALostNodeLosesNoRecord instead.
 func TestReplicated(t *testing.T) {
 	if os.Getenv("SIDESTEP_LONG") == "" {
 		t.Skip("takes minutes: set SIDESTEP_LONG=1")

@@ -10,90 +10,77 @@ import (
 	"time"
 )
 
-// Config of a connection. URL or Server is required; for all else the zero
-// value is a sound default.
+// Config configures a connection. Either URL or Server is required. All other fields have usable zero values.
 type Config struct {
 	// URL names the servers, separated by commas ("nats://a:4222,nats://b:4222").
 	URL string
 	// Server, if set, is an embedded server to use instead of URL.
 	Server *Server
 
-	// The credentials; set at most one kind. CredentialsFile is a file with a user's JWT and seed (as
-	// nsc makes it), NKeyFile one with a seed alone, TokenFile one with a token. User goes with a
-	// password, or with a file that holds it. White space around a file's content is ignored. Files
-	// are read anew for each connection, so replacing their content is enough to rotate a secret.
+	// Set at most one kind of credentials. CredentialsFile contains a user's JWT and seed (as written by nsc), NKeyFile only a
+	// seed, and TokenFile a token. User requires Password or PasswordFile. White space around a file's content is ignored. Files
+	// are reread for each connection, so replacing their content rotates the secret.
 	CredentialsFile              string
 	NKeyFile                     string
 	Token, TokenFile             string
 	User, Password, PasswordFile string
-	// CAFile holds the authorities that a server's certificate may come from;
-	// without it they are the system's. CertFile and KeyFile are our own
-	// certificate (PEM). Each of them has the connection encrypted, as does
-	// "tls://" in a URL, or a server that wants it. Read anew as well.
+	// CAFile contains the CAs that verify the server's certificate; the default is the system's. CertFile and KeyFile contain the
+	// client certificate (PEM). The files are reread for each connection. TLS is used if any of them is set, if a URL starts with
+	// "tls://", or if the server requires it.
 	CAFile, CertFile, KeyFile string
-	// TLSFirst is for servers that say nothing before the connection is encrypted
-	// (handshake_first).
+	// TLSFirst does the TLS handshake before the server's greeting, for servers configured with handshake_first.
 	TLSFirst bool
-	// Plain, if set, reports whether a connection may fall back to plain text when TLS is configured
-	// but cannot be had. It is for servers that do not offer TLS yet, whose identity is then
-	// unverified. It is asked for each connection. nil: never.
+	// Plain reports whether a connection may fall back to plain text when TLS is configured but fails. It is meant for servers
+	// that do not offer TLS yet, and leaves their identity unverified. It is called for each such connection. If Plain is nil,
+	// there is no fallback.
 	Plain func() bool
 	// OnlyURL makes the client reconnect only to URL, and ignore the addresses that the servers advertise.
 	// Use it when a name always resolves to the current servers while their addresses change.
 	OnlyURL bool
 
-	// Domain is the JetStream domain to use, if the servers that we connect to are leaf
-	// nodes of it; APIPrefix is where its API is ("$JS.API" if ""), if another account
-	// shares it with ours. One of them at most.
+	// Domain is the JetStream domain to use when connecting through leaf nodes. APIPrefix is the subject prefix of a JetStream
+	// API imported from another account; "" means "$JS.API". Set at most one of the two.
 	Domain, APIPrefix string
-	// InboxPrefix begins the subjects on which we get answers, for accounts whose users
-	// may not listen to all of "_INBOX". "" means "_INBOX".
+	// InboxPrefix is the prefix of reply subjects, for users that may not subscribe to all of "_INBOX". "" means "_INBOX".
 	InboxPrefix string
 
-	// Persist has Connect try again while its context lasts, with backoff,
-	// rather than fail when no server can be used at once.
+	// Persist makes Connect retry with backoff until its context is done, instead of failing on the first error.
 	Persist bool
 
 	// Prefix begins the name of every stream and subject: letters, digits,
 	// '-' and '_'. "" means "sidestep".
 	Prefix string
-	// Replicas of every stream. 0 means 1.
+	// Replicas is the number of replicas of each stream. 0 means 1.
 	Replicas int
-	// Streams is how many streams logs are spread over, 1 to 64, for accounts that may have few; the
-	// catalog takes one more. The first start fixes the number, and later starts use the stored
-	// value. 0 means 64.
+	// Streams is the number of streams that logs are spread over, from 1 to 64. 0 means 64. Lower it for accounts with a stream
+	// limit, and allow one more for the catalog. The first start stores the number, and later starts use the stored value.
 	Streams int
-	// MaxBytes is the most that all streams may keep together, for accounts that want one
-	// (max_bytes_required). Each stream gets a fixed share. 0: no bound.
+	// MaxBytes limits the total size of all streams, for accounts that require a limit (max_bytes_required). Each stream gets a
+	// fixed share. 0 means unlimited.
 	MaxBytes int64
-	// AccountLimits: the account says how much it may keep, and its user may ask for that
-	// ($JS.API.INFO). Then no namespace may keep more than is free: see Backend.SetQuota. With
-	// a Server it is so anyway.
+	// AccountLimits declares that the account has a storage limit that the user may query ($JS.API.INFO). By default a namespace
+	// may then use no more space than remains free; see Backend.SetQuota. Setting Server has the same effect.
 	AccountLimits bool
-	// OwnStore: the server is Sidestep's store. Room keeps a part of its AccountLimits for events under way.
-	// New consumers are marked for its replicas, and streams keep the copies that it has added.
+	// OwnStore declares that the server is Sidestep's own store. Backend.Room then reserves part of the account's limit for
+	// events in flight, new consumers are announced to the replicas, and streams keep any replicas that the store has added.
 	OwnStore bool
 	// Memory keeps new streams in memory: their records are lost when the server stops.
 	Memory bool
-	// MaxRecordsPerLog bounds the records that one log keeps. Beyond it Publish
-	// says ErrFull. 0 or less: no bound but the broker's room.
+	// MaxRecordsPerLog limits the number of records in one log. Beyond it, Publish returns ErrFull. 0 or less means unlimited.
 	MaxRecordsPerLog int64
-	// MaxBytesPerShard bounds the bytes that the logs of one shard (of 64)
-	// keep together. Beyond it Publish says ErrFull. 0: no bound.
+	// MaxBytesPerShard limits the size of each of the up to 64 streams. Beyond it, Publish returns ErrFull. 0 means unlimited.
 	MaxBytesPerShard int64
-	// LateGroups makes an embedded Server create a log's subject and consumers with its first record.
-	// Logs without records then cost next to nothing, but their groups are gone when the Server ends.
-	// So the caller must make all groups again at each start, before anything is published. Ordered
-	// logs and side logs are not affected.
+	// LateGroups delays creating a log's subject and consumers on an embedded Server until the log's first record. Unused logs
+	// then cost almost nothing, but their groups are lost when the Server stops. The caller must therefore recreate all groups at
+	// each start, before publishing. Ordered logs and side logs are not affected.
 	LateGroups bool
-	// AckWait is how long the broker waits for a sign of life from the
-	// holder of a record before it gives the record to another. 0 means
-	// 10 s. It is fixed when a group is made.
+	// AckWait is how long the broker waits for an ack or a progress report before it redelivers a record. 0 means 10 s. A group
+	// keeps the value that it was created with.
 	AckWait time.Duration
-	// RequestTimeout bounds one exchange with the broker. 0 means 10 s.
+	// RequestTimeout is the timeout of one request to the broker. 0 means 10 s.
 	RequestTimeout time.Duration
 
-	// Logger gets connection events. nil: nothing is logged.
+	// Logger receives connection events. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
 
@@ -169,7 +156,7 @@ func (c *Config) api() string {
 	return "$JS.API"
 }
 
-// servers returns the URLs, one by one, each with a scheme.
+// servers splits a comma-separated list of URLs, and adds the default scheme where it is missing.
 func servers(list string) []string {
 	all := strings.Split(list, ",")
 	for i, u := range all {

@@ -15,14 +15,13 @@ import (
 
 const secret = "s3cret-of-the-test"
 
-// startListening starts a server with clients from outside and returns its URL.
+// startListening starts a server that accepts TCP clients, and returns its URL.
 func startListening(t *testing.T, o server.Options) string {
 	t.Helper()
 	return start(t, &o).ClientURL()
 }
 
-// start starts a server with o, to which it adds what ReloadOptions needs to find
-// again.
+// start starts a server. It writes its test defaults into o, so that o can later be passed to ReloadOptions.
 func start(t *testing.T, o *server.Options) *server.Server {
 	t.Helper()
 	if o.Port == 0 {
@@ -30,7 +29,7 @@ func start(t *testing.T, o *server.Options) *server.Server {
 	}
 	o.Host, o.JetStream, o.StoreDir = "127.0.0.1", true, t.TempDir()
 	o.NoLog, o.NoSigs = true, true
-	s, err := server.NewServer(o.Clone()) // which fills in the rest
+	s, err := server.NewServer(o.Clone()) // clone, because NewServer modifies its options
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,13 +38,13 @@ func start(t *testing.T, o *server.Options) *server.Server {
 		s.Shutdown()
 		s.WaitForShutdown()
 	})
-	if !s.ReadyForConnections(patience) {
+	if !s.ReadyForConnections(testTimeout) {
 		t.Fatal("nats-server is not ready")
 	}
 	return s
 }
 
-// works: a record goes through.
+// works checks that a record can be published and received with c.
 func works(t *testing.T, c Config) {
 	t.Helper()
 	b := connectTo(t, c)
@@ -55,10 +54,10 @@ func works(t *testing.T, c Config) {
 	ackAll(t, sub, receive(t, sub))
 }
 
-// refused: the error names the problem, and not the secret.
+// refused checks that connecting fails with an error that mentions problem and does not leak the secret.
 func refused(t *testing.T, c Config, problem string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	b, err := Connect(ctx, c)
 	if err == nil {
@@ -154,8 +153,8 @@ func TestAConnectionRefusedIsUnavailable(t *testing.T) {
 	}
 }
 
-// Objects travel on connections of their own, in messages of which some have
-// headers and come with an ack subject, as records do.
+// The object store uses its own connection. Some of its messages look like records, with headers and an ack subject, but they
+// must not be rewritten.
 func TestAnotherConnectionIsNotForRecords(t *testing.T) {
 	t.Parallel()
 	o := server.Options{Authorization: secret}
@@ -183,7 +182,7 @@ func TestAnotherConnectionIsNotForRecords(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		got, err := sub.NextMsg(patience)
+		got, err := sub.NextMsg(testTimeout)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}

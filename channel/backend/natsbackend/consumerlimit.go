@@ -7,17 +7,17 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Since 2.15 a server allows a stream 1,000 consumers, unless the stream or its account has a limit of its own. A
-// stream gets its own limit only when it meets that default: the server refuses a limit above the account's.
+// Since 2.15, the server allows 1,000 consumers per stream unless the stream or its account sets a limit. We set a limit on a
+// stream only once it hits that default, because the server rejects a stream limit above the account's.
 
 const (
-	// manyConsumers is more than the memory of a server allows.
+	// manyConsumers is effectively unlimited: a server runs out of memory first.
 	manyConsumers = 1_000_000
-	// limitLogPause is between two log lines about a limit of consumers.
+	// limitLogPause is the minimum interval between log messages about the consumer limit.
 	limitLogPause = time.Minute
 )
 
-// createConsumer makes a consumer of the stream.
+// createConsumer creates a consumer on the shard's stream, raising the stream's consumer limit if necessary.
 func (s *shard) createConsumer(ctx context.Context, c jetstream.ConsumerConfig) error {
 	err := s.requestConsumer(ctx, c)
 	if !hasCode(err, codeMaxConsumers) {
@@ -35,10 +35,10 @@ func (s *shard) createConsumer(ctx context.Context, c jetstream.ConsumerConfig) 
 	return err
 }
 
-// allowMoreConsumers gives a stream its own limit, unless it has one. The caller has locked the shard.
+// allowMoreConsumers raises the stream's consumer limit, unless one is already set. The caller must have locked the shard.
 func (s *shard) allowMoreConsumers(ctx context.Context, c jetstream.StreamConfig) {
 	if c.MaxConsumers <= 0 {
 		c.MaxConsumers = manyConsumers
-		_, _ = putStream(ctx, s.b.js, c) // if this is refused, so is the consumer, with advice
+		_, _ = putStream(ctx, s.b.js, c) // on failure, createConsumer fails again and logs advice
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
-// The server's default is 1,000 consumers; 3 are made faster.
+// The test lowers the server's default limit from 1,000 consumers to 3, to run faster.
 func TestAStreamTakesMoreConsumersThanTheServersDefault(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{URL: "nats://" + runConfigured(t, `

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// halfMade is a log whose maker died after it had written the entry.
+// halfMade simulates a process that died right after writing a new log's catalog entry, and returns the log's name.
 func halfMade(t *testing.T, b *Backend) string {
 	t.Helper()
 	e := entry{Name: newLogName(), Incarnation: newIncarnation(), State: live}
@@ -33,7 +33,7 @@ func TestALogWithoutItsSubjectDoesNotRefusePublishes(t *testing.T) {
 func TestALogWithoutItsSubjectDoesNotRefuseGroups(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})
-	for _, also := range []bool{false, true} { // the stream is missing, too
+	for _, also := range []bool{false, true} { // whether the stream is missing too
 		log := halfMade(t, b)
 		if also {
 			makeLogInShard(t, b, shardOf(log))
@@ -66,7 +66,7 @@ func nameInShard(shard int) string {
 	}
 }
 
-// halfDeleted is a log whose deleter died after it had marked it.
+// halfDeleted simulates a process that died right after marking a log as being deleted.
 func halfDeleted(t *testing.T, b *Backend) (string, entry) {
 	t.Helper()
 	log := makeLog(t, b, false, "g")
@@ -126,7 +126,7 @@ func TestDeleteLogDoesNotLeaveAHalfDeletedOne(t *testing.T) {
 	}
 }
 
-// wantNothingOf: neither subject nor consumers nor records.
+// wantNothingOf checks that the log's subject, consumers and records are all gone.
 func wantNothingOf(t *testing.T, b *Backend, e entry) {
 	t.Helper()
 	if slices.Contains(subjects(t, b, e.shard), e.subject) {
@@ -152,7 +152,7 @@ func subjects(t *testing.T, b *Backend, shard int) []string {
 	return s.CachedInfo().Config.Subjects
 }
 
-// Two processes make, seal and delete logs of one shard at the same time.
+// Two processes create, seal and delete logs of one shard at the same time.
 func TestTwoProcessesDoNotUndoEachOthersSubjects(t *testing.T) {
 	t.Parallel()
 	const shard, each = 7, 24
@@ -201,7 +201,7 @@ func TestTwoProcessesDoNotUndoEachOthersSubjects(t *testing.T) {
 	}
 }
 
-// changeLog makes a log, and then leaves it, seals it or deletes it.
+// changeLog creates a log and then, depending on i, keeps, seals or deletes it.
 func changeLog(t *testing.T, b *Backend, name string, i int) error {
 	ctx := ctxOf(t)
 	if _, err := b.EnsureLog(ctx, backend.Log{Name: name}); err != nil {

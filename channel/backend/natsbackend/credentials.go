@@ -69,8 +69,8 @@ func (c *Config) secure() bool {
 	return false
 }
 
-// authentication returns the client options that identify us. All files are read
-// once here, so that a mistake is told in full, and again for each connection.
+// authentication returns the client options for the configured credentials. Files are read for each connection, and also once
+// here, where a bad file can be reported in detail.
 func (c *Config) authentication() ([]nats.Option, error) {
 	switch {
 	case c.CredentialsFile != "":
@@ -150,14 +150,14 @@ func secretIn(file string) (string, error) {
 	return s, nil
 }
 
-// keyIn returns the user's key pair of a file. The caller wipes it.
+// keyIn reads a user's key pair from a file. The caller must wipe the key pair.
 func keyIn(file string) (nkeys.KeyPair, error) {
 	content, err := os.ReadFile(file)
 	if err != nil {
 		return nil, fmt.Errorf("read nkey: %w", err)
 	}
 	defer clear(content)
-	// The cause is left out: it would be about the secret.
+	// Do not wrap the parse error, which could reveal something about the secret.
 	k, err := nkeys.ParseDecoratedNKey(content)
 	if err != nil {
 		return nil, fmt.Errorf("file %s holds no nkey seed", file)

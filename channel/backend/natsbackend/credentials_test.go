@@ -48,7 +48,7 @@ func seedOf(t *testing.T, k nkeys.KeyPair) string {
 	return string(s)
 }
 
-// realm is an operator, and one account of it with JetStream.
+// realm is a NATS operator with one JetStream-enabled account.
 type realm struct {
 	operator, account, system nkeys.KeyPair
 	claims                    *jwt.AccountClaims
@@ -93,7 +93,7 @@ func (r *realm) options(t *testing.T) server.Options {
 	}
 }
 
-// credentials are a user's, as nsc writes them.
+// credentials returns a user's credentials in the format that nsc writes.
 func (r *realm) credentials(t *testing.T, user nkeys.KeyPair, by nkeys.KeyPair) string {
 	t.Helper()
 	token, err := jwt.NewUserClaims(publicOf(t, user)).Encode(by)
@@ -157,12 +157,11 @@ func TestAuthenticationIsNotPassedBy(t *testing.T) {
 	}
 }
 
-// userSeed is the secret of a nkey. A server's name, which is a public one, has as
-// many letters, any of them.
+// userSeed matches a user's secret nkey seed. The pattern is strict so that it does not match a server name, which is a public nkey.
 var userSeed = regexp.MustCompile(`\bSU[A-Z2-7]{56}\b`)
 
-// rotate: the server takes the new secret and refuses the old one; the file is
-// replaced only once we have been refused; all goes on without a restart.
+// rotate switches the server to a new secret, waits until the client is rejected, and only then replaces the client's file. The
+// client must recover without a restart.
 func rotate(t *testing.T, c Config, before *server.Options, reload func(s *server.Server), replace func()) {
 	t.Helper()
 	s := start(t, before)
@@ -211,8 +210,7 @@ func reloaded(t *testing.T, o *server.Options) func(*server.Server) {
 	}
 }
 
-// idle waits until a server gets no messages: what it answers while it takes new options
-// is a data race of its own.
+// idle waits until the server receives no more messages. The server has a data race if it handles one while reloading its options.
 func idle(t *testing.T, s *server.Server) {
 	t.Helper()
 	before := int64(-1)
@@ -320,8 +318,7 @@ func TestAClientCertificateIsAskedForAndRotated(t *testing.T) {
 	s := start(t, o)
 	p := brokertest.StartProxy(t, s.Addr().String())
 	c := Config{URL: "tls://" + p.Address(), CAFile: ours.file}
-	// With TLS 1.3 the refusal comes after the handshake: what we see first of it
-	// may be an alert, or that the connection is gone.
+	// With TLS 1.3 the server rejects the client after the handshake, so the client may see either an alert or a closed connection.
 	refused(t, c, "unavailable")
 	c.CertFile, c.KeyFile = theirs.client(t)
 	refused(t, c, "unavailable")
@@ -330,7 +327,7 @@ func TestAClientCertificateIsAskedForAndRotated(t *testing.T) {
 	log := makeLog(t, b, false, "g")
 	publish(t, b, log, "before")
 
-	// Both sides move on to another authority.
+	// Switch both client and server to a new CA.
 	cutOff(t, b, p)
 	o.TLSConfig = o.TLSConfig.Clone()
 	o.TLSConfig.Certificates = []tls.Certificate{theirs.server(t)}

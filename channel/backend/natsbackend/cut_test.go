@@ -12,14 +12,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// cuttable is a connection through a proxy.
+// cuttable connects through a proxy, which the test can use to cut the connection.
 func cuttable(t testing.TB, c *brokertest.Broker) (*Backend, *brokertest.Proxy) {
 	t.Helper()
 	p := brokertest.StartProxy(t, c.Address)
 	return connectTo(t, Config{URL: "nats://" + p.Address()}), p
 }
 
-// cutOff returns when b knows that its connection is gone.
+// cutOff cuts the connection and waits until b has noticed.
 func cutOff(t testing.TB, b *Backend, p *brokertest.Proxy) {
 	t.Helper()
 	p.Cut()
@@ -31,7 +31,7 @@ func cutOff(t testing.TB, b *Backend, p *brokertest.Proxy) {
 	})
 }
 
-// mend returns when b is connected again and every member knows.
+// mend restores the connection, and waits until b and the given members have handled the reconnect.
 func mend(t testing.TB, b *Backend, p *brokertest.Proxy, members ...*member) {
 	t.Helper()
 	inboxes := make([]string, len(members))
@@ -81,8 +81,7 @@ func TestAcksWhileCutOffAreNotForgotten(t *testing.T) {
 	}
 }
 
-// What was asked for before the cut may stand at the broker still, beside what
-// is asked for after it.
+// Pull requests sent before a disconnect may still be open on the broker, in addition to those sent after it.
 func TestACutDoesNotHaveAMemberHoldMoreThanItsWindow(t *testing.T) {
 	t.Parallel()
 	const window, cuts, records = 4, 3, 40
@@ -98,12 +97,11 @@ func TestACutDoesNotHaveAMemberHoldMoreThanItsWindow(t *testing.T) {
 	publish(t, other, log, numbered("", records)...)
 	for range records {
 		d := receive(t, sub)
-		// Whatever the broker had sent by now is here, or nearly.
+		// Flush, so that the records already sent by the broker reach the client.
 		if err := b.nc.FlushWithContext(ctxOf(t)); err != nil {
 			t.Fatal(err)
 		}
-		// The broker takes acks in beside requests: for a moment it may count a record
-		// that was acked together with the one that took its place.
+		// The broker processes acks and pull requests concurrently, so it may briefly count both an acked record and its replacement.
 		await.For(t, "window", func() error {
 			i, err := other.consumerInfo(ctxOf(t), sub.entry.shard, sub.consumer)
 			if err == nil && i.NumAckPending > window {
@@ -115,7 +113,7 @@ func TestACutDoesNotHaveAMemberHoldMoreThanItsWindow(t *testing.T) {
 	}
 }
 
-// The one that leads is cut off while records flow; the other takes over.
+// The leader is disconnected while records are flowing, and the follower takes over.
 func TestACutLeaderDoesNotBreakTheOrder(t *testing.T) {
 	t.Parallel()
 	const records = 60
@@ -141,7 +139,7 @@ func TestACutLeaderDoesNotBreakTheOrder(t *testing.T) {
 	}
 	held := []*backend.Delivery{receive(t, leader), receive(t, leader)}
 	cutOff(t, a, p)
-	ackAll(t, leader, held...) // nobody hears of it
+	ackAll(t, leader, held...) // these acks cannot reach the broker
 	for handled["0"] < records-3 || handled["1"] < records-2 || handled["2"] < records-1 {
 		d := receive(t, follower)
 		checkOrder(t, handled, d)
@@ -150,7 +148,7 @@ func TestACutLeaderDoesNotBreakTheOrder(t *testing.T) {
 	await.For(t, "records", settled(t, b, log, "g"))
 }
 
-// checkOrder: first deliveries of a key come in the order of the log.
+// checkOrder checks that each key's records are first delivered in log order.
 func checkOrder(t *testing.T, handled map[string]int, d *backend.Delivery) {
 	t.Helper()
 	var n int
@@ -159,7 +157,7 @@ func checkOrder(t *testing.T, handled map[string]int, d *backend.Delivery) {
 	}
 	last, seen := handled[d.Key]
 	switch {
-	case seen && n <= last: // once more
+	case seen && n <= last: // a redelivery
 	case seen && n != last+3, !seen && n > 2:
 		t.Fatalf("key %s: record %d came after %d", d.Key, n, last)
 	default:
@@ -167,7 +165,7 @@ func checkOrder(t *testing.T, handled map[string]int, d *backend.Delivery) {
 	}
 }
 
-// The connection is slow, then cut and made again in mid-stream, and slow again.
+// The connection is slowed down, cut and restored mid-stream, and then slowed down again.
 func TestASlowAndBrokenConnectionLosesNoRecord(t *testing.T) {
 	t.Parallel()
 	c := brokertest.Start(t)
@@ -188,7 +186,7 @@ func TestASlowAndBrokenConnectionLosesNoRecord(t *testing.T) {
 		each(func(p *brokertest.Proxy) { p.Poison("slicer", map[string]int64{"average_size": 100, "delay": 3000}) })
 		goesOn(t, loads, 10)
 		each((*brokertest.Proxy).Cut)
-		time.Sleep(50 * time.Millisecond) // long enough for attempts that fail
+		time.Sleep(50 * time.Millisecond) // long enough for some reconnect attempts to fail
 		each((*brokertest.Proxy).Mend)
 		goesOn(t, loads, 10)
 		each((*brokertest.Proxy).Clear)
@@ -198,7 +196,7 @@ func TestASlowAndBrokenConnectionLosesNoRecord(t *testing.T) {
 	}
 }
 
-// goesOn waits until so many more records of each load went through.
+// goesOn waits until each load has processed the given number of additional records.
 func goesOn(t *testing.T, loads []*backendtest.Load, more int) {
 	t.Helper()
 	for _, l := range loads {
@@ -206,8 +204,7 @@ func goesOn(t *testing.T, loads []*backendtest.Load, more int) {
 	}
 }
 
-// Whatever a connection goes through: nothing is lost, the order is kept, and all
-// goes on afterwards.
+// Under each kind of network fault, no record may be lost or reordered, and delivery must resume afterwards.
 func TestATroubledConnectionLosesNoRecord(t *testing.T) {
 	t.Parallel()
 	c := brokertest.Start(t)

@@ -12,9 +12,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// The server confirms a record that no consumer wants, and drops it. So a log must take no records while one of its
-// consumers is lost, for example to "nats consumer rm". DeleteGroup leaves a note in the catalog, which tells its
-// deletions from losses:
+// The server confirms a record that matches no consumer, and then drops it. A log must therefore reject records while one of its
+// consumers is lost, for example after "nats consumer rm". DeleteGroup writes a note to the catalog, so that an intended deletion
+// can be distinguished from a loss:
 //
 //	the server announces a deletion --> doubt --> Publish looks for the consumer before it sends
 //	a member or Lag misses its consumer -------------> missing, with a note: ErrNotFound
@@ -27,8 +27,8 @@ const deletions = "$JS.EVENT.ADVISORY.CONSUMER.DELETED.*.*"
 
 // knownConsumers maps the consumers that this process has seen to their groups, as a consumer's name is a hash.
 type knownConsumers struct {
-	anyDoubt atomic.Bool // spares Publish the lock
-	// strangers counts the deletions of consumers that are not known. It changes under mu.
+	anyDoubt atomic.Bool // whether doubted is non-empty; lets Publish skip the lock
+	// strangers counts the deletions of consumers that this process has not seen. Writes require mu.
 	strangers atomic.Uint64
 
 	mu      sync.Mutex
@@ -39,12 +39,12 @@ type knownConsumers struct {
 type knownConsumer struct {
 	name, group string
 	log         entry
-	doubts      int  // counts, so that an answer of the server cannot end a later doubt
-	lost        bool // the loss is logged
+	doubts      int  // times flagged as possibly deleted, so that a stale check cannot clear a newer flag
+	lost        bool // the loss has already been logged
 }
 
-// sawConsumer notes that a group has its consumer. strangers is that count from before the server was asked: the
-// notice of the consumer's deletion may have overtaken the answer.
+// sawConsumer records that a group's consumer exists. The caller passes the value that knownConsumers.strangers had before it
+// queried the server. If the counter has changed since, this consumer may already be deleted, and is flagged for a check.
 func (b *Backend) sawConsumer(e *entry, name, group string, strangers uint64) {
 	if b.config.Server != nil {
 		return
@@ -71,7 +71,7 @@ func (k *knownConsumers) knows(name string) bool {
 	return k.all[name] != nil
 }
 
-// doubt has Publish look for a consumer. It reports whether lost is news.
+// doubt flags a consumer as possibly deleted, so that Publish checks it first. It reports whether the consumer is newly lost.
 func (k *knownConsumers) doubt(name string, lost bool) (news bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -87,7 +87,7 @@ func (k *knownConsumers) doubt(name string, lost bool) (news bool) {
 	return news
 }
 
-// trust ends the doubt of a consumer that was found.
+// trust clears the possibly-deleted flag of a consumer that was found, unless it was flagged again during the check.
 func (k *knownConsumers) trust(found *knownConsumer) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -106,7 +106,7 @@ func (k *knownConsumers) forget(name string) {
 	k.anyDoubt.Store(len(k.doubted) > 0)
 }
 
-// inDoubt returns copies of the selected consumers that are in doubt.
+// inDoubt returns copies of the possibly deleted consumers for which selected returns true.
 func (k *knownConsumers) inDoubt(selected func(*knownConsumer) bool) (copies []knownConsumer) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -118,7 +118,7 @@ func (k *knownConsumers) inDoubt(selected func(*knownConsumer) bool) (copies []k
 	return copies
 }
 
-// watchDeletions begins to listen. Without the permission, only members and Lag notice a deletion.
+// watchDeletions subscribes to consumer deletion advisories. If the user lacks permission, only members and Lag notice a deletion.
 func (b *Backend) watchDeletions() error {
 	if b.config.Server != nil {
 		return nil
@@ -131,7 +131,7 @@ func (b *Backend) watchDeletions() error {
 		}
 		_, stream := cutLast(rest)
 		for i := range b.shards {
-			if stream == (names{prefix: b.config.Prefix}).shardStream(i) { // b.names is not complete yet
+			if stream == (names{prefix: b.config.Prefix}).shardStream(i) { // b.names may still be being initialized
 				b.shards[i].anchorable.Store(0)
 			}
 		}
@@ -139,8 +139,8 @@ func (b *Backend) watchDeletions() error {
 	return err
 }
 
-// checkConsumers returns ErrLost if a consumer of the log is lost. A side log has its group in its name, and gets
-// that consumer anew.
+// checkConsumers returns ErrLost if one of the log's consumers is lost. For a side log it recreates the consumer instead, because
+// the log's name identifies the group.
 func (b *Backend) checkConsumers(ctx context.Context, log backend.Incarnation) error {
 	if !b.consumers.anyDoubt.Load() {
 		return nil
@@ -157,7 +157,7 @@ func (b *Backend) checkConsumers(ctx context.Context, log backend.Incarnation) e
 	return nil
 }
 
-// resolveDoubt returns nil if a consumer is there, or was deleted with its group or log.
+// resolveDoubt checks a possibly deleted consumer. It returns nil if the consumer exists or was deleted with its group or log.
 func (b *Backend) resolveDoubt(ctx context.Context, c *knownConsumer) error {
 	_, err := b.groupInfo(ctx, &c.log, c.name, c.group)
 	if errors.Is(err, backend.ErrNotFound) && !errors.Is(err, backend.ErrLost) {
@@ -166,16 +166,16 @@ func (b *Backend) resolveDoubt(ctx context.Context, c *knownConsumer) error {
 	if err != nil {
 		return err
 	}
-	if err := b.awaitBegin(ctx, c.log.shard, c.name); err != nil { // another process may be making it
+	if err := b.awaitBegin(ctx, c.log.shard, c.name); err != nil { // another process may still be creating the consumer
 		return adminError("wait for consumer", err)
 	}
 	b.consumers.trust(c)
 	return nil
 }
 
-// groupInfo is consumerInfo that tells a lost consumer, with ErrLost, from a deleted group or log.
+// groupInfo is like consumerInfo, but returns ErrLost if the consumer is missing although its group and log were not deleted.
 func (b *Backend) groupInfo(ctx context.Context, e *entry, name, group string) (*jetstream.ConsumerInfo, error) {
-	known := b.consumers.knows(name) // a consumer that is being made meanwhile is no loss
+	known := b.consumers.knows(name) // check first, so that a consumer created concurrently is not logged as lost
 	strangers := b.consumers.strangers.Load()
 	info, err := b.consumerInfo(ctx, e.shard, name)
 	if err == nil {
@@ -200,7 +200,7 @@ func (b *Backend) groupInfo(ctx context.Context, e *entry, name, group string) (
 	return nil, fmt.Errorf("consumer %s: %w", name, backend.ErrLost)
 }
 
-// wasDeleted reports whether a missing consumer is not needed: its group is deleted, or its log takes no records.
+// wasDeleted reports whether a consumer is missing for a good reason: its group was deleted, or its log is no longer live.
 func (b *Backend) wasDeleted(ctx context.Context, e *entry, name string) (bool, error) {
 	now, err := b.catalog.read(ctx, e.Name)
 	if err != nil || now.State != live || now.Incarnation != e.Incarnation {
@@ -210,19 +210,19 @@ func (b *Backend) wasDeleted(ctx context.Context, e *entry, name string) (bool, 
 	return revision != 0, err
 }
 
-// noteDeletion tells other processes that a consumer is about to be deleted with its group.
+// noteDeletion records in the catalog that a consumer is being deleted on purpose, so that other processes do not report a loss.
 func (b *Backend) noteDeletion(ctx context.Context, name string) error {
 	if b.config.Server != nil {
 		return nil
 	}
 	_, err := b.catalog.put(ctx, b.names.deletionNote(name), nil, 0, jetstream.WithMsgTTL(forgetAfter))
-	if errors.Is(err, errConflict) || errors.Is(err, backend.ErrFull) { // a deletion must be possible when all is full
+	if errors.Is(err, errConflict) || errors.Is(err, backend.ErrFull) { // deleting must work even when the broker is full
 		return nil
 	}
 	return err
 }
 
-// dropDeletionNote is called before a consumer is made: its group may have been deleted a moment ago.
+// dropDeletionNote removes the catalog note left by noteDeletion, if any. It is called before a consumer is created.
 func (b *Backend) dropDeletionNote(ctx context.Context, name string) error {
 	if b.config.Server != nil {
 		return nil

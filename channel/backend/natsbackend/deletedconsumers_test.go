@@ -87,7 +87,7 @@ func TestALogTakesNoRecordWhileAConsumerIsLost(t *testing.T) {
 			wantError(t, "Subscribe in a new process", err, backend.ErrLost)
 			await.For(t, "the other group", left(t, b, log, "other", 1))
 
-			publishAnew(t, b, log)
+			publishOrRecreate(t, b, log)
 			wantReceived(t, subscribe(t, b, log, "g", backend.Options{}), "x")
 			wantReceived(t, subscribe(t, b, log, "other", backend.Options{}), "before", "x")
 			if n := strings.Count(said.String(), consumerDeleted); n != 1 {

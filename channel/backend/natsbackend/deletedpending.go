@@ -8,11 +8,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// If a record is deleted and its ack is lost in an election, nats-server 2.11 counts it as pending for ever. The leader of an
-// ordered log would then wait for it. The server does not say which sequences are pending, so a leader that has waited too long
-// acks every delivered sequence at which its log has no record.
+// If a record is deleted and its ack is lost in an election, nats-server 2.11 counts it as pending forever, which blocks the
+// leader of an ordered log. The server does not report which sequences are pending. A leader that has waited too long therefore
+// acks every delivered sequence that holds no record of its log.
 
-// maxBlindAcks bounds the acks of one call of advance, as the log's records may lie far apart in their stream.
+// maxBlindAcks limits the acks sent by one call to advance, because a log's records may be far apart in the stream.
 const maxBlindAcks = 16 << 10
 
 // deletedSearch walks a consumer's sequences from its ack floor to its last delivery.
@@ -22,7 +22,7 @@ type deletedSearch struct {
 	done  uint64    // the sequence that the walk has reached
 }
 
-// advance walks on for a moment. It does nothing while the missing records may still come back by themselves.
+// advance continues the search for a short time, acking sequences without a record. It waits until a redelivery is overdue.
 func (d *deletedSearch) advance(ctx context.Context, c *jetstream.ConsumerInfo) {
 	m := d.m
 	if !m.b.config.trims() || time.Since(d.since) < 3*m.b.config.AckWait/2 {

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// Browse takes every record of a side log for unsettled, and a dead letter may hold the ack floor for days. So where the server
-// removes nothing (retention.go), a member of a side log deletes a record first, and acks it afterwards. If its process dies
-// before the deletion, the record is delivered again, as after any lost ack.
+// Browse treats every record in a side log as unacked, so acked records must be removed promptly. With limits retention
+// (retention.go) the server does not remove them, and one dead letter can block purging for days. A member of a side log
+// therefore deletes each record before acking it. If the process dies before the deletion, the record is redelivered.
 
 // A server drops all its queued API requests once there are 10,000, so a process sends few deletions at a time.
 const (
@@ -19,19 +19,19 @@ const (
 	deletionBatches = 8
 )
 
-// recordID names a record for ever. Its sequence alone does not, as a stream that has lost its end uses those sequences again.
+// recordID identifies a record uniquely. The sequence alone is not enough: a stream that loses its last records reuses sequences.
 type recordID struct {
 	sequence uint64
 	stored   int64 // Unix nanoseconds
 }
 
-// deletionQueue has a member's acked records that are yet to be deleted. It is guarded by member.mu.
+// deletionQueue holds a member's acked records that have not been deleted yet. It is guarded by member.mu.
 type deletionQueue struct {
 	records []*holding
-	done    chan struct{} // nil unless deleteQueued runs
+	done    chan struct{} // non-nil while deleteQueued is running
 }
 
-// queueDeletion has a record deleted and then acked. After a failure, tend calls it again. With m.mu held.
+// queueDeletion queues a record to be deleted and then acked. After a failure, tend retries it. m.mu must be held.
 func (m *member) queueDeletion(h *holding) {
 	q := m.deletions
 	if !h.acked {
@@ -43,7 +43,7 @@ func (m *member) queueDeletion(h *holding) {
 	}
 }
 
-// deleteQueued works off the queue, up to the first failure.
+// deleteQueued deletes and acks the queued records, stopping at the first failure.
 func (m *member) deleteQueued() {
 	q := m.deletions
 	m.mu.Lock()
@@ -71,7 +71,7 @@ func (m *member) deleteQueued() {
 	q.done = nil
 }
 
-// awaitDeletions waits for the deletions under way, so that acked records do not come back after an orderly stop.
+// awaitDeletions waits for deletions in flight, so that acked records are not redelivered after a clean shutdown.
 func (m *member) awaitDeletions(ctx context.Context) {
 	if m.deletions == nil {
 		return
@@ -89,7 +89,7 @@ func (m *member) awaitDeletions(ctx context.Context) {
 	}
 }
 
-// deleteRecords deletes those of the records that are still there, the oldest first.
+// deleteRecords deletes the given records, oldest first, skipping any that no longer exist.
 func (s *shard) deleteRecords(ctx context.Context, records []recordID) error {
 	defer s.touch()
 	slices.SortFunc(records, func(a, b recordID) int { return cmp.Compare(a.stored, b.stored) })
@@ -105,8 +105,8 @@ func (s *shard) deleteRecords(ctx context.Context, records []recordID) error {
 	return nil
 }
 
-// sequencesOf returns the sequences of the records, without those that may belong to other records by now. A record that is found
-// vouches for those of the second before it, as no cluster loses records and recovers within that time.
+// sequencesOf returns the records' sequences, omitting any that the stream may have reused. Once a record is verified, records
+// stored up to a second earlier need no check, because no cluster can lose records and recover that quickly.
 func (s *shard) sequencesOf(ctx context.Context, oldestFirst []recordID) (sequences []uint64, err error) {
 	var found recordID
 	for _, r := range slices.Backward(oldestFirst) {

@@ -19,18 +19,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// dialer makes connections for the client library. It does the TLS handshake,
-// which the library would put above the wire. The library calls it from one
-// goroutine at a time, with its own lock held.
+// dialer opens connections for the client library. It does the TLS handshake itself, so that the wire wrapper sees unencrypted
+// bytes. The library calls it from one goroutine at a time, with the library's lock held.
 type dialer struct {
 	config *Config
-	ctx    context.Context // ends with the Backend
+	ctx    context.Context // canceled when the Backend is closed
 	// conn is the client connection that the dialer serves, once it exists.
 	conn    atomic.Pointer[nats.Conn]
-	records bool // travel on it
-	mute    int  // attempts that nobody has answered since the last connection
-	// name is the last host that was dialed by name. A server that other servers advertise comes with
-	// its address only: its certificate is for that name.
+	records bool // whether the connection carries records
+	mute    int  // dial attempts that have timed out since the last successful one
+	// name is the last host name dialed. It is used to verify the certificates of servers that the cluster advertises only by IP.
 	name string
 }
 
@@ -43,7 +41,7 @@ func (d *dialer) InProcessConn() (net.Conn, error) {
 	return &wire{Conn: c, records: d.records}, nil
 }
 
-// SkipTLSHandshake tells the library that it need not.
+// SkipTLSHandshake tells the client library to skip the TLS handshake, because Dial has already done it.
 func (d *dialer) SkipTLSHandshake() bool { return true }
 
 // Dial implements nats.CustomDialer.
@@ -51,29 +49,28 @@ func (d *dialer) Dial(network, address string) (net.Conn, error) {
 	if err := d.renewKey(); err != nil {
 		return nil, err
 	}
-	most := d.timeout()
-	conn, err := d.open(network, address, true, most)
+	limit := d.timeout()
+	conn, err := d.open(network, address, true, limit)
 	if errors.Is(err, errNotSecured) && d.config.Plain != nil && d.config.Plain() {
-		conn, err = d.open(network, address, false, most)
+		conn, err = d.open(network, address, false, limit)
 	}
 	var timeout net.Error
 	if errors.As(err, &timeout) && timeout.Timeout() {
 		d.mute++
 	}
 	if err != nil {
-		return nil, err // not a wire that is nil
+		return nil, err // avoid returning a nil *wire in a non-nil interface
 	}
 	d.mute = 0
 	conn.stuckAfter = stuckAfter
 	return conn, nil
 }
 
-// firstAttempt is how long the first attempt after a loss may take. A server that restarts leaves an
-// address behind where nobody answers, and nobody refuses either. Each further attempt without an
-// answer takes twice as long, for servers that are far away.
+// firstAttempt is the timeout of the first reconnect attempt. It is short because a restarted server's old address may silently
+// drop packets. The timeout doubles after each unanswered attempt, to allow for distant servers.
 const firstAttempt = time.Second
 
-// stuckAfter leaves a sender enough of the time that it waits (channel.publishHorizon) for another attempt.
+// stuckAfter is the write timeout. It is short enough to leave a publisher time to retry within engine.PublishHorizon.
 const stuckAfter = 5 * time.Second
 
 // timeout returns the time limit of the next attempt.
@@ -84,12 +81,12 @@ func (d *dialer) timeout() time.Duration {
 	return sleep.Doubled(firstAttempt, d.mute, d.config.RequestTimeout)
 }
 
-// errNotSecured: the connection was to be encrypted, and is not.
+// errNotSecured means that TLS was wanted but could not be established.
 var errNotSecured = errors.New("no TLS")
 
-// open makes one connection. Without secured it is encrypted only if the server insists.
-func (d *dialer) open(network, address string, secured bool, most time.Duration) (*wire, error) {
-	ctx, cancel := context.WithTimeout(d.ctx, most)
+// open dials one connection. If secured is false, it uses TLS only if the server requires it.
+func (d *dialer) open(network, address string, secured bool, limit time.Duration) (*wire, error) {
+	ctx, cancel := context.WithTimeout(d.ctx, limit)
 	defer cancel()
 	var n net.Dialer
 	conn, err := n.DialContext(ctx, network, address)
@@ -116,7 +113,7 @@ func (d *dialer) renewKey() error {
 	}
 	public, err := publicKey(d.config.NKeyFile)
 	if err == nil {
-		conn.Opts.Nkey = public // under the library's lock
+		conn.Opts.Nkey = public // safe, because the library holds its lock while dialing
 	}
 	return err
 }
@@ -124,8 +121,7 @@ func (d *dialer) renewKey() error {
 // maxInfo bounds a server's greeting, which lists the servers of its cluster.
 const maxInfo = 1 << 20
 
-// greet reads the server's greeting, which reports whether it wants TLS. The library
-// gets to read it as well.
+// greet reads the server's INFO greeting and upgrades to TLS if needed. The returned wire replays the greeting to the library.
 func (d *dialer) greet(ctx context.Context, conn net.Conn, address string, wanted bool) (*wire, error) {
 	if d.config.TLSFirst {
 		secured, err := d.secure(ctx, conn, address)
@@ -155,7 +151,7 @@ func (d *dialer) greet(ctx context.Context, conn net.Conn, address string, wante
 	line, rest, _ := bytes.Cut(info, []byte("\n"))
 	plain := &wire{Conn: conn, records: d.records, ready: info}
 	if len(rest) > 0 || json.Unmarshal(bytes.TrimPrefix(line, []byte("INFO ")), &wants) != nil {
-		return plain, nil // an error: the library tells
+		return plain, nil // not a valid greeting; let the library report the error
 	}
 	wanted = wanted && d.config.secure()
 	switch {
@@ -165,7 +161,7 @@ func (d *dialer) greet(ctx context.Context, conn net.Conn, address string, wante
 			return nil, err
 		}
 		return &wire{Conn: secured, records: d.records, ready: info}, nil
-	case wanted && d.config.Plain != nil: // or else the library sees to it
+	case wanted && d.config.Plain != nil: // if Plain is nil, the library rejects the connection itself
 		return nil, fmt.Errorf("%w with server %s: it does not offer it", errNotSecured, address)
 	}
 	return plain, nil
@@ -205,7 +201,7 @@ func (d *dialer) serverName(address string) string {
 	return host
 }
 
-// tls reads the files.
+// tls builds a TLS configuration from the CA, certificate and key files.
 func (c *Config) tls() (*tls.Config, error) {
 	t := &tls.Config{MinVersion: tls.VersionTLS12}
 	if c.CAFile != "" {

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// A server that restarts may have taken a connection that nobody serves any more.
+// A restarting server may accept a connection and then never respond on it.
 func TestAConnectionThatNobodyAnswersIsGivenUpSoon(t *testing.T) {
 	t.Parallel()
 	to := strings.TrimPrefix(startListening(t, server.Options{}), "nats://")
@@ -24,7 +24,7 @@ func TestAConnectionThatNobodyAnswersIsGivenUpSoon(t *testing.T) {
 	}
 	var mu sync.Mutex
 	var open []net.Conn
-	var mute int // so many connections are taken and not answered
+	var mute int // number of upcoming connections to accept and then ignore
 	cut := func(next int) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -59,16 +59,16 @@ func TestAConnectionThatNobodyAnswersIsGivenUpSoon(t *testing.T) {
 	for range 2 {
 		cut(1)
 		began := time.Now()
-		for b.nc.IsConnected() && time.Since(began) < patience { // until it notices
+		for b.nc.IsConnected() && time.Since(began) < testTimeout { // wait until the client notices the disconnect
 			time.Sleep(time.Millisecond)
 		}
-		for !b.nc.IsConnected() && time.Since(began) < patience {
+		for !b.nc.IsConnected() && time.Since(began) < testTimeout {
 			time.Sleep(time.Millisecond)
 		}
 		if took := time.Since(began); took > 5*time.Second {
 			t.Errorf("it is back after %v", took)
 		}
-		await.For(t, "publish", func() error { // the backend is told a moment after the library
+		await.For(t, "publish", func() error { // the Backend learns of the reconnect just after the client library
 			return b.Publish(ctxOf(t), log, &backend.Record{Data: []byte("through")})
 		})
 	}

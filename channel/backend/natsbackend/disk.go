@@ -8,20 +8,17 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// diskInterval is how often the free space is looked at. Within it no more can
-// be written than the disk takes in that time, which the reserve allows for.
+// diskInterval is how often free space is measured. The reserve allows for what can be written in one interval.
 const diskInterval = 250 * time.Millisecond
 
-// maxReserve is kept free for records that are on their way through; on a
-// small disk it is a tenth.
+// maxReserve is the space reserved for events already in a flow. A small disk reserves a tenth of its size instead.
 const maxReserve = 64 << 20
 
-// disk watches the space that an embedded server has left. After a write that
-// fails the server takes nothing more until it is started again; so nothing may
-// be written that could fail.
+// disk tracks the free space of an embedded server. After one failed write the server accepts nothing until it is restarted, so
+// records must be rejected before the disk is full.
 type disk struct {
 	dir     string
-	reserve int64 // below it nothing new is taken
+	reserve int64 // new events are rejected when free space drops to this many bytes
 	free    atomic.Int64
 }
 
@@ -30,12 +27,12 @@ func newDisk(dir string) *disk {
 	if size, _, err := space(dir); err == nil {
 		d.reserve = min(maxReserve, size/10)
 	}
-	d.look()
+	d.measure()
 	return d
 }
 
-// look measures the free space. A file system that does not tell counts as large.
-func (d *disk) look() {
+// measure updates d.free. If the file system does not report its free space, it is treated as unlimited.
+func (d *disk) measure() {
 	_, free, err := space(d.dir)
 	if err != nil {
 		free = 1 << 62
@@ -43,8 +40,8 @@ func (d *disk) look() {
 	d.free.Store(free)
 }
 
-// room returns nil if more than reserve bytes are free, and else ErrFull.
-func (d *disk) room(reserve int64) error {
+// checkSpace returns ErrFull unless more than reserve bytes are free.
+func (d *disk) checkSpace(reserve int64) error {
 	if free := d.free.Load(); free <= reserve {
 		return fmt.Errorf("%d bytes left on the disk of %s, %d are kept free: %w",
 			free, d.dir, reserve, backend.ErrFull)
@@ -52,9 +49,9 @@ func (d *disk) room(reserve int64) error {
 	return nil
 }
 
-// outside returns nil if there is room for events from outside.
-func (d *disk) outside() error { return d.room(d.reserve) }
+// outside returns ErrFull if there is no space for new incoming events.
+func (d *disk) outside() error { return d.checkSpace(d.reserve) }
 
-// inside returns nil if there is room for events already in a flow: replies, spills and dead
-// letters, which let other records be settled.
-func (d *disk) inside() error { return d.room(d.reserve / 3) }
+// inside returns ErrFull if there is no space even for events already in a flow, such as replies and dead letters. These may use
+// part of the reserve, because storing them lets other records be acked.
+func (d *disk) inside() error { return d.checkSpace(d.reserve / 3) }

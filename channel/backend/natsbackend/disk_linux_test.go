@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// smallDisk is the folder of a file system of a few MiB.
+// smallDisk returns a directory on a file system of only a few MiB.
 func smallDisk(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -1,6 +1,5 @@
-// Package natsbackend keeps logs on JetStream: on servers elsewhere, or on one
-// embedded in this process. How logs map to streams, and why, is in
-// docs/design/jetstream.md.
+// Package natsbackend stores logs in JetStream, on external servers or on a server embedded in this process. See
+// docs/design/jetstream.md for how logs map to streams, and why.
 //
 //	Publish --> binding: headers + payload --> publisher --> client library --> wire --> server
 //	                                              ^ confirmation, by its inbox             |
@@ -9,58 +8,57 @@
 //	              +--> Ack, -NAK, requests for more ---------------------------------------+
 //	EnsureLog, Seal, ... --> catalog (which logs there are, leases), shard (a stream's subjects)
 //
-// A record is a message of the CloudEvents NATS protocol binding, or packed where
-// that cannot express it. wire lets header blocks pass the client library as
-// payload; dialer makes its connections, with files for secrets and certificates
-// that are read anew each time.
+// A record is stored as a message of the CloudEvents NATS protocol binding, or in a packed form if the binding cannot express it.
+// The wire type passes header blocks through the client library as payload. The dialer type opens the library's connections, and
+// rereads the secret and certificate files each time.
 //
 // Where to look:
 //
-//   - publishing: publish.go; how a record is written as a message: binding.go, packed.go
-//   - delivery: subscription.go is backend.Subscription, pulls.go asks the broker for records,
-//     ordered.go waits for its turn in an ordered log, giving.go gives a record to another member, members.go lists the members
-//   - which logs and groups exist, sealing: catalog.go, admin.go, shard.go; fences: remover.go; groups that cost nothing
-//     until they get a record: lategroups.go
-//   - replicated streams: why and when they have limits retention: retention.go, olderprocesses.go; who removes their
-//     settled records: trim.go, deletions.go
-//   - connections and logins: dial.go, credentials.go
-//   - the embedded server: server.go; workarounds for its faults after a kill: repair.go,
-//     tombstones/, anchor.go, lastmessage.go; its memory and its shared syncs: internal/natsserver
-//   - losses on the server: emptied.go, purged.go, deletedconsumers.go
+//   - publishing: publish.go; encoding a record as a message: binding.go, packed.go
+//   - delivery: subscription.go implements backend.Subscription, pulls.go requests records, ordered.go elects the leader of an
+//     ordered log, giving.go forwards a record to another group member, members.go tracks the members
+//   - creating, sealing and deleting logs and groups: catalog.go, admin.go, shard.go; fences: remover.go; consumers that are
+//     created lazily: lategroups.go
+//   - replicated streams: why and when they use limits retention: retention.go, olderprocesses.go; removing their acked records:
+//     trim.go, deletions.go
+//   - connections and authentication: dial.go, credentials.go
+//   - the embedded server: server.go; workarounds for its faults after a kill: repair.go, tombstones/, anchor.go, lastmessage.go;
+//     its memory use and shared fsyncs: internal/natsserver
+//   - data loss on the server: emptied.go, purged.go, deletedconsumers.go
 //   - quotas: quota.go, usage.go
 //
-// Goroutines, each awaited by Close: hand gives messages to members; tick looks after members' held
-// records and open requests; anchor leaves anchors in streams that are used; watchStoreDisk sees a full store; watchQuotas finds
-// namespaces that keep too much; watchLosses finds a purged catalog and lost consumers; watchRetention converts
-// replicated streams, and trim purges them; an order.run for each member of an ordered log; short-lived
-// goroutines that change a stream's subjects, delete records, wait for the place of a large record, or look whether
-// a consumer is gone. The client library has its own, which end with its connection.
+// Close waits for the goroutines below. The client library's own goroutines end with its connection.
+//
+//   - hand routes messages to members, and tick maintains their unacked records and pull requests.
+//   - anchor publishes anchor messages to active streams.
+//   - watchStoreDisk detects a full store, watchQuotas exceeded quotas, and watchLosses a purged catalog or lost consumers.
+//   - watchRetention converts replicated streams, and trim purges them.
+//   - order.run runs once for each member of an ordered log.
+//   - Short-lived goroutines change subjects, delete records, wait for a large-record slot, or check that a consumer exists.
 //
 // # Decisions
 //
-//   - The client library keeps headers in maps, which lose the order that backend.Record promises. So they are encoded
-//     by hand (wire.go). With maps, five stored steps also take 4 % longer for a hop, and 503 allocations instead of 408.
-//     wire also has the library connect again after an error of the server that would end it for good, and gives up a
-//     write that is stuck. It must see the bytes, so the dialer does the TLS handshake, and WebSockets are not supported.
-//   - Packed records are read for ever. Headers of other writers with a bare CR or a NUL are left out. The
-//     CloudEvents SDK does no percent-encoding and writes datacontenttype as an attribute; hack/conformance/bindings
-//     tests it both ways.
-//   - The first start writes the number of streams into the catalog, because it decides which stream a log is in. The
-//     catalog gets a sixteenth of MaxBytes, 64 MiB at most, and refuses entries rather than forget a log.
-//   - A deleted log leaves a catalog entry for an hour: an erased entry could come back when the server is killed.
-//   - After a server comes back empty, consumers are made before the catalog entry, so no record precedes its groups.
-//     A cluster must lack the catalog for 3 s first, as a new leader may not know all streams at once.
-//   - A record that was a stream's last message under a build without anchors may carry a false tombstone, which no
-//     client can see. An external server loses that record if it is killed before it compacts the tombstone away.
-//   - Servers before 2.11 ignore the TTL of leases, so a process takes over a lease that it has watched for a whole
-//     term without a renewal.
-//   - A leader's requests for records end after half a lease. Otherwise a process that hangs with an open connection
-//     would be sent the returning records again and again.
-//   - The connection is made again for ever, also after a refused login: a secret is replaced on one side first.
-//   - An orderly stop takes the embedded server 10 ms for each consumer. Acks reach its files within 100 ms, so the
-//     process waits a little longer than that and leaves.
-//   - Usage is exact where a stream holds one namespace, and else within a few percent. A log whose records differ in
-//     size by orders of magnitude can be misjudged several times over.
-//   - Partitions of an ordered log are given out in turn to the processes that announce themselves in the catalog. A
-//     process yields another's partition only after its records are settled, so nothing is delivered twice.
+//   - Headers are encoded by hand (wire.go), because the client library's maps lose the order that backend.Record promises. In a
+//     flow of five stored steps, maps also cost 4 % more time per hop, and 503 allocations instead of 408.
+//   - wire also forces a reconnect after a server error that the library treats as fatal, and aborts stuck writes. It must see
+//     the unencrypted bytes, so the dialer does the TLS handshake, and WebSockets are not supported.
+//   - Packed records will always be readable. Other writers' headers that contain a bare CR or a NUL are dropped. The CloudEvents
+//     SDK does no percent-encoding and writes datacontenttype as an attribute; hack/conformance/bindings tests both directions.
+//   - The first start stores the number of streams in the catalog, because that number determines each log's stream. The catalog
+//     gets a sixteenth of MaxBytes, at most 64 MiB. When full, it rejects new entries instead of evicting old ones.
+//   - A deleted log keeps a catalog entry for an hour, because an erased entry could reappear after the server is killed.
+//   - After a server loses its data, consumers are recreated before the catalog entry, so no record is stored before its groups
+//     exist. In a cluster the catalog must first be missing for 3 s, because a new leader may not know all streams yet.
+//   - A record that was last in its stream under a build without anchors may have a false tombstone, which no client can see. An
+//     external server loses that record if it is killed before compaction removes the tombstone.
+//   - Servers before 2.11 ignore the TTL of leases, so a process takes over a lease that it has seen unrenewed for a full TTL.
+//   - A leader's pull requests expire after half the lease TTL. Otherwise a hung process with an open connection would keep
+//     receiving the redelivered records.
+//   - The client reconnects forever, even after an authentication error, because client and server rotate secrets separately.
+//   - A clean shutdown of the embedded server takes 10 ms per consumer. Acks reach its files within 100 ms, so the process waits
+//     only a little longer than that before it exits.
+//   - Usage is exact for a stream that holds one namespace, and otherwise within a few percent. The estimate can be several times
+//     too high or low for a log whose record sizes differ by orders of magnitude.
+//   - Partitions of an ordered log are assigned round-robin to the processes that announce themselves in the catalog. A process
+//     hands over a partition only after acking the records in progress, so nothing is delivered twice.
 package natsbackend

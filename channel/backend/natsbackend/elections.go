@@ -6,15 +6,14 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// A consumer with replicas has a leader, which knows the open requests and the records sent. When
-// its node dies, another is elected and knows neither; the member would wait for records until it
-// misses the broker's sign of life (pullSilence). But the broker announces an election, and the
-// member asks the new leader.
+// Only the leader of a replicated consumer knows its open pull requests and what it has sent for them. After an election, a
+// member would wait in vain until it notices the missing heartbeats (pullSilence). To recover sooner, we listen for election
+// advisories and send new requests at once.
 
 // elections is the subject on which the broker announces elections.
 const elections = "$JS.EVENT.ADVISORY.CONSUMER.LEADER_ELECTED.*.*"
 
-// watchElections begins to listen. A user without the permission waits longer.
+// watchElections subscribes to leader election advisories. If the user lacks permission, recovery from an election is just slower.
 func (b *Backend) watchElections() error {
 	if b.config.Server != nil {
 		return nil // there is one server, and no election
@@ -40,7 +39,7 @@ func (b *Backend) elected(m *nats.Msg) {
 		if m.order != nil {
 			m.order.doubt()
 		}
-		m.b.rejoin(m) // the new leader may know the old requests after all
+		m.b.rejoin(m) // cancel the old requests, in case the new leader still has them
 		m.ask()
 		m.mu.Unlock()
 	}

@@ -10,22 +10,20 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A server may come back without its files, as a container without a volume does. Then the catalog is
-// missing, or another process has made a new one, and all logs that this process knows are lost:
+// A server may restart without its files, for example in a container without a volume. The catalog is then missing, or another
+// process has already recreated it. Either way, all logs that this process knows are lost:
 //
 //	catalog made at another time --> all known logs are lost, their members end
 //	                                    |
 //	Publish, Subscribe: ErrLost <-------+       EnsureLog: groups first, entry second --> known again
 //
-// A slow server, or a cluster that elects a leader, answers late or with an error, but never with another
-// creation time. Each process makes the logs that it needs. If another process has made a log first, this one
-// finds its entry, and adds the groups that the log lacks.
+// The creation time is a reliable sign: a slow server or an election causes delays and errors, but never changes it. Each process
+// recreates the logs that it needs. If another process was first, this one only adds the missing groups.
 
-// electionTime is how long the catalog has to be missing in a cluster before it is made anew.
+// electionTime is how long the catalog must be missing in a cluster before it is recreated.
 const electionTime = 3 * time.Second
 
-// renew makes the catalog's stream if it is missing. If the stream was replaced since this process
-// last saw it, renew notes all known logs as lost.
+// renew creates the catalog's stream if it is missing. If the stream was replaced, renew marks all known logs as lost.
 func (c *catalog) renew(ctx context.Context) error {
 	c.renewing.Lock()
 	defer c.renewing.Unlock()
@@ -92,7 +90,7 @@ func (b *Backend) emptied(logs int) {
 		"logs", logs, "subscriptions", subscriptions)
 }
 
-// lose notes that a log is lost: it is missing from the catalog, where a deletion would have left an entry.
+// lose marks a log as lost. It is called when the log's catalog entry has vanished; a regular deletion would have left one.
 func (c *catalog) lose(log string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -107,7 +105,7 @@ func (c *catalog) isLost(log string) bool {
 	return lost
 }
 
-// found notes that a lost log exists again, with all its groups.
+// found records that a lost log has been recreated with all its groups.
 func (c *catalog) found(e entry) {
 	c.mu.Lock()
 	_, lost := c.lost[e.Name]
@@ -118,12 +116,12 @@ func (c *catalog) found(e entry) {
 	}
 }
 
-// makeFirstGroups makes the groups of a log that is about to be written to the catalog. ErrStreamNotFound:
-// the log's stream has to be made first.
+// makeFirstGroups creates the groups of a new log before its catalog entry is written. It returns ErrStreamNotFound if the log's
+// stream must be created first.
 func (b *Backend) makeFirstGroups(ctx context.Context, e entry, groups []backend.Group) error {
 	for _, g := range groups {
 		name := consumer(e.Incarnation, g.Name)
-		if b.late.takes(&e) {
+		if b.late.appliesTo(&e) {
 			b.late.add(e, name, g.Name)
 			continue
 		}
@@ -143,10 +141,10 @@ func (b *Backend) makeFirstGroups(ctx context.Context, e entry, groups []backend
 	return nil
 }
 
-// dropFirstGroups undoes makeFirstGroups, as another process has made the log. A consumer that cannot be
-// deleted now stays, and never gets a record.
+// dropFirstGroups undoes makeFirstGroups after another process won the race to create the log. Errors are ignored, because a
+// leftover consumer never receives a record.
 func (b *Backend) dropFirstGroups(ctx context.Context, e entry, groups []backend.Group) {
-	if b.late.takes(&e) {
+	if b.late.appliesTo(&e) {
 		b.late.forget(e.Incarnation)
 		return
 	}

@@ -18,8 +18,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
-// publishAnew publishes until the record is stored. If the log is lost, it makes the log anew.
-func publishAnew(t *testing.T, b *Backend, log string) (lost bool) {
+// publishOrRecreate retries a publish until it succeeds, recreating the log if it was lost.
+func publishOrRecreate(t *testing.T, b *Backend, log string) (lost bool) {
 	t.Helper()
 	await.For(t, "publish", func() error {
 		err := b.Publish(ctxOf(t), log, &backend.Record{Data: []byte("x")})
@@ -33,7 +33,7 @@ func publishAnew(t *testing.T, b *Backend, log string) (lost bool) {
 	return lost
 }
 
-// A server that was away, or a cluster that had no leader, has lost nothing. A loss is reported once.
+// An outage or a leader election must not be mistaken for data loss. A real loss must be reported only once.
 func TestOnlyAnEmptyServerIsTakenForOne(t *testing.T) {
 	t.Parallel()
 	type broker interface{ Restart(t testing.TB) }
@@ -56,7 +56,7 @@ func TestOnlyAnEmptyServerIsTakenForOne(t *testing.T) {
 			times := func() int { return strings.Count(said.String(), "has come back without what it had stored") }
 			tt.Restart(t)
 			for _, log := range logs {
-				if publishAnew(t, b, log) {
+				if publishOrRecreate(t, b, log) {
 					t.Errorf("log %s was taken for lost", log)
 				}
 			}
@@ -68,7 +68,7 @@ func TestOnlyAnEmptyServerIsTakenForOne(t *testing.T) {
 			}
 			one.Empty(t)
 			for _, log := range logs {
-				publishAnew(t, b, log)
+				publishOrRecreate(t, b, log)
 			}
 			if times() != 1 {
 				t.Errorf("the loss was said %d times: %s", times(), said.String())
@@ -88,7 +88,7 @@ func connectIdle(t *testing.T, c Config) *Backend {
 	return b
 }
 
-// beforeConsumer runs a function when a consumer is first asked for.
+// beforeConsumer wraps JetStream to run a hook before the first consumer lookup.
 type beforeConsumer struct {
 	jetstream.JetStream
 	run func()
@@ -102,7 +102,7 @@ func (j beforeConsumer) Consumer(ctx context.Context, stream, name string) (jets
 func TestAServerEmptiedDuringSubscribeHasLostTheLog(t *testing.T) {
 	t.Parallel()
 	server := brokertest.Start(t)
-	b := connectIdle(t, Config{URL: "nats://" + server.Address, RequestTimeout: patience})
+	b := connectIdle(t, Config{URL: "nats://" + server.Address, RequestTimeout: testTimeout})
 	log := makeLog(t, b, false, "g")
 	b.js = beforeConsumer{b.js, sync.OnceFunc(func() {
 		server.Empty(t)
@@ -148,7 +148,7 @@ func TestAServerThatTakesNothingHoldsUpNobodyForLong(t *testing.T) {
 		defer theirs.Close()
 		w := &wire{Conn: ours, stuckAfter: stuckAfter}
 		message := []byte("PUB a " + "300000\r\n" + strings.Repeat("x", 300000) + "\r\n")
-		go func() { // a slow one
+		go func() { // simulate a server that reads slowly
 			for read, b := 0, make([]byte, wirePiece); read < len(message); {
 				n, _ := theirs.Read(b)
 				read += n
@@ -168,7 +168,7 @@ func TestAServerThatTakesNothingHoldsUpNobodyForLong(t *testing.T) {
 
 // While the client library connects, it blocks all publishers for up to RequestTimeout.
 func TestNobodyWaitsForAConnectionThatIsBeingMade(t *testing.T) {
-	p := &publisher{waiting: make(map[uint64]*pending)} // without a connection
+	p := &publisher{waiting: make(map[uint64]*pending)} // a publisher that has no connection
 	p.fail(backend.ErrUnavailable, false)
 	wantError(t, "publish", p.publish(t.Context(), entry{}, &backend.Record{}), backend.ErrUnavailable)
 	p.connected()

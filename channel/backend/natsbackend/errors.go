@@ -11,8 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Codes of the JetStream API that mean something to us
-// (nats-server, server/errors.json).
+// JetStream API error codes that this package handles (see server/errors.json in nats-server).
 const (
 	codeAccountFull           = 10002
 	codeInsufficientResources = 10023
@@ -25,13 +24,13 @@ const (
 	codeTooLarge              = 10054
 	codeStoreFailed           = 10077
 	codeWrongLastSequence     = 10071
-	codeWrongLastConstant     = 10164 // the same, from a stream with replicas
+	codeWrongLastConstant     = 10164 // codeWrongLastSequence as reported by a replicated stream
 	codeConsumerNotMade       = 10012
 	codeConsumerExists        = 10148
 	codeConsumerNameExists    = 10013
 )
 
-// noMajority is the advice for a lasting "temporarily unavailable" from JetStream.
+// noMajority is the advice shown when JetStream keeps reporting that it is temporarily unavailable.
 const noMajority = "most of the servers (pods) that keep the data have to run: start those that are missing, and all goes on by itself"
 
 // advice maps JetStream error codes, mostly of account limits, to remedies. The settings named are
@@ -48,11 +47,11 @@ var advice = map[int]string{
 	10122: "set nats.maxBytes to less, or spread it over more streams (nats.streams)",
 }
 
-// ErrNoLeader says that JetStream does not answer, or lacks servers, as a cluster does while it elects its leaders. That passes
-// by itself, so a process that starts should wait. It wraps backend.ErrUnavailable.
+// ErrNoLeader means that JetStream does not respond or has too few servers, as during a leader election. The condition is
+// temporary, so a starting process should wait. It wraps backend.ErrUnavailable.
 var ErrNoLeader = fmt.Errorf("%w", backend.ErrUnavailable)
 
-// errManyRecords: the log has as many records as its stream allows for one.
+// errManyRecords means that a log has reached its stream's per-subject message limit.
 var errManyRecords = fmt.Errorf("too many records in one log: %w", backend.ErrFull)
 
 // apiError converts an error of the JetStream API to an error of package backend.
@@ -105,10 +104,10 @@ func hasCode(err error, code int) bool {
 	return errors.As(err, &api) && int(api.ErrorCode) == code
 }
 
-// contextError returns the error of a call that ended with its context, and whose outcome is not known.
+// contextError returns the error for a call that ctx interrupted, and whose outcome is therefore unknown.
 func contextError(ctx context.Context) error {
 	err := ctx.Err()
-	if cause := context.Cause(ctx); cause != err { // not errors.Is: a cause of its own may wrap err
+	if cause := context.Cause(ctx); cause != err { // errors.Is would hide a custom cause that wraps err
 		err = errors.Join(err, cause)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {

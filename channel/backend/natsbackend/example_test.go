@@ -9,8 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
 )
 
-// A JetStream server in this process, and a connection to it. For servers elsewhere, give their
-// URL in place of Server.
+// This example starts an embedded JetStream server and connects to it. To use external servers, set URL instead of Server.
 func Example() {
 	ctx := context.Background()
 	dir, err := os.MkdirTemp("", "sidestep-")

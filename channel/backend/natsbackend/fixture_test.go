@@ -12,12 +12,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// patience bounds what must happen.
-const patience = 30 * time.Second
+// testTimeout is how long tests wait for something that must happen.
+const testTimeout = 30 * time.Second
 
 func ctxOf(t testing.TB) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -36,7 +36,7 @@ func startServer(t testing.TB, c ServerConfig) *Server {
 	return s
 }
 
-// connectTo is a connection that is closed with the test.
+// connectTo returns a Backend that is closed when the test ends.
 func connectTo(t testing.TB, c Config) *Backend {
 	t.Helper()
 	if c.AckWait == 0 {
@@ -49,7 +49,7 @@ func connectTo(t testing.TB, c Config) *Backend {
 
 func closeBackend(t testing.TB, b *Backend) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	if err := b.Close(ctx); err != nil {
 		t.Errorf("close backend: %v", err)
@@ -68,7 +68,7 @@ func makeLog(t testing.TB, b *Backend, ordered bool, groups ...string) string {
 		}
 		return err
 	}
-	if b.config.Replicas > 1 { // a new cluster places no stream until its leader has heard from all nodes
+	if b.config.Replicas > 1 { // a new cluster cannot create streams until all nodes have reported to its leader
 		await.Through(t, backend.ErrUnavailable, "the log", ensure)
 	} else if err := ensure(); err != nil {
 		t.Fatal(err)
@@ -85,7 +85,7 @@ func publish(t testing.TB, b *Backend, log string, data ...string) {
 	}
 }
 
-// numbered is prefix0, prefix1, …
+// numbered returns n strings: prefix0, prefix1, and so on.
 func numbered(prefix string, n int) []string {
 	s := make([]string, n)
 	for i := range s {
@@ -122,13 +122,12 @@ func ackAll(t testing.TB, s backend.Subscription, ds ...*backend.Delivery) {
 	}
 }
 
-// settled: the group has nothing left to settle.
+// settled returns a check that the group has no unacked records.
 func settled(t testing.TB, b *Backend, log, group string) func() error {
 	return left(t, b, log, group, 0)
 }
 
-// left: the group has so many records left to settle. The server counts a record for its groups a moment
-// after it has confirmed it.
+// left returns a check that the group has want unacked records. Poll it, because the server's count lags slightly behind a publish.
 func left(t testing.TB, b *Backend, log, group string, want int64) func() error {
 	return func() error {
 		lag, err := b.Lag(ctxOf(t), log, group)

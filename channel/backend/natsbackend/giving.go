@@ -11,27 +11,26 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A member can give a record to another one of its group, past the broker:
+// A member can forward a record to another member of its group, bypassing JetStream:
 //
 //	broker --record--> member A --the record, and where its ack goes--> member B --ack--> broker
 //
-// The broker takes an ack from any sender. If B has gone, or the message is lost, the record comes
-// back after AckWait, like any record of a dead member.
+// The broker accepts an ack from any client. If B has closed or the message is lost, the record is redelivered after AckWait.
 //
 // The record is sent to <prefix>.to.<connection>.<member>.<incarnation of the log>.
 
 // giving is a connection's state for receiving records from other members.
 type giving struct {
 	once sync.Once
-	name string      // of the connection
+	name string      // identifies this connection in member addresses
 	open atomic.Bool // the probe sent to our own subject has arrived
 
 	mu      sync.Mutex // guards the fields below
 	last    uint64
-	members map[string]*member // by the end of their address
+	members map[string]*member // keyed by member address
 }
 
-// takeGiven begins to take records from others, unless the account does not allow that.
+// takeGiven subscribes to records forwarded by other members, and sends a probe to test that the account permits forwarding.
 func (b *Backend) takeGiven() {
 	g := &b.giving
 	g.once.Do(func() {
@@ -46,9 +45,9 @@ func (b *Backend) takeGiven() {
 	})
 }
 
-// aboutGiving reports whether an error of the broker concerns only the subjects for giving.
+// aboutGiving reports whether a broker error is about the subjects used to forward records between members.
 func (b *Backend) aboutGiving(err error) bool {
-	// Not by b.names, which is not complete before the connection is.
+	// Avoid b.names, which is not fully initialized until connect returns.
 	return strings.Contains(err.Error(), names{prefix: b.config.Prefix}.givenSubject(""))
 }
 
@@ -89,7 +88,7 @@ func (g *giving) remove(address string) {
 // Give implements backend.Giver.
 func (m *member) Give(d *backend.Delivery, address string) bool {
 	h, ok := d.Token.(*holding)
-	// A record that has moved here from another broker names a member there.
+	// Check the incarnation, because a record moved from another broker carries the address of a member on that broker.
 	if !ok || h.m != m || !isAddress(address) || !strings.HasSuffix(address, "."+string(m.entry.Incarnation)) {
 		return false
 	}
@@ -108,7 +107,7 @@ func (m *member) Give(d *backend.Delivery, address string) bool {
 	return true
 }
 
-// isAddress reports whether a text that came with a record can be a member's.
+// isAddress reports whether s, which was read from a record, is a well-formed member address.
 func isAddress(s string) bool {
 	return strings.Count(s, ".") == 2 && !strings.ContainsFunc(s, func(r rune) bool {
 		return r != '.' && !(r >= 'A' && r <= 'Z') && !(r >= '0' && r <= '9')
@@ -123,7 +122,7 @@ func (b *Backend) given(msg *nats.Msg) {
 	}
 	n, at, ok := length(msg.Data, 0)
 	if !ok || n > len(msg.Data)-at {
-		return // it is not from a member, and there is nothing to answer to
+		return // malformed, so there is no reply subject to nack
 	}
 	reply, record := string(msg.Data[at:at+n]), msg.Data[at+n:]
 	meta, ok := parseReply(reply)
@@ -138,7 +137,7 @@ func (b *Backend) given(msg *nats.Msg) {
 	}
 }
 
-// takeGiven takes a packed record that was given to the member, unless its group is another one.
+// takeGiven accepts a packed record forwarded by another member. It returns false if m has ended or is in a different group.
 func (m *member) takeGiven(reply string, meta metadata, record []byte) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -146,7 +145,7 @@ func (m *member) takeGiven(reply string, meta metadata, record []byte) bool {
 	case m.err != nil || !strings.Contains(reply, "."+m.stream+"."+m.consumer+"."):
 		return false
 	case m.held[meta.sequence] != nil:
-		return true // it came from the broker as well
+		return true // the broker has already delivered this record to m
 	case m.recentAcks.has(&meta):
 		_ = m.b.nc.Publish(reply, ack)
 		return true

@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// What the conformance suite has of giving records is skipped where that cannot be done. Here it can.
+// The conformance suite skips its backend.Giver tests for members without an address. This test ensures that they run here.
 func TestMembersHaveAnAddress(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{Dir: t.TempDir()})})

@@ -12,8 +12,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// In a cluster servers tell of a consumer before they have chosen where it starts. Who finds that another
-// process has just made a group, and publishes at once, loses nothing.
+// In a cluster, a consumer is visible before it has chosen its start sequence. A process that finds such a new group and
+// publishes immediately must not lose records.
 func TestWhatIsPublishedWhileAGroupIsMadeIsKept(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long: it provokes a race over a hundred times")
@@ -40,7 +40,7 @@ func TestWhatIsPublishedWhileAGroupIsMadeIsKept(t *testing.T) {
 				t.Error(err)
 				return
 			}
-			for err = backend.ErrNotFound; errors.Is(err, backend.ErrNotFound); { // to be there the moment that it is seen
+			for err = backend.ErrNotFound; errors.Is(err, backend.ErrNotFound); { // spin to catch the consumer as soon as it is visible
 				_, err = finder.consumerInfo(ctxOf(t), e.shard, consumer(e.Incarnation, "g"))
 			}
 			if err == nil {
@@ -62,7 +62,7 @@ func TestWhatIsPublishedWhileAGroupIsMadeIsKept(t *testing.T) {
 	working.Wait()
 	for i := range logs {
 		name := fmt.Sprintf("ns/log-%d", i)
-		await.For(t, name, func() error { // the server counts a record a moment after it has confirmed it
+		await.For(t, name, func() error { // the server's count lags slightly behind a publish
 			lag, err := finder.Lag(ctxOf(t), name, "g")
 			if err == nil && lag.Records != records {
 				err = fmt.Errorf("it has %d records, want %d", lag.Records, records)

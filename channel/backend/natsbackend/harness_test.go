@@ -13,7 +13,7 @@ import (
 
 const testAckWait = 2 * time.Second
 
-// TestEmbedded is the way of the standalone process: the server is in it.
+// TestEmbedded runs the conformance suite on an embedded server, as the standalone process uses.
 func TestEmbedded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("TestExternal runs the same suite")
@@ -21,7 +21,7 @@ func TestEmbedded(t *testing.T) {
 	backendtest.Run(t, embedded(false))
 }
 
-// TestLateGroups is that with groups that are made with their first record.
+// TestLateGroups runs the conformance suite with consumers that are created for a log's first record.
 func TestLateGroups(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs the whole suite once more")
@@ -29,7 +29,7 @@ func TestLateGroups(t *testing.T) {
 	backendtest.Run(t, embedded(true))
 }
 
-// TestQuietLogs is that with logs whose subjects come with the first record.
+// TestQuietLogs runs the conformance suite with quiet logs, whose subjects are added for their first record.
 func TestQuietLogs(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs the whole suite once more")
@@ -42,7 +42,7 @@ func TestQuietLogs(t *testing.T) {
 	})
 }
 
-// quiet makes Quiet logs alone.
+// quiet is a Backend that sets Quiet on every log that it creates.
 type quiet struct{ *Backend }
 
 func (q quiet) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarnation, error) {
@@ -66,13 +66,12 @@ func embedded(lateGroups bool) func(testing.TB) backendtest.Harness {
 	}
 }
 
-// TestExternal is the way of a cluster: the server is a process of its own,
-// which is killed with SIGKILL, and connections are cut.
+// TestExternal runs the conformance suite on a server in a separate process. The suite kills it with SIGKILL and cuts connections.
 func TestExternal(t *testing.T) {
 	backendtest.Run(t, newExternal)
 }
 
-// TestPartitions is that for partitions of logs.
+// TestPartitions runs the conformance suite on partitions of logs.
 func TestPartitions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs the whole suite once more")

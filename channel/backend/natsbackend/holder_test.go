@@ -16,14 +16,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// With these variables set, the test binary is a member of a group, which
-// prints what it receives, acks it, and ends when its stdin is closed.
+// If these environment variables are set, the test binary acts as a group member. It prints and acks each record until its stdin
+// is closed.
 const (
 	holderURL = "SIDESTEP_TEST_HOLDER_URL"
 	holderLog = "SIDESTEP_TEST_HOLDER_LOG"
 )
 
-// hold is the main of a holder, a member of the group "g".
+// hold is the main function of the child process, which consumes as a member of group "g".
 func hold(url string) error {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -54,11 +54,11 @@ func hold(url string) error {
 	}
 }
 
-// holder is such a process.
+// holder is a child process that runs hold.
 type holder struct {
 	cmd   *exec.Cmd
 	stdin io.Closer
-	lines chan string // what it printed
+	lines chan string // the process's output
 }
 
 func startHolder(t testing.TB, c *brokertest.Broker, log string) *holder {
@@ -93,7 +93,7 @@ func startHolder(t testing.TB, c *brokertest.Broker, log string) *holder {
 	return h
 }
 
-// expect waits for the next line.
+// expect checks that the holder's next line of output is want.
 func (h *holder) expect(t testing.TB, want string) {
 	t.Helper()
 	select {
@@ -106,9 +106,8 @@ func (h *holder) expect(t testing.TB, want string) {
 	}
 }
 
-// pause returns when the holder stands still. The kernel stops a process once one
-// of its threads has taken the signal; until then, which takes a while on a busy
-// machine, the others receive and ack what comes, as they may.
+// pause suspends the holder and waits until it has really stopped. The kernel stops a process only once one thread has handled
+// the signal. On a busy machine that takes a while, and the other threads keep receiving and acking records.
 func (h *holder) pause(t testing.TB) {
 	t.Helper()
 	h.signal(t, syscall.SIGSTOP)
@@ -131,7 +130,7 @@ func (h *holder) signal(t testing.TB, s syscall.Signal) {
 	}
 }
 
-// end has the holder end, and returns what it has printed since.
+// end stops the holder and returns its unread output.
 func (h *holder) end(t testing.TB) []string {
 	t.Helper()
 	h.stdin.Close()

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// Who removes a log asks whether anything is left in it. The server counts a record for its groups
-// a moment after it has confirmed it: that must not look like nothing.
+// Lag is used to decide whether a log can be deleted. The server's count lags slightly behind a publish, but the log must not
+// appear empty in that moment.
 func TestARecordThatWasJustPublishedIsLeft(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long: it provokes a race over a hundred times")
@@ -31,7 +31,7 @@ func TestARecordThatWasJustPublishedIsLeft(t *testing.T) {
 	all.Wait()
 }
 
-// A look at each of many groups would take the square of their number, if what the broker answers grew with it.
+// If the size of the broker's response grew with the number of logs, checking the lag of all groups would have quadratic cost.
 func TestTheLagOfAGroupTakesAsFewBytesAmongManyLogs(t *testing.T) {
 	t.Parallel()
 	var read [2]uint64

@@ -14,7 +14,7 @@ import (
 
 const smallBuffer = 4 << 10
 
-// large is a record that does not fit into smallBuffer.
+// large returns record data that does not fit into smallBuffer.
 func large(id string) string { return id + strings.Repeat(".", 4*smallBuffer) }
 
 func idOf(d *backend.Delivery) string {
@@ -22,7 +22,7 @@ func idOf(d *backend.Delivery) string {
 	return id
 }
 
-// unreceived counts large records that are here and were not received.
+// unreceived counts the large records that were fetched but not yet returned by Receive.
 func (b *Backend) unreceived() int {
 	n := 0
 	b.eachMember(func(m *member) {
@@ -80,8 +80,7 @@ func TestLargeRecordsDoNotStarveAnySubscription(t *testing.T) {
 	})
 }
 
-// More subscriptions than there are places have a large record, and nobody
-// receives from them: their windows are full, say.
+// More subscriptions have a large record waiting than there are slots for large records, and none of them calls Receive.
 func TestStalledSubscriptionsDoNotKeepThePlacesForLargeRecords(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})
@@ -89,7 +88,7 @@ func TestStalledSubscriptionsDoNotKeepThePlacesForLargeRecords(t *testing.T) {
 		log := makeLog(t, b, false, "g")
 		publish(t, b, log, large("first"), large("second"))
 		sub := subscribe(t, b, log, "g", backend.Options{Window: 8, Buffer: smallBuffer})
-		if i%2 == 0 { // some have had one before they stalled
+		if i%2 == 0 { // half of the subscriptions receive one large record before stalling
 			ackAll(t, sub, receive(t, sub))
 		}
 	}
@@ -110,8 +109,7 @@ func TestCancelledReceivesDoNotKeepThePlacesForLargeRecords(t *testing.T) {
 		publish(t, b, log, large("kept"))
 		sub := subscribe(t, b, log, "g", backend.Options{Window: 8, Buffer: smallBuffer})
 		subs = append(subs, sub)
-		// The moment at which a Receive that waits has had a large record
-		// fetched, and is then cancelled.
+		// Simulate a Receive that triggers the fetch of a large record and is then canceled.
 		sub.mu.Lock()
 		sub.waiting++
 		sub.pulls.oversize = true
@@ -141,7 +139,7 @@ func TestCancelledReceivesDoNotKeepThePlacesForLargeRecords(t *testing.T) {
 	}
 }
 
-// Nobody calls Receive for longer than the broker waits for a sign of life.
+// Receive is not called for longer than AckWait.
 func TestAStalledReceiveDoesNotGiveRecordsToOthers(t *testing.T) {
 	t.Parallel()
 	const records = 10

@@ -12,19 +12,18 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// A stream that ends with a record can lose it. A server tidies up its files every two minutes
-// (sync_interval). When it removes a file that held nothing but marks of deleted messages, it marks
-// the stream's last message as deleted, too, although that is in another file and waits to be
-// acked. It is gone when the server is killed and reads its files anew (nats-server 2.11.11, 2.12.1
-// and later, up to 2.15 at least; hack/nats-last-message has the details).
+// A server bug can lose the last message of a stream. The server compacts its files every two minutes (sync_interval). When it
+// removes a file that holds only tombstones, it also writes a tombstone for the stream's last message, even if that message is
+// unacked. The message disappears if the server is then killed and rereads its files. This affects nats-server 2.11.11, and
+// 2.12.1 up to at least 2.15; see hack/nats-last-message.
 //
-// Therefore an anchor follows each burst, so that only the anchor can be lost. If a process died
-// before it left the anchor, the next process to connect leaves it.
+// We therefore publish an anchor (a dummy message) after each burst of records, so that only the anchor can be lost. If a process
+// dies before publishing the anchor, the next process to connect publishes it.
 
-// abandoned is the age of its last message at which a stream counts as unattended.
+// abandoned is how old a stream's last message must be before we assume that its publisher will not add an anchor.
 const abandoned = 10 * time.Second
 
-// secureLastMessages puts an anchor behind the last record of each stream.
+// secureLastMessages makes sure that each non-empty stream ends with an anchor message and not with a record.
 func (b *Backend) secureLastMessages() {
 	for i := range b.names.streams {
 		if err := b.shards[i].secureLastMessage(b.ctx); err != nil {
@@ -49,7 +48,7 @@ func (s *shard) secureLastMessage(ctx context.Context) error {
 		return err
 	}
 	if s.outdated(stream) {
-		if err := s.add(ctx, s.b.names.anchorSubject(s.number)); err != nil { // which sees to that
+		if err := s.add(ctx, s.b.names.anchorSubject(s.number)); err != nil { // any subject change also updates the stream's settings
 			return err
 		}
 	}
@@ -58,16 +57,14 @@ func (s *shard) secureLastMessage(ctx context.Context) error {
 		return nil
 	}
 	s.touch()
-	// The files of an embedded server are looked through before it starts. Servers that do
-	// not forget have no anchors, and do not lose a record either.
-	if c.Server != nil || c.Memory || !s.b.catalog.forgets.Load() || time.Since(state.LastTime) < abandoned {
+	// An embedded server needs no copy, because its files are repaired before it starts. Servers too old for TTLs lack the bug.
+	if c.Server != nil || c.Memory || !s.b.catalog.supportsTTL.Load() || time.Since(state.LastTime) < abandoned {
 		return nil
 	}
 	return s.copyLastMessage(ctx, stream, state.LastSeq)
 }
 
-// copyLastMessage publishes the last message once more if it is a record: it may be marked
-// as deleted already.
+// copyLastMessage republishes the stream's last message if it is a record, because it may already have a false tombstone.
 func (s *shard) copyLastMessage(ctx context.Context, stream jetstream.Stream, sequence uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout)
 	defer cancel()
@@ -81,14 +78,14 @@ func (s *shard) copyLastMessage(ctx context.Context, stream jetstream.Stream, se
 	if !strings.HasPrefix(m.Subject, s.b.names.logSubject("")) {
 		return nil
 	}
-	if i := stream.CachedInfo(); i.Config.Retention == jetstream.LimitsPolicy { // it may be settled, and not purged yet
+	if i := stream.CachedInfo(); i.Config.Retention == jetstream.LimitsPolicy { // the record may be acked but not yet purged
 		consumers, err := s.allConsumers(ctx, i.State.Consumers)
 		if err != nil || lowestFloor(readersOf(m.Subject, consumers), sequence) == sequence {
 			return err
 		}
 	}
-	maps.DeleteFunc(m.Header, func(name string, _ []string) bool { return brokers(name) })
-	// Processes that connect at the same time make only one copy.
+	maps.DeleteFunc(m.Header, func(name string, _ []string) bool { return isBrokerHeader(name) })
+	// The message ID deduplicates the copies made by processes that connect at the same time.
 	id := jetstream.WithMsgID(fmt.Sprintf("copy of %d", sequence))
 	_, err = s.b.js.PublishMsg(ctx, &nats.Msg{Subject: m.Subject, Header: m.Header, Data: m.Data}, id)
 	if errors.Is(err, jetstream.ErrNoStreamResponse) {

@@ -10,8 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// abandon leaves a record as the last message of its stream, as one whose publisher
-// died before an anchor followed.
+// abandon leaves a record as the last message of its stream, as if its publisher had died before adding an anchor.
 func abandon(t *testing.T, b *Backend, log string) (sequence uint64) {
 	t.Helper()
 	_, subject := subjectOf(t, b, log)
@@ -22,7 +21,7 @@ func abandon(t *testing.T, b *Backend, log string) (sequence uint64) {
 	return a.Sequence
 }
 
-// endsAfter: an anchor, or at least something, follows a message.
+// endsAfter returns a check that the stream has a message, normally an anchor, after the given sequence.
 func endsAfter(t *testing.T, b *Backend, log string, sequence uint64) func() error {
 	return func() error {
 		s, err := b.js.Stream(ctxOf(t), b.names.shardStream(shardOf(log)))
@@ -50,7 +49,7 @@ func TestNoStreamEndsWithARecord(t *testing.T) {
 			}
 		},
 	} {
-		time.Sleep(2 * anchorInterval) // anchors of what was before have come
+		time.Sleep(2 * anchorInterval) // wait for the anchors triggered by earlier activity
 		last := abandon(t, b, log)
 		do()
 		await.For(t, "anchor after "+what, endsAfter(t, b, log, last))
@@ -63,7 +62,7 @@ func TestARecordThatWasLastForLongIsCopied(t *testing.T) {
 	var b *Backend
 	var log string
 	var last uint64
-	// On a slow machine the anchor of the start may come after the record, which then needs no copy.
+	// Retry the setup if the startup anchor lands after the record, as it can on a slow machine. The record would then need no copy.
 	for tries := 0; tries == 0 || tries < 4 && endsAfter(t, b, log, last)() == nil; tries++ {
 		c = Config{URL: "nats://" + brokertest.Start(t).Address}
 		b = connectTo(t, c)

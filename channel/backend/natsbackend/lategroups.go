@@ -10,39 +10,39 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// To the server a group costs a consumer, with 50 KiB and four goroutines, and a log a subject,
-// which it compares with all other subjects. Most of thousands of channels are quiet, so on an
-// embedded server both may come late, with the first record of the log:
+// Each group needs a consumer, which costs the server 50 KiB and four goroutines. Each log needs a subject, which the server
+// compares with all other subjects. With thousands of channels most are idle, so on an embedded server both can be created
+// lazily, when the log gets its first record:
 //
 //	EnsureLog, EnsureGroup --> lateLogs <-- Subscribe: the member waits there
 //	                               |
 //	Publish -----------------------+--> subject, consumers --> the members ask for records
 //
-// Nothing was published to the log until then: if the process ends, nothing is lost but its groups, which
-// are made anew with the next start (see Config.LateGroups). Side logs are made when they are needed, and
-// ordered logs need their consumer to find a leader, so both get their consumers at once.
+// Until then the log is empty, so a restart loses only its groups, which the next start recreates (see Config.LateGroups). Two
+// kinds of log get their consumers immediately: side logs, which are already created on demand, and ordered logs, which need the
+// consumer to choose a leader.
 
-// lateLogs tracks the logs of a server whose groups may have no consumer yet.
+// lateLogs tracks the logs of an embedded server whose consumers are created lazily.
 type lateLogs struct {
-	// turns has a lock for each shard. It is held to make a log's consumers, or to check whether one exists.
+	// turns holds one lock per shard. The lock is held while creating, deleting or looking up a consumer.
 	turns [shardCount]semaphore
 
 	mu   sync.RWMutex
 	logs map[backend.Incarnation]*lateLog
-	// consumers has the names of the existing consumers in the shards that were listed.
+	// consumers is the set of existing consumer names. It is complete for shard i once listed[i] is true.
 	consumers map[string]struct{}
 	listed    [shardCount]bool
 }
 
 type lateLog struct {
-	sealed bool                  // it takes no records any more
-	quiet  bool                  // see backend.Log
-	groups map[string]*lateGroup // that have no consumer yet, by the name that it will have
+	sealed bool                  // the log no longer accepts records
+	quiet  bool                  // the log expects few records; see backend.Log.Quiet
+	groups map[string]*lateGroup // groups without a consumer yet, keyed by future consumer name
 }
 
 type lateGroup struct {
 	name    string
-	members []*member // that wait for it
+	members []*member // members waiting for the consumer to be created
 }
 
 func newLateLogs() *lateLogs {
@@ -53,11 +53,10 @@ func newLateLogs() *lateLogs {
 	return l
 }
 
-// takes reports whether the log's subject and consumers are made with its first record. It is false
-// for a nil receiver.
-func (l *lateLogs) takes(e *entry) bool { return l != nil && !e.Ordered && e.Of == "" }
+// appliesTo reports whether the log's subject and consumers are created lazily. It returns false for a nil receiver.
+func (l *lateLogs) appliesTo(e *entry) bool { return l != nil && !e.Ordered && e.Of == "" }
 
-// note records that a log takes records.
+// note starts tracking a live log, or updates its quiet flag.
 func (l *lateLogs) note(log backend.Incarnation, quiet bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -67,8 +66,8 @@ func (l *lateLogs) note(log backend.Incarnation, quiet bool) {
 	l.logs[log].quiet = quiet
 }
 
-// isQuiet reports whether a log is known to get few records. Without late groups only quiet logs get
-// their subject late: nil has no others.
+// isQuiet reports whether a log is expected to get few records. A nil receiver returns true, because without Config.LateGroups
+// only quiet logs get their subject lazily.
 func (l *lateLogs) isQuiet(log backend.Incarnation) bool {
 	if l == nil {
 		return true
@@ -79,7 +78,7 @@ func (l *lateLogs) isQuiet(log backend.Incarnation) bool {
 	return late != nil && late.quiet
 }
 
-// isLive reports whether a log is known to take records, without a look at the catalog.
+// isLive reports whether a log is known to accept records. It does not read the catalog.
 func (l *lateLogs) isLive(log backend.Incarnation) bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -87,7 +86,7 @@ func (l *lateLogs) isLive(log backend.Incarnation) bool {
 	return late != nil && !late.sealed
 }
 
-// group is called with l.mu held. It is nil for a group that has a consumer.
+// group returns the group that is waiting for the named consumer to be created, or nil. l.mu must be held.
 func (l *lateLogs) group(log backend.Incarnation, consumer string) *lateGroup {
 	if late := l.logs[log]; late != nil {
 		return late.groups[consumer]
@@ -95,7 +94,7 @@ func (l *lateLogs) group(log backend.Incarnation, consumer string) *lateGroup {
 	return nil
 }
 
-// has reports whether a group has no consumer yet. It is false for a nil receiver.
+// has reports whether a group is still waiting for its consumer to be created. It returns false for a nil receiver.
 func (l *lateLogs) has(log backend.Incarnation, consumer string) bool {
 	if l == nil {
 		return false
@@ -113,13 +112,13 @@ func (l *lateLogs) of(log backend.Incarnation) map[string]*lateGroup {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	late := l.logs[log]
-	if late == nil || len(late.groups) == 0 { // as nearly always
+	if late == nil || len(late.groups) == 0 { // the common case
 		return nil
 	}
 	return maps.Clone(late.groups)
 }
 
-// add notes a group that has no consumer.
+// add registers a group whose consumer will be created later.
 func (l *lateLogs) add(e entry, consumer, group string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -134,7 +133,7 @@ func (l *lateLogs) add(e entry, consumer, group string) {
 	late.groups[consumer] = &lateGroup{name: group}
 }
 
-// seal is called when a log is to take no more records. It does nothing on a nil receiver.
+// seal records that a log no longer accepts records. It does nothing on a nil receiver.
 func (l *lateLogs) seal(log backend.Incarnation) { l.setSealed(log, true) }
 
 // unseal undoes seal, when a fence is lifted.
@@ -158,7 +157,7 @@ func (l *lateLogs) forget(log backend.Incarnation) {
 	delete(l.logs, log)
 }
 
-// remove returns the members that waited for a group, if it is there.
+// remove stops tracking a group, and returns the members that were waiting for its consumer.
 func (l *lateLogs) remove(log backend.Incarnation, consumer string) (waited []*member) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -169,7 +168,7 @@ func (l *lateLogs) remove(log backend.Incarnation, consumer string) (waited []*m
 	return waited
 }
 
-// made is remove for a group that has a consumer now.
+// made records that a group's consumer has been created, and returns the members that were waiting for it.
 func (l *lateLogs) made(log backend.Incarnation, consumer string) (waited []*member) {
 	l.mu.Lock()
 	l.consumers[consumer] = struct{}{}
@@ -187,8 +186,8 @@ func (l *lateLogs) dropConsumer(name string) {
 	delete(l.consumers, name)
 }
 
-// hasConsumer reports whether a consumer exists. The first call for a shard lists its consumers.
-// The caller has the shard's turn.
+// hasConsumer reports whether a consumer exists. The first call for a shard lists its consumers. The caller must hold the shard's
+// lock (see lateLogs.turn).
 func (b *Backend) hasConsumer(ctx context.Context, shard int, name string) (bool, error) {
 	l := b.late
 	l.mu.RLock()
@@ -221,8 +220,8 @@ func (b *Backend) hasConsumer(ctx context.Context, shard int, name string) (bool
 	return slices.Contains(names, name), nil
 }
 
-// await has a member begin when its group gets a consumer. It returns false if the group has a
-// consumer already, or is gone.
+// await registers m to be started when its group's consumer is created. It returns false if the consumer already exists or the
+// group was deleted.
 func (l *lateLogs) await(m *member) bool {
 	if l == nil {
 		return false
@@ -236,7 +235,7 @@ func (l *lateLogs) await(m *member) bool {
 	return g != nil
 }
 
-// leave is called with each member that ends.
+// leave removes an ending member from its group's list of waiting members.
 func (l *lateLogs) leave(m *member) {
 	if l == nil {
 		return
@@ -284,7 +283,7 @@ func (b *Backend) liveEntry(log string) (e entry, known bool) {
 	return e, known && b.late.isLive(e.Incarnation)
 }
 
-// ensureLateGroup notes a group, unless it has a consumer.
+// ensureLateGroup registers a group for lazy creation, unless its consumer already exists.
 func (b *Backend) ensureLateGroup(ctx context.Context, e entry, group string) error {
 	name := consumer(e.Incarnation, group)
 	if b.late.has(e.Incarnation, name) {
@@ -296,7 +295,7 @@ func (b *Backend) ensureLateGroup(ctx context.Context, e entry, group string) er
 	}
 	defer end()
 	if b.late.has(e.Incarnation, name) {
-		return nil // somebody else was faster
+		return nil // another goroutine registered the group first
 	}
 	has, err := b.hasConsumer(ctx, e.shard, name)
 	if err == nil && !has {
@@ -305,8 +304,8 @@ func (b *Backend) ensureLateGroup(ctx context.Context, e entry, group string) er
 	return err
 }
 
-// makeLateGroups gives a log its subject, and all its groups their consumers. It is called before each
-// record is published: so nobody publishes to that subject before the consumers are there.
+// makeLateGroups adds the log's subject and creates any consumers that were deferred. It runs before every publish, so no record
+// is stored before the consumers exist.
 func (b *Backend) makeLateGroups(ctx context.Context, e entry) error {
 	if b.late.of(e.Incarnation) == nil {
 		return nil
@@ -330,18 +329,18 @@ func (b *Backend) makeLateGroups(ctx context.Context, e entry) error {
 	return nil
 }
 
-// turn takes the lock for making and deleting the late consumers of a shard.
+// turn locks the log's shard for creating or deleting lazy consumers, and returns the unlock function.
 func (l *lateLogs) turn(ctx context.Context, e *entry) (end func(), err error) {
-	if !l.takes(e) {
+	if !l.appliesTo(e) {
 		return func() {}, nil
 	}
 	return l.turns[e.shard].take(ctx)
 }
 
-// dropLateGroups forgets a group that is being deleted, or all groups of the log if group is "".
-// The caller has the turn.
+// dropLateGroups forgets a group that is being deleted, or all groups of the log if group is "". The caller must hold the shard's
+// lock (see lateLogs.turn).
 func (b *Backend) dropLateGroups(e *entry, group string) {
-	if !b.late.takes(e) {
+	if !b.late.appliesTo(e) {
 		return
 	}
 	for name, g := range b.late.of(e.Incarnation) {
@@ -356,7 +355,7 @@ func (b *Backend) dropLateGroups(e *entry, group string) {
 	}
 }
 
-// begin has a member ask for records, now that its group has a consumer.
+// begin starts fetching records for a member whose consumer has just been created.
 func (m *member) begin() {
 	if err := m.joinLate(); err != nil {
 		m.end(err)
@@ -367,7 +366,7 @@ func (m *member) joinLate() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.err != nil {
-		return nil // it has ended meanwhile
+		return nil // the member ended while it was waiting
 	}
 	m.inbox, m.unproven = m.b.nc.NewInbox()+".", time.Now()
 	if err := m.b.join(m); err != nil {

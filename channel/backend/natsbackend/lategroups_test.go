@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// hasConsumer asks the server itself.
+// hasConsumer reports whether the group's consumer exists on the server, bypassing the Backend's cache.
 func hasConsumer(t *testing.T, b *Backend, log, group string) bool {
 	t.Helper()
 	e, err := b.catalog.fetch(ctxOf(t), log)
@@ -50,7 +50,7 @@ func TestAGroupGetsItsConsumerWithTheFirstRecord(t *testing.T) {
 		}
 		ackAll(t, s, d)
 	}
-	// One that comes later gets what comes later.
+	// A group created later receives only the records published after it.
 	if err := b.EnsureGroup(ctxOf(t), log, backend.Group{Name: "c"}); err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +61,7 @@ func TestAGroupGetsItsConsumerWithTheFirstRecord(t *testing.T) {
 	}
 }
 
-// What a group has survives the server; a group that never got anything is made anew.
+// A group with records survives a server restart. A group that never had a record is recreated.
 func TestLateGroupsAreMadeAnewWithTheNextStart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -91,7 +91,7 @@ func TestLateGroupsAreMadeAnewWithTheNextStart(t *testing.T) {
 	}
 }
 
-// The first records of many logs come at once, each from several connections, while others join.
+// Several connections publish the first records of many logs at once, while members are still subscribing.
 func TestEveryLateGroupGetsAllFirstRecords(t *testing.T) {
 	t.Parallel()
 	const logs, publishers = 60, 4
@@ -135,7 +135,7 @@ func TestEveryLateGroupGetsAllFirstRecords(t *testing.T) {
 	}
 }
 
-// subjectsTaken are those that a server takes records for.
+// subjectsTaken returns the subjects that the server's streams accept.
 func subjectsTaken(t *testing.T, b *Backend) map[string]bool {
 	t.Helper()
 	subjects := make(map[string]bool)
@@ -152,8 +152,8 @@ func subjectsTaken(t *testing.T, b *Backend) map[string]bool {
 	return subjects
 }
 
-// Most of many logs have no records, and cost the server nothing. That its list of subjects changes for some
-// others, too, when one is used, loses nothing.
+// Unused logs have no subject, so they cost the server nothing. A log's first record may also add the subjects of other logs,
+// which must not cause records to be lost.
 func TestALogGetsItsSubjectWithTheFirstRecord(t *testing.T) {
 	t.Parallel()
 	const logs, used = 60, 20
@@ -200,9 +200,8 @@ func TestALogGetsItsSubjectWithTheFirstRecord(t *testing.T) {
 	}
 }
 
-// The server compares the subjects of each stream with the subjects of all others. If logs that hardly ever
-// get a record had subjects there, the first record of every other log would take longer and longer. Nor may
-// the number of requests for each log grow with the number of logs.
+// The server compares each stream's subjects with those of all other streams. If quiet logs had subjects, each one would slow
+// down the first record of every other log. The number of requests per log must not grow with the number of logs either.
 func TestFirstRecordsCostNoMoreAmongManyQuietLogs(t *testing.T) {
 	t.Parallel()
 	var perLog [2]float64
@@ -262,7 +261,7 @@ func TestALogThatTakesNothingGetsNoSubjectWithAnother(t *testing.T) {
 	wantError(t, "publish to a log that is gone", b.Publish(ctxOf(t), gone, &backend.Record{}), backend.ErrNotFound)
 }
 
-// A group that was deleted may be made again under its name.
+// A deleted group can be recreated with the same name.
 func TestALateGroupIsMadeAgainAfterItsDeletion(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{}), LateGroups: true})
@@ -282,7 +281,7 @@ func TestALateGroupIsMadeAgainAfterItsDeletion(t *testing.T) {
 	}
 }
 
-// failsOnce refuses the first consumer, as a server does when a deleted consumer of that name still writes its file.
+// failsOnce fails the first attempt to create a consumer, as a server does while a deleted consumer of that name is still writing.
 type failsOnce struct {
 	jetstream.JetStream
 	failed *atomic.Bool

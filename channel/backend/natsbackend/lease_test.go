@@ -16,7 +16,7 @@ import (
 
 func TestALeaseIsNotTakenOverBeforeItsTime(t *testing.T) {
 	t.Parallel()
-	const ttl = time.Second // the least that the server knows
+	const ttl = time.Second // the shortest TTL that the server supports
 	s := startServer(t, ServerConfig{})
 	first := connectTo(t, Config{Server: s}).newLease("test", ttl)
 	second := connectTo(t, Config{Server: s}).newLease("test", ttl)
@@ -45,8 +45,7 @@ func TestALeaseIsNotTakenOverBeforeItsTime(t *testing.T) {
 	}
 }
 
-// A renewal that comes late, but in time, must not leave a Receive waiting that
-// found the lease nearly over.
+// Receive blocks when the lease is about to expire. A last-minute renewal must wake it.
 func TestALateRenewalDoesNotLeaveReceiveWaiting(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})
@@ -54,15 +53,15 @@ func TestALateRenewalDoesNotLeaveReceiveWaiting(t *testing.T) {
 	publish(t, b, log, "1", "2")
 	sub := subscribe(t, b, log, "g", backend.Options{})
 	ackAll(t, sub, receive(t, sub))
-	sub.order.until.Store(0) // as after a pause of the process
+	sub.order.until.Store(0) // simulate a process that was suspended for a while
 	d := receive(t, sub)
 	if string(d.Data) != "2" {
 		t.Fatalf("received %q, want the second record", d.Data)
 	}
 }
 
-// A leads and holds a record; B takes over, settles it and dies with others. A
-// leads again: what it still has of the first does not stand for one of them.
+// A leads and holds r0. B takes over, acks r0, and is disconnected while holding later records. When A leads again, it must not
+// count its stale copy of r0 as one of B's unacked records.
 func TestARecordOfALostLeaseDoesNotStandForOneThatIsMissing(t *testing.T) {
 	t.Parallel()
 	c := brokertest.Start(t)
@@ -82,7 +81,7 @@ func TestARecordOfALostLeaseDoesNotStandForOneThatIsMissing(t *testing.T) {
 	ackAll(t, subB, first)
 	held := []*backend.Delivery{receive(t, subB), receive(t, subB)}
 	cutOff(t, b, p)
-	// The later of the two comes back later.
+	// Report progress on the second record, so that it is redelivered later than the first.
 	token := held[1].Token.(*holding)
 	if err := a.nc.Publish(token.reply, inProgress); err != nil {
 		t.Fatal(err)
@@ -102,7 +101,7 @@ func TestARecordOfALostLeaseDoesNotStandForOneThatIsMissing(t *testing.T) {
 	await.For(t, "records", settled(t, a, log, "g"))
 }
 
-// purgeLease has the broker forget who leads m's group.
+// purgeLease deletes the lease of m's group from the broker.
 func purgeLease(t testing.TB, b *Backend, m *member) {
 	t.Helper()
 	err := b.catalog.stream.Purge(ctxOf(t), jetstream.WithPurgeSubject(b.names.lease(m.consumer)))
@@ -111,14 +110,14 @@ func purgeLease(t testing.TB, b *Backend, m *member) {
 	}
 }
 
-// takeLease has to lead in place of from.
+// takeLease transfers the group's lease from one member to another.
 func takeLease(t testing.TB, b *Backend, from, to *member) {
 	t.Helper()
 	await.For(t, "another leader", func() error {
 		if to.order.leads() {
 			return nil
 		}
-		// Only a lease of from: to may have got one just now, and would lose it to from again.
+		// Delete the lease only if the old leader holds it. The new leader may have just acquired it, and could lose it again.
 		subject := b.names.lease(from.consumer)
 		last, err := b.catalog.stream.GetLastMsgForSubject(ctxOf(t), subject)
 		if err == nil && bytes.Equal(last.Data, from.order.lease.holder) {
@@ -134,8 +133,7 @@ func takeLease(t testing.TB, b *Backend, from, to *member) {
 	})
 }
 
-// The holder is a process that is stopped (SIGSTOP) and goes on after its lease
-// was taken over.
+// The holder process is suspended with SIGSTOP, and resumed after another member has taken over its lease.
 func TestAPausedHolderDoesNotDeliverOnceItsLeaseIsOver(t *testing.T) {
 	t.Parallel()
 	const before, meanwhile, after = 5, 15, 5
@@ -169,11 +167,10 @@ func TestAPausedHolderDoesNotDeliverOnceItsLeaseIsOver(t *testing.T) {
 	await.For(t, "records", settled(t, b, log, "g"))
 }
 
-// What the stopped holder has asked for stands at the broker, which answers it
-// with what comes back, again and again.
+// A suspended holder's pull requests stay open on the broker. Unless they expire, the broker keeps sending redeliveries to them.
 func TestWhatAPausedHolderHasAskedForDoesNotOutliveItsLease(t *testing.T) {
 	t.Parallel()
-	const before = 18 // so that two requests are open, for many more than are left
+	const before = 18 // leaves two pull requests open, for far more records than remain
 	c := brokertest.Start(t)
 	b := connectTo(t, Config{URL: "nats://" + c.Address})
 	log := makeLog(t, b, true, "g")
@@ -204,7 +201,7 @@ func TestARecordThatWentBackDoesNotCountAsHeldUntilItIsHereAgain(t *testing.T) {
 	publish(t, b, log, "1")
 	sub := subscribe(t, b, log, "g", backend.Options{})
 	slow := receive(t, sub)
-	sub.order.stepDown() // as when the lease was not renewed in time
+	sub.order.stepDown() // simulate a missed lease renewal
 	sub.mu.Lock()
 	held := sub.holds(math.MaxUint64)
 	sub.mu.Unlock()
@@ -212,7 +209,7 @@ func TestARecordThatWentBackDoesNotCountAsHeldUntilItIsHereAgain(t *testing.T) {
 		t.Fatalf("%d records count as held, want none", held)
 	}
 	publish(t, b, log, "2")
-	// Its holder is slow, no more: the first is not handed out once more.
+	// The first record is still being processed, so Receive must not return it again.
 	next := receive(t, sub)
 	if string(next.Data) != "2" {
 		t.Fatalf("received %q, want the second record", next.Data)

@@ -31,7 +31,7 @@ func (b *Backend) Groups(ctx context.Context) (map[string][]string, error) {
 		}
 		list := stream.ListConsumers(ctx)
 		for c := range list.Info() {
-			// Other programs may have consumers, too.
+			// Skip consumers that other programs created.
 			if e, ok := bySubject[c.Config.FilterSubject]; ok && c.Name == consumer(e.Incarnation, c.Config.Description) {
 				groups[e.Name] = append(groups[e.Name], c.Config.Description)
 			}

@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// A broker may have passed over a stream that it could not read. Nobody makes it
-// anew, with nothing in it, nor takes its logs for settled.
+// A broker may skip a stream that it cannot read at startup. The stream must not be recreated empty, and its logs must not be
+// reported as drained.
 func TestAStreamThatIsGoneIsNotMadeAgain(t *testing.T) {
 	t.Parallel()
 	c := brokertest.Start(t)
@@ -25,7 +25,7 @@ func TestAStreamThatIsGoneIsNotMadeAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// A process that has seen the stream, and one that has not.
+	// Test both a process that has seen the stream and one that has not.
 	for name, b := range map[string]*Backend{"before": b, "after": connectTo(t, Config{URL: "nats://" + c.Address})} {
 		_, err := b.EnsureLog(ctxOf(t), backend.Log{Name: nameInShard(shard)})
 		wantError(t, name+": EnsureLog of another log in the stream", err, backend.ErrUnavailable)
@@ -38,11 +38,10 @@ func TestAStreamThatIsGoneIsNotMadeAgain(t *testing.T) {
 		wantError(t, name+": Lag", err, backend.ErrUnavailable)
 		_, err = b.Subscribe(ctxOf(t), log, "g", backend.Options{})
 		wantError(t, name+": Subscribe", err, backend.ErrUnavailable)
-		makeLogInShard(t, b, (shard+1)%shardCount) // others go on
+		makeLogInShard(t, b, (shard+1)%shardCount) // other shards keep working
 	}
 
-	// What somebody wants to be rid of can be deleted; and who gives the records
-	// up can go on.
+	// The log can still be deleted, and an operator who accepts the loss of the records can make the shard usable again.
 	if err := b.DeleteLog(ctxOf(t), log); err != nil {
 		t.Error(err)
 	}
@@ -52,7 +51,7 @@ func TestAStreamThatIsGoneIsNotMadeAgain(t *testing.T) {
 	publish(t, b, makeLogInShard(t, b, shard), "to the stream made again")
 }
 
-// Without the catalog the records of all logs would belong to nobody.
+// Without the catalog, stored records cannot be matched to their logs.
 func TestACatalogThatIsGoneIsNotMadeAgain(t *testing.T) {
 	t.Parallel()
 	c := Config{URL: "nats://" + brokertest.Start(t).Address}
@@ -71,8 +70,8 @@ func TestACatalogThatIsGoneIsNotMadeAgain(t *testing.T) {
 	}
 }
 
-// Those who start at once make the same streams: one that was made between another's
-// two looks, at the stream and then at its note, was never gone.
+// Processes that start together create the same streams. One may find no stream, and then find the catalog note that another has
+// just written for it. It must not conclude that the stream was lost.
 func TestAStreamThatIsBeingMadeIsNotTakenForGone(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long: it provokes a race over a hundred times")

@@ -8,8 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// TestMain also makes the test binary the broker that tests kill, and a process
-// that holds records.
+// TestMain lets the test binary double as a child process: either a broker that tests can kill, or a group member (see hold).
 func TestMain(m *testing.M) {
 	if brokertest.IsBroker() {
 		os.Exit(brokertest.Serve())

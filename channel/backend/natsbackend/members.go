@@ -6,9 +6,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// This file keeps a Backend's list of members, and tends them.
+// This file tracks a Backend's members (its open subscriptions) and runs their periodic maintenance.
 
-// tick calls member.tend for every member, again and again.
+// tick periodically calls member.tend on every member.
 func (b *Backend) tick() {
 	t := time.NewTicker(min(time.Second, b.config.AckWait/6))
 	defer t.Stop()
@@ -49,7 +49,7 @@ func (b *Backend) isClosed() bool {
 	return b.closed
 }
 
-// join begins a member's deliveries.
+// join subscribes to the member's inbox and registers the member for deliveries.
 func (b *Backend) join(m *member) error {
 	sub, err := b.nc.ChanSubscribe(m.inbox+"*", b.deliveries)
 	if err != nil {
@@ -77,7 +77,7 @@ func (b *Backend) leave(m *member) {
 	}
 }
 
-// rejoin gives m a new inbox, so that the broker drops the requests of the old inbox. With m.mu held.
+// rejoin gives m a new inbox, so that the broker drops the pull requests of the old one. m.mu must be held.
 func (b *Backend) rejoin(m *member) {
 	if m.err != nil {
 		return
@@ -85,7 +85,7 @@ func (b *Backend) rejoin(m *member) {
 	inbox := b.nc.NewInbox() + "."
 	sub, err := b.nc.ChanSubscribe(inbox+"*", b.deliveries)
 	if err != nil {
-		return // closed
+		return // the connection is closed
 	}
 	b.mu.Lock()
 	old := m.sub

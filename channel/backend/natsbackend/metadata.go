@@ -6,19 +6,17 @@ import (
 	"time"
 )
 
-// metadata of a delivery, from its reply subject.
+// metadata describes a delivery. It is parsed from the message's reply subject.
 type metadata struct {
-	sequence  uint64 // of the record, in its stream
-	delivery  uint64 // of this delivery, by its consumer, from 1
-	delivered uint64 // how often the record was, this time included
+	sequence  uint64 // the record's stream sequence
+	delivery  uint64 // the consumer sequence of this delivery, starting at 1
+	delivered uint64 // how many times the record has been delivered, including this time
 	stored    time.Time
 }
 
-// parseReply reads the subject that an ack goes to (NATS ADR-15), in the form
+// parseReply parses a delivery's ack subject (NATS ADR-15). A domain and an account may precede the stream in this form:
 //
 //	$JS.ACK.<stream>.<consumer>.<delivered>.<stream seq>.<consumer seq>.<time>.<pending>
-//
-// or the longer one with a domain and an account before the stream.
 func parseReply(s string) (m metadata, ok bool) {
 	rest, found := strings.CutPrefix(s, "$JS.ACK.")
 	if !found {

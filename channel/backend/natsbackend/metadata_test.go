@@ -56,7 +56,7 @@ func FuzzParseReply(f *testing.F) {
 		if !strings.HasPrefix(s, "$JS.ACK.") {
 			t.Fatalf("%q was taken for an ack subject: %+v", s, m)
 		}
-		// What counts is in it, as it was written.
+		// A nonzero delivery count can only come from a nonzero digit in the input.
 		if m.delivered > 0 && !strings.ContainsAny(s, "123456789") {
 			t.Fatalf("%q gave %+v", s, m)
 		}

@@ -14,18 +14,18 @@ import (
 // several installations fit on one broker.
 type names struct {
 	prefix  string
-	streams int // that logs are spread over
+	streams int // number of streams that logs are spread over
 }
 
-// catalogStream returns the stream that is the authority on logs.
+// catalogStream returns the name of the stream that records which logs exist.
 func (n names) catalogStream() string { return n.prefix + "-catalog" }
 
 // catalogStreamSubjects matches all subjects of the catalog.
 func (n names) catalogStreamSubjects() string { return n.prefix + ".catalog.>" }
 
-// logEntry returns the subject of a log's entry: a subject per log, so that each has a revision of
-// its own. Names are hashed since they may hold any bytes; the entry has the name in full. Side
-// logs are apart, so that they can be listed.
+// logEntry returns the subject of a log's catalog entry. Each log has its own subject, and thus its own revision. The name is
+// hashed because it may contain any bytes; the entry stores the full name. Side logs use a separate prefix so that they can be
+// listed.
 func (n names) logEntry(log string) string {
 	if main := backend.MainLog(log); main != log {
 		return n.prefix + ".catalog.side." + hashed(main) + "." + hashed(log)
@@ -54,7 +54,7 @@ func (n names) lease(what string) string { return n.prefix + ".catalog.lease." +
 // streamsNote returns the subject that stores how many streams logs are spread over.
 func (n names) streamsNote() string { return n.prefix + ".catalog.streams" }
 
-// olderNote returns the subject that stores until when older processes are expected.
+// olderNote returns the subject that stores the time until which processes of an older release may be running.
 func (n names) olderNote() string { return n.prefix + ".catalog.older" }
 
 // deletionNote returns the subject that records that a consumer was deleted with its group.
@@ -63,24 +63,22 @@ func (n names) deletionNote(consumer string) string { return n.prefix + ".catalo
 // shardStream returns the stream that holds the records of a shard's logs.
 func (n names) shardStream(shard int) string { return fmt.Sprintf("%s-%02x", n.prefix, shard) }
 
-// shardNote returns the subject that records that a shard's stream was made.
+// shardNote returns the subject of the catalog note that records the creation of a shard's stream.
 func (n names) shardNote(shard int) string {
 	return fmt.Sprintf("%s.catalog.shard.%02x", n.prefix, shard)
 }
 
-// anchorSubject returns the subject of a shard's anchor. It also keeps the list of subjects from
-// being empty, which would mean the stream's name to the server.
+// anchorSubject returns the subject of a shard's anchor messages. It also keeps the stream's subject list from being empty, in
+// which case the server would use the stream's name as its subject.
 func (n names) anchorSubject(shard int) string { return fmt.Sprintf("%s.anchor.%02x", n.prefix, shard) }
 
-// logSubject returns the subject for the records of one life of a log. The name of the log is no
-// part of it: another life has another subject.
+// logSubject returns the subject for a log's records. It depends only on the incarnation, so a recreated log gets a new subject.
 func (n names) logSubject(i backend.Incarnation) string { return n.prefix + ".log." + string(i) }
 
-// givenSubject returns the subject on which the member at an address is given records.
+// givenSubject returns the subject on which the member at address receives records forwarded by other members.
 func (n names) givenSubject(address string) string { return n.prefix + ".to." + address }
 
-// consumer returns the name of a group's consumer. It is part of every ack, and so kept short: 100
-// bits of hash.
+// consumer returns the name of a group's consumer. The name is sent with every ack, so it is a short hash of 100 bits.
 func consumer(i backend.Incarnation, group string) string {
 	sum := sha256.Sum256([]byte(string(i) + "/" + group))
 	return token(sum[:13])[:20]
@@ -95,8 +93,7 @@ func shardOf(log string) int {
 // shardOf returns the shard that holds a log's records.
 func (n names) shardOf(log string) int { return shardOf(log) % n.streams }
 
-// shardCount is fixed: a log's shard follows from its name.
-// docs/design/jetstream.md has the measurements.
+// shardCount must not change, because a log's shard is computed from its name. See docs/design/jetstream.md for measurements.
 const shardCount = 64
 
 func token(b []byte) string {

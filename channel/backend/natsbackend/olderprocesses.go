@@ -13,17 +13,17 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// An older process is one that needs interest retention: see retention.go. It does not announce itself, but leaves two traces:
+// An "older process" runs a release that needs interest retention (see retention.go). It can be detected in two ways:
 //
-//   - Its connection has the name olderConnection. That shows even an idle process, if the user may list the account's connections.
-//   - It makes the anchor's consumer in each stream that it uses, and makes it again when we have deleted it.
+//   - Its connection is named olderConnection. This reveals even an idle process, if we may list the account's connections.
+//   - It creates the anchor consumer in each stream that it uses, and recreates that consumer after we delete it.
 //
-// Whoever finds a trace notes in the catalog until when older processes are expected, so that all processes agree.
+// On detecting one, a process stores a deadline in the catalog. Until then, all processes assume that older ones are running.
 
 const (
 	olderConnection    = "sidestep"
 	trimmingConnection = "sidestep format 6"
-	// listConnections is answered by each server, with the connections of the asking user's account.
+	// listConnections is the subject on which each server lists the connections of the requester's account.
 	listConnections = "$SYS.REQ.ACCOUNT.PING.CONNZ"
 )
 
@@ -34,10 +34,10 @@ func (c *Config) connectionName() string {
 	return olderConnection
 }
 
-// olderHold returns how long older processes are expected after their last trace. It covers a restart or a new connection.
+// olderHold returns how long an older release is assumed to run after it was last detected. This covers a restart or reconnect.
 func (b *Backend) olderHold() time.Duration { return 3 * b.config.AckWait }
 
-// wantedRetention returns the retention that replicated streams are to have now.
+// wantedRetention returns the retention policy that replicated streams should currently use.
 func (b *Backend) wantedRetention(ctx context.Context) (jetstream.RetentionPolicy, error) {
 	c := b.catalog
 	m, err := ask(ctx, c.requests, c.limit, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
@@ -53,7 +53,7 @@ func (b *Backend) wantedRetention(ctx context.Context) (jetstream.RetentionPolic
 	return jetstream.LimitsPolicy, nil
 }
 
-// expectOlder notes that older processes may run for some time from now on.
+// expectOlder records in the catalog that processes of an older release may be running for the given duration.
 func (b *Backend) expectOlder(ctx context.Context, within time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, b.config.RequestTimeout)
 	defer cancel()
@@ -61,7 +61,7 @@ func (b *Backend) expectOlder(ctx context.Context, within time.Duration) error {
 	return adminError("write catalog", err)
 }
 
-// ensureOlderNote writes the first note. Streams that are there before it were made by older processes, which may still run.
+// ensureOlderNote initializes the catalog's note about older releases. Streams that predate the note mean that one may still run.
 func (b *Backend) ensureOlderNote(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, b.config.RequestTimeout)
 	defer cancel()
@@ -77,14 +77,14 @@ func (b *Backend) ensureOlderNote(ctx context.Context) error {
 		until = time.Now().Add(b.olderHold()).UTC().AppendFormat(nil, time.RFC3339Nano)
 	}
 	_, err = b.catalog.put(ctx, b.names.olderNote(), until, 0)
-	if errors.Is(err, errConflict) || errors.Is(err, backend.ErrFull) { // a full broker needs processes that drain it
+	if errors.Is(err, errConflict) || errors.Is(err, backend.ErrFull) { // start even if the broker is full, so that we can drain it
 		return nil
 	}
 	return err
 }
 
-// findOlder looks for traces of older processes, and notes what it finds. An idle process does no harm, so it is looked for only
-// while a conversion is pending.
+// findOlder detects processes of an older release and records them in the catalog. An idle one is harmless, so connections are
+// listed only while a retention change is pending.
 func (b *Backend) findOlder(ctx context.Context, streams map[*shard]*jetstream.StreamInfo, pending bool) error {
 	if pending && b.olderIsConnected(ctx) {
 		return b.expectOlder(ctx, b.olderHold())
@@ -97,7 +97,7 @@ func (b *Backend) findOlder(ctx context.Context, streams map[*shard]*jetstream.S
 		if err == nil {
 			err = b.expectOlder(ctx, b.olderHold())
 		}
-		// A young consumer stays, so that a busy older process need not make it again and again.
+		// Keep a recently created consumer, so that a busy older process does not have to recreate it constantly.
 		if err == nil && anchor.TimeStamp.Sub(anchor.Created) > b.olderHold()/2 {
 			err = b.js.DeleteConsumer(ctx, i.Config.Name, anchorConsumer)
 		}
@@ -122,7 +122,7 @@ func (b *Backend) olderIsConnected(ctx context.Context) bool {
 	if b.nc.PublishRequest(listConnections, answers.Subject, fmt.Appendf(nil, `{"filter_subject":%q}`, elections)) != nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second) // the number of servers is unknown
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // collect replies for a fixed time, as the number of servers is unknown
 	defer cancel()
 	for {
 		m, err := answers.NextMsgWithContext(ctx)

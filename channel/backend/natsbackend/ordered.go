@@ -12,39 +12,37 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// order makes a member of an ordered log wait for its turn, and deliver other members' unacked
-// records before anything newer.
+// order is the state machine of a member of an ordered log. The member waits for the group's lease, and then delivers the records
+// that earlier leaders left unacked before any newer ones.
 //
 //	waiting --lease--> recovering --all unacked records arrived--> delivering
 //	   ^                   ^                                         |   |
 //	   |                   +---- a delivery went missing ------------+   |
 //	   +------------------------- lease lost, or yielded ----------------+
 //
-// One member of a group at a time has the lease. When it dies, the broker
-// forgets the lease only after AckWait, so that by then all it held has come
-// back to the group.
+// Only one member of a group holds the lease at a time. The lease outlasts AckWait, so by the time a dead leader's lease expires,
+// all its unacked records are due for redelivery.
 type order struct {
 	m     *member
 	lease *lease
 	phase atomic.Int32
-	until atomic.Int64 // unix nanoseconds: when the lease may end
+	until atomic.Int64 // earliest time that the lease may expire, in Unix nanoseconds
 	term  atomic.Uint64
-	// last is the number of the last delivery: a gap means that one was sent
-	// and did not arrive. Guarded by member.mu.
+	// last is the consumer sequence of the last delivery. A gap means that a delivery was lost. Guarded by member.mu.
 	last uint64
-	// counted is the last count of a recovery that is not complete. Guarded by member.mu.
+	// counted is the result of the previous check during a recovery. Guarded by member.mu.
 	counted recordCount
-	// changes counts deliveries and doubts. Each outdates what the broker has said about its unacked records.
+	// changes counts deliveries and suspected losses. Either one makes the broker's last count of unacked records stale.
 	changes atomic.Uint64
 	wakeup  chan struct{}
 	share   share
 
-	ctx  context.Context // ends with the member
+	ctx  context.Context // canceled when the member ends
 	stop context.CancelFunc
 	done chan struct{}
 }
 
-// recordCount says how many of the unacked records up to a sequence a member holds, and how many it lacks.
+// recordCount counts the unacked records up to sequence upTo that a member holds, and those that it is missing.
 type recordCount struct {
 	upTo          uint64
 	held, missing int
@@ -54,13 +52,13 @@ const (
 	waiting int32 = iota
 	recovering
 	delivering
-	yielding // received records are being settled; then another member leads: see share
+	yielding // waiting for outstanding acks before handing over the lease; see spread.go
 )
 
 // leaseSlack covers the time between a holder's check of the lease and the action that relies on it.
 const leaseSlack = 2 * time.Second
 
-// recoverPull is how long a request waits while a member recovers.
+// recoverPull is the expiry of a pull request during recovery.
 const recoverPull = time.Second
 
 func newOrder(m *member, group string) *order {
@@ -72,7 +70,7 @@ func newOrder(m *member, group string) *order {
 		share:  m.b.spreads.join(m.b, m.entry.Name, group),
 	}
 	o.ctx, o.stop = context.WithCancel(m.b.ctx)
-	// Two members of one connection are two holders.
+	// Use the inbox as the holder, to distinguish members that share a connection.
 	o.lease.holder = []byte(m.inbox)
 	return o
 }
@@ -88,10 +86,10 @@ func (m *member) Term() (term uint64, known bool) {
 	return m.order.term.Load(), true
 }
 
-// mayDeliver reports whether this member alone delivers, with its ready and requested records in log order.
+// mayDeliver reports whether this member holds the lease and has finished recovery, so that its records are in log order.
 func (o *order) mayDeliver() bool { return o.phase.Load() == delivering && o.leads() }
 
-// arrived checks a delivery, and reports whether it is wanted. With m.mu held.
+// arrived checks a delivery for a sequence gap, and reports whether the member should keep it. m.mu must be held.
 func (o *order) arrived(meta metadata) bool {
 	if p := o.phase.Load(); p == waiting || p == yielding {
 		return false
@@ -104,8 +102,7 @@ func (o *order) arrived(meta metadata) bool {
 	return true
 }
 
-// doubt starts recovery, because a delivery may have been lost. Ready records wait until it has
-// come again. With m.mu held.
+// doubt starts recovery because a delivery may have been lost. Buffered records wait for its redelivery. m.mu must be held.
 func (o *order) doubt() {
 	o.changes.Add(1)
 	if o.phase.CompareAndSwap(delivering, recovering) {
@@ -113,7 +110,7 @@ func (o *order) doubt() {
 	}
 }
 
-// nudge wakes run.
+// nudge wakes the run goroutine.
 func (o *order) nudge() {
 	select {
 	case o.wakeup <- struct{}{}:
@@ -153,7 +150,7 @@ func (o *order) run() {
 	}
 }
 
-// renew gets or keeps the lease.
+// renew acquires or renews the lease, and reports whether it succeeded.
 func (o *order) renew() bool {
 	switch err := o.lease.acquire(o.ctx); {
 	case err == nil:
@@ -162,8 +159,7 @@ func (o *order) renew() bool {
 		}
 		o.until.Store(o.lease.until.Add(-leaseSlack / 2).UnixNano())
 		o.phase.CompareAndSwap(waiting, recovering)
-		// A Receive that came when the lease was nearly over waits, though
-		// there may be records.
+		// Wake any Receive that blocked because the lease was about to expire.
 		o.m.mu.Lock()
 		if len(o.m.ready) > 0 {
 			o.m.wake()
@@ -176,8 +172,7 @@ func (o *order) renew() bool {
 	return false
 }
 
-// stepDown gives back the records that were not received yet. Received records stay with the
-// caller, which may still ack them.
+// stepDown stops leading and nacks the buffered records. The caller of Receive may still ack the records that it already has.
 func (o *order) stepDown() {
 	if o.phase.Swap(waiting) == waiting {
 		return
@@ -191,17 +186,16 @@ func (o *order) stepDown() {
 		h.lost = true
 	}
 	m.forget()
-	m.b.rejoin(m) // so that the broker forgets as well
+	m.b.rejoin(m) // make the broker drop the open pull requests too
 }
 
-// giveUp releases the lease after the member has ended and given back its records.
+// giveUp releases the lease. The member must already have acked or nacked its records.
 func (o *order) giveUp() {
 	o.phase.Store(waiting)
 	o.until.Store(0)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	// The broker reads a connection's messages in order, so the records given back are in the group
-	// before another member gets the lease.
+	// The broker reads a connection's messages in order, so it sees our nacks before another member can get the lease.
 	o.lease.release(ctx)
 }
 
@@ -227,7 +221,7 @@ func (o *order) recover() bool {
 		}
 		search.advance(o.ctx, i)
 		if n > 1 {
-			// The missing records have yet to come back; until then the broker would send newer records.
+			// The missing records are not due for redelivery yet. Pulling now would only fetch newer records.
 			sleep.For(o.ctx, o.m.b.config.AckWait/8)
 		}
 		o.fetch(missing)
@@ -235,16 +229,16 @@ func (o *order) recover() bool {
 	return false
 }
 
-// complete starts deliveries if the member holds all unacked records, and otherwise returns how
-// many it lacks. pending is the number of unacked records up to last, as the broker was asked at that count of changes.
+// complete ends recovery if the member holds all unacked records, and otherwise returns how many are missing. The broker reported
+// pending unacked records up to last. The changes argument is the value of o.changes before that query.
 func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint64) int {
 	m := o.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	before, held := o.counted, m.holds(last.Stream)
 	found := m.holds(before.upTo) - before.held
-	// If fewer records are missing than the arrivals explain, a former leader has acked some. We may hold just those, and they
-	// would stand in for records that we lack. So we give all back: only the unacked ones come again.
+	// If the missing count fell by more than the number of arrivals, a former leader has acked some records. Our copies of those
+	// could hide records that are really missing. Nack the whole buffer; the broker redelivers only the unacked records.
 	if before.missing > 0 && pending-held < before.missing-found && slices.ContainsFunc(m.ready, func(h *holding) bool { return h.meta.delivered > 1 }) {
 		m.returnReady()
 		held = m.holds(last.Stream)
@@ -253,7 +247,7 @@ func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint6
 		return pending - held
 	}
 	if len(m.pulls.open) > 0 || o.changes.Load() != changes {
-		return 1 // a record may be on its way to us, or have gone missing since
+		return 1 // a record may be in flight, or may have been lost since the query
 	}
 	slices.SortFunc(m.ready, func(a, b *holding) int {
 		if a.meta.sequence < b.meta.sequence {
@@ -268,9 +262,8 @@ func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint6
 	return 0
 }
 
-// holds counts the held records up to sequence last. Records that went back meanwhile do not count:
-// other members may hold them, or have settled them. Nor do records that are being deleted, which the broker may
-// count no more. With m.mu held.
+// holds counts the member's unacked records up to sequence last. It skips records lost with the lease, which another member may
+// now hold or have acked. It also skips records being deleted, which the broker may no longer count. m.mu must be held.
 func (m *member) holds(last uint64) int {
 	n := 0
 	for sequence, h := range m.held {
@@ -281,8 +274,8 @@ func (m *member) holds(last uint64) int {
 	return n
 }
 
-// fetch asks for n records and waits until they are here or the request is over. The broker sends
-// returned records first, then newer records, which wait here.
+// fetch requests n records and waits until they arrive or the request expires. The broker sends redeliveries first. Any newer
+// records stay buffered until recovery ends.
 func (o *order) fetch(n int) {
 	m := o.m
 	if !o.request(n) {
@@ -297,7 +290,7 @@ func (o *order) fetch(n int) {
 		case <-t.C:
 			m.mu.Lock()
 			m.forget()
-			m.b.rejoin(m) // ignore late answers
+			m.b.rejoin(m) // ignore responses to the expired request
 			m.mu.Unlock()
 		case <-o.ctx.Done():
 			return
@@ -311,7 +304,7 @@ func (o *order) fetch(n int) {
 	}
 }
 
-// request leaves a request that is open as it is.
+// request sends a pull request for n records, unless one is already open. It returns false if sending fails.
 func (o *order) request(n int) bool {
 	m := o.m
 	m.mu.Lock()

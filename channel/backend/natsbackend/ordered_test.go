@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// The former leader is a plain client here. Its acks come late, as they do when it or its node was frozen.
+// A plain client plays the former leader. Its acks arrive late, as if it or its NATS node had been frozen.
 func TestOrder_LateAcksOfAFormerLeaderHideNoMissingRecord(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{}), AckWait: 4 * time.Second})

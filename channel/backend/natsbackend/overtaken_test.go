@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// slowAnswers calls between after the server has made a consumer, and before its caller hears of that.
+// slowAnswers runs the between hook after the server has created a consumer, but before the create call returns.
 type slowAnswers struct {
 	jetstream.JetStream
 	between func(stream, consumer string)
@@ -27,8 +27,8 @@ func (s slowAnswers) CreateConsumer(ctx context.Context, stream string, c jetstr
 	return made, err
 }
 
-// deletedAtOnce returns a Backend without goroutines. The first consumer that it makes is deleted, and the notice
-// of that overtakes the answer to the request. then is called before that answer.
+// deletedAtOnce returns a Backend without goroutines. Its first consumer is deleted right after creation, and the deletion
+// advisory arrives before the create call returns. The then hook also runs before that call returns.
 func deletedAtOnce(t *testing.T, c Config, then func()) *Backend {
 	t.Helper()
 	b, err := newBackend(ctxOf(t), c)
@@ -42,7 +42,8 @@ func deletedAtOnce(t *testing.T, c Config, then func()) *Backend {
 			if err := b.js.DeleteConsumer(ctxOf(t), stream, consumer); err != nil {
 				t.Fatal(err)
 			}
-			// Notices are handled in order, so the deletion of an unknown consumer shows that the first has come.
+			// Advisories are handled in order. Once the deletion of this marker consumer is seen, the earlier deletion has been
+			// seen too.
 			_, err := b.js.CreateOrUpdateConsumer(ctxOf(t), stream, jetstream.ConsumerConfig{Durable: "marker"})
 			b.sawConsumer(&entry{}, "marker", "", b.consumers.strangers.Load())
 			if err = errors.Join(err, b.js.DeleteConsumer(ctxOf(t), stream, "marker")); err != nil {
@@ -76,7 +77,7 @@ func TestANoticeOfDeletionThatOvertakesTheAnswerCounts(t *testing.T) {
 	}
 
 	ctx, cancel := context.WithCancel(ctxOf(t))
-	b = deletedAtOnce(t, c, cancel) // or EnsureGroup would try again
+	b = deletedAtOnce(t, c, cancel) // cancel, so that EnsureGroup does not retry
 	_ = b.EnsureGroup(ctx, log, backend.Group{Name: "g"})
 	wantError(t, "Publish", b.Publish(ctxOf(t), log, &backend.Record{Data: []byte("refused")}), backend.ErrLost)
 }

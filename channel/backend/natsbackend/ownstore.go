@@ -14,20 +14,20 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/natsserver"
 )
 
-// This file is for Config.OwnStore.
+// This file implements Config.OwnStore, which is set when the NATS server is Sidestep's own store.
 
 const (
-	// maxStoreReserve of each disk is kept for events that are in a flow already; on a small disk it is a tenth.
+	// maxStoreReserve is the space on each disk reserved for events already in a flow. A small disk reserves a tenth instead.
 	maxStoreReserve = 1 << 30
-	// roomyInterval replaces diskInterval while much more is free than can be written in that time.
+	// roomyInterval is the slower poll interval used instead of diskInterval while plenty of space is free.
 	roomyInterval = 2 * time.Second
-	// markedWithin is how long a consumer is marked again by whoever finds it, as its maker may have failed to.
+	// markedWithin is the age up to which any process republishes a consumer's marker, in case its creator failed to.
 	markedWithin = 10 * time.Minute
 )
 
 var errStoreFull = fmt.Errorf("the disk of the store has room only for events that are under way: %w", backend.ErrFull)
 
-// storeReserve returns how much of the account's limit takes no events from outside.
+// storeReserve returns how many bytes of the account's limit are reserved for events already in a flow.
 func (b *Backend) storeReserve(limit int64) int64 {
 	if !b.config.OwnStore {
 		return 0
@@ -59,7 +59,8 @@ func (b *Backend) markNewConsumer(ctx context.Context, shard int, name string) e
 	return b.markConsumer(ctx, shard, i)
 }
 
-// markConsumer tells the stream's replicas of a consumer, ahead of its records. They would drop these until they hear of it: see natsserver.Barriers.
+// markConsumer publishes a marker that announces a new consumer to the stream's replicas. A replica that does not know the
+// consumer yet would otherwise drop its records; see natsserver.Barriers.
 func (b *Backend) markConsumer(ctx context.Context, shard int, i *jetstream.ConsumerInfo) error {
 	if !b.config.OwnStore || i.Cluster == nil || len(i.Cluster.Replicas) == 0 || i.TimeStamp.Sub(i.Created) > markedWithin {
 		return nil
@@ -70,13 +71,13 @@ func (b *Backend) markConsumer(ctx context.Context, shard int, i *jetstream.Cons
 		Subject: b.names.anchorSubject(shard), Header: nats.Header{ttlHeader: {anchorLife}}, Data: natsserver.Mark(i.Name, i.Created),
 	})
 	if err = adminError("mark consumer", err); errors.Is(err, backend.ErrFull) {
-		return nil // a full store takes no records either, and needs its groups to drain
+		return nil // a full store accepts no records to lose, and needs consumers in order to drain
 	}
 	return err
 }
 
-// replicasOf returns how many copies a shard's stream is to have; nil is a new stream. The store adds copies by itself, and may
-// have grown since this process started.
+// replicasOf returns how many replicas a shard's stream should have. Pass nil for a new stream. Sidestep's store adds replicas by
+// itself, so the number may have grown since this process started.
 func (b *Backend) replicasOf(ctx context.Context, stream jetstream.Stream) (_ int, err error) {
 	if !b.config.OwnStore || b.config.Replicas > 1 {
 		return b.config.Replicas, nil

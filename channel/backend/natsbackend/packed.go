@@ -12,8 +12,8 @@ import (
 //
 //	version (1 byte) | len(key) key | entries | { len(name) len(value) name value } ... | data
 //
-// with lengths as unsigned varints. Earlier releases stored all records so; now it is used only for
-// records that NATS headers cannot express (see expressible).
+// The lengths are unsigned varints. Earlier releases packed all records. Now only records that NATS headers cannot express are
+// packed (see expressible).
 const packedVersion = 1
 
 var errMalformed = errors.New("malformed record")
@@ -34,8 +34,7 @@ func appendPacked(dst []byte, r *backend.Record) []byte {
 	return append(dst, r.Data...)
 }
 
-// decodePacked reads p into r. r.Data shares p's memory; the key and the
-// headers are parts of one copy.
+// decodePacked decodes p into r. r.Data aliases p, while the key and headers share one copied string.
 func decodePacked(p []byte, r *backend.Record) error {
 	if len(p) == 0 || p[0] != packedVersion {
 		return fmt.Errorf("unknown record version: %w", errMalformed)
@@ -60,10 +59,10 @@ func decodePacked(p []byte, r *backend.Record) error {
 	return nil
 }
 
-// shape tells where the parts of a payload are.
+// shape holds the offsets and sizes of the parts of a packed record.
 type shape struct{ key, keyLen, entries, first, end int }
 
-// measure walks p once and checks every length against it.
+// measure locates the parts of the packed record p, and checks that every length is within bounds.
 func measure(p []byte) (shape, error) {
 	var s shape
 	var ok bool

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// randomRecord favours the lengths at which a varint grows.
+// randomRecord returns a random record, favoring lengths at which a varint needs another byte.
 func randomRecord(r *rand.Rand) *backend.Record {
 	text := func() string {
 		n := []int{0, 1, 127, 128, 129, r.IntN(300), 16383, 16384}[r.IntN(8)]
@@ -48,7 +48,7 @@ func TestDecodeDoesNotChangeWhatWasEncoded(t *testing.T) {
 	}
 }
 
-// An append to a decoded record's data must not reach what else the message holds.
+// Appending to a decoded record's data must not overwrite the rest of the message buffer.
 func TestDecodeDoesNotLetDataGrowIntoTheMessage(t *testing.T) {
 	t.Parallel()
 	p := appendPacked(make([]byte, 0, 64), &backend.Record{Data: []byte("data")})
@@ -80,8 +80,8 @@ func FuzzDecodePacked(f *testing.F) {
 	f.Add([]byte{packedVersion})
 	f.Add([]byte{packedVersion, 0, 0})
 	f.Add([]byte{packedVersion + 1, 0, 0})
-	f.Add([]byte{packedVersion, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1}) // key
-	f.Add([]byte{packedVersion, 0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f}) // count
+	f.Add([]byte{packedVersion, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1}) // huge key length
+	f.Add([]byte{packedVersion, 0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f}) // huge header count
 	f.Add([]byte{packedVersion, 0, 2, 0, 0, 0, 0})
 	f.Add(appendPacked(nil, &backend.Record{
 		Key: "k", Header: []backend.Header{{Name: "ce-id", Value: "1"}, {Name: "a", Value: "b"}}, Data: []byte("{}"),
@@ -92,8 +92,7 @@ func FuzzDecodePacked(f *testing.F) {
 		var r backend.Record
 		err := decodePacked(p, &r)
 		runtime.ReadMemStats(&after)
-		// An entry of two bytes becomes one of 32. The rest is for other
-		// goroutines of the fuzzing process.
+		// A two-byte entry allocates a 32-byte header. The remaining allowance is for the fuzzer's other goroutines.
 		if got, most := after.TotalAlloc-before.TotalAlloc, uint64(17*len(p)+1<<20); got > most {
 			t.Fatalf("%d bytes had %d allocated", len(p), got)
 		}
@@ -110,8 +109,8 @@ func FuzzDecodePacked(f *testing.F) {
 	})
 }
 
-// worstRecord has size bytes in the shape that needs most beyond them: names
-// and values just long enough for one more byte of length each.
+// worstRecord returns a record of the given size with the largest packing overhead. Each header name and value is just long
+// enough to need another length byte.
 func worstRecord(size int) *backend.Record {
 	r := new(backend.Record)
 	h := backend.Header{Name: strings.Repeat("n", 128), Value: strings.Repeat("v", 1<<14)}

@@ -20,11 +20,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
-// subjectsUsed are what clients sent to a server, and listened to.
+// subjectsUsed is a server logger that records the subjects that clients publish and subscribe to.
 type subjectsUsed struct {
 	logger
 	mu   sync.Mutex
-	used map[string][]string // PUB, SUB
+	used map[string][]string // subjects keyed by operation, "PUB" or "SUB"
 }
 
 var operation = regexp.MustCompile(`<<- \[H?(PUB|SUB) (\S+)`)
@@ -37,7 +37,7 @@ func (u *subjectsUsed) Tracef(format string, v ...any) {
 	}
 }
 
-// uses reports whether a subject was used that a pattern allows.
+// uses reports whether any subject used for op matches pattern.
 func (u *subjectsUsed) uses(op, pattern string) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -49,7 +49,7 @@ func (u *subjectsUsed) uses(op, pattern string) bool {
 	return false
 }
 
-// documented is a configuration on the page about permissions, by its order there.
+// documented returns configuration example number n from docs/permissions.md.
 func documented(t *testing.T, n int) string {
 	t.Helper()
 	page := string(readFile(t, filepath.Join("..", "..", "..", "docs", "permissions.md")))
@@ -61,7 +61,7 @@ func documented(t *testing.T, n int) string {
 	return config
 }
 
-// allowed are the subjects in a configuration.
+// allowed returns the subjects listed in a permissions configuration.
 func allowed(config string) (subjects []string) {
 	for _, m := range regexp.MustCompile(`(?m)^\s*"(\S+)"`).FindAllStringSubmatch(config, -1) {
 		subjects = append(subjects, m[1])
@@ -69,7 +69,7 @@ func allowed(config string) (subjects []string) {
 	return subjects
 }
 
-// restricted runs a server whose user may do what a configuration says.
+// restricted runs a server whose user has only the given permissions.
 func restricted(t *testing.T, permissions string) (c Config, trace *subjectsUsed, complaints *testlog.Buffer) {
 	t.Helper()
 	complaints = new(testlog.Buffer)
@@ -103,7 +103,7 @@ func wantNoViolation(t *testing.T, complaints *testlog.Buffer) {
 	}
 }
 
-// What the page about permissions allows is enough, and none of it too much.
+// The permissions in docs/permissions.md must be sufficient, and each of them must be needed.
 func TestTheDocumentedPermissionsAreThoseThatAreNeeded(t *testing.T) {
 	t.Parallel()
 	permissions := documented(t, 0)
@@ -116,7 +116,7 @@ func TestTheDocumentedPermissionsAreThoseThatAreNeeded(t *testing.T) {
 	trace.wantAll(t, "SUB", allowed(listening))
 }
 
-// The same, of those who also keep payloads there.
+// The documented permissions for storing payloads in NATS must be sufficient, and each of them must be needed.
 func TestTheDocumentedPermissionsForPayloadsAreThoseThatAreNeeded(t *testing.T) {
 	t.Parallel()
 	more := allowed(documented(t, 1))
@@ -128,7 +128,7 @@ func TestTheDocumentedPermissionsForPayloadsAreThoseThatAreNeeded(t *testing.T) 
 		t.Fatal(err)
 	}
 	t.Cleanup(conn.Close)
-	for range 2 { // one makes the bucket, the other finds it
+	for range 2 { // the first Open creates the bucket, and the second finds it
 		s, err := natsstore.Open(ctxOf(t), conn, natsstore.Config{Bucket: "claims"})
 		if err != nil {
 			t.Fatal(err)
@@ -166,7 +166,7 @@ func keepPayload(t *testing.T, s claimcheck.Store, size int) {
 	}
 }
 
-// An account that was made before members gave records to one another goes on, and nobody is alarmed.
+// An older account may lack permission to forward records between members. It must keep working without warnings.
 func TestAnAccountMayForbidToGiveRecords(t *testing.T) {
 	t.Parallel()
 	permissions := regexp.MustCompile(`(?m)^.*"sidestep\.to\..*\n`).ReplaceAllString(documented(t, 0), "")

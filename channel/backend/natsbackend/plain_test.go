@@ -8,8 +8,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// A server that learns TLS is used before, and afterwards; once it is said that it has, it
-// is not believed that it has not.
+// While Config.Plain returns true, servers work with or without TLS. Once it returns false, a server without TLS is rejected.
 func TestTLSIsUsedAsSoonAsAServerOffersIt(t *testing.T) {
 	t.Parallel()
 	ours := newAuthority(t)
@@ -31,5 +30,5 @@ func TestTLSIsUsedAsSoonAsAServerOffersIt(t *testing.T) {
 	c.URL, c.CAFile = offers, "/nonexistent"
 	refused(t, c, "read authorities")
 	insists.Store(false)
-	works(t, c) // the file is yet to come
+	works(t, c) // a missing CA file is tolerated while plain text is allowed
 }

@@ -37,18 +37,18 @@ func (b *Backend) Publish(ctx context.Context, log string, r *backend.Record) er
 		}
 		b.shards[e.shard].use(size)
 		err = b.store(ctx, e, r)
-		if !errors.Is(err, errNobody) {
+		if !errors.Is(err, errNoResponders) {
 			return err
 		}
 	}
-	return b.publishAnew(ctx, log, r)
+	return b.publishUncached(ctx, log, r)
 }
 
-// MaxPayload returns the server's max_payload at the time of Connect, from which Limits follow.
+// MaxPayload returns the server's max_payload at the time of Connect. Limits is derived from it.
 func (b *Backend) MaxPayload() int64 { return int64(b.limits.MaxRecordBytes) + wireOverhead }
 
-// store sends a record to its stream. A stream that earlier releases made may bound the records of a log:
-// the bound is taken away when it is met.
+// store publishes a record to its stream. A stream created by an earlier release may limit the records per log. If the publish
+// hits that limit, store removes the limit and retries.
 func (b *Backend) store(ctx context.Context, e entry, r *backend.Record) error {
 	defer b.shards[e.shard].touch()
 	err := b.publisher.publish(ctx, e, r)
@@ -61,9 +61,9 @@ func (b *Backend) store(ctx context.Context, e entry, r *backend.Record) error {
 	return b.publisher.publish(ctx, e, r)
 }
 
-// takes asks whether a log still takes records. A publish that comes to one node of
-// a cluster while another takes the log's subject away is answered by neither.
-func (b *Backend) takes(ctx context.Context, e entry) error {
+// checkAccepts returns an error if the catalog shows that the log no longer accepts records. In a cluster, a publish that races
+// with the removal of the log's subject gets no response at all.
+func (b *Backend) checkAccepts(ctx context.Context, e entry) error {
 	ctx, cancel := context.WithTimeout(ctx, doubtAfter)
 	defer cancel()
 	now, err := b.catalog.read(ctx, e.Name)
@@ -73,9 +73,9 @@ func (b *Backend) takes(ctx context.Context, e entry) error {
 	return nil
 }
 
-// publishAnew publishes after reading the catalog again. It is called when the stream refuses the
-// log's subject, or the cached entry says that it would.
-func (b *Backend) publishAnew(ctx context.Context, log string, r *backend.Record) error {
+// publishUncached rereads the log's catalog entry and then publishes. It is called when no stream accepts the log's subject, or
+// when the cached entry is sealed.
+func (b *Backend) publishUncached(ctx context.Context, log string, r *backend.Record) error {
 	e, err := b.catalog.fetch(ctx, log)
 	if err != nil {
 		return fmt.Errorf("publish: %w", err)
@@ -83,8 +83,7 @@ func (b *Backend) publishAnew(ctx context.Context, log string, r *backend.Record
 	if e.State == sealed {
 		return fmt.Errorf("publish to log %q: %w", log, backend.ErrSealed)
 	}
-	// The log is live. If its maker died before adding the subject, this adds it. If the subject is
-	// there, JetStream is unavailable.
+	// The log is live, so add its subject in case its creator died first. If the subject exists, JetStream must be unavailable.
 	if err := b.shards[e.shard].addLate(ctx, e); err != nil {
 		return fmt.Errorf("publish to log %q: %w", log, err)
 	}
@@ -92,20 +91,20 @@ func (b *Backend) publishAnew(ctx context.Context, log string, r *backend.Record
 		return fmt.Errorf("publish to log %q: %w", log, err)
 	}
 	err = b.store(ctx, e, r)
-	if errors.Is(err, errNobody) {
+	if errors.Is(err, errNoResponders) {
 		err = fmt.Errorf("publish to log %q: %w", log, errors.Join(err, backend.ErrUnavailable))
 	}
 	return err
 }
 
-// lives returns an error if the log was sealed, fenced or deleted since e was read.
-func (b *Backend) lives(ctx context.Context, e entry) error {
+// checkLive returns an error if the log was sealed, fenced or deleted since e was read.
+func (b *Backend) checkLive(ctx context.Context, e entry) error {
 	now, err := b.catalog.fetch(ctx, e.Name)
 	switch {
 	case err != nil:
 		return err
 	case now.Incarnation != e.Incarnation:
-		return backend.ErrUnavailable // it was made anew: the next try finds it
+		return backend.ErrUnavailable // the log was recreated; a retry will use the new incarnation
 	case now.State == sealed:
 		return backend.ErrSealed
 	case e.Of == "":
@@ -135,28 +134,27 @@ func (b *Backend) Room(log string) error {
 	return b.quota.within(log)
 }
 
-// errNobody: no stream takes that subject.
-var errNobody = errors.New("no stream takes the subject")
+// errNoResponders means that no stream accepts the subject of a publish.
+var errNoResponders = errors.New("no stream takes the subject")
 
-// publisher sends records and waits for each one's confirmation; many are
-// under way at once. It stands in for the client library's publisher, which
-// costs several allocations and a timer for each.
+// publisher sends records concurrently and waits for each confirmation. It replaces the client library's publisher, which costs
+// several allocations and a timer per record.
 type publisher struct {
 	nc      *nats.Conn
-	inbox   string // with a trailing dot
+	inbox   string // prefix of the reply subjects, with a trailing dot
 	timeout time.Duration
-	// takes is asked whether a log can take the record, after doubtAfter.
-	takes func(context.Context, entry) error
+	// checkAccepts checks that the log still accepts records. It is called when a confirmation takes longer than doubtAfter.
+	checkAccepts func(context.Context, entry) error
 
 	mu      sync.Mutex
 	next    uint64
 	waiting map[uint64]*pending
-	down    error // why there is no connection; nil: there is one
+	down    error // why the connection is down; nil while connected
 	err     error // set when closed
 }
 
-// pending is a record that has been sent. The goroutine that removes it from publisher.waiting
-// answers it, so it can be reused afterwards.
+// pending is a publish that awaits its confirmation. Only the goroutine that removes it from publisher.waiting may send the
+// result, which makes it safe to reuse.
 type pending struct {
 	answered chan error // capacity 1
 	timer    *time.Timer
@@ -169,12 +167,12 @@ var pendings = sync.Pool{New: func() any {
 	return p
 }}
 
-// keepBuffer is the most that is kept of a buffer for the next record.
+// keepBuffer is the capacity of the largest buffer that is reused for another record.
 const keepBuffer = 64 << 10
 
-func newPublisher(nc *nats.Conn, timeout time.Duration, takes func(context.Context, entry) error) *publisher {
+func newPublisher(nc *nats.Conn, timeout time.Duration, checkAccepts func(context.Context, entry) error) *publisher {
 	return &publisher{
-		nc: nc, inbox: nc.NewInbox() + ".", timeout: timeout, takes: takes, waiting: make(map[uint64]*pending),
+		nc: nc, inbox: nc.NewInbox() + ".", timeout: timeout, checkAccepts: checkAccepts, waiting: make(map[uint64]*pending),
 	}
 }
 
@@ -182,7 +180,7 @@ func newPublisher(nc *nats.Conn, timeout time.Duration, takes func(context.Conte
 // takes records.
 const doubtAfter = time.Second
 
-// publish returns nil when the broker has confirmed.
+// publish sends r and waits for the broker's confirmation.
 func (p *publisher) publish(ctx context.Context, e entry, r *backend.Record) error {
 	w, _ := pendings.Get().(*pending)
 	defer w.recycle()
@@ -207,7 +205,7 @@ func (p *publisher) reply(n uint64, headers int) string {
 	var buf [64]byte
 	r := strconv.AppendUint(append(buf[:0], p.inbox...), n, 36)
 	if headers > 0 {
-		r = strconv.AppendInt(append(r, mark), int64(headers), 10)
+		r = strconv.AppendInt(append(r, marker), int64(headers), 10)
 	}
 	return string(r)
 }
@@ -264,17 +262,17 @@ func (p *publisher) wait(ctx context.Context, n uint64, w *pending, e entry) err
 				err = fmt.Errorf("publish: no confirmation within %v: %w", p.timeout, backend.ErrUnavailable)
 				break
 			}
-			err = p.takes(ctx, e)
+			err = p.checkAccepts(ctx, e)
 			w.timer.Reset(p.timeout - first)
 		}
 	}
 	if p.take(n) == nil {
-		return <-w.answered // it came at the same moment
+		return <-w.answered // the result arrived just as we gave up
 	}
 	return err
 }
 
-// confirm is called with each message that comes to the inbox.
+// confirm passes a response from the broker to the publish that is waiting for it.
 func (p *publisher) confirm(m *nats.Msg) {
 	n, err := strconv.ParseUint(strings.TrimPrefix(m.Subject, p.inbox), 36, 64)
 	if err != nil {
@@ -291,7 +289,7 @@ func confirmation(m *nats.Msg) error {
 		return nil
 	}
 	if len(m.Data) == 0 && m.Header.Get("Status") == "503" {
-		return errNobody
+		return errNoResponders
 	}
 	var a struct {
 		Stream string `json:"stream"`
@@ -311,9 +309,8 @@ func confirmation(m *nats.Msg) error {
 	return nil
 }
 
-// fail answers all waiting publishes with err, as their confirmations are lost with the connection.
-// Later publishes get err too, until the next connection, or for ever if final. The library would
-// make them wait while it reconnects.
+// fail makes all waiting publishes return err, because their confirmations were lost with the connection. Later publishes also
+// fail, until the next connection or forever if final is true. The library would otherwise block them while it reconnects.
 func (p *publisher) fail(err error, final bool) {
 	p.mu.Lock()
 	lost := p.waiting
@@ -327,7 +324,7 @@ func (p *publisher) fail(err error, final bool) {
 	}
 }
 
-// connected lets publishes through again after fail.
+// connected clears the error set by fail, so that publishing resumes.
 func (p *publisher) connected() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

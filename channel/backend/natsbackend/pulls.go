@@ -12,52 +12,49 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// How long a request for records stays with the broker, and how often it gives a sign of life meanwhile.
-// A request that is silent for longer was lost, with a cluster node that we are not connected to.
+// A pull request expires after pullExpires, and the broker sends a heartbeat for it every pullHeartbeat. A request that is silent
+// for pullSilence is presumed lost, which happens when another node of the cluster fails.
 const (
 	pullExpires   = 2 * time.Minute
 	pullHeartbeat = 15 * time.Second
 	pullSilence   = 2*pullHeartbeat + 5*time.Second
 	// pullEnding is how long after the end of a request its last records may still arrive.
 	pullEnding = 2 * time.Second
-	// pullLargeExpires is the expiry of a request for a large record, which is known to be there.
+	// pullLargeExpires is the expiry of a request for a large record. It is short because the record is known to be waiting.
 	pullLargeExpires = time.Second
-	// pullPause is between requests that the broker cannot serve.
+	// pullPause is the delay before a failed pull request is retried.
 	pullPause = 250 * time.Millisecond
 )
 
-// maxPulls: with two requests the broker always has one to serve while the
-// answer to the other is on its way.
+// maxPulls is the number of open pull requests per member. With two, the broker can serve one while the other is being replaced.
 const maxPulls = 2
 
-// pulls are the requests for records that a member has sent to the broker, which serves them in
-// turns. Guarded by member.mu.
+// pulls tracks a member's open pull requests, which the broker serves round-robin. It is guarded by member.mu.
 type pulls struct {
 	open  []pull
-	asked int // records, of all pulls
+	asked int // records still expected, summed over all open requests
 	last  uint64
 	// credit is how many bytes the broker may still send, for all pulls together.
 	credit    int
-	forgotten uint64 // the last request whose bytes are no part of credit
-	// oversize: the next record is larger than a request's limit in bytes,
-	// and is fetched by itself, without one.
+	forgotten uint64 // requests up to this ID no longer count toward credit
+	// oversize is true if the next record exceeds a request's byte limit, and must be fetched alone without a limit.
 	oversize bool
-	queued   bool // for a place of Backend.large
+	queued   bool // a goroutine is waiting for a slot in Backend.large
 	notUntil time.Time
 }
 
-// pull is one request for up to a number of records and bytes, with the remainder of both.
+// pull is one pull request. It tracks how many records and bytes the broker may still send.
 type pull struct {
 	id          uint64
 	batch, left int
 	bytes       int
 	large       bool
-	ending      bool // the broker said that it is over; records may be on their way
+	ending      bool // the broker has ended the request, but records may still be in flight
 	alive       time.Time
 }
 
-// received counts a record, and reports whether it was requested as a large record. If so, the
-// record now owns the request's place in Backend.large.
+// received counts an arrived record, and reports whether it was requested as a large record. If so, the record takes over the
+// request's slot in Backend.large.
 func (d *pulls) received(size int, now time.Time) (large bool) {
 	if len(d.open) == 0 || !d.open[0].large {
 		defer d.spend(size)
@@ -78,8 +75,8 @@ func (d *pulls) received(size int, now time.Time) (large bool) {
 	return large
 }
 
-// spend counts bytes that have come, or that the broker says will not come. The broker ends a request without a word if records
-// have used up its bytes exactly. A record does not say which request it answers, so only the sum tells that none is left.
+// spend deducts bytes that arrived, or that the broker reported as unused, from the credit. The broker silently ends a request
+// whose byte limit is used up exactly. Records do not identify their request, so only a total credit of zero reveals this.
 func (d *pulls) spend(bytes int) {
 	if d.credit == 0 {
 		return
@@ -92,9 +89,8 @@ func (d *pulls) spend(bytes int) {
 	}
 }
 
-// ended ends request id, of which undelivered records will not come; the others have come or are on
-// their way. A consumer with replicas sends a record only once the replicas know of it, which may
-// be after the end of the request.
+// ended handles the end of request id, which left undelivered records unsent. The request stays open until the sent records have
+// arrived: a replicated consumer sends a record only after replicating the delivery, which can be after the request ends.
 func (d *pulls) ended(id uint64, undelivered int, now time.Time) (p pull, known, ended bool) {
 	for i := range d.open {
 		if d.open[i].id != id {
@@ -114,7 +110,7 @@ func (d *pulls) ended(id uint64, undelivered int, now time.Time) (p pull, known,
 	return pull{}, false, false
 }
 
-// forget drops all requests. With m.mu held.
+// forget discards the local state of all open pull requests. m.mu must be held.
 func (m *member) forget() {
 	for i := range m.pulls.open {
 		if m.pulls.open[i].large {
@@ -125,7 +121,7 @@ func (m *member) forget() {
 	m.pulls.forgotten = m.pulls.last
 }
 
-// expire drops all requests if the first has been silent for too long.
+// expire drops ended requests whose records are overdue, and all requests if the oldest has been silent for too long.
 func (m *member) expire(now time.Time) {
 	// Records are attributed to requests by guess, so an ended request may seem to lack a record that
 	// was counted for the other.
@@ -148,7 +144,7 @@ func (m *member) expire(now time.Time) {
 	}
 }
 
-// ask requests more records if there is room for them. With m.mu held.
+// ask requests more records if the member's window and buffer have space. m.mu must be held.
 func (m *member) ask() {
 	if m.err != nil || m.inbox == "" || m.order != nil && !m.order.mayDeliver() {
 		return
@@ -165,16 +161,16 @@ func (m *member) ask() {
 	half := m.buffer / maxPulls
 	switch len(d.open) {
 	case 0:
-		// A few free places are worth a request only if nothing is left.
+		// Avoid a tiny request while there are still buffered records.
 		if free < m.window/8 && len(m.ready) > 0 {
 			return
 		}
 		if m.readyBytes+half > m.buffer && m.readyBytes > 0 {
-			return // too much has not been received yet
+			return // the buffer is too full
 		}
 		m.pull(pull{batch: (free + 1) / 2, bytes: half})
 	case 1:
-		// Only if the other request is well on its way.
+		// Send a second request only once the first is at least half served.
 		p := &d.open[0]
 		if (p.left > p.batch/2 && p.bytes > half/2) || free < m.window/8 {
 			return
@@ -186,8 +182,8 @@ func (m *member) ask() {
 	}
 }
 
-// askLarge requests one record without a size limit. At most largeAtOnce such requests run at once,
-// and only while a Receive waits: an unclaimed record would block a place that other members need.
+// askLarge requests one record without a size limit. At most largeAtOnce such requests run at once. It does nothing unless a
+// Receive is waiting, because an unclaimed record would occupy a slot that other members need.
 func (m *member) askLarge() {
 	if m.waiting == 0 || len(m.pulls.open) > 0 || m.pulls.queued {
 		return
@@ -217,8 +213,8 @@ func (m *member) queueLarge() {
 	m.pullLarge()
 }
 
-// pullLarge has a place in Backend.large. The record was there a moment ago: if
-// another member took it, the request ends soon.
+// pullLarge requests one large record. The caller must hold a slot in Backend.large. The request expires quickly, in case another
+// member has taken the record.
 func (m *member) pullLarge() {
 	m.pulls.oversize = false
 	if !m.pull(pull{batch: 1, large: true}) {
@@ -227,8 +223,8 @@ func (m *member) pullLarge() {
 	}
 }
 
-// returnLarge gives back a large record whose Receive was cancelled before it
-// came, if none has come for it since tend last looked. With m.mu held.
+// returnLarge frees the slots of large records that no Receive has claimed since the previous tick, as happens after a canceled
+// Receive. It nacks the records unless the log is ordered. m.mu must be held.
 func (m *member) returnLarge() {
 	if m.waiting > 0 {
 		return
@@ -239,7 +235,7 @@ func (m *member) returnLarge() {
 		case !h.large || !h.idle:
 			h.idle = h.large
 		case m.order != nil:
-			m.freeLarge(h) // keep it: later records must not overtake it
+			m.freeLarge(h) // keep the record, so that later ones cannot overtake it
 		default:
 			_ = m.b.nc.Publish(h.reply, nak)
 			m.readyBytes -= len(h.msg.Data)
@@ -254,7 +250,7 @@ func (m *member) returnLarge() {
 	m.ready = kept
 }
 
-// pull sends a request. One for a large record has no limit in bytes.
+// pull sends the pull request p and tracks it as open. It returns false if sending fails.
 func (m *member) pull(p pull) bool {
 	d := &m.pulls
 	d.last++
@@ -266,10 +262,10 @@ func (m *member) pull(p pull) bool {
 	case m.b.config.Server != nil:
 		heartbeat *= 2 // an embedded server stalls only when this process does
 	case m.order != nil:
-		// If this process is suspended, its open requests must not take returned records from the next leader.
+		// Expire early, so that a suspended process cannot take redeliveries away from the next leader.
 		expires = min(expires, m.order.lease.ttl/2)
 		if expires < 2*heartbeat {
-			heartbeat = 0 // the broker would refuse it; the request's expiry is a sign of life
+			heartbeat = 0 // the broker rejects a heartbeat above half the expiry; the expiry notice serves as one
 		}
 	}
 	if !m.request(p.id, p.batch, p.bytes, expires, heartbeat) {
@@ -298,7 +294,7 @@ func (m *member) request(id uint64, batch, maxBytes int, expires, heartbeat time
 		m.inbox+strconv.FormatUint(id, 36), q) == nil
 }
 
-// status handles the broker's status message about a request. With m.mu held.
+// status handles the broker's status message about a pull request. m.mu must be held.
 func (m *member) status(msg *nats.Msg) {
 	id, err := strconv.ParseUint(strings.TrimPrefix(msg.Subject, m.inbox), 36, 64)
 	if err != nil || m.err != nil {
@@ -328,15 +324,13 @@ func (m *member) status(msg *nats.Msg) {
 	}
 	switch {
 	case code == "404" || code == "408":
-		// Nothing came within its time.
+		// The request expired, or there were no records.
 	case strings.Contains(text, "Exceeds MaxBytes"):
-		// The next record exceeds the request's remaining bytes. If none were used, it fits no other
-		// request either.
+		// The next record exceeds the request's remaining bytes. If the request was still unused, no normal request can fetch it.
 		m.pulls.oversize = known && msg.Header.Get("Nats-Pending-Bytes") == strconv.Itoa(m.buffer/maxPulls)
 	case strings.Contains(text, "Batch Completed"):
 	default:
-		// The consumer was deleted, its leader moves, nobody serves
-		// JetStream just now …
+		// The consumer may have been deleted, its leader may be changing, or JetStream may be unavailable.
 		m.pulls.notUntil = time.Now().Add(pullPause)
 		if !m.verifying {
 			m.verifying = m.b.spawn(m.verify)
@@ -348,11 +342,11 @@ func (m *member) status(msg *nats.Msg) {
 	m.ask()
 }
 
-// proveAfter is how long the first request of an inbox may go without a word.
+// proveAfter is how long a new inbox may stay silent before the member checks that its consumer exists.
 const proveAfter = 3 * time.Second
 
-// prove looks whether the consumer is there if nothing was heard since the first
-// request: it may have been deleted just before that came. With m.mu held.
+// prove checks that the consumer exists if the first pull request has had no response. The consumer may have been deleted just
+// before that request arrived. m.mu must be held.
 func (m *member) prove(now time.Time) {
 	if !m.unproven.IsZero() && now.Sub(m.unproven) > proveAfter && !m.verifying {
 		m.unproven = time.Time{}
@@ -360,8 +354,8 @@ func (m *member) prove(now time.Time) {
 	}
 }
 
-// verify ends the member if its consumer is gone. It asks until it knows: a
-// request to a consumer that is gone is not answered.
+// verify ends the member if its consumer was deleted. It retries until it gets a definite answer, because pull requests to a
+// deleted consumer just go unanswered.
 func (m *member) verify() {
 	for {
 		_, err := m.b.groupInfo(m.b.ctx, &m.entry, m.consumer, m.group)

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// As with replicas: the records of a request come after the word that it is over.
+// With replicas, a pull request's records can arrive after the status message that ends the request.
 func TestAStatusThatOvertakesRecordsDoesNotAskForMore(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -35,7 +35,7 @@ func TestAStatusThatOvertakesRecordsDoesNotAskForMore(t *testing.T) {
 	}
 }
 
-// What is asked for just after the deletion is not answered by anybody.
+// A pull request sent just after its consumer was deleted gets no response.
 func TestARequestThatCrossesADeletionDoesNotLeaveReceiveWaiting(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})
@@ -43,7 +43,7 @@ func TestARequestThatCrossesADeletionDoesNotLeaveReceiveWaiting(t *testing.T) {
 	sub := subscribe(t, b, log, "g", backend.Options{})
 	sub.mu.Lock()
 	sub.forget()
-	b.rejoin(sub) // the broker drops what was asked for
+	b.rejoin(sub) // makes the broker drop the open pull requests
 	if err := b.js.DeleteConsumer(ctxOf(t), sub.stream, sub.consumer); err != nil {
 		t.Fatal(err)
 	}
@@ -53,8 +53,7 @@ func TestARequestThatCrossesADeletionDoesNotLeaveReceiveWaiting(t *testing.T) {
 	wantError(t, "Receive", err, backend.ErrNotFound)
 }
 
-// Four records are with another member when newer ones come, for a request that
-// was given up.
+// Another member holds four unacked records. Four newer records, from an abandoned pull request, must not be counted in their place.
 func TestNewerRecordsDoNotStandInForThoseThatAreMissing(t *testing.T) {
 	t.Parallel()
 	m := &member{held: map[uint64]*holding{9: {}, 10: {}, 11: {}, 12: {}}}
@@ -64,7 +63,7 @@ func TestNewerRecordsDoNotStandInForThoseThatAreMissing(t *testing.T) {
 	}
 }
 
-// With some of these sizes, records use up the bytes of a request exactly.
+// With some of these sizes, the records use up a pull request's byte limit exactly.
 func TestRecordsOfAnySizeKeepComing(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})

@@ -13,17 +13,17 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A purge of the catalog leaves the logs' subjects, consumers and records. Running processes go on storing records
-// there, which the next process would not find. So each process writes back the entries that it knows.
+// Purging the catalog does not remove the logs' subjects, consumers or records. Running processes would keep storing records that
+// a new process could not find. Each process therefore writes its cached entries back after a purge.
 
-// lossPoll is how often a process looks for a purge and for lost consumers.
+// lossPoll is how often a process checks for a purged catalog and lost consumers.
 const lossPoll = time.Second
 
-// watchLosses runs until the Backend ends. After an error it tries again with its next look.
+// watchLosses polls for a purged catalog and lost consumers until the Backend is closed. Errors are retried on the next poll.
 func (b *Backend) watchLosses() {
 	life := b.catalog.life.Load()
 	for b.config.Server == nil && sleep.For(b.ctx, lossPoll) {
-		// The note of the number of streams is written once, so it has another revision only after a purge.
+		// The stream count is written to the catalog only once, so a new revision means that the catalog was purged.
 		revision, err := b.catalog.ensureStreamsNote(b.ctx)
 		if err == nil && revision != b.notedAt {
 			err = b.restoreAll(b.ctx, life)
@@ -32,12 +32,12 @@ func (b *Backend) watchLosses() {
 			b.notedAt, life = revision, b.catalog.life.Load()
 		}
 		for _, c := range b.consumers.inDoubt(func(c *knownConsumer) bool { return !c.lost }) {
-			_ = b.resolveDoubt(b.ctx, &c) // logs a loss, and forgets a deleted group
+			_ = b.resolveDoubt(b.ctx, &c) // logs the consumer as lost, or forgets it if its group was deleted
 		}
 	}
 }
 
-// ensureStreamsNote writes the number of streams unless the catalog has it, and returns the note's revision.
+// ensureStreamsNote stores the stream count in the catalog if it is missing, and returns its revision.
 func (c *catalog) ensureStreamsNote(ctx context.Context) (uint64, error) {
 	for {
 		revision, err := c.revisionOf(ctx, c.names.streamsNote())
@@ -50,15 +50,15 @@ func (c *catalog) ensureStreamsNote(ctx context.Context) (uint64, error) {
 	}
 }
 
-// restoreAll writes back the entries of all logs that this process has used or listed, unless the catalog
-// was replaced since the given life.
+// restoreAll writes back the entries of all logs that this process has used or listed. It does nothing if the catalog has been
+// replaced, that is, if catalog.life no longer equals life.
 func (b *Backend) restoreAll(ctx context.Context, life int64) error {
 	c := b.catalog
 	if err := c.renew(ctx); err != nil || c.life.Load() != life {
 		return err
 	}
 	c.mu.RLock()
-	used := slices.Sorted(maps.Keys(c.known)) // a log comes before its side logs
+	used := slices.Sorted(maps.Keys(c.known)) // sorting puts each log before its side logs
 	c.mu.RUnlock()
 	if err := b.side.lock(ctx); err != nil {
 		return err
@@ -75,7 +75,7 @@ func (b *Backend) restoreAll(ctx context.Context, life int64) error {
 			return err
 		}
 	}
-	c.life.Add(1) // the notes of the shards are written again
+	c.life.Add(1) // makes each shard rewrite its note in the catalog
 	replaced := 0
 	b.eachMember(func(m *member) {
 		if now, ok := c.lastSeen(m.entry.Name); ok && now.Incarnation != m.entry.Incarnation {
@@ -91,13 +91,13 @@ func (b *Backend) restoreAll(ctx context.Context, life int64) error {
 	return nil
 }
 
-// restore writes back an entry, and reports whether the catalog has one now. The entry of a deleted log is missing
-// too, after forgetAfter: so the log must still have its subject or a consumer.
+// restore writes a missing entry back, and reports whether the catalog now has one. It requires that the log still has its
+// subject or a consumer, because the entry of a deleted log also disappears, after forgetAfter.
 func (c *catalog) restore(ctx context.Context, e entry) (bool, error) {
 	if there, err := c.hasRemains(ctx, &e); err != nil || !there {
 		return false, adminError("look for a log in its stream", err)
 	}
-	if _, err := c.ensureStreamsNote(ctx); err != nil { // first: entries without it mean 64 streams
+	if _, err := c.ensureStreamsNote(ctx); err != nil { // write the stream count first; entries without it imply 64 streams
 		return false, err
 	}
 	e.revision = 0
@@ -107,7 +107,7 @@ func (c *catalog) restore(ctx context.Context, e entry) (bool, error) {
 	return true, nil
 }
 
-// hasRemains reports whether a log's stream has its subject, or a consumer of it.
+// hasRemains reports whether the log's subject or any of its consumers still exists in the stream.
 func (c *catalog) hasRemains(ctx context.Context, e *entry) (found bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.limit)
 	defer cancel()
@@ -119,7 +119,7 @@ func (c *catalog) hasRemains(ctx context.Context, e *entry) (found bool, err err
 		return err == nil, err
 	}
 	list := stream.ListConsumers(ctx)
-	for i := range list.Info() { // to the end, so that the list's goroutine ends
+	for i := range list.Info() { // drain the channel so that the lister's goroutine exits
 		found = found || i.Config.FilterSubject == e.subject
 	}
 	return found, list.Err()

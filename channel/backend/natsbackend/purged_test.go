@@ -35,7 +35,7 @@ func TestRecordsOutliveAPurgeOfTheCatalog(t *testing.T) {
 	closeBackend(t, maker)
 
 	b := connectTo(t, Config{URL: url, Logger: said.Logger()})
-	if _, err := b.SideLogs(ctxOf(t)); err != nil { // it knows of the dead letters only from this list
+	if _, err := b.SideLogs(ctxOf(t)); err != nil { // b learns of the dead letter log only from this listing
 		t.Fatal(err)
 	}
 	idle := subscribe(t, b, quietLog, "g", backend.Options{})

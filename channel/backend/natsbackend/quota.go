@@ -12,8 +12,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A namespace may keep as much as is still free: half of the store if no other namespace keeps
-// much, and there is always room for the next namespace. SetQuota can set a fixed limit instead.
+// By default a namespace may use as much space as remains free. One namespace can thus fill at most half of the store, and there
+// is always space for another. SetQuota can set a fixed limit instead.
 //
 //	every 5 s: is more in use than free? --no--> nobody can have too much
 //	                  |yes
@@ -22,7 +22,7 @@ import (
 const (
 	// quotaTick is how often watchQuotas checks whether usage must be computed.
 	quotaTick = 250 * time.Millisecond
-	// quotaInterval is how long a result is used while little is written.
+	// quotaInterval is how often usage is recomputed when little is being written.
 	quotaInterval = 5 * time.Second
 	// quotaShare limits the cost of computing usage: each run is followed by a pause quotaShare times
 	// as long as the run, at most quotaPause.
@@ -34,12 +34,12 @@ const (
 
 // quota is this process's view of the space that namespaces use.
 type quota struct {
-	bytes atomic.Int64 // SetQuota's
-	// spent are the namespaces that have too much; nil, as a rule: nobody has.
+	bytes atomic.Int64 // the value passed to SetQuota
+	// spent holds the namespaces that are over their quota. It is nil if there are none.
 	spent atomic.Pointer[map[string]*backend.QuotaError]
-	again atomic.Bool // the quota is another, or the server may be
+	again atomic.Bool // forces a recheck after a quota change or a reconnect
 
-	// Of watchQuotas alone.
+	// Only the watchQuotas goroutine uses the fields below.
 	owners owners
 	sizes  map[string]sampled
 }
@@ -88,7 +88,7 @@ func (b *Backend) watchQuotas() {
 		}
 		again := b.quota.again.Swap(false)
 		due := !time.Now().Before(next) || b.freeNow() < free-max(0, free)/quotaStep
-		if !again && (!due || time.Now().Before(rested)) { // a new quota does not wait for the pause
+		if !again && (!due || time.Now().Before(rested)) { // a forced recheck skips the pause
 			continue
 		}
 		start := time.Now()
@@ -100,8 +100,7 @@ func (b *Backend) watchQuotas() {
 	}
 }
 
-// freeNow returns the bytes that an embedded server has left for events from outside, without a
-// request. For other servers it returns math.MaxInt64.
+// freeNow returns the last measured bytes that an embedded server has free for new events, or math.MaxInt64 for other servers.
 func (b *Backend) freeNow() int64 {
 	if s := b.config.Server; s != nil && !b.config.Memory {
 		return s.disk.free.Load() - s.disk.reserve
@@ -122,13 +121,13 @@ func (b *Backend) checkQuotas() (free int64, err error) {
 		limit = free / int64(b.config.Replicas) // free counts the space of all replicas
 	}
 	var uses map[string]int64
-	if bounded := quota > 0 || quota == 0 && free < math.MaxInt64; bounded && used > limit { // else nobody has too much
+	if bounded := quota > 0 || quota == 0 && free < math.MaxInt64; bounded && used > limit { // otherwise no namespace can be over the limit
 		if uses, err = b.usageByNamespace(limit); err != nil {
 			return free, err
 		}
 	}
 	if quota == 0 && len(uses) < 2 {
-		uses = nil // there is nobody to leave room for
+		uses = nil // a sole namespace may use the whole store
 	}
 	spent := make(map[string]*backend.QuotaError)
 	for namespace, used := range uses {
@@ -136,12 +135,12 @@ func (b *Backend) checkQuotas() (free int64, err error) {
 			spent[namespace] = &backend.QuotaError{Namespace: namespace, Used: used, Quota: max(0, limit)}
 		}
 	}
-	b.tellSpent(spent)
+	b.setSpent(spent)
 	return free, nil
 }
 
-// tellSpent stores the result for Room, and logs each namespace that is newly over its quota.
-func (b *Backend) tellSpent(spent map[string]*backend.QuotaError) {
+// setSpent stores the namespaces that are over their quota, and logs those that were not before.
+func (b *Backend) setSpent(spent map[string]*backend.QuotaError) {
 	was := b.quota.spent.Load()
 	for namespace, e := range spent {
 		if was == nil || (*was)[namespace] == nil {
@@ -184,11 +183,11 @@ func (b *Backend) StoreSize(ctx context.Context, _ string) (int64, error) {
 		return 0, err
 	}
 	if free < math.MaxInt64 {
-		size = (used + max(0, free)) / int64(b.config.Replicas) // which has all copies
+		size = (used + max(0, free)) / int64(b.config.Replicas) // used and free include all replicas
 	}
-	for _, most := range []int64{b.config.MaxBytes, b.quota.bytes.Load()} {
-		if most > 0 && (size == 0 || most < size) {
-			size = most
+	for _, limit := range []int64{b.config.MaxBytes, b.quota.bytes.Load()} {
+		if limit > 0 && (size == 0 || limit < size) {
+			size = limit
 		}
 	}
 	return size, nil

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// logOf makes a log of a namespace, with one group.
+// logOf creates the named log with one group.
 func logOf(t testing.TB, b *Backend, name string) string {
 	t.Helper()
 	if _, err := b.EnsureLog(ctxOf(t), backend.Log{Name: name}); err != nil {
@@ -26,7 +26,7 @@ func logOf(t testing.TB, b *Backend, name string) string {
 	return name
 }
 
-// offer publishes as ingress does: if there is room.
+// offer checks Room and then publishes, as the ingress does.
 func offer(t testing.TB, b *Backend, log string, size int) error {
 	t.Helper()
 	if err := b.Room(log); err != nil {
@@ -35,7 +35,7 @@ func offer(t testing.TB, b *Backend, log string, size int) error {
 	return b.Publish(ctxOf(t), log, &backend.Record{Data: bytes.Repeat([]byte("x"), size)})
 }
 
-// wantExceeded checks that err is of one namespace's quota.
+// wantExceeded checks that err is a quota error for the given namespace.
 func wantExceeded(t testing.TB, err error, namespace string) {
 	t.Helper()
 	var quota *backend.QuotaError
@@ -44,8 +44,8 @@ func wantExceeded(t testing.TB, err error, namespace string) {
 	}
 }
 
-// One subscriber is dead, and its log grows until it is refused. The other namespace
-// never is, and what is on its way through goes on in both.
+// One namespace's subscriber is down, so its log grows until new events are rejected. The other namespace must never be rejected,
+// and events already in a flow must continue in both.
 func TestABacklogOfOneNamespaceLeavesRoomForTheOthers(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{Dir: filepath.Join(smallDisk(t), "store")})})
@@ -62,20 +62,20 @@ func TestABacklogOfOneNamespaceLeavesRoomForTheOthers(t *testing.T) {
 	for refused == nil {
 		refused = offer(t, b, dead, 8<<10)
 		use()
-		time.Sleep(2 * time.Millisecond) // so small a disk would be full between two looks at it
+		time.Sleep(2 * time.Millisecond) // slow down, or the tiny disk would fill up between two measurements
 	}
 	wantExceeded(t, refused, "dead")
 	if all := b.Exceeded(); len(all) != 1 || all[0].Namespace != "dead" {
 		t.Errorf("exceeded: %v, want dead", all)
 	}
-	for range 300 { // a number, not a time: the server keeps what is settled for a while, and a fast machine would fill the disk
+	for range 300 { // a fixed count: acked records linger on disk, so a timed loop could fill it on a fast machine
 		use()
 	}
 	if err := b.Publish(ctxOf(t), dead, &backend.Record{Data: []byte("on its way through")}); err != nil {
 		t.Errorf("a reply is refused: %v", err)
 	}
 
-	// It comes to life.
+	// The dead subscriber recovers.
 	late := subscribe(t, b, dead, "g", backend.Options{})
 	await.For(t, "room", func() error {
 		for range 50 {
@@ -87,7 +87,7 @@ func TestABacklogOfOneNamespaceLeavesRoomForTheOthers(t *testing.T) {
 			d, err := late.Receive(ctx)
 			cancel()
 			if err != nil {
-				break // what is left is an ack that has yet to be counted
+				break // no records remain; the server just has not counted the last ack yet
 			}
 			ackAll(t, late, d)
 		}
@@ -95,7 +95,7 @@ func TestABacklogOfOneNamespaceLeavesRoomForTheOthers(t *testing.T) {
 	})
 }
 
-// Who is alone has nobody to leave room for.
+// With only one namespace, no space needs to be reserved for others.
 func TestTheOnlyNamespaceMayUseMoreThanHalfOfTheDisk(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{Dir: filepath.Join(smallDisk(t), "store")})})
@@ -139,7 +139,7 @@ func TestAQuotaHoldsForLogsAndTheirSideLogs(t *testing.T) {
 	await.For(t, "room", func() error { return b.Room(log) })
 }
 
-// Logs of one stream, with records of different sizes.
+// The logs share one stream and have records of different sizes.
 func TestASurveyTellsWhatNamespacesKeep(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{}), Streams: 1})
@@ -167,7 +167,7 @@ func TestASurveyTellsWhatNamespacesKeep(t *testing.T) {
 	}
 }
 
-// A server elsewhere tells how much room there is by the limits of the account.
+// For an external server, the available space comes from the account's limits.
 func TestTheLimitsOfAnAccountAreShared(t *testing.T) {
 	t.Parallel()
 	address := runConfigured(t, `
@@ -189,7 +189,7 @@ func TestTheLimitsOfAnAccountAreShared(t *testing.T) {
 	}
 }
 
-// The size of the store is that of its disk, or what a namespace may have of it.
+// The store size is the size of the disk, or the namespace quota if that is smaller.
 func TestAnEmbeddedServerTellsHowLargeItsStoreIs(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{Dir: filepath.Join(smallDisk(t), "store")})})

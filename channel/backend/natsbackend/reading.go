@@ -9,18 +9,17 @@ import (
 	"time"
 )
 
-// A server says how many records a stream has once it has read all of them, and nothing before. Its
-// progress can be seen from outside: the system counts the bytes that a process reads.
+// The server reports no progress while it reads its streams at startup. We estimate the progress from the operating system's
+// count of bytes read by this process.
 
 // readingPoll is how often the progress is checked.
 const readingPoll = 250 * time.Millisecond
 
-// readings is how often a server that was killed reads a log: to find the records, their subjects,
-// and (twice) the messages with a time to live, as anchors are. A server that was stopped cleanly
-// reads next to nothing.
+// readings is how many times a server reads each stream after a kill: once for the records, once for their subjects, and twice
+// for messages with a TTL, such as anchors. After a clean shutdown it reads almost nothing.
 const readings = 4
 
-// followReading tells progress how far a server is in the logs in dir, until stop is called.
+// followReading periodically calls progress with an estimate of how much of dir the server has read, until stop is called.
 func followReading(dir string, progress func(read, of int64)) (stop func()) {
 	if progress == nil {
 		return func() {}
@@ -64,7 +63,7 @@ func logBytes(dir string) (sum int64) {
 	return sum
 }
 
-// bytesRead returns how many bytes this process has read, or 0 if the system does not tell.
+// bytesRead returns how many bytes this process has read, or 0 if the operating system does not report it.
 func bytesRead() int64 {
 	counts, err := os.ReadFile("/proc/self/io")
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A server that was killed reads all that it has.
+// After a kill, the server rereads all its streams at startup.
 func TestAServerThatReadsItsLogSaysHowFarItIs(t *testing.T) {
 	t.Parallel()
 	dir, s, b, e := serverWithLog(t)
@@ -37,7 +37,7 @@ func TestAServerThatReadsItsLogSaysHowFarItIs(t *testing.T) {
 	if all < records*size {
 		t.Errorf("it tells of %d bytes, want those of %d records at least", all, records)
 	}
-	// What the last call tells depends on the machine; the count itself does not.
+	// The last progress report depends on the machine's speed, so check the underlying byte count instead.
 	if runtime.GOOS == "linux" && bytesRead() < records*size {
 		t.Errorf("%d bytes were read by this process", bytesRead())
 	}

@@ -6,18 +6,17 @@ import (
 )
 
 const (
-	// fewAcks: fewer acks than this count as settled after a while. For more acks, the server is asked.
+	// fewAcks is the threshold below which remembered acks simply age out. With more, the member queries the server's ack floor.
 	fewAcks = 256
-	// maxRecentAcks bounds a generation of recentAcks, in records.
+	// maxRecentAcks is the maximum number of records in one generation of recentAcks.
 	maxRecentAcks = 1 << 19
 )
 
-// recentAcks remembers acked records until the server has settled them. An ack may be lost with a connection,
-// cross a redelivery on its way, or wait for long, as with sync_interval: always, where each ack costs the
-// server a sync. If the server delivers such a record again, it is acked again rather than handed on.
+// recentAcks remembers acks until the server has processed them. An ack can be lost with the connection, race with a redelivery,
+// or be delayed because the server syncs each one (sync_interval: always). If the server redelivers such a record, the member
+// acks it again instead of returning it from Receive.
 //
-// The value for each sequence is the time at which the record was stored: a server that has lost the end of a
-// stream uses its sequences again.
+// The maps hold each record's timestamp by sequence, because a server that loses the end of a stream reuses sequences.
 type recentAcks struct{ young, old map[uint64]int64 }
 
 func (r *recentAcks) add(m *metadata) {
@@ -40,10 +39,10 @@ func (r *recentAcks) has(m *metadata) bool {
 
 func (r *recentAcks) len() int { return len(r.young) + len(r.old) }
 
-// turn forgets the older generation, so that an idle member keeps nothing.
+// turn rotates the generations and drops the older one, so that an idle member eventually holds no acks.
 func (r *recentAcks) turn() { r.young, r.old = nil, r.young }
 
-// settled forgets the acks up to floor, which the server has settled.
+// settled forgets the acks up to the server's ack floor.
 func (r *recentAcks) settled(floor uint64) {
 	for _, acks := range []map[uint64]int64{r.young, r.old} {
 		for sequence := range acks {
@@ -53,12 +52,11 @@ func (r *recentAcks) settled(floor uint64) {
 		}
 	}
 	if r.len() == 0 {
-		*r = recentAcks{} // the maps may be large
+		*r = recentAcks{} // release the maps, which may have grown large
 	}
 }
 
-// forgetAcks forgets acks that the server has settled by now. It is called regularly, with m.mu held and
-// while there is a connection.
+// forgetAcks forgets the acks that the server has processed by now. It is called periodically while connected. m.mu must be held.
 func (m *member) forgetAcks(now time.Time) {
 	r := &m.recentAcks
 	if r.len() == 0 || now.Sub(m.turned) <= m.b.config.AckWait || m.asking {
@@ -77,8 +75,8 @@ func (m *member) forgetAcks(now time.Time) {
 	r.turn()
 }
 
-// askSettled asks the server up to where it has settled records. The server writes that to disk a moment
-// later, and may be killed before: so only the answer to the previous question counts.
+// askSettled queries the server's ack floor, and forgets the acks up to the floor from the previous query. The newest floor may
+// not be on disk yet, and would be lost if the server were killed.
 func (m *member) askSettled() {
 	i, err := m.b.consumerInfo(m.b.ctx, m.entry.shard, m.consumer)
 	m.mu.Lock()

@@ -13,10 +13,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A fence is a sealed catalog entry that names the state to return to. The subjects of the log and its side logs are
-// taken away, and none is added while the entry says so (see lives). Deleting the log and lifting the fence both write
-// the entry from the fence's revision, so only one of them succeeds. After a lift, each subject comes back with its
-// next record.
+// A fence temporarily seals a log: the catalog entry is sealed, and records the state to restore. The subjects of the log and its
+// side logs are removed, and cannot be added while the fence stands (see checkLive). Deleting the log and lifting the fence both
+// compare-and-swap the entry, so only one of them succeeds. After the fence is lifted, each subject is added again with its next
+// record.
 
 var _ backend.Remover = (*Backend)(nil)
 
@@ -26,12 +26,12 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 	if err == nil && e.isFenced() {
 		e, err = b.condemnIf(ctx, e, drained)
 	}
-	if errors.Is(err, errConflict) { // another process has lifted the fence, or deletes the log
+	if errors.Is(err, errConflict) { // another process has lifted the fence or is deleting the log
 		e, err = b.catalog.read(ctx, log)
 	}
 	if err == nil && e.State == deleting {
 		if e, err = b.finishDelete(ctx, e); errors.Is(err, errConflict) {
-			return true, nil // another process has finished
+			return true, nil // another process finished the deletion
 		}
 	}
 	if err != nil {
@@ -42,7 +42,7 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 
 func (e *entry) isFenced() bool { return e.State == sealed && e.Unfenced != "" }
 
-// fence writes the fence of a log into the catalog, unless the log has one or is gone, and returns its entry.
+// fence marks a log as fenced in the catalog, unless it is already fenced or deleted, and returns its entry.
 func (b *Backend) fence(ctx context.Context, log string) (entry, error) {
 	for {
 		e, err := b.catalog.read(ctx, log)
@@ -77,7 +77,7 @@ func (b *Backend) condemnIf(ctx context.Context, e entry, drained backend.Draine
 	return lifted, failed
 }
 
-// lift ends the fence of a log. errConflict: the entry has changed since it was read.
+// lift removes a log's fence. It returns errConflict if the entry has changed since it was read.
 func (b *Backend) lift(ctx context.Context, e entry) (entry, error) {
 	e.State, e.Unfenced = e.Unfenced, ""
 	e, err := b.catalog.write(ctx, e)
@@ -87,7 +87,7 @@ func (b *Backend) lift(ctx context.Context, e entry) (entry, error) {
 	return e, err
 }
 
-// refuseRecords takes away the subjects of a fenced log and of its side logs.
+// refuseRecords removes the subjects of a fenced log and its side logs, and waits for records in flight to be stored.
 func (b *Backend) refuseRecords(ctx context.Context, e entry) error {
 	b.late.seal(e.Incarnation)
 	sides, err := b.sideLogsOf(ctx, e, "")
@@ -107,13 +107,13 @@ func (b *Backend) refuseRecords(ctx context.Context, e entry) error {
 	return all.Wait()
 }
 
-// flush returns once the stream has stored the records that it has taken so far: the server queues them, and a count
-// would miss them. It sends an anchor through the same queue.
+// flush waits until the stream has stored all records in the server's inbound queue, which a count would otherwise miss. It sends
+// an anchor message through the same queue and waits for the response.
 func (s *shard) flush(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout)
 	defer cancel()
 	m := nats.NewMsg(s.b.names.anchorSubject(s.number))
-	if s.b.catalog.forgets.Load() {
+	if s.b.catalog.supportsTTL.Load() {
 		m.Header.Set(ttlHeader, anchorLife)
 	}
 	if _, err := s.b.nc.RequestMsgWithContext(ctx, m); err != nil && !errors.Is(err, nats.ErrNoResponders) {

@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend/tombstones"
 )
 
-// A server keeps, in its folder:
+// The server's directory has this layout:
 //
 //	jetstream/ACCOUNT/streams/STREAM/meta.inf   its configuration
 //	                                 meta.sum   the checksum of meta.inf
@@ -27,16 +27,13 @@ import (
 //	                                 obs/CONSUMER/meta.inf, meta.sum
 //	                                              o.dat, its position
 //
-// It replaces meta.inf and then meta.sum, each as a whole, but not both at once. If it dies in
-// between, the server that is started next passes over the stream with all its records, or over the
-// consumer, and only logs a warning (nats-server 2.15, Account.EnableJetStream). The stream that is
-// then made in its place has no consumers, and the old records are dropped. A server of a cluster
-// is not affected: there the cluster's own log says which streams there are.
+// The server replaces meta.inf and then meta.sum, in two atomic steps. If it dies in between, the next start skips that stream or
+// consumer and only logs a warning (nats-server 2.15, Account.EnableJetStream). A recreated stream then has no consumers, so the
+// old records are dropped. Clustered servers are not affected, because the cluster's own log lists the streams.
 
-// repairFiles makes the files in dir whole before a server reads them. A checksum that does not
-// match the configuration beside it is written anew. A consumer that was half made or half deleted
-// is removed: nobody was told that it is there. A configuration that cannot be read is an error,
-// which names it: a server would start without its records.
+// repairFiles repairs the files in dir before a server reads them. It rewrites checksums that do not match their configuration,
+// and removes half-created or half-deleted consumers, which no client relies on. It returns an error naming any unreadable
+// configuration, because the server would start without that stream's records.
 func repairFiles(dir string, log *slog.Logger) error {
 	streams, err := streamFolders(dir)
 	if err != nil {
@@ -58,15 +55,15 @@ func streamFolders(dir string) ([]string, error) {
 		return nil, fmt.Errorf("look for streams in %s: %w", dir, err)
 	}
 	return slices.DeleteFunc(streams, func(s string) bool {
-		return strings.HasPrefix(filepath.Base(s), ".") // deleted: the server removes it
+		return strings.HasPrefix(filepath.Base(s), ".") // a deleted stream, which the server will clean up
 	}), nil
 }
 
-// HasLogs reports whether an embedded server has kept logs in dir.
+// HasLogs reports whether an embedded server has stored logs in dir.
 func HasLogs(dir string) (bool, error) {
 	streams, err := streamFolders(dir)
 	return slices.ContainsFunc(streams, func(s string) bool {
-		return !strings.HasSuffix(s, names{}.catalogStream()) // it is there before any log
+		return !strings.HasSuffix(s, names{}.catalogStream()) // the catalog exists even if there are no logs
 	}), err
 }
 
@@ -77,7 +74,7 @@ func escape(path string) string {
 
 func repairStream(dir string, log *slog.Logger) error {
 	stream := filepath.Base(dir)
-	// The keys are the server's.
+	// The checksum keys must match the server's: "STREAM" for a stream, and "STREAM/CONSUMER" for a consumer.
 	if err := repairChecksum(dir, stream, log); err != nil {
 		return err
 	}
@@ -93,14 +90,14 @@ func repairStream(dir string, log *slog.Logger) error {
 	return nil
 }
 
-// repairConsumer repairs one consumer. The server writes its configuration once, and
-// wants no more of the checksum than that it is there.
+// repairConsumer repairs a consumer whose checksum file is missing. The server writes a consumer's configuration only once, and
+// checks only that the checksum file exists.
 func repairConsumer(dir, key string, log *slog.Logger) error {
 	_, err := os.Stat(filepath.Join(dir, server.JetStreamMetaFileSum))
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	// A consumer that was made to its end has a position.
+	// A fully created consumer has a state file, o.dat.
 	switch _, err = os.Stat(filepath.Join(dir, "o.dat")); {
 	case err == nil:
 		return repairChecksum(dir, key, log)
@@ -116,7 +113,7 @@ func repairChecksum(dir, key string, log *slog.Logger) error {
 	path := filepath.Join(dir, server.JetStreamMetaFile)
 	meta, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // it is being made, or deleted
+		return nil // the server died while creating or deleting this directory
 	}
 	if err != nil {
 		return err

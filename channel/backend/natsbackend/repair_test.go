@@ -39,8 +39,7 @@ func runServer(t *testing.T, dir string, f func(jetstream.JetStream)) {
 	f(js)
 }
 
-// filledFolder is the folder of a server with a stream, a record and a consumer. Its
-// name is one that a pattern would match in another way.
+// filledFolder returns a server directory with one stream, record and consumer. The directory's name contains glob metacharacters.
 func filledFolder(t *testing.T) (dir, stream string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "store [a*]")
@@ -60,8 +59,8 @@ func filledFolder(t *testing.T) (dir, stream string) {
 	return dir, filepath.Join(dir, "jetstream", "$G", "streams", "s")
 }
 
-// wantWhole: a server finds the record, and the consumer has it still to come.
-func wantWhole(t *testing.T, dir string) {
+// wantIntact checks that a server started on dir finds the record, still pending for the consumer.
+func wantIntact(t *testing.T, dir string) {
 	t.Helper()
 	runServer(t, dir, func(js jetstream.JetStream) {
 		c, err := js.Consumer(t.Context(), "s", "c")
@@ -101,7 +100,7 @@ func TestRepairFilesWritesTheChecksum(t *testing.T) {
 			if log, err := mendOnce(t, dir); err != nil || !strings.Contains(log, stream) {
 				t.Errorf("mendFiles: %v, and logs %q", err, log)
 			}
-			wantWhole(t, dir)
+			wantIntact(t, dir)
 			if log, err := mendOnce(t, dir); err != nil || log != "" {
 				t.Errorf("mendFiles again: %v, and logs %q", err, log)
 			}
@@ -115,8 +114,7 @@ func TestRepairFilesLeavesWholeFilesAlone(t *testing.T) {
 		t.Errorf("a folder that is not there: %v", err)
 	}
 	dir, stream := filledFolder(t)
-	// A stream that is being made has no configuration yet; one that was deleted
-	// is the server's to remove.
+	// Repair must ignore a half-created stream, which has no configuration, and a deleted one, which the server removes itself.
 	for _, s := range []string{filepath.Join(filepath.Dir(stream), "new", "msgs"), filepath.Join(filepath.Dir(stream), ".old")} {
 		if err := os.MkdirAll(s, 0o700); err != nil {
 			t.Fatal(err)
@@ -128,7 +126,7 @@ func TestRepairFilesLeavesWholeFilesAlone(t *testing.T) {
 	if log, err := mendOnce(t, dir); err != nil || log != "" {
 		t.Errorf("mendFiles: %v, and logs %q", err, log)
 	}
-	wantWhole(t, dir)
+	wantIntact(t, dir)
 }
 
 func TestRepairFilesRemovesAConsumerThatIsNotWhole(t *testing.T) {
@@ -147,7 +145,7 @@ func TestRepairFilesRemovesAConsumerThatIsNotWhole(t *testing.T) {
 	if _, err := os.Stat(consumer); err == nil {
 		t.Error("it is still there")
 	}
-	wantWhole(t, dir)
+	wantIntact(t, dir)
 }
 
 func TestRepairFilesNamesAConfigurationThatIsDamaged(t *testing.T) {

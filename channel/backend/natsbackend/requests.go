@@ -8,33 +8,32 @@ import (
 )
 
 const (
-	// maxAdminRequests is how many administrative requests of a process may be under way. A
-	// process that starts makes thousands: a busy broker answers each within RequestTimeout, but
-	// not all at once.
+	// maxAdminRequests limits the administrative requests in flight. Startup sends thousands, and a busy broker could not answer
+	// them all within RequestTimeout if they were sent at once.
 	maxAdminRequests = 64
-	// maxListChanges is how many streams may have their subjects changed at once. Where there are many
-	// logs, a change keeps a core of the server busy for a second: the next changes gather meanwhile.
+	// maxListChanges is how many streams may have their subjects changed at once. With many logs, one change occupies a server
+	// core for a second. Further changes are batched in the meantime.
 	maxListChanges = 2
-	// gatherLimit is how long a change of a stream's subjects waits for logs whose entries are being
-	// written, per gatherMany such logs. The server compares the stream's subjects with all other
-	// streams', so one change should cover all logs that a process is making.
+	// A change to a stream's subjects waits for logs that are still being created, up to gatherLimit per gatherMany logs. The
+	// server compares the subjects with those of all other streams on every change, so one change should cover as many logs as
+	// possible.
 	gatherLimit = time.Second
 	gatherMany  = 1000
-	// askTries is how often a question is put within the time that it may take.
+	// askTries is how many attempts ask makes within its timeout.
 	askTries = 5
-	// lateTries is how often an idempotent operation is tried when the broker does not answer in time.
-	lateTries = 3
+	// timeoutTries is the maximum number of attempts at an idempotent operation that keeps timing out.
+	timeoutTries = 3
 )
 
-// semaphore limits how many requests are under way. A request's timeout starts once it has a place.
+// semaphore limits the number of requests in flight. A request's timeout starts once it has a slot.
 type semaphore chan struct{}
 
-// ahead returns a context whose requests bypass the semaphores. It is for work that queued requests wait for.
+// ahead returns a context whose requests bypass the semaphores. Use it for work that the queued requests depend on.
 func ahead(ctx context.Context) context.Context { return context.WithValue(ctx, aheadKey{}, true) }
 
 type aheadKey struct{}
 
-// take waits for a place, which the returned function gives back.
+// take acquires a slot and returns a function that releases it.
 func (t semaphore) take(ctx context.Context) (end func(), err error) {
 	if ctx.Value(aheadKey{}) != nil {
 		return func() {}, nil
@@ -47,8 +46,7 @@ func (t semaphore) take(ctx context.Context) (end func(), err error) {
 	}
 }
 
-// ask sends a request that may be repeated, and repeats it when no answer comes: a node that dies
-// takes its answers with it.
+// ask sends an idempotent request and retries it on timeout, because a cluster node that dies never responds.
 func ask[T any](ctx context.Context, t semaphore, limit time.Duration, question func(context.Context) (T, error)) (answer T, err error) {
 	end, err := t.take(ctx)
 	if err != nil {
@@ -67,13 +65,12 @@ func ask[T any](ctx context.Context, t semaphore, limit time.Duration, question 
 	}
 }
 
-// again reports whether to repeat an operation that has failed tries times: the broker did not
-// answer in time, and the caller still waits.
-func again(ctx context.Context, err error, tries int) bool {
-	return tries < lateTries && ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded)
+// shouldRetry reports whether to retry an operation that has failed tries times. Only timeouts are retried, until ctx is done.
+func shouldRetry(ctx context.Context, err error, tries int) bool {
+	return tries < timeoutTries && ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded)
 }
 
-// callCounter counts calls under way, such as logs that are being written to the catalog.
+// callCounter counts calls in flight, such as those that add logs to the catalog.
 type callCounter struct {
 	mu   sync.Mutex
 	n    int
@@ -97,7 +94,7 @@ func (c *callCounter) leave() {
 	}
 }
 
-// wait returns when no call is under way, or after limit for each gatherMany of them.
+// wait blocks until no call is in flight. It gives up after limit, plus another limit for every gatherMany calls.
 func (c *callCounter) wait(ctx context.Context, limit time.Duration) {
 	c.mu.Lock()
 	n, gone := c.n, c.gone

@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// A process that starts with many channels asks for all of them at once. The broker
-// answers each question in time; to answer all takes it several times as long.
+// At startup, a process creates the logs of all its channels at once. The broker answers any one request within the timeout, but
+// needs several times as long for all of them.
 func TestManyLogsAreMadeAtOnceAtASlowBroker(t *testing.T) {
 	t.Parallel()
 	const logs, timeout = 3000, 2500 * time.Millisecond
@@ -34,25 +34,24 @@ func TestManyLogsAreMadeAtOnceAtASlowBroker(t *testing.T) {
 	}
 }
 
-// Each change of what a stream takes costs the server more the more it takes: logs that
-// are made at once have it done once, or nearly.
+// Changing a stream's subjects gets more expensive as the list grows. Logs created together should cause about one change per stream.
 func TestLogsThatAreMadeAtOnceChangeEachStreamOnce(t *testing.T) {
 	t.Parallel()
 	const logs = 1000
 	url := "nats://" + brokertest.Start(t).Address
 	b := connectTo(t, Config{URL: url})
-	b.gather = patience
+	b.gather = testTimeout
 	advisories, err := b.nc.SubscribeSync("$JS.EVENT.ADVISORY.STREAM.*.>")
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.entries.enter() // no stream is changed until all have begun, however the goroutines are scheduled
-	most := 0         // holders of that count at a time, the test among them
+	b.entries.enter() // hold back stream changes until all are queued, whatever the scheduling
+	most := 0         // peak value of b.entries.n, including the test's own entry
 	var begun sync.WaitGroup
 	defer begun.Wait()
 	begun.Go(func() {
 		defer b.entries.leave()
-		for end := time.Now().Add(patience); queued(b) < logs && time.Now().Before(end); {
+		for end := time.Now().Add(testTimeout); queued(b) < logs && time.Now().Before(end); {
 			b.entries.mu.Lock()
 			most = max(most, b.entries.n)
 			b.entries.mu.Unlock()
@@ -86,7 +85,7 @@ func queued(b *Backend) (n int) {
 	return n
 }
 
-// makeAtOnce makes logs test/0 and so on.
+// makeAtOnce concurrently creates the logs test/0, test/1, and so on.
 func makeAtOnce(t *testing.T, b *Backend, logs int) {
 	t.Helper()
 	var making errgroup.Group

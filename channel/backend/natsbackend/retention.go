@@ -13,17 +13,17 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// With interest retention each replica of a stream drops the records that none of its own consumers wants. A node that returns
-// may hear of the records before their consumer, and loses them for everybody once it leads that consumer. So replicated streams
-// have limits retention: no replica decides anything, and the clients remove what is settled (trim.go, deletions.go).
+// With interest retention, each replica drops the records that match none of the consumers it knows. A rejoining node may receive
+// records before it learns of their consumer, and they are lost if it later leads that consumer. Replicated streams therefore use
+// limits retention, and the clients remove acked records (trim.go, deletions.go).
 //
-// Processes of stored format 5 and earlier remove nothing, and take every record in a side log for unsettled. While one may be
-// running (olderprocesses.go), the streams have interest retention. This file converts them, in both directions.
+// Releases up to stored format 5 remove nothing, and treat every record in a side log as unacked. While such a release may be
+// running (olderprocesses.go), the streams use interest retention. This file converts streams in both directions.
 
 const (
-	// downgradeHold is how long the streams wait for the first older process after Downgrade.
+	// downgradeHold is how long streams keep interest retention after Downgrade, to give the older release time to start.
 	downgradeHold = time.Hour
-	// replicaSilence is how long a replica may have been silent and still count as present. Leaders hear from it every second.
+	// replicaSilence is how long a replica may be silent and still count as present. Replicas contact their leader every second.
 	replicaSilence = 3 * time.Second
 )
 
@@ -32,11 +32,11 @@ var (
 	errReplicaBehind = fmt.Errorf("a replica is away or behind: %w", backend.ErrUnavailable)
 )
 
-// trims reports whether this process removes settled records itself. Sidestep's own store has another defence: natsserver.Barriers.
+// trims reports whether this process removes acked records itself. Sidestep's own store relies on natsserver.Barriers instead.
 func (c *Config) trims() bool { return c.Replicas > 1 && !c.OwnStore }
 
-// setRetention completes the configuration for an update of a stream; nil is a new stream. Only a conversion changes the retention
-// of a replicated stream, as that must wait for all replicas.
+// setRetention sets the retention policy in config for a replicated stream; stream is nil if it is new. An existing stream keeps
+// its policy unless convert is true and all its replicas are up to date.
 func (s *shard) setRetention(ctx context.Context, config *jetstream.StreamConfig, stream jetstream.Stream, convert bool) (err error) {
 	if !s.b.config.trims() {
 		return nil
@@ -52,7 +52,7 @@ func (s *shard) setRetention(ctx context.Context, config *jetstream.StreamConfig
 		config.Retention = is.Config.Retention
 	}
 	if config.Retention == jetstream.InterestPolicy {
-		// A new replica gets the records before the consumers, and would drop them.
+		// Add no replicas. A new replica would receive the records before the consumers, and drop the records.
 		config.Replicas = min(config.Replicas, is.Config.Replicas)
 	}
 	return nil
@@ -68,7 +68,7 @@ func allCurrent(i *jetstream.StreamInfo) bool {
 	return allPresent(i) && !slices.ContainsFunc(i.Cluster.Replicas, func(p *jetstream.PeerInfo) bool { return !p.Current })
 }
 
-// watchRetention keeps the streams at the wanted retention until the Backend ends, and says while they are unsafe.
+// watchRetention converts streams to the wanted retention until the Backend is closed. It warns while any use interest retention.
 func (b *Backend) watchRetention() {
 	var warned time.Time
 	for pause := time.Duration(0); sleep.For(b.ctx, pause); {
@@ -117,7 +117,7 @@ func (b *Backend) shardInfos(ctx context.Context) (map[*shard]*jetstream.StreamI
 	return all, nil
 }
 
-// convertAll gives the streams the wanted retention. It returns nil only if they all have it.
+// convertAll converts the streams to the wanted retention policy. It returns nil only if all of them now use it.
 func (b *Backend) convertAll(ctx context.Context, streams map[*shard]*jetstream.StreamInfo) error {
 	wanted, err := b.wantedRetention(ctx)
 	if err != nil {
@@ -137,7 +137,7 @@ func (b *Backend) convertAll(ctx context.Context, streams map[*shard]*jetstream.
 		}
 		converted = append(converted, s)
 	}
-	// A node that has gone during the conversion shows only after a while.
+	// Wait long enough to detect a node that went down during the conversion.
 	if len(converted) > 0 && !sleep.For(ctx, replicaSilence) {
 		return contextError(ctx)
 	}
@@ -155,8 +155,8 @@ func (b *Backend) convertAll(ctx context.Context, streams map[*shard]*jetstream.
 	return err
 }
 
-// Downgrade gives replicated streams the retention that releases up to stored format 5 need. Running processes leave it so for an
-// hour, or for as long as older processes run. After ErrUnavailable, for example while a node is away, it may be called again.
+// Downgrade converts replicated streams to the retention that releases up to stored format 5 need. Running processes keep that
+// retention for an hour, or for as long as an older release runs. ErrUnavailable, as when a node is down, can be retried.
 func (b *Backend) Downgrade(ctx context.Context) error {
 	if !b.config.trims() {
 		return nil

@@ -12,14 +12,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// oneStream is a connection to a cluster that keeps all logs in one stream.
+// oneStream returns a Config for the cluster that stores all logs in one stream.
 func oneStream(c brokertest.Cluster) Config {
 	config := replicated(c.Addresses())
 	config.Streams = 1
 	return config
 }
 
-// With interest retention the node drops the records of the groups that it has not heard of yet. The forced election shows that.
+// With interest retention, a rejoining node drops the records of groups that it does not know yet. Making it leader exposes that.
 func TestRetention_AReturningNodeKeepsTheRecordsOfNewGroups(t *testing.T) {
 	t.Parallel()
 	c := brokertest.StartCluster(t)
@@ -71,7 +71,7 @@ func staysInterest(t *testing.T, b *Backend, while string, meanwhile func()) {
 	}
 }
 
-// A client of Sidestep's own store still treats streams as stored format 5 did. The dispatcher's tests use that release itself.
+// A client with OwnStore stands in for an older release, as it treats streams like stored format 5. Dispatcher tests use the real one.
 func TestRetention_IsConvertedOnceOlderProcessesAreGoneAndBack(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for several conversions")
@@ -104,7 +104,7 @@ func TestRetention_IsConvertedOnceOlderProcessesAreGoneAndBack(t *testing.T) {
 	}
 }
 
-// Only nats-server 2.11 needs the search, and "make test-nats" shows there that it helps. This test shows that it does no harm.
+// Only nats-server 2.11 needs deletedSearch, and "make test-nats" covers that. This test checks that the search loses no record.
 func TestDeletedSearch_AcksTheGapsAndNoStoredRecord(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, oneStream(brokertest.StartCluster(t)))

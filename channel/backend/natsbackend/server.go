@@ -19,35 +19,32 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/natsserver"
 )
 
-// ServerConfig of an embedded JetStream server. Dir is required.
+// ServerConfig configures an embedded JetStream server. Dir is required.
 type ServerConfig struct {
-	// Dir holds the server's files. One process at a time may use it: the
-	// caller sees to that.
+	// Dir holds the server's files. The caller must ensure that only one process uses it at a time.
 	Dir string
-	// SyncAlways has every record reach the disk (fsync) before it is
-	// confirmed or delivered; records that come together share a sync. Without it
-	// a record survives the death of any process, but not the loss of power.
+	// SyncAlways fsyncs every record before it is confirmed or delivered. Concurrent records share one sync. Without SyncAlways,
+	// a record survives a process crash but not a power failure.
 	SyncAlways bool
-	// SyncInterval is how often they do otherwise. 0: every 2 minutes.
+	// SyncInterval is how often files are synced if SyncAlways is false. 0 means 2 minutes.
 	SyncInterval time.Duration
 	// MaxPayload bounds a message, in bytes. 0 means 8 MiB.
 	MaxPayload int32
 	// Progress is called a few times a second while a starting server reads Dir, with the approximate bytes
 	// read and the total. After a kill the server reads all logs, which can take long. It may be nil.
 	Progress func(read, of int64)
-	// Logger takes the server's warnings and errors. nil: nothing is logged.
+	// Logger receives the server's warnings and errors. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
 
-// defaultMaxPayload is the most that the server takes without a warning.
+// defaultMaxPayload is the largest max_payload that the server accepts without a warning.
 const defaultMaxPayload = 8 << 20
 
 // ackFlush is a little more than the server takes to write a consumer's
 // acks to its file.
 const ackFlush = 150 * time.Millisecond
 
-// Server is a JetStream server in this process with nobody else on it: it
-// listens nowhere. Config.Server connects to it.
+// Server is a JetStream server embedded in this process. It does not listen on the network; connect to it with Config.Server.
 type Server struct {
 	config ServerConfig
 	disk   *disk
@@ -58,21 +55,19 @@ type Server struct {
 
 	stop context.CancelFunc
 	done sync.WaitGroup
-	// stopSharing is of the server that was started last. Starts and the shutdown come one after the other.
+	// stopSharing stops sync sharing on the most recently started server. It needs no lock, as starts and shutdown never overlap.
 	stopSharing func()
 
-	// All clients of the server are in this process. shards keeps two of them from changing one
-	// stream at once, or making a consumer during a change; the server does not prevent that (its
-	// file store reads the stream's configuration without a lock). fresh lets the first client clear
-	// the leases of the previous process.
+	// All clients of the server are in this process. The shards locks serialize changes to a stream, and block consumer creation
+	// during a change, because the server's file store reads the stream's configuration without a lock. The first client uses
+	// fresh to clear the previous process's leases.
 	shards [shardCount]sync.RWMutex
 	fresh  sync.Once
 	late   *lateLogs
 	acks   *ackFiles
 }
 
-// StartServer starts a server and returns once it is ready: after all records
-// in Dir were found, however long that takes. Close stops it.
+// StartServer starts a server and waits, without a timeout, until it has recovered all records in Dir. Call Close to stop it.
 func StartServer(c ServerConfig) (*Server, error) {
 	if c.Dir == "" {
 		return nil, errors.New("nats: the embedded server needs a folder")
@@ -114,10 +109,10 @@ func (s *Server) start() (*server.Server, error) {
 		SyncAlways:   s.config.SyncAlways,
 		SyncInterval: s.config.SyncInterval,
 		MaxPayload:   s.config.MaxPayload,
-		// The whole disk, as disk guards the reserve; the server's own default is a fraction of the disk.
+		// Allow the whole disk, since s.disk enforces the reserve. The server's default is only a fraction of the disk.
 		JetStreamMaxStore: 1 << 62,
 		NoSigs:            true,
-		// A slow reader is this very process: it must not be cut off.
+		// The only client is this process, so do not disconnect it for reading slowly.
 		WriteDeadline: time.Minute,
 	})
 	if err != nil {
@@ -126,7 +121,7 @@ func (s *Server) start() (*server.Server, error) {
 	l := &logger{log: s.config.Logger}
 	n.SetLoggerV2(l, false, false, false)
 	stop := followReading(s.config.Dir, s.config.Progress)
-	n.Start() // returns when all was found, or with a fatal error
+	n.Start() // blocks until recovery has finished or failed
 	stop()
 	if l.fatal.Load() != nil || !n.JetStreamEnabled() {
 		n.Shutdown()
@@ -136,8 +131,7 @@ func (s *Server) start() (*server.Server, error) {
 	return n, nil
 }
 
-// InProcessConn implements nats.InProcessConnProvider: after the server was
-// started again it leads to the new one.
+// InProcessConn implements nats.InProcessConnProvider. After a restart it connects to the new server instance.
 func (s *Server) InProcessConn() (net.Conn, error) {
 	s.mu.Lock()
 	n := s.current
@@ -148,8 +142,7 @@ func (s *Server) InProcessConn() (net.Conn, error) {
 	return n.InProcessConn()
 }
 
-// watch looks after the disk, and brings the server back once a full disk has
-// kept it from writing.
+// watch monitors free disk space. If a full disk has broken the server, watch restarts it once there is space again.
 func (s *Server) watch(ctx context.Context) {
 	tick := time.NewTicker(diskInterval)
 	defer tick.Stop()
@@ -159,7 +152,7 @@ func (s *Server) watch(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		s.disk.look()
+		s.disk.measure()
 		if s.disk.outside() != nil {
 			continue
 		}
@@ -175,10 +168,10 @@ func (s *Server) watch(ctx context.Context) {
 	}
 }
 
-// cacheInterval is how often the server's cache is bounded. It grows by the records that are written meanwhile.
+// cacheInterval is how often the server's cache is trimmed. In between, the cache grows with every record written.
 const cacheInterval = 250 * time.Millisecond
 
-// boundCache keeps stored records from filling the memory.
+// boundCache periodically trims the server's cache of stored records, to limit memory use.
 func (s *Server) boundCache(ctx context.Context) {
 	for sleep.For(ctx, cacheInterval) {
 		s.mu.Lock()
@@ -194,9 +187,8 @@ func (s *Server) boundCache(ctx context.Context) {
 	}
 }
 
-// broken tells why n cannot store records any more, or nil. A stream that could
-// not be written once takes nothing from then on, and does not even answer,
-// while its server goes on; only the server's health tells.
+// broken returns the reason why n can no longer store records, or nil. After one write error a stream silently ignores all
+// publishes while the server keeps running. Only the health check reveals this.
 func broken(n *server.Server) error {
 	switch {
 	case n == nil:
@@ -205,8 +197,7 @@ func broken(n *server.Server) error {
 		return errors.New("it has turned its store off")
 	}
 	for _, e := range n.Healthz(&server.HealthzOptions{Details: true}).Errors {
-		// Other errors pass by themselves, as for a stream that is being made, or would be the same
-		// after a restart.
+		// Other errors are either transient, as while a stream is being created, or would survive a restart.
 		if e.Type == server.HealthzErrorStream && strings.Contains(e.Error, "write error") {
 			return errors.New(e.Error)
 		}
@@ -239,8 +230,8 @@ func (s *Server) restart(why error) {
 	s.current = n
 }
 
-// Close stops the server. Ending ctx only shortens the wait: the server then
-// goes on to close its files, and nothing is lost if the process ends first.
+// Close stops the server. If ctx is done first, Close returns and the server keeps closing its files in the background. Nothing
+// is lost if the process exits before that finishes.
 func (s *Server) Close(ctx context.Context) error {
 	s.mu.Lock()
 	again := s.stopped
@@ -253,10 +244,10 @@ func (s *Server) Close(ctx context.Context) error {
 	down := make(chan struct{})
 	go func() {
 		defer close(down)
-		s.done.Wait() // it may be starting the server again
+		s.done.Wait() // watch may be restarting the server
 		s.shutdown(ctx)
 	}()
-	// The server takes about 10 ms for each consumer.
+	// Shutdown takes about 10 ms per consumer, so let ctx cut the wait short.
 	select {
 	case <-down:
 		return nil
@@ -265,8 +256,7 @@ func (s *Server) Close(ctx context.Context) error {
 	}
 }
 
-// shutdown ends the server. Acks that have arrived are in the files by then, even if the shutdown
-// is cut short.
+// shutdown stops the server. It first waits for received acks to be written, so that they survive an interrupted shutdown.
 func (s *Server) shutdown(ctx context.Context) {
 	s.stopSharing()
 	s.mu.Lock()

@@ -40,8 +40,7 @@ func TestRoomOutsideEndsBeforeRoomInside(t *testing.T) {
 	}
 }
 
-// A stream takes nothing more once it could not be written, as happens here: what
-// is published passes over the check that would have refused it.
+// A stream accepts nothing after a write error. The test provokes one by bypassing the free space check.
 func TestAFullDiskDoesNotLoseRecordsNorEndTheServer(t *testing.T) {
 	t.Parallel()
 	dir := smallDisk(t)
@@ -111,8 +110,7 @@ func fill(t testing.TB, path string) {
 	}
 }
 
-// overfill publishes until the server can write no more, and returns what it has
-// accepted until then.
+// overfill publishes until the server fails to write, and returns the records that were accepted.
 func overfill(t testing.TB, b *Backend, log string, s *Server) []string {
 	t.Helper()
 	e, err := b.catalog.fetch(ctxOf(t), log)
@@ -130,7 +128,7 @@ func overfill(t testing.TB, b *Backend, log string, s *Server) []string {
 		err := b.publisher.publish(ctx, e, &backend.Record{Data: []byte(large(id))})
 		if err == nil {
 			accepted = append(accepted, id)
-		} else if !errors.Is(err, backend.ErrUnavailable) && !errors.Is(err, errNobody) {
+		} else if !errors.Is(err, backend.ErrUnavailable) && !errors.Is(err, errNoResponders) {
 			t.Errorf("publish to a full disk: %v, want ErrUnavailable", err)
 		}
 		return errors.New("it can")
@@ -145,7 +143,7 @@ func TestCloseOfAServerDoesNotOutlastItsContext(t *testing.T) {
 		t.Fatal(err)
 	}
 	blocked := make(chan struct{})
-	s.done.Go(func() { <-blocked }) // as if it were starting the server again
+	s.done.Go(func() { <-blocked }) // simulate a restart in progress
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	wantError(t, "Close", s.Close(ctx), context.Canceled)
@@ -163,8 +161,7 @@ func TestCloseOfAServerDoesNotOutlastItsContext(t *testing.T) {
 	})
 }
 
-// Logs of one shard change its stream while groups of others are made on it,
-// which the server itself does not keep apart. The race detector is the judge.
+// The test changes a stream's subjects while creating consumers on it, which the server does not synchronize. Run it with -race.
 func TestLogsAndGroupsOfOneShardDoNotRaceInTheServer(t *testing.T) {
 	t.Parallel()
 	s, err := StartServer(ServerConfig{Dir: t.TempDir()})

@@ -15,19 +15,18 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// duplicateWindow is the publish retry horizon (see backend.Record).
+// duplicateWindow is how long the server deduplicates publishes. It must cover a publisher's retries (see backend.Record).
 const duplicateWindow = 10 * time.Second
 
-// How long one process may take to change a stream's subjects, and how often
-// another looks whether it is done.
+// shardLease is how long one process may take to change a stream's subjects. Other processes poll for the lease every shardPoll.
 const (
 	shardLease = 10 * time.Second
 	shardPoll  = 20 * time.Millisecond
 )
 
-// shard is one stream, which many logs share. Its list of subjects decides which logs take records:
-// a publish to any other subject fails at once, in any process. JetStream changes the list as a
-// whole, so one process changes it at a time, and queued changes are made together.
+// shard is one stream shared by many logs. Its subject list determines which logs accept records: a publish to any other subject
+// fails immediately, in every process. JetStream can only replace the whole list, so one process changes it at a time, and queued
+// changes are applied as a batch.
 type shard struct {
 	b      *Backend
 	number int
@@ -36,13 +35,13 @@ type shard struct {
 	queue []*change
 	busy  bool
 
-	noted int64 // catalog.life when the catalog got its note of the stream; used by work alone
+	noted int64 // value of catalog.life when the stream was recorded in the catalog; used only by work
 
-	used    atomic.Int64 // bytes published to it since the last anchor
-	touched atomic.Bool  // an anchor has to follow
+	used    atomic.Int64 // bytes published since the last anchor
+	touched atomic.Bool  // the stream has changed and needs a new anchor
 
-	anchorable atomic.Int64 // catalog.life when the anchor's consumer was made
-	anchored   time.Time    // when the last anchor was left; used by Backend.anchor alone
+	anchorable atomic.Int64 // value of catalog.life when the anchor consumer was created
+	anchored   time.Time    // when the last anchor was published; used only by Backend.anchor
 
 	limitLogged atomic.Pointer[time.Time] // when the limit of consumers was last logged
 
@@ -53,31 +52,30 @@ type shard struct {
 type change struct {
 	subject string
 	add     bool
-	// still, if set, is called once the list is locked. If it returns an error, the change fails with
-	// that error.
+	// still is an optional precondition, checked once the subject list is locked. If it returns an error, the change fails with it.
 	still func(context.Context) error
-	late  bool // the log gets its subject with its first record
-	quiet bool // the log is Quiet
+	late  bool // the subject is being added lazily, for the log's first record
+	quiet bool // the log expects few records; see backend.Log.Quiet
 	done  chan error
 
 	moreConsumers, convert bool
 }
 
-// add makes the stream take records on subject. It makes the stream if needed.
+// add adds subject to the stream, creating the stream if needed.
 func (s *shard) add(ctx context.Context, subject string) error {
 	return s.change(ctx, &change{subject: subject, add: true, done: make(chan error, 1)})
 }
 
-// addLate adds the subject of a log that gets its first record. It fails if the log was sealed or deleted by
-// the time that only this process can change the list.
+// addLate adds a log's subject when its first record is published. Once the subject list is locked, it rechecks the log and fails
+// if the log was sealed or deleted.
 func (s *shard) addLate(ctx context.Context, e entry) error {
-	still := func(ctx context.Context) error { return s.b.lives(ctx, e) }
+	still := func(ctx context.Context) error { return s.b.checkLive(ctx, e) }
 	return s.change(ctx, &change{subject: e.subject, add: true, still: still, late: true, quiet: s.b.late.isQuiet(e.Incarnation), done: make(chan error, 1)})
 }
 
-// addIfLive adds the subject of a new log, with the check of addLate.
+// addIfLive adds the subject of a new log. Like addLate, it fails if the log was sealed or deleted in the meantime.
 func (s *shard) addIfLive(ctx context.Context, e entry) error {
-	still := func(ctx context.Context) error { return s.b.lives(ctx, e) }
+	still := func(ctx context.Context) error { return s.b.checkLive(ctx, e) }
 	return s.change(ctx, &change{subject: e.subject, add: true, still: still, done: make(chan error, 1)})
 }
 
@@ -105,7 +103,7 @@ func (s *shard) change(ctx context.Context, c *change) error {
 	}
 }
 
-// work makes changes until none are left.
+// work applies queued changes until none are left.
 func (s *shard) work() {
 	for {
 		s.b.entries.wait(s.b.ctx, s.b.gather)
@@ -116,13 +114,13 @@ func (s *shard) work() {
 		for _, c := range batch {
 			select {
 			case c.done <- err:
-			default: // it was not made, and its caller knows why
+			default: // the change failed its precondition and already has that error
 			}
 		}
 	}
 }
 
-// done reports whether no changes wait. The next one begins work anew then.
+// done reports whether the queue is empty. If so, it clears s.busy, so that the next change starts a new worker.
 func (s *shard) done() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -130,7 +128,7 @@ func (s *shard) done() bool {
 	return !s.busy
 }
 
-// waiting takes the changes that wait.
+// waiting removes and returns the queued changes.
 func (s *shard) waiting() []*change {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -139,38 +137,38 @@ func (s *shard) waiting() []*change {
 	return batch
 }
 
-// apply makes the changes that wait, and returns them.
+// apply applies the queued changes and returns them.
 func (s *shard) apply() (batch []*change, err error) {
 	l := s.b.newLease(fmt.Sprintf("shard.%02x", s.number), shardLease)
 	defer func() { l.release(context.WithoutCancel(s.b.ctx)) }()
-	for patience := time.Now().Add(s.patience()); ; {
+	for deadline := time.Now().Add(s.leaseWait()); ; {
 		err = s.tryToApply(l, &batch)
 		if !errors.Is(err, errConflict) {
 			break
 		}
-		if time.Now().After(patience) || !sleep.For(s.b.ctx, shardPoll) {
+		if time.Now().After(deadline) || !sleep.For(s.b.ctx, shardPoll) {
 			err = fmt.Errorf("change subjects: another process is at it: %w", backend.ErrUnavailable)
 			break
 		}
 	}
 	if err != nil && len(batch) == 0 {
-		batch = s.waiting() // their callers have to know
+		batch = s.waiting() // fail the queued changes, so that their callers get the error
 	}
 	return batch, err
 }
 
-// patience returns how long a change waits for the shard's lease, which outlives a dead holder.
-func (s *shard) patience() time.Duration { return s.b.config.RequestTimeout + shardLease }
+// leaseWait returns how long a change waits for the shard's lease. It is long enough for a dead holder's lease to expire.
+func (s *shard) leaseWait() time.Duration { return s.b.config.RequestTimeout + shardLease }
 
-// tryToApply locks the shard, adds the waiting changes to batch, and applies them all. errConflict:
-// another process is changing the shard.
+// tryToApply locks the shard, adds the queued changes to batch, and applies them all. It returns errConflict if another process
+// is changing the shard.
 func (s *shard) tryToApply(l *lease, batch *[]*change) error {
 	end, err := s.b.changes.take(s.b.ctx)
 	if err != nil {
 		return err
 	}
 	defer end()
-	ctx, cancel := context.WithTimeout(ahead(s.b.ctx), s.patience())
+	ctx, cancel := context.WithTimeout(ahead(s.b.ctx), s.leaseWait())
 	defer cancel()
 	e := s.b.config.Server
 	if e != nil {
@@ -184,12 +182,12 @@ func (s *shard) tryToApply(l *lease, batch *[]*change) error {
 		return adminError("change subjects", err)
 	}
 	if e == nil && !l.held() {
-		return errConflict // somebody else may have changed the list at the same time
+		return errConflict // the lease expired, so another process may have changed the subjects concurrently
 	}
 	return nil
 }
 
-// requestConsumer is createConsumer within the stream's present limit.
+// requestConsumer creates a consumer. Unlike createConsumer, it does not raise the stream's consumer limit.
 func (s *shard) requestConsumer(ctx context.Context, c jetstream.ConsumerConfig) error {
 	if e := s.b.config.Server; e != nil {
 		e.shards[s.number].RLock()
@@ -204,13 +202,13 @@ func (s *shard) requestConsumer(ctx context.Context, c jetstream.ConsumerConfig)
 	defer cancel()
 	_, err = s.b.js.CreateConsumer(ctx, s.b.names.shardStream(s.number), c)
 	if hasCode(err, codeConsumerNotMade) {
-		// A consumer of this name that was just deleted may have written its state file once more, over the new one's.
+		// Retry once: a just-deleted consumer of the same name may have overwritten the new consumer's state file.
 		_, err = s.b.js.CreateConsumer(ctx, s.b.names.shardStream(s.number), c)
 	}
 	return err
 }
 
-// update reads the list and writes it if it changes.
+// update applies batch to the stream's configuration, and writes the configuration only if it has changed.
 func (s *shard) update(ctx context.Context, batch []*change) error {
 	batch = slices.DeleteFunc(slices.Clone(batch), func(c *change) bool {
 		if c.still == nil {
@@ -220,7 +218,7 @@ func (s *shard) update(ctx context.Context, batch []*change) error {
 		if err != nil {
 			select {
 			case c.done <- err:
-			default: // it was said before
+			default: // an earlier attempt already reported an error
 			}
 		}
 		return err != nil
@@ -230,7 +228,7 @@ func (s *shard) update(ctx context.Context, batch []*change) error {
 	var was map[string]bool
 	switch {
 	case !adds && (errors.Is(err, errGone) || err == nil && stream == nil):
-		return nil // nothing is published to a stream that is not there
+		return nil // a missing stream has no subjects to remove
 	case err != nil:
 		return err
 	case stream != nil:
@@ -272,30 +270,29 @@ func (s *shard) update(ctx context.Context, batch []*change) error {
 	if s.noted == life {
 		return nil
 	}
-	if err = s.note(ctx); err == nil { // the process that made the stream may have died before it noted that
+	if err = s.note(ctx); err == nil { // the stream's creator may have died before recording it in the catalog
 		s.noted = life
 	}
 	return err
 }
 
-// The server compares all subjects whenever the subjects of a stream change. So the list does not change for
-// every log that gets its first record: it also gets the subjects of other logs without records. It grows by
-// the factor othersTimes, up to othersMost subjects, and by a quarter from then on. Checking whether the
-// other logs still take records may take up to othersWithin.
+// Changing a stream's subjects is expensive, because the server compares all subjects. When one log needs its subject, those of
+// other unused logs are therefore added in advance. The list grows by a factor of othersTimes up to maxOthers subjects, and by a
+// quarter after that. At most othersWithin is spent checking that the other logs are still live.
 const (
 	othersTimes  = 4
-	othersMost   = 400
+	maxOthers    = 400
 	othersWithin = time.Second
 )
 
-// addOthers adds the subjects of other logs to the list when it has to change anyway. Quiet logs hardly ever
-// need their subjects, so these are added only together with the subject of a quiet log. No other process can
-// change the list meanwhile: before it removes the subject of a log, it marks the log as sealed or deleted.
+// addOthers adds the subjects of other live logs in advance, since the list is being changed anyway. Quiet logs rarely need a
+// subject, so they are included only if quiet is true. This cannot undo a removal: the list is locked, and a process marks a log
+// as sealed or deleted before it removes the subject.
 func (s *shard) addOthers(ctx context.Context, subjects map[string]bool, quiet bool) {
 	n, began := len(subjects), time.Now()
-	most := max(min(othersTimes*n, othersMost), n+n/4)
+	limit := max(min(othersTimes*n, maxOthers), n+n/4)
 	for _, e := range s.b.catalog.liveIn(s.number) {
-		if len(subjects) >= most || time.Since(began) > othersWithin {
+		if len(subjects) >= limit || time.Since(began) > othersWithin {
 			return
 		}
 		if !subjects[e.subject] && (quiet || !s.b.late.isQuiet(e.Incarnation)) && s.b.stillTakes(ctx, e) {
@@ -304,24 +301,23 @@ func (s *shard) addOthers(ctx context.Context, subjects map[string]bool, quiet b
 	}
 }
 
-// stillTakes reports whether a log takes records. The logs of an embedded server are changed by this process
-// alone, so only other servers are asked.
+// stillTakes reports whether a log still accepts records. With late groups it needs no request, because only this process changes
+// an embedded server's logs.
 func (b *Backend) stillTakes(ctx context.Context, e entry) bool {
 	if b.late != nil {
 		return b.late.isLive(e.Incarnation)
 	}
-	return b.lives(ctx, e) == nil
+	return b.checkLive(ctx, e) == nil
 }
 
-// A stream that was made and is gone may come back, as when its server has passed over it
-// (docs/design/jetstream.md); making a new stream in its place would have the server drop
-// the old records. So the catalog has a note of each stream.
+// A missing stream may be recoverable, for example if the server skipped it at startup (docs/design/jetstream.md). Recreating it
+// would make the server drop the old records. The catalog therefore records every stream that has been created.
 
-// errGone: a stream was made and is not there.
+// errGone means that a stream was created earlier but is now missing.
 var errGone = fmt.Errorf("it is not made anew by itself: %w", backend.ErrUnavailable)
 
-// stream returns the shard's stream, or nil if it was never made. If it was made and is missing,
-// the error wraps errGone and names the remedy.
+// stream returns the shard's stream, or nil if it was never created. If it was created but is missing, the error wraps errGone
+// and explains how to recover.
 func (s *shard) stream(ctx context.Context) (jetstream.Stream, error) {
 	name := s.b.names.shardStream(s.number)
 	look := func(ctx context.Context) (jetstream.Stream, error) { return s.b.js.Stream(ctx, name) }
@@ -332,7 +328,7 @@ func (s *shard) stream(ctx context.Context) (jetstream.Stream, error) {
 	if made, err := s.wasMade(ctx); err != nil || !made {
 		return nil, err
 	}
-	// Another process may have made it, and the note after it, since the first look.
+	// Check again, because another process may have created and recorded the stream since the first request.
 	stream, err = ask(ctx, s.b.catalog.requests, s.b.config.RequestTimeout, look)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
 		return nil, fmt.Errorf("stream %s, which holds records of this and other logs, is gone: see in the broker's log why, and restore it; or, to go on without "+
@@ -341,29 +337,29 @@ func (s *shard) stream(ctx context.Context) (jetstream.Stream, error) {
 	return stream, err
 }
 
-// wasMade reports whether the catalog has a note of the stream.
+// wasMade reports whether the catalog records that the stream was created.
 func (s *shard) wasMade(ctx context.Context) (bool, error) {
 	revision, err := s.b.catalog.revisionOf(ctx, s.b.names.shardNote(s.number))
 	return revision != 0, err
 }
 
-// note says in the catalog that the stream was made.
+// note records in the catalog that the stream was created.
 func (s *shard) note(ctx context.Context) error {
 	if s.b.config.Memory {
-		return nil // it is gone whenever its server ends
+		return nil // an in-memory stream is expected to vanish when the server stops
 	}
 	_, err := s.b.catalog.put(ctx, s.b.names.shardNote(s.number), nil, 0)
 	if errors.Is(err, errConflict) {
-		return nil // it is there
+		return nil // already recorded
 	}
 	return err
 }
 
-// outdated reports whether a stream was made by a server of before 2.11, which knew no TTL,
-// or with other bounds, or for more replicas than one and so with a retention that nobody serves now.
+// outdated reports whether a stream's configuration needs an update. It does if the stream lacks TTL support (it predates server
+// 2.11), has different limits, or still uses limits retention although this process does not trim it.
 func (s *shard) outdated(stream jetstream.Stream) bool {
 	is := &stream.CachedInfo().Config
-	return !is.AllowMsgTTL && s.b.catalog.forgets.Load() || s.b.maxBytes > 0 && is.MaxBytes != s.b.maxBytes ||
+	return !is.AllowMsgTTL && s.b.catalog.supportsTTL.Load() || s.b.maxBytes > 0 && is.MaxBytes != s.b.maxBytes ||
 		max(0, is.MaxMsgsPerSubject) != max(0, s.b.config.MaxRecordsPerLog) ||
 		is.Retention == jetstream.LimitsPolicy && s.b.config.Replicas == 1 && !s.b.config.OwnStore
 }
@@ -374,11 +370,11 @@ func (s *shard) config(subjects map[string]bool) jetstream.StreamConfig {
 		Name:        s.b.names.shardStream(s.number),
 		Description: "Sidestep: records of the logs of one shard",
 		Subjects:    slices.Sorted(maps.Keys(subjects)),
-		// A record is kept until every group that existed has acked it. For replicated streams see setRetention.
+		// A record is kept until all groups that existed when it was stored have acked it. See setRetention for replicated streams.
 		Retention:  jetstream.InterestPolicy,
 		Discard:    jetstream.DiscardNew,
 		Duplicates: duplicateWindow,
-		// For the anchor.
+		// Anchor messages expire by TTL.
 		AllowMsgTTL: true,
 		Replicas:    c.Replicas,
 		MaxBytes:    s.b.maxBytes,

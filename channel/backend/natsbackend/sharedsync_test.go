@@ -8,8 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/backendtest"
 )
 
-// TestSharedSyncs is the conformance suite on a server whose confirmations and deliveries wait for a shared sync.
-// The power is cut in internal/natsserver/store.
+// TestSharedSyncs runs the conformance suite on a server whose confirmations and deliveries wait for a shared fsync. The power
+// failure tests are in internal/natsserver/store.
 func TestSharedSyncs(t *testing.T) {
 	if os.Getenv("SIDESTEP_LONG") == "" {
 		t.Skip("set SIDESTEP_LONG=1")

@@ -14,10 +14,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A side log is a log like any other, except for its catalog entry: its subject is grouped with the
-// other side logs of the same log, and it names the incarnation of that log. Making a side log
-// checks the log before and after, and deleting a log marks it before looking for side logs, so one
-// of the two sees the other.
+// A side log differs from other logs only in its catalog entry, which is filed under its main log and names that log's
+// incarnation. Creating a side log checks the main log both before and after. Deleting a main log marks it before listing its
+// side logs. If the two operations race, at least one therefore notices the other.
 
 // sideLogs caches the catalog's entries of all side logs, so that listing them again reads only
 // newer entries.
@@ -25,11 +24,11 @@ type sideLogs struct {
 	// doubt forces a full read: the broker may have changed, or lost its latest entries.
 	doubt atomic.Bool
 
-	// turn has an element during a read, which serves all callers. It is no mutex, as a read may take seconds.
+	// turn is the lock held while the catalog is read. It is a channel so that waiting can be canceled, as a read may take seconds.
 	turn chan struct{}
 	all  map[string]entry
 	seen uint64    // the last revision that was read
-	read time.Time // when
+	read time.Time // when the last successful read began
 }
 
 // lock waits until nobody else reads the catalog.
@@ -74,8 +73,8 @@ func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
 	return slices.Collect(maps.Keys(s.all)), nil
 }
 
-// belongs reports whether a side log's main log exists. If not, it removes the side log: the main log was
-// deleted by a release that knows no side logs, or while a process that then died was making this one.
+// belongs reports whether a side log's main log exists, and deletes the side log if not. Such orphans remain if a release without
+// side logs deleted the main log, or if a process died while creating the side log during the deletion.
 func (b *Backend) belongs(ctx context.Context, e entry) (bool, error) {
 	main := backend.MainLog(e.Name)
 	if known, err := b.catalog.lookup(ctx, main); err == nil && known.Incarnation == e.Of {
@@ -86,15 +85,15 @@ func (b *Backend) belongs(ctx context.Context, e entry) (bool, error) {
 		return false, err
 	}
 	if now.State != deleted && now.Incarnation == e.Of {
-		return true, nil // it is being deleted, and this one with it
+		return true, nil // if the main log is being deleted, that also removes this side log
 	}
 	b.config.Logger.Info("removing a side log whose log is gone", "log", e.Name)
 	return false, b.deleteLog(ctx, e.Name, e.Of)
 }
 
-// mainLife returns the incarnation of the log that a side log belongs to, "" for any other log.
-// ErrNotFound: that log is not there.
-func (b *Backend) mainLife(ctx context.Context, log string) (backend.Incarnation, error) {
+// mainIncarnation returns the incarnation of a side log's main log, or "" if log is not a side log. It returns ErrNotFound if the
+// main log does not exist.
+func (b *Backend) mainIncarnation(ctx context.Context, log string) (backend.Incarnation, error) {
 	main := backend.MainLog(log)
 	if main == log {
 		return "", nil
@@ -103,8 +102,8 @@ func (b *Backend) mainLife(ctx context.Context, log string) (backend.Incarnation
 	return e.Incarnation, err
 }
 
-// makeGroups makes the consumers that a log has to have before its first record: the server drops a
-// record that no consumer wants. It is called before each record is published.
+// makeGroups creates any consumers that the log is still missing. It runs before every publish, because the server drops a record
+// that matches no consumer.
 func (b *Backend) makeGroups(ctx context.Context, e entry) error {
 	if err := b.checkConsumers(ctx, e.Incarnation); err != nil {
 		return err
@@ -116,7 +115,7 @@ func (b *Backend) makeGroups(ctx context.Context, e entry) error {
 		return nil
 	}
 	if !backend.IsPartition(e.Name) {
-		// The process that made the side log may not have made its group yet, or may have died first.
+		// The side log's creator may not have created the consumer yet, or may have died before doing so.
 		_, group, _, _ := backend.ParseSideLog(e.Name)
 		if err := b.ensureConsumer(ctx, e, group); err != nil {
 			return adminError("make group "+group, err)
@@ -126,10 +125,9 @@ func (b *Backend) makeGroups(ctx context.Context, e entry) error {
 	return nil
 }
 
-// stillWanted marks a side log that was just made as being deleted if the log that it
-// belongs to was meanwhile.
+// stillWanted rechecks the main log of a newly created side log. If the main log was deleted, it marks the side log for deletion.
 func (b *Backend) stillWanted(ctx context.Context, e entry) (entry, error) {
-	of, err := b.mainLife(ctx, e.Name)
+	of, err := b.mainIncarnation(ctx, e.Name)
 	if err == nil && of == e.Of {
 		return e, nil
 	}
@@ -163,8 +161,7 @@ func (b *Backend) sideLogsOf(ctx context.Context, of entry, group string) (sides
 	return sides, err
 }
 
-// since calls f with the entries on a subject with wildcards that were written after a revision, in
-// that order.
+// since calls f, in write order, for each entry that matches the wildcard subject and is newer than revision.
 func (c *catalog) since(ctx context.Context, subject string, revision uint64, f func(entry) error) error {
 	for {
 		m, err := ask(ctx, c.requests, c.limit, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {

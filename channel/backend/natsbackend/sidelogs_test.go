@@ -32,7 +32,7 @@ func wantSideLogs(t testing.TB, b *Backend, want ...string) {
 	}
 }
 
-// They are listed every few seconds by each process, beside thousands of logs.
+// Every process lists the side logs every few seconds, so listing must stay cheap even with thousands of logs.
 func TestListingSideLogsAsksOnlyForWhatIsNew(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})
@@ -59,7 +59,7 @@ func TestSideLogsAreListedAnewOverAnotherConnection(t *testing.T) {
 	log := makeLog(t, b, false)
 	kept, gone := makeSideLog(t, b, log, "kept"), makeSideLog(t, b, log, "gone")
 	wantSideLogs(t, b, kept, gone)
-	// The broker that answers then does not know one of them, as after a restore.
+	// Simulate reconnecting to a broker that lacks one of the entries, as after a restore from backup.
 	e, err := b.catalog.read(ctxOf(t), gone)
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +79,7 @@ func TestSideLogsAreListedAnewOverAnotherConnection(t *testing.T) {
 	wantSideLogs(t, b, kept)
 }
 
-// A program of before deletes the log, and knows nothing of what belongs to it.
+// An older release, which does not know about side logs, deletes only the main log.
 func TestASideLogWhoseLogIsGoneGoesToo(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, ServerConfig{})
@@ -98,7 +98,7 @@ func TestASideLogWhoseLogIsGoneGoesToo(t *testing.T) {
 	wantError(t, "Publish", b.Publish(ctxOf(t), side, &backend.Record{}), backend.ErrNotFound)
 }
 
-// The same, but the log was made again before anybody looked.
+// An older release deletes only the main log, which is then recreated before the orphaned side log is noticed.
 func TestASideLogIsNotTheNextLogs(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})
@@ -125,8 +125,8 @@ func TestASideLogIsNotTheNextLogs(t *testing.T) {
 	wantSideLogs(t, b, side)
 }
 
-// Only the broker's room bounds how many events wait. A stream that an earlier release made has a bound for
-// each log, and so it is until some log meets it.
+// Only the broker's capacity limits the length of a log. A stream from an earlier release has a per-log limit, which is removed
+// when a log first reaches it.
 func TestALogHasNoMostRecords(t *testing.T) {
 	t.Parallel()
 	const most, more = 10, 30

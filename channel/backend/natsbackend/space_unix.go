@@ -10,6 +10,6 @@ func space(dir string) (size, free int64, err error) {
 	if err := syscall.Statfs(dir, &s); err != nil {
 		return 0, 0, err
 	}
-	block := int64(s.Bsize) // its type differs by platform
+	block := int64(s.Bsize) // the type of Bsize differs by platform
 	return int64(s.Blocks) * block, int64(s.Bavail) * block, nil
 }

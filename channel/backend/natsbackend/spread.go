@@ -14,26 +14,23 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Each partition of an ordered log has a leader, and the first process to come would lead them all.
-// So the processes that share a group announce themselves in the catalog, with a TTL like a
-// lease's. Each reads that list and computes whose turn each partition is:
+// Each partition of an ordered log has a leader. To keep the first process from leading them all, the processes of a group
+// announce themselves in the catalog, with a TTL. Each process reads that list and assigns the partitions round-robin:
 //
 //	partition   0 1 2 3 4 5 ...
 //	processes   a b c a b c ...
 //
-// A process that leads another's partition yields it: it stops receiving, waits until its received
-// records are settled, and releases the lease. That costs no redelivery. The turn only says which
-// process should lead; the lease still decides which one does.
+// A process yields a partition that is assigned to another: it stops receiving, waits for its outstanding acks, and releases the
+// lease. This causes no redelivery. The assignment is only a preference; the lease still decides which process leads.
 
 const (
 	// spreadPoll is how often the list of processes is read.
 	spreadPoll = 2 * time.Second
-	// otherTurns is for how many polls a free lease is left to the process whose turn it is.
+	// otherTurns is how many polls a member waits for the assigned process to take a free lease, before trying to take it itself.
 	otherTurns = 10
-	// standInFor is how long a process that has then taken the lease keeps it at least.
+	// standInFor is the minimum time that a process keeps a lease that the assigned process failed to take.
 	standInFor = 2 * time.Second
-	// yieldWait limits the wait for received records to be settled. yieldAgain is the pause after
-	// such a wait has timed out.
+	// yieldWait is how long a yielding member waits for outstanding acks. After a timeout, it waits yieldAgain before retrying.
 	yieldWait  = 2 * time.Second
 	yieldAgain = 30 * time.Second
 )
@@ -44,29 +41,29 @@ type spreads struct {
 	all map[string]*spread
 }
 
-// spread is a group of a log with partitions.
+// spread tracks the processes that share the partitions of one group.
 type spread struct {
 	lease   *lease
-	others  string // a subject for the claims of all
-	first   int    // whose turn partition 0 is
+	others  string // wildcard subject that matches all processes' announcements
+	first   int    // offset of the process assigned to partition 0
 	there   atomic.Pointer[[]string]
-	members int // of other partitions than the first; guarded by spreads.mu
+	members int // local members, excluding those of partition 0; guarded by spreads.mu
 	stop    context.CancelFunc
 }
 
-// share is one member's part in a spread.
+// share holds the state that one member needs to decide whether it should lead its partition.
 type share struct {
 	of        *spreads
-	key       string // "": its log is a side log
+	key       string // key in spreads.all; empty for a side log
 	partition int
 	self      string
-	left      int       // for how many polls the lease was left to another
-	standsIn  bool      // it was left in vain, so the next try for the lease is in the other's stead
-	keepUntil time.Time // the lease is not yielded before
+	left      int       // polls spent waiting for the assigned process to take the lease
+	standsIn  bool      // the wait ran out, so this member tries to lead in place of the assigned process
+	keepUntil time.Time // earliest time to yield the lease
 }
 
-// join is called with each member of an ordered log. A log has several partitions if there is a
-// member of any partition but the first.
+// join registers a member of an ordered log. The process announces itself only once it has a member of a partition other than 0,
+// which shows that the log has several partitions.
 func (s *spreads) join(b *Backend, log, group string) share {
 	main, partition, ok := backend.ParsePartition(log)
 	if !ok {
@@ -115,7 +112,7 @@ func (h *share) leave() {
 	}
 }
 
-// isOthers reports whether it is another process's turn to lead the partition.
+// isOthers reports whether the partition is assigned to another process.
 func (h *share) isOthers() bool {
 	if h.key == "" {
 		return false
@@ -133,7 +130,7 @@ func (h *share) isOthers() bool {
 	return (*there)[(one.first+h.partition)%len(*there)] != h.self
 }
 
-// leavesToOther reports whether a member that does not lead should not try to now.
+// leavesToOther reports whether a waiting member should skip this attempt at the lease, in favor of the assigned process.
 func (h *share) leavesToOther() bool {
 	others := h.isOthers()
 	if h.left++; h.left < otherTurns && others {
@@ -143,8 +140,8 @@ func (h *share) leavesToOther() bool {
 	return false
 }
 
-// mayYield is called while the member delivers. A member that stands in first delivers for a while: were it to yield
-// at once, nobody would deliver.
+// mayYield reports whether the leader should hand its partition to the assigned process. A member that took over from an
+// unresponsive process first leads for standInFor, because otherwise no one would deliver.
 func (h *share) mayYield() bool {
 	if h.standsIn {
 		h.standsIn, h.keepUntil = false, time.Now().Add(standInFor)
@@ -155,9 +152,9 @@ func (h *share) mayYield() bool {
 // run announces this process and reads the list of processes, until ctx ends.
 func (s *spread) run(ctx context.Context) {
 	for {
-		// An error shows in the list: a process that is missing there has no turn.
+		// The error can be ignored: a process that is missing from the list is just assigned no partition.
 		_ = s.lease.acquire(ctx)
-		if there, err := s.look(ctx); err == nil {
+		if there, err := s.processes(ctx); err == nil {
 			s.there.Store(&there)
 		}
 		if !sleep.For(ctx, spreadPoll) {
@@ -167,11 +164,11 @@ func (s *spread) run(ctx context.Context) {
 	}
 }
 
-// look returns the announced processes, sorted so that all agree on the order.
+// processes returns the announced processes, sorted so that all agree on the order.
 //
-// It removes announcements that have outlived their TTL: a killed server may bring back a removed one, and then
-// never expires it. Their age is told by the newest announcement, so that only the broker's clock counts.
-func (s *spread) look(ctx context.Context) (there []string, err error) {
+// It deletes announcements that have outlived their TTL, because a killed server may restore an old one and never expire it. Age
+// is measured against the newest announcement, so that only the broker's clock matters.
+func (s *spread) processes(ctx context.Context) (there []string, err error) {
 	all, err := s.announcements(ctx)
 	if err != nil {
 		return nil, err
@@ -182,7 +179,7 @@ func (s *spread) look(ctx context.Context) (there []string, err error) {
 			there = append(there, string(m.Data))
 			continue
 		}
-		// If this fails, the next look tries again.
+		// If the deletion fails, the next poll retries it.
 		_, _ = ask(ctx, c.requests, c.limit, func(ctx context.Context) (any, error) {
 			return nil, c.stream.DeleteMsg(ctx, m.Sequence)
 		})
@@ -208,7 +205,7 @@ func (s *spread) announcements(ctx context.Context) (all []*jetstream.RawStreamM
 	}
 }
 
-// yield releases the lease once the received records are settled, and reports whether it did.
+// yield releases the lease once all records returned by Receive are acked, and reports whether it did.
 func (o *order) yield() bool {
 	if !o.phase.CompareAndSwap(delivering, yielding) {
 		return false
@@ -217,7 +214,7 @@ func (o *order) yield() bool {
 	m.mu.Lock()
 	m.returnReady()
 	m.forget()
-	m.b.rejoin(m) // so that the broker forgets as well
+	m.b.rejoin(m) // make the broker drop the open pull requests too
 	m.mu.Unlock()
 	settled := func() bool {
 		m.mu.Lock()
@@ -227,7 +224,7 @@ func (o *order) yield() bool {
 	for end := time.Now().Add(yieldWait); !settled(); {
 		if time.Now().After(end) || !sleep.For(o.ctx, 10*time.Millisecond) {
 			o.share.keepUntil = time.Now().Add(yieldAgain)
-			o.phase.CompareAndSwap(yielding, recovering) // the returned records come again
+			o.phase.CompareAndSwap(yielding, recovering) // refetch the records nacked above
 			return false
 		}
 	}
@@ -236,7 +233,7 @@ func (o *order) yield() bool {
 	return true
 }
 
-// returnReady gives back the records that were not received yet. With m.mu held.
+// returnReady nacks the buffered records that Receive has not returned yet. m.mu must be held.
 func (m *member) returnReady() {
 	for _, h := range m.ready {
 		_ = m.b.nc.Publish(h.reply, nak)

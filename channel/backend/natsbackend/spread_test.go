@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// shared is an ordered log with partitions, and the processes that share a group of it.
+// shared is a fixture with a partitioned, ordered log and the processes that consume it as one group.
 type shared struct {
 	t          *testing.T
 	log        string
@@ -47,7 +47,7 @@ func (s *shared) join(b *Backend) {
 	s.processes, s.members = append(s.processes, b), append(s.members, all)
 }
 
-// spread is an error unless each process that is left leads as many partitions, one more or less.
+// spread returns an error unless the remaining processes lead equal numbers of partitions, give or take one.
 func (s *shared) spread() error {
 	var leads []int
 	led := 0
@@ -77,8 +77,8 @@ func (s *shared) spread() error {
 	return nil
 }
 
-// Whoever comes first leads all partitions, and lets others have theirs, without a redelivery. Those of
-// one that leaves go to the others.
+// The first process leads all partitions, and hands some over to later processes without a redelivery. When a process leaves, the
+// others take over its partitions.
 func TestProcessesShareThePartitionsOfAnOrderedLog(t *testing.T) {
 	t.Parallel()
 	const partitions = 12
@@ -120,15 +120,15 @@ func TestProcessesShareThePartitionsOfAnOrderedLog(t *testing.T) {
 	t.Logf("after %v", time.Since(began))
 }
 
-// announce puts a process that leads nothing on the list of processes. Its announcement has no TTL, as a killed
-// server may bring back a removed one and never expire it.
+// announce adds a fake process, which never takes a lease, to the list of processes. The announcement has no TTL, like one that a
+// killed server has restored and will never expire.
 func (s *shared) announce(b *Backend) (subject string, err error) {
 	subject = b.names.lease("there." + hashed(s.log+"\x00g") + ".absent")
 	_, err = b.catalog.js.Publish(ctxOf(s.t), subject, []byte("absent"))
 	return subject, err
 }
 
-// leadsOwnShare is an error unless the only process leads just the partitions that are not another's turn.
+// leadsOwnShare returns an error unless the one real process leads exactly the partitions assigned to it.
 func (s *shared) leadsOwnShare() error {
 	others := 0
 	for i, m := range s.members[0] {
@@ -184,7 +184,7 @@ func TestAPartitionIsDeliveredIfTheProcessWhoseTurnItIsDoesNotLeadIt(t *testing.
 		publish(t, b, backend.Partition(s.log, i), "a")
 	}
 	for _, m := range s.members[0] {
-		// Polled, because a Receive that waits may by luck get a record in the moment before a yield.
+		// Poll instead of calling Receive, which could get a record by luck just before the member yields.
 		await.For(t, "a record to be ready", func() bool {
 			m.mu.Lock()
 			defer m.mu.Unlock()

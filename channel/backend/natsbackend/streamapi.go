@@ -11,11 +11,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// This file has requests about a shard's stream that the client library makes only after another request, or whose answer it cuts.
+// This file calls the JetStream API directly where the client library would need an extra request or drop part of the response.
 
 type fields map[string]any
 
-// request calls an operation of JetStream's API that may be repeated. A refusal is a *jetstream.APIError.
+// request calls an idempotent JetStream API operation on the shard's stream. API errors are returned as *jetstream.APIError.
 func (s *shard) request(ctx context.Context, operation string, question fields, answer any) error {
 	data, err := json.Marshal(question)
 	if err != nil {
@@ -38,7 +38,7 @@ func (s *shard) api(operation string) string {
 	return s.b.config.api() + "." + operation + "." + s.b.names.shardStream(s.number)
 }
 
-// refusal returns the error in an answer of the API, or nil.
+// refusal returns the error contained in a JetStream API response, or nil.
 func refusal(answer []byte) error {
 	var a struct{ Error *jetstream.APIError }
 	if err := json.Unmarshal(answer, &a); err != nil || a.Error == nil {
@@ -53,7 +53,7 @@ func (s *shard) info(ctx context.Context, filter string) (*jetstream.StreamInfo,
 	return i, s.request(ctx, "STREAM.INFO", fields{"subjects_filter": filter}, i)
 }
 
-// find returns the message that a question selects, or the zero recordID.
+// find returns the ID of the message that matches a STREAM.MSG.GET query, or the zero recordID if there is none.
 func (s *shard) find(ctx context.Context, question fields) (recordID, error) {
 	var a struct {
 		Message struct {
@@ -68,7 +68,7 @@ func (s *shard) find(ctx context.Context, question fields) (recordID, error) {
 	return recordID{a.Message.Seq, a.Message.Time.UnixNano()}, err
 }
 
-// allConsumers returns the stream's consumers, or an error if the list may lack one. The stream's leader has counted atLeast.
+// allConsumers returns the stream's consumers, or an error if the list may be incomplete. atLeast is the stream leader's count.
 func (s *shard) allConsumers(ctx context.Context, atLeast int) ([]*jetstream.ConsumerInfo, error) {
 	var all []*jetstream.ConsumerInfo
 	for {
@@ -89,6 +89,6 @@ func (s *shard) allConsumers(ctx context.Context, atLeast int) ([]*jetstream.Con
 		case len(all) >= page.Total:
 			return all, nil
 		}
-		atLeast = page.Total // a deletion would shift the next page
+		atLeast = page.Total // detect a deletion between pages, which would make us skip a consumer
 	}
 }

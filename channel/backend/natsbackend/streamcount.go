@@ -10,9 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// An account may allow few streams only, or want to know how much each will hold. The first process
-// to start stores the number of streams in the catalog: a log's stream follows from its name and
-// that number.
+// An account may limit the number of streams, or require a size limit for each. The first process to start stores the stream
+// count in the catalog, because a log's stream is computed from its name and that count.
 
 // streamCount returns how many streams there are. If the catalog has no number yet, it stores wanted.
 func (c *catalog) streamCount(ctx context.Context, wanted int) (int, error) {
@@ -29,7 +28,7 @@ func (c *catalog) streamCount(ctx context.Context, wanted int) (int, error) {
 			c.fresh.Store(true)
 			return wanted, nil
 		}
-		if !errors.Is(err, errConflict) { // else another was first
+		if !errors.Is(err, errConflict) { // on a conflict, loop to read the other process's count
 			return 0, err
 		}
 	}
@@ -51,7 +50,7 @@ func (c *catalog) knownStreamCount(ctx context.Context) (int, error) {
 		return n, nil
 	}
 	if errors.Is(err, jetstream.ErrMsgNotFound) {
-		// Logs that were made without a note are spread over all.
+		// A catalog with logs but no stored count uses all shardCount streams.
 		if _, err = get(jetstream.WithGetMsgSubject(c.names.prefix + ".catalog.log.>")); err == nil {
 			return shardCount, nil
 		}
@@ -62,7 +61,7 @@ func (c *catalog) knownStreamCount(ctx context.Context) (int, error) {
 	return 0, adminError("read catalog", err)
 }
 
-// catalogBytes returns the catalog's share of all bytes.
+// catalogBytes returns the catalog's share of the total size limit.
 func catalogBytes(all int64) int64 { return min(all/16, 64<<20) }
 
 // divide splits MaxBytes among the streams.
@@ -76,10 +75,10 @@ func (b *Backend) divide(streams int) error {
 		return nil
 	}
 	b.maxBytes = (c.MaxBytes - catalogBytes(c.MaxBytes)) / int64(streams)
-	// A full stream must still have room for the records that let other records be settled.
-	if least := 4 * b.nc.MaxPayload(); b.maxBytes < least {
+	// Each stream must fit several records, because acking one record can require storing another first.
+	if minBytes := 4 * b.nc.MaxPayload(); b.maxBytes < minBytes {
 		return fmt.Errorf("maxBytes leaves %d bytes for each of %d streams, and %d are needed, four times the server's max_payload: "+
-			"allow more, or have fewer streams: %w", b.maxBytes, streams, least, backend.ErrUnavailable)
+			"allow more, or have fewer streams: %w", b.maxBytes, streams, minBytes, backend.ErrUnavailable)
 	}
 	return nil
 }

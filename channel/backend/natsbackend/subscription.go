@@ -33,18 +33,18 @@ type member struct {
 	group            string
 	stream, consumer string
 	window, buffer   int
-	inbox            string // with a trailing dot; "" while its group has no consumer
+	inbox            string // reply subject prefix, with a trailing dot; "" until the group's consumer exists
 	sub              *nats.Subscription
 
 	deletions *deletionQueue // nil unless the member deletes the records that it acks
 
-	// signal wakes one Receive, which wakes the next if there is more.
+	// signal wakes one Receive, which wakes the next if more records are ready.
 	signal chan struct{}
 
 	mu sync.Mutex // guards the fields below
-	// held are the records that the broker believes we have, by sequence.
+	// held contains the records delivered to this member and not yet acked, keyed by stream sequence.
 	held map[uint64]*holding
-	// ready are the held records that were not received yet, in order.
+	// ready queues the records in held that Receive has not returned yet.
 	ready      []*holding
 	readyBytes int
 	recentAcks recentAcks
@@ -52,14 +52,14 @@ type member struct {
 	asking     bool      // askSettled is running
 	floor      uint64    // the ack floor that the server reported last
 	pulls      pulls
-	waiting    int    // calls of Receive that wait, and one for resting
+	waiting    int    // number of blocked Receive calls, plus one if resting is set
 	resting    func() // the function passed to Rest, or nil
 	verifying  bool   // verify is running
-	// unproven is since when nothing has come to the inbox, if nothing has.
+	// unproven is when the inbox was created. It is reset to zero when the first message arrives.
 	unproven time.Time
 	order    *order // nil unless the log is ordered
-	address  string // see Address; "" until somebody asks for it
-	err      error  // why it has ended
+	address  string // set by the first call to Address
+	err      error  // why the member ended; nil while it is open
 }
 
 var (
@@ -73,18 +73,17 @@ type holding struct {
 	m     *member
 	meta  metadata
 	reply string
-	msg   *nats.Msg // nil once it was received
-	// touched is when the broker last heard of it.
+	msg   *nats.Msg // nil once Receive has returned the record
+	// touched is when the record was last delivered or reported as in progress.
 	touched time.Time
-	// acked, but the broker could not be told yet.
+	// acked is true if Ack was called but the ack has not been sent to the broker yet.
 	acked bool
-	// undeleted: it is acked, and in the member's deletionQueue.
+	// undeleted is true while the acked record waits in the member's deletionQueue.
 	undeleted bool
-	// lost: the member of an ordered log no longer had the lease while this
-	// was received and not acked, so that it went back to the group.
+	// lost is true if the member lost its ordered log's lease before the record was acked, so the broker will redeliver it.
 	lost  bool
-	large bool // holds a place of Backend.large
-	idle  bool // it did already when tend last looked
+	large bool // holds a slot in Backend.large
+	idle  bool // already held that slot at the previous tick
 }
 
 // Subscribe implements backend.Subscriber.
@@ -144,8 +143,8 @@ func (b *Backend) Subscribe(ctx context.Context, log, group string, o backend.Op
 	return m, nil
 }
 
-// findConsumer returns an error unless the group has its consumer. ErrLost: the consumer is lost, or the server
-// has come back empty since the log's entry was read.
+// findConsumer checks that the group's consumer exists. It returns ErrLost if the consumer is lost, or if the server has lost its
+// data since the log's entry was read.
 func (m *member) findConsumer(ctx context.Context) error {
 	_, err := m.b.groupInfo(ctx, &m.entry, m.consumer, m.group)
 	if !errors.Is(err, backend.ErrNotFound) {
@@ -178,8 +177,7 @@ func (m *member) Receive(ctx context.Context) (*backend.Delivery, error) {
 	}
 }
 
-// next takes the first record that is ready. If there is none, its caller is
-// counted as waiting, until it says that it has waited.
+// next dequeues the first ready record. If there is none, it counts the caller as waiting until it calls again with waited set.
 func (m *member) next(waited bool) (*backend.Delivery, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -187,7 +185,7 @@ func (m *member) next(waited bool) (*backend.Delivery, error) {
 		m.waiting--
 	}
 	if m.err != nil {
-		m.wake() // the others too
+		m.wake() // pass the error on to the next blocked Receive
 		return nil, m.err
 	}
 	if m.mustWait() {
@@ -199,7 +197,7 @@ func (m *member) next(waited bool) (*backend.Delivery, error) {
 	h := m.ready[0]
 	m.ready[0] = nil
 	if m.ready = m.ready[1:]; len(m.ready) == 0 {
-		m.ready = nil // its array may be long
+		m.ready = nil // release the backing array, which may be large
 	} else {
 		m.wake()
 	}
@@ -211,7 +209,7 @@ func (m *member) next(waited bool) (*backend.Delivery, error) {
 	return d, nil
 }
 
-// mustWait reports whether there is nothing to receive. With m.mu held.
+// mustWait reports whether there is nothing to receive. m.mu must be held.
 func (m *member) mustWait() bool {
 	return len(m.ready) == 0 || m.order != nil && !m.order.mayDeliver()
 }
@@ -240,9 +238,8 @@ func (h *holding) delivery() *backend.Delivery {
 		Stored:      h.meta.stored,
 		Token:       h,
 	}
-	if err := decodeMessage(h.msg.Data, h.msg.Subject[0] == mark, &d.Record); err != nil {
-		// It is handed on as it is, for the caller to refuse: it would come
-		// back for ever otherwise.
+	if err := decodeMessage(h.msg.Data, h.msg.Subject[0] == marker, &d.Record); err != nil {
+		// Return the raw bytes for the caller to reject. Otherwise the record would be redelivered forever.
 		h.m.b.config.Logger.Error("a record on the log cannot be read",
 			"log", h.m.entry.Name, "offset", d.Offset, "error", err)
 		d.Record = backend.Record{Data: h.msg.Data}
@@ -250,7 +247,7 @@ func (h *holding) delivery() *backend.Delivery {
 	return d
 }
 
-// wake wakes one waiting Receive, and calls the function passed to Rest. With m.mu held.
+// wake wakes one waiting Receive, and calls the function passed to Rest. m.mu must be held.
 func (m *member) wake() {
 	if wake := m.resting; wake != nil {
 		m.resting = nil
@@ -267,7 +264,7 @@ func (m *member) wake() {
 func (m *member) Ack(d *backend.Delivery) error {
 	h, ok := d.Token.(*holding)
 	if !ok || h.m != m {
-		return nil // of a subscription that was closed: it is back in the group
+		return nil // the delivery belongs to a closed subscription, which has already nacked it
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -279,7 +276,7 @@ func (m *member) Ack(d *backend.Delivery) error {
 	return nil
 }
 
-// settle tells the broker. If it cannot be told now, it is at the next chance.
+// settle sends the record's ack to the broker. If that fails, tend retries it.
 func (m *member) settle(h *holding) {
 	if m.deletions != nil && (!h.acked || h.undeleted) {
 		m.queueDeletion(h)
@@ -307,7 +304,7 @@ func (m *member) Close() error {
 	return nil
 }
 
-// end gives back all held records, and makes every Receive return err.
+// end returns all unacked records to the broker, and makes every Receive return err.
 func (m *member) end(err error) {
 	m.mu.Lock()
 	if m.err != nil {
@@ -319,11 +316,11 @@ func (m *member) end(err error) {
 	m.mu.Unlock()
 	m.b.giving.remove(address)
 	m.b.late.leave(m)
-	// Leave first, so that the records given back are not sent to us again.
+	// Unsubscribe first, so that the nacked records are not redelivered to this member.
 	m.b.leave(m)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.giveBack()
+	m.releaseAll()
 	if errors.Is(err, backend.ErrClosed) {
 		m.b.acks.leave(m.consumer, m.recentAcks)
 	}
@@ -334,15 +331,15 @@ func (m *member) end(err error) {
 	m.wake()
 }
 
-// giveBack returns all records to the group; the acked ones as acked.
-func (m *member) giveBack() {
-	for _, s := range slices.Sorted(maps.Keys(m.held)) { // the broker delivers them again in the order in which they come back
+// releaseAll sends the member's unsent acks, and nacks all its other records.
+func (m *member) releaseAll() {
+	for _, s := range slices.Sorted(maps.Keys(m.held)) { // sorted, because the broker redelivers in the order of the nacks
 		h := m.held[s]
 		answer := nak
 		if h.acked && !h.undeleted {
 			answer = ack
 		}
-		_ = m.b.nc.Publish(h.reply, answer) // or they come back after AckWait
+		_ = m.b.nc.Publish(h.reply, answer) // on failure, the broker redelivers after AckWait
 		m.freeLarge(h)
 		delete(m.held, s)
 	}
@@ -366,7 +363,7 @@ func (m *member) arrive(msg *nats.Msg) {
 		return
 	}
 	if msg.Sub != m.sub {
-		// It was asked for by an inbox that was given up since, and counts no more.
+		// The record answers a request from an inbox that the member has since replaced.
 		_ = m.b.nc.Publish(msg.Reply, nak)
 		return
 	}
@@ -382,7 +379,7 @@ func (m *member) arrive(msg *nats.Msg) {
 	}
 	now := time.Now()
 	large := m.pulls.received(msg.Size(), now)
-	if m.again(msg, meta) {
+	if m.handleDuplicate(msg, meta) {
 		if large {
 			<-m.b.large
 		}
@@ -396,7 +393,7 @@ func (m *member) arrive(msg *nats.Msg) {
 	m.ask()
 }
 
-// hold makes a new record ready to be received. With m.mu held.
+// hold buffers a new record for Receive. m.mu must be held.
 func (m *member) hold(h *holding) {
 	m.held[h.meta.sequence] = h
 	m.ready = append(m.ready, h)
@@ -404,9 +401,8 @@ func (m *member) hold(h *holding) {
 	m.wake()
 }
 
-// again deals with a record that we have or had: the broker has not heard of it
-// for too long, or not yet.
-func (m *member) again(msg *nats.Msg, meta metadata) bool {
+// handleDuplicate handles the redelivery of a record that the member holds or recently acked. It returns false for a new record.
+func (m *member) handleDuplicate(msg *nats.Msg, meta metadata) bool {
 	h := m.held[meta.sequence]
 	if h == nil {
 		if m.recentAcks.has(&meta) {
@@ -438,7 +434,7 @@ func (m *member) tend(now time.Time) {
 		case h.acked:
 			m.settle(h)
 		case h.lost:
-			// It comes back, to this member or the next lease holder.
+			// Let the broker redeliver the record, to this member or to the next lease holder.
 		case h.touched.Before(stale) && (m.order == nil || m.order.leads()):
 			if m.b.nc.Publish(h.reply, inProgress) == nil {
 				h.touched = now
@@ -448,7 +444,7 @@ func (m *member) tend(now time.Time) {
 	m.expire(now)
 	m.prove(now)
 	m.returnLarge()
-	// While there is no connection nothing comes back that it could know.
+	// Keep the acks while disconnected. They are needed to recognize redeliveries after the reconnect.
 	if m.b.nc.IsConnected() {
 		m.forgetAcks(now)
 	}

@@ -13,8 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// The server replaces a stream's configuration and then its checksum. A kill in
-// between must not cost the records that the stream has.
+// The server replaces a stream's configuration and then its checksum. A kill in between must not lose the stream's records.
 func TestAServerKilledAsItChangedAStreamKeepsItsRecords(t *testing.T) {
 	t.Parallel()
 	dir, s, b, e := serverWithLog(t)
@@ -39,8 +38,7 @@ func TestAServerKilledAsItChangedAStreamKeepsItsRecords(t *testing.T) {
 	publish(t, b, later, "to the log made last")
 }
 
-// A group whose consumer was half made when the server was killed is made again,
-// to its end: the records published from then on are there after the next start.
+// A consumer that was half created when the server was killed must be recreated properly, so that later records survive a restart.
 func TestAServerKilledAsItMadeAConsumerLeavesNothingOfIt(t *testing.T) {
 	t.Parallel()
 	dir, s, b, e := serverWithLog(t)
@@ -68,7 +66,7 @@ func TestAServerKilledAsItMadeAConsumerLeavesNothingOfIt(t *testing.T) {
 	}
 }
 
-// The catalog has a side log before the log's stream is made. After a kill in between the log is empty, and takes records.
+// A side log's catalog entry is written before its stream is created. After a kill in between, the log must be empty and usable.
 func TestASideLogWhoseStreamWasHalfMadeIsEmpty(t *testing.T) {
 	t.Parallel()
 	dir, s, b, e := serverWithLog(t)
@@ -93,7 +91,7 @@ func TestASideLogWhoseStreamWasHalfMadeIsEmpty(t *testing.T) {
 	}
 }
 
-// Its records may come back, so the log is not taken for empty.
+// A missing stream may be restored, so its logs must not be reported as empty.
 func TestBrowsingASideLogWhoseStreamIsGoneNamesTheRemedy(t *testing.T) {
 	t.Parallel()
 	_, _, b, e := serverWithLog(t)
@@ -138,7 +136,7 @@ func TestAServerDoesNotStartWithoutAStreamThatItCannotRead(t *testing.T) {
 	}
 }
 
-// serverWithLog has one log, with the group g.
+// serverWithLog starts a server and creates one log with the group "g".
 func serverWithLog(t *testing.T) (dir string, s *Server, b *Backend, e entry) {
 	t.Helper()
 	dir = t.TempDir()
@@ -151,7 +149,7 @@ func serverWithLog(t *testing.T) (dir string, s *Server, b *Backend, e entry) {
 	return dir, s, b, e
 }
 
-// streamFiles is the folder of a stream.
+// streamFiles returns the directory of a stream's files.
 func streamFiles(dir, stream string) string {
 	return filepath.Join(dir, server.JetStreamStoreDir, server.DEFAULT_GLOBAL_ACCOUNT, "streams", stream)
 }

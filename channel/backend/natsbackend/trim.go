@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A stream with limits retention keeps its records until a client removes them. Every process does so, in passes. They need no
-// lease, as removing a settled record twice does no harm.
+// A stream with limits retention keeps its records until a client removes them. Every process does this in periodic passes. No
+// lease is needed, because removing an acked record twice is harmless.
 //
 //	a log's records   1 2 3 4 5 6 7 8
 //	settled           x x x   x x
@@ -24,32 +24,32 @@ import (
 //	                    |      '-- stragglers: deleted one by one, by the process that has acked them
 //	                    '--------- up to the lowest ack floor of the log's consumers: purged
 //
-// A purge also makes the server forget which records were given back, so these return only after AckWait. An ordered log keeps
-// its order all the same, as its leader waits until it holds every unacked record: see order.recover.
+// A purge also makes the server forget which records were nacked, so they are redelivered only after AckWait. An ordered log
+// still keeps its order, because its leader waits until it holds every unacked record (see order.recover).
 
 const (
-	// A log with largeLog bytes is purged in every pass. Smaller ones wait, as a purge makes all consumers of the stream count again.
+	// Logs of at least largeLog bytes are purged in every pass. Smaller logs wait, as a purge makes every consumer recount its backlog.
 	largeLog = 256 << 10
-	// listPause is the pause for each consumer that a pass has listed, which bounds the load on the servers.
+	// listPause is how long a pass sleeps per consumer that it listed, to limit the load on the servers.
 	listPause = 2 * time.Millisecond
-	// trimPatience is how long passes may fail before that is reported. They do in every election.
-	trimPatience = time.Minute
+	// trimWarnAfter is how long passes must keep failing before a warning is logged. Brief failures are normal during elections.
+	trimWarnAfter = time.Minute
 )
 
 // trimState is what a process remembers about one stream between passes.
 type trimState struct {
 	mu   sync.Mutex
-	acks map[string]map[uint64]localAck // by consumer and sequence, until the consumer's floor has passed them
+	acks map[string]map[uint64]localAck // keyed by consumer and sequence; kept until the ack floor passes them
 
-	growing atomic.Int64 // see Backend.Growing
+	growing atomic.Int64 // number of logs that cannot be trimmed; see Backend.Growing
 
-	// The other fields belong to Backend.trim.
+	// Only the Backend.trim goroutine uses the fields below.
 	logs          map[string]trimmedLog // by subject, as of the last pass
 	last, failing time.Time
 	pause         time.Duration
 }
 
-// localAck is an ack of this process. Times are Unix nanoseconds.
+// localAck is an ack sent by this process. Times are Unix nanoseconds.
 type localAck struct{ stored, acked int64 }
 
 type trimmedLog struct {
@@ -57,7 +57,7 @@ type trimmedLog struct {
 	floor, purged uint64
 }
 
-// acked notes an ack. The server does not tell which records above a floor are settled.
+// acked remembers an ack, because the server does not report which records above the ack floor are acked.
 func (t *trimState) acked(consumer string, m *metadata) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -67,7 +67,7 @@ func (t *trimState) acked(consumer string, m *metadata) {
 	if t.acks[consumer] == nil {
 		t.acks[consumer] = make(map[uint64]localAck)
 	}
-	if acks := t.acks[consumer]; len(acks) < maxRecentAcks { // further records wait for the floor
+	if acks := t.acks[consumer]; len(acks) < maxRecentAcks { // beyond the limit, records stay until the ack floor passes them
 		acks[m.sequence] = localAck{m.stored.UnixNano(), time.Now().UnixNano()}
 	}
 }
@@ -94,7 +94,7 @@ func (t *trimState) forgetAcks(selected func(consumer string, sequence uint64, a
 	})
 }
 
-// stragglers returns the records above the floor that all of a log's consumers are known to have settled before a time.
+// stragglers returns the records above the ack floor that this process acked before the given time, and that no reader still needs.
 func (t *trimState) stragglers(readers []*jetstream.ConsumerInfo, before time.Time) map[uint64]recordID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -121,7 +121,7 @@ func ackFloor(c *jetstream.ConsumerInfo) uint64 {
 	return floor
 }
 
-// readersOf returns the consumers that get a subject's records, also those of other programs.
+// readersOf returns the consumers whose filter matches subject, including those of other programs.
 func readersOf(subject string, all []*jetstream.ConsumerInfo) (readers []*jetstream.ConsumerInfo) {
 	matches := func(filter string) bool { return filter == "" || server.SubjectsCollide(filter, subject) }
 	for _, c := range all {
@@ -132,8 +132,8 @@ func readersOf(subject string, all []*jetstream.ConsumerInfo) (readers []*jetstr
 	return readers
 }
 
-// lowestFloor returns the sequence up to which no reader needs a record. last is the stream's last sequence from before the
-// consumers were listed: later records may be for a consumer that was made since.
+// lowestFloor returns the lowest ack floor of readers, capped at last. The caller must read last, the stream's last sequence,
+// before it lists the consumers, because later records may be for a consumer that is not in the list.
 func lowestFloor(readers []*jetstream.ConsumerInfo, last uint64) uint64 {
 	for _, c := range readers {
 		last = min(last, ackFloor(c))
@@ -141,12 +141,12 @@ func lowestFloor(readers []*jetstream.ConsumerInfo, last uint64) uint64 {
 	return last
 }
 
-// trimPauses returns the pauses between passes over a stream with a large busy log, with other work, and without work.
+// trimPauses returns the intervals between trim passes: busy for a large log, usual for smaller ones, idle with nothing to remove.
 func (b *Backend) trimPauses() (busy, usual, idle time.Duration) {
 	return b.config.AckWait / 10, b.config.AckWait / 2, 3 * b.config.AckWait
 }
 
-// trim makes passes over the streams until the Backend ends.
+// trim periodically removes acked records from the streams until the Backend is closed.
 func (b *Backend) trim() {
 	busy, usual, _ := b.trimPauses()
 	for sleep.For(b.ctx, busy) {
@@ -160,7 +160,7 @@ func (b *Backend) trim() {
 	}
 }
 
-// Growing returns how many logs keep their settled records, because these could not be removed for a minute.
+// Growing returns the number of logs whose acked records could not be removed for over a minute.
 func (b *Backend) Growing() (logs int) {
 	for n := range b.shards {
 		logs += int(b.shards[n].trim.growing.Load())
@@ -178,7 +178,7 @@ func (s *shard) reportTrim(err error) {
 	if _, t.pause, _ = s.b.trimPauses(); t.failing.IsZero() {
 		t.failing = time.Now()
 	}
-	if time.Since(t.failing) > trimPatience && t.growing.Swap(int64(max(1, len(t.logs)))) == 0 {
+	if time.Since(t.failing) > trimWarnAfter && t.growing.Swap(int64(max(1, len(t.logs)))) == 0 {
 		s.b.config.Logger.Warn("settled records are not removed: see that the user may purge the stream, and that each of its consumers has a leader",
 			"stream", s.b.names.shardStream(s.number), "error", err)
 	}
@@ -219,8 +219,8 @@ func (s *shard) trimOnce(ctx context.Context) error {
 	return nil
 }
 
-// trimLog removes a log's settled records. It acts only on what two passes agree on, so that one wrong answer during an election
-// loses nothing.
+// trimLog removes a log's acked records. It acts only on what two consecutive passes agree on, so that one wrong response during
+// an election cannot lose records.
 func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subject string, readers []*jetstream.ConsumerInfo) (now trimmedLog, err error) {
 	t, state := &s.trim, &stream.State
 	busy, usual, _ := s.b.trimPauses()
@@ -256,14 +256,14 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 	return now, nil
 }
 
-// isStalled reports whether a consumer has pending records, and has delivered none for a while. Its log must not be purged: a node
-// that applies a purge just as it becomes the consumer's leader forgets the pending records, unless there have been deliveries
-// since it last read the consumer's state.
+// isStalled reports whether a consumer has unacked records but no recent delivery. Its log must not be purged. A node that
+// applies a purge just as it becomes the consumer's leader forgets the unacked records, unless there was a delivery since it last
+// read the consumer's state.
 func isStalled(c *jetstream.ConsumerInfo, while time.Duration) bool {
 	return (c.NumAckPending > 0 || lacksPending(c)) && (c.Delivered.Last == nil || c.TimeStamp.Sub(*c.Delivered.Last) > while)
 }
 
-// deleteUpTo is purge for a log with a stalled consumer. It is slow, so it leaves the rest of a long log to the next pass.
+// deleteUpTo deletes records up to floor one by one, for logs that are unsafe to purge. That is slow, so it limits each pass.
 func (s *shard) deleteUpTo(ctx context.Context, subject string, floor uint64) (last uint64, _ error) {
 	var records []recordID
 	for last < floor && len(records) < 16*deletionBatch {
@@ -278,8 +278,8 @@ func (s *shard) deleteUpTo(ctx context.Context, subject string, floor uint64) (l
 	return last, s.deleteRecords(ctx, records)
 }
 
-// purge removes a subject's records up to floor, unless the first is younger than minAge. It returns the sequence up to which
-// none is left.
+// purge removes a subject's records up to floor, unless the first is younger than minAge. It returns the sequence up to which the
+// subject is now empty.
 func (s *shard) purge(ctx context.Context, subject string, floor uint64, minAge time.Duration) (uint64, error) {
 	first, err := s.find(ctx, fields{"seq": 1, "next_by_subj": subject})
 	switch {
@@ -291,7 +291,7 @@ func (s *shard) purge(ctx context.Context, subject string, floor uint64, minAge 
 		return first.sequence - 1, nil
 	}
 	defer s.touch()
-	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout/askTries) // a second try could fall into an election
+	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout/askTries) // allow one attempt only, as a retry could coincide with an election
 	defer cancel()
 	return floor, s.request(ctx, "STREAM.PURGE", fields{"filter": subject, "seq": floor + 1}, nil)
 }

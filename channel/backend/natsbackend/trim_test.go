@@ -17,7 +17,7 @@ import (
 // awaitStored waits until the stream has exactly these records of a log.
 func awaitStored(t *testing.T, b *Backend, log string, want ...string) {
 	t.Helper()
-	await.Within(t, patience, "settled records to be removed", func() error {
+	await.Within(t, testTimeout, "settled records to be removed", func() error {
 		if got := stored(t, b, log); !slices.Equal(got, want) {
 			return fmt.Errorf("the stream has %q, want %q", got, want)
 		}

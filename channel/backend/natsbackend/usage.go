@@ -11,21 +11,19 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// JetStream tells how many bytes a stream holds and how many records each of its logs has,
-// but not how many bytes a log keeps. So a stream's bytes are divided among namespaces by
-// the number of their records and the size of a few of them. Where a stream holds records
-// of one namespace only, none is looked at.
+// JetStream reports the bytes per stream and the records per log, but not the bytes per log. We therefore divide a stream's bytes
+// among namespaces by record count and sampled record size. A stream with records of only one namespace needs no sampling.
 
 // delivered is the pseudo-namespace of logs that keep delivered events, which count against no quota.
 const delivered = "//"
 
-// samples is how many records of a log tell how large all of them are.
+// samples is how many records of a log are read to estimate its mean record size.
 const samples = 4
 
-// sampled is the mean size of a log's records, and how many there were then.
+// sampled holds a log's record count and mean record size at the time of sampling.
 type sampled struct{ records, size uint64 }
 
-// usage is how much the logs of each namespace keep.
+// usage accumulates the bytes stored by each namespace.
 type usage struct {
 	*Backend
 
@@ -33,8 +31,7 @@ type usage struct {
 	sizes map[string]sampled // by the log's subject
 }
 
-// usageByNamespace returns about how many bytes the logs of each namespace keep, or nil if all
-// together keep no more than limit.
+// usageByNamespace estimates the bytes stored by each namespace. It returns nil if the total does not exceed limit.
 func (b *Backend) usageByNamespace(limit int64) (map[string]int64, error) {
 	var held []jetstream.Stream
 	var all int64
@@ -80,9 +77,9 @@ func (s *usage) divide(stream jetstream.Stream) error {
 	if err != nil {
 		return err
 	}
-	logs := make(map[string][]string) // by namespace
+	logs := make(map[string][]string) // log subjects, keyed by namespace
 	for subject := range info.State.Subjects {
-		if namespace := s.quota.owners.of[subject]; namespace != "" { // else it is being deleted
+		if namespace := s.quota.owners.of[subject]; namespace != "" { // a log without an owner is being deleted
 			logs[namespace] = append(logs[namespace], subject)
 		}
 	}
@@ -107,8 +104,7 @@ func (s *usage) divide(stream jetstream.Stream) error {
 	return nil
 }
 
-// sizeOf estimates the mean size of a log's records. It samples them anew when their number has
-// doubled or halved.
+// sizeOf estimates the mean size of a log's records. It samples again when the record count has doubled or halved.
 func (s *usage) sizeOf(stream jetstream.Stream, state *jetstream.StreamState, subject string) (uint64, error) {
 	n, known := state.Subjects[subject], s.quota.sizes[subject]
 	if known.size == 0 || n > 2*known.records || 2*n < known.records {
@@ -119,7 +115,7 @@ func (s *usage) sizeOf(stream jetstream.Stream, state *jetstream.StreamState, su
 				return stream.GetMsg(ctx, state.FirstSeq+(state.LastSeq-state.FirstSeq)/samples*i, jetstream.WithGetMsgSubject(subject))
 			})
 			if errors.Is(err, jetstream.ErrMsgNotFound) {
-				break // none so late
+				break // the log has no record at or after this sequence
 			}
 			if err != nil {
 				return 0, err
@@ -144,11 +140,11 @@ func storedSize(m *jetstream.RawStreamMsg) uint64 {
 	return uint64(size)
 }
 
-// owners says which namespace the records on a subject are of, as far as the catalog was read.
+// owners maps log subjects to their namespaces. It is built incrementally from the catalog.
 type owners struct {
 	of          map[string]string
 	logs, sides uint64    // the last revisions that were read
-	read        time.Time // when it was begun anew
+	read        time.Time // when the cache was last reset
 }
 
 // readOwners reads the catalog entries written since its last call.

@@ -11,36 +11,34 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// A server before 2.11 takes a message with a TTL and keeps it for ever, without a word: a dead
-// process would keep its leases, and anchors would pile up. It also drops unknown fields from a
-// stream's configuration, which is how we notice. A cluster may be mixed, and another of its
-// servers may answer the next time.
+// Servers before 2.11 silently ignore message TTLs, so a dead process would keep its leases and anchors would pile up. We detect
+// such a server because it drops the unknown AllowMsgTTL field from a stream's configuration. In a mixed cluster, the result can
+// differ from one request to the next.
 
-// errForgetsNothing means that the server ignores TTLs. Its text names the remedy.
-var errForgetsNothing = errors.New("logs that keep the order of keys (PerKey) need nats-server 2.11 or later, on each server of a cluster: " +
+// errNoTTL means that the server ignores message TTLs.
+var errNoTTL = errors.New("logs that keep the order of keys (PerKey) need nats-server 2.11 or later, on each server of a cluster: " +
 	"upgrade it, or make the channel without an order; logs that are there are delivered meanwhile")
 
-// mustForget returns an error if the servers are known not to expire messages by their TTL.
-func (b *Backend) mustForget(ctx context.Context) error {
+// requireTTL returns an error if the servers are known to ignore message TTLs.
+func (b *Backend) requireTTL(ctx context.Context) error {
 	if err := tooOld(b.nc.ConnectedServerVersion()); err != nil {
 		return err
 	}
 	if err := b.catalog.renew(ctx); err != nil {
 		return err
 	}
-	if !b.catalog.forgets.Load() {
-		return errForgetsNothing
+	if !b.catalog.supportsTTL.Load() {
+		return errNoTTL
 	}
 	return nil
 }
 
-// tooOld returns an error if a server's version is before 2.11. An empty version, as without a
-// connection, passes.
+// tooOld returns an error if a server's version is before 2.11. It accepts the empty version reported while disconnected.
 func tooOld(version string) error {
 	if !isBefore(version, 2, 11, 0) {
 		return nil
 	}
-	return fmt.Errorf("the NATS server has version %s: %w", version, errForgetsNothing)
+	return fmt.Errorf("the NATS server has version %s: %w", version, errNoTTL)
 }
 
 // isBefore reports whether a server's version is known to be lower than major, minor and patch.
@@ -58,21 +56,20 @@ func putStream(ctx context.Context, js jetstream.JetStream, c jetstream.StreamCo
 	affected := js.Conn().ConnectedClusterName() != "" && isBefore(js.Conn().ConnectedServerVersion(), 2, 12, 4)
 	stream, err := js.CreateOrUpdateStream(ctx, c)
 	if affected && err == nil {
-		_, _ = js.CreateStream(ctx, c) // The update stands even if this fails, and the next snapshot of the log also ends the risk.
+		_, _ = js.CreateStream(ctx, c) // Best effort: the update has succeeded, and the next metadata snapshot also removes the risk.
 	}
 	return stream, err
 }
 
-// overdue finds a lease that its holder did not renew in time and that the broker has
-// all the same: it is too old to expire messages, or was killed and has brought back a removed one.
+// overdue detects an expired lease that the broker has failed to remove. This happens if the server is too old to support TTLs,
+// or restored a removed lease after a kill.
 type overdue struct {
-	revision uint64 // as seen
+	revision uint64 // the lease's revision when it was last read
 	until    time.Time
 }
 
-// look returns the revision of an expired lease, or 0. It asks the broker only when the lease that
-// it saw last may have expired.
-func (o *overdue) look(ctx context.Context, c *catalog, subject string) uint64 {
+// check returns the lease's revision if it has expired, or 0. It queries the broker only once the last seen TTL has run out.
+func (o *overdue) check(ctx context.Context, c *catalog, subject string) uint64 {
 	if time.Now().Before(o.until) {
 		return 0
 	}
@@ -85,7 +82,7 @@ func (o *overdue) look(ctx context.Context, c *catalog, subject string) uint64 {
 	if m.Sequence == o.revision {
 		return m.Sequence
 	}
-	// From now on by our clock: its holder's time began before.
+	// Count the TTL from now on the local clock. That is safe, because the holder started counting earlier.
 	ttl, err := time.ParseDuration(m.Header.Get(ttlHeader))
 	if err != nil {
 		return 0
@@ -94,8 +91,8 @@ func (o *overdue) look(ctx context.Context, c *catalog, subject string) uint64 {
 	return 0
 }
 
-// watchedLeases remembers the leases that this process has waited for in vain. A member that trims or moves a log stays for less
-// than a lease lasts, so only its successors can find that the lease is overdue.
+// watchedLeases remembers the leases that this process failed to acquire. A member that trims or moves a log closes before a
+// lease's TTL has passed, so it leaves its observation for a later member, which can then detect the expiry.
 type watchedLeases struct{ bySubject sync.Map }
 
 // watchedFor is how long a lease is remembered if nobody asks for it again.

@@ -22,8 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// buildOld makes a server of version 2.10, always in the same place: then there is
-// nothing to do but the first time.
+// buildOld builds nats-server 2.10. It always uses the same output path, so later test runs reuse the binary.
 var buildOld = sync.OnceValues(func() (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -38,7 +37,7 @@ var buildOld = sync.OnceValues(func() (string, error) {
 	return program, nil
 })
 
-// startOld starts one on a folder, and returns what ends it.
+// startOld starts nats-server 2.10 on dir, and returns a function that stops it.
 func startOld(t *testing.T, dir, address string) (stop func()) {
 	t.Helper()
 	if testing.Short() {
@@ -75,7 +74,7 @@ func awaitServer(t *testing.T, address string) {
 	})
 }
 
-// perKeyLog is one that a program made which did not look at the version.
+// perKeyLog creates an ordered log without checking the server version.
 func perKeyLog(t *testing.T, b *Backend, group string) string {
 	t.Helper()
 	e := entry{Name: newLogName(), Incarnation: newIncarnation(), State: live, Ordered: true}
@@ -111,7 +110,7 @@ func TestAServerThatForgetsNothing(t *testing.T) {
 
 	t.Run("takes no new log with an order", func(t *testing.T) {
 		_, err := b.EnsureLog(ctxOf(t), backend.Log{Name: newLogName(), Ordered: true})
-		if !errors.Is(err, errForgetsNothing) || !strings.Contains(err.Error(), "2.10.") {
+		if !errors.Is(err, errNoTTL) || !strings.Contains(err.Error(), "2.10.") {
 			t.Errorf("EnsureLog: %v, want an error that says what to do", err)
 		}
 	})
@@ -154,7 +153,7 @@ func TestAServerThatForgetsNothing(t *testing.T) {
 			t.Errorf("the lease was taken over %v before its end", early)
 		}
 	})
-	// The members that trim a call log stay that briefly. A newer server also keeps a lease, if it brings it back after a kill.
+	// Members that trim a call log close before a lease expires. Newer servers can also have a stuck lease, restored after a kill.
 	t.Run("delivers it also to members that each stay for less than a lease", func(t *testing.T) {
 		t.Parallel()
 		log := perKeyLog(t, b, "g")
@@ -206,7 +205,7 @@ func TestAServerThatIsUpgradedTakesLogsWithAnOrder(t *testing.T) {
 		_, err := b.EnsureLog(ctxOf(t), backend.Log{Name: newLogName(), Ordered: true})
 		return err
 	})
-	awaitAnchor(t, b, shardOf(log)) // in a stream that the old server made
+	awaitAnchor(t, b, shardOf(log)) // anchors must work in a stream that the old server created
 }
 
 func TestVersions(t *testing.T) {

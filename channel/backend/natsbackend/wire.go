@@ -21,17 +21,16 @@ import (
 // client protocol.
 type wire struct {
 	net.Conn
-	records bool // whether records travel on it; if not, nothing is changed
-	// stuckAfter is how long the server may accept no data before the connection is given up: the client
-	// library blocks all publishers meanwhile. 0: for ever.
+	records bool // whether the connection carries records; if false, nothing is rewritten
+	// stuckAfter is the write timeout; 0 means none. It matters because a stuck write blocks all publishers in the client library.
 	stuckAfter time.Duration
 
-	// For Read, which one goroutine at a time calls.
+	// State of Read, which is never called concurrently.
 	ready []byte // bytes received and not yet read by the library
-	held  []byte // the beginning of a line of which the rest has not come
+	held  []byte // an incomplete line, kept until the rest arrives
 	in    progress
 
-	// For Write, likewise.
+	// State of Write, which is never called concurrently.
 	part []byte
 	out  []byte
 	sent progress
@@ -40,20 +39,19 @@ type wire struct {
 // progress is the parser's state for one direction.
 type progress struct {
 	skip   int  // bytes of a payload that are still to come
-	inLine bool // in the middle of a line that says nothing to us
+	inLine bool // in the middle of a line that needs no parsing
 }
 
 const (
-	// mark sets apart the subjects and replies that wire changes. No subject
-	// of ours, of the broker or of the library holds it.
-	mark = '|'
-	// maxLine bounds a line that announces a message (the server's default for max_control_line is 4
-	// KiB), and wireRead is the smallest buffer that Read uses.
+	// marker tags the subjects and replies that wire rewrites. No real subject of ours, the broker or the library contains it.
+	marker = '|'
+	// maxLine is the maximum length of a protocol line (the server's default max_control_line is 4 KiB). wireRead is the smallest
+	// buffer that Read uses.
 	maxLine  = 8 << 10
 	wireRead = 16 << 10
 	// wirePiece is how many bytes the server has to accept within stuckAfter.
 	wirePiece = 64 << 10
-	// keepOut is the most that is kept of a buffer for the next Write.
+	// keepOut is the capacity of the largest buffer that is reused for the next Write.
 	keepOut = 256 << 10
 )
 
@@ -72,7 +70,7 @@ func (w *wire) Read(p []byte) (int, error) {
 	}
 	buf := p
 	if len(p) < wireRead {
-		buf = make([]byte, wireRead) // the library does so at most when it connects
+		buf = make([]byte, wireRead) // rare: the library uses small buffers only while connecting
 	}
 	n := copy(buf, w.held)
 	for {
@@ -155,10 +153,10 @@ func payload(line []byte) int {
 	return n + len(newline)
 }
 
-// lastField returns where the last field of a line begins that has no space behind it.
+// lastField returns the index of the line's last field. The line must have no trailing space.
 func lastField(line []byte) int { return bytes.LastIndexByte(line, ' ') + 1 }
 
-// unhead makes an HMSG line that brings a record a MSG line.
+// unhead rewrites a record's HMSG line in place as a MSG line, so that the library treats the headers as payload.
 func unhead(line []byte) {
 	total := lastField(bytes.TrimRight(line, " \r\n"))
 	size := lastField(bytes.TrimRight(line[:total], " "))
@@ -171,11 +169,11 @@ func unhead(line []byte) {
 		line[i] = ' '
 	}
 	copy(line, "MSG  ")
-	line[5] = mark
+	line[5] = marker
 }
 
-// fatal returns an error for a -ERR line that would make the library give up for good. It returns
-// nil if the library goes on or reconnects after the line.
+// fatal returns an error for a -ERR line that would make the library close the connection permanently. It returns nil if the
+// library continues or reconnects after the line.
 func fatal(line []byte) error {
 	text := strings.ToLower(strings.Trim(strings.TrimPrefix(string(line), "-ERR"), " '\r\n"))
 	for _, known := range []string{
@@ -212,7 +210,7 @@ func (w *wire) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// push writes b in pieces that even a slow server takes in time.
+// push writes b in chunks, each with its own deadline, so that a slow server is not mistaken for a stuck one.
 func (w *wire) push(b []byte) (n int, err error) {
 	if w.stuckAfter == 0 {
 		return w.Conn.Write(b)
@@ -228,7 +226,7 @@ func (w *wire) push(b []byte) (n int, err error) {
 	return n, err
 }
 
-// send returns the bytes to send to the server instead of b.
+// send returns b with the PUB lines of records with headers rewritten as HPUB lines.
 func (w *wire) send(b []byte) []byte {
 	s := &w.sent
 	w.out = w.out[:0]
@@ -252,7 +250,7 @@ func (w *wire) send(b []byte) []byte {
 			s.skip = payload(line)
 		case bytes.HasPrefix(line, []byte("PUB ")):
 			s.skip = payload(line)
-			if i := bytes.IndexByte(line, mark); i >= 0 && w.records {
+			if i := bytes.IndexByte(line, marker); i >= 0 && w.records {
 				w.out = append(append(w.out, b[from:at-len(line)]...), 'H')
 				w.out = append(w.out, line...)
 				w.out[len(w.out)-len(line)+i] = ' '

@@ -9,8 +9,7 @@ import (
 	"testing"
 )
 
-// script is a connection that reads in pieces of the given sizes, in turn, and
-// keeps what is written.
+// script is a fake connection that returns its input in chunks of the given sizes, and records what is written.
 type script struct {
 	net.Conn
 	in     []byte
@@ -38,14 +37,14 @@ func (s *script) Read(p []byte) (int, error) {
 
 func (s *script) Write(p []byte) (int, error) { return s.out.Write(p) }
 
-// received is all that the library gets of what a server sends.
+// received passes a server's output through a wire, and returns what the client library would read.
 func received(in string, pieces []byte) (string, error) {
 	w := &wire{Conn: &script{in: []byte(in), pieces: pieces}, records: true}
-	out, err := io.ReadAll(w) // in reads of many sizes
+	out, err := io.ReadAll(w) // ReadAll uses buffers of many different sizes
 	return string(out), err
 }
 
-// sent is all that a server gets of what the library writes.
+// sent passes the client library's output through a wire, and returns what the server would read.
 func sent(in string, pieces []byte) string {
 	s := &script{pieces: pieces}
 	w := &wire{Conn: s, records: true}
@@ -124,7 +123,7 @@ func TestWireDoesNotWriteIntoWhatItIsGiven(t *testing.T) {
 	}
 }
 
-// The library would give up for ever.
+// If the client library saw the server's error, it would close the connection and never reconnect.
 func TestWireEndsAConnectionThatTheServerEnds(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{"Maximum Payload Violation", "Parser Error", "whatever comes next"} {
@@ -142,8 +141,8 @@ func TestWireDoesNotHoldALineWithoutAnEnd(t *testing.T) {
 	}
 }
 
-// FuzzWire: however a stream is cut into pieces, the outcome is the same, and as
-// long as what came in; what the library sends gets longer by what is added.
+// FuzzWire checks that the output does not depend on how the input is split into chunks. Incoming data keeps its length, and
+// outgoing data grows only by the bytes that wire inserts.
 func FuzzWire(f *testing.F) {
 	f.Add(fromServer, []byte{3, 1})
 	f.Add(fromLibrary, []byte{0})

@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// EnsureLog implements backend.Admin. It returns the incarnation on the log's home.
+// EnsureLog implements backend.Admin. It returns the log's incarnation on its home backend.
 func (b *Backend) EnsureLog(ctx context.Context, l backend.Log) (home backend.Incarnation, _ error) {
 	p := b.Place(l.Name)
 	for _, name := range p.takers() {
@@ -27,8 +27,8 @@ func (b *Backend) EnsureLog(ctx context.Context, l backend.Log) (home backend.In
 	return home, nil
 }
 
-// IsOrdered implements backend.OrderTeller by asking the log's home. errors.ErrUnsupported: that
-// member is no OrderTeller.
+// IsOrdered implements backend.OrderTeller by querying the log's home backend. It returns errors.ErrUnsupported if that backend
+// does not implement OrderTeller.
 func (b *Backend) IsOrdered(ctx context.Context, log string) (bool, error) {
 	m, err := b.open(b.Place(log).Home)
 	if err != nil {
@@ -40,9 +40,8 @@ func (b *Backend) IsOrdered(ctx context.Context, log string) (bool, error) {
 	return false, errors.ErrUnsupported
 }
 
-// Adjusted reports whether a log has l's replicas and retention on every member that may take new
-// records. If not, EnsureLog changes them. It does not wait for a broker. A member without per-log
-// settings counts as adjusted.
+// Adjusted reports whether the log already has l's replica count and retention on every member that may receive new records. If
+// not, EnsureLog applies them. Adjusted does not wait for a broker. A member without per-log settings counts as adjusted.
 func (b *Backend) Adjusted(l backend.Log) bool {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -55,7 +54,7 @@ func (b *Backend) Adjusted(l backend.Log) bool {
 	return true
 }
 
-// EnsureGroup implements backend.Admin. It makes the group on every member that may take new records.
+// EnsureGroup implements backend.Admin. It creates the group on every member that may receive new records.
 func (b *Backend) EnsureGroup(ctx context.Context, log string, g backend.Group) error {
 	for {
 		p := b.Place(log)
@@ -65,7 +64,7 @@ func (b *Backend) EnsureGroup(ctx context.Context, log string, g backend.Group) 
 				err = m.EnsureGroup(ctx, log, g)
 			}
 			if errors.Is(err, backend.ErrNotFound) && name == p.Next && isAside(log) {
-				err = backend.EnsureSideLog(ctx, m, log) // it was made before its log began to move
+				err = backend.EnsureSideLog(ctx, m, log) // the side log was created before its main log began to move
 			}
 			if err != nil {
 				return err
@@ -92,7 +91,7 @@ func (b *Backend) DeleteLog(ctx context.Context, log string) error {
 	return nil
 }
 
-// deleted forgets a log that is gone on all its members, and ends its subscriptions.
+// deleted forgets a log that has been deleted on all members, and ends its subscriptions.
 func (b *Backend) deleted(log string) {
 	main := backend.MainLog(log)
 	b.mu.Lock()
@@ -156,7 +155,7 @@ func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, erro
 	for _, m := range members {
 		lag, err := m.Lag(ctx, log, group)
 		if errors.Is(err, backend.ErrNotFound) {
-			continue // a group that was made after its log had moved
+			continue // the group was created after the log left this member
 		}
 		if err != nil {
 			return backend.Lag{}, err
@@ -170,8 +169,7 @@ func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, erro
 	return sum, nil
 }
 
-// Prepare makes a log and its groups on a member that it is to move to. It may be repeated.
-// Publishers and subscribers are not affected.
+// Prepare creates a log and its groups on the target member of a move. It is idempotent, and does not affect publishers or subscribers.
 func (b *Backend) Prepare(ctx context.Context, l backend.Log, groups []string, to string) error {
 	m, err := b.on(to)
 	if err != nil {
@@ -188,8 +186,7 @@ func (b *Backend) Prepare(ctx context.Context, l backend.Log, groups []string, t
 	return nil
 }
 
-// SealAt makes a log take no more records on one member. A log that is not there
-// takes none.
+// SealAt seals a log on one member, so that it accepts no more records there. A missing log is not an error.
 func (b *Backend) SealAt(ctx context.Context, log, member string) error {
 	m, err := b.on(member)
 	if err == nil {
@@ -201,8 +198,7 @@ func (b *Backend) SealAt(ctx context.Context, log, member string) error {
 	return nil
 }
 
-// Drained reports whether the groups have settled all of a log's records on a member. That stays so
-// once the log was sealed there.
+// Drained reports whether the groups have acked all of a log's records on a member. If the log is sealed there, true is final.
 func (b *Backend) Drained(ctx context.Context, log string, groups []string, member string) (bool, error) {
 	m, err := b.on(member)
 	if err != nil {
@@ -223,7 +219,7 @@ func (b *Backend) Drained(ctx context.Context, log string, groups []string, memb
 	return true, nil
 }
 
-// Forget deletes a log on a member that it has left.
+// Forget deletes a log from a member after the log has moved away.
 func (b *Backend) Forget(ctx context.Context, log, member string) error {
 	m, err := b.on(member)
 	if err == nil {
@@ -235,8 +231,8 @@ func (b *Backend) Forget(ctx context.Context, log, member string) error {
 	return nil
 }
 
-// Joined reports whether this process has caught up with the log's place: all open subscriptions
-// receive from it, and no Publish uses an earlier place.
+// Joined reports whether this process has caught up with the log's placement: all open subscriptions follow it, and no Publish is
+// still using an earlier one.
 func (b *Backend) Joined(log string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -8,8 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 )
 
-// A process starts while the broker that a log has left is away: new records go their way, and what is
-// left there follows when it is back.
+// A process starts while a log's former broker is down. New records must flow at once, and the old ones once that broker is back.
 func TestALogGoesOnWhileAFormerBackendIsAway(t *testing.T) {
 	ctx := t.Context()
 	const log, group = "shop/orders", "g"

@@ -13,24 +13,25 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Config of a Backend.
+// Config configures a Backend.
 type Config struct {
-	// Home returns the member on which a log is made if Set was not called for it.
+	// Home returns the default member for a log, used unless Set has placed the log.
 	Home func(log string) string
-	// Refused is called when a Publish fails as its log is missing or sealed. It must not block, and may be nil.
+	// Refused is called when a Publish fails because its log is missing or sealed. It must not block, and may be nil.
 	Refused func(log string)
-	// Copying is called before a record is copied to another member, where it counts as newly stored. After an error it is
-	// tried again later. It may be nil.
+	// Copying is called before a record is copied to another member, which treats it as newly stored. If Copying fails, the copy
+	// is retried later. It may be nil.
 	Copying func(ctx context.Context, log string, r *backend.Record) error
-	// Left is nil unless processes move logs without knowing of each other. It asks the broker whether a log is leaving a member or
-	// has left it, which must be so before the log is sealed there. Step then also seals side logs before it counts and deletes.
+	// Left is set only if processes move logs without coordinating. It asks the broker whether a log is leaving or has left a
+	// member, and must return true before the log is sealed there. If Left is set, Step also seals side logs before its final
+	// count and deletion.
 	Left func(ctx context.Context, log, member string) (bool, error)
-	// Logger gets failures that are retried. nil: nothing is logged.
+	// Logger receives failures that will be retried. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
 
-// Backend is a backend.Backend over its members. Each log has a Place, which its side logs share:
-// so the maps below have main logs alone as their keys.
+// Backend implements backend.Backend on top of several member backends. Each log has a Place, which its side logs share, so the
+// per-log maps are keyed by main log.
 type Backend struct {
 	home    func(string) string
 	refused func(string)
@@ -39,14 +40,14 @@ type Backend struct {
 	hasLeft func(context.Context, string, string) (bool, error)
 
 	carriers idleCarriers
-	doubts   sync.Map // see doubtOf
+	doubts   sync.Map // a *doubt for each main log and member; see remade.go
 
 	mu      sync.RWMutex
 	members map[string]backend.Backend
 	places  map[string]*placed
-	former  map[string][]*placed // earlier places that a Publish under way may still use
+	former  map[string][]*placed // earlier placements that a Publish in flight may still use
 	subs    map[string]map[*subscription]struct{}
-	quota   int64 // of each namespace, on each member
+	quota   int64 // bytes allowed per namespace on each member
 	closed  bool
 }
 
@@ -87,8 +88,7 @@ func (b *Backend) Add(name string, m backend.Backend) error {
 	return nil
 }
 
-// Remove closes a member. It is an error if a log is placed on it, and none if there is no such
-// member.
+// Remove removes and closes a member. It fails if Set has placed a log there. An unknown name is not an error.
 func (b *Backend) Remove(ctx context.Context, name string) error {
 	b.mu.Lock()
 	m := b.members[name]
@@ -121,8 +121,7 @@ func (b *Backend) Member(name string) backend.Backend {
 	return b.members[name]
 }
 
-// Set changes where a log is. Subscriptions follow by themselves, and publishers with their next
-// call.
+// Set changes a log's placement. Subscriptions follow in the background, and publishers use it from their next call.
 func (b *Backend) Set(log string, p Place) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -140,7 +139,7 @@ func (b *Backend) Set(log string, p Place) error {
 	return nil
 }
 
-// Leave forgets the place of a log that this process no longer uses.
+// Leave forgets the placement of a log that this process no longer uses.
 func (b *Backend) Leave(log string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -148,20 +147,20 @@ func (b *Backend) Leave(log string) {
 	delete(b.former, log)
 }
 
-// placed is a place, and how many calls of Publish are using it.
+// placed is a Place together with the number of Publish calls that are using it.
 type placed struct {
 	place      Place
 	publishers atomic.Int64
 }
 
-// Place returns where a log is.
+// Place returns the current placement of a log.
 func (b *Backend) Place(log string) Place {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	return b.place(log)
 }
 
-// place is called with b.mu held.
+// place implements Place. b.mu must be held.
 func (b *Backend) place(log string) Place {
 	main := backend.MainLog(log)
 	known := b.places[main]
@@ -192,9 +191,9 @@ func (b *Backend) MovingTo(home func(log string) string) (n int) {
 	return n
 }
 
-// hold returns where a log is, for a Publish, which must release it. Joined waits until all
-// earlier places are released: a slow Publish could otherwise store a record on a member that the
-// log has left and come back to, ahead of older records elsewhere.
+// hold returns a log's placement and increments its publisher count, which the caller must decrement. Joined is false until
+// earlier placements have no publishers. Otherwise, if the log moved away and back, a slow Publish could store its record ahead
+// of older records on another member.
 func (b *Backend) hold(log string) *placed {
 	log = backend.MainLog(log)
 	b.mu.RLock()
@@ -217,13 +216,12 @@ func (b *Backend) hold(log string) *placed {
 	return p
 }
 
-// held reports whether a Publish is still using an earlier place of the log. It is called with
-// b.mu held.
+// held reports whether a Publish is still using an earlier placement of the log. b.mu must be held.
 func (b *Backend) held(log string) bool {
 	return slices.ContainsFunc(b.former[log], func(p *placed) bool { return p.publishers.Load() > 0 })
 }
 
-// on returns a member by its name, with the partitions of a log as one.
+// on returns the named member, wrapped so that admin calls apply to all partitions of a log.
 func (b *Backend) on(name string) (backend.Backend, error) {
 	m, err := b.open(name)
 	if err != nil {
@@ -232,7 +230,7 @@ func (b *Backend) on(name string) (backend.Backend, error) {
 	return partitioned{m, b, name}, nil
 }
 
-// open returns a member as it is.
+// open returns the named member, without the partition wrapper.
 func (b *Backend) open(name string) (backend.Backend, error) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -280,9 +278,9 @@ func (b *Backend) Publish(ctx context.Context, log string, r *backend.Record) er
 			return err
 		}
 		if !b.Place(backend.MainLog(log)).Equal(p.place) {
-			continue // it has moved since it was looked up
+			continue // the log moved during the publish, so retry
 		}
-		// A side log is missing until its first record.
+		// Do not report a missing side log, because side logs are created only for their first record.
 		if b.refused != nil && (backend.MainLog(log) == log || errors.Is(err, backend.ErrSealed)) {
 			b.refused(backend.MainLog(log))
 		}
@@ -290,8 +288,7 @@ func (b *Backend) Publish(ctx context.Context, log string, r *backend.Record) er
 	}
 }
 
-// left reports whether an error says that a log has left its home, where it is sealed first and
-// deleted later.
+// left reports whether err suggests that the log has moved away. A move first seals the old log and later deletes it.
 func left(err error) bool {
 	return errors.Is(err, backend.ErrSealed) || errors.Is(err, backend.ErrNotFound)
 }
@@ -307,13 +304,13 @@ func (b *Backend) publish(ctx context.Context, member, log string, r *backend.Re
 	return b.confirm(ctx, log, member, err)
 }
 
-// Room implements backend.Publisher. Only the member that takes the log's records counts.
+// Room implements backend.Publisher. It checks only the log's home backend.
 func (b *Backend) Room(log string) error {
 	b.mu.RLock()
 	m := b.members[b.place(log).Home]
 	b.mu.RUnlock()
 	if m == nil {
-		return nil // Publish says why
+		return nil // let Publish report the missing backend
 	}
 	return m.Room(log)
 }

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// Wherever a log is in the course of a move, it is a log.
+// The conformance suite must pass at every stage of a move.
 func TestConformance(t *testing.T) {
 	for name, place := range map[string]swapbackend.Place{
 		"at home":                {Home: "a"},
@@ -39,8 +39,7 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// There are as many subscriptions of one place as there are subscriptions: what a
-// move needs is made when there is one.
+// Most subscriptions never see a move, so the state needed for one must be allocated only when it happens.
 func TestASubscriptionOfOnePlaceIsLittleMoreThanItsMembers(t *testing.T) {
 	store := membackend.NewStore(membackend.Options{})
 	member := store.Connect()
@@ -81,7 +80,7 @@ func BenchmarkBackend(b *testing.B) {
 	backendtest.Benchmark(b, func(testing.TB) backendtest.Harness { return newHarness(swapbackend.Place{Home: "a"}, false) })
 }
 
-// process is one with connections to both brokers.
+// process simulates one process that is connected to both brokers.
 type process struct {
 	*swapbackend.Backend
 	members []*membackend.Backend
@@ -90,7 +89,7 @@ type process struct {
 	all     *processes
 }
 
-// processes are told of the same places.
+// processes is a set of simulated processes that all receive the same placements.
 type processes struct {
 	mu     sync.Mutex
 	open   []*process
@@ -121,7 +120,7 @@ func (a *processes) add(p *process) error {
 	return nil
 }
 
-// EnsureLog places a log as well, for all processes.
+// EnsureLog sets the log's placement in all processes, and then creates the log.
 func (p *process) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarnation, error) {
 	place := p.place
 	place.Ordered = place.Ordered && l.Ordered
@@ -131,7 +130,7 @@ func (p *process) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarna
 	i, err := p.Backend.EnsureLog(ctx, l)
 	if err == nil && p.sealed {
 		err = p.SealAt(ctx, l.Name, place.Home)
-		i, _ = p.members[1].EnsureLog(ctx, l) // whose it is to those who receive
+		i, _ = p.members[1].EnsureLog(ctx, l) // return the incarnation that receivers will see
 	}
 	return i, err
 }
@@ -176,7 +175,7 @@ func newHarness(place swapbackend.Place, sealed bool) backendtest.Harness {
 	}
 }
 
-// A member that is full stops the logs that are there, and no others.
+// A full member blocks only the logs that it holds.
 func TestRoomIsThatOfTheLogsHome(t *testing.T) {
 	t.Parallel()
 	homes := map[string]string{"full/log": "full", "free/log": "free"}
@@ -202,7 +201,7 @@ func TestRoomIsThatOfTheLogsHome(t *testing.T) {
 	}
 	must(b.Room("free/log"))
 
-	// On the way away from it the log is refused until it is sealed there.
+	// A log that is leaving the full member is still rejected until it is sealed there.
 	must(b.Set("full/log", swapbackend.Place{Home: "full", Next: "free"}))
 	if err := b.Room("full/log"); !errors.Is(err, backend.ErrFull) {
 		t.Errorf("Room of a log that is to leave the full one: %v", err)
@@ -210,7 +209,7 @@ func TestRoomIsThatOfTheLogsHome(t *testing.T) {
 	must(b.Set("full/log", swapbackend.Place{Home: "free", Former: []string{"full"}}))
 	must(b.Room("full/log"))
 
-	// Where there is nothing yet, Publish says what is wrong.
+	// Room ignores a missing member, and leaves it to Publish to report the error.
 	homes["elsewhere/log"] = "missing"
 	must(b.Room("elsewhere/log"))
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Browse implements backend.Browser. While a log moves, the records on the members that it leaves come first. A
-// record that is carried after it was shown comes a second time.
+// Browse implements backend.Browser. During a move, records on the old members are shown first. A record that is copied to the
+// new member after being shown appears twice.
 func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
 	return b.BrowseGroup(ctx, log, "", after, show)
 }
 
-// BrowseGroup implements backend.GroupBrowser. Without a group it is Browse.
+// BrowseGroup implements backend.GroupBrowser. With an empty group it is equivalent to Browse.
 func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after backend.Position, show func(*backend.Delivery) bool) error {
 	browsed, err := b.membersBefore(ctx, log, group, after)
 	if err != nil {
@@ -39,8 +39,8 @@ func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after back
 	return nil
 }
 
-// nextToBrowse returns the member to browse next, or "". It goes by the log's current place, and ends with the
-// newest member: a move may begin, and carry records away, while they are shown.
+// nextToBrowse returns the next member to browse, or "" when done. It rereads the placement and always finishes with the newest
+// member, because a move may start during the browse and copy records there.
 func (b *Backend) nextToBrowse(log string, browsed []string) string {
 	all := b.Place(log).All()
 	for _, member := range all {
@@ -54,8 +54,8 @@ func (b *Backend) nextToBrowse(log string, browsed []string) string {
 	return ""
 }
 
-// membersBefore returns the members of a log that precede the member that has the position. It fails if some
-// member cannot browse.
+// membersBefore returns the members to skip because they precede the one that holds the position after. It fails if any member
+// does not support browsing.
 func (b *Backend) membersBefore(ctx context.Context, log, group string, after backend.Position) (before []string, err error) {
 	all := b.Place(log).All()
 	for i, member := range all {

@@ -7,14 +7,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
-// idleLimit is how long a carrier waits for the next Step. Then it gives its records back: a paused group may have been
-// resumed, or the channel deleted.
+// idleLimit is how long a carrier is kept for the next Step. After that it returns its records to the broker, because the paused
+// group may have been resumed or the channel deleted.
 const idleLimit = 30 * time.Second
 
-// source is where a carrier takes its records from.
+// source identifies the group whose records a carrier copies.
 type source struct{ member, log, group string }
 
-// idleCarriers keeps the carriers that have records left from one Step to the next.
+// idleCarriers keeps unfinished carriers open between calls to Step.
 type idleCarriers struct{ bySource sync.Map }
 
 type idleCarrier struct {
@@ -22,7 +22,7 @@ type idleCarrier struct {
 	limit *time.Timer
 }
 
-// take returns the carrier that was left for a source, or a new one.
+// take returns the idle carrier for a source, or a new one if there is none.
 func (all *idleCarriers) take(from source) *records.Carrier {
 	if left, known := all.bySource.LoadAndDelete(from); known {
 		if idle := left.(*idleCarrier); idle.limit.Stop() {
@@ -32,7 +32,7 @@ func (all *idleCarriers) take(from source) *records.Carrier {
 	return new(records.Carrier)
 }
 
-// leave keeps a carrier for take, and closes it after idleLimit. If that fails, the broker takes the records back in its time.
+// leave saves a carrier for reuse, and closes it after idleLimit. If closing fails, the broker eventually redelivers its records.
 func (all *idleCarriers) leave(from source, c *records.Carrier) {
 	idle := &idleCarrier{Carrier: c}
 	idle.limit = time.AfterFunc(idleLimit, func() {
@@ -50,7 +50,7 @@ func (all *idleCarriers) close() {
 	}
 }
 
-// close does nothing if take or idleLimit came first.
+// close closes the carrier, unless it has already been reused or has timed out.
 func (idle *idleCarrier) close() {
 	if idle.limit.Stop() {
 		_ = idle.Close()

@@ -25,12 +25,12 @@ func Example() {
 	check(err)
 
 	for place := b.Place(log.Name); place.Moving() || place.Home != "new"; {
-		// Real programs store each place before they set it, to go on after a crash.
+		// A real program persists each placement before calling Set, so that it can resume after a crash.
 		place, err = b.Step(ctx, log, []string{group.Name}, "new")
 		check(err)
 		check(b.Set(log.Name, place))
 		fmt.Printf("home: %s, next: %q, former: %v\n", place.Home, place.Next, place.Former)
-		if len(place.Former) > 0 { // is left once all that it has is settled
+		if len(place.Former) > 0 { // the move finishes only after the old broker's records are acked
 			d, err := member.Receive(ctx)
 			check(err)
 			check(member.Ack(d))

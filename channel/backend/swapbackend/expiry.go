@@ -2,19 +2,17 @@ package swapbackend
 
 import "errors"
 
-// expirer is a member whose broker may remove records before they are settled, as Kafka does
-// when they are too old.
+// expirer is a member whose broker may delete unacked records, as Kafka does when they exceed its retention time.
 type expirer interface {
 	Kept(log string) error
 	Expiring() int
 	Expired() int64
 }
 
-// trimmer is a member that removes settled records itself.
+// trimmer is a member that removes acked records itself, because its broker does not.
 type trimmer interface{ Growing() int }
 
-// Kept returns an error, with the remedy, if a broker of the log is known to remove records before
-// they are settled. Otherwise it returns nil.
+// Kept returns an error if one of the log's brokers is known to delete unacked records. The error explains how to fix that.
 func (b *Backend) Kept(log string) error {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -27,7 +25,7 @@ func (b *Backend) Kept(log string) error {
 		}
 		for _, partition := range place.partitions(log) {
 			if err := m.Kept(partition); err != nil {
-				errs = append(errs, err) // one is enough: mostly the others say the same
+				errs = append(errs, err) // report one partition only; the others usually have the same error
 				break
 			}
 		}
@@ -35,19 +33,19 @@ func (b *Backend) Kept(log string) error {
 	return errors.Join(errs...)
 }
 
-// Expiring counts the logs that could lose records before they are settled.
+// Expiring returns the number of logs whose records could expire before they are acked.
 func (b *Backend) Expiring() (logs int) {
 	eachOfKind(b, func(m expirer) { logs += m.Expiring() })
 	return logs
 }
 
-// Expired counts the records that brokers removed before they were settled.
+// Expired returns the number of records that brokers deleted before they were acked.
 func (b *Backend) Expired() (records int64) {
 	eachOfKind(b, func(m expirer) { records += m.Expired() })
 	return records
 }
 
-// Growing returns how many logs keep settled records because their broker cannot remove them.
+// Growing returns the number of logs whose acked records cannot be removed from the broker.
 func (b *Backend) Growing() (logs int) {
 	eachOfKind(b, func(m trimmer) { logs += m.Growing() })
 	return logs

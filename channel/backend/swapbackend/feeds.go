@@ -12,8 +12,7 @@ import (
 
 // This file opens and retires the feeds of a subscription as its log moves between members.
 
-// follow starts to adapt the subscription to where its log is now. It is called with b.mu held,
-// and does not wait.
+// follow starts updating the subscription to the log's current placement, in the background. b.mu must be held.
 func (s *subscription) follow() {
 	s.stale.Store(true)
 	if !s.closed && !s.over.Load() && s.adapting.CompareAndSwap(false, true) {
@@ -21,7 +20,7 @@ func (s *subscription) follow() {
 	}
 }
 
-// place returns where the log is, and false if it was deleted.
+// place returns the log's placement, and false if the log was deleted.
 func (s *subscription) place() (p Place, is bool) {
 	s.b.mu.RLock()
 	defer s.b.mu.RUnlock()
@@ -66,14 +65,13 @@ func (s *subscription) adapt() {
 	}
 }
 
-// joined reports whether the subscription receives from all members that the log's place names. It
-// is called with b.mu held.
+// joined reports whether the subscription has caught up with the log's current placement. b.mu must be held.
 func (s *subscription) joined() bool {
 	at := s.at.Load()
 	return at != nil && at.Equal(s.b.place(s.log))
 }
 
-// join subscribes on all members that p names, and reports whether that succeeded on all.
+// join subscribes on each member that placement p reads from, and reports whether all subscribes succeeded.
 func (s *subscription) join(ctx context.Context, p Place) (all bool, err error) {
 	s.joining.Lock()
 	defer s.joining.Unlock()
@@ -101,11 +99,11 @@ func (s *subscription) join(ctx context.Context, p Place) (all bool, err error) 
 // aside reports whether this is a subscription to a side log.
 func (s *subscription) aside() bool { return isAside(s.log) }
 
-// isAside reports whether a log is a side log, and neither a channel's nor a partition of that.
+// isAside reports whether log is a side log other than a partition.
 func isAside(log string) bool { return backend.MainLog(log) != log && !backend.IsPartition(log) }
 
-// open returns the feed of a member. It is nil if the log had left the member before the group was
-// made, so that there are no records for it.
+// open returns the feed for a member, subscribing if necessary. It returns nil if the group was created after the log left that
+// member, because the group then has no records there.
 func (s *subscription) open(ctx context.Context, member string, former bool) (*feed, error) {
 	for _, f := range *s.feeds.Load() {
 		if f.member == member {
@@ -121,7 +119,7 @@ func (s *subscription) open(ctx context.Context, member string, former bool) (*f
 		if former {
 			return nil, nil
 		}
-		if s.aside() { // it is made where its log has moved to
+		if s.aside() { // create the side log on the member that its main log moved to
 			if err = backend.EnsureSideLog(ctx, m, s.log); err == nil {
 				sub, err = m.Subscribe(ctx, s.log, s.group, s.options)
 			}
@@ -136,7 +134,7 @@ func (s *subscription) open(ctx context.Context, member string, former bool) (*f
 	return f, nil
 }
 
-// read replaces the feeds that are received from, and closes the others.
+// read makes the subscription receive from the wanted feeds, and closes all others.
 func (s *subscription) read(wanted []*feed) {
 	old := s.reading.Load()
 	if old != nil && slices.Equal(old.feeds, wanted) && !s.leaving(wanted) {
@@ -157,12 +155,12 @@ func (s *subscription) read(wanted []*feed) {
 	}
 	s.reading.Store(r)
 	if s.ctx.Err() != nil || s.over.Load() {
-		r.end() // Close, or finish, may not have seen it
+		r.end() // a concurrent Close or finish may have missed r
 	}
 	s.rouse()
 }
 
-// retire closes feeds. Records that they delivered and nobody has received go back to the group.
+// retire closes all feeds except the wanted ones. Their buffered records return to the broker.
 func (s *subscription) retire(wanted []*feed) {
 	for _, f := range *s.feeds.Load() {
 		if slices.Contains(wanted, f) {
@@ -182,7 +180,7 @@ func (s *subscription) retire(wanted []*feed) {
 	s.feeds.Store(&open)
 }
 
-// pump forwards the deliveries of one of several feeds.
+// pump forwards one feed's deliveries to r.out. It runs only while the subscription has several feeds.
 func (s *subscription) pump(r *reading, f *feed) {
 	for {
 		d, err := f.sub.Receive(r.ctx)
@@ -190,7 +188,7 @@ func (s *subscription) pump(r *reading, f *feed) {
 		case r.ctx.Err() != nil && err != nil:
 			return
 		case err != nil:
-			if f != r.feeds[0] && !s.leaves(f) { // the log has left it, and may be deleted there
+			if f != r.feeds[0] && !s.leaves(f) { // ignore errors from the old member, where the log may be deleted
 				r.fail(fmt.Errorf("receive from backend %s: %w", f.member, err))
 			}
 			f.over.Store(errors.Is(err, backend.ErrNotFound))
@@ -201,7 +199,7 @@ func (s *subscription) pump(r *reading, f *feed) {
 			if s.b.store(r.ctx, s.log, d) == nil && f.sub.Ack(d) == nil {
 				continue
 			}
-			// It could not be stored where the log is now: it is handled from here.
+			// Copying the record to the new member failed, so deliver it from the old one.
 		}
 		select {
 		case r.out <- d:

@@ -9,16 +9,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Step takes a log one step nearer to a member, and returns the place that it is to have then: the
-// caller writes that down, calls Set with it, and goes on with the next step until the place is
-// Place{Home: to}. Every step may be repeated, also by the successor of a process that died. The
-// same place is returned when there is nothing to do just now.
+// Step performs one step of moving a log to the member to, and returns the log's next placement. The caller persists that
+// placement, passes it to Set, and repeats until it is Place{Home: to}. Every step is idempotent, so another process can resume
+// after a crash. Step returns the placement unchanged if there is nothing to do yet.
 //
-// groups are all groups of the log, including groups about to be removed. All processes that use
-// the log must have set its place before the next step. Joined reports that for this process; the
-// caller must ask the others.
+// groups must list all the log's groups, including any about to be removed. Every process that uses the log must have applied the
+// placement before the next step. Joined reports that for this process; the caller must check the others.
 //
-// A move that has begun is finished, also when the log is wanted elsewhere by then: a seal cannot be undone.
+// A move that has started is always completed, even if the target has since changed, because sealing cannot be undone.
 func (b *Backend) Step(ctx context.Context, l backend.Log, groups []string, to string) (Place, error) {
 	p := b.Place(l.Name)
 	p.Ordered = l.Ordered
@@ -26,7 +24,7 @@ func (b *Backend) Step(ctx context.Context, l backend.Log, groups []string, to s
 	case len(p.Former) > 0:
 		return b.release(ctx, l, groups, p)
 	case p.Next != "":
-		// Groups that were made since.
+		// Prepare again, to cover groups created since the previous step.
 		if err := b.Prepare(ctx, l, groups, p.Next); err != nil {
 			return p, err
 		}
@@ -52,8 +50,7 @@ func (b *Backend) Step(ctx context.Context, l backend.Log, groups []string, to s
 	return p, nil
 }
 
-// same reports whether two members have the very same log: they are two ways to one
-// broker.
+// same reports whether the members have the same incarnation of the log, which means that they connect to the same broker.
 func (b *Backend) same(ctx context.Context, l backend.Log, members ...string) (bool, error) {
 	var first backend.Incarnation
 	for i, name := range members {
@@ -74,8 +71,8 @@ func (b *Backend) same(ctx context.Context, l backend.Log, members ...string) (b
 	return true, nil
 }
 
-// release gives up the oldest place if no records are left there. Side logs leave first: a reader of an
-// ordered log may need all of its side log before it settles anything.
+// release drops the oldest former member from the placement once it is drained. Side logs are moved first, because the reader of
+// an ordered log may need its entire side log before it can ack anything.
 func (b *Backend) release(ctx context.Context, l backend.Log, groups []string, p Place) (Place, error) {
 	oldest := p.Former[0]
 	if carried, err := b.carrySideLogs(ctx, l.Name, oldest); err != nil || !carried {
@@ -91,7 +88,7 @@ func (b *Backend) release(ctx context.Context, l backend.Log, groups []string, p
 	return p, nil
 }
 
-// deleteFormer deletes a drained log on a member that it has left, unless another process has made a side log there since.
+// deleteFormer deletes a drained log from a former member, unless another process has since created a side log there.
 func (b *Backend) deleteFormer(ctx context.Context, log, member string) (gone bool, _ error) {
 	if b.hasLeft == nil {
 		return true, b.Forget(ctx, log, member)

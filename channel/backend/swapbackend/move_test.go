@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 )
 
-// fixture is some processes that use one log with two groups on two brokers.
+// fixture simulates several processes that share one log with two groups, on two brokers.
 type fixture struct {
 	testing.TB
 	log       backend.Log
@@ -25,8 +25,8 @@ type fixture struct {
 	processes []*swapbackend.Backend
 
 	mu   sync.Mutex
-	got  map[string][]string // "group" -> ids in the order in which they came
-	last map[string]int      // "group/key" -> the last number
+	got  map[string][]string // record IDs in arrival order, keyed by group
+	last map[string]int      // last record number seen, keyed by "group/key"
 }
 
 func newFixture(t testing.TB, ordered bool, processes int, plan func() faultbackend.Plan) *fixture {
@@ -34,7 +34,7 @@ func newFixture(t testing.TB, ordered bool, processes int, plan func() faultback
 	return newFixtureOn(t, ordered, processes, func(member string) backend.Backend { return faultbackend.New(stores[member].Connect(), plan()) })
 }
 
-// newFixtureOn has each process connect to the members "a" and "b".
+// newFixtureOn returns a fixture whose processes use connect to open the members "a" and "b".
 func newFixtureOn(t testing.TB, ordered bool, processes int, connect func(member string) backend.Backend) *fixture {
 	tn := &fixture{
 		TB: t, log: backend.Log{Name: "ns/log", Ordered: ordered}, groups: []string{"g1", "g2"},
@@ -60,7 +60,7 @@ func newFixtureOn(t testing.TB, ordered bool, processes int, connect func(member
 	return tn
 }
 
-// try does something again until it works.
+// try retries do until it succeeds.
 func (tn *fixture) try(do func(context.Context) error) {
 	tn.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -78,8 +78,7 @@ func (tn *fixture) try(do func(context.Context) error) {
 	}
 }
 
-// consume receives for a group on a process until ctx ends, and now and then leaves
-// and joins again.
+// consume receives a group's records through p until ctx is done, resubscribing at random times.
 func (tn *fixture) consume(ctx context.Context, p *swapbackend.Backend, group string, r *rand.Rand) {
 	for ctx.Err() == nil {
 		s, err := p.Subscribe(ctx, tn.log.Name, group, backend.Options{Window: 16})
@@ -137,12 +136,12 @@ func (tn *fixture) take(group string, d *backend.Delivery) {
 	}
 }
 
-// wanderer moves the log to and fro as the coordinator of a cluster does: it asks
-// all processes. It counts the moves that came to their end.
+// wanderer moves the log back and forth, waiting for all processes at each step as a cluster's controller does. It counts the
+// completed moves.
 func (tn *fixture) wanderer(ctx context.Context, r *rand.Rand, moves *atomic.Int64) {
 	to := "b"
 	for ctx.Err() == nil {
-		at := tn.processes[r.IntN(len(tn.processes))] // whichever is the leader
+		at := tn.processes[r.IntN(len(tn.processes))] // any process may be the leader
 		joined := true
 		for _, p := range tn.processes {
 			joined = joined && p.Joined(tn.log.Name)
@@ -165,8 +164,8 @@ func (tn *fixture) wanderer(ctx context.Context, r *rand.Rand, moves *atomic.Int
 	}
 }
 
-// Logs wander between two brokers while processes publish and consume; nothing is
-// lost, and what a sound broker delivers once is delivered once.
+// A log moves back and forth between two brokers while processes publish and consume. No record may be lost, and without injected
+// faults none may be delivered twice.
 func TestALogThatWandersLosesNothing(t *testing.T) {
 	for seed := range uint64(24) {
 		faulty := seed%3 == 2
@@ -183,8 +182,7 @@ func TestALogThatWandersLosesNothing(t *testing.T) {
 	}
 }
 
-// mishaps are what a broker may do: say nothing, or that it failed although it did
-// not.
+// mishaps returns the broker faults to inject: a call either fails, or succeeds but reports a failure.
 func mishaps() []faultbackend.Chance {
 	var all []faultbackend.Chance
 	for _, op := range []faultbackend.Op{
@@ -289,8 +287,7 @@ func TestALogDoesNotMoveToWhereItIs(t *testing.T) {
 	}
 }
 
-// Of several processes one moves the log: it deletes it where it was before the others
-// are told.
+// The process that moves a log deletes the old copy before the other processes learn the new placement.
 func TestALogThatIsGoneWhereItWasIsWaitedFor(t *testing.T) {
 	tn := newFixture(t, true, 1, func() faultbackend.Plan { return nil })
 	p, ctx := tn.processes[0], t.Context()
@@ -316,7 +313,7 @@ func TestALogThatIsGoneWhereItWasIsWaitedFor(t *testing.T) {
 	if d, err := s.Receive(ctx); err != nil || string(d.Data) != "x" {
 		t.Errorf("received %v, %v", d, err)
 	}
-	// One that is removed altogether is not waited for.
+	// If the log is really deleted, Receive must fail instead of waiting.
 	must(p.DeleteLog(ctx, tn.log.Name))
 	if _, err := s.Receive(ctx); !errors.Is(err, backend.ErrNotFound) {
 		t.Errorf("once it is removed: %v", err)
@@ -338,8 +335,8 @@ func TestABackendThatALogWasOnCanBeRemovedOnceTheLogIsLeft(t *testing.T) {
 	}
 }
 
-// A subscription ends with its log. One that came back for the next log of that name
-// would be a member of its group, and keep records that nobody receives.
+// A subscription ends when its log is deleted. If it attached to a new log of the same name, it would hold records that no one
+// receives.
 func TestASubscriptionDoesNotOutliveItsLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -368,7 +365,7 @@ func TestASubscriptionDoesNotOutliveItsLog(t *testing.T) {
 		sub, err := b.Subscribe(t.Context(), "ns/log", "g", backend.Options{})
 		must(err)
 		must(b.Set("ns/log", swapbackend.Place{Home: "a", Next: "b"}))
-		synctest.Wait() // it could not join b, and is to try again
+		synctest.Wait() // subscribing on b has failed, and a retry is pending
 
 		must(b.DeleteLog(t.Context(), "ns/log"))
 		begin()

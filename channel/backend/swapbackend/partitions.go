@@ -10,11 +10,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Publish puts each record of a log into one of its partitions, and Admin's methods treat all of them
-// as one log. Only subscriptions are to one partition each, so that each has a leader of its own.
+// Publish stores each record in one partition of its log, and the admin methods treat all partitions as one log. A subscription
+// covers a single partition, so that each partition can have its own leader.
 
-// partitions returns the names of all partitions of a log, including partitions being made. A side
-// log has one.
+// partitions returns the names of a log's partitions, including those being added. A side log has only one.
 func (p Place) partitions(log string) []string {
 	all := []string{log}
 	if backend.MainLog(log) == log {
@@ -25,15 +24,14 @@ func (p Place) partitions(log string) []string {
 	return all
 }
 
-// partitioned is a member whose logs have as many partitions as their place says.
+// partitioned wraps a member so that admin calls apply to every partition of a log.
 type partitioned struct {
 	backend.Backend
 	b    *Backend
 	name string
 }
 
-// each calls f for the log itself first, as the other partitions belong to it, and then for the
-// other partitions.
+// each calls f for every partition of log. The first goes before the rest, which depend on it and run concurrently.
 func (m partitioned) each(log string, f func(log string) error) error {
 	all := m.b.Place(log).partitions(log)
 	if err := f(all[0]); err != nil || len(all) == 1 {

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 )
 
-// partitioned is a backend whose members a and b are brokers of their own.
+// partitioned returns a Backend whose members a and b are separate brokers.
 func partitioned(t *testing.T) *swapbackend.Backend {
 	t.Helper()
 	b := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
@@ -33,8 +33,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// receiveAll returns what each partition of ns/log delivers to group g until n records have come, and
-// acks it.
+// receiveAll receives and acks n records of ns/log for group g, and returns them by partition.
 func receiveAll(t *testing.T, b *swapbackend.Backend, partitions, n int) [][]string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -44,7 +43,7 @@ func receiveAll(t *testing.T, b *swapbackend.Backend, partitions, n int) [][]str
 		sub, err := b.Subscribe(ctx, backend.Partition("ns/log", i), "g", backend.Options{Window: n})
 		must(t, err)
 		for {
-			// What is there comes at once.
+			// Stored records arrive immediately, so a short timeout is enough.
 			short, end := context.WithTimeout(ctx, 100*time.Millisecond)
 			d, err := sub.Receive(short)
 			end()
@@ -112,7 +111,7 @@ func TestPartitionsAreOneLog(t *testing.T) {
 		t.Errorf("side logs are %v, %v; want none", sides, err)
 	}
 
-	// They move together.
+	// All partitions move together.
 	publish()
 	for b.Place(log.Name).Home != "b" {
 		next, err := b.Step(t.Context(), log, []string{"g"}, "b")
@@ -120,7 +119,7 @@ func TestPartitionsAreOneLog(t *testing.T) {
 		must(t, b.Set(log.Name, next))
 	}
 	publish()
-	receiveAll(t, b, partitions, records) // in order: what is on a comes first
+	receiveAll(t, b, partitions, records) // the log is ordered, so the records on member a arrive first
 	next, err := b.Step(t.Context(), log, []string{"g"}, "b")
 	must(t, err)
 	must(t, b.Set(log.Name, next))
@@ -138,7 +137,7 @@ func TestPartitionsAreOneLog(t *testing.T) {
 	}
 }
 
-// More partitions take records only when they have all groups.
+// New partitions receive records only after all their groups exist.
 func TestPartitionsAreAddedWhileRecordsFlow(t *testing.T) {
 	b := partitioned(t)
 	log := backend.Log{Name: "ns/log"}

@@ -5,23 +5,23 @@ import (
 	"slices"
 )
 
-// Place is where the records of one log are: names of members.
+// Place names the member backends that hold a log's records.
 type Place struct {
-	// Home takes new records.
+	// Home is the member that receives new records.
 	Home string `json:"home"`
-	// Next takes new records as soon as Home is sealed. "" unless the log is to move.
+	// Next is the target of a move, or "". It receives new records as soon as the log is sealed on Home.
 	Next string `json:"next,omitempty"`
-	// Former have records that are not settled yet, the oldest first.
+	// Former lists the previous homes that still hold unacked records, oldest first.
 	Former []string `json:"former,omitempty"`
-	// Ordered logs are read from one place after the other.
+	// Ordered is true if the log must be drained on one member before it is read from the next.
 	Ordered bool `json:"ordered,omitempty"`
-	// Partitions take new records; 0: there is one. See backend.Partition.
+	// Partitions is the number of partitions that receive new records. 0 means 1. See backend.Partition.
 	Partitions int `json:"partitions,omitempty"`
-	// Growing is how many there are to be; 0: as many as there are. The others are made, and get
-	// the groups of the log, before records go there.
+	// Growing is the target number of partitions while some are being added, and otherwise 0. New partitions and their groups are
+	// created before they receive records.
 	Growing int `json:"growing,omitempty"`
 
-	named bool // set by Set, and not the default of Config.Home
+	named bool // true if assigned by Set, false for the default from Config.Home
 }
 
 // All returns the members that may have records, the oldest first.
@@ -41,7 +41,7 @@ func (p Place) takers() []string {
 	return []string{p.Home, p.Next}
 }
 
-// read returns the members to receive from: of an ordered log, the oldest alone.
+// read returns the members to receive from. For an ordered log that is only the oldest.
 func (p Place) read() []string {
 	if p.Ordered {
 		return p.All()[:1]
@@ -49,18 +49,17 @@ func (p Place) read() []string {
 	return p.All()
 }
 
-// Moving reports whether a move is under way.
+// Moving reports whether a move is in progress.
 func (p Place) Moving() bool { return p.Next != "" || len(p.Former) > 0 }
 
-// Equal reports whether p and q name the same members in the same roles, and as many partitions.
+// Equal reports whether p and q have the same members in the same roles, and the same ordering and partition counts.
 func (p Place) Equal(q Place) bool {
 	return p.Home == q.Home && p.Next == q.Next && p.Ordered == q.Ordered && slices.Equal(p.Former, q.Former) &&
 		p.Partitions == q.Partitions && p.Growing == q.Growing
 }
 
-// check refuses a place that names a member twice, or sends new records to an unknown member. A
-// former member may be away, perhaps for ever: its records wait for it while all others are
-// delivered. An ordered log cannot do that, and needs all its members.
+// check rejects a placement that names a member twice or sends new records to an unknown member. A former member may be
+// unavailable indefinitely, which delays only its own records. An ordered log, however, needs all its members.
 func (p Place) check(known func(string) bool) error {
 	seen := map[string]bool{}
 	for _, name := range p.All() {

@@ -6,8 +6,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// SetQuota implements backend.Quoter. The quota applies to each member separately, including
-// members added later. Members that are no Quoters ignore it.
+// SetQuota implements backend.Quoter. The quota applies separately to each member that supports quotas, including members added later.
 func (b *Backend) SetQuota(bytes int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -31,8 +30,7 @@ func (b *Backend) Exceeded() (all []*backend.QuotaError) {
 	return all
 }
 
-// StoreSize implements backend.StoreSizer by asking the log's home. It returns 0 if that member is
-// no StoreSizer.
+// StoreSize implements backend.StoreSizer by querying the log's home backend. It returns 0 if that backend is not a StoreSizer.
 func (b *Backend) StoreSize(ctx context.Context, log string) (int64, error) {
 	m, err := b.open(b.Place(log).Home)
 	if err != nil {

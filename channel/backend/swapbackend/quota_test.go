@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 )
 
-// quoted is a member that has one namespace exceed whatever quota it is given.
+// quoted is a fake member that always reports one namespace as over its quota.
 type quoted struct {
 	backend.Backend
 	namespace string

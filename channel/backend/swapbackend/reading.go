@@ -7,18 +7,17 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// reading is the set of feeds that a subscription receives from at a time. Nearly always that is
-// one feed, which needs ctx alone.
+// reading is the set of feeds that a subscription currently receives from. Usually there is one feed, which is read directly.
 type reading struct {
 	feeds []*feed
-	ctx   context.Context // ends when it is replaced, or with Close
+	ctx   context.Context // canceled when this reading is replaced or the subscription is closed
 	end   context.CancelFunc
 
 	// With several feeds there is a goroutine for each, which puts its deliveries into out.
 	running sync.WaitGroup
 	out     chan *backend.Delivery
 	failing sync.Once
-	failed  chan struct{} // closed once err says why nothing more comes
+	failed  chan struct{} // closed after err is set
 	err     error
 }
 

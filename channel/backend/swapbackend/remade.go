@@ -9,15 +9,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// No broker can make a log on the condition that it has not moved, and a process may freeze between looking and making. So a
-// log that may be new is in doubt: a record there counts as stored only if Config.Left says no afterwards. A mover has then
-// yet to seal the log, and will find the record.
+// A stalled process can recreate a log on a member that the log has since left, because no broker can check and create
+// atomically. A log that may have just been created is therefore "in doubt". A publish to it succeeds only if Config.Left returns
+// false afterwards. That proves that no move has sealed the log yet, so any move will find the record.
 
-// doubt is about one log on one member. The zero value is in doubt.
+// doubt tracks whether a log may have been recreated on one member. The zero value means that it may have been.
 type doubt struct {
-	begun, ended atomic.Int64 // count the occasions on which the log may have been made
-	cleared      atomic.Int64 // is above begun while there is no doubt
-	incarnation  atomic.Value // the last one that was cleared
+	begun, ended atomic.Int64 // started and finished operations that may have created the log
+	cleared      atomic.Int64 // greater than begun once Config.Left has ruled out a move
+	incarnation  atomic.Value // the last incarnation that passed that check
 }
 
 func (b *Backend) doubtOf(log, member string) *doubt {
@@ -29,7 +29,7 @@ func (b *Backend) doubtOf(log, member string) *doubt {
 	return d.(*doubt)
 }
 
-// mayBeRemade reports whether a log is in doubt on a member that it has left.
+// mayBeRemade reports whether a log may have been recreated on a member after moving away from it.
 func (b *Backend) mayBeRemade(ctx context.Context, log, member string) (bool, error) {
 	d := b.doubtOf(log, member)
 	ended, begun := d.ended.Load(), d.begun.Load()
@@ -43,7 +43,7 @@ func (b *Backend) mayBeRemade(ctx context.Context, log, member string) (bool, er
 	return left, err
 }
 
-// EnsureLog seals a log that it may have made on a member that the log has left.
+// EnsureLog creates the log's partitions. If the log has already left this member, it seals what it may have recreated.
 func (m partitioned) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarnation, error) {
 	if m.b.hasLeft == nil || backend.MainLog(l.Name) != l.Name {
 		return m.ensurePartitions(ctx, l)
@@ -67,9 +67,9 @@ func (m partitioned) EnsureLog(ctx context.Context, l backend.Log) (backend.Inca
 	return is, nil
 }
 
-// confirm returns the result of a Publish to which a member has answered with err.
+// confirm returns the final result of a publish that returned err. A success becomes an error if the log may have been recreated.
 func (b *Backend) confirm(ctx context.Context, log, member string, err error) error {
-	if errors.Is(err, backend.ErrNotFound) && !isAside(log) { // another process may make it before the next record
+	if errors.Is(err, backend.ErrNotFound) && !isAside(log) { // another process may recreate the log before the next publish
 		d := b.doubtOf(log, member)
 		d.begun.Add(1)
 		d.ended.Add(1)
@@ -83,7 +83,7 @@ func (b *Backend) confirm(ctx context.Context, log, member string, err error) er
 	return nil
 }
 
-// IsBehind reports whether other processes have moved a log to a member that this process neither reads nor wants it on.
+// IsBehind reports whether another process has moved the log away from the member that this process still treats as its home.
 func (b *Backend) IsBehind(ctx context.Context, log string) (bool, error) {
 	if p := b.Place(log); b.hasLeft != nil && p.Next == "" && p.Home == b.home(log) {
 		return b.hasLeft(ctx, log, p.Home)

@@ -25,8 +25,8 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 	return gone, err
 }
 
-// deleteOnAll fences a log on the first member, and goes on with the others while that fence stands. groups are those
-// on the members before, and found says whether any of them has the log.
+// deleteOnAll fences the log on the first member, and recurses into the remaining members while that fence is held. groups
+// accumulates the groups seen so far, and found is true if any earlier member has the log.
 func deleteOnAll(ctx context.Context, members []backend.Backend, log string, groups []string, found bool, drained backend.Drained) (bool, error) {
 	if len(members) == 0 {
 		if !found {

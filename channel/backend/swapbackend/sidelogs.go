@@ -16,11 +16,11 @@ import (
 // copied to the log's new member, and then acked on the old one. A subscription copies the records
 // that it receives from the old member, and Step copies the rest.
 
-// carryTime is how long one Step copies records, as other logs wait for theirs.
+// carryTime limits how long one Step copies records, so that the moves of other logs are not delayed.
 const carryTime = 500 * time.Millisecond
 
-// SideLogs implements backend.SideKeeper. It returns the side logs on all members; with an error,
-// on the members that answered.
+// SideLogs implements backend.SideKeeper. It returns the side logs of all members. If some members fail, it returns the side logs
+// of the others along with the error.
 func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
 	return b.sideLogsOnAll(ctx, b.Members())
 }
@@ -52,7 +52,7 @@ func (b *Backend) sideLogsOnAll(ctx context.Context, members []string) ([]string
 		}
 		known = true
 		if errs = append(errs, err); err == nil && all == nil {
-			all = []string{} // somebody has answered
+			all = []string{} // non-nil shows that at least one member responded
 		}
 		all = append(all, logs...)
 	}
@@ -80,14 +80,14 @@ func (b *Backend) sideLogsOn(ctx context.Context, member string) ([]string, erro
 	return logs, err
 }
 
-// leaves reports whether this is a subscription to a side log that is leaving the feed's member.
+// leaves reports whether s reads a side log that is moving away from f's member.
 func (s *subscription) leaves(f *feed) bool {
 	return s.aside() && slices.Contains(s.b.Place(s.log).Former, f.member)
 }
 
 func (s *subscription) leaving(feeds []*feed) bool { return slices.ContainsFunc(feeds, s.leaves) }
 
-// store stores a record that a member delivered on the side log's new member.
+// store copies a delivered record into the side log on its new member.
 func (b *Backend) store(ctx context.Context, log string, d *backend.Delivery) error {
 	r := records.Again(d)
 	if b.copying != nil {
@@ -108,7 +108,7 @@ func (b *Backend) store(ctx context.Context, log string, d *backend.Delivery) er
 	return nil
 }
 
-// ensureAtHome makes a side log on its new member.
+// ensureAtHome creates a side log on its current home member.
 func (b *Backend) ensureAtHome(ctx context.Context, side string) error {
 	m, err := b.on(b.Place(side).Home)
 	if err != nil {
@@ -117,8 +117,7 @@ func (b *Backend) ensureAtHome(ctx context.Context, side string) error {
 	return backend.EnsureSideLog(ctx, m, side)
 }
 
-// carrySideLogs copies the side logs of a log from a member that it leaves, deletes them there, and reports
-// whether none is left.
+// carrySideLogs moves a log's side logs off a former member by copying and then deleting them. It reports whether it has finished.
 func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done bool, err error) {
 	logs, err := b.sideLogsOn(ctx, member)
 	if errors.Is(err, errors.ErrUnsupported) {
@@ -137,7 +136,7 @@ func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done b
 		if main != log {
 			continue
 		}
-		if strings.HasPrefix(purpose, backend.FlagPrefix) { // it has no record that would make it there
+		if strings.HasPrefix(purpose, backend.FlagPrefix) { // a flag log is always empty, so copying would not create it
 			if err := b.ensureAtHome(ctx, side); err != nil {
 				return false, err
 			}
@@ -179,11 +178,10 @@ func (b *Backend) CarryHeld(ctx context.Context, l backend.Log, group, purpose s
 	return err
 }
 
-// carryOne carries the records that a group has in a log on a member into a side log, for a while, and returns
-// how many are left.
+// carryOne moves a group's records from a source into a side log for up to carryTime, and returns how many remain.
 func (b *Backend) carryOne(ctx context.Context, m backend.Backend, from source, side string) (left int64, err error) {
 	o := records.Options{Time: carryTime}
-	// An ordered side log needs order by key alone. In the others the first record is the oldest, or the first to be due.
+	// An ordered side log needs only per-key order. Others are copied one by one, as the oldest or first due record must stay first.
 	if strings.HasSuffix(side, backend.OrderedSuffix) {
 		o.AtOnce, o.ByKey = records.MoveAtOnce, true
 	}

@@ -19,8 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// What is in side logs may wait for days: a move carries it over, whether somebody reads
-// it meanwhile or not, and leaves nothing behind.
+// Records in side logs may not be due for days. A move must copy all of them, whether or not they are being read.
 func TestAMoveCarriesWhatSideLogsHave(t *testing.T) {
 	for name, read := range map[string]bool{"while nobody reads them": false, "while they are read": true} {
 		t.Run(name, func(t *testing.T) {
@@ -50,7 +49,7 @@ func carryAll(t *testing.T, read bool) {
 	reading, stop := context.WithCancel(ctx)
 	var reader sync.WaitGroup
 	if read {
-		// It holds each record for long, as one does that is not due yet.
+		// The reader holds each record for a long time, as if it were not due yet.
 		reader.Go(func() { settled = slowly(reading, t, other, side) })
 		synctest.Wait()
 	}
@@ -69,7 +68,7 @@ func carryAll(t *testing.T, read bool) {
 	if settled > 5 {
 		t.Errorf("the move waited for %d records that are not due", settled)
 	}
-	// Its reader waits for the first record, which has to stay the first to be due.
+	// The move must preserve the order, because the reader assumes that the first record is the first to be due.
 	next := 0
 	err := p.Browse(ctx, side, backend.Position{}, func(d *backend.Delivery) bool {
 		if string(d.Data) == fmt.Sprint(next) {
@@ -82,7 +81,7 @@ func carryAll(t *testing.T, read bool) {
 	}
 }
 
-// While a log moves, some records of its side logs are on either member. All are shown, also in pages.
+// During a move, a side log's records are split between both members. Browse must show them all, even page by page.
 func TestSideLogsAreBrowsedWhileTheyMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tn := newFixture(t, false, 1, func() faultbackend.Plan { return nil })
@@ -132,8 +131,7 @@ func TestSideLogsAreBrowsedWhileTheyMove(t *testing.T) {
 	})
 }
 
-// A replay is paced, and may take longer than a move of its log. This needs a real broker: the one in memory
-// shows a copy.
+// A rate-limited replay can outlast a move of its log. The test needs a real broker, because the in-memory one browses a snapshot.
 func TestASideLogThatMovesAwayWhileItIsBrowsedIsShownWhole(t *testing.T) {
 	const records = 50
 	tn := newFixtureOn(t, false, 1, func(string) backend.Backend { return startNATS(t) })
@@ -160,7 +158,7 @@ func TestASideLogThatMovesAwayWhileItIsBrowsedIsShownWhole(t *testing.T) {
 	}
 }
 
-// The first record of an ordered log comes after three round trips, which here take longer than a Step copies.
+// Fetching the first record of an ordered log takes three round trips. Here that exceeds the time that one Step spends copying.
 func TestASideLogLeavesABrokerThatIsFarAway(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long: each request to the broker takes 0.3 s")
@@ -230,7 +228,7 @@ func startNATS(t *testing.T) backend.Backend {
 	return b
 }
 
-// slowly receives until ctx ends, and settles each record a minute later.
+// slowly receives records until ctx is done, and acks each one a minute later.
 func slowly(ctx context.Context, t *testing.T, b backend.Backend, log string) (settled int) {
 	s, err := b.Subscribe(ctx, log, "g1", backend.Options{Window: 16})
 	if err != nil {
@@ -252,7 +250,7 @@ func slowly(ctx context.Context, t *testing.T, b backend.Backend, log string) (s
 	return settled
 }
 
-// moveTo moves the log, and has all processes know.
+// moveTo moves the log to another member, applying each placement in all processes.
 func moveTo(t *testing.T, tn *fixture, to string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
@@ -277,8 +275,8 @@ func moveTo(t *testing.T, tn *fixture, to string) {
 	}
 }
 
-// A group that nobody reads, as it is paused, holds up no move of an unordered log; what it has is
-// in its side log then. An ordered log waits, and stays as it is.
+// A paused group does not block the move of an unordered log, because its records are copied to a side log. The move of an
+// ordered log waits instead.
 func TestAMoveCarriesWhatIsHeldForAPausedGroup(t *testing.T) {
 	for name, ordered := range map[string]bool{"unordered": false, "ordered": true} {
 		t.Run(name, func(t *testing.T) {
@@ -323,7 +321,7 @@ func TestAMoveCarriesWhatIsHeldForAPausedGroup(t *testing.T) {
 	}
 }
 
-// The step is resumed while its records are carried, so that nobody asks for the rest.
+// The paused group is resumed partway through the copy, so the remaining records are never copied and must be released.
 func TestRecordsThatAreNoLongerCarriedGoBackToTheirGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const records = 5
@@ -365,7 +363,7 @@ func TestRecordsThatAreNoLongerCarriedGoBackToTheirGroup(t *testing.T) {
 	})
 }
 
-// A side log is made in two calls, and its log may begin to move between them.
+// Creating a side log takes two calls, and its main log may start moving between them.
 func TestASideLogIsMadeWhileItsLogBeginsToMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tn := newFixture(t, false, 1, func() faultbackend.Plan { return nil })
@@ -391,8 +389,8 @@ func TestASideLogIsMadeWhileItsLogBeginsToMove(t *testing.T) {
 	})
 }
 
-// A reader of an ordered log settles nothing until it has read all of the side log, and the move of the log
-// waits until its records are settled. So the side log has to be in one place again before the log has moved.
+// The reader of an ordered log acks nothing until it has read the entire side log, and a move waits for those acks. The side log
+// must therefore finish moving before its main log.
 func TestAnOrderedSideLogHasATermBeforeItsLogHasMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tn := newFixture(t, true, 1, func() faultbackend.Plan { return nil })

@@ -13,15 +13,15 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// The first and the longest pause between attempts to subscribe on a member.
+// Failed subscribes are retried with a backoff that grows from joinPause to joinPauseMax.
 const (
 	joinPause    = 100 * time.Millisecond
 	joinPauseMax = 5 * time.Second
-	// toldPause is how often Receive checks whether Set has announced the move that deleted the log.
-	toldPause = 10 * time.Millisecond
+	// placementPoll is how often Receive checks for the new placement after a move has deleted the log on the old member.
+	placementPoll = 10 * time.Millisecond
 )
 
-// subscription is a member of a group on each backend that has records of its log.
+// subscription merges a group's subscriptions on all backends that hold records of its log.
 //
 //	Set --> follow --> adapt: open new feeds, read them with the rest, close obsolete feeds
 //	                      |
@@ -32,37 +32,37 @@ type subscription struct {
 	log, group string
 	options    backend.Options
 
-	ctx    context.Context // ends with Close
+	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
 
 	reading atomic.Pointer[reading]
-	feeds   atomic.Pointer[[]*feed] // open ones, whose records can be acked
+	feeds   atomic.Pointer[[]*feed] // the open feeds, whose records can still be acked
 
 	adapting, stale atomic.Bool
-	at              atomic.Pointer[Place] // the last place on all of whose members it has subscribed
-	running         sync.WaitGroup        // adapt
+	at              atomic.Pointer[Place] // the last placement that join fully applied
+	running         sync.WaitGroup        // tracks the adapt goroutine
 	closed          bool                  // guarded by b.mu
-	over            atomic.Bool           // its log was deleted; set with b.mu held
+	over            atomic.Bool           // the log was deleted; set with b.mu held
 
 	joining sync.Mutex // held by join
 
 	mu      sync.Mutex
-	left    []*backend.Delivery // received by a goroutine that was stopped, and not handed out yet
-	some    atomic.Bool         // left is not empty
+	left    []*backend.Delivery // deliveries left by a stopped pump goroutine, for the next Receive
+	some    atomic.Bool         // whether len(left) > 0; readable without mu
 	resting func()              // the function passed to Rest, or nil
-	wake    func()              // rouse, made once
+	wake    func()              // s.rouse, cached to avoid an allocation per Rest
 }
 
 // feed is the subscription on one of the backends.
 type feed struct {
 	member string
 	sub    backend.Subscription
-	// incarnation of the log there, once it is known by a record.
+	// incarnation is the log's incarnation on this backend. It is nil until the first delivery.
 	incarnation atomic.Pointer[backend.Incarnation]
 	over        atomic.Bool // the log has left the member, and was deleted there
 }
 
-// received remembers that d came from this feed, which has to ack it.
+// received records d's incarnation, so that acks can be routed back to this feed.
 func (f *feed) received(d *backend.Delivery) {
 	if f.incarnation.Load() == nil {
 		i := d.Incarnation
@@ -76,9 +76,8 @@ var (
 	_ backend.Leader = (*subscription)(nil)
 )
 
-// Subscribe implements backend.Subscriber. It succeeds once it has subscribed on one member; the
-// others follow as soon as they can be reached. A log that has several partitions is read by a
-// subscription to each: see backend.Partition.
+// Subscribe implements backend.Subscriber. It succeeds once it has subscribed on one member, and retries the others in the
+// background. A partitioned log needs one subscription per partition; see backend.Partition.
 func (b *Backend) Subscribe(ctx context.Context, log, group string, o backend.Options) (backend.Subscription, error) {
 	s := &subscription{b: b, log: log, group: group, options: o}
 	s.wake = s.rouse
@@ -131,14 +130,14 @@ func (s *subscription) Receive(ctx context.Context) (*backend.Delivery, error) {
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
 		case r.ctx.Err() != nil:
-			// The log has moved. Wait for the new reading.
+			// The log has moved. Wait until the new set of feeds is installed.
 			if s.reading.Load() == r {
 				r.running.Wait()
 				sleep.For(ctx, time.Millisecond)
 			}
 		case errors.Is(err, backend.ErrNotFound) && (s.gone(r) || r.ctx.Err() != nil):
-			// The move has deleted the log on this member. Set has yet to announce it, or has done so since the check above.
-			sleep.For(ctx, toldPause)
+			// A move has deleted the log on this member. Wait for Set to apply the new placement, if it has not just done so.
+			sleep.For(ctx, placementPoll)
 		default:
 			return nil, err
 		}
@@ -155,7 +154,7 @@ func (s *subscription) gone(r *reading) bool {
 	return at == nil || !at.Equal(p) || slices.Contains(p.Former, r.feeds[0].member)
 }
 
-// Rest implements backend.Rester, while the log has one place.
+// Rest implements backend.Rester. It returns false while the subscription reads from several members.
 func (s *subscription) Rest(wake func()) bool {
 	r := s.reading.Load()
 	if len(r.feeds) != 1 || s.some.Load() {
@@ -168,18 +167,18 @@ func (s *subscription) Rest(wake func()) bool {
 	s.mu.Lock()
 	s.resting = wake
 	s.mu.Unlock()
-	if !f.Rest(s.wake) && s.rouses() != nil {
+	if !f.Rest(s.wake) && s.takeResting() != nil {
 		return false
 	}
-	// It may have moved, or been closed, since it was looked up.
+	// The log may have moved, or the subscription been closed, since r was loaded.
 	if s.reading.Load() != r || s.ctx.Err() != nil || s.over.Load() {
 		s.rouse()
 	}
 	return true
 }
 
-// Term implements backend.Leader, while there is one member to receive from, as there always is for
-// an ordered log. A side log is received from several until it was deleted where it was.
+// Term implements backend.Leader. The term is known only while the subscription reads from a single member, as it always does for
+// an ordered log. A moving side log is read from several members until its old copy is deleted.
 func (s *subscription) Term() (term uint64, known bool) {
 	var from *feed
 	for _, f := range s.reading.Load().feeds {
@@ -201,7 +200,7 @@ func (s *subscription) Term() (term uint64, known bool) {
 	return f.Term()
 }
 
-// Address implements backend.Giver, while the log has one place.
+// Address implements backend.Giver. It returns "" while the subscription reads from several members.
 func (s *subscription) Address() string {
 	r := s.reading.Load()
 	if len(r.feeds) != 1 {
@@ -225,13 +224,13 @@ func (s *subscription) Give(d *backend.Delivery, address string) bool {
 
 // rouse calls the function that Rest was given, if there is one.
 func (s *subscription) rouse() {
-	if wake := s.rouses(); wake != nil {
+	if wake := s.takeResting(); wake != nil {
 		wake()
 	}
 }
 
-// rouses returns the function that Rest was given, and forgets it.
-func (s *subscription) rouses() func() {
+// takeResting returns and clears the function passed to Rest.
+func (s *subscription) takeResting() func() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	wake := s.resting
@@ -259,10 +258,10 @@ func (s *subscription) Ack(d *backend.Delivery) error {
 	if f := s.feedOf(d); f != nil {
 		return f.sub.Ack(d)
 	}
-	return nil // its feed is closed: the record went back to the group
+	return nil // the feed is closed and has already returned the record to the broker
 }
 
-// feedOf returns the feed that d came from, nil if that is closed.
+// feedOf returns the feed that delivered d, or nil if that feed is closed.
 func (s *subscription) feedOf(d *backend.Delivery) *feed {
 	for _, f := range *s.feeds.Load() {
 		if i := f.incarnation.Load(); i != nil && *i == d.Incarnation {

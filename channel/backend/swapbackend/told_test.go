@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 )
 
-// notFoundError is a backend.ErrNotFound that calls a function while somebody examines it.
+// notFoundError matches backend.ErrNotFound, and calls meanwhile when it is inspected.
 type notFoundError struct{ meanwhile func() }
 
 func (*notFoundError) Error() string { return "not found" }

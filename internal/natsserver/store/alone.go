@@ -12,16 +12,14 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// A server that begins a cluster expects at least one other that keeps data, and waits for it for ever. A
-// server that finds the members of its cluster in a file goes on from there: so that a cluster may begin
-// with one server, beginAlone makes that file. And it does nothing before it has a route to some server:
-// so there is a companion, in the same process, which keeps nothing and which nobody outside reaches.
+// A one-server cluster needs two workarounds. First, a new cluster waits forever for a second JetStream server unless it finds a
+// peers file, so beginAlone writes that file. Second, a server does nothing until it has a route to another server, so we run a
+// companion server in the same process. The companion stores nothing and is unreachable from outside.
 
 // peersFile is where a server keeps the members of its cluster, under Config.Dir.
 var peersFile = filepath.Join(server.JetStreamStoreDir, server.DEFAULT_SYSTEM_ACCOUNT, "_js_", "_meta_", "peers.idx")
 
-// beginAlone makes the file of a cluster whose one member is the server of that
-// name, unless there is one already.
+// beginAlone writes a peers file that lists the named server as the cluster's only member, unless the file already exists.
 func beginAlone(dir, name string) error {
 	file := filepath.Join(dir, peersFile)
 	if _, err := os.Stat(file); !errors.Is(err, fs.ErrNotExist) {
@@ -32,10 +30,10 @@ func beginAlone(dir, name string) error {
 	}
 	le := binary.LittleEndian
 	b := le.AppendUint32(nil, 1)       // size of the cluster
-	b = le.AppendUint32(b, 1)          // members that are known
-	b = append(b, memberName(name)...) // this one
-	b = le.AppendUint16(b, 0)          // nothing known of other domains
-	tmp := file + ".tmp"               // a crash leaves the file or none
+	b = le.AppendUint32(b, 1)          // number of known members
+	b = append(b, memberName(name)...) // this server's peer ID
+	b = le.AppendUint16(b, 0)          // no information about other domains
+	tmp := file + ".tmp"               // write and rename, so that a crash leaves no partial file
 	err := os.WriteFile(tmp, b, 0o600)
 	if err == nil {
 		err = os.Rename(tmp, file)
@@ -46,7 +44,7 @@ func beginAlone(dir, name string) error {
 	return nil
 }
 
-// memberName returns a cluster's name for the server of that name.
+// memberName returns the peer ID that nats-server derives from a server name.
 func memberName(name string) string {
 	const (
 		digits = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
@@ -59,11 +57,11 @@ func memberName(name string) string {
 	return string(sum[:length])
 }
 
-// companionOptions returns the options of a server that only gives another server a route.
+// companionOptions returns the options of a companion server, whose only purpose is to give the real server a route.
 func companionOptions(of *server.Options) *server.Options {
 	return &server.Options{
 		ServerName: of.ServerName + "-companion",
-		Host:       "127.0.0.1", // routing begins only where clients are listened for
+		Host:       "127.0.0.1", // a server starts routing only if it also listens for clients
 		Port:       server.RANDOM_PORT,
 		NoSigs:     true,
 		Username:   of.Username,
@@ -71,7 +69,7 @@ func companionOptions(of *server.Options) *server.Options {
 		Cluster: server.ClusterOpts{
 			Name: of.Cluster.Name, Username: of.Username, Password: of.Password,
 			Host: "127.0.0.1", Port: server.RANDOM_PORT,
-			NoAdvertise: true, // clients have no business there
+			NoAdvertise: true, // clients must not discover the companion
 		},
 		Routes: of.Routes,
 	}

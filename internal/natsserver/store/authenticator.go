@@ -7,13 +7,13 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// authenticator admits clients that show the password, over TLS if that is required. When the
-// server's options are loaded again, it checks all connected clients anew.
+// authenticator admits clients that present the password, over TLS if that is required. The server also rechecks all connected
+// clients with it when its options are reloaded.
 type authenticator struct {
 	user, password string
-	// secured reports whether nobody is let in without TLS.
+	// secured reports whether TLS is required.
 	secured func() bool
-	// admits, if set, may keep a client waiting.
+	// admits, if set, decides whether to accept an authenticated client. It may block.
 	admits func() bool
 	log    *slog.Logger
 }

@@ -12,19 +12,17 @@ import (
 	"sync/atomic"
 )
 
-// The files in the folder of Config.Certificates. A mounted Secret changes while the store runs.
+// Names of the files in the Config.Certificates directory. They come from a mounted Secret, and can change at run time.
 const (
-	// CertificateFile holds the certificate that all members of a store show, and its key.
+	// CertificateFile holds the certificate and key that all members of a store share.
 	CertificateFile = "tls.pem"
-	// TrustFile holds the certificates that clients and members trust: that certificate, and while it
-	// is renewed the next or the former one as well.
+	// TrustFile holds the certificates that clients and members trust: the current one and, during a renewal, the next or previous one.
 	TrustFile = "ca.crt"
 	// ModeFile says whether TLS is required: see Required.
 	ModeFile = "tls"
 )
 
-// Required in the ModeFile ends the time in which clients and members that know nothing of
-// TLS are served, too.
+// Required is the content of ModeFile that makes the store reject clients and members without TLS.
 const Required = "required"
 
 // certificates holds the folder's current certificates.
@@ -34,13 +32,13 @@ type certificates struct {
 }
 
 type certified struct {
-	pair     *tls.Certificate // nil: there is none yet
+	pair     *tls.Certificate // nil until a certificate is available
 	trusted  *x509.CertPool
-	content  []byte // of all files
+	content  []byte // all files concatenated, to detect changes
 	required bool
 }
 
-// load reads the folder. An error leaves the previous certificates.
+// load rereads the certificate files. On error, the previous certificates stay in use.
 func (c *certificates) load() (changed bool, err error) {
 	var content [][]byte
 	for _, name := range []string{CertificateFile, TrustFile, ModeFile} {
@@ -79,7 +77,7 @@ func (c *certificates) show() (*tls.Certificate, error) {
 	return nil, errNoCertificate
 }
 
-// forClients asks for the certificate at each connection, so that a new one needs no more.
+// forClients returns the TLS configuration for clients. It looks up the certificate per connection, so a renewal needs no reload.
 func (c *certificates) forClients() *tls.Config {
 	return &tls.Config{
 		MinVersion:     tls.VersionTLS12,
@@ -87,8 +85,8 @@ func (c *certificates) forClients() *tls.Config {
 	}
 }
 
-// forMembers returns the TLS configuration between members: each shows the certificate that all
-// have. It returns nil while some members may not know TLS.
+// forMembers returns the mutual TLS configuration for connections between members, which all present the same certificate. It
+// returns nil until TLS is required, because some members may not support it yet.
 func (c *certificates) forMembers() *tls.Config {
 	if !c.now.Load().required {
 		return nil
@@ -97,16 +95,16 @@ func (c *certificates) forMembers() *tls.Config {
 		MinVersion:           tls.VersionTLS13,
 		GetCertificate:       func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return c.show() },
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return c.show() },
-		// The trusted certificates change, and to load the server's options again for it would cut off
-		// all clients: so believe looks at the certificate, on both sides.
+		// Both sides verify the peer in verifyMember. A fixed CA pool would need an options reload on every renewal, which
+		// disconnects all clients.
 		ClientAuth:         tls.RequireAnyClientCert,
-		InsecureSkipVerify: true, // VerifyConnection does it
-		VerifyConnection:   c.believe,
+		InsecureSkipVerify: true, // VerifyConnection verifies the peer instead
+		VerifyConnection:   c.verifyMember,
 	}
 }
 
-// believe reports whether the other side is a member.
-func (c *certificates) believe(s tls.ConnectionState) error {
+// verifyMember returns an error unless the peer presents a trusted member certificate.
+func (c *certificates) verifyMember(s tls.ConnectionState) error {
 	now := c.now.Load()
 	if now.pair == nil || len(s.PeerCertificates) == 0 {
 		return errNoCertificate

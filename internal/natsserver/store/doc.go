@@ -1,19 +1,16 @@
-// Package store is a JetStream server as a process of its own. It keeps the logs on a cluster that
-// has no broker.
+// Package store runs a JetStream server as a separate process. It stores the logs on a Kubernetes cluster that has no other broker.
 //
 //	dispatchers --(4222, TLS, password)--> Server <--(6222, TLS)--> its peers
 //	probes -------(8222, /healthz)------->   |
 //	                                         v
 //	                                   Config.Dir, synced before each confirmation
 //
-// It is clustered from the start, with one server as with three: the files of a
-// server that stood alone cannot join a cluster. grow.go takes it from one to three.
+// Even a single server runs in clustered mode, because the files of a standalone server cannot join a cluster later. See grow.go
+// for growing from one server to three.
 //
-// Clients and peers of a release that knows no TLS are served as well until a file says that
-// there are none any more, see security.
+// Clients and peers from releases without TLS support are accepted until ModeFile requires TLS; see security.go.
 //
-// A start takes as long as its log takes to be read; /healthz is not well until then, so that
-// probes must be patient.
+// Startup lasts until all stored records are read. /healthz fails until then, so probes need generous limits.
 //
-// Goroutines: the server's, natsserver's, growth.run and watchRoom; Run awaits their end.
+// Run waits for all goroutines: those of the server and of package natsserver, growth.run, and watchSpace.
 package store

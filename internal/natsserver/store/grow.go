@@ -17,29 +17,30 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A store of one that starts with peers copies its streams to them. The server copies a stream before its consumers, and a
-// replica without consumers drops the records. So a stream keeps all its records for that time:
+// When a one-member store restarts with peers, it replicates its streams to them. The server copies a stream before its
+// consumers, and with interest retention the new replica would drop the records. Streams therefore use limits retention during
+// the copy:
 //
 //	interest, one copy --> limits, three copies, growingKey --> (all are current) --> interest, three copies
 //
-// Clients wait until the end, as they take a record that is still there for unsettled. The streams say how far the growth has come,
-// so it goes on after any restart.
+// Clients are blocked until the copy ends, because they treat any stored record as unacked. Progress is kept in the streams'
+// configurations, so the growth resumes after a restart.
 const (
 	growingKey = "sidestep.growing"
-	// catalogStream grows last, and so tells that all have grown.
+	// catalogStream is replicated last, so its state shows whether all streams are done.
 	catalogStream = "sidestep-catalog"
-	// grownFile, in Config.Dir, lets a member admit clients without asking the cluster.
+	// grownFile is created in Config.Dir once all streams are replicated, so that later starts admit clients immediately.
 	grownFile = "grown"
 
 	growPoll    = 250 * time.Millisecond
-	growTimeout = time.Minute // of one pass over the streams
+	growTimeout = time.Minute // timeout of one pass over the streams
 	// askTimeout is short, since a cluster without a leader gives no answer.
 	askTimeout = 2 * time.Second
-	// admitWithin is longer than a client waits, which then tries again. A refusal would tell it that its password is wrong.
+	// admitWithin is how long a login is blocked. The client times out first and retries; a rejection would look like a bad password.
 	admitWithin = 30 * time.Second
 )
 
-// growth keeps clients from a member until the store's streams have a copy on every member.
+// growth blocks client logins until every stream has a replica on every member.
 type growth struct {
 	members  int
 	file     string
@@ -65,7 +66,7 @@ func (g *growth) isDone() bool {
 	}
 }
 
-// admits waits for the end of the growth, and reports whether it has come.
+// admits waits up to admitWithin for all streams to be replicated, and reports whether they are.
 func (g *growth) admits() bool {
 	select {
 	case <-g.done:
@@ -75,22 +76,22 @@ func (g *growth) admits() bool {
 	return g.isDone()
 }
 
-// run returns when the store has grown, or ctx ends. The cluster's leader changes the streams, and the others watch.
+// run polls until all streams are replicated or ctx is done. The cluster's leader updates the streams; other members only watch.
 func (g *growth) run(ctx context.Context, s *server.Server, nc *nats.Conn) {
 	for said := time.Now(); !g.isDone() && sleep.For(ctx, growPoll); {
 		err := g.pass(ctx, s, nc)
 		if err == nil {
-			_ = os.WriteFile(g.file, nil, 0o600) // without it the next start asks again
+			_ = os.WriteFile(g.file, nil, 0o600) // on failure, the next start just checks the streams again
 			g.log.Info("every member has a copy of every stream")
 			close(g.done)
-		} else if time.Since(said) > sayEvery {
+		} else if time.Since(said) > progressInterval {
 			said = time.Now()
 			g.log.Info("clients wait until all members run and have their copies", "progress", err)
 		}
 	}
 }
 
-// pass takes each stream one step further. Its error says what is left.
+// pass advances the replication of each stream by one step. It returns nil when done, or an error that describes what remains.
 func (g *growth) pass(ctx context.Context, s *server.Server, nc *nats.Conn) error {
 	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(askTimeout))
 	if err != nil {
@@ -108,7 +109,7 @@ func (g *growth) pass(ctx context.Context, s *server.Server, nc *nats.Conn) erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, growTimeout)
 	defer cancel()
-	// Any member may copy a store of payloads alone. Its leader may have finished before a bucket with one copy was made.
+	// A store with only payloads has no catalog. Any member may then act, as the leader may have finished before a bucket was created.
 	acts := func() bool { return catalog == nil || s.JetStreamIsLeader() }
 	var left []error
 	names := js.StreamNames(ctx)
@@ -136,7 +137,7 @@ func (g *growth) hasGrown(s jetstream.Stream) bool {
 
 var errCopying = errors.New("it is being copied")
 
-// step returns nil if a stream has grown.
+// step advances the replication of one stream. It returns nil once the stream is fully replicated.
 func (g *growth) step(ctx context.Context, js jetstream.JetStream, name string, acts func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*askTimeout)
 	defer cancel()
@@ -155,7 +156,7 @@ func (g *growth) step(ctx context.Context, js jetstream.JetStream, name string, 
 	case former == "":
 		return errCopying
 	default:
-		if copies, err := wholeCopies(ctx, js, stream.CachedInfo()); err != nil || len(copies) < g.members {
+		if copies, err := completeReplicas(ctx, js, stream.CachedInfo()); err != nil || len(copies) < g.members {
 			return cmp.Or(err, errCopying)
 		}
 		if delete(config.Metadata, growingKey); former == jetstream.InterestPolicy.String() {

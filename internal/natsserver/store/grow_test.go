@@ -16,14 +16,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// The client keeps its setting of one copy, as a dispatcher does until it is replaced. In the end the first member loses its volume,
-// so only the copies are left.
+// The client stays configured for one replica, as a dispatcher does until it is replaced. At the end the first member loses its
+// volume, so that only the new replicas remain.
 func TestAStoreOfOneGrowsToThreeUnderLoad(t *testing.T) {
 	long(t)
 	for name, grow := range map[string]func(*testing.T, []*process){
 		"the new members first": func(t *testing.T, all []*process) {
 			startAll(t, all[1:]...)
-			time.Sleep(20 * time.Second) // two elections, in which they must not begin an empty store
+			time.Sleep(20 * time.Second) // two election rounds, in which the new members must not form an empty store
 			startAll(t, all[0])
 		},
 		"killed halfway": func(t *testing.T, all []*process) {
@@ -51,7 +51,7 @@ func TestAStoreOfOneGrowsToThreeUnderLoad(t *testing.T) {
 			c.makeLog(t, "shop/shared", "first")
 			c.fill(t, "shop/shared")
 			c.receive(t, "shop/shared", "first")
-			holder := clientOf(t, 1, all[0]) // as of the journal of waiting runs
+			holder := clientOf(t, 1, all[0]) // holds unacked records, like the reader of the journal of waiting runs
 			held, err := holder.Subscribe(t.Context(), "shop/before-0", "g", backend.Options{})
 			must(t, err)
 			_, err = held.Receive(t.Context())
@@ -62,7 +62,7 @@ func TestAStoreOfOneGrowsToThreeUnderLoad(t *testing.T) {
 			must(t, payloads.Put(t.Context(), "film", strings.NewReader(payload)))
 
 			all[0].stop(t)
-			_ = holder.Close(t.Context()) // it cannot give its records back
+			_ = holder.Close(t.Context()) // the store is down, so the records cannot be nacked
 			all[0].Peers = all[1].Peers
 			grow(t, all)
 			c.fill(t, "shop/after")

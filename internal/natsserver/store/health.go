@@ -14,11 +14,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
-// healthTimeout bounds a probe.
+// healthTimeout is the read and write timeout for health probes.
 const healthTimeout = 10 * time.Second
 
-// serveHealth answers /healthz at Config.Monitor until stop is called, and nothing else. The
-// server's own monitor would tell every caller of its clients, accounts and streams.
+// serveHealth serves only /healthz on Config.Monitor, until stop is called. The server's built-in monitor would expose its
+// clients, accounts and streams to anyone.
 func (c *Config) serveHealth(s *server.Server) (stop func(), err error) {
 	if c.Monitor == "" {
 		return func() {}, nil
@@ -39,10 +39,10 @@ func (c *Config) serveHealth(s *server.Server) (stop func(), err error) {
 	return func() { probes.Close(); serving.Wait() }, nil
 }
 
-// health says whether the server is well, and gives no reason: that would name streams, and is in the log.
+// health wraps the server's health handler to return only the status. The details would reveal stream names, and are logged anyway.
 func health(ask http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// The parameters that a probe may use; others ask about streams and their consumers.
+		// Forward only these parameters. Others would let a caller query streams and consumers.
 		q, clean := r.URL.Query(), make(url.Values)
 		for _, name := range []string{"js-enabled", "js-enabled-only", "js-server-only", "js-meta-only"} {
 			if q.Has(name) {
@@ -51,7 +51,7 @@ func health(ask http.HandlerFunc) http.Handler {
 		}
 		asked := r.Clone(r.Context())
 		asked.URL.RawQuery = clean.Encode()
-		answer := &answered{header: make(http.Header), status: http.StatusOK}
+		answer := &statusRecorder{header: make(http.Header), status: http.StatusOK}
 		ask(answer, asked)
 		status := "ok"
 		if answer.status != http.StatusOK {
@@ -63,12 +63,12 @@ func health(ask http.HandlerFunc) http.Handler {
 	})
 }
 
-// answered keeps the status of an answer, and not the rest.
-type answered struct {
+// statusRecorder is an http.ResponseWriter that records the status code and discards the body.
+type statusRecorder struct {
 	header http.Header
 	status int
 }
 
-func (a *answered) Header() http.Header         { return a.header }
-func (a *answered) Write(b []byte) (int, error) { return len(b), nil }
-func (a *answered) WriteHeader(status int)      { a.status = status }
+func (a *statusRecorder) Header() http.Header         { return a.header }
+func (a *statusRecorder) Write(b []byte) (int, error) { return len(b), nil }
+func (a *statusRecorder) WriteHeader(status int)      { a.status = status }

@@ -37,7 +37,7 @@ func TestTheMonitorPortAnswersHealthAlone(t *testing.T) {
 		}
 		return nil
 	})
-	// Whether a stream exists is no business of who asks after health.
+	// The health endpoint must not reveal whether a stream exists.
 	for _, query := range []string{"", "?js-server-only=true", "?js-enabled-only=true", "?details=true", "?account=$G&stream=x"} {
 		if status, text := get("/healthz" + query); status != http.StatusOK || text != `{"status":"ok"}` {
 			t.Errorf("/healthz%s: %d %s", query, status, text)

@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// member counts a server's streams. Each stream has a leader of its own.
+// member summarizes the stream replicas on one server: how many it leads, how many are current, and their total lag.
 type member struct {
 	leads, current int
 	lag            uint64
@@ -68,7 +68,7 @@ func membersOf(ctx context.Context, js jetstream.JetStream) (map[string]*member,
 	var streams []*jetstream.StreamInfo
 	list := js.ListStreams(ctx)
 	for s := range list.Info() {
-		if s.Cluster != nil && s.Cluster.Leader != "" { // else no copy is known to be current
+		if s.Cluster != nil && s.Cluster.Leader != "" { // without a leader, no replica is known to be current
 			streams = append(streams, s)
 		}
 	}
@@ -81,7 +81,7 @@ func membersOf(ctx context.Context, js jetstream.JetStream) (map[string]*member,
 			m := named(peer.Name)
 			m.lag, m.offline = m.lag+peer.Lag, m.offline || peer.Offline
 		}
-		current, err := wholeCopies(ctx, js, s)
+		current, err := completeReplicas(ctx, js, s)
 		if err != nil {
 			return nil, fmt.Errorf("list the consumers of stream %s: %w", s.Config.Name, err)
 		}
@@ -92,8 +92,8 @@ func membersOf(ctx context.Context, js jetstream.JetStream) (map[string]*member,
 	return members, nil
 }
 
-// wholeCopies returns the members that have a stream and the positions of all its consumers.
-func wholeCopies(ctx context.Context, js jetstream.JetStream, s *jetstream.StreamInfo) ([]string, error) {
+// completeReplicas returns the members that have a current replica of the stream and of all its durable consumers.
+func completeReplicas(ctx context.Context, js jetstream.JetStream, s *jetstream.StreamInfo) ([]string, error) {
 	stream, err := js.Stream(ctx, s.Config.Name)
 	if err != nil {
 		return nil, err
@@ -110,7 +110,7 @@ func wholeCopies(ctx context.Context, js jetstream.JetStream, s *jetstream.Strea
 	return names, list.Err()
 }
 
-// currentIn returns the current members of a Raft group. While it takes in new ones, it cannot do without its leader.
+// currentIn returns the up-to-date members of a Raft group. While the group is adding members, only its leader counts.
 func currentIn(group *jetstream.ClusterInfo) []string {
 	if group == nil || group.Leader == "" {
 		return nil

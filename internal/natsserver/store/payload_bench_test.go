@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// BenchmarkStoreAPayload compares storing 16 MiB as a dispatcher does with writing them to the same disk, in turns.
+// BenchmarkStoreAPayload alternates between storing 16 MiB as a dispatcher does and writing it directly to the same disk.
 func BenchmarkStoreAPayload(b *testing.B) {
 	dir, data := b.TempDir(), make([]byte, 16<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(data)
@@ -50,7 +50,7 @@ func BenchmarkStoreAPayload(b *testing.B) {
 	}
 }
 
-// checkroomIn starts a store as it runs on a cluster, and returns a Checkroom that keeps payloads there.
+// checkroomIn starts a store configured as on Kubernetes, and returns a payload store (Checkroom) backed by it.
 func checkroomIn(b *testing.B, dir string) *claimcheck.Checkroom {
 	c := Config{
 		Dir: dir, Name: "s-0", Listen: brokertest.FreeAddress(b), Cluster: brokertest.FreeAddress(b),

@@ -26,25 +26,26 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/powercut"
 )
 
-// A process of its own runs a store under load, and strace records its writes and syncs:
+// A child process runs a store under load, while strace records its writes and syncs:
 //
 //	senders --> log "in" --> mover: publish, then ack --> log "out" --> last step: acks most, keeps the others
 //	a note, replaced again and again
 //
-// It prints what it was told. The record is then cut off at random lines, and a store starts on each remainder.
+// The child prints each confirmation and delivery. The test truncates the trace at random lines to simulate power failures, and
+// starts a store on the files that each would leave.
 const (
-	loadVariable    = "SIDESTEP_POWER_LOAD"    // the folder of the process under load
-	membersVariable = "SIDESTEP_POWER_MEMBERS" // the addresses of its stores, two for each; none: the embedded server
+	loadVariable    = "SIDESTEP_POWER_LOAD"    // the child process's data directory
+	membersVariable = "SIDESTEP_POWER_MEMBERS" // two addresses per store member; empty for the embedded server
 
 	senders     = 32
 	loadRecords = 1500
-	// The last records come alone, and so take another way to their sync.
+	// The last records are sent one at a time, to exercise the inline sync path.
 	loneRecords = 50
 	lonePause   = 20 * time.Millisecond
 	keptEvery   = 25
-	// smallStream gives blocks of 32 KB, so that the load fills, removes and compacts many.
+	// smallStream is a stream size limit that results in 32 KB blocks, so that the load fills, removes and compacts many blocks.
 	smallStream = 120_000
-	cutPatience = 90 * time.Second
+	cutTimeout  = 90 * time.Second
 )
 
 func TestAPowerCutLosesNothingThatWasConfirmed(t *testing.T) {
@@ -68,7 +69,7 @@ func TestAPowerCutLosesNothingThatWasConfirmed(t *testing.T) {
 			seed := rand.Uint64()
 			t.Logf("seed %d", seed)
 			cuts := recordCuts(t, tt.members, tt.cuts, rand.New(rand.NewPCG(seed, 0)))
-			for some := range slices.Chunk(cuts, 8) { // a check mostly waits
+			for some := range slices.Chunk(cuts, 8) { // run checks in parallel, as they mostly wait
 				var checks sync.WaitGroup
 				for _, c := range some {
 					checks.Go(func() {
@@ -85,12 +86,12 @@ func TestAPowerCutLosesNothingThatWasConfirmed(t *testing.T) {
 	}
 }
 
-// powerCut is the files after a cut, and what they have to hold.
+// powerCut describes the files left by a simulated power failure, and the data that they must contain.
 type powerCut struct {
 	dir  string
 	line int
 	owed map[int]bool // records that were confirmed or delivered, and have not passed the last step
-	note int          // the last version that was confirmed
+	note int          // the last confirmed version of the repeatedly replaced object
 }
 
 func recordCuts(t *testing.T, members, n int, chance *rand.Rand) (cuts []powerCut) {
@@ -115,7 +116,7 @@ func recordCuts(t *testing.T, members, n int, chance *rand.Rand) (cuts []powerCu
 			t.Fatal(err)
 		}
 	}
-	// Every other cut waits for the worst moment: a file's removal is on the disk, and nothing else has to be.
+	// Delay every second cut to the worst moment: just after a file's removal reaches the disk, when other writes may not have.
 	waiting := 0
 	afterRemoval := func() {
 		if waiting > 0 {
@@ -155,7 +156,7 @@ func recordCuts(t *testing.T, members, n int, chance *rand.Rand) (cuts []powerCu
 	if err != nil || len(cuts) != n {
 		t.Fatalf("%d of %d cuts: %v", len(cuts), n, err)
 	}
-	// Each record is stored twice and removed twice. A starved machine may share nothing but the removals.
+	// Without sharing, a record costs four syncs: two writes and two removals. An overloaded machine may save only the removals.
 	syncs := float64(disk.BlockSyncs-syncsBefore) / loadRecords
 	t.Logf("%.2f syncs of blocks for each record, %d notes, %d blocks compacted", syncs, now.note, disk.Replaced)
 	if members < 3 && syncs > 2.5 {
@@ -171,9 +172,9 @@ func addressesOf(t *testing.T, members int) (addresses []string) {
 	return addresses
 }
 
-// check starts a store on the files. A new record has to pass each log too: a consumer may have been ahead.
+// check verifies the files by starting a store. It also sends a new record through each log, in case a consumer is ahead of its stream.
 func (c powerCut) check(t *testing.T, members int) error {
-	ctx, cancel := context.WithTimeout(t.Context(), cutPatience)
+	ctx, cancel := context.WithTimeout(t.Context(), cutTimeout)
 	defer cancel()
 	s, err := openStore(ctx, c.dir, addressesOf(t, members))
 	defer s.close()
@@ -189,7 +190,7 @@ func (c powerCut) check(t *testing.T, members int) error {
 	var readers sync.WaitGroup
 	c.owed[loadRecords], c.owed[loadRecords+1] = true, true
 	for i, log := range []string{"in", "out"} {
-		readers.Go(func() { _ = s.publish(ctx, log, loadRecords+i) }) // a failure leaves it owed
+		readers.Go(func() { _ = s.publish(ctx, log, loadRecords+i) }) // a failed publish shows up as a missing record
 		readers.Go(func() {
 			_ = s.consume(ctx, log, func(id int) bool {
 				mu.Lock()
@@ -207,9 +208,9 @@ func (c powerCut) check(t *testing.T, members int) error {
 	return nil
 }
 
-// runLoad is the process under load.
+// runLoad is the main function of the child process.
 func runLoad(dir string) int {
-	ctx, cancel := context.WithTimeout(context.Background(), 3*cutPatience)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*cutTimeout)
 	defer cancel()
 	s, err := openStore(ctx, dir, strings.Fields(os.Getenv(membersVariable)))
 	if err == nil {
@@ -269,7 +270,7 @@ func (s *loadedStore) load(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// loadedStore is a store that syncs, with its clients.
+// loadedStore is a store with SyncAlways, together with its clients.
 type loadedStore struct {
 	*natsbackend.Backend
 	notes   claimcheck.Store
@@ -282,8 +283,8 @@ func (s *loadedStore) close() {
 	}
 }
 
-// openStore starts a store with a member for each two addresses, or else the embedded server. The caller closes it,
-// also after an error.
+// openStore starts a store with one member per pair of addresses, or an embedded server if there are none. The caller must close
+// the result, even after an error.
 func openStore(ctx context.Context, dir string, addresses []string) (*loadedStore, error) {
 	s := new(loadedStore)
 	c := natsbackend.Config{Replicas: max(1, len(addresses)/2), MaxBytesPerShard: smallStream, AckWait: time.Second, Persist: true}
@@ -333,14 +334,14 @@ func (s *loadedStore) serve(dir string, addresses []string, c *natsbackend.Confi
 				Dir: filepath.Join(dir, name), Name: name, Listen: clients[i], Cluster: peers[i], Peers: peers,
 				User: "sidestep", PasswordFile: secret, SyncAlways: true,
 			}); err != nil {
-				fmt.Fprintln(os.Stderr, err) // its clients fail
+				fmt.Fprintln(os.Stderr, err) // the failure surfaces through the store's clients
 			}
 		})
 	}
 	return nil
 }
 
-// persist tries until a call succeeds, as senders do while a store is full or elects a leader.
+// persist retries a call until it succeeds, as senders do while a store is full or electing a leader.
 func persist(ctx context.Context, try func() error) error {
 	for {
 		if err := try(); err == nil || !sleep.For(ctx, 20*time.Millisecond) {
@@ -353,7 +354,7 @@ func (s *loadedStore) publish(ctx context.Context, log string, id int) error {
 	return persist(ctx, func() error { return s.Publish(ctx, log, &backend.Record{Data: fmt.Appendf(nil, "%-200d", id)}) })
 }
 
-// consume hands each record of a log to a goroutine of its own, and acks it if handle says so, until ctx ends.
+// consume calls handle in a new goroutine for each record of a log, and acks the record if it returns true, until ctx is done.
 func (s *loadedStore) consume(ctx context.Context, log string, handle func(id int) (ack bool)) error {
 	var handling sync.WaitGroup
 	defer handling.Wait()
@@ -364,7 +365,7 @@ func (s *loadedStore) consume(ctx context.Context, log string, handle func(id in
 			if d, err = sub.Receive(ctx); err == nil {
 				handling.Go(func() {
 					if handle(number(strings.TrimSpace(string(d.Data)))) {
-						_ = sub.Ack(d) // or it comes again
+						_ = sub.Ack(d) // a failed ack only causes a redelivery
 					}
 				})
 			}
@@ -389,7 +390,7 @@ func (s *loadedStore) readNote(ctx context.Context) (version int, err error) {
 	return version, err
 }
 
-// number reads a number that the load has written.
+// number parses a number written by the child process.
 func number(text string) (n int) {
 	if _, err := fmt.Sscan(text, &n); err != nil {
 		panic(err)

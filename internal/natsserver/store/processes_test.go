@@ -26,10 +26,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// memberVariable has the Config of a process that is a member of a store.
+// memberVariable is the environment variable that passes the Config to a child process running a store member.
 const memberVariable = "SIDESTEP_STORE_MEMBER"
 
-// runMember serves until its input is closed.
+// runMember runs a store member until stdin is closed.
 func runMember(config string) int {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
@@ -54,14 +54,14 @@ func long(t *testing.T) {
 	}
 }
 
-// process is a member of a store.
+// process is a store member that runs as a child process.
 type process struct {
 	Config
 	cmd   *exec.Cmd
 	input io.Closer
 }
 
-// processes returns the members of a store, which are not started.
+// processes configures the n members of a store without starting them.
 func processes(t testing.TB, n int) (all []*process) {
 	peers := make([]string, n)
 	for i := range peers {
@@ -96,7 +96,7 @@ func (p *process) stop(t testing.TB) { must(t, errors.Join(p.input.Close(), p.cm
 
 func (p *process) kill() {
 	if p.cmd != nil && p.cmd.Process.Kill() == nil {
-		_ = p.cmd.Wait() // says that it was killed
+		_ = p.cmd.Wait() // the error only reports the kill
 	}
 }
 
@@ -109,7 +109,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// client is connected as a dispatcher is, and remembers the records that were accepted.
+// client connects to the store as a dispatcher does, and remembers which records were accepted.
 type client struct {
 	*natsbackend.Backend
 	js jetstream.JetStream
@@ -163,7 +163,7 @@ func (c *client) send(ctx context.Context, log string, n int) error {
 	return nil
 }
 
-// fill gives a log the group "g", and then records.
+// fill creates the group "g" on a log and then publishes records to it.
 func (c *client) fill(t testing.TB, log string) {
 	t.Helper()
 	c.makeLog(t, log, "g")
@@ -177,14 +177,14 @@ func (c *client) awaitCopies(t testing.TB) {
 	await.For(t, "three current members", func() error {
 		var table strings.Builder
 		if err := PrintMembers(t.Context(), c.js.Conn(), &table); err != nil || strings.Count(table.String(), "current") != 3 {
-			time.Sleep(200 * time.Millisecond) // each look costs the store many answers
+			time.Sleep(200 * time.Millisecond) // poll slowly, as each check sends the store many requests
 			return errors.Join(err, errors.New(table.String()))
 		}
 		return nil
 	})
 }
 
-// readFrom has a member lead all consumers, so that records come from its copy.
+// readFrom makes p the leader of all consumers, so that records are read from its replica.
 func (c *client) readFrom(t testing.TB, p *process) {
 	t.Helper()
 	await.For(t, p.Name+" to lead", func() (errs error) {
@@ -217,7 +217,7 @@ func (c *client) handOver(ctx context.Context, stream string, to *process) error
 	return list.Err()
 }
 
-// receive acks a group's records, and wants all that the log has accepted. It may be called from any goroutine.
+// receive acks a group's records and checks that every accepted record arrives. It may be called from any goroutine.
 func (c *client) receive(t testing.TB, log, group string) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -231,7 +231,7 @@ func (c *client) receive(t testing.TB, log, group string) {
 		var d *backend.Delivery
 		if d, err = s.Receive(ctx); err == nil {
 			delete(owed, string(d.Data))
-			_ = s.Ack(d) // or it comes again
+			_ = s.Ack(d) // a failed ack only causes a redelivery
 		}
 	}
 	if err != nil {
@@ -239,7 +239,7 @@ func (c *client) receive(t testing.TB, log, group string) {
 	}
 }
 
-// receiveAll is called when all senders have ended.
+// receiveAll checks that the accepted records of all logs arrive. Call it only after all senders have stopped.
 func (c *client) receiveAll(t testing.TB) {
 	var readers sync.WaitGroup
 	for log := range c.accepted {

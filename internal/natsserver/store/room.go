@@ -12,16 +12,15 @@ import (
 )
 
 const (
-	// keepFree is the share of the disk, in percent, that records may not take: a server whose disk is full
-	// loses more than the records that do not fit.
+	// keepFree is the percentage of the disk that records may not use. On a full disk, the server loses more than just the new records.
 	keepFree = 10
-	// lastFree bytes stay free whatever else fills the disk; of a small disk, half of keepFree.
-	lastFree = 256 << 20
-	roomPoll = 500 * time.Millisecond
+	// lastFree is how many bytes stay free even if other files fill the disk. On a small disk it is capped at half the keepFree share.
+	lastFree  = 256 << 20
+	spacePoll = 500 * time.Millisecond
 )
 
-// room returns how many bytes the server may use of the disk that dir is on, and how many more fit on it now.
-func room(dir string) (most, left int64, _ error) {
+// diskSpace returns how many bytes the server may use in total on dir's disk, and how many more it can write now.
+func diskSpace(dir string) (maxBytes, left int64, _ error) {
 	var s syscall.Statfs_t
 	if err := syscall.Statfs(dir, &s); err != nil {
 		return 0, 0, fmt.Errorf("ask for the size of the disk of %s: %w", dir, err)
@@ -30,23 +29,23 @@ func room(dir string) (most, left int64, _ error) {
 	return percent * (100 - keepFree), int64(s.Bavail)*int64(s.Bsize) - min(lastFree, percent*keepFree/2), nil
 }
 
-// tellRoom sets the account's limit, by which clients refuse events and give quotas. The server counts only records, so the limit
-// shrinks when Raft's logs or other files take their room. The server forgets it when it loads its options again.
-func tellRoom(s *server.Server, members int) error {
+// setAccountLimit sets the account's storage limit, which clients use to reject events and compute quotas. The server counts only
+// records, so the limit is lowered when Raft logs or other files use the space. Reloading the server's options resets the limit.
+func setAccountLimit(s *server.Server, members int) error {
 	config := s.JetStreamConfig()
 	if config == nil {
-		return nil // it has turned JetStream off, and its probes say so
+		return nil // the server has disabled JetStream, which the health probe reports
 	}
-	_, left, err := room(config.StoreDir)
+	_, left, err := diskSpace(config.StoreDir)
 	if err != nil {
 		return err
 	}
-	most := config.MaxStore
+	maxBytes := config.MaxStore
 	if is, err := s.Jsz(nil); err == nil {
-		most = max(1, min(most, int64(is.Store)+left))
+		maxBytes = max(1, min(maxBytes, int64(is.Store)+left))
 	}
 	err = s.GlobalAccount().UpdateJetStreamLimits(map[string]server.JetStreamAccountLimits{"": {
-		MaxStore:  most * int64(max(1, members)), // each copy counts
+		MaxStore:  maxBytes * int64(max(1, members)), // the account's usage counts every replica
 		MaxMemory: -1, MaxStreams: -1, MaxConsumers: -1, MaxAckPending: -1, MemoryMaxStreamBytes: -1, StoreMaxStreamBytes: -1,
 	}})
 	if err != nil {
@@ -55,12 +54,12 @@ func tellRoom(s *server.Server, members int) error {
 	return nil
 }
 
-// watchRoom calls tellRoom whenever the free space has changed by a hundredth, until ctx ends.
-func (c *Config) watchRoom(ctx context.Context, s *server.Server) {
-	for told := int64(0); sleep.For(ctx, roomPoll); {
-		_, left, err := room(c.Dir)
+// watchSpace calls setAccountLimit whenever the free space changes by more than 1 %, until ctx is done.
+func (c *Config) watchSpace(ctx context.Context, s *server.Server) {
+	for told := int64(0); sleep.For(ctx, spacePoll); {
+		_, left, err := diskSpace(c.Dir)
 		if err == nil && max(left-told, told-left) > told/100 {
-			told, err = left, tellRoom(s, len(c.Peers))
+			told, err = left, setAccountLimit(s, len(c.Peers))
 		}
 		if err != nil {
 			c.Logger.Debug("cannot follow the free space", "error", err)

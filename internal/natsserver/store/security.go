@@ -11,37 +11,35 @@ import (
 )
 
 const (
-	// certificatesPoll is how often the folder is looked at; a kubelet takes a minute or two
-	// to renew a volume.
+	// certificatesPoll is how often the certificate files are reread. A kubelet takes a minute or two to update a mounted Secret.
 	certificatesPoll = 5 * time.Second
-	// membersHear is more than the time until all members know of a change that one of them has seen.
-	// A member that does not know by then is cut off.
-	membersHear = 10 * time.Minute
-	// handshakeTimeout limits the TLS handshake, in seconds: processors may be busy.
+	// membersGrace is how long the other members get to see that TLS is now required. After that, members without TLS are disconnected.
+	membersGrace = 10 * time.Minute
+	// handshakeTimeout is the TLS handshake timeout in seconds. It is generous because the CPUs may be busy.
 	handshakeTimeout = 10
 )
 
-// security is how clients and members of a store are talked to. Both kinds of connections
-// are served on one port until all clients and members know TLS:
+// security manages TLS for a store's clients and members. Until ModeFile contains "required", one port serves both TLS and plain
+// connections:
 //
 //	              clients                 members
 //	no "required"  with TLS or without     without: it is unknown which members know TLS
 //	"required"     with TLS                new connections with TLS, and older
-//	                                       connections after membersHear, too
+//	                                       connections after membersGrace, too
 //
-// A nil *security is without TLS.
+// A nil *security means that TLS is disabled.
 type security struct {
 	certificates *certificates
-	// options are the server's options at its start, which it has changed since.
+	// options is a copy of the server's initial options. The server modifies the original.
 	options *server.Options
-	members int // with this one
+	members int // number of members, including this one
 	log     *slog.Logger
-	// Without TLS nobody is let in: clients, members.
+	// clientsSecured and membersSecured are true once TLS is required of clients and of members, respectively.
 	clientsSecured, membersSecured atomic.Bool
-	poll, hear                     time.Duration
+	poll, grace                    time.Duration
 }
 
-// secure adds the check of clients and the TLS settings to the options.
+// secure adds client authentication and the TLS settings to the server options.
 func (c *Config) secure(o *server.Options, admits func() bool) (*security, error) {
 	clients := &authenticator{user: o.Username, password: o.Password, secured: func() bool { return false }, admits: admits, log: c.Logger}
 	o.CustomClientAuthentication = clients
@@ -50,10 +48,10 @@ func (c *Config) secure(o *server.Options, admits func() bool) (*security, error
 	}
 	s := &security{
 		certificates: &certificates{folder: c.Certificates}, members: len(c.Peers), log: c.Logger,
-		poll: certificatesPoll, hear: membersHear,
+		poll: certificatesPoll, grace: membersGrace,
 	}
 	if c.pace != 0 {
-		s.poll, s.hear = c.pace, 200*c.pace
+		s.poll, s.grace = c.pace, 200*c.pace
 	}
 	if _, err := s.certificates.load(); err != nil {
 		return nil, err
@@ -71,7 +69,7 @@ func (c *Config) secure(o *server.Options, admits func() bool) (*security, error
 	return s, nil
 }
 
-// follow applies changes in the folder until ctx ends.
+// follow watches the certificate files and applies their changes until ctx is done.
 func (s *security) follow(ctx context.Context, of *server.Server) {
 	if s == nil {
 		<-ctx.Done()
@@ -95,7 +93,7 @@ func (s *security) follow(ctx context.Context, of *server.Server) {
 			changed = time.Now()
 		}
 		required := s.certificates.now.Load().required
-		settled := required && time.Since(changed) >= s.hear
+		settled := required && time.Since(changed) >= s.grace
 		if was := s.membersSecured.Load(); !is && (was || !settled) {
 			continue
 		}
@@ -105,7 +103,7 @@ func (s *security) follow(ctx context.Context, of *server.Server) {
 	}
 }
 
-// apply makes the server use the certificates that there are now.
+// apply updates the server's TLS requirements, reloading its options if they have changed.
 func (s *security) apply(of *server.Server, required, settled bool) error {
 	wasRequired := s.clientsSecured.Swap(required)
 	wasSettled := s.membersSecured.Load()
@@ -115,9 +113,9 @@ func (s *security) apply(of *server.Server, required, settled bool) error {
 		s.log.Warn("clients without TLS are served once the store is started again")
 	}
 	if wasRequired == required && wasSettled == s.membersSecured.Load() {
-		return nil // the new ones are shown without more
+		return nil // new certificates take effect without a reload
 	}
-	next := s.options.Clone() // connected clients reconnect at once
+	next := s.options.Clone() // the reload disconnects clients, which reconnect immediately
 	if s.members > 1 {
 		next.Cluster.TLSConfig = s.certificates.forMembers()
 	}
@@ -129,5 +127,5 @@ func (s *security) apply(of *server.Server, required, settled bool) error {
 	if err := of.ReloadOptions(next); err != nil {
 		return fmt.Errorf("load options again: %w", err)
 	}
-	return tellRoom(of, s.members)
+	return setAccountLimit(of, s.members)
 }

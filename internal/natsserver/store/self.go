@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// self is a member's connection to its own server, by which it asks the cluster.
+// self is a member's client connection to its own server, used to query the cluster.
 type self struct{ conn atomic.Pointer[nats.Conn] }
 
 func (m *self) connect(s *server.Server, o *server.Options) (disconnect func(), _ error) {
@@ -24,7 +24,8 @@ func (m *self) connect(s *server.Server, o *server.Options) (disconnect func(), 
 	return nc.Close, nil
 }
 
-// consumerNames implements natsserver.ConsumerNames. The client library would first ask the stream's leader, which may be waiting for this answer.
+// consumerNames implements natsserver.ConsumerNames. It calls the API directly, because the client library would first query the
+// stream's leader, which may be blocked waiting for this result.
 func (m *self) consumerNames(ctx context.Context, stream string) (names []string, _ error) {
 	nc := m.conn.Load()
 	if nc == nil {

@@ -20,30 +20,28 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/natsserver"
 )
 
-// Config of a Server. Dir, Name, Listen and PasswordFile are required.
+// Config configures a store. Dir, Name, Listen, Cluster, User and PasswordFile are required.
 type Config struct {
 	// Dir holds the files. One process at a time may use it.
 	Dir string
-	// Name of the server: unique among its peers, and the same at each start.
+	// Name is the server's name. It must be unique among the peers and stable across restarts.
 	Name string
-	// Listen is where clients connect, Cluster where peers do, and Monitor
-	// where /healthz is served ("" for nowhere).
+	// Listen is the address for clients, Cluster for peers, and Monitor for /healthz. An empty Monitor disables /healthz.
 	Listen, Cluster, Monitor string
-	// Peers are host:port of Cluster of all servers, this one among them; none
-	// for a single one.
+	// Peers lists the Cluster address (host:port) of every server, including this one. It is empty for a single server.
 	Peers []string
 	// User and the content of PasswordFile are the credentials of clients and peers.
 	User, PasswordFile string
-	// Certificates is the folder with the files for TLS: see CertificateFile, TrustFile and ModeFile.
-	// It is looked at all the time, and may be empty at first. "": no TLS.
+	// Certificates is the directory with the TLS files; see CertificateFile, TrustFile and ModeFile. It is polled for changes,
+	// and the files may be missing at first. "" disables TLS.
 	Certificates string
-	// SyncAlways has every write reach the disk before it is confirmed. Writes that come together share a sync.
+	// SyncAlways fsyncs every write before it is confirmed. Concurrent writes share one sync.
 	SyncAlways bool
-	// MaxPayload bounds a message, in bytes; 0: 8 MiB.
+	// MaxPayload is the maximum message size in bytes. 0 means 8 MiB.
 	MaxPayload int32
 	Logger     *slog.Logger
 
-	// Of tests: instead of certificatesPoll, and to look at the server.
+	// Test hooks: pace overrides certificatesPoll, and running is called with the started server.
 	pace    time.Duration
 	running func(*server.Server)
 }
@@ -51,7 +49,7 @@ type Config struct {
 const (
 	defaultMaxPayload = 8 << 20
 	readyPoll         = time.Second
-	sayEvery          = 10 * time.Second
+	progressInterval  = 10 * time.Second
 	minPassword       = 16
 	maxPassword       = 1 << 10
 	clusterName       = "sidestep"
@@ -76,7 +74,7 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Run serves until ctx ends. It takes as long to begin as the log takes to be read.
+// Run runs the store until ctx is done. It starts serving only after it has read the stored records.
 func Run(ctx context.Context, c Config) error {
 	if err := c.Validate(); err != nil {
 		return fmt.Errorf("configure store: %w", err)
@@ -113,8 +111,8 @@ func Run(ctx context.Context, c Config) error {
 		return err
 	}
 	defer stopHealth()
-	started := l.sayProgress(sayEvery)
-	s.Start() // returns when all records were found, or with a fatal error
+	started := l.logProgress(progressInterval)
+	s.Start() // blocks until recovery has finished or failed
 	started()
 	defer end(s)
 	defer natsserver.ShareSyncs(s, c.Logger)()
@@ -135,7 +133,7 @@ func Run(ctx context.Context, c Config) error {
 			return nil
 		}
 	}
-	if err := tellRoom(s, len(c.Peers)); err != nil {
+	if err := setAccountLimit(s, len(c.Peers)); err != nil {
 		return err
 	}
 	if len(c.Peers) > 1 {
@@ -150,7 +148,7 @@ func Run(ctx context.Context, c Config) error {
 		c.running(s)
 	}
 	var watching sync.WaitGroup
-	watching.Go(func() { c.watchRoom(ctx, s) })
+	watching.Go(func() { c.watchSpace(ctx, s) })
 	watching.Go(func() { growth.run(ctx, s, own.conn.Load()) })
 	security.follow(ctx, s)
 	watching.Wait()
@@ -171,7 +169,7 @@ func (c *Config) options() (*server.Options, error) {
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("make folder: %w", err)
 	}
-	most, _, err := room(c.Dir)
+	maxBytes, _, err := diskSpace(c.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -180,7 +178,7 @@ func (c *Config) options() (*server.Options, error) {
 		JetStream:         true,
 		StoreDir:          filepath.Clean(c.Dir),
 		SyncAlways:        c.SyncAlways,
-		JetStreamMaxStore: most,
+		JetStreamMaxStore: maxBytes,
 		MaxPayload:        c.MaxPayload,
 		Username:          c.User,
 		Password:          password,
@@ -201,7 +199,7 @@ func (c *Config) options() (*server.Options, error) {
 	}
 	peers := c.Peers
 	if len(peers) <= 1 {
-		// It wants a route, be it to itself, and nobody else has business there.
+		// A clustered server needs a route, so give it one to itself. No other host needs to reach that port.
 		if o.Cluster.Host == anywhere {
 			o.Cluster.Host = "127.0.0.1"
 		}
@@ -243,16 +241,15 @@ func readPassword(file string) (string, error) {
 	return p, nil
 }
 
-// logger passes the server's log to slog, without its notices.
+// logger passes the server's log to slog, with notices at debug level.
 type logger struct {
 	log   *slog.Logger
 	fatal atomic.Pointer[string] // the first fatal error
-	last  atomic.Pointer[string] // notice
+	last  atomic.Pointer[string] // the most recent notice
 }
 
-// sayProgress logs now and then the server's last notice, which names the stream that it reads,
-// until started is called.
-func (l *logger) sayProgress(every time.Duration) (started func()) {
+// logProgress periodically logs the server's latest notice, which names the stream being read, until started is called.
+func (l *logger) logProgress(every time.Duration) (started func()) {
 	done := make(chan struct{})
 	var saying sync.WaitGroup
 	saying.Go(func() {
@@ -275,7 +272,7 @@ func (l *logger) sayProgress(every time.Duration) (started func()) {
 	}
 }
 
-// Noticef is told, among other things, of each stream that is read.
+// Noticef logs a notice at debug level and saves it for logProgress.
 func (l *logger) Noticef(format string, v ...any) {
 	text := fmt.Sprintf(format, v...)
 	l.last.Store(&text)
@@ -289,7 +286,7 @@ func (l *logger) Fatalf(format string, v ...any) {
 	l.log.Error(text)
 }
 
-// Warnf leaves out that the server does not verify its members: certificates.believe does.
+// Warnf logs a warning, except the one about unverified routes, because certificates.verifyMember does verify them.
 func (l *logger) Warnf(format string, v ...any) {
 	if text := fmt.Sprintf(format, v...); !strings.Contains(text, "solicited routes will not be verified") {
 		l.log.Warn(text)

@@ -115,8 +115,8 @@ func TestOneServerIsAClusterAndKeepsWhatItConfirmed(t *testing.T) {
 	}
 }
 
-// A store that is killed between a stream's configuration and its checksum keeps
-// what the stream holds: the log of its cluster says that there is a stream.
+// A store that is killed between writing a stream's configuration and its checksum keeps the stream's records, because the
+// cluster's Raft log still lists the stream.
 func TestAStoreKilledAsItChangedAStreamKeepsItsRecords(t *testing.T) {
 	c := Config{
 		Dir: t.TempDir(), Name: "s-0", Listen: brokertest.FreeAddress(t), Cluster: brokertest.FreeAddress(t),
@@ -152,7 +152,7 @@ func TestAStoreKilledAsItChangedAStreamKeepsItsRecords(t *testing.T) {
 	start(t, c)
 	js = streams(t, c)
 	defer js.Conn().Close()
-	makeStream(ctx, t, js, config) // once there is a leader
+	makeStream(ctx, t, js, config) // waits until a leader is elected
 	consumer, err := js.Consumer(ctx, "x", "c")
 	if err != nil {
 		t.Fatal(err)
@@ -179,8 +179,7 @@ func streams(t *testing.T, c Config) jetstream.JetStream {
 	return js
 }
 
-// makeStream makes it unless it is there. Its leader has to be elected first, and
-// without a leader there is no answer.
+// makeStream creates a stream if it does not exist. It retries, because requests go unanswered until a leader is elected.
 func makeStream(ctx context.Context, t *testing.T, js jetstream.JetStream, config jetstream.StreamConfig) jetstream.Stream {
 	t.Helper()
 	for {
@@ -240,7 +239,7 @@ func TestAStoreSaysWhatItWants(t *testing.T) {
 	}
 }
 
-// It is told at once, and not after the time that a full log might take.
+// Run must report the error immediately, without waiting as it would for a slow recovery.
 func TestAStoreWhoseAddressIsTakenSaysSo(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -270,7 +269,7 @@ func TestAStoreThatIsSlowToStartSaysWhatItReads(t *testing.T) {
 		return text.Write(p)
 	}), nil))}
 	l.Noticef("  Starting restore for stream '%s > %s'", "$G", "x")
-	started := l.sayProgress(time.Millisecond)
+	started := l.logProgress(time.Millisecond)
 	<-told
 	started()
 	if got := text.String(); !strings.Contains(got, `msg="still starting" progress="Starting restore for stream '$G > x'"`) {

@@ -22,14 +22,15 @@ func (c *client) load(t *testing.T) (end func()) {
 		c.fill(t, log)
 		sending.Go(func() {
 			for n := 100; sleep.For(ctx, 50*time.Millisecond); n++ {
-				_ = c.send(ctx, log, n) // a refused record is not owed
+				_ = c.send(ctx, log, n) // a rejected record is not expected to be delivered
 			}
 		})
 	}
 	return func() { cancel(); sending.Wait() }
 }
 
-// Groups are made, deleted and made anew while a member is away. It then gets their records and hears of the groups at the same time.
+// Groups are created, deleted and recreated while a member is down. On its return it receives the groups and their records
+// concurrently.
 func TestAMemberThatComesBackHasEveryRecord(t *testing.T) {
 	long(t)
 	kill := func(_ *testing.T, p *process) { p.kill() }
@@ -77,7 +78,7 @@ func TestAMemberThatComesBackHasEveryRecord(t *testing.T) {
 	}
 }
 
-// A member that stops leaves snapshots in place of its Raft logs, so the refills get no marks. No first copy is left in the end.
+// A stopping member compacts its Raft logs into snapshots, so new volumes are filled without markers. No original volume survives.
 func TestEveryVolumeCanBeReplacedUnderLoad(t *testing.T) {
 	long(t)
 	all := processes(t, 3)

@@ -24,7 +24,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/ring"
 )
 
-// wallet is what a Secret has, in a folder for each who mounts it.
+// wallet simulates the certificate Secret, which each pod mounts into its own directory.
 type wallet struct {
 	t      *testing.T
 	ring   *ring.Ring
@@ -35,12 +35,12 @@ type wallet struct {
 
 func newWallet(t *testing.T) *wallet {
 	w := &wallet{t: t, ring: ring.Members("store.example", "127.0.0.1")}
-	w.now = time.Now().Add(-w.ring.Age - 3*w.ring.Overlap) // there is time for a turn until now
+	w.now = time.Now().Add(-w.ring.Age - 3*w.ring.Overlap) // start in the past, leaving time for a full rotation
 	w.turn(0)
 	return w
 }
 
-// turn is what becomes of the certificates after a time.
+// turn advances the fake clock and performs the next step of the certificate rotation.
 func (w *wallet) turn(after time.Duration) {
 	w.t.Helper()
 	w.now = w.now.Add(after)
@@ -49,7 +49,7 @@ func (w *wallet) turn(after time.Duration) {
 	}
 }
 
-// mount writes the present content into a folder, as a kubelet does in its own time.
+// mount writes the Secret's current content to a directory, as a kubelet eventually does.
 func (w *wallet) mount(folder string) {
 	w.t.Helper()
 	trusted, err := w.ring.Trusted(&w.secret)
@@ -69,7 +69,7 @@ func (w *wallet) mount(folder string) {
 	}
 }
 
-// dial connects once, with TLS if there is a folder with whom to trust.
+// dial makes one connection attempt. It uses TLS if trust names a directory with trusted certificates.
 func dial(address, trust string) (*nats.Conn, error) {
 	options := []nats.Option{nats.UserInfo("sidestep", password), nats.MaxReconnects(-1), nats.ReconnectWait(20 * time.Millisecond), nats.IgnoreAuthErrorAbort()}
 	if trust != "" {
@@ -128,12 +128,12 @@ func TestAStoreLearnsTLSWhileItRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer nc.Close()
-	wantRoom(t, nc, &c)
+	wantAccountLimit(t, nc, &c)
 }
 
-// wantRoom waits until clients are told how much the members can keep together: that is what
-// quotas go by. It has to outlast that the server loads its options again.
-func wantRoom(t *testing.T, nc *nats.Conn, c *Config) {
+// wantAccountLimit waits until the account's storage limit, on which quotas are based, matches the members' total capacity. The
+// limit must survive a reload of the server's options.
+func wantAccountLimit(t *testing.T, nc *nats.Conn, c *Config) {
 	t.Helper()
 	js, err := jetstream.New(nc)
 	if err != nil {
@@ -142,12 +142,12 @@ func wantRoom(t *testing.T, nc *nats.Conn, c *Config) {
 	await.For(t, "room that clients are told of", func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		most, left, err := room(c.Dir)
+		maxBytes, left, err := diskSpace(c.Dir)
 		if err != nil {
 			return err
 		}
 		account, err := js.AccountInfo(ctx)
-		want := min(most, left) * int64(max(1, len(c.Peers))) // other programs write to this disk meanwhile
+		want := min(maxBytes, left) * int64(max(1, len(c.Peers))) // approximate, as other programs also write to this disk
 		if err == nil && (account.Limits.MaxStore < want*9/10 || account.Limits.MaxStore > want*11/10) {
 			err = fmt.Errorf("they are told of %d bytes, want %d", account.Limits.MaxStore, want)
 		}
@@ -155,7 +155,7 @@ func wantRoom(t *testing.T, nc *nats.Conn, c *Config) {
 	})
 }
 
-// trio is a store of three.
+// trio is a store with three members.
 type trio struct {
 	t       *testing.T
 	config  [3]Config
@@ -164,7 +164,7 @@ type trio struct {
 	log     *lines
 }
 
-// lines are what the members log, to see whether they talk with TLS.
+// lines collects the members' log output, to check whether they use TLS.
 type lines struct {
 	mu   sync.Mutex
 	text strings.Builder
@@ -204,8 +204,7 @@ func (s *trio) addresses() string {
 	return s.config[0].Listen + ",nats://" + s.config[1].Listen + ",nats://" + s.config[2].Listen
 }
 
-// secured reports whether members that talked without TLS have made their connections anew
-// since each was told to, and whether one that does not know it is refused.
+// secured checks that each member has reopened its routes since it was told to require TLS, and rejects plain-text peers.
 func (s *trio) secured(told [3]time.Time) error {
 	for i := range s.servers {
 		routes, err := s.servers[i].Load().Routez(nil)
@@ -219,7 +218,7 @@ func (s *trio) secured(told [3]time.Time) error {
 		}
 	}
 	for i := range s.config {
-		// Each loads its options again, which cuts clients off, but not all at the same time.
+		// Wait for every member's options reload. The reloads happen at different times, and each disconnects clients.
 		v, err := s.servers[i].Load().Varz(nil)
 		if err != nil || v.ConfigLoadTime.Before(told[i].Add(200*s.config[i].pace)) {
 			return fmt.Errorf("member %d has yet to go over to TLS alone, %v", i, err)
@@ -233,14 +232,14 @@ func (s *trio) secured(told [3]time.Time) error {
 			return err
 		}
 		answer := make([]byte, 1)
-		if n, _ := c.Read(answer); n > 0 && answer[0] != 0x15 { // an alert of TLS
+		if n, _ := c.Read(answer); n > 0 && answer[0] != 0x15 { // 0x15 starts a TLS alert
 			return fmt.Errorf("member %d answers %q without TLS", i, answer)
 		}
 	}
 	return nil
 }
 
-// current reports whether all members of the stream have what its leader has.
+// current returns an error unless all replicas of the stream have caught up with its leader.
 func current(ctx context.Context, js jetstream.JetStream) error {
 	try, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -260,17 +259,17 @@ func current(ctx context.Context, js jetstream.JetStream) error {
 	return nil
 }
 
-// load is a client whose records flow until it is stopped.
+// load is a client that publishes records until it is stopped.
 type load struct {
 	t         *testing.T
 	js        jetstream.JetStream
 	done      chan struct{}
 	running   sync.WaitGroup
 	confirmed atomic.Int64
-	longest   time.Duration // without a confirmation
+	longest   time.Duration // longest wait for a confirmation
 }
 
-// flow publishes numbers, each until it is confirmed.
+// flow starts publishing consecutive numbers, retrying each until it is confirmed.
 func flow(ctx context.Context, t *testing.T, js jetstream.JetStream, from int64) *load {
 	l := &load{t: t, js: js, done: make(chan struct{})}
 	l.confirmed.Store(from)
@@ -300,7 +299,7 @@ func flow(ctx context.Context, t *testing.T, js jetstream.JetStream, from int64)
 	return l
 }
 
-// progress returns once some more were confirmed.
+// progress waits until several more records have been confirmed.
 func (l *load) progress() {
 	l.t.Helper()
 	from := l.confirmed.Load()
@@ -312,7 +311,7 @@ func (l *load) progress() {
 	})
 }
 
-// end stops it and looks whether all is there, once.
+// end stops the load and checks that every confirmed record was stored exactly once.
 func (l *load) end(ctx context.Context) {
 	l.t.Helper()
 	close(l.done)
@@ -331,8 +330,8 @@ func (l *load) end(ctx context.Context) {
 	l.t.Logf("%d records, the longest pause was %v", l.confirmed.Load(), l.longest)
 }
 
-// TestThreeMembersLearnTLSOneAfterTheOther is an upgrade of a store that knows none, its
-// clients old and new, and then a certificate that is renewed.
+// TestThreeMembersLearnTLSOneAfterTheOther upgrades a plain-text store to TLS while old and new clients use it, and then renews
+// the certificate.
 func TestThreeMembersLearnTLSOneAfterTheOther(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it elects leaders")
@@ -380,11 +379,11 @@ func TestThreeMembersLearnTLSOneAfterTheOther(t *testing.T) {
 	if js, err = jetstream.New(client); err != nil {
 		t.Fatal(err)
 	}
-	records.end(ctx) // those of the old client
+	records.end(ctx) // stop and verify the old client's load
 	old.Close()
 	more := flow(ctx, t, js, records.confirmed.Load())
 
-	// All are new by now.
+	// All clients and members support TLS by now, so require it.
 	w.mode = Required
 	var told [3]time.Time
 	for i, f := range folders {
@@ -399,7 +398,7 @@ func TestThreeMembersLearnTLSOneAfterTheOther(t *testing.T) {
 		t.Error("a client without TLS is served")
 	}
 	before := client.Stats().Reconnects
-	// A turn: the next one is trusted, shows itself, and the former one is forgotten.
+	// Rotate the certificate in three steps: trust the new one, present it, and stop trusting the old one.
 	for i := range 3 {
 		w.turn([]time.Duration{w.ring.Age, w.ring.Overlap, w.ring.Overlap}[i])
 		w.mount(trust)
@@ -413,12 +412,13 @@ func TestThreeMembersLearnTLSOneAfterTheOther(t *testing.T) {
 	}
 	s.stop[1]()
 	more.progress()
-	s.start(1) // it talks to the others with the new one
+	s.start(1) // the restarted member must connect to the others with the new certificate
 	await.For(t, "member that has caught up", func() error { return current(ctx, js) })
 	more.end(ctx)
-	wantRoom(t, client, &s.config[0])
+	wantAccountLimit(t, client, &s.config[0])
 
-	// The replicas of such a stream wait until each member has asked the cluster, by its own connection without TLS.
+	// With interest retention, replicas block until each member has queried the cluster over its in-process connection, which has
+	// no TLS.
 	makeStream(ctx, t, js, jetstream.StreamConfig{Name: "y", Replicas: 3, Retention: jetstream.InterestPolicy})
 	await.For(t, "a record to be taken", func() error { _, err := js.Publish(t.Context(), "y", nil); return err })
 	for i := range s.servers {

@@ -13,17 +13,17 @@ import (
 	"github.com/minio/highwayhash"
 )
 
-// A block is a row of entries (nats-server, filestore.go, writeMsgRecordLocked):
+// A block is a sequence of entries with this layout (see writeMsgRecordLocked in nats-server's filestore.go):
 //
 //	length (4) | sequence (8) | time (8) | length of the subject (2) | subject, headers, payload | hash (8)
 //
-// A tombstone is an entry without a subject whose sequence has a bit set.
+// A tombstone is an entry that has no subject and has the isTomb bit set in its sequence.
 const (
 	entryHeader = 22
 	entryHash   = 8
 
-	hasHeaders = 1 << 31 // in the length
-	isTomb     = 1 << 62 // in the sequence
+	hasHeaders = 1 << 31 // flag bit in the length field
+	isTomb     = 1 << 62 // flag bit in the sequence field
 	isErased   = 1 << 63
 )
 
@@ -34,7 +34,7 @@ type block struct {
 	index  int
 }
 
-// entry is one of a block.
+// entry is a message or a tombstone in a block.
 type entry struct {
 	at       int
 	sequence uint64
@@ -43,7 +43,7 @@ type entry struct {
 	erased   bool
 }
 
-// content reads the file into buf if that is large enough.
+// content reads the block's file, reusing buf if it is large enough.
 func (b *block) content(buf []byte) ([]byte, error) {
 	f, err := os.Open(b.path)
 	if err != nil {
@@ -63,8 +63,7 @@ func (b *block) content(buf []byte) ([]byte, error) {
 	return buf, err
 }
 
-// walk calls f with the entries of a block. It ends where one is not whole: the server cuts the
-// file there.
+// walk calls f for each entry of a block. It stops at an incomplete entry, where the server would truncate the file.
 func walk(content []byte, f func(entry)) {
 	le := binary.LittleEndian
 	for at := 0; at+entryHeader+entryHash <= len(content); {
@@ -82,13 +81,13 @@ func walk(content []byte, f func(entry)) {
 	}
 }
 
-// errUnknown: the files are not as we know them.
+// errUnknown means that a file does not have the expected format.
 var errUnknown = errors.New("the hash of an entry is not what it should be")
 
-// disarm has tombstones mark no message: sequence 0 does not exist. The file is
-// replaced as a whole, so that it is never half written.
-func (b *block) disarm(content []byte, places []int) error {
-	for _, at := range places {
+// disarm neutralizes the tombstones at the given offsets by pointing them at sequence 0, which no message has. It replaces the
+// file atomically.
+func (b *block) disarm(content []byte, offsets []int) error {
+	for _, at := range offsets {
 		e := content[at : at+entryHeader+entryHash]
 		if sum, err := b.hash(e); err != nil || !bytes.Equal(sum, e[entryHeader:]) {
 			return errors.Join(err, errUnknown)

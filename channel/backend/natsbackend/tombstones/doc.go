@@ -1,11 +1,9 @@
-// Package tombstones takes false marks of deletion out of the files of a JetStream
-// server that was killed, before it reads them again.
+// Package tombstones removes false deletion markers from the files of a killed JetStream server before it restarts.
 //
 //	folder of a stream --> walk its blocks --> false tombstones? --> rewrite the affected blocks
 //
-// A server keeps a stream's messages in files, called blocks, and marks a message as deleted by a
-// tombstone in a later place. nats-server 2.11.11, 2.12.1 and later write one for a stream's last
-// message when they remove a block that held nothing but tombstones, whether that message was
-// deleted or not. They notice nothing until they are killed: then they build their state from the
-// files, and delete it. hack/nats-last-message says how that happens.
+// The server stores a stream's messages in files called blocks, and deletes a message by appending a tombstone. When nats-server
+// 2.11.11, 2.12.1 or later removes a block that holds only tombstones, it writes a tombstone for the stream's last message, even
+// if that message was not deleted. This has no effect until the server is killed and rebuilds its state from the files, which
+// loses the message. See hack/nats-last-message for details.
 package tombstones

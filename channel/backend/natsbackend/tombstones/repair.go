@@ -13,14 +13,13 @@ import (
 	"strings"
 )
 
-// Mend looks through the streams in the store folder of a server that does not run. Streams whose
-// server ended in order are left alone: it will not read their blocks. Failures are only logged, as
-// they are no reason not to start.
+// Mend removes false tombstones from the streams in dir. The server must not be running. Streams that were shut down cleanly are
+// skipped, because the server will not rescan their blocks. Failures are only logged, so that they do not prevent a start.
 func Mend(dir string, log *slog.Logger) {
-	accounts, _ := os.ReadDir(filepath.Join(dir, "jetstream")) // none: the server is new
+	accounts, _ := os.ReadDir(filepath.Join(dir, "jetstream")) // a new server has no such directory
 	for _, a := range accounts {
 		all := filepath.Join(dir, "jetstream", a.Name(), "streams")
-		streams, _ := os.ReadDir(all) // the server keeps other things there, too
+		streams, _ := os.ReadDir(all) // not every entry is an account directory
 		for _, s := range streams {
 			if err := repairStream(filepath.Join(all, s.Name()), s.Name(), log); err != nil {
 				log.Warn("could not look for records that the server had marked as deleted by mistake", "stream", s.Name(), "error", err)
@@ -31,7 +30,7 @@ func Mend(dir string, log *slog.Logger) {
 
 func repairStream(dir, name string, log *slog.Logger) error {
 	blocks, err := blocksIn(filepath.Join(dir, "msgs"), name)
-	if err != nil || len(blocks) == 0 || inOrder(blocks[len(blocks)-1]) {
+	if err != nil || len(blocks) == 0 || stoppedCleanly(blocks[len(blocks)-1]) {
 		return err
 	}
 	suspects, err := suspectsIn(blocks)
@@ -46,16 +45,16 @@ func repairStream(dir, name string, log *slog.Logger) error {
 		if err != nil {
 			return err
 		}
-		var places []int
+		var offsets []int
 		walk(content, func(e entry) {
 			if e.tomb && suspects[e.sequence] == stored {
-				places = append(places, e.at)
+				offsets = append(offsets, e.at)
 			}
 		})
-		if len(places) == 0 {
+		if len(offsets) == 0 {
 			continue
 		}
-		if err := blocks[i].disarm(content, places); err != nil {
+		if err := blocks[i].disarm(content, offsets); err != nil {
 			return fmt.Errorf("%s: %w", blocks[i].path, err)
 		}
 		log.Warn("kept a record that its server had marked as deleted by mistake", "stream", name, "file", blocks[i].path)
@@ -63,7 +62,7 @@ func repairStream(dir, name string, log *slog.Logger) error {
 	return nil
 }
 
-// blocksIn lists them in order.
+// blocksIn returns the block files in dir, sorted by index.
 func blocksIn(dir, stream string) ([]block, error) {
 	files, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -80,9 +79,9 @@ func blocksIn(dir, stream string) ([]block, error) {
 	return blocks, err
 }
 
-// inOrder reports whether the server wrote its state after the last entry: it holds that
-// entry's hash, before its own.
-func inOrder(last block) bool {
+// stoppedCleanly reports whether the server wrote index.db after the stream's last entry. If so, index.db ends with that entry's
+// hash, followed by its own checksum.
+func stoppedCleanly(last block) bool {
 	state, err := os.ReadFile(filepath.Join(filepath.Dir(last.path), "index.db"))
 	if err != nil || len(state) < 2*entryHash {
 		return false
@@ -103,13 +102,13 @@ func inOrder(last block) bool {
 	return bytes.Equal(hash[:], state[len(state)-2*entryHash:len(state)-entryHash])
 }
 
-// verdict on a message that has a suspicious tombstone.
+// verdict is the true state of a message that has a suspicious tombstone.
 type verdict int
 
 const (
-	absent  verdict = iota + 1 // it is not in the files: the tombstone only keeps its sequence
-	stored                     // it is there, and nothing else says that it was deleted
-	deleted                    // it was
+	absent  verdict = iota + 1 // the message is in no block; the tombstone only preserves its sequence
+	stored                     // the message exists and was not deleted, so the tombstone is false
+	deleted                    // the message was really deleted
 )
 
 // suspectsIn returns the messages that have a tombstone without a time. A real deletion's tombstone
@@ -124,7 +123,7 @@ func suspectsIn(blocks []block) (map[uint64]verdict, error) {
 	return suspects, err
 }
 
-// acquit gives each suspect its verdict.
+// acquit scans the blocks to determine whether each suspect message is absent, stored or really deleted.
 func acquit(blocks []block, suspects map[uint64]verdict) error {
 	return each(blocks, func(e entry) {
 		v := suspects[e.sequence]

@@ -44,8 +44,7 @@ const (
 	kept      = 10
 )
 
-// killed is the folder of a server that was killed after it had tidied up its files:
-// nobody has acked the last records of its stream.
+// killed returns the directory of a server that was killed after compacting its files. Its stream ends with unacked records.
 func killed(t *testing.T) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -55,7 +54,7 @@ func killed(t *testing.T) string {
 	defer stop()
 	stream, err := js.CreateStream(ctx, jetstream.StreamConfig{
 		Name: "s", Subjects: []string{"x"}, Retention: jetstream.InterestPolicy, Discard: jetstream.DiscardNew,
-		MaxBytes: 127_000, // so that its files are small
+		MaxBytes: 127_000, // a low limit makes the server use small block files
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -83,7 +82,7 @@ func killed(t *testing.T) string {
 		}
 	}
 	time.Sleep(10 * syncInterval)
-	// What a process leaves that is killed now.
+	// Copy the files of the running server to simulate a kill.
 	copied := t.TempDir()
 	if err := os.CopyFS(copied, os.DirFS(dir)); err != nil {
 		t.Fatal(err)
@@ -91,7 +90,7 @@ func killed(t *testing.T) string {
 	return copied
 }
 
-// recordsIn starts a server on a folder, and ends it in order.
+// recordsIn starts a server on dir, counts its records, and shuts it down cleanly.
 func recordsIn(t *testing.T, dir string) int {
 	t.Helper()
 	js, stop := startServer(t, dir)
@@ -131,7 +130,7 @@ func TestARecordThatNobodyAckedSurvivesItsFalseTombstone(t *testing.T) {
 	}
 }
 
-// After an orderly end the server does not read its blocks again, nor do we.
+// After a clean shutdown the server does not rescan its blocks, so Mend skips them too.
 func TestBlocksAreReadOnlyAfterAKill(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -151,13 +150,13 @@ func TestBlocksAreReadOnlyAfterAKill(t *testing.T) {
 		if err != nil || len(blocks) != 1 {
 			t.Fatalf("%d blocks, %v", len(blocks), err)
 		}
-		if got := inOrder(blocks[0]); got != ended {
+		if got := stoppedCleanly(blocks[0]); got != ended {
 			t.Errorf("ended in order: %v, want %v", got, ended)
 		}
 	}
 }
 
-// What was acked stays so.
+// Mend must not bring back acked records.
 func TestWhatWasDeletedStaysDeleted(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

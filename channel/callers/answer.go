@@ -13,8 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// Answer is how a flow has ended for an event. The zero value: it is done, and its last step answered with no
-// event.
+// Answer is the outcome of a flow for one event. The zero value means success without a reply from the last step.
 type Answer struct {
 	// Event is the answer of the last step.
 	Event *event.Event
@@ -22,10 +21,10 @@ type Answer struct {
 	Failure *Failure
 }
 
-// Failure says at which step an event has failed for good, and why.
+// Failure describes at which step an event failed permanently, and why.
 type Failure struct {
 	Step string `json:"step"`
-	// Reason is in the words of "sidestep why".
+	// Reason uses the same wording as the "sidestep why" command.
 	Reason   string `json:"reason"`
 	Attempts int    `json:"attempts,omitempty"`
 	// Status is the HTTP status of the step's last answer, 0 if there was none. Text is the beginning
@@ -34,13 +33,13 @@ type Failure struct {
 	Text   string `json:"stepAnswer,omitempty"`
 	// Error is the error with which a workflow has ended.
 	Error JSON `json:"error,omitempty"`
-	// Cancelled: nothing has failed, but an operator has cancelled the run.
+	// Cancelled means that an operator cancelled the run, rather than a step failing.
 	Cancelled bool `json:"cancelled,omitempty"`
-	// Erased: nothing has failed, but an operator has erased the answer.
+	// Erased means that an operator erased the answer, rather than a step failing.
 	Erased bool `json:"erased,omitempty"`
 }
 
-// JSON is the text of a JSON value. Unlike a json.RawMessage it leaves a struct comparable.
+// JSON is an encoded JSON value. Unlike json.RawMessage, it keeps the enclosing struct comparable.
 type JSON string
 
 // MarshalJSON implements json.Marshaler.
@@ -52,7 +51,7 @@ func (j *JSON) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// NoRoom takes the place of the answer of a step that is not stored, as the namespace needs the room for its events.
+// NoRoom returns the Failure that is stored instead of an answer when the namespace's quota for answers is used up.
 func NoRoom(step string) *Failure {
 	return &Failure{Step: step, Reason: "the flow is done, but its answer was not kept: answers have used up their half of the namespace's quota for payloads"}
 }
@@ -60,17 +59,17 @@ func NoRoom(step string) *Failure {
 // ErrUnknown is returned by a Store that has nothing for a caller.
 var ErrUnknown = errors.New("no such answer")
 
-// Store is where all processes find answers.
+// Store holds answers so that every process can read them.
 type Store interface {
 	// Answer returns the answer for a caller, or ErrUnknown.
 	Answer(ctx context.Context, c flow.Caller) (Answer, error)
-	// Accept notes that the caller's event was accepted.
+	// Accept records that the caller's event was accepted.
 	Accept(ctx context.Context, c flow.Caller) error
-	// Accepted returns nil if Accept was called, and else ErrUnknown. It may forget that once there is an answer.
+	// Accepted returns nil if Accept was called for c, and ErrUnknown otherwise. It may return ErrUnknown once an answer exists.
 	Accepted(ctx context.Context, c flow.Caller) error
 }
 
-// The length of a token. 22 characters of base64 have 128 bits.
+// Limits on the length of a token. 22 base64 characters hold 128 bits.
 const (
 	minToken = 22
 	maxToken = 128
@@ -81,7 +80,7 @@ const tokenAlphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz01234
 // NewToken returns a random token.
 func NewToken() string { return rand.Text() }
 
-// CheckToken returns an error unless a caller may name its answer by token. The error does not repeat the token.
+// CheckToken validates a client-chosen token. The error does not include the token.
 func CheckToken(token string) error {
 	if len(token) < minToken || len(token) > maxToken || strings.Trim(token, tokenAlphabet) != "" {
 		return fmt.Errorf("want a random token of %d to %d letters, digits, - and _, such as a UUID", minToken, maxToken)
@@ -89,7 +88,7 @@ func CheckToken(token string) error {
 	return nil
 }
 
-// Of returns the caller that has a token in a namespace.
+// Of returns the Caller identified by a token in a namespace.
 func Of(namespace, token string) flow.Caller {
 	sum := sha256.Sum256([]byte(namespace + "/" + token))
 	return flow.Caller{Namespace: namespace, ID: hex.EncodeToString(sum[:20])}

@@ -2,14 +2,14 @@ package callers
 
 import "time"
 
-// behindFor is how long after an outage of the payload store dispatchers may need to store the answers that have waited.
+// behindFor is how long dispatchers may need, after a payload store outage, to store their backlog of answers.
 const behindFor = 30 * time.Second
 
-// MarkBehind notes that some answers are not in the payload store yet, because it is or was away.
+// MarkBehind records that some answers are not yet in the payload store because of a current or recent outage.
 func (s *Notes) MarkBehind() { s.behindAt.Store(new(time.Now())) }
 
-// StoreIsBehind reports whether ErrUnknown cannot be trusted just now. During an outage only its own process knows that an
-// event was accepted, so the Store may know nothing of the event until it gets the answer.
+// StoreIsBehind reports whether ErrUnknown is currently unreliable. If an event was accepted during an outage, only the accepting
+// process knows about it until its answer reaches the Store.
 func (c *Call) StoreIsBehind() bool {
 	notes, ok := c.of.store.(*Notes)
 	if !ok {

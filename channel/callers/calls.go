@@ -13,32 +13,32 @@ import (
 )
 
 const (
-	// bytesPerCall relates the number of waiting requests to the budget for events: 4,096 by default. They are
-	// counted apart from it, so that they never keep their own events from being read.
+	// One request may wait for every bytesPerCall of the memory budget, which allows 4,096 by default. Waiting requests are not
+	// charged to the budget, so that they cannot keep their own events from being read.
 	bytesPerCall = 64 << 10
 
-	// A request looks into the Store after a tenth of the time that it has waited, so that an answer from another
-	// process comes a tenth later at most.
-	lookShare = 10
-	lookLeast = time.Millisecond
-	lookMost  = time.Second
-	// looksAtOnce limits the load that all requests together put on the Store.
-	looksAtOnce = 16
-	// storeTimeout limits one call of the Store.
+	// A request's poll interval is a tenth of the time that it has waited so far. Polling thus adds at most 10% to the latency of
+	// an answer from another process.
+	pollDivisor     = 10
+	minPollInterval = time.Millisecond
+	maxPollInterval = time.Second
+	// maxConcurrentReads limits the load that all requests together put on the Store.
+	maxConcurrentReads = 16
+	// storeTimeout limits each Store operation.
 	storeTimeout = 5 * time.Second
 )
 
-// Calls are the requests of this process that wait for answers. Its methods may be called from any goroutine.
+// Calls tracks the requests in this process that are waiting for answers. It is safe for concurrent use.
 type Calls struct {
 	store   Store
 	budget  *budget.Budget
-	looking chan struct{} // one element for each look into the Store
+	reading chan struct{} // semaphore for reads from the Store
 	ended   chan struct{}
 	end     sync.Once
 
 	mu          sync.Mutex
-	posts       map[string]*Call   // by the caller's ID
-	waiters     map[string][]*Call // the same, with the requests that have not posted the event
+	posts       map[string]*Call   // the request that posted each event, keyed by caller ID
+	waiters     map[string][]*Call // all waiting requests, keyed by caller ID
 	waiting     int
 	byNamespace map[string]int
 	turnedAway  uint64
@@ -47,7 +47,7 @@ type Calls struct {
 // New returns Calls that find answers in store. Answers in memory are charged to b.
 func New(store Store, b *budget.Budget) *Calls {
 	s := &Calls{
-		store: store, budget: b, looking: make(chan struct{}, looksAtOnce), ended: make(chan struct{}),
+		store: store, budget: b, reading: make(chan struct{}, maxConcurrentReads), ended: make(chan struct{}),
 		posts: make(map[string]*Call), waiters: make(map[string][]*Call), byNamespace: make(map[string]int),
 	}
 	if notes, ok := store.(*Notes); ok {
@@ -56,7 +56,7 @@ func New(store Store, b *budget.Budget) *Calls {
 	return s
 }
 
-// wake has the requests of a caller look into the Store, where this process has just put the answer.
+// wake makes a caller's waiting requests read the Store. It is called after this process has stored the answer.
 func (s *Calls) wake(caller flow.Caller) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -68,17 +68,17 @@ func (s *Calls) wake(caller flow.Caller) {
 	}
 }
 
-// Call is one request that wants an answer. Its methods belong to the request's goroutine; it must be closed.
+// Call is one request that wants an answer. Only the request's goroutine may use it, and must close it.
 type Call struct {
 	of      *Calls
 	caller  flow.Caller
 	begun   time.Time
-	waits   bool          // it is counted in Calls.waiting
-	handed  chan Answer   // has room for one
-	stored  chan struct{} // has room for one: see wake
-	tasks   atomic.Int32  // of this process that have the event
-	charged atomic.Int64  // bytes of the budget
-	noted   bool          // the Store knows that the event was accepted
+	waits   bool          // the call is counted in Calls.waiting
+	handed  chan Answer   // receives the answer from Hand; capacity 1
+	stored  chan struct{} // signalled by wake; capacity 1
+	tasks   atomic.Int32  // number of local tasks working on the event
+	charged atomic.Int64  // bytes charged to the memory budget
+	noted   bool          // the event's acceptance is recorded in the Store
 }
 
 // Expect begins the Call of a request that is about to publish an event.
@@ -99,7 +99,7 @@ func (s *Calls) Resume(caller flow.Caller) *Call {
 	most := int(s.budget.Total() / bytesPerCall)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// A namespace may have as many as remain free, so that there is always room for another namespace.
+	// A namespace may hold only as many slots as remain free, so that some are always left for other namespaces.
 	if c.waits = s.byNamespace[caller.Namespace] < most-s.waiting; c.waits {
 		s.waiting++
 		s.waiters[caller.ID] = append(s.waiters[caller.ID], c)
@@ -110,17 +110,17 @@ func (s *Calls) Resume(caller flow.Caller) *Call {
 	return c
 }
 
-// Counts returns how many requests wait now, and how many could not wait since the start, as there were too many.
+// Counts returns the number of waiting requests, and the total number turned away because too many were waiting.
 func (s *Calls) Counts() (waiting int, turnedAway uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.waiting, s.turnedAway
 }
 
-// End ends the waiting of all requests, and of later ones: the process is being stopped.
+// End stops all current and future requests from waiting. It is called at shutdown.
 func (s *Calls) End() { s.end.Do(func() { close(s.ended) }) }
 
-// Working notes that a task of this process has the caller's event, until the task calls done.
+// Working records that a local task is processing the caller's event, which suspends polling until the task calls done.
 func (s *Calls) Working(caller flow.Caller) (done func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -154,7 +154,7 @@ func (a Answer) bytes() int64 {
 	return int64(len(a.Event.Data))
 }
 
-// Waits reports whether the request may wait: there are not too many, and the process is not being stopped.
+// Waits reports whether the request may wait, which requires that it got a slot and that the process is not shutting down.
 func (c *Call) Waits() bool {
 	select {
 	case <-c.of.ended:
@@ -166,10 +166,10 @@ func (c *Call) Waits() bool {
 
 // Await returns the answer. It returns false if there is none by the deadline, or if the request may not wait.
 func (c *Call) Await(ctx context.Context, deadline time.Time) (Answer, bool) {
-	timer := time.NewTimer(lookMost)
+	timer := time.NewTimer(maxPollInterval)
 	defer timer.Stop()
 	for c.Waits() && time.Now().Before(deadline) {
-		timer.Reset(min(max(time.Since(c.begun)/lookShare, lookLeast), lookMost, time.Until(deadline)))
+		timer.Reset(min(max(time.Since(c.begun)/pollDivisor, minPollInterval), maxPollInterval, time.Until(deadline)))
 		select {
 		case a := <-c.handed:
 			return a, true
@@ -184,7 +184,7 @@ func (c *Call) Await(ctx context.Context, deadline time.Time) (Answer, bool) {
 				return a, true
 			}
 		case <-timer.C:
-			if a, found := c.lookIfElsewhere(ctx); found {
+			if a, found := c.pollIfElsewhere(ctx); found {
 				return a, true
 			}
 		}
@@ -192,10 +192,10 @@ func (c *Call) Await(ctx context.Context, deadline time.Time) (Answer, bool) {
 	return Answer{}, false
 }
 
-// lookIfElsewhere looks into the Store, unless the event is in this process or enough others look. Errors
-// are ignored: the next look follows soon.
-func (c *Call) lookIfElsewhere(ctx context.Context) (Answer, bool) {
-	if c.tasks.Load() > 0 || len(c.handed) > 0 || len(c.of.looking) == looksAtOnce {
+// pollIfElsewhere reads the Store, unless the event is being processed locally or too many reads are in flight. Errors are
+// ignored, because the next poll follows soon.
+func (c *Call) pollIfElsewhere(ctx context.Context) (Answer, bool) {
+	if c.tasks.Load() > 0 || len(c.handed) > 0 || len(c.of.reading) == maxConcurrentReads {
 		return Answer{}, false
 	}
 	a, err := c.look(ctx)
@@ -205,11 +205,10 @@ func (c *Call) lookIfElsewhere(ctx context.Context) (Answer, bool) {
 // ErrPending says that the event was accepted, and that its flow has not answered yet.
 var ErrPending = errors.New("no answer yet")
 
-// IsNoAnswer reports whether an error of Look says that there is no answer, and not that the Store has failed.
+// IsNoAnswer reports whether an error from Look means that there is no answer, as opposed to a Store failure.
 func IsNoAnswer(err error) bool { return errors.Is(err, ErrPending) || errors.Is(err, ErrUnknown) }
 
-// Look returns the answer if there is one now. Else the error is ErrPending, ErrUnknown, or the
-// Store's error.
+// Look returns the answer without waiting for it. If there is none, it returns ErrPending, ErrUnknown or the Store's error.
 func (c *Call) Look(ctx context.Context) (Answer, error) {
 	a, err := c.look(ctx)
 	if !errors.Is(err, ErrUnknown) {
@@ -217,7 +216,7 @@ func (c *Call) Look(ctx context.Context) (Answer, error) {
 	}
 	switch err := c.of.withStore(ctx, func(ctx context.Context) error { return c.of.store.Accepted(ctx, c.caller) }); {
 	case errors.Is(err, ErrUnknown):
-		return c.look(ctx) // an answer may have replaced the note meanwhile
+		return c.look(ctx) // the answer may just have replaced the acceptance marker
 	case err != nil:
 		return Answer{}, err
 	}
@@ -238,21 +237,21 @@ func (c *Call) look(ctx context.Context) (a Answer, err error) {
 	return a, err
 }
 
-// withStore calls read once few enough others read the Store.
+// withStore calls read with a timeout, after acquiring one of the maxConcurrentReads slots.
 func (s *Calls) withStore(ctx context.Context, read func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	select {
-	case s.looking <- struct{}{}:
-		defer func() { <-s.looking }()
+	case s.reading <- struct{}{}:
+		defer func() { <-s.reading }()
 		return read(ctx)
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-// Accepted notes in the Store that the event was accepted, so that Look can tell ErrPending from ErrUnknown. A
-// failure is ignored: the event is stored, and its answer comes all the same.
+// Accepted records in the Store that the event was accepted, so that Look can distinguish ErrPending from ErrUnknown. Errors are
+// ignored, because the event is stored and will be answered regardless.
 func (c *Call) Accepted(ctx context.Context) {
 	if c.noted {
 		return
@@ -262,8 +261,8 @@ func (c *Call) Accepted(ctx context.Context) {
 	c.noted = c.of.store.Accept(ctx, c.caller) == nil
 }
 
-// Leave ends the waiting: from now on the answer goes to the Store. An answer that was handed over in the last
-// moment is returned, as it may be nowhere else.
+// Leave stops waiting, so that a later answer is written to the Store. It returns an answer that was handed over at the last
+// moment, because that may be the only copy.
 func (c *Call) Leave() (Answer, bool) {
 	s := c.of
 	s.mu.Lock()

@@ -1,4 +1,4 @@
-// Package callers brings the answer of a flow to the client that asked for it.
+// Package callers delivers a flow's answer to the client that asked for it.
 //
 //	request --Expect--> Call ------------Await----------------> 200, 204, 502
 //	                     ^ Hand            ^ looks
@@ -6,9 +6,9 @@
 //	task in this process-+--> Store <------+---- GET of the Location, at any dispatcher
 //	task in another one ------^
 //
-// A task hands the answer to the request if both are in one process. It puts the answer into the Store, before
-// it settles its record, whenever somebody may ask for it there: the request is elsewhere or has ended, or
-// the caller has chosen the token. A request looks into the Store only while no task of its process has the event.
+// If the engine task and the request are in the same process, the task hands the answer over directly. The task writes the answer
+// to the Store, before acking its record, whenever a client may fetch it from there: the request is in another process or has
+// ended, or the client chose the token. A request polls the Store only while no local task is working on its event.
 //
 // The package has no goroutines.
 package callers

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Follow gives a caller whose event is a repeat the answer of the first caller, whose event was accepted at the given time.
-// It returns the Call that takes the place of c; with an error that is c.
+// Follow redirects a caller that posted a duplicate event to the answer for the original caller, first. accepted is when the
+// original event was accepted. Follow returns the Call to use from now on, which is c itself on error.
 func (c *Call) Follow(ctx context.Context, first flow.Caller, accepted time.Time) (*Call, error) {
 	if first.ID == c.caller.ID {
 		return c, nil
@@ -27,12 +27,12 @@ func (c *Call) Follow(ctx context.Context, first flow.Caller, accepted time.Time
 	}
 	c.Close()
 	next := c.of.Resume(first)
-	// The first request may still wait, and have noted nothing. Later, the answer may have expired, and is not pending.
+	// The original request may not have recorded its acceptance yet. After NoteTTL, skip that: an expired answer would look pending.
 	next.noted = time.Since(accepted) > claimcheck.NoteTTL
 	return next, nil
 }
 
-// follow makes the location of c show the answer of first.
+// follow stores a redirect from c's answer to first's answer.
 func (s *Notes) follow(ctx context.Context, c, first flow.Caller) error {
 	text, err := json.Marshal(&answerNote{Follows: first.ID})
 	if err != nil {
@@ -41,9 +41,9 @@ func (s *Notes) follow(ctx context.Context, c, first flow.Caller) error {
 	return s.Codec.Claims.Room().PutLastingNote(ctx, c.Namespace, c.ID, text, acceptedTTL)
 }
 
-// answerNote returns the note with the answer for c, and the caller whose answer that is.
+// answerNote reads the stored answer for c, following a redirect. It also returns the caller that owns the answer.
 func (s *Notes) answerNote(ctx context.Context, c flow.Caller) (note answerNote, _ flow.Caller, err error) {
-	for range 2 { // only a first caller is followed
+	for range 2 { // redirects always point to an original caller, so one is enough
 		var text []byte
 		if text, err = s.note(ctx, c, ""); err != nil {
 			return note, c, err

@@ -8,8 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// Forget erases the answer that is kept for c, and returns it; nil: there was none. A note that says so takes its place,
-// or a repeat would wait for an answer that never comes.
+// Forget erases c's stored answer and returns it, or nil if there was none. It leaves a tombstone, because a client that posts a
+// duplicate would otherwise wait forever.
 func (s *Notes) Forget(ctx context.Context, c flow.Caller) (*Answer, error) {
 	answer, err := s.Answer(ctx, c)
 	switch {
@@ -23,7 +23,7 @@ func (s *Notes) Forget(ctx context.Context, c flow.Caller) (*Answer, error) {
 		return nil, err
 	}
 	room := s.Codec.Claims.Room()
-	if err := room.DeleteNote(ctx, c.Namespace, c.ID); err != nil { // also from former stores
+	if err := room.DeleteNote(ctx, c.Namespace, c.ID); err != nil { // this also deletes copies in previous payload stores
 		return nil, err
 	}
 	return &answer, room.PutNote(ctx, c.Namespace, c.ID, text)

@@ -18,33 +18,33 @@ import (
 )
 
 const (
-	// answerHorizon is how long Put tries. It is for commands, whose operator is told of a failure.
-	answerHorizon = time.Minute
-	answerPause   = 500 * time.Millisecond
-	// acceptedSuffix names the note that says that a caller's event was accepted.
+	// putTimeout is how long Put retries. Put serves admin commands, which report a failure to the operator.
+	putTimeout  = time.Minute
+	answerPause = 500 * time.Millisecond
+	// acceptedSuffix is the name suffix of the marker that records that a caller's event was accepted.
 	acceptedSuffix = "-accepted"
-	// acceptedTTL is how long that note lasts unless an answer replaces it: longer than the longest wait.
+	// acceptedTTL is how long an acceptance marker lasts unless an answer replaces it. It exceeds the longest possible wait.
 	acceptedTTL = join.MaxWithin + claimcheck.NoteTTL
 )
 
-// Notes keeps answers as notes in the payload store. It implements Store.
+// Notes implements Store by saving each answer as a note (a small object in the payload store).
 type Notes struct {
-	Codec *payload.Codec // with Claims
+	Codec *payload.Codec // Codec.Claims must be set
 
-	lostAt atomic.Pointer[time.Time] // nil unless the last answer was lost
+	lostAt atomic.Pointer[time.Time] // when storing an answer last failed; reset to nil on success
 	lost   atomic.Uint64
-	calls  *Calls // is woken when an answer is stored; set by New, and may be nil
+	calls  *Calls // woken when an answer is stored; set by New, and may be nil
 
 	behindAt atomic.Pointer[time.Time] // see MarkBehind
 }
 
-// answerNote is the stored form of an Answer. The event is in it as in a record of the channel Log.
+// answerNote is the stored form of an Answer. The event is encoded like a record of the channel named by Log.
 type answerNote struct {
 	Failure *Failure    `json:"failure,omitempty"`
 	Log     string      `json:"log,omitempty"`
-	Header  [][2][]byte `json:"header,omitempty"` // not strings: values need not be UTF-8
+	Header  [][2][]byte `json:"header,omitempty"` // bytes, because values need not be valid UTF-8
 	Data    []byte      `json:"data,omitempty"`
-	// Follows, if set, is the id of the caller whose answer this one gets: see Call.Follow.
+	// Follows, if set, redirects to the answer of the caller with this ID. See Call.Follow.
 	Follows string `json:"follows,omitempty"`
 }
 
@@ -58,13 +58,13 @@ type Owed struct {
 // Lost returns how many answers could not be stored.
 func (s *Notes) Lost() uint64 { return s.lost.Load() }
 
-// Put stores an answer, and tries again while the store is away or full. Unless ctx has ended, an error means that the answer
-// is lost; first says that the store had not been failing before.
+// Put stores an answer, retrying while the store is unavailable or full. Unless ctx has ended, an error means that the answer is
+// lost. first is true for the first loss in an outage.
 func (s *Notes) Put(ctx context.Context, o *Owed) (first bool, _ error) {
-	limited, cancel := context.WithTimeout(ctx, answerHorizon)
+	limited, cancel := context.WithTimeout(ctx, putTimeout)
 	defer cancel()
 	err := s.put(limited, o)
-	// Once an answer was lost, others get one attempt: an outage of the store must not stop the flows.
+	// After one answer is lost, later ones are not retried, so that a store outage does not stall the flows.
 	for errors.Is(err, event.ErrPayloadUnavailable) && !s.failing() && sleep.For(limited, answerPause) {
 		err = s.put(limited, o)
 	}
@@ -79,10 +79,10 @@ func (s *Notes) Put(ctx context.Context, o *Owed) (first bool, _ error) {
 	return first, err
 }
 
-// failing reports whether the last answer was lost, and so lately that the same outage may still last.
+// failing reports whether the last answer was lost so recently that the outage may still be going on.
 func (s *Notes) failing() bool { return isRecent(s.lostAt.Load()) }
 
-func isRecent(t *time.Time) bool { return t != nil && time.Since(*t) < answerHorizon }
+func isRecent(t *time.Time) bool { return t != nil && time.Since(*t) < putTimeout }
 
 // TryPut makes one attempt to store an answer, unless the store is failing, and reports whether it is stored.
 func (s *Notes) TryPut(ctx context.Context, o *Owed) bool {
@@ -98,7 +98,7 @@ func (s *Notes) PutOnce(ctx context.Context, o *Owed) error {
 
 func (s *Notes) put(ctx context.Context, o *Owed) (err error) {
 	note := answerNote{Failure: o.Answer.Failure}
-	if note.Failure != nil { // after a crash an event may run again, and fail although it was done
+	if note.Failure != nil { // never overwrite a success: after a crash, a completed event may run again and fail
 		if a, err := s.Answer(ctx, o.Caller); err == nil && a.Failure == nil || errors.Is(err, event.ErrPayloadUnavailable) {
 			return err
 		}
@@ -108,7 +108,7 @@ func (s *Notes) put(ctx context.Context, o *Owed) (err error) {
 		if err != nil {
 			return err
 		}
-		o.Answer.Event = e // another attempt does not store the payload again
+		o.Answer.Event = e // so that a retry does not store the payload again
 		rec, err := s.Codec.Encode(ctx, o.Channel, e)
 		if err != nil {
 			return err
@@ -132,8 +132,8 @@ func (s *Notes) put(ctx context.Context, o *Owed) (err error) {
 	return nil
 }
 
-// answered deletes the note that a caller's event was accepted, which would outlast the answer. After a failure the
-// caller's location says "no answer yet" once the answer has expired.
+// answered deletes the caller's acceptance marker, which would otherwise outlive the answer. If the deletion fails, the answer
+// URL reports "no answer yet" once the answer has expired.
 func (s *Notes) answered(ctx context.Context, c flow.Caller) {
 	_ = s.Codec.Claims.Room().DeleteNote(ctx, c.Namespace, c.ID+acceptedSuffix)
 }
@@ -163,7 +163,7 @@ func (s *Notes) Accept(ctx context.Context, c flow.Caller) error {
 	if err := s.Codec.Claims.Room().PutLastingNote(ctx, c.Namespace, c.ID+acceptedSuffix, nil, acceptedTTL); err != nil {
 		return err
 	}
-	if _, err := s.note(ctx, c, ""); err == nil { // the flow was faster
+	if _, err := s.note(ctx, c, ""); err == nil { // the answer arrived before the marker was written
 		s.answered(ctx, c)
 	}
 	return nil
@@ -178,7 +178,7 @@ func (s *Notes) Accepted(ctx context.Context, c flow.Caller) error {
 	switch _, first, failed := s.answerNote(ctx, c); {
 	case first.ID != c.ID:
 		_, err = s.note(ctx, first, acceptedSuffix)
-	case failed != nil: // c may follow another caller
+	case failed != nil: // the read failed, so c might still have a redirect
 		err = failed
 	}
 	return err
@@ -195,8 +195,8 @@ func (s *Notes) note(ctx context.Context, c flow.Caller, suffix string) ([]byte,
 	return text, payload.Error(err)
 }
 
-// Reopen makes the location of a caller whose event has failed say "no answer yet", as the event is about to run again. It
-// returns the failure that it has taken away, or nil.
+// Reopen resets a caller's failed answer to "no answer yet", because the event is about to run again. It returns the removed
+// failure, or nil.
 func (s *Notes) Reopen(ctx context.Context, c flow.Caller) *Failure {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -206,8 +206,8 @@ func (s *Notes) Reopen(ctx context.Context, c flow.Caller) *Failure {
 	}
 	room := s.Codec.Claims.Room()
 	if room.PutLastingNote(ctx, c.Namespace, c.ID+acceptedSuffix, nil, acceptedTTL) != nil {
-		return nil // the failure says more than a 404 would
+		return nil // keep the failure, which is more informative than a 404
 	}
-	_ = room.DeleteNote(ctx, c.Namespace, c.ID) // else the failure stays until the new answer
+	_ = room.DeleteNote(ctx, c.Namespace, c.ID) // on error, the failure remains visible until the new answer replaces it
 	return note.Failure
 }

@@ -8,15 +8,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// An event that waits may have been answered by its step already, and be on its way to a reply
-// address. Its record then encloses the answer: the answer's headers with a prefix, and its data
-// behind the event's data. One more header says how long the answer's data is.
+// An event may be stored after its step has answered, while delivery to the reply address is still pending. The record then also
+// holds the answer. The answer's headers get answerPrefix, its data is appended to the event's data, and the answerBytes header
+// gives the length of that data.
 const (
 	answerPrefix = "sidestep-answer-"
 	answerBytes  = "sidestep-answer-bytes"
 )
 
-// Enclose puts an answer into the record of the event that entered the step.
+// Enclose adds a step's answer to r, the record of the step's input event.
 func Enclose(r, answer *backend.Record) {
 	r.Header = append(r.Header, backend.Header{Name: answerBytes, Value: strconv.Itoa(len(answer.Data))})
 	for _, h := range answer.Header {

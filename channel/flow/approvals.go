@@ -1,13 +1,13 @@
 package flow
 
-// BehindApproval reports whether c follows a step of its flow that may wait for a late answer. An event that is posted to c
-// would skip that step.
+// BehindApproval reports whether c comes after a step of its flow that may wait for a late answer. Posting an event directly to c
+// would bypass that step.
 func (v *View) BehindApproval(c *Channel) bool { return v.behindApproval[c] }
 
 // HasApproval reports whether a Trigger of the Broker may wait for a late answer. Other Triggers then trust the attribute "answer".
 func (b *Broker) HasApproval() bool { return b.hasApproval }
 
-// IsApproval reports whether s, or a step of a flow that it awaits, answers late and so decides the attribute "answer".
+// IsApproval reports whether s, or a step in a flow that s calls, answers late and may therefore set the "answer" attribute.
 func (v *View) IsApproval(s *Step) bool {
 	return v.reaches(s, nil, func(s *Step) bool { return s.AnswersWithin > 0 })
 }
@@ -30,8 +30,8 @@ func (v *View) findApprovals() {
 	}
 }
 
-// nextInFlow returns the step of the same Sequence or branch that gets the answers of s, or nil. Under an EventPolicy with
-// filters it gets them over HTTP.
+// nextInFlow returns the step in the same Sequence or branch that receives the answers of s, or nil. This includes a step that
+// receives them over HTTP because of an EventPolicy with filters.
 func (v *View) nextInFlow(s *Step) *Step {
 	if s.RepliesOverHTTP() {
 		return s.Successor()
@@ -51,7 +51,7 @@ func (v *View) nextInFlow(s *Step) *Step {
 	return nil
 }
 
-// reaches reports whether s, or a step of a flow that it awaits, is one of the wanted. seen ends circles.
+// reaches reports whether wanted is true of s or, if s calls a flow, of any step in that flow. seen guards against cycles.
 func (v *View) reaches(s *Step, seen map[*Step]bool, wanted func(*Step) bool) bool {
 	if s.Kind != CallsFlow || v.ByLog(s.Calls) == nil {
 		return wanted(s)

@@ -5,12 +5,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/filter"
 )
 
-// Broker finds the Triggers of a Broker that want an event.
+// Broker matches events against the Triggers of one Knative Broker.
 type Broker struct {
 	Channel  *Channel
-	triggers []*Step // the step of each, and the workflows that listen
+	triggers []*Step // the steps of all Triggers and listening workflows
 	index    *filter.Index
-	// followers may get an answer within a pod; byUID are their steps.
+	// followers are the Triggers to which a sidecar may route an answer by itself. byUID holds their steps.
 	followers []Follower
 	byUID     map[string]*Step
 
@@ -48,8 +48,8 @@ func (v *View) addBrokers() {
 	}
 }
 
-// addFollowers finds the Triggers that a pod can choose by itself. A pod does not know the other
-// Triggers' filters, so no other Trigger may want the same events as a follower.
+// addFollowers finds the Triggers to which a sidecar can route events by itself. A sidecar does not know the other Triggers'
+// filters, so a Trigger qualifies only if no other can match the same events.
 func (b *Broker) addFollowers() {
 	if b.Channel.ShortCircuit == Never {
 		return
@@ -66,7 +66,7 @@ func (b *Broker) addFollowers() {
 	}
 }
 
-// Wanted returns the steps of the Triggers and listening workflows that want e.
+// Wanted returns the steps of the Triggers and listening workflows whose filters match e.
 func (b *Broker) Wanted(e *event.Event) (steps []*Step) {
 	b.index.Match(e, func(i int) { steps = append(steps, b.triggers[i]) })
 	return steps

@@ -9,12 +9,12 @@ import (
 )
 
 const (
-	// CarryData in Channel.Carry gives each step a link to the data of the event that entered, if that data is in
-	// the payload store. CloudEvents allows no attribute of this name.
+	// CarryData is a special entry for Channel.Carry. It gives each step a link to the data of the flow's original event, if that
+	// data is in the payload store. It cannot clash with an attribute, because CloudEvents reserves the name.
 	CarryData = "data"
-	// OriginAttribute has that link.
+	// OriginAttribute holds the link to the data of the flow's original event.
 	OriginAttribute = "origindataref"
-	// MaxCarry is the most names in Channel.Carry, and maxCarriedName the most characters of each.
+	// MaxCarry limits the number of names in Channel.Carry, and maxCarriedName the length of each.
 	MaxCarry       = 12
 	maxCarriedName = 32
 )
@@ -38,15 +38,15 @@ func CheckCarry(name string) error {
 	return nil
 }
 
-// Entrance reports whether events begin a flow in the channel: it is not between two steps of one.
+// Entrance reports whether c is where events enter a flow, as opposed to a channel between two steps.
 func (c *Channel) Entrance() bool {
 	return !slices.ContainsFunc(c.Subscriptions, func(s *Subscription) bool {
 		return s.Part.Parallel && !s.Part.Filter || !s.Part.Parallel && s.Part.Number > 0
 	})
 }
 
-// Deduplicates reports whether Deduplicate holds for the channel. A flow's template stamps its inner channels too, and
-// there the ids are the steps'.
+// Deduplicates reports whether Deduplicate applies to c. A flow's channel template also sets the field on inner channels, where
+// it is ignored because the event ids there come from steps.
 func (c *Channel) Deduplicates() bool { return c.Deduplicate > 0 && c.Entrance() }
 
 // CarriesData reports whether the steps of the channel get a link to the data that entered the flow.
@@ -62,7 +62,7 @@ func (c *Channel) CarriesData() bool {
 	return false
 }
 
-// CarriedInPods returns the attributes that a sidecar carries from step to step: to a sidecar the link is one of them.
+// CarriedInPods returns the attributes that a sidecar copies from step to step, including OriginAttribute if data is carried.
 func (c *Channel) CarriedInPods() string {
 	if c.CarriesData() {
 		return c.Carry + "," + OriginAttribute

@@ -11,77 +11,77 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// Context is the state of one run of a flow. It is attached to the event that enters, passes from each event to
-// the step's answer, and is stored with every record. Steps do not see it. Most events have only their Run.
+// Context is the state of one run of a flow. It is attached to the incoming event, passed from each step's input to its answer,
+// and stored with every record. Steps do not see it. For most events only Run is set.
 type Context struct {
 	// Run identifies the run.
 	Run Run
 	// Caller is the client that wants the flow's answer.
 	Caller Caller
-	// Origin refers to the stored data of the event that entered: see Channel.Carry.
+	// Origin refers to the stored data of the flow's original event; see Channel.Carry.
 	Origin Origin
-	// Joins say which parts the event is to contribute to the Parallels that it is in.
+	// Joins identifies the part that the event must contribute to the join of each enclosing Parallel.
 	Joins join.Tickets
-	// Takers name the branches that owe these parts, where the answer comes later.
+	// Takers names the branches responsible for the parts in Joins, for branches whose answer arrives later.
 	Takers join.Takers
-	// Joined is the id of an event that a join has made, where it could be taken for a part.
+	// Joined is the id of an event produced by a join. It is set if the event could otherwise be mistaken for a part.
 	Joined string
 	// Late is set while the event is at a step that answers late.
 	Late LateAnswer
-	// ChosenAt has the UIDs of the steps at whose links people have let this very event go on, each after a space.
+	// ChosenAt lists the UIDs of the steps at whose links a person made a choice for this event. A space precedes each UID.
 	ChosenAt string
-	// Returns say where the event goes on after the flows that are steps of others.
+	// Returns is the call stack of nested flows. It says where the event continues when an inner flow ends.
 	Returns Returns
-	// Returning: the event's step has ended its flow without an answer, and only the innermost Return is left to do.
+	// Returning means that the inner flow ended without an answer, and the event only has to return to the outer flow.
 	Returning bool
-	// Unverified stands in for all other fields but Run if they cannot be trusted; nil for nearly all.
+	// Unverified replaces all fields but Run if their signature cannot be verified. It is almost always nil.
 	Unverified *Unverified
 }
 
-// WasChosenAt reports whether ChosenAt has a step.
+// WasChosenAt reports whether ChosenAt contains s.
 func (c Context) WasChosenAt(s *Step) bool {
 	return c.ChosenAt != "" && strings.Contains(c.ChosenAt+" ", " "+s.UID+" ")
 }
 
-// LateAnswer has the Key of an event's link, and the state that a task needs to go on once the answer has
-// come: the Steps that the flow had, and how often the event may still go back to a Broker.
+// LateAnswer is the state needed to resume an event when its late answer arrives. Key identifies the link, Steps is the flow's
+// version, and Replies is how many more times the event may return to a Broker.
 type LateAnswer struct{ Key, Steps, Replies string }
 
-// Caller is a client that wants the answer of a flow. The zero value is nobody.
+// Caller identifies a client that wants a flow's answer. The zero value means that there is no such client.
 type Caller struct {
-	// Namespace is the namespace of the channel that took the event.
+	// Namespace is the namespace of the channel that accepted the event.
 	Namespace string
-	// ID is a hash of the caller's token, so that records do not have the token.
+	// ID is a hash of the caller's token, so that records do not reveal the token.
 	ID string
-	// Named reports whether the caller has chosen the token, and so can ask for the answer after any failure.
+	// Named is true if the caller chose the token itself, and can therefore fetch the answer even if its request fails.
 	Named bool
-	// Workflow: the caller is a workflow's run, which may have to be woken.
+	// Workflow is true if the caller is a workflow run, which may need to be woken up.
 	Workflow bool
 }
 
-// Origin is a signed claim to a payload, and the channel that the claim was made for. The zero value is none.
+// Origin refers to a payload by its signed Claim and the channel that owns it. The zero value means no payload.
 type Origin struct{ Owner, Claim string }
 
-// StatedOrigin returns the Origin in a record, without checking the signature of its Context. The claim has its own.
+// StatedOrigin returns a record's Origin without verifying the Context's signature. The claim is signed separately.
 func StatedOrigin(rec *backend.Record) Origin {
 	text, _, _ := strings.Cut(HeaderValue(rec, ContextHeader), ";")
-	values, _ := url.ParseQuery(text) // else it has none
+	values, _ := url.ParseQuery(text) // a malformed header yields an empty Origin
 	return Origin{Owner: values.Get("owner"), Claim: values.Get("origin")}
 }
 
-// ContextHeader has the Context of an event, in a record or in a request from one dispatcher to another:
+// ContextHeader carries an event's Context in a record, or in a request from one dispatcher to another:
 //
 //	sidestep-context: <fields, as in the query of a URL>;<base64 mac>
 //
-// It is signed together with the event's id and source, as it decides which caller gets an answer. In a request it
-// is also signed with the flow's namespace: the flow's author can read it, and must not use it elsewhere.
-// Unknown fields are ignored. A record has the Run in a header of its own.
+// The header decides which caller gets an answer, so it is signed together with the event's id and source. In a request the
+// signature also covers the flow's namespace, because the flow's author can read the header and must not reuse it elsewhere.
+// Unknown fields are ignored. Records store the Run in a separate header.
 const ContextHeader = "sidestep-context"
 
 // ContextOf returns the Context of an event.
 func ContextOf(e *event.Event) Context { return *ContextIn(e) }
 
-// ContextIn is ContextOf without the copy, for the questions of each hop. The Context must not be changed.
+// ContextIn is like ContextOf but avoids the copy, for use on hot paths. The result must not be modified.
 func ContextIn(e *event.Event) *Context {
 	if c, ok := e.Context().(*Context); ok {
 		return c
@@ -91,7 +91,7 @@ func ContextIn(e *event.Event) *Context {
 
 var noContext Context
 
-// On returns e with the Context c; e itself if it has c already.
+// On returns a copy of e with the Context c, or e itself if its Context already equals c.
 func (c Context) On(e *event.Event) *event.Event {
 	if e == nil || *ContextIn(e) == c {
 		return e
@@ -100,26 +100,26 @@ func (c Context) On(e *event.Event) *event.Event {
 	return e.WithContext(&attached)
 }
 
-// Attach is On for an event that is not shared yet, and so needs no copy.
+// Attach is like On, but modifies e in place. e must not be shared yet.
 func (c Context) Attach(e *event.Event) { e.SetContext(&c) }
 
-// OnlyRun returns c without all that belongs to the event's place in its flows.
+// OnlyRun returns a Context that keeps only c's Run.
 func (c Context) OnlyRun() Context { return Context{Run: c.Run} }
 
-// PassContext returns the answer of s to the event got, with the Context that it goes on with.
+// PassContext returns the answer of step s with a Context derived from that of the step's input event, got.
 func PassContext(s *Step, got, answer *event.Event) *event.Event {
 	before := ContextIn(got)
 	if s.exit == "" && before.ChosenAt == "" && before.Joined == "" && before.Run.Round == 0 {
-		return answer.WithContextOf(got) // as on each hop within a flow
+		return answer.WithContextOf(got) // the common case: a hop within a flow
 	}
 	c := *before
 	if !c.WasChosenAt(s) {
-		c.ChosenAt = "" // the answer is another event
+		c.ChosenAt = "" // earlier choices do not apply to a new event
 	}
 	c.Joined = ""
 	switch c.Run.Round = 0; {
 	case s.exit == "", s.takesPart(c.Joins):
-	case s.JoinsAnswer() && !s.IsJoined(got): // the join is newer than the event, so each branch has an answer of its own
+	case s.JoinsAnswer() && !s.IsJoined(got): // the join was added after the event entered, so each branch answers separately
 		c.Run = c.Run.Within(s.IdentityFor(c.Run.Way))
 	default:
 		c.Run = c.Run.After(s)
@@ -127,7 +127,7 @@ func PassContext(s *Step, got, answer *event.Event) *event.Event {
 	return c.On(answer)
 }
 
-// PassInside is PassContext for an answer that has yet to find its way, and may stay in the flow whatever step has made it.
+// PassInside is like PassContext, but assumes that the answer stays in the flow. It is for answers whose next step is not known yet.
 func PassInside(got, answer *event.Event) *event.Event {
 	c := ContextOf(got)
 	c.ChosenAt, c.Joined, c.Run.Round = "", "", 0
@@ -141,7 +141,7 @@ func WithoutCaller(e *event.Event) *event.Event {
 	return c.On(e)
 }
 
-// Detached returns e as an event that somebody else has answered for: to its caller, its outer flows and their joins.
+// Detached returns e without its caller, outer flows and joins. Use it when those have already been answered in another way.
 func Detached(e *event.Event) *event.Event {
 	c := ContextOf(e)
 	c.Caller, c.Returns, c.Joins, c.Takers = Caller{}, "", "", ""
@@ -150,7 +150,7 @@ func Detached(e *event.Event) *event.Event {
 
 // ContextSize returns how many bytes the Context of e takes in a record, at most.
 func ContextSize(e *event.Event) int {
-	c, ok := e.Context().(*Context) // not a copy, which would be allocated for each hop
+	c, ok := e.Context().(*Context) // use the pointer: a copy would allocate on every hop
 	switch {
 	case !ok:
 		return 0
@@ -161,7 +161,7 @@ func ContextSize(e *event.Event) int {
 	return c.Run.size() + nameAndMAC + len(c.encode(InRecord))
 }
 
-// fields names the texts of c in the header.
+// fields maps the keys in a ContextHeader to the string fields of c.
 func (c *Context) fields() map[string]*string {
 	return map[string]*string{
 		"namespace": &c.Caller.Namespace, "caller": &c.Caller.ID,
@@ -241,6 +241,6 @@ func (s *Signer) ParseContext(value string, e *event.Event, scope string) (Conte
 	}
 	c.Caller.Named, c.Caller.Workflow = values.Has("named"), values.Has("workflow")
 	c.Returning = values.Has("returning")
-	c.Run, _ = parseRun(values.Get("run")) // without one, the event begins a run
+	c.Run, _ = parseRun(values.Get("run")) // without a valid run field, the event starts a new run
 	return c, nil
 }

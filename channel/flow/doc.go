@@ -1,9 +1,9 @@
-// Package flow has the types that all parts of the engine share:
+// Package flow defines the types that all parts of the engine share:
 //
-//   - the Table of channels and subscriptions, and the View that indexes it: which Step an event comes
-//     to, and which one may follow without the store in between
-//   - Hop and End, which tell an Observer about an event's attempts and outcome
-//   - the extra content of a stored record: how far its event had come (Progress), and its step's answer
+//   - the Table of channels and subscriptions, and the View that indexes it as Steps and Chains
+//   - the Versions of an edited flow, and the rules by which a stored event finds its step after an edit
+//   - Hop and End, which report an event's attempts and outcome to an Observer
+//   - what a record stores in addition to its event: the Run, the Context, retry Progress, and the step's answer
 //
-// Programs find the exported names of this package in package channel, too.
+// Package channel re-exports the main names of this package.
 package flow

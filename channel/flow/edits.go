@@ -11,38 +11,38 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// The steps of a Sequence are known by their numbers, and so are the branches of a Parallel: a
-// step's log has its number in its name. After an edit a number may belong to another step, while
-// events are stored for the former one. So a stored record says which steps there were:
+// The steps of a Sequence and the branches of a Parallel are identified by number, and the number is part of their log's name.
+// After an edit, a number may refer to a different step while events are still stored for the old one. Each record therefore
+// lists the steps that the flow had when the record was stored:
 //
 //	sidestep-steps: <sum of step 0><sum of step 1>...
 //
-// A sum is a short hash of the address that the step has. Together with the number it tells which
-// step the event is for, and where that step is now.
+// A sum is a short hash of a step's address. The sums and the number together identify the step that the event is meant for,
+// wherever that step is now.
 //
-// The header is not signed. A writer that can forge it can as well write to any other step's log.
+// The header is not signed, because anyone who can forge it could just as well write to another step's log.
 const stepsHeader = "sidestep-steps"
 
 const (
-	// sumBytes is the length of a sum: 36 bits, so that of a hundred steps no two are taken for the same.
+	// sumBytes is the length of a step's address hash in base64. 36 bits make a collision among a hundred steps very unlikely.
 	sumBytes = 6
-	// mostSteps limits the flows whose steps are written down. In longer flows an event stays with
-	// its step's number.
-	mostSteps = 128
+	// maxRecordedSteps is the length of the longest flow whose steps are listed in records. In longer flows, a stored event stays
+	// with its step number after an edit.
+	maxRecordedSteps = 128
 )
 
 // Part is a Subscription's role in a Sequence or Parallel. The zero value means that it is in neither.
 type Part struct {
-	// Flow is the same for all steps or branches, in their namespace.
+	// Flow identifies the Sequence or Parallel within its namespace.
 	Flow string
-	// Number of the step or branch.
+	// Number is the index of the step or branch, from 0.
 	Number int
 	// Parallel is set for a Subscription in a branch of a Parallel, and Filter too if it is the
 	// branch's filter.
 	Parallel, Filter bool
 }
 
-// Steps are the sums of a flow's steps, in their order. "": it is not known which ones there were.
+// Steps identifies a version of a flow by the concatenated address hashes of its steps. "" means that the version is unknown.
 type Steps string
 
 // RecordedSteps returns the steps that the event's flow had when the record was stored.
@@ -51,13 +51,13 @@ func RecordedSteps(r *backend.Record) Steps {
 }
 
 func parseSteps(s string) Steps {
-	if len(s)%sumBytes != 0 || len(s) > mostSteps*sumBytes {
-		return "" // not ours
+	if len(s)%sumBytes != 0 || len(s) > maxRecordedSteps*sumBytes {
+		return "" // not written by Sidestep
 	}
 	return Steps(s)
 }
 
-// AppendTo adds the header that says s, if there is anything to say.
+// AppendTo appends the header that records s, unless s is empty.
 func (s Steps) AppendTo(headers []backend.Header) []backend.Header {
 	if s == "" {
 		return headers
@@ -65,9 +65,9 @@ func (s Steps) AppendTo(headers []backend.Header) []backend.Header {
 	return append(headers, backend.Header{Name: stepsHeader, Value: string(s)})
 }
 
-// StepsAt returns the Steps that have these addresses.
+// StepsAt returns the Steps of a flow whose steps have the given addresses.
 func StepsAt(addresses ...string) Steps {
-	if len(addresses) > mostSteps {
+	if len(addresses) > maxRecordedSteps {
 		return ""
 	}
 	var all strings.Builder
@@ -83,17 +83,17 @@ func (s Steps) Len() int { return len(s) / sumBytes }
 
 func (s Steps) at(i int) Steps { return s[i*sumBytes : (i+1)*sumBytes] }
 
-// from returns the steps from number i on. In a record of the first step they say that the event is for that step.
+// from returns the steps from number i on. Stored with an event in the first step's log, the result addresses the event to step i.
 func (s Steps) from(i int) Steps { return s[i*sumBytes:] }
 
 // ErrStepRemoved says that an event's step is no longer in its flow.
 var ErrStepRemoved = errors.New("step removed")
 
-// For is StepFor for an event that has no Way.
+// For is like StepFor, for an event without a Way.
 func (s *Step) For(were Steps) (*Step, error) { return s.StepFor(were, Way{}) }
 
-// StepFor returns the step of the same flow that now gets an event that was stored for s, when the flow's steps were as
-// given. It returns nil if no step does, as s is a branch that is newer than the event.
+// StepFor returns the step that should now receive an event that was stored for s under the flow version were. It returns nil if
+// s is a branch that was added after the event was stored.
 func (s *Step) StepFor(were Steps, way Way) (*Step, error) {
 	r, n := s.row, s.Part.Number
 	switch {
@@ -112,11 +112,12 @@ func (s *Step) StepFor(were Steps, way Way) (*Step, error) {
 	case r.steps[to.now[0]] != nil:
 		return r.steps[to.now[0]], nil
 	}
-	return s, nil // the table lacks the step for a moment
+	return s, nil // the step is temporarily missing from the table
 }
 
-// Home returns where an event that is stored for s can stay, and the Steps and the Way that it has there. That is with its
-// step. If a Sequence has lost both the step and the number of s, it is with the first step, which is always there.
+// Home returns the step whose logs should hold an event that is stored for s, and the Steps and Way to store with it. Normally
+// that is the event's own step. If a Sequence has lost both that step and the position of s, it is the first step, which always
+// exists.
 func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
 	if way.Began == "" {
 		way.Began = were
@@ -131,8 +132,8 @@ func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
 	return s.row.steps[0], order.from(i), way.following(order)
 }
 
-// PartlyChosen returns the UIDs of all steps of each flow that has both chosen steps and others. After an edit, the logs of any of
-// these steps may have events for a chosen step, or for another.
+// PartlyChosen returns the UIDs of all steps in flows where chooses selects some steps but not all. After an edit, any log of
+// such a flow may hold events for both selected and unselected steps.
 func (v *View) PartlyChosen(chooses func(*Step) bool) map[string]bool {
 	some, others := make(map[*row]bool), make(map[*row]bool)
 	for _, s := range v.steps {
@@ -153,13 +154,13 @@ func (v *View) PartlyChosen(chooses func(*Step) bool) map[string]bool {
 	return uids
 }
 
-// NewSince reports whether s has come into its flow since that had the given steps.
+// NewSince reports whether s was added to its flow after the version were.
 func (s *Step) NewSince(were Steps) bool {
 	now := s.Steps()
 	return were != "" && now != "" && were != now && !slices.Contains(were.match(now), s.Part.Number)
 }
 
-// Steps returns which steps the flow has, for the record of an event that s has had. "": s is in none.
+// Steps returns the current version of the flow, for the record of an event at s. It returns "" if s is not in a flow.
 func (s *Step) Steps() Steps {
 	if !s.inFlow() {
 		return ""
@@ -167,8 +168,8 @@ func (s *Step) Steps() Steps {
 	return s.row.sums
 }
 
-// Edits are the last two times at which this process saw the steps of a flow change; zero if it has not. For a
-// channel that is in no flow, a new subscription is a change.
+// Edits holds the last two times at which this process saw a flow's steps change, or zero times. For a channel outside any flow,
+// adding a subscription counts as a change.
 type Edits struct{ Last, Before time.Time }
 
 // flowName names a Sequence or Parallel, or else a channel.
@@ -191,11 +192,10 @@ func (t *Tables) Edits(uid string) Edits {
 	return Edits{}
 }
 
-// editsAfter returns the edits of the flows of v: the edits between the former View and v, and the
-// earlier edits.
+// editsAfter returns the edit times of v's flows: those in earlier, updated for the flows that changed between former and v.
 func (v *View) editsAfter(former *View, earlier map[flowName]Edits, now time.Time) map[flowName]Edits {
 	all := make(map[flowName]Edits)
-	held := make(map[string]bool) // a held flow may return with other steps
+	held := make(map[string]bool) // a removed flow whose events are held may be recreated with different steps
 	for _, c := range former.table.Held {
 		for _, s := range c.Subscriptions {
 			held[s.UID] = s.Part.Flow != ""
@@ -213,11 +213,11 @@ func (v *View) editsAfter(former *View, earlier map[flowName]Edits, now time.Tim
 	return all
 }
 
-// Removed reports whether the flow of s goes on without it.
+// Removed reports whether s was removed from a flow that still exists.
 func (s *Step) Removed() bool { return s.row != nil && !s.inFlow() }
 
 func (s *Step) inFlow() bool { return s.inRow }
 
-// Steps returns which steps the flow has, for the record of an event that enters the channel. "": it is in
-// none, or is the first of a Sequence. Such an event begins at the first step, whichever that is by then.
+// Steps returns the flow version to record with an event that enters the channel. It returns "" outside a flow, and for the first
+// channel of a Sequence, whose events start at whichever step is first when they are read.
 func (c *Channel) Steps() Steps { return c.steps }

@@ -6,8 +6,7 @@ import (
 )
 
 func TestAStepIsFoundAfterItsFlowWasEdited(t *testing.T) {
-	// Each letter is the address of a step. want has for each step of the former flow its number now, "x" if
-	// it was removed.
+	// Each letter is a step's address. want lists the new number of each old step, or "x" if the step was removed.
 	for _, tt := range []struct{ name, was, now, want string }{
 		{"nothing", "abc", "abc", "012"},
 		{"put in front", "abc", "nabc", "123"},

@@ -2,23 +2,23 @@ package flow
 
 import "strconv"
 
-// A caller that waits for the answer of a flow follows its event for as long as there is one way to go:
+// A caller that waits for a flow's answer follows its event for as long as the path does not fan out:
 //
 //	POST --> [channel] --> step --> [channel] --> last step --> reply
 //	                                                  '--> the caller
 
-// Answers reports whether a caller can get one answer to an event of the channel. A Broker has none, as its
-// Triggers may answer each other for long; several subscriptions would give several, unless they are joined.
+// Answers reports whether an event in the channel leads to a single answer for a caller. This is false for a Broker, whose
+// Triggers may keep answering each other, and for several subscriptions unless they are joined.
 func (c *Channel) Answers() bool {
 	return !c.Broker && (len(c.Subscriptions) == 1 || c.Join != nil && len(c.Subscriptions) > 0 && c.Subscriptions[0].Part.Filter)
 }
 
-// Last reports whether a caller gets the answer of s: s ends its Sequence, or its answer leaves the channels
-// that a caller can follow. A Sequence that is the last step of another one answers in its place.
+// Last reports whether the answer of s is the one that a caller gets. That is the case if s ends its Sequence, or replies to a
+// destination that a caller cannot follow. If the last step is itself a Sequence, the inner Sequence's answer is used.
 func (s *Step) Last() bool {
 	switch {
 	case s.Join != nil && s.Part.Parallel:
-		// Only joined events go on from a branch. A filter that was made by hand may lead out of its Parallel.
+		// After a branch, only the joined event continues. A manually created filter may reply to a destination outside its Parallel.
 		return s.IsBranch() || s.ReplyBroker != nil || s.ReplyChannel != nil && s.ReplyChannel.Namespace != s.Channel.Namespace
 	case s.RepliesOverHTTP(), s.awaitsSuccessor():
 		return false
@@ -28,8 +28,8 @@ func (s *Step) Last() bool {
 	return !s.PassesOn() && s.inSequence() && !s.hasSuccessor()
 }
 
-// RepliesOverHTTP reports whether the answer of s reaches the next step of its Sequence by a request to a
-// dispatcher. It does where an EventPolicy has to be asked.
+// RepliesOverHTTP reports whether the answer of s reaches the next step of its Sequence through an HTTP request to a dispatcher.
+// This happens when an EventPolicy must be checked.
 func (s *Step) RepliesOverHTTP() bool {
 	return s.Reply != nil && s.Reply.Channel == "" && s.inSequence() && s.hasSuccessor()
 }

@@ -1,9 +1,9 @@
 package flow
 
-// Held returns a View of Table.Held. Nothing is delivered by it: it finds the inbox of a held Parallel's join.
+// Held returns a View of Table.Held. It is not used for delivery, only to find the join inbox of a held Parallel.
 func (v *View) Held() *View { return v.heldView() }
 
-// viewOfHeld works on copies, as a View writes into its table, and others are reading t.
+// viewOfHeld builds a View of t.Held. It copies the channels, because NewView modifies its table and t is read concurrently.
 func viewOfHeld(t *Table) *View {
 	held := new(Table)
 	for _, c := range t.Held {
@@ -15,7 +15,7 @@ func viewOfHeld(t *Table) *View {
 		held.Channels = append(held.Channels, &own)
 	}
 	v, err := NewView(0, held, nil)
-	if err != nil { // two objects claim one name, so neither can be found
+	if err != nil { // two objects have the same name, so fall back to an empty View
 		v, _ = NewView(0, new(Table), nil)
 	}
 	return v

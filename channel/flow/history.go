@@ -2,19 +2,18 @@ package flow
 
 import "time"
 
-// DefaultHistory is History.Keep for a workflow that says nothing, and for a history without that field.
+// DefaultHistory is the default for History.Keep. It applies to workflows, and to other flows that enable history.
 const DefaultHistory = 7 * 24 * time.Hour
 
-// History has the settings for recording a flow's runs. The zero value is the default: see DefaultHistory.
+// History configures how a flow's runs are recorded. The zero value selects the defaults; see DefaultHistory.
 type History struct {
-	// Keep is how long a run is remembered after its end; negative: not at all.
+	// Keep is how long a run's history is kept after the run ends. A negative value disables history.
 	Keep time.Duration `json:",omitempty"`
-	// Data: inputs, outputs and the details of errors are remembered, too.
+	// Data also records inputs, outputs and error details.
 	Data bool `json:",omitempty"`
-	// Labels names the attributes by which runs can be found, with commas between them.
+	// Labels is a comma-separated list of the event attributes by which runs can be searched.
 	Labels string `json:",omitempty"`
 }
 
-// LifecycleTarget is the name, among Workflow.Targets, of the sink that is told when runs start and end. It is also the key in
-// the workflow's metadata.
+// LifecycleTarget is the key, in Workflow.Targets and in the workflow's metadata, of the sink that is notified when runs start and end.
 const LifecycleTarget = "sidestep.dev/lifecycle"

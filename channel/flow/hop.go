@@ -8,22 +8,20 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// Observer is told of each attempt and each outcome, for metrics and traces. It is called on the
-// hot path from many goroutines at once: it must be quick, must not block, and must not keep the
-// values behind the pointers.
+// Observer is notified of each attempt and each outcome, for metrics and traces. It is called concurrently on the hot path, so it
+// must be fast, must not block, and must not retain its pointer arguments.
 //
-// A program has one Observer. It is told more if it also implements RouteObserver, EntryObserver, CircleObserver,
+// A program has one Observer. To receive more notifications, it can also implement RouteObserver, EntryObserver, CircleObserver,
 // RepeatObserver or ingress.Observer.
 type Observer interface {
-	// Hop is called after each attempt to hand an event to a step, a reply
-	// address or a dead letter sink outside, and after each publish in
-	// process to a channel of ours.
+	// Hop is called after each attempt to send an event to a step, a reply address or an external dead letter sink, and after
+	// each in-process publish to one of our channels.
 	Hop(h *Hop)
-	// End is called when a record was settled, or given back unsettled.
+	// End is called when a record has been acked or returned to the broker.
 	End(e *End)
 }
 
-// EntryObserver is an Observer that is also told of the events that enter channels. It is optional.
+// EntryObserver is an optional extension of Observer that is notified of events entering channels.
 type EntryObserver interface {
 	Observer
 	// Entered is called for each event that enters a channel or a Broker, from outside or as an answer, stored or
@@ -31,61 +29,59 @@ type EntryObserver interface {
 	Entered(c *Channel, e *event.Event)
 }
 
-// CircleObserver is an Observer that is also told of Triggers that answer each other without end. It is optional.
+// CircleObserver is an optional extension of Observer that is notified of Triggers that answer each other in an endless loop.
 type CircleObserver interface {
 	Observer
-	// Circled is called once for a circle, with the log of the Broker and the Triggers as "namespace/name".
+	// Circled is called once per loop, with the Broker's log name and the Triggers as "namespace/name".
 	Circled(broker string, triggers []string)
 }
 
-// RepeatObserver is an Observer that is also told of posts that begin no run. It is optional.
+// RepeatObserver is an optional extension of Observer that is notified of duplicate events.
 type RepeatObserver interface {
 	Observer
-	// Repeated is called for each event that Dispatcher.Accept has found to be a repeat, with the time at which that began.
+	// Repeated is called for each event that Dispatcher.Accept detects as a duplicate. start is when Accept began.
 	Repeated(c *Channel, e *event.Event, start time.Time)
 }
 
-// RouteObserver is an Observer that is also told for which Triggers a Broker takes an event. It is optional.
+// RouteObserver is an optional extension of Observer that is notified of a Broker's routing decisions.
 type RouteObserver interface {
 	Observer
-	// Routed is called for each event from outside that a Broker has accepted and that is no repeat, and for each answer of a step
-	// that goes to a Broker and that no Trigger wants.
+	// Routed is called for each external event that a Broker accepts, except duplicates. It is also called when a step's answer
+	// reaches a Broker and matches no Trigger.
 	Routed(r *Route)
 }
 
-// Route is the way that a Broker has chosen for an event.
+// Route describes how a Broker routed an event.
 type Route struct {
 	Broker *Channel
 	Event  *event.Event
-	// Start is when the event came, and Took how long it took to be stored.
+	// Start is when the event arrived. Took is how long storing it took.
 	Start time.Time
 	Took  time.Duration
-	// For is as in Hop; "": no Trigger wants the event, and it is stored nowhere.
+	// For lists the matching Triggers, as in Hop.For. If it is empty, the event was not stored.
 	For string
-	// From is the step that has answered with the event; nil: it came from outside. FromChannel is its channel.
+	// From is the step that produced the event, and FromChannel is that step's channel. Both are nil for an external event.
 	From        *Subscription
 	FromChannel *Channel
 }
 
-// BrokerObserver is an Observer that is also told of events which no Trigger of a Broker wants.
-// It is optional.
+// BrokerObserver is an optional extension of Observer that is notified of events that match no Trigger.
 type BrokerObserver interface {
 	Observer
-	// Unwanted is called for each of them. They are stored nowhere.
+	// Unwanted is called for each event that matches none of the Broker's Triggers. Such events are not stored.
 	Unwanted(broker *Channel)
 }
 
 // Leg is the kind of destination that an attempt was for.
 type Leg uint8
 
-// The legs of an event's way.
+// The values of Leg.
 const (
 	ToStep Leg = iota
 	ToReply
 	ToDeadLetter
 	ToSpill
-	// FromOutside is a publish of an event from ingress. Only a Span is told of it, with a Hop that
-	// has no Subscription.
+	// FromOutside is a publish from ingress. It is reported only to a Span, in a Hop without a Subscription.
 	FromOutside
 )
 
@@ -93,34 +89,34 @@ func (l Leg) String() string {
 	return [...]string{"step", "reply", "dead-letter", "spill", "ingress"}[l]
 }
 
-// Travel is how an event came to the place where the attempt was made.
+// Travel describes how an event reached the step at which an attempt was made.
 type Travel uint8
 
-// The ways to travel.
+// The values of Travel.
 const (
 	Stored         Travel = iota // read from the log
-	ShortCircuited               // straight from the step before
-	InPod                        // from the step before in the same pod
+	ShortCircuited               // passed directly from the previous step
+	InPod                        // passed from the previous step within the same pod
 )
 
 func (t Travel) String() string {
 	return [...]string{"stored", "short-circuited", "colocated"}[t]
 }
 
-// SpillReason is why an event was given back from the middle of a chain.
+// SpillReason is why a chain of steps was interrupted and its event handed back.
 type SpillReason uint8
 
-// The reasons.
+// The values of SpillReason.
 const (
 	NoSpill    SpillReason = iota
-	Failed                 // the step answered with another status than 2xx, or with no event
+	Failed                 // the step returned a status other than 2xx, or an invalid event
 	TimedOut               // the step did not answer in time
 	Refused                // the step was not listening, or hung up
-	Overloaded             // the step has no place, and elsewhere it is quicker
-	Checkpoint             // enough work is at risk
-	TooLarge               // no room for the event, or for the step's answer: the step may have run
+	Overloaded             // the step has no free slot, and another instance would be faster
+	Checkpoint             // a crash would now repeat too much work
+	TooLarge               // the event or the step's answer is too large; the step may have run
 	Misplaced              // the pod does not have the step
-	Away                   // nobody is there to run the step: it has seen nothing of the event
+	Away                   // nothing is available to run the step, so it has not seen the event
 )
 
 func (r SpillReason) String() string {
@@ -129,18 +125,18 @@ func (r SpillReason) String() string {
 	}[r]
 }
 
-// Hop is one attempt.
+// Hop describes one attempt to deliver or publish an event.
 type Hop struct {
 	Leg          Leg
 	Travel       Travel
 	Channel      *Channel
 	Subscription *Subscription
 	Event        *event.Event
-	// Identity is that of the Step. After an edit of its flow another Subscription may have it.
+	// Identity is Step.Identity. After an edit of the flow, it may belong to a different Subscription.
 	Identity string
-	// Reference: the event's data was not sent, but a link to it.
+	// Reference is true if a link to the event's data was sent instead of the data.
 	Reference bool
-	// Stores: the event is published to a channel of ours, and not posted.
+	// Stores is true if the event was published to one of our channels rather than sent over HTTP.
 	Stores bool
 	Start  time.Time
 	Took   time.Duration
@@ -149,67 +145,65 @@ type Hop struct {
 	// Dest is the URL without its password, or "namespace/name" for a channel of ours.
 	Dest   string
 	Result *egress.Result
-	// Method is that of a workflow's HTTP call; "" stands for POST.
+	// Method is the HTTP method of a workflow's call. "" means POST.
 	Method string
-	// Task is the path of the workflow's task that has made the call or has failed, or at which the run is stored; "" for any
-	// other step. Began has the tasks since the run's last hop, or is nil.
+	// Task is the path of the workflow task that made the call, failed, or at which the run is stored. It is "" outside
+	// workflows. Began lists the tasks started since the run's previous hop, and may be nil.
 	Task  string
 	Began *Trail
-	// Halt is set if the hop is no attempt, but says that a workflow's run has ended or sleeps, or is StepLeftOut or WayEnded.
+	// Halt is set if the hop is not an attempt but a notice: a workflow run ended or went to sleep, StepLeftOut, or WayEnded.
 	Halt Halt
-	// Pod ran the step, "" if it was called by its address. With a Pod, Event is the event that
+	// Pod is the pod whose sidecar ran the step, or "" if the step was called at its URL. If Pod is set, Event is the event that
 	// entered the pod.
 	Pod string
-	// Spilled is why the event had been given back from the middle of a chain, to
-	// go on here.
+	// Spilled is why a chain was interrupted before the event continued with this hop.
 	Spilled SpillReason
 	// Pause is how long the event waits after a failed attempt before the next one; 0 if
 	// there is none.
 	Pause time.Duration
-	// Final: the attempt has failed, and the policy allows no other.
+	// Final is true if the attempt failed and the policy allows no more retries.
 	Final bool
-	// For names the Triggers ("namespace/name", with commas between them) that an event is stored for which a
-	// Broker gets.
-	// For a part of a join it is the key.
+	// For lists the Triggers for which a Broker stores the event, as comma-separated "namespace/name". If the event is a part of
+	// a join, For is the join key instead.
 	For string
-	// Late: the join is the wait for a late answer.
+	// Late is true if the join is really a wait for a late answer.
 	Late bool
 }
 
-// IsTaskCall reports whether the hop is a call that a workflow makes. If it fails, the run may well go on.
+// IsTaskCall reports whether the hop is a call made by a workflow. The failure of such a call need not fail the run.
 func (h *Hop) IsTaskCall() bool { return h.Task != "" && h.Leg == ToStep && h.Halt == "" && !h.Final }
 
-// Halt is why a workflow's run makes no more calls, for now or for good.
+// Halt is why a workflow run has stopped making calls, temporarily or permanently.
 type Halt string
 
-// The halts. A run that becomes a dead letter has a failed hop instead.
+// The values of Halt. A run that becomes a dead letter is reported as a failed hop instead.
 const (
 	RunCompleted Halt = "completed"
-	RunFaulted   Halt = "faulted" // by an error that it has raised, which is the Body of the hop's Result
-	RunSleeps    Halt = "sleeps"  // in the hop's Task, until the DeliverAt of the hop's Event
+	RunFaulted   Halt = "faulted" // the run raised an error, which is in Hop.Result.Body
+	RunSleeps    Halt = "sleeps"  // the run sleeps in Hop.Task until Hop.Event.DeliverAt
 )
 
 // Ending is the outcome of a record.
 type Ending uint8
 
-// The endings.
+// The values of Ending.
 const (
-	Completed    Ending = iota // the last step had nothing more to say, or the Trigger was deleted
-	Replied                    // the reply is at the next durable point
-	DeadLettered               // the dead letter sink took it
-	Dropped                    // failed for good, and no dead letter sink
+	Completed    Ending = iota // the last step sent no reply, or the Trigger was deleted
+	Replied                    // the reply reached the next channel or reply address
+	DeadLettered               // the dead letter sink accepted the event
+	Dropped                    // failed permanently and dropped, as there is no dead letter sink
 	Spilled                    // stored in the middle of a chain
-	Poisoned                   // not an event; nothing can be done with it
-	GivenBack                  // not settled: it comes back
-	SetAside                   // stored elsewhere, where it waits for its next attempt
-	Kept                       // failed for good, and kept as there is no dead letter sink
-	Forgotten                  // was Kept, until it was too old or there were too many
-	Redriven                   // was Kept, and was sent again
-	Discarded                  // was Kept, and was dropped by hand
-	Unretained                 // was delivered, and could not be kept to be sent again
-	Replayed                   // was delivered, and was stored for its step again
-	Cancelled                  // its run is cancelled
-	Repeated                   // another record stands for the same event
+	Poisoned                   // the record is not a valid event and cannot be processed
+	GivenBack                  // returned to the broker for redelivery
+	SetAside                   // moved to a side log to wait for its next attempt
+	Kept                       // failed permanently and stored, as there is no dead letter sink
+	Forgotten                  // a stored dead letter was deleted by the age or count limit
+	Redriven                   // a stored dead letter was sent again
+	Discarded                  // a stored dead letter was dropped by an operator
+	Unretained                 // delivered, but could not be retained for replay
+	Replayed                   // a delivered event was queued for its step again
+	Cancelled                  // the event's run was cancelled
+	Repeated                   // the record is a duplicate of another
 )
 
 func (e Ending) String() string {
@@ -219,50 +213,48 @@ func (e Ending) String() string {
 	}[e]
 }
 
-// Cause is why an event failed for good, in one word: few enough to count by.
+// Cause classifies why an event failed permanently. There are few enough values to use as a metric label.
 type Cause string
 
-// The causes; "" is for an event that did not fail.
+// The values of Cause. It is "" for an event that did not fail.
 const (
-	Unreachable   Cause = "refused"      // no connection
-	Late          Cause = "timeout"      // no answer in time
-	Answered4xx   Cause = "answered-4xx" // this and the next: the class of the step's answer
+	Unreachable   Cause = "refused" // no connection
+	Late          Cause = "timeout" // no answer in time
+	Answered4xx   Cause = "answered-4xx"
 	Answered5xx   Cause = "answered-5xx"
-	AnswerTooLong Cause = "too-large"      // for the channel that the answer goes to
+	AnswerTooLong Cause = "too-large"      // the answer is too large for its destination channel
 	PayloadLost   Cause = "payload-lost"   // the event's data is gone from its store
 	StepRemoved   Cause = "step-removed"   // the flow was edited, and no longer has the step
-	NotJoined     Cause = "not-joined"     // parts are missing, or it came too late for its join
-	OtherKey      Cause = "other-key"      // its Context cannot be verified
+	NotJoined     Cause = "not-joined"     // parts of the join are missing, or the event arrived too late for it
+	OtherKey      Cause = "other-key"      // the signature of the event's Context cannot be verified
 	InternalError Cause = "internal-error" // a bug in Sidestep
-	EndsProcess   Cause = "ends-process"   // dispatchers have died while they computed its workflow's run
+	EndsProcess   Cause = "ends-process"   // dispatchers crashed while executing the event's workflow run
 	OtherCause    Cause = "other"
 )
 
-// ErrEndsProcess is the error of the cause EndsProcess.
+// ErrEndsProcess is the error that corresponds to EndsProcess.
 var ErrEndsProcess = errors.New("the dispatcher has died")
 
-// End is the end of a record's time with this process.
+// End describes how this process finished handling a record.
 type End struct {
 	Ending Ending
-	// Log and UID are the channel, and the subscription whose group
-	// delivered the record.
+	// Log and UID identify the channel and the subscription from which the record was read.
 	Log, UID string
-	// Cause is why the event failed for good, "" unless it did. Channel and Subscription then
-	// identify the step that it failed at; nil if they have left the table.
+	// Cause is why the event failed permanently, or "". If it is set, Channel and Subscription identify the failed step, unless
+	// that is no longer in the table.
 	Cause        Cause
 	Channel      *Channel
 	Subscription *Subscription
-	// For is the step that a Redriven or Discarded dead letter was for. After an edit of its flow that may be another
-	// one than Subscription, or nil if the step was removed.
+	// For is the step that a Redriven or Discarded dead letter was meant for. After an edit of the flow it may differ from
+	// Subscription, or be nil if the step was removed.
 	For *Subscription
-	// Event is the event that entered that step; nil unless it failed for good.
+	// Event is the input of the failed step. It is nil unless the event failed permanently.
 	Event *event.Event
-	// Steps were run; Took the time since the record was received, or that a redrive took.
+	// Steps is the number of steps run. Took is the time since the record was received, or the duration of a redrive.
 	Steps int
 	Took  time.Duration
-	// Risk is the time since the chain began: the work that a crash would have
-	// repeated. Again is how many of the steps may have been run before, as
-	// a process had died.
+	// Risk is the time since the chain began, which is the work that a crash would have repeated. Again counts the steps that may
+	// already have been run by a process that crashed.
 	Risk  time.Duration
 	Again int
 }

@@ -8,14 +8,15 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
-// Identity returns a hash that the step keeps when its flow is edited, or deleted and made again. A step of a Sequence or
-// Parallel is known by its flow and its address, and any other step by its name.
+// Identity returns a hash that stays the same when the step's flow is edited, or deleted and recreated. It is derived from the
+// flow and address for a step of a Sequence or Parallel, and from the name for any other step.
 //
-// An edit that changes how often an address is in a flow gives those steps new identities. Else the second of two could
-// inherit the identity of the first, and skip an event for a key that it has seen. Events under way use IdentityFor.
+// If an edit changes how often an address occurs in a flow, those steps get new identities. Otherwise the second occurrence could
+// inherit the first one's identity, and skip an event whose Idempotency-Key it has already seen. In-flight events use
+// IdentityFor.
 func (s *Step) Identity() string { return s.identity }
 
-// Sibling returns the step of the flow of s that has an Identity, or else s.
+// Sibling returns the step with the given Identity in the same flow as s, or s if there is none.
 func (s *Step) Sibling(identity string) *Step {
 	if s.row != nil && (s.identity != identity || s.Removed()) {
 		for _, other := range s.row.steps {
@@ -27,12 +28,12 @@ func (s *Step) Sibling(identity string) *Step {
 	return s
 }
 
-// Exit returns what narrows the scope of a run whose event leaves its flow as the answer of s; "" if the answer stays in
-// the flow. So two events of one run that reach a step on different ways, or in a circle, have different keys.
+// Exit returns the value that is mixed into Run.Scope when the answer of s leaves its flow, or "" if the answer stays inside.
+// Events of one run that reach a step by different paths, or in a loop, thus get different idempotency keys.
 func (s *Step) Exit() string { return s.exit }
 
-// IdentityFor returns the Identity that the step has for an event under way: the one that it had when the event set out, or
-// else when it came into the flow. So a new address does not change the event's keys.
+// IdentityFor returns the step's Identity as of when an in-flight event entered the flow, or as of when the step was added if
+// that is later. Changing a step's address thus does not change the event's idempotency keys.
 func (s *Step) IdentityFor(way Way) string {
 	r := s.row
 	if way.Began == "" || !s.inRow || way.Began == r.sums || r.sums == "" || s.Part.Filter {
@@ -41,14 +42,14 @@ func (s *Step) IdentityFor(way Way) string {
 	if identity := r.identitySince(way.Began, r.sums, s.Part.Number); identity != "" {
 		return identity
 	}
-	// The version is forgotten. If the address is the same, the sums still tell how often it had that.
+	// The event's version is no longer remembered. If the step's address is unchanged, its identity can be recomputed from the hashes.
 	if i := r.numberIn(way.Began, r.sums, s.Part.Number); i >= 0 && way.Began.at(i) == r.sums.at(s.Part.Number) {
 		return r.identityAt(way.Began, i, s.address())
 	}
 	return s.identity
 }
 
-// IdentityOf is IdentityFor for the step that an event is stored for at s, even if that was removed. were is as in StepFor.
+// IdentityOf is like IdentityFor, but first resolves the event's step as StepFor does. It also works if that step was removed.
 func (s *Step) IdentityOf(were Steps, way Way) string {
 	if to, _ := s.StepFor(were, way); to != nil {
 		return to.IdentityFor(way)
@@ -57,7 +58,7 @@ func (s *Step) IdentityOf(were Steps, way Way) string {
 	return cmp.Or(s.row.identitySince(cmp.Or(way.Began, order), order, i), s.identity)
 }
 
-// identitySince returns the first Identity that a step of a version has had since an earlier one, or "" if they are forgotten.
+// identitySince returns the oldest Identity, from the version earlier on, of the step at number in version. It is "" if unknown.
 func (r *row) identitySince(earlier, version Steps, number int) string {
 	for _, v := range r.between(earlier, version) {
 		if i := r.numberIn(v.Steps, version, number); i >= 0 && i < len(v.Identities) {
@@ -67,12 +68,12 @@ func (r *row) identitySince(earlier, version Steps, number int) string {
 	return ""
 }
 
-// numberIn returns which number a step of a version had in an earlier one, or -1.
+// numberIn maps a step number in version to the same step's number in the earlier version, or to -1.
 func (r *row) numberIn(earlier, version Steps, number int) int {
 	return slices.IndexFunc(r.fates(earlier, version), func(f fate) bool { return f.isOne() && f.now[0] == number })
 }
 
-// identityAt returns the Identity of the step with a number and an address in a version of the flow.
+// identityAt computes the Identity of the step with the given number and address in a version of the flow.
 func (r *row) identityAt(version Steps, number int, address string) string {
 	before, all := 0, 0
 	for n := range version.Len() {
@@ -86,12 +87,12 @@ func (r *row) identityAt(version Steps, number int, address string) string {
 	return r.key.identity(address, before, all)
 }
 
-// identity returns the Identity of one of the steps that have an address. Some of them are before it.
+// identity computes a step's Identity. all counts the steps with this address, and before counts those that precede this step.
 func (k rowKey) identity(address string, before, all int) string {
 	return scope.Of(k.namespace, k.flow, strconv.FormatBool(k.filter), address, strconv.Itoa(before), strconv.Itoa(all))
 }
 
-// addIdentities needs the steps' reply channels.
+// addIdentities sets each step's identity and exit. The reply channels must already be resolved.
 func (v *View) addIdentities() {
 	type alike struct {
 		row      rowKey
@@ -121,7 +122,7 @@ func (v *View) addIdentities() {
 		case s.answersInsideFlow():
 		case s.Part.Flow == "", s.Kind == PassesOn, s.Part.Parallel && !s.JoinsAnswer():
 			s.exit = s.identity
-		default: // the flow has one answer, whichever step is its last
+		default: // use the flow's name, so that the exit does not depend on which step is last
 			s.exit = scope.Of(s.Namespace, s.Part.Flow)
 		}
 	}

@@ -7,19 +7,18 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// Join is where the parts of a Parallel or a Trigger meet. All filters and branches of a Parallel have the same one.
+// Join describes where the parts of a Parallel or a Trigger are combined. All filters and branches of a Parallel share one Join.
 type Join struct {
 	*join.Spec
-	// Host has the side logs in which parts wait: the Trigger's step, or the first branch. A Parallel's joined event
-	// goes on as the answer of its Host.
+	// Host is the step whose side logs hold the waiting parts: the Trigger's step, or the first branch. A Parallel's joined event
+	// continues as if it were the Host's answer.
 	Host *Step
-	// Names are the names of the branches' steps, or the types.
+	// Names are the step names of a Parallel's branches, or the event types that a Trigger joins.
 	Names []string
 }
 
-// addJoins finds the joins of the table. The channel of the first branch decides for a Parallel, as on a cluster its
-// channels change one after the other. If that branch calls no step, the table does not have the Parallel's reply,
-// and there is no join.
+// addJoins finds the joins in the table. A Parallel's settings are read from its first branch's channel, because on a cluster the
+// channels are updated one by one. If that branch calls no step, the table lacks the Parallel's reply, and there is no join.
 func (v *View) addJoins() {
 	parallels := make(map[string]*Join)
 	for _, s := range v.steps {
@@ -50,7 +49,7 @@ func (v *View) addJoins() {
 	}
 }
 
-// nameDraining adds a branch of a deleted Parallel, which has no row, and still joins its stored events.
+// nameDraining adds the name of a branch of a deleted Parallel. Such a Parallel has no row, but still joins its stored events.
 func (j *Join) nameDraining(branch *Step) {
 	n := min(branch.Part.Number, join.MaxSlots)
 	for len(j.Names) <= n {
@@ -59,7 +58,7 @@ func (j *Join) nameDraining(branch *Step) {
 	j.Names[n] = branch.PartName()
 }
 
-// hostsBefore chooses between two first branches, one of which drains. All processes choose the same.
+// hostsBefore reports whether s is preferred as Host over another first branch, when one is draining. It is deterministic.
 func (s *Step) hostsBefore(other *Step) bool {
 	if s.inFlow() != other.inFlow() {
 		return s.inFlow()
@@ -81,13 +80,13 @@ func (s *Step) branchNames() (names []string) {
 	return names
 }
 
-// DisplayName returns the name that people know a part by: a branch's Subscription.StepName, and else the name itself.
+// DisplayName returns the display name for a part: its branch's StepName if there is such a branch, and otherwise part itself.
 func (j *Join) DisplayName(part string, slot int) string {
 	if j == nil || j.Host.row == nil || !j.Host.IsBranch() {
 		return part
 	}
 	branches := j.Host.row.steps
-	for i := range branches { // from its slot on, as an edit may have moved the branch
+	for i := range branches { // start at the part's slot, but search all branches in case an edit moved it
 		if branch := branches[(slot+i)%len(branches)]; branch != nil && branch.PartName() == part {
 			return branch.StepName()
 		}
@@ -98,13 +97,13 @@ func (j *Join) DisplayName(part string, slot int) string {
 // IsBranch reports whether s is the subscriber of a Parallel's branch.
 func (s *Subscription) IsBranch() bool { return s.Part.Parallel && !s.Part.Filter }
 
-// LacksFilter reports whether s stands where the filter of a branch would, and only hands events to that branch.
+// LacksFilter reports whether s is the placeholder for a branch without a filter, and just forwards events to the branch.
 func (s *Subscription) LacksFilter() bool { return s.Part.Filter && (s.PassesOn() || s.Reply == nil) }
 
 // JoinsAnswer reports whether the answer of s is a part of a join.
 func (s *Step) JoinsAnswer() bool { return s.Join != nil && s.IsBranch() }
 
-// takesPart reports whether an event with these tickets is in the join of s, and not the joined event.
+// takesPart reports whether an event with these tickets is an input to the join of s, rather than its output.
 func (s *Step) takesPart(tickets join.Tickets) bool {
 	if !s.JoinsAnswer() {
 		return false
@@ -123,8 +122,8 @@ func (s *Step) IsJoined(e *event.Event) bool {
 	return e.Type == join.Type && e.Source == s.JoinSource()
 }
 
-// EntersBranchOverHTTP reports whether a request on this leg takes an event to the channel of a branch that is joined.
-// It does where an EventPolicy has to be asked.
+// EntersBranchOverHTTP reports whether a request on this leg sends an event to the channel of a joined branch. This happens when
+// an EventPolicy must be checked.
 func (s *Step) EntersBranchOverHTTP(leg Leg) bool {
 	return s.Join != nil && s.Part.Filter && (leg == ToReply || leg == ToStep && s.Reply == nil)
 }

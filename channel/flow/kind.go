@@ -2,13 +2,13 @@ package flow
 
 import "github.com/sidestep-dev/sidestep/channel/egress"
 
-// Kind is what a step is. The work of each kind is listed in dispatcher.go of package channel.
+// Kind is the type of a step. channel/dispatcher.go maps each kind to its implementation.
 type Kind string
 
-// The kinds that follow from a Subscription's Subscriber, Calls and Workflow.
+// The kinds implied by a Subscription's Subscriber, Calls and Workflow fields.
 const (
 	CallsURL     Kind = "url"      // the event is sent to Subscriber
-	CallsFlow    Kind = "flow"     // the event enters another flow, whose answer is the step's
+	CallsFlow    Kind = "flow"     // the event enters a nested flow, whose answer becomes the step's answer
 	RunsWorkflow Kind = "workflow" // the event starts a run of Workflow, whose output is the answer
 	PassesOn     Kind = "pass-on"  // there is nothing to call: the event is its own answer
 )
@@ -27,11 +27,11 @@ func (s *Subscription) kind() Kind {
 	return PassesOn
 }
 
-// Ability is a short cut that a step may allow. An event takes the long way at any step: stored in the step's
-// own log, whole, and worked on by the dispatcher.
+// Ability is an optimization that a step may allow. Without any, an event is stored completely in the step's own log and then
+// processed by the dispatcher, which works for every step.
 type Ability uint8
 
-// The abilities.
+// The values of Ability.
 const (
 	// SkipLog: the step may get an event that is not in its own log.
 	SkipLog Ability = iota
@@ -41,22 +41,22 @@ const (
 	TakeFromMemory
 	// ReadEarly: the step may get the beginning of an event that may never become complete.
 	ReadEarly
-	// AnswerEarly: the next step may read the step's answer while that comes.
+	// AnswerEarly: the step's answer may be streamed to the next step while it is still arriving.
 	AnswerEarly
-	// BeginEarly: a chain may begin at the step while its record is being written.
+	// BeginEarly: a chain may start at this step while the event's record is still being written.
 	BeginEarly
-	// RunUnrecorded: a chain may pass the step while its record is being written.
+	// RunUnrecorded: a chain may continue through this step while the event's record is still being written.
 	RunUnrecorded
 )
 
-// Can reports whether the step has an ability, as far as the table decides. A kind that is not named here has none.
+// Can reports whether the step's configuration allows an optimization. Kinds not listed here allow none.
 func (s *Step) Can(a Ability) bool {
 	switch s.Kind {
 	case CallsURL:
 		switch a {
 		case SkipLog:
 			return s.aloneOnLog()
-		case RunInPod: // a limit is counted by the dispatcher
+		case RunInPod: // limits are enforced by the dispatcher, so a sidecar must not bypass it
 			return !s.Apart() && !s.Limited()
 		case TakeFromMemory:
 			return !s.Subscriber.Reference
@@ -72,7 +72,7 @@ func (s *Step) Can(a Ability) bool {
 		}
 	case CallsFlow:
 		return a == SkipLog && s.aloneOnLog()
-	case RunsWorkflow: // only its calls go ahead of the record
+	case RunsWorkflow: // a workflow may start its calls before the record is written, but never skips its log
 		return a == BeginEarly && s.aloneOnLog() || a == RunUnrecorded && !s.StoppedHere()
 	case PassesOn:
 		return a == SkipLog && s.aloneOnLog() || a == RunUnrecorded && !s.StoppedHere() && s.Join == nil
@@ -80,9 +80,9 @@ func (s *Step) Can(a Ability) bool {
 	return false
 }
 
-// aloneOnLog reports whether nothing depends on the step's log having each event. Other subscriptions do, and so does
-// an order. A step that must not run twice would run again whenever another step's record comes back. The entrance of
-// a join, and a step that answers late, make their keys from the record.
+// aloneOnLog reports whether events may bypass the step's log. They may not if the log has other subscriptions or is ordered. An
+// unrepeatable step needs its own record, or it would run again whenever an earlier step's record is redelivered. The entrance of
+// a join and a step that answers late derive their keys from the record.
 func (s *Step) aloneOnLog() bool {
 	return len(s.Channel.Subscriptions) == 1 && !s.Channel.Ordered && !s.Unrepeatable && s.AnswersWithin == 0 && !s.StoppedHere() &&
 		(s.Join == nil || s.IsBranch())
@@ -93,7 +93,7 @@ func (s *Step) aloneOnLog() bool {
 // Deprecated: use Can(SkipLog).
 func (s *Step) CanSkipLog() bool { return s.Can(SkipLog) }
 
-// Destination returns the address that a dead letter of the step names: the subscriber's, or else the channel's.
+// Destination returns the address to report in the step's dead letters: the subscriber's URL, or else the channel's.
 func (s *Step) Destination() string {
 	if s.Kind == CallsURL {
 		return s.Subscriber.Destination()

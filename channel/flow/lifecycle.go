@@ -7,11 +7,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// LifecycleSources begins the source of each lifecycle event.
+// LifecycleSources is the prefix of every lifecycle event's source.
 const LifecycleSources = "/sidestep/lifecycle/"
 
-// A run that a lifecycle event has started sends none. Any sender can write such a source, so our own events have a signature
-// in this attribute. It covers the type and the data too, or a sink could put it on an order.
+// signatureAttribute proves that a lifecycle event is ours. A run started by one emits no lifecycle events itself, and any sender
+// could fake the source. The signature also covers type and data, so that a sink cannot copy it onto another event.
 const signatureAttribute = "sidestepsignature"
 
 func lifecycleText(e *event.Event) string {

@@ -9,24 +9,24 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// Listen is a filter with which the runs of a Workflow wait for events of its Broker. The Broker stores such events in the
-// inbox of the workflow's join: no Trigger is needed.
+// Listen is a filter for the Broker events that a Workflow's runs can wait for. The Broker stores matching events directly in the
+// inbox of the workflow's join, so no Trigger is needed.
 type Listen struct {
 	// Filter and Attributes are the Text and Attributes of a workflow.Filter.
 	Filter     string            `json:"filter"`
 	Attributes map[string]string `json:"attributes,omitempty"`
-	// Until is set if an edit has removed the filter from the definition: by then no run has it any more.
+	// Until is set once an edit removes the filter from the definition. It is the time by which no run can still be using it.
 	Until time.Time `json:"until,omitzero"`
 }
 
 const (
 	longestRun = 366 * 24 * time.Hour
-	// mostRemovedListens bounds the work for each event, as well as the status of an object.
-	mostRemovedListens = 64
+	// maxRemovedListens bounds both the matching work per event and the size of the Kubernetes object's status.
+	maxRemovedListens = 64
 )
 
-// KeepListens returns the listens of a definition, and the listens of the workflow's former table that stored runs may still wait
-// with. The source of a table has to keep the result for the next edit.
+// KeepListens returns the listens in defined, plus those in former that stored runs may still be waiting on. The caller must save
+// the result, and pass it as former at the next edit.
 func KeepListens(defined, former []Listen, now time.Time) []Listen {
 	var removed []Listen
 	for _, l := range former {
@@ -37,17 +37,17 @@ func KeepListens(defined, former []Listen, now time.Time) []Listen {
 			removed = append(removed, l)
 		}
 	}
-	return slices.Concat(defined, removed[:min(len(removed), mostRemovedListens)]) // the newest come first
+	return slices.Concat(defined, removed[:min(len(removed), maxRemovedListens)]) // the most recently removed come first, and are kept
 }
 
-// Replacing returns w with the listens that KeepListens keeps of a former Workflow.
+// Replacing returns a copy of w that also has the listens of former that are still needed; see KeepListens.
 func (w *Workflow) Replacing(former *Workflow, now time.Time) *Workflow {
 	kept := *w
 	kept.Listens = KeepListens(w.Listens, former.Listens, now)
 	return &kept
 }
 
-// brokerFilter returns a filter that wants at least the events that the workflow listens to.
+// brokerFilter returns a filter that matches at least the events that the workflow listens for.
 func (w *Workflow) brokerFilter() *filter.Filter {
 	var alternatives []map[string]string
 	for _, l := range w.Listens {
@@ -56,11 +56,11 @@ func (w *Workflow) brokerFilter() *filter.Filter {
 		}
 		alternatives = append(alternatives, l.Attributes)
 	}
-	f, _ := filter.New(AnyOf(alternatives)) // nil, which wants all events, if the spec is beyond the limits of a Trigger
+	f, _ := filter.New(AnyOf(alternatives)) // if the spec exceeds a Trigger's limits, f is nil and matches all events
 	return f
 }
 
-// AnyOf returns the filter for events that have all attributes of at least one alternative, as a workflow chooses them.
+// AnyOf returns a filter for events that match all attributes of at least one alternative. Values may be patterns, as in a workflow.
 func AnyOf(alternatives []map[string]string) (spec filter.Spec) {
 	for _, attributes := range alternatives {
 		var all filter.Spec

@@ -2,7 +2,7 @@ package flow
 
 import "slices"
 
-// This file tells which step is which in two versions of a flow. Steps have no names, so it goes by addresses and
+// This file matches up the steps of two versions of a flow. Steps have no names, so they are matched by address and by their
 // neighbours:
 //
 //	[a, b, c] --> [c, a, b]       the addresses are there: each step has moved
@@ -11,9 +11,9 @@ import "slices"
 //	[a, b, c] --> [a, x, y, c]    unclear: b may be x, or y, or neither
 //	[a, b, c] --> [x, a, c]       unclear too: b may have moved, and got a new address
 
-// fate is what has become of a step in a later version.
+// fate describes what became of a step in a later version of its flow.
 type fate struct {
-	now     []int // the numbers that it may have; none: it was removed
+	now     []int // the step's possible new numbers; empty if it was removed
 	unclear bool
 }
 
@@ -32,7 +32,7 @@ func (f fate) then(edit []fate) (next fate) {
 	return next
 }
 
-// fatesInSequence returns the fate of each step of s in one edit that leads to now.
+// fatesInSequence returns the fate of each step of s, assuming that a single edit turned s into now.
 func (s Steps) fatesInSequence(now Steps) []fate {
 	to, taken := s.match(now), make([]bool, now.Len())
 	all := make([]fate, len(to))
@@ -44,7 +44,7 @@ func (s Steps) fatesInSequence(now Steps) []fate {
 	added := runsOf(len(taken), func(n int) bool { return !taken[n] })
 	var unexplained []span
 	for _, gone := range runsOf(len(to), func(i int) bool { return to[i] < 0 }) {
-		before, after := -1, now.Len() // where its neighbours are now
+		before, after := -1, now.Len() // the new numbers of the steps on either side of the vanished ones
 		if gone.begin > 0 {
 			before = to[gone.begin-1]
 		}
@@ -74,7 +74,7 @@ func (s Steps) fatesInSequence(now Steps) []fate {
 	return all
 }
 
-// fatesInParallel is fatesInSequence for branches, which have no neighbours.
+// fatesInParallel is like fatesInSequence, for the branches of a Parallel, where neighbours do not matter.
 func (s Steps) fatesInParallel(now Steps) []fate {
 	to := s.match(now)
 	all := make([]fate, len(to))
@@ -89,8 +89,8 @@ func (s Steps) fatesInParallel(now Steps) []fate {
 	return all
 }
 
-// Find returns which number the step has now that had the number n in s. A step that is new takes
-// the place of a removed step. It reports false if the step was removed.
+// Find maps step number n in s to the step's number in the version now. A new address at the position of a removed one counts as
+// the same step. ok is false if the step was removed.
 func (s Steps) Find(n int, now Steps) (number int, ok bool) {
 	if to := s.fatesInParallel(now)[n]; to.isOne() {
 		return to.now[0], true
@@ -98,7 +98,7 @@ func (s Steps) Find(n int, now Steps) (number int, ok bool) {
 	return 0, false
 }
 
-// span is the numbers from begin to before end.
+// span is the half-open range of step numbers [begin, end).
 type span struct{ begin, end int }
 
 func (s span) len() int { return s.end - s.begin }
@@ -110,7 +110,7 @@ func (s span) numbers() (all []int) {
 	return all
 }
 
-// runsOf returns the longest spans below a limit in which a condition holds.
+// runsOf returns the maximal spans within [0, limit) for which holds is true.
 func runsOf(limit int, holds func(int) bool) (all []span) {
 	for n := range limit {
 		switch last := len(all) - 1; {
@@ -124,9 +124,8 @@ func runsOf(limit int, holds func(int) bool) (all []span) {
 	return all
 }
 
-// match returns the number in now of each step of s, -1 for an address that is gone. Two steps may have the
-// same address. So the steps before and behind the edit are matched first, as in a diff; a step
-// between them that has moved is found by its address.
+// match maps each step of s to its number in the version now, or to -1 if its address is gone. Because two steps may share an
+// address, the common prefix and suffix are matched first, as in a diff. The remaining steps are matched by address.
 func (s Steps) match(now Steps) []int {
 	to := make([]int, s.Len())
 	for i := range to {

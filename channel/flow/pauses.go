@@ -2,8 +2,8 @@ package flow
 
 import "slices"
 
-// FollowPauses says of each subscription of next that is part of a living Sequence or Parallel whether it is to be paused.
-// paused tells that for former, the table before.
+// FollowPauses carries pauses over an edit. For each subscription of a live Sequence or Parallel in next, it returns whether that
+// should be paused. paused reports whether a subscription was paused in the former table.
 //
 //	paused   edit                     paused then
 //	b        [a b c] --> [b c]        b            a pause follows its step, also to a new address
@@ -11,7 +11,7 @@ import "slices"
 //	b        [a b c] --> [a x y c]    x y          all that the step could be
 //	a b      [a b]   --> [x a b]      x a b        the flow is paused
 //
-// A position that the flow has lost is never paused: its events have to leave it. A filter goes with its branch.
+// A position that the flow no longer has is never paused, so that its events can move on. A filter follows its branch.
 func FollowPauses(former, next *Table, paused func(*Subscription) bool) map[*Subscription]bool {
 	were, are, formerRows := membersOf(former), membersOf(next), newRows(former, nil)
 	goesOn := func(s *Subscription) bool { return s == nil || !paused(s) }
@@ -21,7 +21,7 @@ func FollowPauses(former, next *Table, paused func(*Subscription) bool) map[*Sub
 		if key.filter || old == nil || len(are[key].live) == 0 || !r.complete || r.sums == "" {
 			continue
 		}
-		sums := StepsAt(addressesOf(old.all)...) // of a deleted flow, some channels may be gone
+		sums := StepsAt(addressesOf(old.all)...) // if the flow was deleted, some of its channels may already be gone
 		if was := formerRows[key]; was != nil {
 			sums = was.sums
 		}

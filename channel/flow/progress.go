@@ -15,59 +15,57 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// An event that waits for a step is stored, in the step's own log or in a side log. One internal
-// header of its record has the attempts so far, so that the record's reader continues from there
-// instead of starting anew:
+// An event that waits for a step is stored in the step's own log or in a side log. An internal header records the attempts so
+// far, so that whoever reads the record continues from there instead of starting over:
 //
 //	sidestep-tried: 1;<subscription UID>;<attempts>;<not before, unix ms>;
 //	                <status>;<retry after, ms>;<base64 body>;<base64 error>;<base64 mac>
 //
-// Version 2 has more to say before the mac:
+// Version 2 adds these fields before the mac:
 //
 //	;<uncounted since, unix ms, or 0>;<leg>;<pauses>
 //
-// and is written only where that says anything, so that older programs read the rest. For their sake, too, Tried.Final
-// has no field of its own: it is a <retry after> of -1.
+// It is written only if one of them is set, so that older releases can read all other records. For the same reason, Tried.Final
+// is encoded as a <retry after> of -1 instead of a new field.
 //
-// It is signed: a broker is shared with other programs that may write to its logs, and "already
-// failed with 400" would be a way to have any event dead-lettered unseen. The signature covers the
-// event's id and source, so that a header cannot be moved to another event.
+// The header is signed because other programs may write to the broker's logs. A forged "already failed with 400" would
+// dead-letter any event without an attempt. The signature covers the event's id and source, so it cannot be moved to another
+// event.
 const (
 	triedHeader = "sidestep-tried"
-	// Fields of the two versions, with the version and the mac.
+	// The number of fields in each version, including the version and the mac.
 	triedFields1 = 9
 	triedFields2 = 12
 
 	// maxErrorText limits the text of the error, in bytes.
 	maxErrorText = 256
-	// MaxProgressHeader is the largest size of this header and the steps header together: the UID and
-	// the numbers, and body and error in base64.
-	MaxProgressHeader = 512 + mostSteps*sumBytes + (egress.MaxErrorBody+maxErrorText+sha256.Size)*4/3
+	// MaxProgressHeader is the maximum combined size of the sidestep-tried and sidestep-steps headers, in bytes.
+	MaxProgressHeader = 512 + maxRecordedSteps*sumBytes + (egress.MaxErrorBody+maxErrorText+sha256.Size)*4/3
 )
 
-// Progress is how far an event has come with a subscription.
+// Progress is the delivery state of an event at one subscription.
 type Progress struct {
 	Tried Tried
 	// Leg is ToStep, ToReply or ToDeadLetter.
 	Leg Leg
-	// Pauses were made while waiting for a dead letter sink or a store.
+	// Pauses counts the backoff pauses spent waiting for a dead letter sink or a store.
 	Pauses int
 }
 
-// Tried describes the attempts with an event on one leg of its way.
+// Tried describes the attempts to deliver an event on one Leg.
 type Tried struct {
 	egress.Tried
-	// UncountedSince is when the first attempt was made that did not count, mostly since the target
-	// had no room; zero if there was none.
+	// UncountedSince is the time of the first attempt that did not count against the retry limit, usually because the target was
+	// busy. It is zero if there was none.
 	UncountedSince time.Time
-	// Final says that the last attempt has used up the step's retries. Once the step is removed, its policy cannot tell.
+	// Final means that the step's retries are used up. It is stored because the policy is unavailable once the step is removed.
 	Final bool
 }
 
 // None reports whether there was no attempt yet.
 func (t *Tried) None() bool { return t.Attempts == 0 && t.UncountedSince.IsZero() }
 
-// Header makes the internal header that says how far e has come with the subscription uid.
+// Header encodes and signs e's progress at the subscription uid.
 func (s *Signer) Header(e *event.Event, uid string, p *Progress) backend.Header {
 	t := &p.Tried
 	var text string
@@ -100,10 +98,9 @@ func (s *Signer) Header(e *event.Event, uid string, p *Progress) backend.Header 
 	return backend.Header{Name: triedHeader, Value: payload + ";" + b64(s.sign(e, payload))}
 }
 
-// Progress reads how far e has come with the subscription uid. A record without
-// the header, or with one meant for another subscription (the channel got a
-// second one since), is at its beginning: nil. An answer keeps its progress, as it is stored for one subscription alone: it meets
-// another UID only when its deleted flow has come back.
+// Progress reads e's progress at the subscription uid. It returns nil if the record has no progress header, or one for another
+// subscription of the channel. Progress on the reply leg is returned even if the UID differs: an answer is stored for a single
+// subscription, so the UID differs only if the flow was deleted and recreated.
 func (s *Signer) Progress(r *backend.Record, e *event.Event, uid string) (*Progress, error) {
 	value := HeaderValue(r, triedHeader)
 	if value == "" {
@@ -194,7 +191,7 @@ func numbers(f []string) ([]int64, error) {
 	return n, nil
 }
 
-// StatedProgress is Progress without a check of the signature, for people to read. It returns nil for a damaged header.
+// StatedProgress is like Signer.Progress but skips the signature check, for display only. It returns nil for a malformed header.
 func StatedProgress(r *backend.Record) *Progress {
 	f := strings.Split(HeaderValue(r, triedHeader), ";")
 	if len(f) < triedFields1 {
@@ -204,8 +201,8 @@ func StatedProgress(r *backend.Record) *Progress {
 	return p
 }
 
-// Due returns when the record of a waiting event is to be read. The signature is not checked, as
-// the time only decides when the record is looked at.
+// Due returns the time of a waiting event's next attempt. It skips the signature check, because the result affects only when the
+// record is read.
 func Due(r *backend.Record) time.Time {
 	f := strings.SplitN(HeaderValue(r, triedHeader), ";", 5)
 	if len(f) < 5 {

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// What was tried is read from records that a former key has signed, and from no others.
+// Retry progress signed with a previous key is still read. Progress signed with an unknown key is rejected.
 func TestARecordOfAFormerKeyGoesOnWhereItWas(t *testing.T) {
 	key := func(letter string) []byte { return bytes.Repeat([]byte(letter), MinKey) }
 	var sign Signer

@@ -2,10 +2,10 @@ package flow
 
 import "slices"
 
-// A delivered event is retained at the number that its step had then, and keeps that number through edits. This file says which
-// steps get it when it is replayed.
+// A delivered event is retained under the number that its step had at the time, and edits do not change that number. This file
+// determines which steps receive the event when it is replayed.
 
-// First returns the first step of the flow of s, which keeps the retained events of lost positions. It may be nil.
+// First returns the first step of s's flow, or nil. That step holds the retained events of positions that the flow no longer has.
 func (s *Step) First() *Step {
 	if s.row == nil {
 		return nil
@@ -13,17 +13,17 @@ func (s *Step) First() *Step {
 	return s.row.steps[0]
 }
 
-// LostPosition returns a stand-in for a position that the flow of s has had, on which Replayed can be called.
+// LostPosition returns a placeholder Step for a position that s's flow no longer has, for use with Replayed.
 func (s *Step) LostPosition(number int) *Step {
 	part := s.Part
 	part.Number = number
 	return &Step{Subscription: &Subscription{Part: part}, row: s.row}
 }
 
-// Replayed returns the step that gets an event which was retained at s, when the flow's steps were as given; nil if none does.
-// The others get it only if no other record of its run is for them.
+// Replayed returns the step, or nil, that receives the replay of an event retained at s under the flow version were. The steps in
+// others receive it only if no other record of the same run is meant for them.
 //
-// With entered, the event is wanted as it entered the flow, and for the steps that the flow begins with now.
+// If entered is set, only the event that entered the flow is replayed, to the steps that the flow now begins with.
 func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*Step) {
 	r := s.row
 	switch {
@@ -34,7 +34,7 @@ func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*
 		switch {
 		case known && i > 0, !known && s.Part.Number > 0, r.steps[0] == nil:
 			return nil, nil
-		case known && way.Began != "" && way.Began != order: // it may have passed steps that this order has lost
+		case known && way.Began != "" && way.Began != order: // the event may already have passed steps that were later removed
 			return nil, r.steps[:1]
 		}
 		return r.steps[0], nil
@@ -45,8 +45,8 @@ func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*
 	return to, others
 }
 
-// withoutRecords returns the branches that may have retained nothing of a version: they are newer, or had a number that the
-// Parallel has lost since. All branches have got the same events, so the records of the first stand in.
+// withoutRecords returns the branches that may have no retained events from the version were, because they are newer or their
+// number was dropped since. All branches received the same events, so the first branch's records are replayed to them.
 func (r *row) withoutRecords(were Steps) (all []*Step) {
 	lasting := min(were.Len(), r.sums.Len())
 	for _, v := range r.between(were, r.sums) {

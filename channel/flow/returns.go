@@ -9,36 +9,36 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// Return is where an event goes on when the flow that it is in has ended: that flow is a step of another one.
+// Return is the return address of a nested flow: where the event continues in the outer flow when the inner one ends.
 type Return struct {
-	// UID identifies the outer step, and Steps are the steps that its flow had.
+	// UID identifies the calling step. Steps is the outer flow's version at the time of the call.
 	UID   string
 	Steps Steps
-	// Namespace, Flow and Number find the step if an edit has removed its subscription. Older releases store none of them.
+	// Namespace, Flow and Number locate the step if an edit has removed its subscription. Older releases do not store them.
 	Namespace, Flow string
 	Number          int
-	// Scope is that of the Run before the call, and Call tells the call from all others. Both are "" if an older release has made it.
+	// Scope is Run.Scope before the call. Call uniquely identifies the call. Older releases store neither.
 	Scope, Call string
-	// Way is that of the Run before the call. Older releases do not store it.
+	// Way is Run.Way before the call. Older releases do not store it.
 	Way Way
-	// Carried are the attributes that the outer flow carries. The inner flow need not.
+	// Carried saves the attributes that the outer flow carries, since the inner flow might drop them.
 	Carried []event.Attribute
 }
 
-// Returns are a stack, the innermost last. Each is written as the query of a URL, with spaces between them.
+// Returns is a stack of Return values, innermost last. It is encoded as URL query strings separated by spaces.
 type Returns string
 
-// MaxReturns limits how deeply flows may be nested, and so ends a flow that calls itself.
+// MaxReturns limits the nesting depth of flows, which also stops a flow that calls itself.
 const MaxReturns = 8
 
 // Depth returns how many Returns there are.
 func (all Returns) Depth() int { return len(strings.Fields(string(all))) }
 
-// Push returns all with one more Return.
+// Push returns the stack with r added as the innermost Return.
 func (all Returns) Push(r Return) Returns {
-	// No attribute has a capital letter in its name.
+	// Capitalized keys cannot collide with attribute names, which are lower case.
 	values := url.Values{"UID": {r.UID}, "Steps": {string(r.Steps)}}
-	// As further values: older releases take any other name for an attribute.
+	// Newer fields are extra values of "UID", because older releases would treat a new key as an attribute.
 	values["UID"] = append(values["UID"], r.Namespace, r.Flow, strconv.Itoa(r.Number), r.Scope, r.Call, string(r.Way.appendTo(nil)))
 	for _, a := range r.Carried {
 		values.Set(a.Name, a.Value)
@@ -49,7 +49,7 @@ func (all Returns) Push(r Return) Returns {
 // Pop returns the innermost Return, and the others.
 func (all Returns) Pop() (Return, Returns) {
 	i := strings.LastIndexByte(string(all), ' ')
-	values, _ := url.ParseQuery(string(all[i+1:])) // Push has made it
+	values, _ := url.ParseQuery(string(all[i+1:])) // written by Push, so it parses
 	r := Return{UID: values.Get("UID"), Steps: Steps(values.Get("Steps"))}
 	if more := values["UID"]; len(more) >= 6 {
 		r.Namespace, r.Flow, r.Scope, r.Call = more[1], more[2], more[4], more[5]
@@ -69,7 +69,7 @@ func (all Returns) Pop() (Return, Returns) {
 	return r, all[:max(i, 0)]
 }
 
-// Return returns the innermost Return, and the Context of the event back in that outer flow.
+// Return pops the innermost Return, and also returns the Context with which the event continues in the outer flow.
 func (c Context) Return() (Return, Context) {
 	to, rest := c.Returns.Pop()
 	c.Returns, c.Run.Scope, c.Run.Round = rest, cmp.Or(to.Scope, c.Run.Scope), 0
@@ -77,15 +77,15 @@ func (c Context) Return() (Return, Context) {
 	return to, c
 }
 
-// StepOf returns the subscription from which the event of a Return goes on, and the Steps by which Step.StepFor finds the outer
-// step from there. It is nil if the outer flow is gone, or a branch has left its Parallel.
+// StepOf returns a step and a flow version from which Step.StepFor can find the calling step of r. The step is nil if the outer
+// flow is gone, or if the calling branch was removed from its Parallel.
 func (v *View) StepOf(r Return) (*Step, Steps) {
 	if s := v.steps[r.UID]; s != nil {
 		return s, r.Steps
 	}
 	switch now := v.rows[rowKey{namespace: r.Namespace, flow: r.Flow}]; {
 	case now == nil:
-	case r.Steps == "" && r.Number < len(now.steps): // the flow was draining at the call, and is back with new UIDs
+	case r.Steps == "" && r.Number < len(now.steps): // the flow was draining during the call, and was recreated with new UIDs
 		if s := now.steps[r.Number]; s != nil && s.Kind == CallsFlow {
 			return s, now.sums
 		}
@@ -98,7 +98,7 @@ func (v *View) StepOf(r Return) (*Step, Steps) {
 	return nil, ""
 }
 
-// InnerSteps returns the UIDs of the other steps to which the chosen steps hand their events, in the flows that they call.
+// InnerSteps returns the UIDs of the steps in the nested flows that the chosen steps call, excluding the chosen steps themselves.
 func (v *View) InnerSteps(chooses func(*Step) bool) map[string]bool {
 	inner := make(map[string]bool)
 	var follow func(*Channel)
@@ -137,7 +137,7 @@ func (v *View) InnerSteps(chooses func(*Step) bool) map[string]bool {
 	return inner
 }
 
-// ReturnsTo reports whether an event with some Returns is in an inner flow of a chosen step.
+// ReturnsTo reports whether an event with this Returns stack is inside a flow that one of the chosen steps called.
 func (v *View) ReturnsTo(returns Returns, chooses func(*Step) bool) bool {
 	for returns != "" {
 		var to Return

@@ -9,17 +9,17 @@ import (
 	"time"
 )
 
-// row has the steps of a Sequence by their numbers, or the subscribers of a Parallel's branches, or
-// the filters in front of these.
+// row lists the steps of one flow by number. A Sequence has one row. A Parallel has two: one for its branches' subscribers and
+// one for their filters.
 type row struct {
 	key   rowKey
 	sums  Steps
-	steps []*Step // nil where the table lacks one
-	// complete: the steps are those of a version that somebody has written, and not of one that is half applied.
+	steps []*Step // nil for steps that are missing from the table
+	// complete is false while an edit of the flow is only partly applied.
 	complete bool
 	parallel bool
-	// past has the complete versions that the flow has had, the newest last. If the row is complete, that is its own.
-	// View.Recall adds older ones while the row is in use.
+	// past lists the flow's complete versions, newest last, including the current one if the row is complete. It is atomic
+	// because View.Recall adds older versions while the row is in use.
 	past     atomic.Pointer[[]Version]
 	recalled atomic.Pointer[time.Time]
 }
@@ -31,13 +31,13 @@ type rowKey struct {
 
 type rows map[rowKey]*row
 
-// members are the subscriptions of a flow in a table, by their numbers.
+// members holds the subscriptions of one flow in a table, indexed by step number.
 type members struct {
-	live, all []*Subscription // all has the draining ones too
+	live, all []*Subscription // live excludes draining subscriptions
 	stored    []Version       // see Channel.Versions
 }
 
-// newRows finds the flows of a table. former are those of the table before it.
+// newRows finds the flows in a table. former holds the rows of the previous table.
 func newRows(t *Table, former rows) rows {
 	found := make(map[rowKey]*members)
 	for _, c := range t.Channels {
@@ -73,7 +73,7 @@ func newRows(t *Table, former rows) rows {
 }
 
 func (m *members) add(c *Channel, s *Subscription) {
-	n := min(s.Part.Number, mostSteps)
+	n := min(s.Part.Number, maxRecordedSteps)
 	place := func(list []*Subscription, replace bool) []*Subscription {
 		list = append(list, make([]*Subscription, max(0, n+1-len(list)))...)
 		if replace || list[n] == nil {
@@ -89,26 +89,26 @@ func (m *members) add(c *Channel, s *Subscription) {
 	}
 }
 
-// fill gives the row the steps that are not draining. A deleted Sequence keeps its last version, so that its events
-// go on knowing their way.
+// fill sets up the row from the subscriptions that are not draining. A deleted Sequence keeps its last version, so that its
+// remaining events can still find their steps.
 func (r *row) fill(m *members) {
 	r.parallel = m.all[len(m.all)-1].Part.Parallel
 	subs := m.live
 	past := r.versions()
 	switch last := len(past) - 1; {
-	case r.parallel, isWhole(subs):
+	case r.parallel, isComplete(subs):
 	case last >= 0 && isPartOf(m, past[last].Steps):
 		r.sums, r.complete = past[last].Steps, true
 		r.steps = make([]*Step, r.sums.Len())
 		return
-	case len(subs) == 0 && isWhole(m.all):
-		// Behind the first step that answers to the flow's reply are positions that it had lost before.
+	case len(subs) == 0 && isComplete(m.all):
+		// The Sequence ends at the first step that sends to the flow's reply. Later positions are left over from earlier edits.
 		reply := m.all[len(m.all)-1].Reply
 		subs = m.all[:1+slices.IndexFunc(m.all, func(s *Subscription) bool { return sameDestination(s.Reply, reply) })]
 	}
 	addresses := addressesOf(subs)
 	r.sums, r.steps = StepsAt(addresses...), make([]*Step, len(subs))
-	if r.complete = isWhole(subs) || r.parallel && !slices.Contains(subs, nil); r.complete && r.sums != "" {
+	if r.complete = isComplete(subs) || r.parallel && !slices.Contains(subs, nil); r.complete && r.sums != "" {
 		r.remember(addresses, repliesOf(subs))
 	}
 }
@@ -123,7 +123,7 @@ func repliesOf(subs []*Subscription) (all Steps) {
 	return all
 }
 
-// fillWithFilters knows a branch by its filter and by the step behind that: most have no filter.
+// fillWithFilters sets up a Parallel's filter row. Each entry includes the branch's address, since most branches have no filter.
 func (r *row) fillWithFilters(m, branches *members) {
 	var addresses []string
 	for n, s := range m.live {
@@ -148,8 +148,8 @@ func addressesOf(subs []*Subscription) []string {
 	return all
 }
 
-// isWhole reports whether some subscriptions are all steps of a Sequence. On a cluster they come, change and go one by one.
-func isWhole(subs []*Subscription) bool {
+// isComplete reports whether subs contains all steps of a Sequence. On a cluster they are added, updated and removed one by one.
+func isComplete(subs []*Subscription) bool {
 	if len(subs) == 0 || slices.ContainsFunc(subs, func(s *Subscription) bool { return s == nil || s.Editing }) {
 		return false
 	}
@@ -166,7 +166,7 @@ func sameDestination(a, b *Destination) bool {
 	return a == b || a != nil && b != nil && a.Channel == b.Channel && a.Target.URL == b.Target.URL
 }
 
-// isPartOf reports whether the table has only steps of a version, and positions that the flow had lost before.
+// isPartOf reports whether every subscription in m is a step of version, or a draining position beyond its end.
 func isPartOf(m *members, version Steps) bool {
 	for n, s := range m.all[:min(len(m.all), version.Len())] {
 		if s != nil && StepsAt(s.address()) != version.at(n) {
@@ -190,7 +190,7 @@ func (r *row) has(c *Channel, s *Subscription) bool {
 	}
 }
 
-// join adds the step one to its flow's row, if it is part of a flow.
+// join adds a step to its flow's row, if it is part of a flow.
 func (all rows) join(one *Step) {
 	one.row = all[one.rowKey()]
 	if one.inRow = one.row.has(one.Channel, one.Subscription); one.inRow {
@@ -198,8 +198,8 @@ func (all rows) join(one *Step) {
 	}
 }
 
-// enter returns c with the steps that the records of its events are to name. Another View may have the same
-// Channel, so that it is copied if it named others.
+// enter returns c with the flow version to record for its events. If that changes a Channel that another View already uses, it
+// returns a copy.
 func (all rows) enter(c *Channel) *Channel {
 	var now, begins Steps
 	for _, s := range c.Subscriptions {

@@ -14,30 +14,30 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
-// Run identifies everything that follows from one accepted event. Steps answer under new ids, a crash stores an event
-// twice, and an edit renumbers the steps: none of that changes it.
+// Run identifies everything that follows from one accepted event. It stays the same when steps answer with new ids, a crash
+// stores an event twice, or an edit renumbers the steps.
 type Run struct {
-	// Source and ID are the run's name: those of the event that entered. People search by it.
+	// Source and ID come from the event that started the run. They are the name by which users search for it.
 	Source, ID string
-	// Entry tells the run from all others, also from those of the same name. Links are made of it.
+	// Entry uniquely identifies the run, even among runs with the same Source and ID. Late-answer links are derived from it.
 	Entry string
-	// Scope is a hash of the event that entered, and of the flows that the event has left or is nested in since. Keys are
-	// made of it: the same post gives the same keys, and each way to a step gives other keys.
+	// Scope is a hash of the original event and of the flows that it has since left or is nested in. Idempotency keys are derived
+	// from it, so posting the same event again gives the same keys, while different paths to a step give different keys.
 	Scope string
-	// Round counts how often the wait for a late answer has failed at the step that the event is at.
+	// Round counts the failed waits for a late answer at the event's current step.
 	Round int
-	// LastWait is the key of the last join or link that the event has gone on from; "" for most. The key of the next wait is
-	// made of it, so an event that an edit sends to a step for a second time is not taken for a copy. Key ignores it.
+	// LastWait is the key of the last join or late-answer wait that the event completed, if any. The next wait's key depends on
+	// it, so an event that an edit sends through a step twice is not mistaken for a duplicate. It does not affect Key.
 	LastWait string
-	// Way is the event's in the flow that it is in. A narrower scope has none.
+	// Way is the flow version that the event follows in its current flow. Within resets it.
 	Way Way
-	// Redrives counts how often the event was redriven. Each redrive allows an unrepeatable call once more. Key ignores it.
+	// Redrives counts the event's redrives, each of which permits an unrepeatable call once more. It does not affect Key.
 	Redrives int
-	// UnsignedLifecycle is set if the event that entered has the source of a lifecycle event, but not our signature.
+	// UnsignedLifecycle is set if the original event had the source of a lifecycle event, but not our signature.
 	UnsignedLifecycle bool
-	// SenderReplay is set if the event that entered had the attribute of a replay. A sender wrote that, so the run is no replay.
+	// SenderReplay is set if the sender put the replay attribute on the original event, so the run is not really a replay.
 	SenderReplay bool
-	// SenderAnswer is set if the event that entered had the attribute "answer", which only an approval may set.
+	// SenderAnswer is set if the sender put the "answer" attribute on the original event. Only an approval may set it.
 	SenderAnswer bool
 }
 
@@ -55,29 +55,29 @@ func Digest(e *event.Event) [sha256.Size]byte {
 	return sha256.Sum256(e.Data)
 }
 
-// RunOf returns the run of an event. Only an event that is not accepted yet has the zero value.
+// RunOf returns an event's run. The result is zero only for an event that has not been accepted yet.
 func RunOf(e *event.Event) Run { return ContextIn(e).Run }
 
-// On returns e as an event of the run, with the rest of its Context as it is.
+// On returns e with its Run set to r, leaving the rest of its Context unchanged.
 func (r Run) On(e *event.Event) *event.Event {
 	c := ContextOf(e)
 	c.Run = r
 	return c.On(e)
 }
 
-// Within returns the run with a scope of its own for each list of texts.
+// Within returns the run with a nested scope derived from texts. It resets Round and Way.
 func (r Run) Within(texts ...string) Run {
 	r.Scope, r.Round, r.Way = scope.Within(r.Scope, texts...), 0, Way{}
 	return r
 }
 
-// NextRound returns the run with other keys, and another link, for the step that the event is at.
+// NextRound returns the run with Round incremented, which gives the current step new idempotency keys and a new link.
 func (r Run) NextRound() Run {
 	r.Round++
 	return r
 }
 
-// WaitKey returns the key of the run's next wait in a join or for a link, which text tells from the run's other waits.
+// WaitKey returns the key for the run's next join or late-answer wait. text distinguishes it from the run's other waits.
 func (r Run) WaitKey(text string) join.Key {
 	if r.LastWait == "" {
 		return join.KeyOf(r.Entry, text)
@@ -85,13 +85,13 @@ func (r Run) WaitKey(text string) join.Key {
 	return join.KeyOf(r.Entry, text, r.LastWait)
 }
 
-// AfterWait returns the run of an event that goes on from a wait.
+// AfterWait returns the run for an event that has completed the wait with the given key.
 func (r Run) AfterWait(key join.Key) Run {
 	r.LastWait = key.String()
 	return r
 }
 
-// Key returns the Idempotency-Key of the call that the texts name, such as a Step.Identity.
+// Key returns the Idempotency-Key for the call identified by texts, such as a Step.Identity.
 func (r Run) Key(texts ...string) string {
 	if r.Round > 0 {
 		r = r.Within("round", strconv.Itoa(r.Round))
@@ -99,7 +99,7 @@ func (r Run) Key(texts ...string) string {
 	return scope.Key(r.Scope, texts...)
 }
 
-// After returns the run of the answer of s.
+// After returns the Run for the answer of step s, with a new scope if the answer leaves the flow.
 func (r Run) After(s *Step) Run {
 	switch s.exit {
 	case "":
@@ -115,8 +115,8 @@ func (r Run) After(s *Step) Run {
 //
 //	sidestep-run: <entry>;<scope>;<round>;<source>;<id>[;<last wait>[;<way>[;<flags>[;<redrives>]]]]
 //
-// It is not signed, so that it outlasts a lost key. It opens nothing: links are signed themselves. Older releases do not
-// pass it on, so a run gets a new identity wherever one of them stores its event.
+// It is not signed, so that it survives the loss of the signing key. That is safe because links have their own signatures. Older
+// releases drop the header, so a run gets a new identity whenever one of them stores its event.
 const runHeader = "sidestep-run"
 
 func (r Run) encode() string {
@@ -154,7 +154,7 @@ func (r Run) flags() (letters string) {
 	return letters
 }
 
-// appendEscaped leaves the slashes and colons of a source as they are, so that reading it allocates nothing.
+// appendEscaped percent-encodes text. Slashes and colons are left alone, so that decoding a typical source does not allocate.
 func appendEscaped(b []byte, text string) []byte {
 	for i := range len(text) {
 		if c := text[i]; c <= ' ' || c > '~' || c == '%' || c == ';' {
@@ -172,7 +172,7 @@ func (r Run) size() int {
 	return nameAndCounts + len(r.Entry) + len(r.Scope) + len(r.LastWait) + len(r.Way.Began) + len(r.Way.Follows) + len(r.Way.Branch) + escaped*(len(r.Source)+len(r.ID))
 }
 
-// parseRun ignores further fields, which a later release may add.
+// parseRun parses a runHeader value. It ignores extra fields, which a later release may add.
 func parseRun(text string) (r Run, ok bool) {
 	var fields [9]string
 	for i := range fields {
@@ -183,7 +183,7 @@ func parseRun(text string) (r Run, ok bool) {
 		return Run{}, false
 	}
 	redrives := 0
-	if fields[8] != "" { // the error for an empty text would cost each record an allocation
+	if fields[8] != "" { // Atoi("") would allocate an error for every record
 		redrives, _ = strconv.Atoi(fields[8])
 	}
 	return Run{
@@ -193,8 +193,7 @@ func parseRun(text string) (r Run, ok bool) {
 	}, true
 }
 
-// StoredRun returns the run that a record names. It returns false if an older release or another program has stored the
-// record.
+// StoredRun returns the run in a record's header. It returns false if an older release or another program wrote the record.
 func StoredRun(r *backend.Record) (Run, bool) {
 	header := HeaderValue(r, runHeader)
 	if header == "" {
@@ -203,13 +202,13 @@ func StoredRun(r *backend.Record) (Run, bool) {
 	return parseRun(header)
 }
 
-// DropRun removes the run from a record, whose event then begins another one.
+// DropRun removes the run header from a record, so that its event starts a new run.
 func DropRun(r *backend.Record) {
 	r.Header = slices.DeleteFunc(r.Header, func(h backend.Header) bool { return h.Name == runHeader })
 }
 
-// RecordedRun returns the name and entry of the run of a record, without decoding its event if that can be helped. A
-// record that names no run begins one.
+// RecordedRun returns a record's run with at least Source, ID and Entry set. It decodes the event only if the record has no run
+// header, in which case the record starts a new run.
 func RecordedRun(rec *backend.Delivery) Run {
 	r, ok := StoredRun(&rec.Record)
 	if !ok {
@@ -223,7 +222,7 @@ func RecordedRun(rec *backend.Delivery) Run {
 	return r
 }
 
-// EntryAt returns the entry of a run that begins at a record, as it has none yet.
+// EntryAt derives a Run.Entry from a record's position in its log, for a run that has no Entry yet.
 func EntryAt(rec *backend.Delivery) string {
 	return scope.Of(string(rec.Incarnation), strconv.Itoa(int(rec.Partition)), strconv.FormatUint(rec.Offset, 10))
 }

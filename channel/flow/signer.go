@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// MinKey is the fewest bytes of a key that signs internal headers.
+// MinKey is the minimum length of a signing key, in bytes.
 const MinKey = 16
 
 // ErrForged says that an internal header was not made by a holder of our key.
@@ -19,11 +19,11 @@ var ErrForged = errors.New("signature does not match")
 
 // Signer signs internal headers, and checks them. It needs SetKeys before its first use.
 type Signer struct {
-	keys atomic.Pointer[[][]byte] // the first one signs, all are accepted
+	keys atomic.Pointer[[][]byte] // the first key signs; all keys verify
 }
 
-// SetKeys replaces the keys. The first one signs from now on; signatures of all of them are
-// accepted, so that records in logs stay readable: see package signing. An error changes nothing.
+// SetKeys replaces the keys. The first key signs from now on. All keys verify, so that existing records stay readable; see
+// internal/dispatcher/signing. On error the keys are unchanged.
 func (s *Signer) SetKeys(keys ...[]byte) error {
 	if len(keys) == 0 {
 		return errors.New("set keys: there is none")
@@ -51,7 +51,7 @@ func (s *Signer) sign(e *event.Event, payload string) []byte {
 	return mac((*s.keys.Load())[0], e, payload)
 }
 
-// signed reports whether a holder of one of our keys has made sum.
+// signed reports whether sum is a valid signature under any of our keys.
 func (s *Signer) signed(sum []byte, e *event.Event, payload string) bool {
 	return slices.ContainsFunc(*s.keys.Load(), func(key []byte) bool { return hmac.Equal(sum, mac(key, e, payload)) })
 }

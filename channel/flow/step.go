@@ -9,40 +9,39 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// MaxSteps limits a chain: it has at most so many steps between two durable points.
+// MaxSteps is the maximum number of steps in a chain, after which the event must be stored.
 const MaxSteps = 64
 
-// Step is a Subscription with its place in the table.
+// Step is a Subscription with its references to the rest of the table resolved.
 type Step struct {
 	*Subscription
 	Channel *Channel
 	Kind    Kind
 	// Address is the Subscriber's URL, in the form that is safe to log.
 	Address string
-	// ReplyChannel and DeadLetterChannel are the channels that Reply and DeadLetter name, nil if they are
-	// not in this table. ReplyBroker and DeadLetterBroker are set if these channels are Brokers'.
+	// ReplyChannel and DeadLetterChannel are the channels named by Reply and DeadLetter, or nil if those are not in this table.
+	// ReplyBroker and DeadLetterBroker are also set if the channels belong to Brokers.
 	ReplyChannel, DeadLetterChannel *Channel
 	ReplyBroker, DeadLetterBroker   *Broker
-	// Next is the step that a reply may be handed to without being stored in between, as far as
-	// the table alone decides; nil: never. With CallNext the dispatcher may call it; without,
-	// only a pod that has both steps may hand the reply on.
+	// Next is the step that may receive the reply without it being stored first, or nil. If CallNext is set, the dispatcher may
+	// pass the reply on. Otherwise only a pod that hosts both steps may.
 	Next     *Step
 	CallNext bool
-	// Chain begins with this step; nil if there is nobody to call.
+	// Chain is the chain that begins with this step, or nil if the step does not call a URL.
 	Chain *Chain
-	// Join is the join of the step's Parallel or Trigger; nil: it has none.
+	// Join is the join of the step's Parallel or Trigger, if any.
 	Join *Join
 
 	identity, exit string // see Identity and Exit
 
-	row     *row    // nil: it is in no Sequence or Parallel
-	inRow   bool    // it is one of the row's steps, and not a position that the flow has lost
+	row     *row    // nil outside a Sequence or Parallel
+	inRow   bool    // false if an edit has removed this step from the row
 	full    error   // why the step is paused: see Full
-	holders Holders // the tasks that stand at this step
+	holders Holders // counts the tasks currently at this step
 }
 
-// ReplyOwner returns the channel for whose record a large answer is stored: the reply channel, or
-// the step's own channel if the answer goes elsewhere.
+// ReplyOwner returns the channel that owns the payload of a large answer: the reply channel if there is one, and otherwise the
+// step's own channel.
 func (s *Step) ReplyOwner() string {
 	if s.ReplyChannel != nil {
 		return s.ReplyChannel.LogName()
@@ -53,9 +52,9 @@ func (s *Step) ReplyOwner() string {
 // StoppedHere reports whether this process delivers nothing to the step.
 func (s *Step) StoppedHere() bool { return s.Subscription.StoppedHere() || s.Full() != nil }
 
-// Full returns why the step is paused, if its dead letters fill their room, else nil. Dead letters with a
-// sink take no room, unless the sink is a Broker: perhaps no Trigger there wants them. A removed step is not
-// paused, as it has little time left. Full also reports a step that is paused for repeated internal errors.
+// Full returns why the step is paused automatically, or nil. The reason is either repeated internal errors or full dead letter
+// storage. The latter does not pause a removed step, which has little time left to drain. Nor does it pause a step with a dead
+// letter sink, unless the sink is a Broker, where possibly no Trigger matches.
 func (s *Step) Full() error {
 	if s.full == nil || (s.Channel.Draining || s.DeadLetter != nil && s.DeadLetterBroker == nil) && !errors.Is(s.full, panics.ErrInternal) {
 		return nil
@@ -63,24 +62,23 @@ func (s *Step) Full() error {
 	return s.full
 }
 
-// MayPassTo decides, as far as the table can, whether the answer of s may go on to next without
-// being stored: it returns next, or else nil. The answer is for the channel or Broker to. call tells
-// whether the dispatcher may hand it on, or only a pod that has both steps. The rest depends on the
-// moment: see mayPassNow in package channel for the dispatcher, and offer for pods.
+// MayPassTo returns next if the configuration lets the answer of s reach next without being stored, and nil otherwise. The
+// parameter to is the channel or Broker that the answer is addressed to. call is true if the dispatcher may pass the answer on,
+// and false if only a pod that hosts both steps may. channel/internal/engine makes further checks at run time.
 func (s *Step) MayPassTo(next *Step, to *Channel) (_ *Step, call bool) {
 	if to.ShortCircuit == Never || s.Unrepeatable || !next.Can(SkipLog) || next.Limited() {
 		return nil, false
 	}
 	if next.Channel.Namespace != s.Channel.Namespace {
-		return nil, false // its step would run on the window and budget of this namespace
+		return nil, false // next would use up the concurrency and memory budget of s's namespace
 	}
 	if to.CarriesData() && !s.Channel.CarriesData() {
-		return nil, false // the answer is the origin of that flow, and has to be in the store
+		return nil, false // the next flow gives its steps a link to this answer's data, so it must be stored
 	}
 	return next, to.ShortCircuit == Always
 }
 
-// NextInPod returns the Subscription whose step may follow s in a pod that has both; nil: there is none.
+// NextInPod returns the Subscription that may run directly after s in a pod that hosts both, or nil.
 func (s *Step) NextInPod() *Subscription {
 	if s.Next == nil || s.JoinsAnswer() || !s.Can(RunInPod) || !s.Next.Can(RunInPod) {
 		return nil
@@ -88,28 +86,27 @@ func (s *Step) NextInPod() *Subscription {
 	return s.Next.Subscription
 }
 
-// Chain is steps that may run one after the other without the store, as far as
-// the table decides: each answers into a channel whose only subscription is the
-// next one. It lives as long as its View, and does not change.
+// Chain is a series of steps that may run back to back without the event being stored. Each step replies to a channel whose only
+// subscription is the next step. A Chain is immutable, and lives as long as its View.
 type Chain struct {
 	Steps []*Subscription // at least one, each with a Subscriber
-	// Followers may run after the chain's only step, if that answers to a Broker: in any order, and each once.
+	// Followers is set if the chain is a single step that replies to a Broker. Each may run once after it, in any order.
 	Followers []Follower
-	// Memo is for Pods alone, which caches its plan for this Chain there.
+	// Memo is reserved for the Pods implementation, which caches its plan for this Chain here.
 	Memo atomic.Value
 
-	steps     []*Step          // of Steps
-	followers map[string]*Step // of Followers, by UID
+	steps     []*Step          // parallel to Steps
+	followers map[string]*Step // the steps of Followers, keyed by UID
 }
 
-// Follower is the step of a Trigger that a pod may hand an answer to by itself: if the answer meets
-// If, this Trigger wants it, and no other Trigger does.
+// Follower is a Trigger's step to which a sidecar may route an answer by itself. An answer that satisfies the conditions in If
+// matches this Trigger and no other.
 type Follower struct {
 	Step *Subscription
 	If   []plain.Condition
 }
 
-// newChain follows the steps from s on for as long as the table alone allows.
+// newChain returns the longest chain from s that the configuration allows, or nil.
 func newChain(s *Step) *Chain {
 	c := new(Chain)
 	for ; s != nil && s.Kind == CallsURL && len(c.steps) < MaxSteps && !slices.Contains(c.steps, s); s = s.Next {
@@ -145,8 +142,8 @@ func (c *Chain) StepOf(s *Subscription) *Step {
 // Follows reports whether the step uid is one of the Followers.
 func (c *Chain) Follows(uid string) bool { return c.followers[uid] != nil }
 
-// Ran returns the steps in the order in which a pod ran them: the first one and some Followers. Without an
-// order, the chain has no Followers.
+// Ran returns the steps that a pod ran in the given order: the first step, and then some Followers. If order is empty, the chain
+// has no Followers, and Ran returns its own steps.
 func (c *Chain) Ran(order []*Subscription) []*Step {
 	if len(order) == 0 {
 		return c.steps

@@ -7,8 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/address"
 )
 
-// StepName returns the step's display name: the name that its author has given it, or else its path or its address in
-// short.
+// StepName returns the step's display name: the name given by its author, or else its URL path or abbreviated address.
 func (s *Subscription) StepName() string {
 	switch {
 	case s.stepName != "":
@@ -27,7 +26,7 @@ func (s *Subscription) namedByAddress() bool {
 	return s.Subscriber != nil && (s.Step == "" || s.SharesHost)
 }
 
-// PartName returns the name that the step's part has in a joined event. Programs read it, so it never changes.
+// PartName returns the name of this step's part in a joined event. Consumers depend on it, so the format must not change.
 func (s *Subscription) PartName() string {
 	switch {
 	case s.Step != "":
@@ -44,7 +43,7 @@ func (s *Subscription) PartName() string {
 	return "straight to " + address.Short(s.Reply.Target.Display())
 }
 
-// nameSteps gives the new steps of a table their display names. Subscriptions that an earlier View has are not changed.
+// nameSteps sets the display names of a table's new steps. Subscriptions shared with an earlier View are not modified.
 func nameSteps(t *Table) {
 	flows, isNew := make(map[[2]string][]*Subscription), make(map[[2]string]bool)
 	for _, c := range t.Channels {
@@ -61,7 +60,7 @@ func nameSteps(t *Table) {
 	}
 }
 
-// nameByPath calls a step of a flow by its path alone if that tells it from all other steps, and its host tells nothing.
+// nameByPath names a step by its URL path alone if the path is unique in the flow and the host is local or shared with other steps.
 func nameByPath(steps []*Subscription) {
 	type name struct {
 		short, path, host string

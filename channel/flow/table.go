@@ -21,7 +21,7 @@ const (
 	Always
 	// Never: every hop is stored.
 	Never
-	// Unsaid: there is no choice yet. Settings may have it, a Table does not.
+	// Unsaid means unset. It may appear in settings, but never in a Table.
 	Unsaid
 )
 
@@ -33,14 +33,14 @@ func (s ShortCircuit) Or(other ShortCircuit) ShortCircuit {
 	return s
 }
 
-// Durability says how much of a workflow's run outlives a crash.
+// Durability controls how much of a workflow run's progress survives a crash.
 type Durability uint8
 
 // The values of a workflow's durability. Tables are stored with these numbers.
 const (
-	// DurableCalls: the result of each call is stored before anything follows from it.
+	// DurableCalls stores the result of each call before the run acts on it.
 	DurableCalls Durability = iota
-	// DurableStart: a run is stored when it starts, waits or has worked for long. A crash repeats the calls since.
+	// DurableStart stores a run only when it starts, waits or has worked for a long time. A crash repeats all later calls.
 	DurableStart
 )
 
@@ -48,93 +48,86 @@ const (
 // After Dispatcher.Apply the caller must not change it, nor anything that it points to.
 type Table struct {
 	Channels []*Channel
-	// Held are removed channels and subscriptions whose events wait for a decision. The Dispatcher delivers none of these,
-	// but finds and cancels their runs. No other Table may have the same objects in its Channels.
+	// Held lists removed channels and subscriptions whose events await an operator's decision. The Dispatcher does not deliver
+	// these events, but can find and cancel their runs. The objects must not also be in the Channels of another Table.
 	Held []*Channel `json:"-"`
 }
 
-// ErrLogMoved is the error for a question that only the log of a Moved channel could answer.
+// ErrLogMoved is returned by an operation that needs the log of a channel that is marked Moved.
 var ErrLogMoved = errors.New("its log has moved to another backend, and the files of this process still name the former one")
 
 // Channel is a durable log with an address.
 type Channel struct {
 	Namespace, Name string
-	// Hosts are the full host names (no port, lower case) under which
-	// ingress knows the channel, beside the path /Namespace/Name.
+	// Hosts are the full host names (lower case, no port) that ingress routes to the channel, in addition to /Namespace/Name.
 	Hosts []string
 	// URL is the channel's address, as it appears in knativeerrordest.
 	URL string
-	// Ordered: spec.ordering is PerKey.
+	// Ordered is true if spec.ordering is PerKey.
 	Ordered      bool
 	ShortCircuit ShortCircuit
-	// KeepDeadLetters is how long dead letters without a sink are kept. 0: as DeadLetterLimits say;
-	// negative: they are dropped.
+	// KeepDeadLetters is how long dead letters without a sink are stored. 0 uses the default from DeadLetterLimits, and a
+	// negative value drops them.
 	KeepDeadLetters time.Duration `json:",omitempty"`
-	// Retain is how long events are kept that were delivered, to be sent again: see
-	// Dispatcher.Replay. 0: they are not.
+	// Retain is how long delivered events are kept for Dispatcher.Replay. 0 disables retention.
 	Retain time.Duration `json:",omitempty"`
-	// MaxBacklog is how many events the slowest subscription may have left before the channel takes no
-	// more from outside. 0: any number.
+	// MaxBacklog is the backlog of the slowest subscription at which the channel refuses external events. 0 means no limit.
 	MaxBacklog int64 `json:",omitempty"`
-	// Carry names the attributes that the answer of a step inherits from the event that the step got, unless the
-	// answer has its own. There are commas between the names. See also CarryData.
+	// Carry is a comma-separated list of the attributes that a step's answer inherits from the step's input, unless the answer
+	// sets them itself. See also CarryData.
 	Carry string `json:",omitempty"`
-	// Deduplicate is how long events from outside with one source and id are one run; 0: each is a run. See Deduplicates.
+	// Deduplicate is the window in which external events with the same source and id share a run. 0 disables it. See Deduplicates.
 	Deduplicate time.Duration `json:",omitempty"`
-	// Durability is for the channel of a workflow.
+	// Durability applies only to a workflow's channel.
 	Durability Durability `json:",omitempty"`
-	// KeepsInput is set on the channel of a workflow that does not read its input, which may so be any data.
+	// KeepsInput is set on the channel of a workflow that does not parse its input, and so accepts arbitrary data.
 	KeepsInput bool `json:",omitempty"`
-	// History counts on the channel by which events enter a flow, and then holds for all of that flow.
+	// History is read from a flow's entry channel, and applies to the whole flow.
 	History History `json:",omitzero"`
-	// Webhook is set on the channel of a workflow that takes only signed posts.
+	// Webhook is set on the channel of a workflow that accepts only signed requests.
 	Webhook *Webhook `json:",omitempty"`
-	// NoAnswers: neither a caller nor an outer flow gets the answer to an event of the channel.
+	// NoAnswers prevents callers and outer flows from receiving the answers to this channel's events.
 	NoAnswers bool `json:",omitempty"`
-	// Join is set on all channels of a Parallel whose branches are joined, and on the channel of a
-	// Trigger that asks for several types with one key.
+	// Join is set on all channels of a Parallel whose branches are joined, and on the channel of a Trigger that joins several
+	// event types by key.
 	Join *join.Spec `json:",omitempty"`
-	// Partitions of the log, which several processes can read at the same time, also where it is Ordered;
-	// 0: there is one. It must cover all partitions that the channel ever had: see backend.Partition.
+	// Partitions is the number of log partitions; 0 means one. Processes can read them in parallel even if the log is Ordered. It
+	// must cover all partitions that the channel ever had; see backend.Partition.
 	Partitions int `json:",omitempty"`
 	// Replicas and Retention are passed to backend.Log.
 	Replicas  int           `json:",omitempty"`
 	Retention time.Duration `json:",omitempty"`
-	// Draining: the channel was removed. It takes nothing from outside, and
-	// its subscriptions run on until their groups are empty.
+	// Draining means that the channel was removed. It refuses external events, but its subscriptions keep running until their
+	// backlog is empty.
 	Draining bool
-	// Closed: the channel takes nothing from outside, as it only holds events of a removed subscription.
+	// Closed means that the channel only holds the events of a removed subscription, and refuses external events.
 	Closed bool `json:",omitempty"`
-	// Refuses says why the channel takes no events for now, such as a log without its group; "": it takes them.
-	// Senders get 503, and answers wait at their step.
+	// Refuses, if not empty, is why the channel temporarily refuses events, such as a missing consumer group. Senders get a 503,
+	// and answers wait at their step.
 	Refuses string `json:",omitempty"`
 	// Moved says that other processes have moved the log to a backend that this process does not read.
 	Moved bool `json:"-"`
-	// Shared: the log may have groups that are not among Subscriptions, and so
-	// payloads of its records are left to the sweeper: another group may need them.
-	// A table that says so must be applied before a group is made for a Subscription
-	// that is not in the table yet. It must stay so until the group of each Subscription
-	// that has left the table is deleted.
+	// Shared means that the log may have consumer groups that are not in Subscriptions. They may still need a record's payload,
+	// so deleting payloads is left to the sweeper. A table with Shared set must be applied before a group is created for a
+	// Subscription that is not in the table yet. It must stay set until the groups of all removed Subscriptions are deleted.
 	Shared bool
-	// Broker makes this the channel of a Broker: its events go to the channels whose Trigger names
-	// it. It has one Subscription, without a Subscriber or a Reply: that hands on the events that
-	// several Triggers want.
+	// Broker marks the channel of a Broker, whose events are routed to the channels whose Trigger names it. Its single
+	// Subscription has no Subscriber or Reply, and fans out the events that match several Triggers.
 	Broker bool `json:",omitempty"`
-	// Trigger makes this the channel of a Trigger: it gets events of a Broker, and none from
-	// outside. It has one Subscription.
+	// Trigger marks the channel of a Trigger. It has one Subscription, and receives events only from its Broker.
 	Trigger       *Trigger `json:",omitempty"`
 	Subscriptions []*Subscription
-	// Versions are those of the edited Sequence or Parallel whose first step, filter or branch the channel has: see Remember.
+	// Versions is the edit history of a Sequence or Parallel. It is set on the channel of step, filter or branch 0; see Remember.
 	Versions []Version `json:",omitempty"`
 
-	log    string // LogName, made once by NewView
+	log    string // LogName, cached by NewView
 	steps  Steps  // see Steps
 	begins Steps  // see Way
 }
 
 // LogName returns the name of the channel's log: "namespace/name".
 func (c *Channel) LogName() string {
-	if c.log == "" { // the channel is in no View
+	if c.log == "" { // not cached until the channel is part of a View
 		return c.Namespace + "/" + c.Name
 	}
 	return c.log
@@ -147,49 +140,48 @@ func (c *Channel) Log() backend.Log {
 
 // Subscription is a cursor in a channel's log: where its events go, and how.
 type Subscription struct {
-	// UID names the group in the log, and the Subscription for ever.
+	// UID permanently identifies the Subscription, and names its consumer group in the log.
 	UID string
-	// Namespace and Name are the Subscription object's.
+	// Namespace and Name identify the Kubernetes Subscription object.
 	Namespace, Name string
-	// Step is the name that its author has given the step, such as a Service's name; "": it has none.
+	// Step is the optional name given by the step's author, such as a Service name.
 	Step string `json:",omitempty"`
-	// SharesHost: Step is made of the name of a Service that only has the same host and port. It is no display name.
+	// SharesHost means that Step was derived from a Service that merely has the same host and port, so it is not displayed.
 	SharesHost bool `json:",omitempty"`
 	// Subscriber is the step; nil sends every event straight to Reply.
 	Subscriber *egress.Target
-	// Calls is the channel, "namespace/name", of a flow that takes the Subscriber's place: its answer goes to Reply.
+	// Calls names the channel ("namespace/name") of a flow to call instead of a Subscriber. The flow's answer is sent to Reply.
 	Calls string `json:",omitempty"`
-	// Workflow takes the Subscriber's place: the dispatcher interprets it. nil: it is none.
+	// Workflow, if set, is run by the dispatcher instead of calling a Subscriber.
 	Workflow *Workflow `json:",omitempty"`
-	// Builtin is the kind of a step that the dispatcher runs itself, without Subscriber or Calls. "": it is none.
+	// Builtin, if set, is the kind of a step that the dispatcher runs itself, without Subscriber or Calls.
 	Builtin Kind `json:",omitempty"`
-	// AnswersWithin is how long the Subscriber may take to post its answer to a link after it has said 202. 0: it gets no
-	// link, and a 202 ends the flow.
+	// AnswersWithin is how long the Subscriber may take, after responding with 202, to post its answer to a callback link. If it
+	// is 0, the Subscriber gets no link, and a 202 ends the flow.
 	AnswersWithin time.Duration `json:",omitempty"`
 	// Reply and DeadLetter are nil when there is none.
 	Reply, DeadLetter *Destination
 	Policy            egress.Policy
-	// RetryOmitted: the step has no retries only because its delivery names other fields and not retry. It is for warnings.
+	// RetryOmitted means that the delivery spec sets other fields but omits retry, which disables retries. It is used for warnings.
 	RetryOmitted bool `json:"-"`
-	// Unrepeatable: the step must not run twice for one event. The event and the intent to call
-	// are stored right before the step, and its answer right after; a call that got no answer,
-	// or that a crash has cut off, is repeated only if Policy.Retry says so.
+	// Unrepeatable means that the step must not run twice for one event. The event and the intent to call are stored right before
+	// the call, and the answer right after. An unanswered or crashed call is repeated only if Policy.Retry allows it.
 	Unrepeatable bool `json:",omitempty"`
 	// Paused: events stay in the log, and none is delivered.
 	Paused bool `json:",omitempty"`
-	// Editing: the subscription is Paused as the table has only a part of an edit of its flow. Its answers
-	// wait too: Reply may be another step's, or lead to a channel that keeps nothing yet.
+	// Editing means that the subscription is Paused because an edit of its flow is only partly applied. Its answers also wait,
+	// because Reply may belong to another step or point to a channel that does not store events yet.
 	Editing bool `json:",omitempty"`
-	// Elsewhere: another process delivers the events, as the step takes few events at a time and one
-	// process alone can count them.
+	// Elsewhere means that another process delivers the events. A step with a low concurrency limit is served by a single
+	// process, so that the limit can be enforced.
 	Elsewhere bool `json:",omitempty"`
 	// Part is the Subscription's role in a Sequence or Parallel. Events use it to find their step
 	// after the flow was edited.
 	Part Part `json:",omitzero"`
-	// Shadow gets the events of Subscriber as well, for comparison. nil: there is none.
+	// Shadow, if set, also receives the Subscriber's events, so that their answers can be compared.
 	Shadow *Shadow `json:",omitempty"`
 
-	stepName string // StepName(), made once
+	stepName string // cached result of StepName
 }
 
 // FullName returns "namespace/name", or the UID if the Subscription has left the table and has no name.
@@ -200,14 +192,14 @@ func (s *Subscription) FullName() string {
 	return s.Namespace + "/" + s.Name
 }
 
-// Limited reports whether the step has a limit: so many events at a time, or a second. Events that wait
-// for that are in the step's own log, or with a limit by key in its journal.
+// Limited reports whether the step has a concurrency or rate limit. Throttled events wait in the step's own log, or in its
+// journal if the limit is per key.
 func (s *Subscription) Limited() bool {
 	return s.Subscriber != nil && s.Subscriber.Limited()
 }
 
-// Apart reports whether a pod must not run the step together with others: it must not run twice, a shadow needs its
-// events and answers, or it gets a link for a late answer.
+// Apart reports whether a pod must not chain the step with others. That is the case if the step is unrepeatable, has a shadow
+// that needs its events and answers, or may answer late.
 func (s *Subscription) Apart() bool { return s.Unrepeatable || s.Shadow != nil || s.AnswersWithin > 0 }
 
 // PassesOn reports whether the subscription has no step: its events go to Reply as they are.
@@ -226,15 +218,15 @@ type Destination struct {
 
 // Trigger says which events of a Broker a channel gets.
 type Trigger struct {
-	// Broker is the Broker's channel, "namespace/name". Without one there are no events.
+	// Broker is the Broker's channel, as "namespace/name". If it does not exist, the Trigger receives no events.
 	Broker string
 	// Filter is nil if the Trigger wants all events.
 	Filter *filter.Filter `json:",omitempty"`
 }
 
-// Shadow gets the events of a step, too.
+// Shadow is a second service that receives copies of a step's events.
 type Shadow struct {
 	Target egress.Target
-	// Share of the events that it gets: more than 0, and 1 for all.
+	// Share is the fraction of events sent to the shadow, in (0, 1].
 	Share float64
 }

@@ -8,22 +8,22 @@ import (
 	"time"
 )
 
-// Tables has the View of the current table, and the earlier Views that are still in use. Code that
-// works from a table holds its View, so that it is known when a table is no longer used:
+// Tables tracks the current View and the earlier Views that are still in use. Code that uses a View must hold it, so that Tables
+// knows when an old table is no longer needed:
 //
-//	Hold      holds it for all channels: a publish, or a look at the table, is short
-//	HoldStep  is for a task, which may take as long as a step does, or a chain of them in a pod. It
-//	          holds the View only for the channels that the task may reach by it.
+//   - Hold holds the View for all channels. It is for short operations, such as a publish or a lookup.
+//   - HoldStep holds it only for the channels reachable from one step. It is for tasks, which last as long as a step or a whole
+//     chain takes.
 type Tables struct {
 	current atomic.Pointer[View]
 
 	mu    sync.Mutex
 	edits map[flowName]Edits
-	old   []*View // may still be held, oldest first
+	old   []*View // replaced Views that may still be held, oldest first
 }
 
-// Holders counts the holders of a View, or of one of its steps. It can rise for an instant on a
-// View that is no longer current: such a holder lets go without having looked at it.
+// Holders is the reference count of a View or one of its steps. It can rise briefly on a replaced View, but such a holder
+// releases the View without using it.
 type Holders struct{ n atomic.Int64 }
 
 // Release ends one hold.
@@ -53,8 +53,8 @@ func (t *Tables) Hold() *View {
 	}
 }
 
-// HoldStep returns the current View and its step uid, and holds them for a task that stands at that step,
-// until Holders.Release. If the table does not have the step, it is held for all channels.
+// HoldStep returns the current View and its step uid, and holds them until Holders.Release. If there is no such step, it holds
+// the View for all channels.
 func (t *Tables) HoldStep(uid string) (*View, *Step, *Holders) {
 	for {
 		v := t.current.Load()
@@ -68,8 +68,8 @@ func (t *Tables) HoldStep(uid string) (*View, *Step, *Holders) {
 	}
 }
 
-// count adds a holder of v, or of a step of v. It reports false if v was replaced meanwhile: inUse may not
-// have seen the holder then.
+// count increments h, which belongs to v or one of its steps. If v was replaced in the meantime, inUse may have missed the
+// increment, so count undoes it and returns false.
 func (t *Tables) count(h *Holders, v *View) bool {
 	h.n.Add(1)
 	if t.current.Load() == v {
@@ -100,8 +100,8 @@ func (t *Tables) Observed() uint64 {
 	return t.current.Load().epoch
 }
 
-// ObservedOf returns Observed for single channels, by "namespace/name": the epoch of the oldest table by
-// which something may still reach the channel.
+// ObservedOf is like Observed, but per channel ("namespace/name"). For each, it returns the epoch of the oldest table whose
+// holders may still reach that channel.
 func (t *Tables) ObservedOf(logs ...string) map[string]uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -114,7 +114,7 @@ func (t *Tables) ObservedOf(logs ...string) map[string]uint64 {
 		}
 		all := v.holders.n.Load() > 0
 		for _, log := range logs {
-			// An event for a Broker is for its Triggers, including a Trigger that v does not have yet.
+			// Reaching a Broker means reaching all its Triggers, including those added after v.
 			reached := all || r.logs[log] || r.logs[v.brokerOf(log)] || r.logs[current.brokerOf(log)]
 			if _, older := epochs[log]; reached && !older {
 				epochs[log] = v.epoch
@@ -137,8 +137,7 @@ func (v *View) brokerOf(log string) string {
 	return ""
 }
 
-// reach is the set of channels in which tasks may store an event, or which they may pass, before
-// they look at the table again.
+// reach is the set of channels that tasks may write to or pass through before they next load the current table.
 type reach struct {
 	logs    map[string]bool
 	steps   map[*Step]bool

@@ -5,21 +5,21 @@ import (
 	"slices"
 )
 
-// Unapplied has the versions of flows that a program has read and not yet applied, the oldest first, by the log of each flow's
-// first channel. A program that lags applies only its newest table, but events need the versions between to find their steps.
+// Unapplied holds the flow versions that a program has read but not yet applied, oldest first, keyed by the log of the flow's
+// first channel. A lagging program applies only its newest table, but events need the skipped versions to find their steps.
 type Unapplied map[string][]Version
 
-// Add notes the versions that a table has.
+// Add records the versions of the flows in t.
 func (u Unapplied) Add(t *Table) {
 	all := newRows(t, nil)
 	for key, c := range firstChannels(t) {
 		if versions := continued(u[c.LogName()], all[key].versions()); len(versions) > 0 {
-			u[c.LogName()] = versions[max(0, len(versions)-mostVersions):]
+			u[c.LogName()] = versions[max(0, len(versions)-maxVersions):]
 		}
 	}
 }
 
-// Remember is like the function of that name, and adds the versions that were read between the two tables.
+// Remember is like the package-level Remember, but includes the versions that were read between the two tables.
 func (u Unapplied) Remember(former, next *Table) {
 	past, first := newRows(former, nil), firstChannels(next)
 	for key, versions := range u.upTo(next) {
@@ -34,8 +34,8 @@ func (u Unapplied) Remember(former, next *Table) {
 	}
 }
 
-// Applied forgets the versions up to a table's versions, and the flows that the table lacks. A deleted flow that is still in the
-// table may come back, and keeps them until then.
+// Applied drops the versions up to those in t, and the flows that are not in t. A deleted flow keeps its versions for as long as
+// it is in the table, because it may be recreated.
 func (u Unapplied) Applied(t *Table) {
 	first, logs := firstChannels(t), make(map[string]bool, len(t.Channels))
 	for key, versions := range u.upTo(t) {
@@ -48,7 +48,7 @@ func (u Unapplied) Applied(t *Table) {
 	maps.DeleteFunc(u, func(log string, left []Version) bool { return len(left) == 0 || !logs[log] })
 }
 
-// upTo returns the versions of each flow up to its version in a table.
+// upTo returns, for each flow, the unapplied versions up to and including its version in t.
 func (u Unapplied) upTo(t *Table) map[rowKey][]Version {
 	if len(u) == 0 {
 		return nil
@@ -62,7 +62,7 @@ func (u Unapplied) upTo(t *Table) map[rowKey][]Version {
 	return found
 }
 
-// continued returns past and then more, which may begin with the last versions of past.
+// continued concatenates past and more, removing any overlap between the end of past and the start of more.
 func continued(past, more []Version) []Version {
 	both := min(len(past), len(more))
 	for !slices.EqualFunc(past[len(past)-both:], more[:both], sameSteps) {
@@ -73,7 +73,7 @@ func continued(past, more []Version) []Version {
 
 func sameSteps(a, b Version) bool { return a.Steps == b.Steps }
 
-// firstChannels returns the channel that begins each flow, unless that is deleted.
+// firstChannels returns the first channel of each flow that is not draining.
 func firstChannels(t *Table) map[rowKey]*Channel {
 	first := make(map[rowKey]*Channel)
 	for _, c := range t.Channels {

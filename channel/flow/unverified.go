@@ -10,29 +10,29 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// ErrOtherKey is why an event is a dead letter whose Context is Unverified.
+// ErrOtherKey is the reason for dead-lettering an event whose Context is Unverified.
 var ErrOtherKey = errors.New("its place in the flow was signed with another key: bring that key back (--key, or the Secret " +
 	"sidestep-signing) and redrive it. Without the key, a redrive goes on outside of any join or outer flow")
 
-// Unverified is a ContextHeader that none of our keys has signed, and that its event cannot do without. Nothing is
-// taken from it. It is stored again as it is, so that it counts once its key is back.
+// Unverified is a ContextHeader that the event needs, but that none of our keys can verify. Its content is not used. It is stored
+// again unchanged, so that it becomes valid if the key is restored.
 type Unverified struct{ header, id, source string }
 
-// signedForHeader has the id and source that an Unverified header belongs to, if its event has others: a joined event
-// has the Context of its first part.
+// signedForHeader holds the id and source that an Unverified header was signed for, if they differ from the event's. This happens
+// because a joined event inherits the Context of its first part.
 const signedForHeader = "sidestep-context-for"
 
-// neededFields are the fields of a Context without which an event would go a wrong way. It can do without its caller.
+// neededFields are the Context fields without which an event would be misrouted. Losing only the caller is tolerable.
 var neededFields = []string{"joins", "returns", "origin", "replies"}
 
-// RecordedContext returns the Context of e, which is the event of r. The error says why a Context is left out.
+// RecordedContext reads the Context from r, whose decoded event is e. An error explains why the Context was dropped.
 func (s *Signer) RecordedContext(r *backend.Record, e *event.Event) (Context, error) {
 	header := HeaderValue(r, ContextHeader)
 	if header == "" {
 		return Context{}, nil
 	}
 	if query := HeaderValue(r, signedForHeader); query != "" {
-		other, _ := url.ParseQuery(query) // a wrong one fails with the signature
+		other, _ := url.ParseQuery(query) // a malformed value fails the signature check below
 		e = &event.Event{ID: other.Get("id"), Source: other.Get("source")}
 	}
 	c, err := s.ParseContext(header, e, InRecord)

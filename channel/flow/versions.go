@@ -6,22 +6,22 @@ import (
 	"time"
 )
 
-// An event may wait through many edits. Compared at once, [a, b, c] and [a, x, y, c] do not say which step b is. The
-// versions between them do: [a, y, c] has given b a new address, and x has come later. So a flow remembers its versions.
+// A flow remembers its versions, because an event may wait through many edits. Comparing [a, b, c] directly with [a, x, y, c]
+// does not show what became of b. The intermediate version [a, y, c] does: b's address changed to y, and x was added later.
 
-// mostVersions limits how many. An older event is compared with today's version at once.
-const mostVersions = 32
+// maxVersions limits the versions remembered per flow. An older event's version is compared directly with the current one.
+const maxVersions = 32
 
-// Version is the steps that a Sequence or Parallel had at some time. It has no address, and so no password.
+// Version describes the steps of a Sequence or Parallel at one time. It holds only hashes, so it cannot leak a URL's password.
 type Version struct {
 	Steps Steps
-	// Identities has the Step.Identity of each.
+	// Identities holds the Step.Identity of each step.
 	Identities []string
-	// Replies has a sum for the reply of each branch of a Parallel.
+	// Replies holds a hash of the reply address of each branch of a Parallel.
 	Replies Steps `json:",omitempty"`
 }
 
-// versions returns the versions of a row, which may be nil.
+// versions returns the row's remembered versions. r may be nil.
 func (r *row) versions() []Version {
 	if r == nil {
 		return nil
@@ -30,11 +30,11 @@ func (r *row) versions() []Version {
 }
 
 func (r *row) setVersions(all []Version) {
-	all = all[max(0, len(all)-mostVersions):]
+	all = all[max(0, len(all)-maxVersions):]
 	r.past.Store(&all)
 }
 
-// remember makes the row's own version its newest.
+// remember appends the row's current version to its history.
 func (r *row) remember(addresses []string, replies Steps) {
 	past := r.versions()
 	if n := len(past); n > 0 && past[n-1].Steps == r.sums {
@@ -50,12 +50,12 @@ func (r *row) remember(addresses []string, replies Steps) {
 	r.setVersions(append(slices.Clip(past), own))
 }
 
-// Remember sets Channel.Versions in next, for each flow that is edited or has been: former is the table before. A
-// Dispatcher remembers the versions of the tables that it gets; a program that stores its table needs this to bridge a restart.
-// It changes the channels of next that begin such a flow.
+// Remember sets Channel.Versions on the first channel of each flow in next that has been edited. former is the previous table. A
+// Dispatcher tracks versions in memory by itself. A program that persists its table calls Remember so that they survive a
+// restart.
 func Remember(former, next *Table) { Unapplied(nil).Remember(former, next) }
 
-// between returns the versions from one to a later one, or nil if the flow does not remember both in that order.
+// between returns the range of versions [from, to], or nil if the flow does not remember both in that order.
 func (r *row) between(from, to Steps) []Version {
 	all, end := r.versions(), -1
 	for i, v := range slices.Backward(all) {
@@ -69,7 +69,7 @@ func (r *row) between(from, to Steps) []Version {
 	return nil
 }
 
-// fates returns what has become of each step of one version in another.
+// fates traces each step of the version from through all known edits up to the version to.
 func (r *row) fates(from, to Steps) []fate {
 	edit := Steps.fatesInSequence
 	if r.parallel {
@@ -101,13 +101,13 @@ func (r *row) fates(from, to Steps) []fate {
 	return all
 }
 
-// Heir returns the branch that takes the answer of a removed branch to the reply that it had. were and way are as in StepFor. It
-// is nil if no branch has that reply; wanted is false if there was none.
+// Heir returns a branch with the same reply address as a removed branch, to forward that branch's answer, or nil if there is
+// none. wanted is false if the removed branch had no reply address. were and way are as in StepFor.
 func (s *Step) Heir(were Steps, way Way) (heir *Step, wanted bool) {
 	order, i, _ := s.row.locate(s, were, way)
 	all := s.row.versions()
 	at := lastIndex(all, order)
-	if at < 0 || i >= all[at].Replies.Len() { // the version is forgotten, but a lost position may still be the branch's own
+	if at < 0 || i >= all[at].Replies.Len() { // the version is unknown, but s may be the removed branch itself, still draining
 		if s.Removed() && i < order.Len() && order.at(i) == StepsAt(s.address()) {
 			return s, true
 		}
@@ -122,8 +122,8 @@ func (s *Step) Heir(were Steps, way Way) (heir *Step, wanted bool) {
 	return nil, reply != StepsAt("")
 }
 
-// Knows reports whether the flow of s has had these steps, as far as this process remembers. If not, they may be of an
-// edit that has yet to arrive.
+// Knows reports whether this process remembers steps as a version of s's flow. If not, the version may come from an edit that has
+// not reached this process yet.
 func (v *View) Knows(s *Step, steps Steps) bool {
 	r := v.rows[s.rowKey()]
 	return r == nil || steps == "" || steps == r.sums || lastIndex(r.versions(), steps) >= 0
@@ -141,7 +141,7 @@ func lastIndex(all []Version, steps Steps) int {
 // Versions returns the versions of the flow of s, the newest last.
 func (v *View) Versions(s *Step) []Version { return v.rows[s.rowKey()].versions() }
 
-// EditedSince returns a step of each flow that has a new version since the View before v.
+// EditedSince yields one step of each flow whose version changed between former and v.
 func (v *View) EditedSince(former *View) iter.Seq[*Step] {
 	return func(yield func(*Step) bool) {
 		for key, r := range v.rows {
@@ -153,7 +153,7 @@ func (v *View) EditedSince(former *View) iter.Seq[*Step] {
 	}
 }
 
-// GoneSince returns a step of each flow that the View before v had, and v lacks. The steps are of that View.
+// GoneSince returns one step of each flow that is in former but not in v. The steps belong to former.
 func (v *View) GoneSince(former *View) (all []*Step) {
 	for key, r := range former.rows {
 		if v.rows[key] != nil || len(r.versions()) == 0 {
@@ -166,7 +166,7 @@ func (v *View) GoneSince(former *View) (all []*Step) {
 	return all
 }
 
-// Recall adds to the versions of the flow of s the older ones that another process has seen.
+// Recall merges the older versions that another process has seen into the history of s's flow.
 func (v *View) Recall(s *Step, seen []Version) {
 	r, now := v.rows[s.rowKey()], time.Now()
 	if r == nil {
@@ -178,13 +178,13 @@ func (v *View) Recall(s *Step, seen []Version) {
 		return
 	}
 	if newest := lastIndex(seen, own[len(own)-1].Steps); newest >= 0 {
-		seen = seen[:newest+1] // the others are edits that have yet to arrive here
+		seen = seen[:newest+1] // ignore later edits, which have not reached this process yet
 		if !slices.ContainsFunc(own, func(v Version) bool { return lastIndex(seen, v.Steps) < 0 }) && len(seen) >= len(own) {
 			r.setVersions(seen)
 			return
 		}
 	}
-	for n := len(own); n > 0; n-- { // up to a version that both have, the other process may know more
+	for n := len(own); n > 0; n-- { // find the newest shared version up to which the other history includes ours
 		if upTo := seen[:lastIndex(seen, own[n-1].Steps)+1]; hasInOrder(upTo, own[:n]) {
 			r.setVersions(slices.Concat(upTo, own[n:]))
 			return
@@ -193,7 +193,7 @@ func (v *View) Recall(s *Step, seen []Version) {
 	r.setVersions(slices.Concat(seen, own))
 }
 
-// hasInOrder reports whether all has some versions in their order, with or without others between them.
+// hasInOrder reports whether the slice some is a subsequence of the slice all.
 func hasInOrder(all, some []Version) bool {
 	for _, v := range all {
 		if len(some) > 0 && sameSteps(v, some[0]) {

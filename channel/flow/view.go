@@ -8,14 +8,14 @@ import (
 	"sync"
 )
 
-// View is a Table as the Dispatcher works from it, indexed, with the chains already found. Every publish
-// and every leg of a chain works from the View that it has begun with: see Tables.
+// View is an indexed Table with precomputed chains. Each publish and each leg of a chain uses a single View from start to finish;
+// see Tables.
 type View struct {
 	epoch   uint64
 	table   *Table
 	byHost  map[string]*Channel
 	byName  map[name]*Channel
-	steps   map[string]*Step // by Subscription.UID
+	steps   map[string]*Step // keyed by Subscription.UID
 	brokers map[*Channel]*Broker
 	rows    rows
 	retains bool // some channel retains delivered events
@@ -29,14 +29,13 @@ type View struct {
 
 type name struct{ namespace, name string }
 
-// NewView indexes t. full says why steps are paused that have no room for their dead letters, by UID. It
-// refuses a table in which two objects claim one name: whose events go where would depend on the order of
-// a map.
+// NewView indexes t. full holds, by UID, the errors of steps that are paused because their dead letter storage is full. NewView
+// rejects a table in which two objects have the same name, because routing would then depend on map order.
 func NewView(epoch uint64, t *Table, full map[string]error) (*View, error) {
 	return newView(epoch, t, full, nil)
 }
 
-// Next is NewView for the table after that of v. Its flows remember their versions.
+// Next is like NewView, for the table that succeeds v's. The flows' version histories are carried over.
 func (v *View) Next(t *Table, full map[string]error) (*View, error) {
 	return newView(v.epoch+1, t, full, v.rows)
 }
@@ -63,7 +62,7 @@ func newView(epoch uint64, t *Table, full map[string]error, former rows) (*View,
 	v.addJoins()
 	for _, s := range v.steps {
 		if inner := v.ByLog(s.Calls); s.Kind == CallsFlow && (inner == nil || inner.NoAnswers || !inner.Answers() && inner.Refuses == "") {
-			// There is no answer to go on with: the event is handed over, and its flow ends.
+			// The inner flow cannot return an answer, so forward the event to it and end the outer flow here.
 			handsOver := *s.Subscription
 			handsOver.Calls, handsOver.Reply = "", &Destination{Channel: s.Calls}
 			s.Subscription, s.Kind = &handsOver, handsOver.kind()
@@ -129,7 +128,7 @@ func (v *View) addChannel(c *Channel, all rows) error {
 	return nil
 }
 
-// Epoch numbers the table: 1 for the first that was applied.
+// Epoch returns the table's sequence number. The first applied table has epoch 1.
 func (v *View) Epoch() uint64 { return v.epoch }
 
 // Table returns the table that the View indexes.
@@ -153,12 +152,10 @@ func (v *View) ByLog(log string) *Channel {
 // Broker returns the Broker whose channel has the log "namespace/name", nil if there is none.
 func (v *View) Broker(log string) *Broker { return v.brokers[v.ByLog(log)] }
 
-// ByHost finds the channel that ingress knows by the full host name, nil if
-// there is none or it takes no more events.
+// ByHost returns the channel with the given full host name, or nil if there is none or it is closed to external events.
 func (v *View) ByHost(host string) *Channel { return open(v.byHost[host]) }
 
-// ByName finds the channel namespace/name, nil if there is none or it takes no
-// more events.
+// ByName returns the channel namespace/name, or nil if there is none or it is closed to external events.
 func (v *View) ByName(namespace, channel string) *Channel {
 	return open(v.byName[name{namespace, channel}])
 }
@@ -170,5 +167,5 @@ func open(c *Channel) *Channel {
 	return c
 }
 
-// Release lets go of the View; exactly one for each Hold.
+// Release releases the View. Call it exactly once for each Hold.
 func (v *View) Release() { v.holders.Release() }

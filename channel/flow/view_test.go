@@ -8,8 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
-// sequence is steps s0, s1 … in channels c0, c1 …, each of which replies to the next;
-// once are those that must not be repeated.
+// sequence returns a table with steps s0, s1, … in channels c0, c1, …, each replying to the next. once lists the unrepeatable steps.
 func sequence(steps int, mode ShortCircuit, once ...int) *Table {
 	t := new(Table)
 	for i := range steps {
@@ -27,8 +26,7 @@ func sequence(steps int, mode ShortCircuit, once ...int) *Table {
 	return t
 }
 
-// runs are the steps that run one after the other without the store: a record begins
-// each line.
+// runs describes the table's chains: the groups of steps that run back to back without the event being stored.
 func runs(t *testing.T, table *Table) string {
 	t.Helper()
 	v, err := NewView(1, table, nil)
@@ -66,7 +64,7 @@ func TestAStepThatMustNotBeRepeatedHasARecordOfItsOwn(t *testing.T) {
 		{"the last", []int{4}, "s0 s1 s2 s3 | s4"},
 		{"two that follow one another", []int{1, 2}, "s0 | s1 | s2 | s3 s4"},
 	} {
-		for _, mode := range []ShortCircuit{Always, Colocated} { // in pods, too
+		for _, mode := range []ShortCircuit{Always, Colocated} {
 			if got := runs(t, sequence(5, mode, tt.once...)); got != tt.want {
 				t.Errorf("%s, mode %d: %s, want %s", tt.name, mode, got, tt.want)
 			}

@@ -11,24 +11,24 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// An event in a Sequence knows its way: the version of the flow whose order it follows. The steps before its own in that
-// version are those that it has passed, and it owes the others. After an edit it takes the new version if that has its
-// steps in the same order. Otherwise it keeps its order, and finds each step wherever that stands now. So calls that a crash
-// repeats come in the same order, and have the same data under their keys.
+// An event in a Sequence records which version of the flow it follows. It has passed the steps before its current one in that
+// version, and still has to visit the rest. After an edit, it switches to the new version if that keeps its steps in the same
+// order. Otherwise it keeps the old order, and finds each step at its new position. Calls repeated after a crash thus happen in
+// the same order, with the same data for each idempotency key.
 //
 //	has passed   edit                     goes on to
 //	a            [a b c] --> [a x b c]    x b c    it takes the new version
 //	a            [a b c] --> [a c]        c        likewise
 //	a b          [a b c] --> [a c b]      c        by its own order, which ends there
 
-// Way is the part of a Run that says how its event goes through the flow that it is in. The zero value: it is in none,
-// or an older release has stored the event.
+// Way records which version of its current flow an event follows. It is zero if the event is not in a flow, or was stored by an
+// older release.
 type Way struct {
-	// Began is the version in which the event set out. Its keys are those of that version.
+	// Began is the flow's version when the event entered it. The event's idempotency keys are based on this version.
 	Began Steps
-	// Follows is the version whose order it follows, if that is another one.
+	// Follows is the version whose step order the event follows, if that differs from Began.
 	Follows Steps
-	// Branch is the number that its branch of a Parallel had at first. It is "" until an edit moves the event.
+	// Branch is the original number of the event's branch in a Parallel. It is "" until an edit moves the event.
 	Branch string
 }
 
@@ -67,8 +67,8 @@ func parseWay(text string) Way {
 	if w.Began != "" {
 		w.Follows = parseSteps(follows)
 	}
-	const mostDigits = 3 // of mostSteps
-	if len(branch) <= mostDigits && strings.Trim(branch, "0123456789") == "" {
+	const maxDigits = 3 // enough for maxRecordedSteps
+	if len(branch) <= maxDigits && strings.Trim(branch, "0123456789") == "" {
 		w.Branch = branch
 	}
 	return w
@@ -77,7 +77,7 @@ func parseWay(text string) Way {
 // WayOf returns the Way of an event.
 func WayOf(e *event.Event) Way { return ContextIn(e).Run.Way }
 
-// On returns e, which may be nil, with this Way.
+// On returns e with its Way set to w. e may be nil.
 func (w Way) On(e *event.Event) *event.Event {
 	if e == nil || WayOf(e) == w {
 		return e
@@ -90,7 +90,7 @@ func (w Way) On(e *event.Event) *event.Event {
 // Way returns the Way of an event that enters a Sequence by this channel; the zero value for all other channels.
 func (c *Channel) Way() Way { return Way{Began: c.begins} }
 
-// Enter returns e as it enters the channel.
+// Enter returns e with the channel's Way, if the channel begins a Sequence and e has no Way yet.
 func (c *Channel) Enter(e *event.Event) *event.Event {
 	if c.begins == "" || WayOf(e) != (Way{}) {
 		return e
@@ -98,7 +98,7 @@ func (c *Channel) Enter(e *event.Event) *event.Event {
 	return c.Way().On(e)
 }
 
-// Unedited reports whether an event that was stored for s, when the flow's steps were as given, goes on as the table says.
+// Unedited reports whether an event stored for s under the flow version were is unaffected by edits.
 func (s *Step) Unedited(were Steps, way Way) bool {
 	r := s.row
 	if r == nil || r.sums == "" {
@@ -107,55 +107,55 @@ func (s *Step) Unedited(were Steps, way Way) bool {
 	return s.inRow && (were == "" || were == r.sums) && (r.parallel || way.Began == "" || way.Order() == r.sums)
 }
 
-// HasEdited reports whether v has another complete version of the Sequence of s, which is a step of an older View.
+// HasEdited reports whether v holds a different, complete version of the Sequence of s. s is a step of an older View.
 func (v *View) HasEdited(s *Step) bool {
 	r := v.rows[s.rowKey()]
 	return r != nil && r.complete && !r.parallel && r.sums != "" && s.Steps() != "" && r.sums != s.Steps()
 }
 
-// Standing is how far an event has come with its step.
+// Standing is how far an event has progressed at its current step.
 type Standing uint8
 
-// The standings.
+// The values of Standing.
 const (
 	NotCalled Standing = iota
-	Called             // without an answer
+	Called             // the step was called but has not answered
 	HasAnswer
 )
 
-// Place is where an event stands in a Sequence, in the terms of its record.
+// Place is an event's position in a Sequence, according to its record.
 type Place struct {
-	// Step is the subscription that the event is stored for, and Steps are the steps that the flow had then.
+	// Step is the step that the event is stored for. Steps is the flow's version when the event was stored.
 	Step  *Step
 	Steps Steps
 	Way   Way
 
 	Standing Standing
-	// Redriven: somebody has sent the event on, so where a step is unclear it meets all that it could be.
+	// Redriven means that an operator redrove the event. If an edit made its step ambiguous, it then visits every candidate.
 	Redriven bool
-	// Redelivered: the record has come before, so steps may have had the event although it does not say so.
+	// Redelivered means that the broker has delivered the record before, so steps may already have seen the event.
 	Redelivered bool
 }
 
-// Turn is where an event goes after an edit.
+// Turn says where an event continues after its flow was edited.
 type Turn struct {
-	// Step gets the event, which then has this Way.
+	// Step is the step that receives the event next, and Way is the event's new Way.
 	Step *Step
 	Way  Way
-	// Same: that is the step which the event was for, so its attempts count.
+	// Same is true if Step is the step that the event was stored for, so that earlier attempts still count.
 	Same bool
-	// Ended: no step is left. The event leaves the flow as the answer of Step, the last one.
+	// Ended is true if no step is left. Step is then the last step, and the event leaves the flow as its answer.
 	Ended bool
-	// LeftOut counts the removed steps that the event would have met.
+	// LeftOut counts the removed steps that the event skips.
 	LeftOut int
 }
 
-// StepLeftOut is the Halt of a hop that says that an event goes on without a step that an edit has removed. The hop's
-// Subscription is where the event stood.
+// StepLeftOut is the Halt that reports that an event skipped a step removed by an edit. Hop.Subscription is the event's position
+// at the time.
 const StepLeftOut Halt = "left-out"
 
-// WayEnded is the Halt of a hop that says that an answer goes nowhere, whatever reply its step had when it was called:
-// after an edit the event has no step left, and its flow has no reply.
+// WayEnded is the Halt that reports that an answer was not forwarded, because after an edit the event has no step left and the
+// flow has no reply address. This holds even if the step had a reply address when it was called.
 const WayEnded Halt = "way-ended"
 
 // Errors of View.Turn.
@@ -165,23 +165,23 @@ var (
 		"a redrive sends the event through all the new steps", ErrStepRemoved)
 )
 
-// Turn returns where an event goes in the version of its Sequence that v has. p.Step may be of an older View.
+// Turn returns where an event at p continues in v's version of its Sequence. p.Step may belong to an older View.
 func (v *View) Turn(p Place) (Turn, error) {
 	r := v.rows[p.Step.rowKey()]
 	if r == nil || !r.complete {
 		return Turn{}, ErrHalfEdited
 	}
-	if p.Steps == "" && p.Step.Part.Number == 0 && p.Standing == NotCalled { // it has only entered the flow
+	if p.Steps == "" && p.Step.Part.Number == 0 && p.Standing == NotCalled { // the event has just entered the flow
 		switch newest := p.Way.following(r.sums); {
 		case keepsOrder(r.fates(p.Way.Order(), r.sums)):
 			return r.turnTo(0, Turn{Way: newest, Same: true})
 		case !p.Redelivered && !p.Redriven:
-			// It is stored with the new order, which then outlasts a crash. But that would cost it its place among the events of its key.
+			// Same is false, so the event is stored again and its new order survives a crash, unless that would break per-key ordering.
 			return r.turnTo(0, Turn{Way: newest, Same: p.Step.Channel.Ordered})
 		}
 	}
 	order, i, known := r.locate(p.Step, p.Steps, p.Way)
-	if !known || r.sums == "" { // only its number says what the event is for
+	if !known || r.sums == "" { // without a version, go by the step number alone
 		return Turn{Step: p.Step, Way: p.Way, Same: true}, nil
 	}
 	way, fates := p.Way.following(order), r.fates(order, r.sums)
@@ -207,18 +207,18 @@ func (v *View) Turn(p Place) (Turn, error) {
 			next = max(next, n+1)
 		}
 	}
-	for slices.Contains(passed, next) { // it may be a step that the event has had
+	for slices.Contains(passed, next) { // skip steps that the event may already have passed
 		next++
 	}
 	isBehind, isAhead := func(n int) bool { return n < next }, func(n int) bool { return n >= next }
-	// Unless this version is known to be the newer one, a step that it lacks may come with the next table.
+	// Our version may be older than the event's, in which case a step that looks removed may appear in the next table.
 	forgets := r.between(order, r.sums) == nil && countRemoved(fates[:i]) > 0
 	switch newest := (Turn{Way: way.following(r.sums), LeftOut: countRemoved(fates[i:])}); {
 	case !forgets && keepsOrder(fates) && !slices.ContainsFunc(owed, isBehind) && !slices.ContainsFunc(passed, isAhead):
 		return r.turnTo(next, newest)
 	case len(owed) == 0:
 		return r.turnTo(len(r.steps), newest)
-	case slices.ContainsFunc(fates[i:], func(f fate) bool { return f.unclear }): // its order has no place for them
+	case slices.ContainsFunc(fates[i:], func(f fate) bool { return f.unclear }): // ambiguous steps have no position in the event's order
 		if !p.Redriven {
 			return Turn{}, ErrStepUnclear
 		}
@@ -231,8 +231,8 @@ func (v *View) Turn(p Place) (Turn, error) {
 	return r.turnTo(owed[0], Turn{Way: way, LeftOut: slices.IndexFunc(fates[i:], func(f fate) bool { return len(f.now) > 0 })})
 }
 
-// beforeRemoved returns the numbers of the steps that stood in front of a passed step until that was removed.
-// The event is past their places too, although today's version no longer shows it.
+// beforeRemoved returns the current numbers of the steps that preceded a step that the event passed and an edit later removed.
+// The event is past those positions too, although the current version no longer shows it.
 func (r *row) beforeRemoved(order Steps, passed []fate) (numbers []int) {
 	if countRemoved(passed) == 0 {
 		return nil
@@ -253,7 +253,7 @@ func (r *row) beforeRemoved(order Steps, passed []fate) (numbers []int) {
 	return numbers
 }
 
-// keepsOrder reports whether the steps that are known again have the same order as before.
+// keepsOrder reports whether the unambiguously matched steps are still in their original order.
 func keepsOrder(fates []fate) bool {
 	return slices.IsSorted(numbersOf(slices.DeleteFunc(slices.Clone(fates), func(f fate) bool { return f.unclear })))
 }
@@ -267,7 +267,7 @@ func countRemoved(fates []fate) (n int) {
 	return n
 }
 
-// End returns the Turn of an event that has been through the Sequence of s, and is on its way to the reply.
+// End returns the Turn for an event that has completed the Sequence of s and only has to reach the reply address.
 func (v *View) End(s *Step, way Way) (Turn, error) {
 	r := v.rows[s.rowKey()]
 	if r == nil || !r.complete {
@@ -276,7 +276,7 @@ func (v *View) End(s *Step, way Way) (Turn, error) {
 	return r.turnTo(len(r.steps), Turn{Way: way.following(r.sums)})
 }
 
-// turnTo completes a Turn to the step with a number, which may be the one behind the last.
+// turnTo points t at step number n. If n is one past the last step, it marks t as Ended.
 func (r *row) turnTo(n int, t Turn) (Turn, error) {
 	t.Ended = n == len(r.steps)
 	if t.Step = r.steps[min(n, len(r.steps)-1)]; t.Step == nil {
@@ -285,7 +285,7 @@ func (r *row) turnTo(n int, t Turn) (Turn, error) {
 	return t, nil
 }
 
-// numbersOf returns the numbers that some steps have now, in their order, and each once.
+// numbersOf returns the current step numbers in fates, in order and without duplicates.
 func numbersOf(fates []fate) (all []int) {
 	for _, f := range fates {
 		for _, n := range f.now {
@@ -297,8 +297,8 @@ func numbersOf(fates []fate) (all []int) {
 	return all
 }
 
-// locate returns the order that an event follows, and the number in it of the step that the event is stored for. It reports
-// false if neither its record nor its Way names any steps.
+// locate returns the flow version whose order an event follows, and the index of the event's step in that version. known is false
+// if neither the record nor the Way identifies a version.
 func (r *row) locate(s *Step, were Steps, way Way) (order Steps, i int, known bool) {
 	n := s.Part.Number
 	if were == "" {
@@ -319,7 +319,7 @@ func (r *row) locate(s *Step, were Steps, way Way) (order Steps, i int, known bo
 	return were, n, true
 }
 
-// lastWith returns the newest version that has the address of s at its number, or "".
+// lastWith returns the newest version in which s's position had s's address, or "".
 func (r *row) lastWith(s *Step) Steps {
 	for _, v := range slices.Backward(r.versions()) {
 		if n := s.Part.Number; n < v.Steps.Len() && v.Steps.at(n) == StepsAt(s.address()) {

@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
-// sequenceOfLetters has a step for each letter.
+// sequenceOfLetters returns a Sequence with one step per letter.
 func sequenceOfLetters(steps string) *Table {
 	t := new(Table)
 	for n, step := range steps {

@@ -10,26 +10,26 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/webhook"
 )
 
-// Workflow is a step that the dispatcher interprets: a file of the Open Workflow Specification. A run keeps the Definition with
-// which it began, and always has the other fields as they are now.
+// Workflow is a step that the dispatcher interprets, defined by an Open Workflow Specification file. A run keeps the Definition
+// that it started with, but always uses the current values of the other fields.
 type Workflow struct {
 	// Definition is the file as JSON.
 	Definition string
-	// Broker is the channel, "namespace/name", that gets emitted events; "": they go nowhere.
+	// Broker is the channel ("namespace/name") that receives emitted events. If it is empty, they are discarded.
 	Broker string `json:",omitempty"`
-	// Listens choose the events of Broker that runs may wait for: see KeepListens.
+	// Listens selects the Broker events that runs may wait for; see KeepListens.
 	Listens []Listen `json:",omitempty"`
 	// Targets are the steps and flows that "call: event" may name.
 	Targets map[string]Destination `json:",omitempty"`
-	// Unrepeatable has the sorted names of the Targets that are called at most once, whatever their tasks say.
+	// Unrepeatable lists, sorted, the Targets that are called at most once, regardless of their tasks' settings.
 	Unrepeatable []string `json:",omitempty"`
-	// Refusals say why the channel of the Broker or of a target takes no events of the workflow, by "namespace/name".
+	// Refusals holds the reasons why the Broker or a target refuses this workflow's events, keyed by channel ("namespace/name").
 	Refusals map[string]string `json:",omitempty"`
-	// Hosts may be called: each is a host name or *.domain, with a port or else for the ports 80 and 443.
+	// Hosts lists the hosts that the workflow may call, as names or *.domain. An entry without a port allows ports 80 and 443.
 	Hosts []string `json:",omitempty"`
 }
 
-// Webhook has the Scheme by which posts are signed, and the name of their Secret.
+// Webhook specifies the signature scheme of incoming requests and the name of the Secret that verifies them.
 type Webhook = webhook.Spec
 
 // IsWorkflow reports whether the events of the channel start runs of a Workflow.
@@ -37,8 +37,8 @@ func (c *Channel) IsWorkflow() bool {
 	return len(c.Subscriptions) > 0 && c.Subscriptions[0].Workflow != nil
 }
 
-// WorkflowID returns the $workflow.id of a run at s, or "" unless s is a workflow. It needs no Step, as the runs of a removed
-// workflow have none, or one in another channel.
+// WorkflowID returns the $workflow.id of a run at s, or "" if s is not a workflow. It is defined on Subscription because a
+// removed workflow has no Step, or one in a different channel.
 func (s *Subscription) WorkflowID(r Run) string {
 	if s == nil || s.Workflow == nil {
 		return ""
@@ -46,8 +46,8 @@ func (s *Subscription) WorkflowID(r Run) string {
 	return r.Key(scope.Of(s.FullName(), s.Name), "")
 }
 
-// AnswerSubject returns the subject of a workflow's answer to e: the one that its channel or an outer flow carries, or else
-// the id of the run.
+// AnswerSubject returns the subject for a workflow's answer to e. That is the subject carried by the channel or an outer flow, if
+// any, and otherwise the run's id.
 func AnswerSubject(c *Channel, e *event.Event) string {
 	subject := new(event.Event).Inherit(e, c.Carry).Get("subject")
 	for outer := ContextIn(e).Returns; subject == "" && outer != ""; {
@@ -58,16 +58,16 @@ func AnswerSubject(c *Channel, e *event.Event) string {
 	return cmp.Or(subject, RunOf(e).ID)
 }
 
-// StoredRunType is the type of an event whose data is a workflow's run on its way. It has the id, source and Context of
-// the event that has started the run, and so waits, moves and fails like that.
+// StoredRunType is the type of an event whose data is the state of an unfinished workflow run. It keeps the id, source and
+// Context of the event that started the run, so it is queued, moved and dead-lettered just like that event.
 const StoredRunType = "dev.sidestep.run"
 
-// sealAttribute has the signature of a stored run. A run's data says which calls to make, and must be our own.
+// sealAttribute holds the signature of a stored run. The state determines which calls are made, so it must not be forgeable.
 const sealAttribute = "sidestepseal"
 
 func sealedText(c *Channel, e *event.Event) string {
 	digest, workflow := Digest(e), c.LogName()
-	if c.Closed && c.IsWorkflow() { // it holds the runs of a removed workflow, whose name its subscription has
+	if c.Closed && c.IsWorkflow() { // c holds the runs of a removed workflow, whose name is on the subscription
 		workflow = c.Subscriptions[0].FullName()
 	}
 	return "run " + workflow + " " + RunOf(e).Entry + " " + string(digest[:])
@@ -88,13 +88,13 @@ func (s *Signer) IsStoredRun(c *Channel, e *event.Event) bool {
 	return err == nil && s.signed(seal, e, sealedText(c, e))
 }
 
-// SameState reports whether two events of one run have it at the same point: stored with the same data, or not begun.
+// SameState reports whether two events of one run hold the same stored state, or are both not started yet.
 func SameState(a, b *event.Event) bool { return a.Get(sealAttribute) == b.Get(sealAttribute) }
 
 // SealOf returns the signature of a stored run, which differs for each state.
 func SealOf(e *event.Event) string { return e.Get(sealAttribute) }
 
-// SealDefinition returns a definition of a workflow with our signature, as it says which calls to make.
+// SealDefinition signs a workflow definition for storage. It determines which calls are made, so it must not be forgeable.
 func (s *Signer) SealDefinition(of *Step, definition string) []byte {
 	seal := s.sign(new(event.Event), "definition "+of.FullName()+" "+definition)
 	return []byte(base64.RawURLEncoding.EncodeToString(seal) + " " + definition)

@@ -8,14 +8,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// ErrAbandoned is the error in the Hop of a call that its workflow has cut off.
+// ErrAbandoned is the error in the Hop of a call that its workflow cancelled.
 var ErrAbandoned = errors.New("the run no longer waits for the call: a timeout has ended, or another branch has decided")
 
-// TaskAttribute has the paths of the tasks at which a workflow's stored run stands, or at which its dead letter has failed.
+// TaskAttribute lists the paths of the workflow tasks at which a stored run is waiting, or at which a dead letter failed.
 const TaskAttribute = "sidesteptask"
 
-// mostTaskBytes is the length from which a TaskAttribute gets no more tasks.
-const mostTaskBytes = 1 << 10
+// maxTaskBytes is the length at which no more tasks are added to a TaskAttribute.
+const maxTaskBytes = 1 << 10
 
 // AtTasks returns e with a TaskAttribute, or without that attribute if there are no tasks.
 func AtTasks(e *event.Event, tasks ...string) *event.Event {
@@ -24,17 +24,17 @@ func AtTasks(e *event.Event, tasks ...string) *event.Event {
 	}
 	value := url.PathEscape(tasks[0])
 	for _, task := range tasks[1:] {
-		if len(value) < mostTaskBytes {
+		if len(value) < maxTaskBytes {
 			value += "," + url.PathEscape(task)
 		}
 	}
 	return e.With(event.Attribute{Name: TaskAttribute, Value: value})
 }
 
-// TasksOf undoes AtTasks. The attribute of an event that has not run yet is its sender's, and says nothing.
+// TasksOf returns the tasks set by AtTasks. It ignores the attribute on an event that has not run yet, since the sender set it.
 func TasksOf(e *event.Event) (tasks []string) {
 	value := e.Get(TaskAttribute)
-	if value == "" || len(value) > 2*mostTaskBytes || e.Type != StoredRunType && e.Get("knativeerrorcode") == "" {
+	if value == "" || len(value) > 2*maxTaskBytes || e.Type != StoredRunType && e.Get("knativeerrorcode") == "" {
 		return nil
 	}
 	for escaped := range strings.SplitSeq(value, ",") {
@@ -45,16 +45,16 @@ func TasksOf(e *event.Event) (tasks []string) {
 	return tasks
 }
 
-// Trail has tasks of a workflow that have begun, in the order of their first times.
+// Trail lists the workflow tasks that have started, ordered by their first start.
 type Trail []Begun
 
-// Begun is the path of a task, and how often that has begun.
+// Begun holds a task's path and the number of times that the task has started.
 type Begun struct {
 	Task  string
 	Times int
 }
 
-// Add notes that a task begins.
+// Add records that a task has started.
 func (t *Trail) Add(task string) {
 	for i := range *t {
 		if (*t)[i].Task == task {

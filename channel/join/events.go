@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// EventPart returns the part of an event that waits for the listens with a name. usual is the first of the names that their
-// filter gives the event: it is delivered under one of them, or under several at once, and then no more.
+// EventPart returns the part for an event that waits under the key name for a run to listen. A filter may give one event several
+// such keys. usual is the first, and ensures that the event is delivered only once, under one key or several at a time.
 func EventPart(name, usual Key, source, id string, sent, until time.Time) Part {
 	p := PartFor(name, EventRole, name, source, id, sent, until)
 	p.Keys = p.Keys.With(usual)
 	return p
 }
 
-// Names returns the name and the usual name of an EventPart, or of an event in a mailbox.
+// Names returns the name and usual keys that were passed to EventPart. It also works for an event in a mailbox.
 func (p *Part) Names() (name, usual Key) {
 	all := slices.Collect(p.Keys.All())
 	if len(all) == 0 {
@@ -23,14 +23,14 @@ func (p *Part) Names() (name, usual Key) {
 	return all[0], all[len(all)-1]
 }
 
-// delivery stands in a mark for an event that has reached a mailbox. The id of its part would not do: that also ends when
-// nobody has listened in time, and then the sender may try again.
+// delivery returns the marker entry that records that an event reached a mailbox. The part's own ID cannot serve, because it is
+// also marked when no run listened in time, and the sender may then retry.
 func (p *Piece) delivery() ref {
 	_, usual := p.Names()
 	return ref{usual, newID(1, 2, "delivered", p.Event.Source, p.Event.ID)}
 }
 
-// WasDelivered reports whether NoteDelivered has lately been called for an event.
+// WasDelivered reports whether NoteDelivered was recently called for an event.
 func (j *Journal) WasDelivered(event Piece) bool {
 	r := event.delivery()
 	j.mu.Lock()
@@ -38,7 +38,7 @@ func (j *Journal) WasDelivered(event Piece) bool {
 	return j.x.hasEnded(r.key, r.id)
 }
 
-// NoteDelivered notes that some events have reached the runs that listened.
+// NoteDelivered records that the events have reached the runs that were listening for them.
 func (j *Journal) NoteDelivered(ctx context.Context, events []Piece) error {
 	byKey := map[Key][]ID{}
 	for i := range events {
@@ -46,7 +46,7 @@ func (j *Journal) NoteDelivered(ctx context.Context, events []Piece) error {
 		byKey[r.key] = append(byKey[r.key], r.id)
 	}
 	for k, ids := range byKey {
-		if err := j.append(ctx, markOf(k, ids)); err != nil {
+		if err := j.append(ctx, markerOf(k, ids)); err != nil {
 			return err
 		}
 		j.mu.Lock()
@@ -56,23 +56,23 @@ func (j *Journal) NoteDelivered(ctx context.Context, events []Piece) error {
 	return nil
 }
 
-// Overdue returns the key under which the events for a name are kept beyond their time. Only redriven runs listen to it.
+// Overdue returns the key under which k's events are kept after their deadline. Only redriven runs listen to that key.
 func (k Key) Overdue() Key { return KeyOf("overdue", k.String()) }
 
-// AsOverdue returns the part of an event, in a mailbox or not, that is kept beyond its time. It is Late.
+// AsOverdue returns a copy of an event's part, marked Late, for keeping the event past its deadline. The event may be in a mailbox.
 func (p Part) AsOverdue(until time.Time) Part {
 	if p.Role == EventRole {
 		p.Key = p.Key.Overdue()
 	}
 	const hashBit = 1 << 16
-	p.ID, p.Deadline, p.Late = p.ID^hashBit, until, true // a mark is about to end the former id
+	p.ID, p.Deadline, p.Late = p.ID^hashBit, until, true // use a new ID, since the old one is about to be marked consumed
 	return p
 }
 
-// HasRoomForOverdue reports whether one more event can be kept without taking the room of runs.
+// HasRoomForOverdue reports whether another overdue event can be kept without using capacity that waiting runs need.
 func (j *Journal) HasRoomForOverdue() bool {
-	const mostEvents = 100_000
+	const maxEvents = 100_000
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.x.used-j.x.inFirstSlot < mostEvents && j.x.share.room.waiting.Load() < max(j.Budget()/bytesPerPart, leastParts)/4
+	return j.x.used-j.x.inFirstSlot < maxEvents && j.x.share.room.waiting.Load() < max(j.Budget()/bytesPerPart, minParts)/4
 }

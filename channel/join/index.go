@@ -11,33 +11,32 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Limits of one join. A part beyond them, or beyond the Room of its process, does not wait: see Full.
+// Limits per join. A part that exceeds them, or the process-wide limit in Room, is rejected with the reason Full.
 const (
 	MaxParts       = 5_000_000
 	MaxPartsPerKey = 256
 )
 
 const (
-	// Parts that have gone on are remembered for so long, and so many of them, to recognise a part
-	// that comes again.
-	rememberFor  = 10 * time.Minute
-	rememberMost = 250_000
-	// grace is how long a part still waits whose deadline passed while nobody led the join: the other parts may
-	// be on their way, in records that the broker has yet to deliver again.
+	// Consumed parts are remembered, within these limits on age and number, so that duplicates can be recognised.
+	rememberFor   = 10 * time.Minute
+	maxRemembered = 250_000
+	// grace is the extra wait for a part whose deadline passed while the join had no leader. The other parts may be in records
+	// that the broker has yet to redeliver.
 	grace = 15 * time.Second
 )
 
 // Reason is why a wait ends.
 type Reason uint8
 
-// The reasons.
+// The values of Reason.
 const (
 	Complete Reason = iota
 	TimedOut
-	Late     // the parts came after their whole had gone on
-	Full     // the join has no room for the part
-	Released // by hand: the parts that have come go on
-	Dropped  // by hand
+	Late     // the parts arrived after their join had ended
+	Full     // the join is at capacity
+	Released // an operator let the join proceed with the parts so far
+	Dropped  // an operator dropped the parts
 	Edited   // the Trigger or Parallel no longer joins these parts, or the step that was to answer is removed
 )
 
@@ -45,7 +44,7 @@ func (r Reason) String() string {
 	return [...]string{"complete", "timed-out", "late", "full", "released", "dropped", "edited"}[r]
 }
 
-// tick is a time in few bytes: eighths of a second since an index was made, from 1 on.
+// tick is a compact timestamp: eighths of a second since the index was created, starting at 1.
 type tick uint32
 
 const tickLength = time.Second / 8
@@ -61,26 +60,25 @@ type endedAt struct {
 	at int64
 }
 
-// index has the parts that wait, and the parts that have gone on lately. It has no lock, does no
-// I/O and reads no clock.
+// index tracks the waiting parts and the recently consumed ones. It takes no locks, does no I/O and never reads the clock.
 type index struct {
 	nodes
 	share share
 	dues  dues
-	epoch time.Time // of ticks
-	// cached has the records of parts that cannot be read by their position yet.
+	epoch time.Time // the time of tick 0
+	// cached holds the records of parts whose position in the journal is not known yet.
 	cached map[handle]*backend.Record
 	leases map[Key]*Claim
 	byHand map[Key]Reason
 
 	listeners listeners
 
-	// ended tells for each part that has gone on whether its mark has been seen in the journal.
+	// ended is the set of recently consumed parts. The value is true once the part's marker has been read from the journal.
 	ended map[ref]bool
-	order []endedAt // of ended, the oldest first
-	ends  uint64    // how many parts were added to order
-	// unmarked are parts that have gone on, and have a record behind their last mark. The journal is settled from
-	// its front, so they need another mark: without it they would wait again after a restart.
+	order []endedAt // the entries of ended, oldest first
+	ends  uint64    // total number of parts ever added to order
+	// unmarked holds consumed parts that have a duplicate record after their last marker. They need another marker: the journal
+	// is trimmed from the front, so the duplicate would outlive the marker and wait again after a restart.
 	unmarked map[ref]struct{}
 }
 
@@ -125,14 +123,15 @@ func (x *index) hasEnded(k Key, id ID) bool {
 	return ended
 }
 
-// hasRoom reports whether one more part may wait. A key that waits always takes a part for an empty slot, and a key that
-// is used once has few parts: these parts make room. A late answer cannot be a dead letter without its event.
+// hasRoom reports whether p may be added. The limits do not apply to a part that fills an empty slot of a waiting key or belongs
+// to a waiting single-use key, since it helps to end a wait. A late answer is also always accepted, because it cannot be
+// dead-lettered without its event.
 func (x *index) hasRoom(p *Part, budget int64) bool {
 	var leased []leasedPart
 	if c := x.leases[p.Key]; c != nil {
 		leased = c.parts
 	}
-	// The parts of a lease are the first of their key, and are going on.
+	// Do not count leased parts. They are first in the key's list, and are about to be consumed.
 	parts, slotTaken := -len(leased), false
 	for _, n := range x.partsOf(p.Key) {
 		parts++
@@ -144,18 +143,18 @@ func (x *index) hasRoom(p *Part, budget int64) bool {
 	return parts < MaxPartsPerKey && x.used < MaxParts && x.share.hasRoom(budget)
 }
 
-// isDueAtOnce reports whether a key waits, and need not wait for its deadline.
+// isDueAtOnce reports whether a waiting key is ready now, regardless of its deadline.
 func (x *index) isDueAtOnce(k Key) bool { return x.waits(k) && x.at(x.first(k)).due == 0 }
 
 func sizeOf(r *backend.Record) uint32 { return uint32(min(int64(r.Size()), math.MaxUint32)) }
 
-// insert returns the node of a part, which is new unless the part waits already.
+// insert returns the node for a part, creating it unless the part is already waiting.
 func (x *index) insert(p *Part, size uint32, now time.Time) handle {
 	h := x.find(p.Key, p.ID)
 	if h == 0 {
 		h = x.insertNew(p, size, now)
 	}
-	if p.Role == RunRole { // the later of two copies is read
+	if p.Role == RunRole { // if a run is stored twice, the later copy determines what it listens for
 		x.listen(h, p)
 	}
 	return h
@@ -214,7 +213,7 @@ func (x *index) reason(k Key) Reason {
 	return TimedOut
 }
 
-// Claim is the right to end the wait of a key, with the parts that have come. Its holder calls
+// Claim is a lease on a key: the exclusive right to end its wait with the parts that have arrived. The holder must call
 // Journal.Finish or Journal.Release.
 type Claim struct {
 	Key    Key
@@ -223,19 +222,19 @@ type Claim struct {
 	taken  bool // see Journal.Take
 }
 
-// leasedPart is a part of a Claim. The lock of the Journal guards place and record.
+// leasedPart is one part of a Claim. Journal.mu guards position and record.
 type leasedPart struct {
-	id     ID
-	size   uint32
-	place  uint64
-	record *backend.Record // nil: it is read from its place
+	id       ID
+	size     uint32
+	position uint64
+	record   *backend.Record // if nil, the record is read from the journal
 }
 
-// snapshot returns the parts of a key that waits as a Claim that gives no right.
+// snapshot returns a waiting key's parts as a Claim, without leasing the key.
 func (x *index) snapshot(k Key) *Claim {
 	c := &Claim{Key: k, Reason: x.reason(k)}
 	for h, n := range x.partsOf(k) {
-		c.parts = append(c.parts, leasedPart{n.id, n.size, n.place, x.cached[h]})
+		c.parts = append(c.parts, leasedPart{n.id, n.size, n.position, x.cached[h]})
 	}
 	return c
 }
@@ -246,7 +245,7 @@ func (x *index) lease(k Key) *Claim {
 	return x.leases[k]
 }
 
-// release lets the parts of a lease wait again, unless a mark has ended some of them meanwhile.
+// release puts a leased key back to waiting. It does nothing if a marker has already ended the lease.
 func (x *index) release(c *Claim) {
 	if x.leases[c.Key] == c {
 		delete(x.leases, c.Key)
@@ -254,12 +253,12 @@ func (x *index) release(c *Claim) {
 	}
 }
 
-// isDue reports whether the wait of some key is to end.
+// isDue reports whether any key is ready or past its deadline.
 func (x *index) isDue(now time.Time) bool {
 	return x.dues.Len() > 0 && x.dues.due(0) < x.tickAfter(now)
 }
 
-// endByHand makes a key due at once. It reports false if the key does not wait, or only for the limit of a step.
+// endByHand makes a key due immediately. It returns false if the key is not waiting, or is only throttled by a step's limit.
 func (x *index) endByHand(k Key, r Reason) bool {
 	if !x.waits(k) || x.find(k, limitedID) != 0 {
 		return false
@@ -270,8 +269,7 @@ func (x *index) endByHand(k Key, r Reason) bool {
 	return true
 }
 
-// end removes the parts that a mark names. The other parts of the key wait on. seen tells whether the mark was read
-// from the journal.
+// end removes the parts listed in a marker. The key's other parts keep waiting. seen is true if the marker was read from the journal.
 func (x *index) end(k Key, ids []ID, seen bool, now time.Time) {
 	for _, id := range ids {
 		r := ref{k, id}
@@ -307,19 +305,19 @@ func (x *index) end(k Key, ids []ID, seen bool, now time.Time) {
 	}
 }
 
-// forget drops the oldest of the parts that have gone on.
+// forget drops the oldest consumed parts, to stay within the limits on age and number.
 func (x *index) forget(now time.Time) {
-	most := x.share.mayRemember()
-	for old := now.Add(-rememberFor).UnixMilli(); len(x.order) > most || len(x.order) > 0 && x.order[0].at < old; {
+	limit := x.share.mayRemember()
+	for old := now.Add(-rememberFor).UnixMilli(); len(x.order) > limit || len(x.order) > 0 && x.order[0].at < old; {
 		delete(x.ended, x.order[0].ref)
 		x.order = x.order[1:]
 	}
 	x.share.count(x.used, len(x.order))
 }
 
-// see takes note of the next record of the journal.
+// see applies the next journal record to the index.
 func (x *index) see(d *backend.Delivery, now time.Time) {
-	if k, ids, ok := parseMark(&d.Record); ok {
+	if k, ids, ok := parseMarker(&d.Record); ok {
 		x.end(k, ids, true, now)
 		return
 	}
@@ -332,11 +330,11 @@ func (x *index) see(d *backend.Delivery, now time.Time) {
 		x.unmarked[ref{p.Key, p.ID}] = struct{}{}
 	case !ended:
 		h := x.insert(&p, sizeOf(&d.Record), now)
-		x.at(h).place = d.Offset + 1
+		x.at(h).position = d.Offset + 1
 		delete(x.cached, h)
-		if c := x.leases[p.Key]; c != nil { // a lease may wait for the budget, and has none for cached records
+		if c := x.leases[p.Key]; c != nil { // drop the lease's cached record too: it is not charged to the budget, and leases can last long
 			if i := slices.IndexFunc(c.parts, func(of leasedPart) bool { return of.id == p.ID }); i >= 0 {
-				c.parts[i].place, c.parts[i].record = d.Offset+1, nil
+				c.parts[i].position, c.parts[i].record = d.Offset+1, nil
 			}
 		}
 	}

@@ -13,58 +13,58 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
-// ErrMoved says that the positions in the index are wrong, as the journal moves to another backend or another
-// process has settled records. The Journal has to be opened anew.
+// ErrMoved means that the index's positions are invalid, because the journal is moving to another backend or another process has
+// trimmed it. The Journal must be reopened.
 var ErrMoved = errors.New("the journal of a join has moved")
 
-// Appended records are cached until CatchUp has seen them. Beyond these limits Append calls it.
+// Appended records are cached until CatchUp reads them back. Exceeding either limit triggers a CatchUp.
 const (
 	unreadBytes   = 8 << 20
 	unreadRecords = 8192
 )
 
-// Config of a Journal.
+// Config configures a Journal.
 type Config struct {
 	Backend backend.Backend
 	// Log is the name of the side log. It need not exist.
 	Log string
-	// Append stores a record in Log, and makes Log if it is missing.
+	// Append stores a record in Log, creating the log if necessary.
 	Append func(ctx context.Context, r *backend.Record) error
-	// Renew returns the record of a part, to be appended once more: its payload has to be kept for longer.
+	// Renew prepares a part's record to be appended again, by extending the lifetime of its payload.
 	Renew func(ctx context.Context, r *backend.Record) (*backend.Record, error)
 
-	// Room is shared by the journals of a process; nil: the journal has its own. Its parts count for Namespace there.
+	// Room tracks the capacity shared by a process's journals, charging this one to Namespace. If nil, nothing is shared.
 	Room      *Room
 	Namespace string
-	// Budget returns the bytes that the process has for events, which limit the parts in Room. nil: no limit.
+	// Budget returns the process's memory budget in bytes, from which Room's limit is derived. If nil, there is no limit.
 	Budget func() int64
-	// Memo may be nil: then a new leader recognises only the parts whose marks are in the journal.
+	// Memo is optional. Without it, a new leader recognises duplicates only while their markers are still in the journal.
 	Memo Memo
 	// Found, unless nil, is called with each new part that another process has appended since Open.
 	Found func(*Part)
 }
 
-// Journal is the side log of a join, with an index of the parts that wait. Its methods may be called from any
-// goroutine. One process at a time may use it; a former one may still append.
+// Journal is a join's side log together with an index of its waiting parts. It is safe for concurrent use. Only one process at a
+// time may use a journal, although a former leader may still append to it.
 type Journal struct {
 	Config
 	opened  time.Time
 	reading sync.Mutex // held by CatchUp
 	due     chan struct{}
-	memo    struct { // the last one
+	memo    struct { // state at the last write of the Memo
 		written time.Time
 		ends    uint64 // see index.ends
 	}
 
 	mu     sync.Mutex
 	x      *index
-	read   backend.Position // of the last record that the index has seen
+	read   backend.Position // position of the last record applied to the index
 	unread struct{ records, bytes int }
 	moved  bool
-	dirty  bool // there may be records to settle
+	dirty  bool // there may be records to trim
 }
 
-// Open reads the journal once through. Its parts count in the Room until Close.
+// Open reads the whole journal to build the index. Its parts count against Config.Room until Close.
 func Open(ctx context.Context, c Config) (*Journal, error) {
 	if c.Room == nil {
 		c.Room = new(Room)
@@ -83,7 +83,7 @@ func Open(ctx context.Context, c Config) (*Journal, error) {
 	return j, nil
 }
 
-// Opened returns when this process had read the journal.
+// Opened returns when Open finished reading the journal.
 func (j *Journal) Opened() time.Time { return j.opened }
 
 // Close takes the journal's parts out of the Room's count.
@@ -93,10 +93,10 @@ func (j *Journal) Close() {
 	j.x.share.leave()
 }
 
-// Due yields a value when a wait is to end before its deadline, and no caller of Add has got its Claim.
+// Due is signalled when a key becomes ready before its deadline, unless Add returned the Claim for it.
 func (j *Journal) Due() <-chan struct{} { return j.due }
 
-// wakeIfDue is called with j.mu held.
+// wakeIfDue signals Due if k is ready now. j.mu must be held.
 func (j *Journal) wakeIfDue(k Key) {
 	if j.x.isDueAtOnce(k) {
 		select {
@@ -106,7 +106,7 @@ func (j *Journal) wakeIfDue(k Key) {
 	}
 }
 
-// CatchUp has the index see all records that were appended since the last call.
+// CatchUp reads the records appended since the last call, and applies them to the index.
 func (j *Journal) CatchUp(ctx context.Context) (err error) {
 	j.reading.Lock()
 	defer j.reading.Unlock()
@@ -151,8 +151,8 @@ func (j *Journal) see(d *backend.Delivery) (newPart, ok bool) {
 	return j.x.used > parts, true
 }
 
-// Behind reports whether there is a reason to call CatchUp: this process has appended records, or a wait is to end
-// that a former leader may have ended already.
+// Behind reports whether CatchUp should be called: either this process has appended records, or a key is due that a former leader
+// may already have handled.
 func (j *Journal) Behind() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -160,8 +160,8 @@ func (j *Journal) Behind() bool {
 	return j.unread.records > 0 || j.moved || j.x.isDue(time.Now())
 }
 
-// Add adds a part, whose record is r. If that ends the wait of its key it returns the Claim, and r is stored
-// nowhere. Otherwise r is durable when it returns without an error, or the part has gone on before.
+// Add adds part p, whose record is r. If p ends its key's wait, Add returns the Claim and does not store r. Otherwise a nil error
+// means that r is stored durably, or that p was already consumed.
 func (j *Journal) Add(ctx context.Context, p *Part, r *backend.Record) (*Claim, error) {
 	j.mu.Lock()
 	c, ended := j.add(p, r)
@@ -169,11 +169,11 @@ func (j *Journal) Add(ctx context.Context, p *Part, r *backend.Record) (*Claim, 
 	if c != nil || ended {
 		return c, nil
 	}
-	// Also if the part waits already: nobody knows yet whether its first record will be stored.
+	// Store r even if the part is already in the index, because the earlier append may still fail.
 	return nil, j.store(ctx, r)
 }
 
-// Knows reports whether a part waits already, or has gone on lately.
+// Knows reports whether a part is already waiting or was recently consumed.
 func (j *Journal) Knows(p *Part) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -189,12 +189,12 @@ func (j *Journal) store(ctx context.Context, r *backend.Record) error {
 	behind := j.unread.bytes > unreadBytes || j.unread.records > unreadRecords
 	j.mu.Unlock()
 	if behind {
-		_ = j.CatchUp(ctx) // the part is stored, and the owner's next call gets the error
+		_ = j.CatchUp(ctx) // the part is stored; the next regular CatchUp will report any error
 	}
 	return nil
 }
 
-// add is called with j.mu held.
+// add inserts a part into the index, and returns a Claim if it need not or cannot wait. j.mu must be held.
 func (j *Journal) add(p *Part, r *backend.Record) (c *Claim, ended bool) {
 	switch ended, full := j.insert(p, r); {
 	case ended:
@@ -207,7 +207,7 @@ func (j *Journal) add(p *Part, r *backend.Record) (c *Claim, ended bool) {
 	return nil, false
 }
 
-// insert puts a part into the index, unless it has gone on or there is no room. It is called with j.mu held.
+// insert adds a part to the index, unless it was already consumed or the join is full. j.mu must be held.
 func (j *Journal) insert(p *Part, r *backend.Record) (ended, full bool) {
 	switch {
 	case j.x.hasEnded(p.Key, p.ID):
@@ -215,7 +215,7 @@ func (j *Journal) insert(p *Part, r *backend.Record) (ended, full bool) {
 	case j.x.find(p.Key, p.ID) == 0 && !j.x.hasRoom(p, j.Budget()):
 		return false, true
 	}
-	if h := j.x.insert(p, sizeOf(r), time.Now()); j.x.at(h).place == 0 {
+	if h := j.x.insert(p, sizeOf(r), time.Now()); j.x.at(h).position == 0 {
 		j.x.cached[h] = r
 	}
 	if p.Role == RunRole {
@@ -230,12 +230,12 @@ func (j *Journal) append(ctx context.Context, r *backend.Record) error {
 	err := j.Append(ctx, r)
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.unread.records++ // it may be stored in spite of an error
+	j.unread.records++ // count it even on error, since it may have been stored anyway
 	j.unread.bytes += r.Size()
 	return err
 }
 
-// Next leases a key whose wait was to end by a time, or returns nil. CatchUp has to be called after that time.
+// Next leases a key that was due by the given time, or returns nil. CatchUp must have been called since that time.
 func (j *Journal) Next(by time.Time) *Claim {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -245,15 +245,15 @@ func (j *Journal) Next(by time.Time) *Claim {
 	return j.x.lease(j.x.at(j.x.dues.heap[0]).key)
 }
 
-// Finish notes that the parts of a lease have gone on. After an error the lease is still the caller's.
+// Finish marks a lease's parts as consumed. On error the caller still holds the lease.
 func (j *Journal) Finish(ctx context.Context, c *Claim) error {
 	if c.Reason == Full {
-		return nil // its part has never waited
+		return nil // the rejected part was never added
 	}
 	return j.mark(ctx, c, c.parts[0].id.once())
 }
 
-// mark ends the parts of a lease. If it closes their key, a part that comes later is Late.
+// mark appends a marker for a lease's parts and removes them. If closes is set, later parts for the key are Late.
 func (j *Journal) mark(ctx context.Context, c *Claim, closes bool) error {
 	var ids []ID
 	if closes {
@@ -262,24 +262,24 @@ func (j *Journal) mark(ctx context.Context, c *Claim, closes bool) error {
 	for i := range c.parts {
 		ids = append(ids, c.parts[i].id)
 	}
-	if err := j.append(ctx, markOf(c.Key, ids)); err != nil {
+	if err := j.append(ctx, markerOf(c.Key, ids)); err != nil {
 		return err
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.x.end(c.Key, ids, false, time.Now())
-	j.wakeIfDue(c.Key) // the next parts of the key may have come meanwhile
+	j.wakeIfDue(c.Key) // more parts for the key may have arrived during the lease
 	return nil
 }
 
-// Release gives a lease back: its parts have not gone on.
+// Release ends a lease without consuming its parts, so they wait again.
 func (j *Journal) Release(c *Claim) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.x.release(c)
 }
 
-// Waiting returns how many keys wait, and when the first wait ends; zero if none does.
+// Waiting returns the number of waiting keys and their earliest deadline, which is zero if there are none.
 func (j *Journal) Waiting() (keys int, next time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -296,12 +296,12 @@ func (j *Journal) PartCount() int {
 	return j.x.used
 }
 
-// Soonest returns the keys whose waits end first, up to most of them.
-func (j *Journal) Soonest(most int) (keys []Key) {
+// Soonest returns up to limit keys, earliest deadline first.
+func (j *Journal) Soonest(limit int) (keys []Key) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	h := j.x.dues.heap
-	for next := []int{0}[:min(1, len(h))]; len(next) > 0 && len(keys) < most; {
+	for next := []int{0}[:min(1, len(h))]; len(next) > 0 && len(keys) < limit; {
 		i := slices.MinFunc(next, func(a, b int) int { return cmp.Compare(j.x.dues.due(a), j.x.dues.due(b)) })
 		keys, next = append(keys, j.x.at(h[i]).key), slices.DeleteFunc(next, func(n int) bool { return n == i })
 		for child := 2*i + 1; child <= 2*i+2 && child < len(h); child++ {
@@ -311,8 +311,8 @@ func (j *Journal) Soonest(most int) (keys []Key) {
 	return keys
 }
 
-// EndByHand has the wait of a key end at once, for the reason Released, Dropped or Edited. It reports false if the key does
-// not wait. The wish is not stored: it is forgotten if the process ends before the wait has.
+// EndByHand makes a key due immediately, with the reason Released, Dropped or Edited. It returns false if the key is not waiting.
+// The request is not persisted, so it is lost if the process exits first.
 func (j *Journal) EndByHand(k Key, r Reason) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -320,8 +320,8 @@ func (j *Journal) EndByHand(k Key, r Reason) bool {
 	return j.x.endByHand(k, r)
 }
 
-// Each calls show once for each key that waits and has a part that is wanted, about in the order in which they came,
-// until show returns false. It reads the journal from its front.
+// Each scans the journal and calls show once for each waiting key with a part that satisfies want, roughly in arrival order. It
+// stops when show returns false.
 func (j *Journal) Each(ctx context.Context, want func(*Part, *backend.Record) bool, show func(Key) bool) error {
 	if err := j.CatchUp(ctx); err != nil {
 		return err

@@ -70,7 +70,7 @@ func (f *fixture) add(key string, branch int) *join.Claim {
 	return c
 }
 
-// finish returns the data of a lease's parts.
+// finish finishes a lease and returns the data of its parts.
 func (f *fixture) finish(c *join.Claim) (data []string) {
 	f.t.Helper()
 	if c == nil {
@@ -84,7 +84,7 @@ func (f *fixture) finish(c *join.Claim) (data []string) {
 	return data
 }
 
-// trim returns how many records are left.
+// trim trims the journal and returns how many records are left.
 func (f *fixture) trim() int64 {
 	f.t.Helper()
 	for range 3 {
@@ -172,7 +172,7 @@ func TestAWaitingPartDoesNotKeepTheJournalFromShrinking(t *testing.T) {
 	})
 }
 
-// A move to another backend may double records and change their order.
+// A move to another backend may duplicate and reorder records.
 func TestPartsThatHaveGoneOnStayGoneInAnyOrderOfTheJournal(t *testing.T) {
 	for seed := range uint64(100) {
 		synctest.Test(t, func(t *testing.T) {
@@ -211,7 +211,7 @@ func TestAKeyTakesOnlySoManyParts(t *testing.T) {
 	}
 }
 
-// generated is a journal of so many parts that takes no memory.
+// generated is a fake journal that generates its parts on demand, so it uses no memory.
 type generated struct {
 	backend.Browser
 	parts int
@@ -226,7 +226,7 @@ func (g generated) Browse(_ context.Context, _ string, _ backend.Position, show 
 }
 
 func TestAWaitingKeyTakesLittleMemory(t *testing.T) {
-	const keys, most = 100_000, 64
+	const keys, limit = 100_000, 64
 	inUse := func() int {
 		var m runtime.MemStats
 		runtime.GC()
@@ -239,15 +239,15 @@ func TestAWaitingKeyTakesLittleMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	each := (inUse() - before) / keys
-	if got, _ := j.Waiting(); got != keys || each > most {
-		t.Errorf("%d keys take %d bytes each, want %d keys of %d bytes at most", got, each, keys, most)
+	if got, _ := j.Waiting(); got != keys || each > limit {
+		t.Errorf("%d keys take %d bytes each, want %d keys of %d bytes at most", got, each, keys, limit)
 	}
 }
 
 func TestManyKeysComeAndGoInAnyOrder(t *testing.T) {
 	f, r := newFixture(t), rand.New(rand.NewPCG(1, 2))
 	const keys = 3000
-	for round := range 2 { // the memory of the first is given back
+	for round := range 2 { // the second round runs after the first has released its memory
 		seen := make(map[string]bool)
 		waiting := 0
 		for _, i := range r.Perm(2 * keys) {

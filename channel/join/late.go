@@ -8,30 +8,30 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A late answer is a whole of two parts: the event that a step has accepted, and the answer that somebody posts.
-// Either may come first.
+// Waiting for a late answer is a join of two parts: the event that the step accepted, and the answer that is posted later. Either
+// may arrive first.
 var (
 	acceptedID = newID(0, 2, "late") | onceBit
 	answerID   = newID(1, 2, "late") | onceBit
 )
 
-// lateNames are the names of the two parts.
+// lateNames are the display names of the two parts of a late-answer wait.
 var lateNames = []string{"the event", "the answer"}
 
 // failureName is the name of an answer that reports failure.
 const failureName = "a failure"
 
-// AcceptedPart returns the part of an event, with the given id, that a step has promised to answer within a time.
+// AcceptedPart returns the part for an event that a step has promised to answer within the given time. id is the event's id.
 func AcceptedPart(k Key, id string, now time.Time, within time.Duration) Part {
 	return Part{Key: k, ID: acceptedID, Since: now, Deadline: now.Add(within), Outcome: Arrived, Subject: id, Name: lateNames[0]}
 }
 
-// AnswerPart returns the part of a late answer. id tells it from other answers. It waits for its event for so long.
+// AnswerPart returns the part for a late answer. id identifies the answer, and within is how long it waits for its event.
 func AnswerPart(k Key, id string, now time.Time, within time.Duration) Part {
 	return Part{Key: k, ID: answerID, Since: now, Deadline: now.Add(within), Outcome: Arrived, Subject: id, Name: lateNames[1]}
 }
 
-// AsFailure turns an AnswerPart into the report of a failure. It is Lost, so that older releases make a dead letter too.
+// AsFailure turns an AnswerPart into a failure report. It uses the outcome Lost, which older releases also dead-letter.
 func (p *Part) AsFailure(reason string) { p.Outcome, p.Name, p.Reason = Lost, failureName, reason }
 
 // IsFailure reports whether p was made by AsFailure.
@@ -46,7 +46,7 @@ func (p *Part) IsLate() bool { return p.ID == acceptedID || p.ID == answerID }
 // IsLateAnswer reports whether w is about the late answer of a step. Its Pieces are then the event and the answer.
 func (w *Whole) IsLateAnswer() bool { return w.First.IsLate() }
 
-// AddAnswer is Add for an AnswerPart. Unless p is the first answer of a wait that is not ending, it does nothing.
+// AddAnswer is like Add, for an AnswerPart. It does nothing if the key already has an answer, or its wait is ending or over.
 func (j *Journal) AddAnswer(ctx context.Context, p *Part, r *backend.Record) (c *Claim, first bool, _ error) {
 	j.mu.Lock()
 	if held := j.x.leases[p.Key]; held != nil && held.taken {
@@ -56,7 +56,7 @@ func (j *Journal) AddAnswer(ctx context.Context, p *Part, r *backend.Record) (c 
 	first = j.x.leases[p.Key] == nil && !j.x.hasEnded(p.Key, closed) && !j.x.hasEnded(p.Key, p.ID)
 	if h := j.x.find(p.Key, p.ID); h != 0 && first {
 		first = false
-		if unstored := j.x.cached[h]; unstored != nil { // the caller may be trying again
+		if unstored := j.x.cached[h]; unstored != nil { // p may be a retry of an answer whose append failed
 			earlier, _ := PartOf(unstored)
 			first = earlier.Subject == p.Subject
 		}
@@ -71,15 +71,15 @@ func (j *Journal) AddAnswer(ctx context.Context, p *Part, r *backend.Record) (c 
 	return nil, true, j.store(ctx, r)
 }
 
-// Closed reports whether the wait of a key that is used once has ended lately.
+// Closed reports whether the wait of a single-use key has recently ended.
 func (j *Journal) Closed(k Key) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.x.hasEnded(k, closed)
 }
 
-// Postpone is Release for a lease that has timed out, and is to wait until a later time. That is not stored: a new leader
-// finds the wait overdue.
+// Postpone releases a timed-out lease and extends the key's deadline. The extension is not persisted, so a new leader sees the
+// key as overdue.
 func (j *Journal) Postpone(c *Claim, until time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -8,28 +8,28 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// An event or a run that waits for a limit is a part, too: the journal finds one among millions at a fixed cost. Its owner says when the
-// wait ends. What the part waits for is in a header of its own, so a release without limits still keeps the part.
+// An event or run that is throttled by a limit also waits as a part, because the journal can find one among millions in constant
+// time. The caller decides when the wait ends. The limits are in a separate header, so that older releases still parse the part.
 const (
 	linesHeader = "sidestep-limit"
 	limitedName = "a limited call"
-	// limitedWait is the longest wait. The call then joins its line anew.
+	// limitedWait is the longest that a throttled call waits before it is queued again.
 	limitedWait = 366 * 24 * time.Hour
 )
 
-// LimitedRole is that of an event that waits for the limit of its step. It is alone under its key.
+// LimitedRole marks an event that is throttled by its step's limit. It is the only part under its key.
 const LimitedRole Role = "limited"
 
 var limitedID = newID(1, 2, string(LimitedRole))
 
-// LimitedPart returns the part of such an event.
+// LimitedPart returns the part for an event that is throttled by its step's limit.
 func LimitedPart(k Key, id string, now time.Time, lines string) Part {
 	p := Part{Key: k, ID: limitedID, Since: now, Outcome: Arrived, Subject: id, Role: LimitedRole}
 	p.WaitIn(lines)
 	return p
 }
 
-// WaitIn makes p wait for a limit as well. It need not have a Deadline.
+// WaitIn makes p also wait in the given limit queues. It sets a default Deadline if p has none.
 func (p *Part) WaitIn(lines string) {
 	if p.Name, p.Lines = limitedName, lines; p.Deadline.IsZero() {
 		p.Deadline = p.Since.Add(limitedWait)
@@ -54,17 +54,17 @@ func linesOf(r *backend.Record) string {
 	return ""
 }
 
-// LimitedEvent returns the ID of the lease's part, and whether that has the LimitedRole.
+// LimitedEvent returns the ID of the lease's first part, and reports whether that part has LimitedRole.
 func (c *Claim) LimitedEvent() (ID, bool) { return c.parts[0].id, c.parts[0].id == limitedID }
 
-// Limited returns how many of the Waiting keys wait for a limit, and how many parts do so or are leased after it.
+// Limited returns the number of waiting keys that are throttled by a limit, and the number of such parts including leased ones.
 func (j *Journal) Limited() (keys, parts int) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.x.dues.limitedKeys, j.x.limited
 }
 
-// Has reports whether a part waits, and is in no lease.
+// Has reports whether a part is waiting and not leased.
 func (j *Journal) Has(k Key, id ID) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -82,7 +82,7 @@ func (x *index) has(k Key, id ID) bool {
 	return x.find(k, id) != 0
 }
 
-// Wake leases the key of a part, as Complete. Without a Claim, later reports that the part waits behind an earlier lease of its key.
+// Wake ends a part's wait early, by leasing its key as Complete. If c is nil, later reports whether an earlier lease is in the way.
 func (j *Journal) Wake(k Key, id ID) (c *Claim, later bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -95,7 +95,7 @@ func (j *Journal) Wake(k Key, id ID) (c *Claim, later bool) {
 	return c, false
 }
 
-// Reschedule gives the key of a part another deadline, if it waits.
+// Reschedule changes the deadline of a part's key, if the part is still waiting.
 func (j *Journal) Reschedule(k Key, id ID, due time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -6,25 +6,25 @@ import (
 	"time"
 )
 
-// Marks stay in the journal for Linger, and parts that have gone on are recognised for rememberFor. A memo has them
-// for the next leader in between. It is a version byte and, for each part, the oldest first:
+// Markers stay in the journal only for Linger, but duplicates must be recognised for rememberFor. The memo covers the difference
+// for the next leader. It consists of a version byte and one entry per consumed part, oldest first:
 //
-//	key (12 bytes) | id (8) | when it went on, unix ms (8)
+//	key (12 bytes) | id (8) | when it was consumed, unix ms (8)
 const (
 	memoVersion = 1
 	memoEntry   = len(Key{}) + 8 + 8
 	memoTimeout = 3 * time.Second
 )
 
-// Memo is where a journal keeps the parts that have gone on lately, outside its log. A failure only lets a part that
-// comes again after a restart wait anew.
+// Memo stores a journal's recently consumed parts outside its log. If it fails, the only effect is that a duplicate part may wait
+// again after a restart.
 type Memo interface {
-	// Put replaces the text.
+	// Put replaces the memo's content.
 	Put(ctx context.Context, text []byte) error
 	Get(ctx context.Context) ([]byte, error)
 }
 
-// recall reads the memo. Open calls it before it reads the journal, whose marks are newer.
+// recall loads the memo. Open calls it before reading the journal, whose markers are newer.
 func (j *Journal) recall(ctx context.Context) {
 	if j.Memo == nil {
 		return
@@ -38,20 +38,20 @@ func (j *Journal) recall(ctx context.Context) {
 	for text = text[1:]; len(text) >= memoEntry; text = text[memoEntry:] {
 		numbers := text[len(Key{}):]
 		r := ref{Key(text), ID(binary.BigEndian.Uint64(numbers))}
-		j.x.ended[r] = true // a record of the part without a mark behind it gets another mark
+		j.x.ended[r] = true // treat its marker as seen, so that a leftover record of the part gets a new one
 		j.x.order = append(j.x.order, endedAt{r, int64(binary.BigEndian.Uint64(numbers[8:]))})
 	}
 	j.x.forget(time.Now())
 }
 
-// memorize writes the memo if parts have gone on since the last one. Memos are half of linger apart, so a memo has a part before
-// its mark is settled. Only Trim calls it.
+// memorize writes the memo if parts were consumed since the last write. It writes every linger/2, so a part reaches the memo
+// before its marker is trimmed. Only Trim calls it.
 func (j *Journal) memorize(ctx context.Context, linger time.Duration) {
 	if j.Memo == nil || time.Since(j.memo.written) < linger/2 {
 		return
 	}
 	j.mu.Lock()
-	ends, order := j.x.ends, j.x.order // its entries do not change
+	ends, order := j.x.ends, j.x.order // safe to read after unlocking, as entries are never modified
 	j.mu.Unlock()
 	if ends == j.memo.ends {
 		return

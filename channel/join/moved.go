@@ -7,17 +7,17 @@ import (
 	"strconv"
 )
 
-// MovedID returns the ID that the part of a Trigger gets under another key. It is not the event's EventID: an edit may be
-// undone, and the former key has a mark for that.
+// MovedID returns the ID for a Trigger's part that an edit moves to another key. It differs from EventID because the edit may be
+// undone, and the old key has already marked that ID as consumed.
 func MovedID(slot, slots int, former *Part) ID {
 	return newID(slot, slots, former.Key.String(), strconv.FormatUint(uint64(former.ID), 16))
 }
 
-// ErrTaken is the error of AddAnswer for a wait that may be about to move: ask again.
+// ErrTaken is returned by AddAnswer while the key is leased by Take. The caller should retry.
 var ErrTaken = errors.New("the wait is being moved")
 
-// Take leases a key before its wait is to end, for parts that are to wait elsewhere. It returns nil if the key does not
-// wait, or is due at once.
+// Take leases a key before it is due, in order to move its parts elsewhere. It returns nil if the key is not waiting or is
+// already ready.
 func (j *Journal) Take(k Key) *Claim {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -29,12 +29,12 @@ func (j *Journal) Take(k Key) *Claim {
 	return c
 }
 
-// Moved is Finish for some parts of a lease. The others wait on.
+// Moved is like Finish, but only for the given parts of a lease. The other parts keep waiting.
 func (j *Journal) Moved(ctx context.Context, c *Claim, ids []ID) error {
 	j.mu.Lock()
 	parts := slices.DeleteFunc(slices.Clone(c.parts), func(p leasedPart) bool { return !slices.Contains(ids, p.id) })
 	j.mu.Unlock()
-	// The event of an early answer may still come here, and has to wait until it is moved, too.
+	// Leave the key open when moving an early answer. Its event may still arrive here, and must wait to be moved too.
 	return j.mark(ctx, &Claim{Key: c.Key, parts: parts}, parts[0].id.once() && parts[0].id != answerID)
 }
 
@@ -45,7 +45,7 @@ func (j *Journal) Waits(k Key) bool {
 	return j.x.waits(k)
 }
 
-// Claimed reports whether somebody holds the lease of a key.
+// Claimed reports whether a key is leased.
 func (j *Journal) Claimed(k Key) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

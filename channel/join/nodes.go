@@ -5,20 +5,20 @@ import "hash/maphash"
 // There may be millions of waiting parts. So they are kept in arrays without pointers, which the
 // garbage collector need not scan: about 63 bytes for each, far less than in a map of pointers.
 
-// handle is the number of a node; 0: none.
+// handle is the index of a node. 0 means no node.
 type handle int32
 
-// node is a part that waits. The nodes of one key are a list, whose first node stands for the key.
+// node is a waiting part. The nodes of a key form a linked list, whose first node also holds the key's state.
 type node struct {
 	id ID
-	// place is 1 more than the offset of the part's newest record; 0: no record has been seen yet.
-	place   uint64
-	key     Key
-	size    uint32 // of its record
-	next    handle
-	due     tick  // of the first node: the earliest of the key, or 0 for at once
-	at      int32 // of the first node: its index in the heap, or leased
-	limited bool  // see Part.IsLimited
+	// position is the offset of the part's newest record plus 1, or 0 if no record has been read yet.
+	position uint64
+	key      Key
+	size     uint32 // record size in bytes
+	next     handle
+	due      tick  // first node only: the key's earliest deadline, or 0 if it is ready now
+	at       int32 // first node only: index in the dues heap, or the constant leased
+	limited  bool  // see Part.IsLimited
 }
 
 const (
@@ -26,23 +26,23 @@ const (
 	chunkNodes = 1024
 )
 
-// nodes has all nodes, and finds the first one of a key. The zero value is empty.
+// nodes allocates nodes, and maps each key to its first node. The zero value is empty.
 type nodes struct {
 	chunks []*[chunkNodes]node
-	made   handle // the highest that was handed out
-	free   handle // a list
+	made   handle // highest handle allocated so far
+	free   handle // head of the free list
 	used   int
 	// inFirstSlot counts the used nodes of slot 0.
 	inFirstSlot int
-	limited     int // used nodes that wait for a limit
+	limited     int // number of nodes throttled by a limit
 
-	// table has the first nodes, each at the hash of its key or in the next free slot behind that.
+	// table is a hash table of each key's first node, with linear probing.
 	table []handle
 	keys  int
 	seed  maphash.Seed
 }
 
-// at returns a node, which stays at its address.
+// at returns the node for h. The pointer stays valid as more nodes are added.
 func (s *nodes) at(h handle) *node { return &s.chunks[h/chunkNodes][h%chunkNodes] }
 
 func (s *nodes) add(n node) handle {
@@ -64,7 +64,7 @@ func (s *nodes) add(n node) handle {
 	return h
 }
 
-// remove frees a node that is in no list. With the last one the memory of a peak goes back.
+// remove frees an unlinked node. Freeing the last node releases the memory that was allocated during a peak.
 func (s *nodes) remove(h handle) {
 	if s.at(h).limited {
 		s.limited--
@@ -110,7 +110,7 @@ func (s *nodes) addKey(h handle) {
 	s.table[s.slot(s.at(h).key)] = h
 }
 
-// removeKey takes a key out of the table. Keys behind it move up, so that no search ends at the gap too early.
+// removeKey deletes a key from the table. It shifts later entries back, so that the gap does not cut a probe sequence short.
 func (s *nodes) removeKey(k Key) {
 	gap, mask := s.slot(k), len(s.table)-1
 	for i := (gap + 1) & mask; s.table[i] != 0; i = (i + 1) & mask {
@@ -122,7 +122,7 @@ func (s *nodes) removeKey(k Key) {
 	s.keys--
 }
 
-// dues is a heap of the keys that are not leased, the earliest first.
+// dues is a heap of the keys that are not leased, ordered by deadline.
 type dues struct {
 	*nodes
 	heap        []handle

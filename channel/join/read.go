@@ -20,7 +20,7 @@ func (c *Claim) Size() (parts int, all, largest int64) {
 	return len(c.parts), all, largest
 }
 
-// Read returns the records of a lease's parts, in the order in which they came.
+// Read returns the records of a lease's parts, in arrival order.
 func (j *Journal) Read(ctx context.Context, c *Claim) ([]*backend.Record, error) {
 	all := make([]*backend.Record, len(c.parts))
 	for i := range all {
@@ -32,7 +32,7 @@ func (j *Journal) Read(ctx context.Context, c *Claim) ([]*backend.Record, error)
 	return all, nil
 }
 
-// ReadPart returns the record of one part of a lease. The parts are numbered from 0 in the order in which they came.
+// ReadPart returns the record of the lease's i'th part, in arrival order.
 func (j *Journal) ReadPart(ctx context.Context, c *Claim, i int) (*backend.Record, error) {
 	r, err := j.recordOf(ctx, &c.parts[i])
 	if errors.Is(err, ErrMoved) {
@@ -43,17 +43,17 @@ func (j *Journal) ReadPart(ctx context.Context, c *Claim, i int) (*backend.Recor
 	return r, err
 }
 
-// Parts returns the records of the parts of a key that wait; none if the wait has ended.
+// Parts returns the records of a key's waiting parts, or none if the wait has ended.
 func (j *Journal) Parts(ctx context.Context, k Key) ([]*backend.Record, error) {
 	return j.partsAs(ctx, k, func(r *backend.Record) *backend.Record { return r })
 }
 
-// PartHeaders is Parts without the data of the records. It has the data of one record in memory at a time.
+// PartHeaders is like Parts, but omits the records' data. It holds the data of only one record in memory at a time.
 func (j *Journal) PartHeaders(ctx context.Context, k Key) ([]*backend.Record, error) {
 	return j.partsAs(ctx, k, WithoutData)
 }
 
-// PartHeadersAndRun is PartHeaders, but a workflow's run keeps its data.
+// PartHeadersAndRun is like PartHeaders, but includes the data of a stored workflow run.
 func (j *Journal) PartHeadersAndRun(ctx context.Context, k Key) ([]*backend.Record, error) {
 	return j.partsAs(ctx, k, func(r *backend.Record) *backend.Record {
 		if p, _ := PartOf(r); p.Role == RunRole {
@@ -63,8 +63,8 @@ func (j *Journal) PartHeadersAndRun(ctx context.Context, k Key) ([]*backend.Reco
 	})
 }
 
-// WithoutData returns a record with the headers of r. They are copies: a backend may have cut them and the data
-// from one buffer.
+// WithoutData returns a record with only r's headers. It copies them, because they may share a buffer with the data and would
+// keep it alive.
 func WithoutData(r *backend.Record) *backend.Record {
 	headers := slices.Clone(r.Header)
 	for i, h := range headers {
@@ -91,7 +91,7 @@ func (j *Journal) partsAs(ctx context.Context, k Key, keep func(*backend.Record)
 		return all, nil
 	}
 	all, err := read()
-	if errors.Is(err, ErrMoved) { // without a lease, Trim may have settled a record meanwhile
+	if errors.Is(err, ErrMoved) { // we hold no lease, so Trim may have removed a record in the meantime
 		return read()
 	}
 	return all, err
@@ -100,7 +100,7 @@ func (j *Journal) partsAs(ctx context.Context, k Key, keep func(*backend.Record)
 func (j *Journal) recordOf(ctx context.Context, p *leasedPart) (*backend.Record, error) {
 	j.mu.Lock()
 	cached, want := p.record, j.read
-	want.Offset = p.place - 1
+	want.Offset = p.position - 1
 	j.mu.Unlock()
 	if cached != nil {
 		return cached, nil
@@ -120,7 +120,7 @@ func (j *Journal) recordOf(ctx context.Context, p *leasedPart) (*backend.Record,
 	return &d.Record, nil
 }
 
-// firstAfter returns the first record behind a position, or nil.
+// firstAfter returns the first record after a position, or nil.
 func (j *Journal) firstAfter(ctx context.Context, after backend.Position) (*backend.Delivery, error) {
 	for d, err := range records.All(ctx, j.Backend, j.Log, after) {
 		return d, err

@@ -12,28 +12,28 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A part is the record of its event with one more header, and a mark is a record of one header:
+// A part is stored as its event's record with one extra header. A marker is a record with just one header:
 //
 //	sidestep-join-part: 1;<key>;<id>;<since, unix ms>;<deadline, unix ms>;<late>;<outcome>;<subject>;<name>;<reason>[;<role>;<keys>;<ns>]
 //	sidestep-join-mark: 1;<key>;<id>;<id>...
 //
-// Keys and ids are hexadecimal, the three texts base64url. Neither header is signed: a client that
-// can write to a journal can as well write to the log that joined events go to.
+// Keys and ids are hexadecimal; subject, name and reason are base64url. Neither header is signed, because anyone who can write to
+// a journal could just as well write to the log that receives the joined events.
 const (
-	partHeader = "sidestep-join-part"
-	markHeader = "sidestep-join-mark"
-	partFields = 10
-	// workflowPartFields: a part with a Role or Keys has these two, and the nanoseconds that Since lacks.
+	partHeader   = "sidestep-join-part"
+	markerHeader = "sidestep-join-mark"
+	partFields   = 10
+	// workflowPartFields is the field count of a part with a Role or Keys. It adds those two, and the sub-millisecond part of Since.
 	workflowPartFields = partFields + 3
 
-	// maxText limits each text of a part, in bytes.
+	// maxText limits a part's Subject, Name and Reason, in bytes.
 	maxText = 256
 )
 
-// Key is the hash that the parts of one whole have in common.
+// Key is the hash shared by the parts that are to be joined together.
 type Key [12]byte
 
-// KeyOf returns the key that these texts stand for.
+// KeyOf hashes texts into a Key.
 func KeyOf(texts ...string) Key {
 	var buf [256]byte
 	b := buf[:0]
@@ -55,11 +55,11 @@ func ParseKey(text string) (k Key, ok bool) {
 	return k, err == nil
 }
 
-// ID tells a part from the others of its key: a part that comes twice has the same. From the lowest bit on it has
-// the part's slot (8 bits), the number of slots (7), whether the key is used once (1), and a hash.
+// ID identifies a part within its key. Duplicates of a part have the same ID. From the lowest bit up, it holds the part's slot (8
+// bits), the number of slots (7), whether the key is single-use (1), and a hash.
 type ID uint64
 
-// closed is in a mark beside the ids of parts if its key is used once. No part has it.
+// closed is a pseudo-ID in a marker, which records that a single-use key is finished. No part has this ID.
 const closed ID = 0
 
 const onceBit ID = 1 << 15
@@ -80,10 +80,10 @@ func newID(slot, slots int, texts ...string) ID {
 // Slot returns the number of the part's branch or type.
 func (id ID) Slot() int { return int(id & 0xff) }
 
-// Slots returns how many branches or types the whole has.
+// Slots returns the number of branches or types in the part's join.
 func (id ID) Slots() int { return int(id >> 8 & 0x7f) }
 
-// once reports whether the part's key has a single whole, like the key of an event that entered a Parallel.
+// once reports whether the part's key is joined only once, like the key of an event that entered a Parallel.
 func (id ID) once() bool { return id&onceBit != 0 }
 
 func (id ID) valid() bool { return id.Slot() < id.Slots() && id.Slots() <= MaxSlots }
@@ -91,39 +91,38 @@ func (id ID) valid() bool { return id.Slot() < id.Slots() && id.Slots() <= MaxSl
 // Outcome is the result of a branch, or of the wait for a type.
 type Outcome string
 
-// The outcomes. Parts are stored with the first four.
+// The values of Outcome. Ordinary parts are stored with one of the first four.
 const (
-	Arrived  Outcome = "arrived"  // with an event
-	Unwanted Outcome = "unwanted" // the branch's filter said no
+	Arrived  Outcome = "arrived"  // an event arrived
+	Unwanted Outcome = "unwanted" // the branch's filter rejected the event
 	Empty    Outcome = "empty"    // the branch answered without an event
-	Failed   Outcome = "failed"   // for good
-	Missing  Outcome = "missing"  // nothing has come
+	Failed   Outcome = "failed"   // the branch failed permanently
+	Missing  Outcome = "missing"  // nothing arrived
 	Lost     Outcome = "lost"     // the event's data is gone from the payload store
 )
 
-// Part describes one part of a whole.
+// Part describes one input of a join.
 type Part struct {
 	Key Key
 	ID  ID
-	// Since is when the wait began, and Deadline when the part waits no longer.
+	// Since is when the wait began, and Deadline is when it times out.
 	Since, Deadline time.Time
-	// Late: its whole may have gone on without it. A whole of such parts alone goes on only if it is complete.
+	// Late means that the join may already have ended without this part. A join of only Late parts proceeds only if complete.
 	Late    bool
 	Outcome Outcome
-	// Subject is the key as people know it: the value of a Trigger's attribute, or the id of the event that
-	// entered a Parallel.
+	// Subject is the human-readable key: the value of a Trigger's join attribute, or the id of the event that entered a Parallel.
 	Subject string
-	// Name is the name of the branch's step, or the type. Reason is why the branch failed.
+	// Name is the name of the branch's step, or the event type. Reason is why the branch failed.
 	Name, Reason string
-	// Role and Keys are for workflows. Keys are the keys that a run listens to, or name the wait that mail or an event is for, or
-	// the mailbox that an AnswerPart is for.
+	// Role and Keys are used by workflows. For a run, Keys lists the keys that it listens to. For an answer or event, it
+	// identifies the wait that it is meant for. For an AnswerPart, it is the destination mailbox.
 	Role Role
 	Keys Keys
-	// Lines say for which limits the part waits: see WaitIn.
+	// Lines names the limit queues in which the part waits; see WaitIn.
 	Lines string
 }
 
-// Header returns the header that makes the record of an event this part.
+// Header encodes p as the header to add to its event's record.
 func (p *Part) Header() backend.Header {
 	text := strings.Join([]string{
 		"1", p.Key.String(), strconv.FormatUint(uint64(p.ID), 16),
@@ -131,14 +130,14 @@ func (p *Part) Header() backend.Header {
 		strconv.FormatBool(p.Late), string(p.Outcome), encodeText(p.Subject), encodeText(p.Name), encodeText(p.Reason),
 	}, ";")
 	if p.Role != "" || p.Keys != "" {
-		// Since decides the order of a run's mail, and two pieces may be sent within one millisecond.
+		// Keep nanoseconds, because Since orders a run's signals and two may be sent within one millisecond.
 		nanoseconds := p.Since.Sub(time.UnixMilli(p.Since.UnixMilli())).Nanoseconds()
 		text += ";" + string(p.Role) + ";" + string(p.Keys) + ";" + strconv.FormatInt(nanoseconds, 10)
 	}
 	return backend.Header{Name: partHeader, Value: text}
 }
 
-// PartOf undoes Part.Header. It reports false if r is no part.
+// PartOf decodes the part header of r. It returns false if r is not a part.
 func PartOf(r *backend.Record) (p Part, ok bool) {
 	f := fields(r, partHeader)
 	if len(f) != partFields && len(f) != workflowPartFields {
@@ -163,18 +162,18 @@ func PartOf(r *backend.Record) (p Part, ok bool) {
 	return p, ok && badID == nil && badSince == nil && badDeadline == nil && p.ID.valid()
 }
 
-// markOf returns the record that says that these parts have gone on.
-func markOf(k Key, ids []ID) *backend.Record {
+// markerOf returns a marker record that lists the given parts as consumed.
+func markerOf(k Key, ids []ID) *backend.Record {
 	b := []byte("1;" + k.String())
 	for _, id := range ids {
 		b = strconv.AppendUint(append(b, ';'), uint64(id), 16)
 	}
-	return &backend.Record{Header: []backend.Header{{Name: markHeader, Value: string(b)}}}
+	return &backend.Record{Header: []backend.Header{{Name: markerHeader, Value: string(b)}}}
 }
 
-// parseMark undoes markOf. It reports false if r is no mark.
-func parseMark(r *backend.Record) (k Key, ids []ID, ok bool) {
-	f := fields(r, markHeader)
+// parseMarker decodes a marker. It returns false if r is not a marker.
+func parseMarker(r *backend.Record) (k Key, ids []ID, ok bool) {
+	f := fields(r, markerHeader)
 	if len(f) < 3 {
 		return k, nil, false
 	}
@@ -199,7 +198,7 @@ func fields(r *backend.Record, name string) []string {
 	return nil
 }
 
-// Short returns as much of a text as a part keeps.
+// Short truncates text to the length that a part stores.
 func Short(text string) string {
 	if len(text) <= maxText {
 		return text
@@ -210,6 +209,6 @@ func Short(text string) string {
 func encodeText(text string) string { return base64.RawURLEncoding.EncodeToString([]byte(Short(text))) }
 
 func decodeText(text string) string {
-	b, _ := base64.RawURLEncoding.DecodeString(text) // a damaged text is no reason to lose its part
+	b, _ := base64.RawURLEncoding.DecodeString(text) // keep the part even if this field is corrupt
 	return string(b)
 }

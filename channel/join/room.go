@@ -6,17 +6,17 @@ import (
 )
 
 const (
-	// bytesPerPart relates the number of waiting parts to the budget for events: 4,194,304 by default. They are counted
-	// apart from it, so that they never keep the parts that they wait for from being read.
+	// One part may wait for every bytesPerPart of the memory budget, which allows 4,194,304 by default. Waiting parts are not
+	// charged to the budget, so that they cannot keep the missing parts from being read.
 	bytesPerPart = 64
-	// leastParts may wait however small the budget is.
-	leastParts = 100_000
-	// rememberInAll is how many parts that have gone on all journals remember together.
-	rememberInAll = 2 * rememberMost
+	// minParts is how many parts may wait, however small the budget is.
+	minParts = 100_000
+	// maxRememberedTotal is how many consumed parts all journals together remember.
+	maxRememberedTotal = 2 * maxRemembered
 )
 
-// Room counts the parts that the journals of one process have in memory. The zero value is empty. Its methods may be
-// called from any goroutine.
+// Room counts the parts that a process's journals hold in memory, to enforce shared limits. The zero value is empty. It is safe
+// for concurrent use.
 type Room struct {
 	waiting, remembered, journals atomic.Int64
 
@@ -29,7 +29,7 @@ type namespaceCount struct {
 	journals int // guarded by Room.mu
 }
 
-// share is the part of a Room that one journal has. The journal's lock guards it.
+// share is one journal's contribution to the counts in a Room. It is guarded by Journal.mu.
 type share struct {
 	room                *Room
 	name                string
@@ -54,7 +54,7 @@ func (r *Room) enter(namespace string) share {
 	return share{room: r, name: namespace, namespace: n}
 }
 
-// count tells the room how many parts the journal has now.
+// count updates the shared totals with the journal's current counts.
 func (s *share) count(waiting, remembered int) {
 	if s.left {
 		return
@@ -79,15 +79,15 @@ func (s *share) leave() {
 	}
 }
 
-// hasRoom reports whether one more part may wait in a process with a budget of so many bytes. A namespace may have as
-// many parts as remain free, so that there is always room for another namespace.
+// hasRoom reports whether one more part may wait, given the process's memory budget in bytes. A namespace may hold only as many
+// parts as remain free, so that capacity is always left for other namespaces.
 func (s *share) hasRoom(budget int64) bool {
-	return s.namespace.waiting.Load() < max(budget/bytesPerPart, leastParts)-s.room.waiting.Load()
+	return s.namespace.waiting.Load() < max(budget/bytesPerPart, minParts)-s.room.waiting.Load()
 }
 
-// mayRemember returns how many parts that have gone on the journal may remember.
+// mayRemember returns how many consumed parts this journal may remember.
 func (s *share) mayRemember() int {
 	others := int(s.room.remembered.Load()) - s.remembered
-	even := rememberInAll / int(max(1, s.room.journals.Load()))
-	return min(rememberMost, max(rememberInAll-others, even))
+	even := maxRememberedTotal / int(max(1, s.room.journals.Load()))
+	return min(maxRemembered, max(maxRememberedTotal-others, even))
 }

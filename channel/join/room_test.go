@@ -11,7 +11,7 @@ import (
 )
 
 func TestWaitingPartsCountForTheirProcessAndNamespace(t *testing.T) {
-	const process = 100_000 // the least
+	const process = 100_000 // the minimum per-process limit
 	var room join.Room
 	open := func(namespace string, parts int) *fixture {
 		j, err := join.Open(t.Context(), join.Config{
@@ -44,7 +44,7 @@ func TestWaitingPartsCountForTheirProcessAndNamespace(t *testing.T) {
 	}
 }
 
-// Its sender has been told that the answer is accepted, and it has no event to make a dead letter of.
+// The answer's sender has already been told that it was accepted, and without its event it cannot be dead-lettered.
 func TestAFullNamespaceTakesALateAnswerThatComesBeforeItsEvent(t *testing.T) {
 	j, err := join.Open(t.Context(), join.Config{
 		Backend: generated{parts: 50_000}, Append: func(context.Context, *backend.Record) error { return nil },

@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A workflow's run may wait for several things at once. So it waits under a key of its own, its mailbox, and all that
-// it waits for is sent there. The run and any one piece of mail are a whole:
+// A workflow run may wait for several things at once. It therefore waits under its own key, its mailbox, and each signal (an
+// answer or event) for it is sent there. The run plus any one signal completes the join:
 //
 //	the run -----------------------------------------------> mailbox, slot 0
 //	the answer of a link or a flow ------------------------> mailbox, slot 1
@@ -18,25 +18,25 @@ import (
 //
 // The run's part names the keys that it listens to. An event's key is complete when it has a listener.
 
-// Role is the meaning of a part for a workflow. The parts of other joins have none.
+// Role says what a part represents for a workflow. It is empty in ordinary joins.
 type Role string
 
-// The roles.
+// The values of Role.
 const (
 	RunRole    Role = "run"
-	AnswerRole Role = "answer" // in a mailbox
+	AnswerRole Role = "answer" // an answer in a mailbox
 	LetterRole Role = "letter" // an event in a mailbox
-	EventRole  Role = "event"  // that waits for a listener
+	EventRole  Role = "event"  // an event waiting for a run to listen
 	HeardRole  Role = "heard"  // an event in the inbox, whose keys are not known yet
 )
 
-// RoleNames are the names of the slots of parts with a Role.
+// RoleNames returns the display names of the two slots used by parts with a Role.
 func RoleNames() []string { return []string{"the run", "an answer or event"} }
 
-// Keys are some keys, written one after the other. Unlike a slice they leave a Part comparable.
+// Keys is a set of keys, concatenated into a string. Unlike a slice, it keeps Part comparable.
 type Keys string
 
-// With returns ks with k among them.
+// With returns ks with k added, unless it is already present.
 func (ks Keys) With(k Key) Keys {
 	if ks.Has(k) {
 		return ks
@@ -66,7 +66,7 @@ func (ks Keys) All() iter.Seq[Key] {
 	}
 }
 
-// RunPart returns the part of a run in its mailbox. wait tells this wait from the run's other waits.
+// RunPart returns the part for a run that waits in its mailbox. wait distinguishes this wait from the run's others.
 func RunPart(mailbox Key, wait, id string, listens Keys, now, until time.Time) Part {
 	return Part{
 		Key: mailbox, ID: newID(0, 2, string(RunRole), wait), Since: now, Deadline: until, Outcome: Arrived,
@@ -74,8 +74,8 @@ func RunPart(mailbox Key, wait, id string, listens Keys, now, until time.Time) P
 	}
 }
 
-// PartFor returns a part that waits for a run under the key k, and is for the run's wait with a name. source and id tell it
-// from others for the same wait.
+// PartFor returns the part for an answer or event, to be stored under the key k. name identifies the run's wait that it is meant
+// for. source and id distinguish it from other parts for the same wait.
 func PartFor(k Key, role Role, name Key, source, id string, sent, until time.Time) Part {
 	return Part{
 		Key: k, ID: newID(1, 2, name.String(), source, id), Since: sent, Deadline: until, Outcome: Arrived,
@@ -83,19 +83,19 @@ func PartFor(k Key, role Role, name Key, source, id string, sent, until time.Tim
 	}
 }
 
-// listener is a run that listens to the key of an event. The listeners of a key are a list, as a million runs may listen to it.
+// listener is a run that listens to an event key. A key's listeners form a linked list, because there may be a million of them.
 type listener struct {
 	event, mailbox Key
 	before, after  *listener
 }
 
-// listeners finds the runs that listen to a key. The zero value has none.
+// listeners maps event keys to the runs that listen to them. The zero value is empty.
 type listeners struct {
 	first  map[Key]*listener
 	ofPart map[handle][]listener
 }
 
-// listen makes the run's part h a listener of its keys, and of no others.
+// listen registers the run's node h as a listener of p.Keys, replacing any earlier registration.
 func (x *index) listen(h handle, p *Part) {
 	if x.stopListening(h); p.Keys == "" {
 		return
@@ -138,17 +138,17 @@ func (x *index) stopListening(h handle) {
 		}
 	}
 	if delete(x.listeners.ofPart, h); len(all) > 0 && len(x.listeners.ofPart) == 0 {
-		x.listeners = listeners{} // the memory of a peak goes back
+		x.listeners = listeners{} // release the memory that the maps grew to
 	}
 }
 
-// mustTake reports whether a part has room even if the journal is full, as its loss would leave a run waiting. others is
-// how many parts its key has.
+// mustTake reports whether p must be accepted even if the journal is full, because losing it would leave a run waiting. others is
+// the number of parts that its key already has.
 func (x *index) mustTake(p *Part, others int) bool {
 	switch p.Role {
 	case AnswerRole:
 		return true
-	case RunRole: // it takes the place that it has had
+	case RunRole: // a run that waits again reuses its own capacity
 		return x.leases[p.Key] != nil
 	case LetterRole:
 		return others < MaxPartsPerKey
@@ -166,7 +166,7 @@ func (j *Journal) Listeners(k Key) (mailboxes []Key) {
 	return mailboxes
 }
 
-// Post is Add for a caller that wants no Claim: a wait that the part ends is Due. It reports false if there is no room.
+// Post is like Add, but never returns a Claim. If the part ends a wait, Due is signalled. It returns false if the join is full.
 func (j *Journal) Post(ctx context.Context, p *Part, r *backend.Record) (taken bool, _ error) {
 	j.mu.Lock()
 	ended, full := j.insert(p, r)
@@ -181,8 +181,8 @@ func (j *Journal) Post(ctx context.Context, p *Part, r *backend.Record) (taken b
 	return true, err
 }
 
-// Widen adds the parts to a lease that have come since it was made. It reports false, and adds none, while events for a run
-// of the lease have yet to be sent to its mailbox.
+// Widen extends a lease to the parts that arrived after it was taken. It does nothing and returns false if events for a leased
+// run have yet to be forwarded to its mailbox.
 func (j *Journal) Widen(c *Claim) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -200,7 +200,7 @@ func (j *Journal) Widen(c *Claim) bool {
 	return true
 }
 
-// Runs returns how many runs are in their mailboxes, if the journal is a workflow's.
+// Runs returns the number of waiting runs. It is meaningful only for a workflow's journal.
 func (j *Journal) Runs() int {
 	j.mu.Lock()
 	defer j.mu.Unlock()

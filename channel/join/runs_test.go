@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// An event and an answer may be accepted within one millisecond, and the first decides.
+// An event and an answer may be accepted within the same millisecond, and the earlier one must win.
 func TestStoredLettersKeepTheOrderOfTheirSending(t *testing.T) {
 	t.Parallel()
 	sent := time.Unix(1_800_000_000, 123_456_789)
@@ -24,7 +24,7 @@ func TestStoredLettersKeepTheOrderOfTheirSending(t *testing.T) {
 	}
 }
 
-// Runs come and go at random, and an event's key is due exactly while a run listens to it.
+// Runs are added and removed at random. An event's key must be due if and only if a run is listening to it.
 func TestListenersFollowTheRunsThatWait(t *testing.T) {
 	t.Parallel()
 	now, random := time.Now(), rand.New(rand.NewPCG(1, 0))

@@ -30,17 +30,16 @@ const (
 
 // Spec is the configuration of a join.
 type Spec struct {
-	// Within is how long parts wait: from when an event has entered a Parallel, or a Trigger has got the first one.
+	// Within is the join's timeout. It starts when an event enters the Parallel, or when the Trigger receives the first part.
 	Within time.Duration
-	// Continue: when time is up, the parts that have come go on. Otherwise they are a dead letter.
+	// Continue makes a timed-out join proceed with the parts that have arrived. Otherwise they become a dead letter.
 	Continue bool `json:",omitempty"`
-	// Types are the event types that a Trigger asks for, and By is the attribute that has their key.
-	// A Parallel has neither.
+	// Types are the event types that a Trigger joins, and By is the attribute that holds the join key. Both are empty for a Parallel.
 	Types []string `json:",omitempty"`
 	By    string   `json:",omitempty"`
 }
 
-// ParseWithin reads Spec.Within.
+// ParseWithin parses and validates a value for Spec.Within.
 func ParseWithin(text string) (time.Duration, error) {
 	d, err := notation.ParseDuration(text)
 	if err == nil && (d < MinWithin || d > MaxWithin) {
@@ -96,11 +95,10 @@ type AnnotationError struct {
 func (e *AnnotationError) Error() string { return "annotation " + e.Name + ": " + e.Err.Error() }
 func (e *AnnotationError) Unwrap() error { return e.Err }
 
-// ErrOrdered is why a join is refused together with the ordering PerKey.
+// ErrOrdered is returned if a join is combined with the ordering PerKey.
 var ErrOrdered = errors.New("joined events go on when they are complete, in no order: leave out the join or the ordering PerKey")
 
-// FromAnnotations reads the annotations of a Trigger. It returns nil if they ask for no join. An error is an
-// *AnnotationError.
+// FromAnnotations parses a Trigger's join annotations. It returns nil if there are none. Errors are of type *AnnotationError.
 func FromAnnotations(all map[string]string) (*Spec, error) {
 	asked := false
 	for _, name := range slices.Sorted(maps.Keys(all)) {

@@ -8,16 +8,16 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Survey finds out which parts of a journal wait, for a process that need not lead the join. It is shown all marks, and
-// the parts of interest, in the order of the journal. The zero value has seen nothing.
+// Survey determines which parts of a journal are waiting, without being the join's leader. Feed it all markers and the parts of
+// interest, in journal order. The zero value is ready to use.
 type Survey struct {
 	parts map[Key][]ID
 	ended map[ref]struct{}
 }
 
-// SeeMark takes note of a record if it is a mark, and reports whether it is.
+// SeeMark records r if it is a marker, and reports whether it is.
 func (s *Survey) SeeMark(r *backend.Record) bool {
-	k, ids, ok := parseMark(r)
+	k, ids, ok := parseMarker(r)
 	if ok && s.ended == nil {
 		s.ended = make(map[ref]struct{})
 	}
@@ -27,8 +27,8 @@ func (s *Survey) SeeMark(r *backend.Record) bool {
 	return ok
 }
 
-// SeePart takes note of a part. It reports whether the part begins the wait of a run: it is no repeat, no late answer,
-// and no further branch of one Parallel.
+// SeePart records a part, and reports whether it starts a run's wait. Duplicates, answers, events in a mailbox and further
+// branches of the same Parallel do not.
 func (s *Survey) SeePart(p *Part) bool {
 	if s.parts == nil {
 		s.parts = make(map[Key][]ID)
@@ -41,13 +41,13 @@ func (s *Survey) SeePart(p *Part) bool {
 	return !p.ID.once() || len(before) == 0
 }
 
-// Waits reports whether no mark names a part.
+// Waits reports whether p is still waiting, meaning that no marker lists it.
 func (s *Survey) Waits(p *Part) bool {
 	_, ended := s.ended[ref{p.Key, p.ID}]
 	return !ended
 }
 
-// Missing returns the slots for which the key of a part has no waiting part.
+// Missing returns the slots of p's key that have no waiting part.
 func (s *Survey) Missing(p *Part) (slots []int) {
 	for slot := range p.ID.Slots() {
 		if !slices.ContainsFunc(s.parts[p.Key], func(id ID) bool { return id.Slot() == slot && s.Waits(&Part{Key: p.Key, ID: id}) }) {
@@ -63,8 +63,8 @@ func (p *Part) AwaitsAnswer() bool { return p.ID == acceptedID || p.Role == RunR
 // IsOfOneRun reports whether all parts of p's key belong to one run, as those of a Parallel or a link do.
 func (p *Part) IsOfOneRun() bool { return p.ID.once() }
 
-// Withdraw takes some parts of one key out of their wait, for good. The staying parts wait on until their deadlines. A
-// Claim on the key ends.
+// Withdraw permanently removes the parts in gone, which share one key. The parts in staying keep waiting until their deadlines.
+// Any lease on the key ends.
 func (j *Journal) Withdraw(ctx context.Context, gone, staying []Part) error {
 	var ids []ID
 	if gone[0].ID.once() {
@@ -74,13 +74,13 @@ func (j *Journal) Withdraw(ctx context.Context, gone, staying []Part) error {
 		ids = append(ids, gone[i].ID)
 	}
 	k := gone[0].Key
-	if err := j.append(ctx, markOf(k, ids)); err != nil {
+	if err := j.append(ctx, markerOf(k, ids)); err != nil {
 		return err
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for i := range staying {
-		// The first part of a key has the earliest deadline of all, or none once the key is complete.
+		// Restore the first node's own deadline. It currently holds the key's earliest deadline, or 0 if the key was complete.
 		if h := j.x.find(k, staying[i].ID); h != 0 && h == j.x.first(k) && j.x.find(k, gone[0].ID) != 0 {
 			j.x.at(h).due = j.x.tickAfter(staying[i].Deadline)
 		}

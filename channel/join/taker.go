@@ -2,14 +2,14 @@ package join
 
 import "strings"
 
-// Taker is the step of a branch that has taken an event, and answers later: by a link, or as a nested flow. By then an
-// edit may have put another step in its place.
+// Taker records which branch step accepted an event that it will answer later, through a link or as a nested flow. It is needed
+// because an edit may replace the step before the answer arrives.
 type Taker struct {
-	// Name is the name of its part. Branches are as in Piece.
+	// Name is the step's part name. For Branches, see Piece.Branches.
 	Name, Branches string
 }
 
-// Takers has a Taker for some of an event's Tickets. They are apart, as older releases refuse a longer ticket:
+// Takers holds a Taker for some of an event's Tickets. It is stored separately because older releases reject extra ticket fields:
 //
 //	<flow>.<name>.<branches>,...
 type Takers string
@@ -28,11 +28,11 @@ func (all Takers) Find(flow string) (t Taker, ok bool) {
 	return t, false
 }
 
-// With returns all with t as the Taker for a flow.
+// With returns the list with t set as the flow's Taker.
 func (all Takers) With(flow string, t Taker) Takers {
 	list := append(Tickets(all).others(flow), prefixOf(flow)+encodeText(t.Name)+"."+t.Branches)
 	return Takers(strings.Join(list[max(0, len(list)-maxTickets):], ","))
 }
 
-// Without returns all without the Taker for a flow.
+// Without returns the list without the flow's Taker.
 func (all Takers) Without(flow string) Takers { return Takers(Tickets(all).Without(flow)) }

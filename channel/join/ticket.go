@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// Ticket tells which part of which whole a branch of a Parallel is to contribute. An event gets it
-// as it enters the branch, so neither the steps' answers nor an edit of the Parallel change it.
+// Ticket identifies the join and the slot that a Parallel's branch contributes to. It is attached when the event enters the
+// branch, so neither the steps' answers nor an edit of the Parallel can change it.
 type Ticket struct {
 	Key              Key
 	Branch, Branches int
 	// Subject is the id of the event that entered the Parallel.
 	Subject string
-	// Entered is when it did.
+	// Entered is when the event entered the Parallel.
 	Entered time.Time
-	// Spent: the branch has failed, and has told the join so. Its dead letter may be redriven.
+	// Spent means that the branch has already reported a failure to the join. Its dead letter may still be redriven.
 	Spent bool
 }
 
-// Part returns the part of a branch that has come to an outcome now.
+// Part returns the part for a branch that has just finished with outcome o.
 func (t *Ticket) Part(o Outcome, within time.Duration, now time.Time) Part {
 	deadline := t.Entered.Add(within)
 	return Part{
@@ -29,14 +29,13 @@ func (t *Ticket) Part(o Outcome, within time.Duration, now time.Time) Part {
 	}
 }
 
-// Tickets are the tickets of the Parallels that an event is in, the outermost first. They are a
-// text without white space or semicolons:
+// Tickets holds one Ticket for each Parallel that an event is in, outermost first. The encoding contains no white space or semicolons:
 //
 //	<flow>.<key>.<branch>.<branches>.<subject>.<entered, unix ms>.<spent>,...
 type Tickets string
 
-// maxTickets is one for the outermost Parallel, and one for each flow that may be nested in it (flow.MaxReturns). Beyond
-// it the oldest ticket is dropped.
+// maxTickets allows one ticket for the outermost Parallel and one for each level of nesting (flow.MaxReturns). Beyond that, the
+// oldest ticket is dropped.
 const maxTickets = 1 + 8
 
 func prefixOf(flow string) string { return KeyOf(flow).String()[:12] + "." }
@@ -60,7 +59,7 @@ func (all Tickets) Find(flow string) (t Ticket, ok bool) {
 	return t, false
 }
 
-// With returns all with t as the ticket for a flow.
+// With returns the list with t set as the flow's ticket.
 func (all Tickets) With(flow string, t Ticket) Tickets {
 	one := prefixOf(flow) + strings.Join([]string{
 		t.Key.String(), strconv.Itoa(t.Branch), strconv.Itoa(t.Branches), encodeText(t.Subject),
@@ -73,7 +72,7 @@ func (all Tickets) With(flow string, t Ticket) Tickets {
 // AnySpent reports whether some ticket is Spent.
 func (all Tickets) AnySpent() bool { return strings.Contains(string(all)+",", ".true,") }
 
-// Without returns all without the ticket for a flow.
+// Without returns the list without the flow's ticket.
 func (all Tickets) Without(flow string) Tickets { return Tickets(strings.Join(all.others(flow), ",")) }
 
 func (all Tickets) others(flow string) []string {

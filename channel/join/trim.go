@@ -10,18 +10,18 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// The journal is settled from its front, so no broker has to keep holes, and a mark outlasts its parts:
+// The journal is trimmed by acking records from the front. The broker thus never has to track gaps, and a marker outlives its parts:
 //
-//	a1 a2 A b1 c1 c2 C      a1, a2 and the mark A are settled; b1 waits, and keeps all behind it
-//	        b1 c1 c2 C b1   once most records are done with, b1 is appended again and its first record settled
+//	a1 a2 A b1 c1 c2 C      a1, a2 and their marker A are acked; b1 is still waiting, and blocks the rest
+//	        b1 c1 c2 C b1   once most records are obsolete, b1 is appended again and its old record is acked
 const (
-	// Linger is how long a mark stays, for parts that come again after a crash.
+	// Linger is how long a marker stays in the journal, to catch parts that are redelivered after a crash.
 	Linger = time.Minute
-	// compactLeast is how many records a waiting part may keep in the journal at any rate.
-	compactLeast = 1000
-	// trimPatience is how long Trim waits for a record. The lease of a dead process takes 12 s to end.
-	trimPatience = 20 * time.Second
-	trimWindow   = 256
+	// minCompact is the number of obsolete records up to which the journal is never compacted.
+	minCompact = 1000
+	// trimTimeout is how long Trim waits to receive a record. The broker takes 12 s to release records held by a dead process.
+	trimTimeout = 20 * time.Second
+	trimWindow  = 256
 )
 
 // verdict is the decision on the record at the front of the journal.
@@ -29,13 +29,13 @@ type verdict uint8
 
 const (
 	settle   verdict = iota
-	notYet           // it is too young, or has not been seen, or its key is leased
-	stays            // its part waits
-	relocate         // its part waits, and is to be appended again
+	notYet           // the record is too recent, is not indexed yet, or its key is leased
+	stays            // the record's part is still waiting
+	relocate         // the record's part is still waiting, and is moved to the end of the journal
 )
 
-// Trim settles the records at the front of the journal that are done with. Marks stay for linger. It asks the
-// backend nothing while there can be none. It must not be called again before it has returned.
+// Trim acks the obsolete records at the front of the journal, keeping markers for linger. It does not contact the backend if
+// there can be nothing to trim. Calls must not overlap.
 func (j *Journal) Trim(ctx context.Context, linger time.Duration) (err error) {
 	j.memorize(ctx, linger)
 	j.mu.Lock()
@@ -64,8 +64,8 @@ func (j *Journal) Trim(ctx context.Context, linger time.Duration) (err error) {
 	if err != nil {
 		return err
 	}
-	// A part is appended again only where that frees at least one other record.
-	compact := lag.Records-parts > max(parts, compactLeast)
+	// Compact only if, on average, each relocated part frees at least one obsolete record.
+	compact := lag.Records-parts > max(parts, minCompact)
 	front, err := j.firstAfter(ctx, backend.Position{})
 	if front == nil {
 		return err
@@ -79,23 +79,23 @@ func (j *Journal) Trim(ctx context.Context, linger time.Duration) (err error) {
 
 func (j *Journal) markAgain(ctx context.Context, parts []ref) error {
 	for _, r := range parts {
-		if err := j.append(ctx, markOf(r.key, []ID{r.id})); err != nil {
+		if err := j.append(ctx, markerOf(r.key, []ID{r.id})); err != nil {
 			return err
 		}
 	}
 	return j.CatchUp(ctx)
 }
 
-// settleFront settles up to most records, and returns the verdict that has stopped it. It is a member of the group for
-// no longer than that: a move to another backend needs the records.
-func (j *Journal) settleFront(ctx context.Context, group string, most int64, linger time.Duration, compact bool) (_ verdict, err error) {
+// settleFront acks up to limit records, and returns the verdict that stopped it. It subscribes only for the duration of the call,
+// because a move to another backend must be able to consume the records.
+func (j *Journal) settleFront(ctx context.Context, group string, limit int64, linger time.Duration, compact bool) (_ verdict, err error) {
 	sub, err := j.Backend.Subscribe(ctx, j.Log, group, backend.Options{Window: trimWindow})
 	if err != nil {
 		return notYet, err
 	}
 	defer func() { err = errors.Join(err, sub.Close()) }()
-	for range most {
-		limited, cancel := context.WithTimeout(ctx, trimPatience)
+	for range limit {
+		limited, cancel := context.WithTimeout(ctx, trimTimeout)
 		d, err := sub.Receive(limited)
 		cancel()
 		if err != nil {
@@ -117,8 +117,8 @@ func (j *Journal) settleFront(ctx context.Context, group string, most int64, lin
 	return notYet, nil // the next call finds out whether there are more
 }
 
-// judge returns the verdict on a record. With relocate the record is cached, so that no lease needs
-// its position.
+// judge decides what Trim does with a record. Before returning relocate it caches the record, so that no lease depends on the old
+// position.
 func (j *Journal) judge(d *backend.Delivery, linger time.Duration, compact bool) verdict {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -130,7 +130,7 @@ func (j *Journal) judge(d *backend.Delivery, linger time.Duration, compact bool)
 		return notYet
 	}
 	young := time.Since(d.Stored) < linger || time.Since(j.opened) < linger
-	if k, ids, ok := parseMark(&d.Record); ok {
+	if k, ids, ok := parseMarker(&d.Record); ok {
 		if young || slices.ContainsFunc(ids, func(id ID) bool { _, is := j.x.unmarked[ref{k, id}]; return is }) {
 			return notYet
 		}
@@ -138,14 +138,14 @@ func (j *Journal) judge(d *backend.Delivery, linger time.Duration, compact bool)
 	}
 	p, ok := PartOf(&d.Record)
 	if !ok {
-		return settle // not ours
+		return settle // neither a part nor a marker
 	}
 	switch h := j.x.find(p.Key, p.ID); {
 	case h == 0:
 		return settle
 	case !j.x.waits(p.Key):
-		return notYet // the lease may have this position
-	case j.x.at(h).place > d.Offset+1:
+		return notYet // the lease holder may still read this record
+	case j.x.at(h).position > d.Offset+1:
 		return settle
 	case !compact:
 		return stays

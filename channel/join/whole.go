@@ -24,10 +24,9 @@ const (
 // Piece is one entry of a Whole.
 type Piece struct {
 	Part
-	// Event is the event in the part's record, nil if the part is missing. It is shown only if the
-	// Outcome is Arrived.
+	// Event is the part's event, or nil if the part is missing. The joined event includes it only if the Outcome is Arrived.
 	Event *event.Event
-	// Branches identify the branches that the part's Parallel had, as flow.Steps do; "" if that is not known.
+	// Branches is the Parallel's version for this part, in the format of flow.Steps, or "" if unknown.
 	Branches string
 	// Data yields the data of an Event that has a Payload. The caller sets it before Whole.Data.
 	Data io.Reader
@@ -37,15 +36,15 @@ type Piece struct {
 	StructuredSize int64
 }
 
-// Whole is the parts of a key in the order of their slots, with a Piece for each slot that is missing.
+// Whole holds a key's parts in slot order, with a placeholder Piece for each missing slot.
 type Whole struct {
 	Pieces []Piece
 	// First is the part that came first.
 	First Piece
 }
 
-// Assemble returns the whole of some parts, at least one, which are in the order in which they came.
-// names are the slots' names; they are not used if the join was edited and has more or fewer now.
+// Assemble combines one or more parts, given in arrival order, into a Whole. names labels the missing slots. It is ignored if an
+// edit has changed the number of slots.
 func Assemble(parts []Piece, names []string) *Whole {
 	w := &Whole{First: parts[0]}
 	slots := w.First.ID.Slots()
@@ -66,7 +65,7 @@ func Assemble(parts []Piece, names []string) *Whole {
 			w.Pieces = append(w.Pieces, Piece{Part: Part{Outcome: Missing, Name: names[slot]}})
 		case len(of) == 0:
 			w.Pieces = append(w.Pieces, Piece{Part: Part{Outcome: Missing, Name: strconv.Itoa(slot)}})
-		case w.First.ID.once(): // the branch ran twice, or was redriven: its answer counts
+		case w.First.ID.once(): // if the branch ran twice or was redriven, prefer the successful answer
 			best := max(0, slices.IndexFunc(of, func(p Piece) bool { return p.Outcome == Arrived }))
 			w.Pieces = append(w.Pieces[:before], of[best])
 		}
@@ -79,7 +78,7 @@ func (w *Whole) Late() bool {
 	return !slices.ContainsFunc(w.Pieces, func(p Piece) bool { return p.Outcome != Missing && !p.Late })
 }
 
-// Names returns the names of the pieces with an outcome.
+// Names returns the names of the pieces whose outcome is o.
 func (w *Whole) Names(o Outcome) (names []string) {
 	for i := range w.Pieces {
 		if w.Pieces[i].Outcome == o {
@@ -153,7 +152,7 @@ func (p *Piece) stream() (doc io.Reader, size int64) {
 	return &payloadStream{piece: p}, size
 }
 
-// payloadStream is event.StructuredStream, whose buffers it makes with the first Read: a whole has up to hundreds.
+// payloadStream is a lazy event.StructuredStream. It allocates its buffers on the first Read, as a join may have hundreds of parts.
 type payloadStream struct {
 	piece *Piece
 	doc   io.Reader
@@ -167,11 +166,11 @@ func (s *payloadStream) Read(b []byte) (int, error) {
 }
 
 func member(b []byte, name, value string) []byte {
-	text, _ := json.Marshal(value) // a string never fails
+	text, _ := json.Marshal(value) // marshaling a string cannot fail
 	return append(append(b, name...), text...)
 }
 
-// IncompleteError is why a joined event is a dead letter.
+// IncompleteError explains why an incomplete join was dead-lettered.
 type IncompleteError struct {
 	Reason Reason
 	Whole  *Whole
@@ -190,5 +189,5 @@ func (e *IncompleteError) Error() string {
 	return "the join waited " + p.Deadline.Sub(p.Since).String() + " in vain for " + strings.Join(e.Whole.Names(Missing), ", ")
 }
 
-// ErrNotJoinable is why an event without the key of its join becomes a dead letter.
+// ErrNotJoinable is the reason for dead-lettering an event that lacks the join key.
 var ErrNotJoinable = errors.New("the event cannot be joined")

@@ -44,8 +44,7 @@ func CauseOf(r *egress.Result) flow.Cause {
 	return flow.OtherCause
 }
 
-// causeHeader has the cause of a kept dead letter. It is not signed: nothing is done by it that
-// could not be done without.
+// causeHeader holds the Cause of a stored dead letter. It is not signed, because forging it would gain an attacker nothing.
 const causeHeader = "sidestep-cause"
 
 // CauseHeader returns the header with which a dead letter's cause is stored.
@@ -53,8 +52,8 @@ func CauseHeader(c flow.Cause) backend.Header {
 	return backend.Header{Name: causeHeader, Value: string(c)}
 }
 
-// keptCause returns why a kept dead letter failed. Older releases have not stored the cause, so for
-// their letters it is inferred from the status and the reason.
+// keptCause returns why a stored dead letter failed. Older releases did not store the cause, so for their records it is inferred
+// from the status and the reason.
 func keptCause(r *backend.Record, status int, reason string) flow.Cause {
 	if c := flow.HeaderValue(r, causeHeader); c != "" {
 		return flow.Cause(c)

@@ -8,10 +8,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// ErrCursor: a text is not the Cursor of a dead letter.
+// ErrCursor is returned for a string that is not a valid Letter.Cursor.
 var ErrCursor = errors.New("this is not the cursor of a dead letter")
 
-// cursor is the place of a record in a side log. The zero value is before all.
+// cursor is the position of a record in a side log. The zero value is before the first record.
 type cursor struct {
 	log string
 	at  backend.Position
@@ -26,11 +26,11 @@ type cursorText struct {
 }
 
 func cursorOf(log string, rec *backend.Delivery) string {
-	text, _ := json.Marshal(cursorText{log, rec.Incarnation, rec.Partition, rec.Offset}) // it has no value that fails
+	text, _ := json.Marshal(cursorText{log, rec.Incarnation, rec.Partition, rec.Offset}) // marshaling strings and numbers cannot fail
 	return base64.RawURLEncoding.EncodeToString(text)
 }
 
-// parseCursor undoes cursorOf; "" is before all.
+// parseCursor decodes the result of cursorOf. "" yields the zero cursor.
 func parseCursor(text string) (cursor, error) {
 	if text == "" {
 		return cursor{}, nil

@@ -19,13 +19,13 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// This file finds the retained events that a ReplayChoice means. After an edit those of a step may be in the side logs
-// of any step of its flow: see flow.Step.Replayed.
+// This file finds the retained events that a ReplayChoice selects. After an edit, a step's events may be in the side logs of any
+// step of its flow; see flow.Step.Replayed.
 
-// deliveredFlow has the chosen steps of a Sequence or Parallel, or a subscription that is in neither.
+// deliveredFlow holds the selected steps of one Sequence or Parallel, or a single standalone subscription.
 type deliveredFlow struct {
 	chosen []*flow.Step
-	logs   []*deliveredLog // that may have events for them
+	logs   []*deliveredLog // logs that may hold events for the chosen steps
 }
 
 // deliveredLog is the set of side logs with the events that were delivered at a step's position.
@@ -67,7 +67,7 @@ func (st *Store) retainedFlows(ctx context.Context, c *ReplayChoice) ([]*deliver
 	return flows, nil
 }
 
-// byPosition gives the parts of each lost position a deliveredLog of their own.
+// byPosition splits the logs, so that events moved from each removed position of the flow get their own deliveredLog.
 func byPosition(logs []*deliveredLog) (all []*deliveredLog) {
 	for _, l := range logs {
 		parts := make(map[int][]part)
@@ -81,7 +81,7 @@ func byPosition(logs []*deliveredLog) (all []*deliveredLog) {
 	return all
 }
 
-// retainingSteps returns the flows that have chosen steps, and the logs of all steps by their UIDs, still without parts.
+// retainingSteps returns the flows with selected steps, and an empty deliveredLog for each step with Retain, keyed by UID.
 func (st *Store) retainingSteps(c *ReplayChoice) (_ *flow.View, flows []*deliveredFlow, logs map[string]*deliveredLog) {
 	v := st.Tables.Hold()
 	defer v.Release()
@@ -115,7 +115,7 @@ func (st *Store) retainingSteps(c *ReplayChoice) (_ *flow.View, flows []*deliver
 	return v, slices.DeleteFunc(flows, func(f *deliveredFlow) bool { return len(f.chosen) == 0 }), logs
 }
 
-// isEdited reports whether a flow remembers an edit, or the oldest event of one of its steps is from before one.
+// isEdited reports whether a flow was edited, according to its version history or the oldest retained event of each step.
 func (st *Store) isEdited(ctx context.Context, v *flow.View, f *deliveredFlow) (bool, error) {
 	s := f.chosen[0]
 	if s.Steps() == "" {
@@ -173,10 +173,10 @@ func (st *Store) retainedRecords(ctx context.Context, l *deliveredLog) iter.Seq2
 	}
 }
 
-// errAtLimit ends a search in which each step has its ReplayChoice.Limit.
+// errAtLimit stops the search once every step has reached ReplayChoice.Limit.
 var errAtLimit = errors.New("enough events")
 
-// eachDelivered calls take with the chosen events of a flow and their steps, one after the other. They stay where they are.
+// eachDelivered calls take sequentially for each selected event of a flow and its step. It does not remove the events.
 func (st *Store) eachDelivered(ctx context.Context, c *ReplayChoice, f *deliveredFlow, take func(to *flow.Step, e *event.Event, at time.Time) error) error {
 	taken, full := make(map[*flow.Step]int), 0
 	offer := func(r retainedFor) error {
@@ -198,7 +198,7 @@ func (st *Store) eachDelivered(ctx context.Context, c *ReplayChoice, f *delivere
 		}
 		return nil
 	}
-	// Stand-ins are rare, so only their runs are kept in memory, and the logs are read again for them.
+	// Fallback records (standsIn) are rare, so only their runs are kept in memory. Two more passes over the logs resolve them.
 	open := make(map[runAt]bool)
 	passes := []func(retainedFor) error{
 		func(r retainedFor) error {
@@ -233,14 +233,14 @@ func (st *Store) eachDelivered(ctx context.Context, c *ReplayChoice, f *delivere
 	return nil
 }
 
-// retainedFor is a record that was retained at one step, and is for a chosen one.
+// retainedFor is a retained record, with the step that retained it and the step to replay it to.
 type retainedFor struct {
 	rec      *backend.Delivery
 	from, to *flow.Step
-	standsIn bool // it counts only if no other record of its run is for that step
+	standsIn bool // a fallback, used only if the run has no other record for the target step
 }
 
-// runAt is a hash of a run, and a step that it comes to.
+// runAt identifies one run, by hash, at one step.
 type runAt struct {
 	run  join.Key
 	step *flow.Step
@@ -276,7 +276,7 @@ func (st *Store) eachRetained(ctx context.Context, c *ReplayChoice, f *delivered
 	return nil
 }
 
-// chosenEvent returns the event of a record and when it was delivered, or nil if the choice does not mean it.
+// chosenEvent returns a record's event and its delivery time. The event is nil if c does not select it.
 func chosenEvent(c *ReplayChoice, rec *backend.Delivery) (*event.Event, time.Time) {
 	at := rec.Stored
 	if ms, err := strconv.ParseInt(flow.HeaderValue(&rec.Record, deliveredHeader), 10, 64); err == nil {

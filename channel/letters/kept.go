@@ -13,40 +13,40 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// sayEvery is how often one subscription's kept dead letters are logged.
-const sayEvery = time.Minute
+// logInterval is the minimum time between repeated log messages about one subscription.
+const logInterval = time.Minute
 
-// kept counts the dead letters that are kept, and looks after the room that they take.
+// kept tracks the stored dead letters, and enforces their limits on age and size.
 type kept struct {
 	store  *Store
 	limits atomic.Pointer[DeadLetterLimits]
-	wake   chan struct{} // capacity 1: a log has to be checked
+	wake   chan struct{} // signalled when a log needs checking; capacity 1
 
 	starting sync.Once
 	started  chan struct{} // closed when steps may be called: see AwaitStart
 
 	mu   sync.Mutex
-	logs map[string]*keptLog // by the side log's name
+	logs map[string]*keptLog // keyed by side log name
 }
 
 // keptLog is this process's state for one subscription's dead letters.
 type keptLog struct {
-	grown  int64     // bytes added since the last check
-	looked time.Time // when that was
-	known  sizes
+	grown   int64     // bytes added since the last check
+	checked time.Time // time of the last check
+	known   sizes
 	// counted is how many dead letters there were when the log was last read.
 	counted int64
-	// uncounted is how many dead letters the start has found, while the step is paused until their size is known.
+	// uncounted is the number of dead letters found at startup. It is nonzero while the step is paused for measuring them.
 	uncounted int64
-	// fill is the part of the room that is used; the step is paused while it has none left.
+	// fill is the used fraction of the step's dead letter capacity. At 1, the step is paused.
 	fill   float64
-	warned bool // it was logged that the room is nearly full
+	warned bool // the nearly-full warning has been logged
 	paused bool
 	added  tally
 	gone   tally
 }
 
-// tally counts occurrences that are logged only now and then.
+// tally counts occurrences for a rate-limited log message.
 type tally struct {
 	n    int
 	said time.Time
@@ -55,7 +55,7 @@ type tally struct {
 // add counts n occurrences, and returns the number to be logged now, or 0.
 func (t *tally) add(n int) int {
 	t.n += n
-	if t.n == 0 || time.Since(t.said) < sayEvery {
+	if t.n == 0 || time.Since(t.said) < logInterval {
 		return 0
 	}
 	n, t.n, t.said = t.n, 0, time.Now()
@@ -71,25 +71,25 @@ func (k *kept) keep(c *flow.Channel) time.Duration {
 	return k.limits.Load().Keep
 }
 
-// keepOf is keep for the channel with a log.
+// keepOf is like keep, but looks up the channel by its log name.
 func (k *kept) keepOf(log string) time.Duration {
 	v := k.store.Tables.Hold()
 	defer v.Release()
 	return k.keep(v.ByLog(log))
 }
 
-// log is called with k.mu held.
+// log returns the state for a side log, creating it if needed. k.mu must be held.
 func (k *kept) log(name string) *keptLog {
 	l := k.logs[name]
 	if l == nil {
-		// A random offset, so that processes that start together do not check all logs at once.
-		l = &keptLog{looked: time.Now().Add(-rand.N(lookEvery))}
+		// Use a random offset, so that processes that start together do not check all logs at once.
+		l = &keptLog{checked: time.Now().Add(-rand.N(checkInterval))}
 		k.logs[name] = l
 	}
 	return l
 }
 
-// found takes the names of all existing side logs.
+// found syncs k.logs with the list of all existing side logs.
 func (k *kept) found(names []string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -101,13 +101,13 @@ func (k *kept) found(names []string) {
 		}
 	}
 	for name, l := range k.logs {
-		if !there[name] && !l.paused && l.uncounted == 0 { // a step that is paused goes on first
+		if !there[name] && !l.paused && l.uncounted == 0 { // keep the entry until its step has been resumed
 			delete(k.logs, name)
 		}
 	}
 }
 
-// Kept logs now and then how many dead letters of a step were kept. The last is e, which failed at dest.
+// Kept counts a stored dead letter e, which failed at dest, and periodically logs the step's count.
 func (st *Store) Kept(s *flow.Step, e *event.Event, dest string, last *egress.Result) {
 	k := &st.kept
 	k.mu.Lock()

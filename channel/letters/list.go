@@ -18,23 +18,23 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// DeadLetter is an event that failed for good and is kept, as its subscription has no dead letter sink.
+// DeadLetter is an event that failed permanently, and is stored because its subscription has no dead letter sink.
 type DeadLetter = listed.DeadLetter
 
-// DeadLetterQuery chooses kept dead letters. The zero value is the first 100 of all.
+// DeadLetterQuery selects stored dead letters. The zero value selects the first 100.
 type DeadLetterQuery struct {
-	// Namespace of the channel. "": any.
+	// Namespace, if set, selects the channels of one namespace.
 	Namespace string
-	// Channel is "namespace/name"; Subscription that as well, or a UID. "": any.
+	// Channel and Subscription are optional filters, as "namespace/name". Subscription may also be a UID.
 	Channel, Subscription string
-	// Limit is the most that are listed. 0: 100.
+	// Limit is the maximum number of results. The default is 100.
 	Limit int
 }
 
 const defaultDeadLetterLimit = 100
 
-// DeadLetters lists dead letters that are kept because they have no sink, the oldest of each subscription
-// first. They stay where they are. Another process that lists them at the same time may find fewer.
+// DeadLetters lists stored dead letters without removing them, oldest first within each subscription. Another process that lists
+// them at the same time may find fewer.
 func (st *Store) DeadLetters(ctx context.Context, q DeadLetterQuery) ([]DeadLetter, error) {
 	letters, err := st.Letters(ctx, LetterChoice{
 		Of: func(log string, s *flow.Subscription) bool {
@@ -42,7 +42,7 @@ func (st *Store) DeadLetters(ctx context.Context, q DeadLetterQuery) ([]DeadLett
 				(q.Subscription == "" || q.Subscription == s.FullName() || q.Subscription == s.UID)
 		},
 		Fits: func(l *Letter) bool {
-			l.Event = nil // The list has no use for it, and it may be large.
+			l.Event = nil // The result does not include the event, which may be large.
 			return true
 		},
 		Stored: true,
@@ -55,53 +55,50 @@ func (st *Store) DeadLetters(ctx context.Context, q DeadLetterQuery) ([]DeadLett
 	return all, err
 }
 
-// Letter is a kept dead letter with its event and position.
+// Letter is a stored dead letter with its event and position.
 type Letter struct {
 	DeadLetter
-	// Cursor is the letter's position. As LetterChoice.After it continues a list behind the letter.
+	// Cursor is the letter's position. Pass it as LetterChoice.After to continue listing after this letter.
 	Cursor string
 	Cause  flow.Cause
 	// Answered means that the step has run, and its answer could not be delivered.
 	Answered bool
-	// InJoin means that the event is in a branch whose join was told of the failure. A redrive runs the branch again, but its
-	// answer reaches the join only while that still waits for another branch.
+	// InJoin means that the event is in a branch that has reported its failure to a join. A redrive runs the branch again, but
+	// the answer is joined only if the join is still waiting for another branch.
 	InJoin bool
-	// For is the step that a redrive calls, which after an edit is not the Subscription; nil: there is none. Replaced means
-	// that it has taken the place of the step that has failed.
+	// For is the step that a redrive would call, or nil. After an edit it may differ from Subscription. Replaced is true if For
+	// has replaced the step that failed.
 	For      *flow.Step
 	Replaced bool
-	// Event is the event that entered the step, with the attributes of a dead letter. nil: the record
-	// holds none.
+	// Event is the step's input event, with the dead letter attributes added. It is nil if the record cannot be decoded.
 	Event *event.Event
 }
 
-// LetterChoice chooses kept dead letters. The zero value is all.
+// LetterChoice selects stored dead letters. The zero value selects all.
 type LetterChoice struct {
 	// Of selects subscriptions; channel is "namespace/name". A subscription that is no longer in the
 	// table has only its UID. nil selects all.
 	Of func(channel string, s *flow.Subscription) bool
-	// Stored has Of select the letters that a subscription stores. Otherwise it selects the letters of the subscription's step,
-	// which are elsewhere if an edit has moved the step.
+	// Stored makes Of match the subscription that stores a letter. By default Of matches the step that the letter is meant for,
+	// which differs if an edit has moved the step.
 	Stored bool
-	// Inner selects the channels of inner flows in which the letters of the selected subscriptions' runs count as well.
-	// nil selects none.
+	// Inner, if set, selects channels of nested flows. Their letters are included if a selected subscription called the flow.
 	Inner func(channel string) bool
-	// Fits selects single letters. nil selects all.
+	// Fits, if set, filters individual letters.
 	Fits func(*Letter) bool
-	// Limit is the most letters to select. 0: any number.
+	// Limit is the maximum number of letters to select. 0 means no limit.
 	Limit int
-	// After is the Cursor of a letter: Letters lists only the letters behind it. "": all. Redrive and
-	// DropLetters do not take a cursor.
+	// After, if set, is the Cursor after which Letters starts listing. Redrive and DropLetters ignore it.
 	After string
-	// Newest has Redrive give the runs of workflows the definition that these have now.
+	// Newest makes Redrive switch workflow runs to the workflow's current definition.
 	Newest bool
-	// Renames are for Newest: the new names of tasks, by their former names or paths.
+	// Renames maps the old names or paths of tasks to their new names, for use with Newest.
 	Renames map[string]string
-	// SkipRemoved has Redrive send on the events that have failed at a step which their flow no longer has. Without it they stay.
+	// SkipRemoved makes Redrive forward events whose failed step was removed from the flow. Otherwise they stay dead letters.
 	SkipRemoved bool
 }
 
-// Letters lists dead letters as DeadLetters does. ErrCursor: After is no Cursor.
+// Letters is like DeadLetters, with more options and details. It returns ErrCursor if c.After is invalid.
 func (st *Store) Letters(ctx context.Context, c LetterChoice) ([]Letter, error) {
 	after, err := parseCursor(c.After)
 	if err != nil {
@@ -117,7 +114,7 @@ func (st *Store) Letters(ctx context.Context, c LetterChoice) ([]Letter, error) 
 		if l.name < after.log {
 			continue
 		}
-		for rec, err := range records.All(ctx, st.Backend, l.name, after.at) { // in any other log, after is before all
+		for rec, err := range records.All(ctx, st.Backend, l.name, after.at) { // a position from another log reads from the start
 			if err != nil {
 				return all, fmt.Errorf("list dead letters of %s: %w", l, err)
 			}
@@ -133,14 +130,14 @@ func (st *Store) Letters(ctx context.Context, c LetterChoice) ([]Letter, error) 
 	return all, nil
 }
 
-// letterLog is a side log with kept dead letters.
+// letterLog is a side log of dead letters.
 type letterLog struct {
 	name, channel string
-	sub           *flow.Subscription // with its UID alone if it is no longer in the table
-	step          *flow.Step         // nil then
-	// called is set for a step of an inner flow, and reports whether an event has come there from a selected subscription.
+	sub           *flow.Subscription // only the UID is set if the subscription is no longer in the table
+	step          *flow.Step         // nil if the subscription is no longer in the table
+	// called is set for a step of a nested flow. It reports whether an event got there from a selected subscription.
 	called func(*event.Event) bool
-	// chooses is set if only some steps of its flow are selected. A letter belongs to its step, wherever an edit has put that.
+	// chooses is set if only some steps of the flow are selected. It is applied to each letter's step, which an edit may have moved.
 	chooses func(*flow.Step) bool
 }
 
@@ -179,7 +176,7 @@ func (st *Store) letterLogs(ctx context.Context, c *LetterChoice) (logs []letter
 			return nil, fmt.Errorf("channel %s: %w", log, flow.ErrLogMoved)
 		}
 	}
-	if err != nil && names != nil { // one of several brokers is away: that matters only if it has a selected log
+	if err != nil && names != nil { // an unavailable broker matters only if it hosts a selected log
 		_, err = st.Sides.ListOf(ctx, groupsIn(v, of))
 	}
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
@@ -206,7 +203,7 @@ func (st *Store) letterLogs(ctx context.Context, c *LetterChoice) (logs []letter
 	return logs, nil
 }
 
-// groupsIn returns the subscriptions of the table that are meant.
+// groupsIn returns the consumer groups of the subscriptions that match the filter.
 func groupsIn(v *flow.View, of func(string, *flow.Subscription) bool) (all []sidelog.Group) {
 	for s := range v.Steps() {
 		if of == nil || of(s.Channel.LogName(), s.Subscription) {
@@ -216,15 +213,15 @@ func groupsIn(v *flow.View, of func(string, *flow.Subscription) bool) (all []sid
 	return all
 }
 
-// LetterOf returns the dead letter in a record of a step's dead letters, without its event.
+// LetterOf decodes a record from s's dead letter log. The result has no Event.
 func (st *Store) LetterOf(s *flow.Step, rec *backend.Delivery) *Letter {
 	l := st.letterOf(rec, &letterLog{name: sidelog.Name(s, sidelog.DeadLetters), channel: s.Channel.LogName(), sub: s.Subscription, step: s})
 	l.Event = nil
 	return &l
 }
 
-// keptAt returns when the event of a dead letter's record was given up. A move to another backend, or to another step,
-// stores the record anew.
+// keptAt returns when an event became a dead letter. rec.Stored alone is not enough, because moving the record to another backend
+// or step resets it.
 func keptAt(rec *backend.Delivery) time.Time {
 	if at := flow.Due(&rec.Record); !at.IsZero() && rec.Stored.Sub(at) > time.Second {
 		return at

@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Move brings the dead letters of a position that a flow has lost to their flow.Step.Home, and its retained events to the flow's
-// first position, so that its log can be deleted.
+// Move empties the side logs of a step that an edit removed, so that its log can be deleted. Dead letters move to their
+// flow.Step.Home, and retained events to the flow's first step.
 func (st *Store) Move(s *flow.Step) {
 	l := &letterLog{name: sidelog.Name(s, sidelog.DeadLetters), channel: s.Channel.LogName(), sub: s.Subscription, step: s}
 	err := st.Sides.Carry(st.Fetching, l.name, records.Options{AtOnce: lettersAtOnce}, func(_ context.Context, rec *backend.Delivery) error {
@@ -59,8 +59,8 @@ func (st *Store) moveRetained(s *flow.Step) error {
 	return err
 }
 
-// MoveRetained does what Move does for one side log of retained events, where no dispatcher has its position any more. number
-// is that of the position, and first is the flow's first position.
+// MoveRetained is like Move, for one side log of retained events whose step is no longer in any dispatcher's table. number is
+// that step's former position, and first is the flow's first step.
 func MoveRetained(ctx context.Context, b backend.Backend, room *claimcheck.Checkroom, name string, number int, first sidelog.Group) error {
 	_, group, purpose, _ := backend.ParseSideLog(name)
 	p, _ := parsePart(purpose)
@@ -78,8 +78,8 @@ func MoveRetained(ctx context.Context, b backend.Backend, room *claimcheck.Check
 	})
 }
 
-// retainedIn returns a retained record of s as a record for another channel, with its payload renewed. A record that cannot be
-// read, or has lost its payload, moves as it is.
+// retainedIn re-encodes a retained record of s for channel c, and renews its payload. A record that cannot be decoded or has lost
+// its payload is returned unchanged.
 func (st *Store) retainedIn(c *flow.Channel, s *flow.Step, rec *backend.Delivery) (*backend.Record, error) {
 	same := records.Again(rec)
 	e, err := st.Codec.Decode(&rec.Record, s.Channel.LogName())
@@ -100,7 +100,7 @@ func (st *Store) retainedIn(c *flow.Channel, s *flow.Step, rec *backend.Delivery
 	return &r, err
 }
 
-// moveLetter stores a dead letter of l among the dead letters of another step of the flow.
+// moveLetter copies a dead letter from l to the dead letter log of another step in the flow.
 func (st *Store) moveLetter(l *letterLog, rec *backend.Delivery, to *flow.Step, steps flow.Steps, way flow.Way) error {
 	letter := st.letterOf(rec, l)
 	if letter.Event == nil {
@@ -119,7 +119,7 @@ func (st *Store) moveLetter(l *letterLog, rec *backend.Delivery, to *flow.Step, 
 		return err
 	}
 	if answered {
-		// The claim to a large answer is valid in one channel only. An answer that cannot be read moves as it is.
+		// Re-encode the answer, because a payload claim is valid in only one channel. An unreadable answer is moved unchanged.
 		if reply, err := st.Codec.Decode(&answer, l.channel); err == nil && payload.Lost(reply.Payload) == nil {
 			if answer, err = st.Codec.Encode(st.Working, to.Channel, reply); err != nil {
 				return err

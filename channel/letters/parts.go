@@ -11,13 +11,13 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// part names one of a subscription's side logs.
+// part identifies one of the side logs that hold a subscription's retained events.
 type part struct {
 	begin  time.Time
-	length time.Duration // it takes events for so long
+	length time.Duration // the time span that the side log covers
 	number int
 	large  bool
-	// from is the number of the lost position that its events were delivered at; 0: they were delivered where they are.
+	// from is the number of the removed step from which the events were moved here, or 0 if they were not moved.
 	from int
 }
 
@@ -37,12 +37,12 @@ func (p part) purpose() string {
 	return name
 }
 
-// parsePart undoes purpose.
+// parsePart parses the result of part.purpose.
 func parsePart(purpose string) (p part, ok bool) {
 	rest, is := strings.CutPrefix(purpose, backend.RetainedPrefix)
 	rest, p.large = strings.CutSuffix(rest, largeSuffix)
 	rest, from, _ := strings.Cut(rest, fromInfix)
-	p.from, _ = strconv.Atoi(from) // the comparison below refuses anything but a number
+	p.from, _ = strconv.Atoi(from) // the round-trip check below rejects invalid numbers
 	var begin, seconds int64
 	_, err := fmt.Sscanf(rest, "%d-%d-%d", &begin, &seconds, &p.number)
 	p.begin, p.length = time.Unix(begin, 0), time.Duration(seconds)*time.Second
@@ -52,7 +52,7 @@ func parsePart(purpose string) (p part, ok bool) {
 	return p, true
 }
 
-// RetainsFor reports whether a side log has events that a group keeps for a replay.
+// RetainsFor reports whether the named side log holds retained events of group g.
 func RetainsFor(name string, g sidelog.Group) bool {
 	log, uid, purpose, _ := backend.ParseSideLog(name)
 	_, is := parsePart(purpose)
@@ -65,8 +65,8 @@ func (p part) compare(o part) int {
 	return cmp.Or(p.begin.Compare(o.begin), cmp.Compare(p.number, o.number), strings.Compare(p.purpose(), o.purpose()))
 }
 
-// partNow returns the first part that takes events now, where they are kept for so long. Names have
-// whole seconds.
+// partNow returns the first side log of the current time span, for the retention period keep. Times are truncated to seconds, as
+// in the log's name.
 func partNow(keep time.Duration, large bool) part {
 	length := max(time.Second, (keep / retainParts).Truncate(time.Second))
 	return part{begin: time.Unix(time.Now().Unix(), 0).Truncate(length), length: length, large: large}

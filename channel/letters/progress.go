@@ -8,41 +8,40 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// LetterProgress tells how far Redrive, DropLetters or Replay is.
+// LetterProgress reports the progress of Redrive, DropLetters or Replay.
 type LetterProgress struct {
-	// Of is the number of dead letters. Looked of them have been examined, and Done were sent again or dropped.
+	// Of is the total number of events. Looked counts those examined so far, and Done those sent again or dropped.
 	Of, Looked, Done int64
-	// Failed letters were chosen, and stay as they were. Why is the reason for the first failure.
+	// Failed counts the selected events that could not be processed and were left in place. Why is the first such error.
 	Failed int64
 	Why    error
-	// OrderLost: some letters were from channels that keep the order of a key. They now come after
-	// later events of their key.
+	// OrderLost is true if some events belong to ordered channels, and will now arrive after newer events with the same key.
 	OrderLost bool
 }
 
-// progressTeller tracks and reports the progress of an operation on many events.
-type progressTeller struct {
-	mu   sync.Mutex
-	at   LetterProgress
-	tell func(LetterProgress)
+// progressReporter tracks and reports the progress of an operation on many events.
+type progressReporter struct {
+	mu     sync.Mutex
+	at     LetterProgress
+	report func(LetterProgress)
 }
 
 // note changes the progress, and reports it.
-func (p *progressTeller) note(change func(*LetterProgress)) {
+func (p *progressReporter) note(change func(*LetterProgress)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	change(&p.at)
-	p.tell(p.at)
+	p.report(p.at)
 }
 
-// pace limits how often something happens.
+// pace is a simple rate limiter.
 type pace struct {
 	mu    sync.Mutex
 	every time.Duration
 	next  time.Time
 }
 
-// paceOf allows rate of them a second; 0: any number.
+// paceOf returns a limiter for rate events per second. 0 means no limit.
 func paceOf(rate float64) *pace {
 	if rate <= 0 {
 		return new(pace)
@@ -50,7 +49,7 @@ func paceOf(rate float64) *pace {
 	return &pace{every: time.Duration(float64(time.Second) / rate)}
 }
 
-// paceBurst is how much time that was not used may be made up for: timers are not exact.
+// paceBurst is how far the limiter may catch up after falling behind, which compensates for imprecise timers.
 const paceBurst = 50 * time.Millisecond
 
 // wait waits until the next event may be sent. It returns false if ctx has ended.

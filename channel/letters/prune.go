@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// found is told which side logs there are. It starts removing the side logs that are too old or too many.
+// found takes the names of all side logs, and starts deleting retained events that exceed the age or size limit.
 func (k *retained) found(names []string) {
 	all := make(map[sidelog.Group][]part)
 	for _, name := range names {
@@ -25,10 +25,10 @@ func (k *retained) found(names []string) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if len(all) == 0 || k.looking || time.Since(k.looked) < retainLook && !k.tight(all) {
+	if len(all) == 0 || k.looking || time.Since(k.checked) < pruneInterval && !k.tight(all) {
 		return
 	}
-	k.looking, k.looked = true, time.Now()
+	k.looking, k.checked = true, time.Now()
 	k.store.Running.Go(func() { // safe, as the caller is counted in Running, too
 		for g, parts := range all {
 			if err := k.prune(k.store.Fetching, g, parts); err != nil && k.store.Fetching.Err() == nil {
@@ -42,8 +42,7 @@ func (k *retained) found(names []string) {
 	})
 }
 
-// tight reports whether new events are refused for lack of room. Retained events must then make
-// room for them.
+// tight reports whether new events are being refused for lack of space. Retained events must then be deleted to free some.
 func (k *retained) tight(all map[sidelog.Group][]part) bool {
 	for g := range all {
 		if k.full(g.Log) != nil {
@@ -53,8 +52,8 @@ func (k *retained) tight(all map[sidelog.Group][]part) bool {
 	return false
 }
 
-// full returns why a channel can retain no more events, or nil. A namespace's quota for its logs is
-// no reason: delivered events do not count there.
+// full returns why a channel cannot retain more events, or nil. It ignores the namespace's log quota, because retained events do
+// not count towards it.
 func (k *retained) full(log string) error {
 	var quota *backend.QuotaError
 	if err := k.store.Backend.Room(log); err != nil && !errors.As(err, &quota) {
@@ -68,7 +67,7 @@ func (k *retained) full(log string) error {
 func (k *retained) prune(ctx context.Context, g sidelog.Group, parts []part) error {
 	keep, known := k.keeps(g.Log)
 	if !known {
-		return nil // they go with the channel, and this process may not know it yet
+		return nil // the channel may not be in our table yet; if it was deleted, its side logs are deleted with it
 	}
 	slices.SortFunc(parts, part.compare)
 	full := k.full(g.Log) != nil
@@ -84,13 +83,12 @@ func (k *retained) prune(ctx context.Context, g sidelog.Group, parts []part) err
 		if err := k.remove(ctx, g, p); err != nil {
 			return err
 		}
-		all, full = all-sizes[i], false // more next time, if there is still no room
+		all, full = all-sizes[i], false // if the store is still full, the next round deletes more
 	}
 	return nil
 }
 
-// sizes estimates the bytes of each part, and their sum. A process that has stored none of these
-// events gets 0.
+// sizes estimates the bytes in each side log, and their sum. The estimates are 0 if this process has stored none of the events.
 func (k *retained) sizes(ctx context.Context, g sidelog.Group, parts []part) (sizes []int64, all int64, _ error) {
 	sizes = make([]int64, len(parts))
 	for i, p := range parts {
@@ -98,7 +96,7 @@ func (k *retained) sizes(ctx context.Context, g sidelog.Group, parts []part) (si
 		l := k.log(g.UID, p.large)
 		mean := l.all / max(1, l.records)
 		k.mu.Unlock()
-		if mean == 0 || p.from > 0 { // the events of a lost position have had a limit of their own
+		if mean == 0 || p.from > 0 { // events moved from a removed step were already subject to that step's limit
 			continue
 		}
 		lag, err := k.store.Backend.Lag(ctx, backend.SideLog(g.Log, g.UID, p.purpose()), g.UID)
@@ -127,7 +125,7 @@ func (st *Store) DeleteDelivered(ctx context.Context, name string) error {
 	log, uid, purpose, _ := backend.ParseSideLog(name)
 	p, known := parsePart(purpose)
 	if !known {
-		return st.Backend.DeleteLog(ctx, name) // of a later release; its payloads are left to the sweeper
+		return st.Backend.DeleteLog(ctx, name) // written by a later release; leave its payloads to the sweeper
 	}
 	return st.retained.remove(ctx, sidelog.Group{Log: log, UID: uid}, p)
 }
@@ -146,7 +144,7 @@ func (k *retained) remove(ctx context.Context, g sidelog.Group, p part) error {
 	return nil
 }
 
-// discard deletes the payloads that nothing but a side log refers to.
+// discard deletes the payloads that only this side log refers to.
 func (k *retained) discard(ctx context.Context, g sidelog.Group, name string) error {
 	for rec, err := range records.All(ctx, k.store.Backend, name, backend.Position{}) {
 		if err != nil {
@@ -155,7 +153,7 @@ func (k *retained) discard(ctx context.Context, g sidelog.Group, name string) er
 		if flow.HeaderValue(&rec.Record, ownHeader) == "" {
 			continue
 		}
-		if e, err := k.store.Codec.Decode(&rec.Record, g.Log); err == nil { // else it is not ours
+		if e, err := k.store.Codec.Decode(&rec.Record, g.Log); err == nil { // skip records that we cannot decode
 			k.store.Codec.Claims.Delete(ctx, e.Payload)
 		}
 	}

@@ -17,47 +17,44 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A kept dead letter is sent again past the channel's log, whose other subscriptions have had it:
+// A redrive bypasses the channel's log, because the other subscriptions have already received the event:
 //
-//	<log>//<uid>/dead-letters --> publish to <log>//<uid>/retry-redriven --> settle it in the former
+//	<log>//<uid>/dead-letters --> publish to <log>//<uid>/retry-redriven --> ack in dead-letters
 //
-// The letter is in one of the two side logs at any time, or for a moment in both: a process that
-// dies then leaves a letter that may be sent once more. The side log is read like any side log in
-// which events wait.
+// The event is always in one of the two side logs, and briefly in both. A crash at that moment leaves a dead letter that may be
+// redriven a second time. The engine reads retry-redriven like any other side log of waiting events.
 
-// lettersAtOnce bounds the letters that are under way from one side log to another.
+// lettersAtOnce limits how many events are moved between side logs concurrently.
 const lettersAtOnce = 256
 
-// Redrive delivers kept dead letters again, rate of them a second; 0: as fast as the backend takes
-// them. Each enters the step that it failed at or, if the step's answer could not be delivered,
-// goes on to where that was to go. It has all attempts of the policy again. Letters that fail again
-// are kept anew, and are not looked at twice.
+// Redrive delivers stored dead letters again, at up to rate per second (0 means no limit). Each event returns to the step at
+// which it failed, with a fresh set of retries. If only the delivery of the step's answer failed, just that is repeated. Events
+// that fail again become new dead letters, which this call does not revisit.
 //
-// It returns when all have been looked at, or with an error when something stops it or ctx ends:
-// letters under way are then finished, and the rest stay as they were. tell is called for each
-// letter, one at a time.
-func (st *Store) Redrive(ctx context.Context, c LetterChoice, rate float64, tell func(LetterProgress)) error {
+// Redrive returns when all letters have been examined. If an error occurs or ctx ends, it finishes the letters in flight, leaves
+// the rest unchanged, and returns the error. report is called for each letter, never concurrently.
+func (st *Store) Redrive(ctx context.Context, c LetterChoice, rate float64, report func(LetterProgress)) error {
 	act := func(l *letterLog, rec *backend.Delivery, letter *Letter) error {
 		return st.sendAgain(l, rec, *letter, &c)
 	}
-	return st.clear(ctx, &clearing{choice: c, pace: paceOf(rate), progress: progressTeller{tell: tell}, ending: flow.Redriven, act: act})
+	return st.clear(ctx, &clearing{choice: c, pace: paceOf(rate), progress: progressReporter{report: report}, ending: flow.Redriven, act: act})
 }
 
-// DropLetters removes kept dead letters. It ends as Redrive does.
-func (st *Store) DropLetters(ctx context.Context, c LetterChoice, tell func(LetterProgress)) error {
-	return st.clear(ctx, &clearing{choice: c, pace: paceOf(0), progress: progressTeller{tell: tell}, ending: flow.Discarded, act: func(*letterLog, *backend.Delivery, *Letter) error {
+// DropLetters deletes stored dead letters. It reports progress and errors like Redrive.
+func (st *Store) DropLetters(ctx context.Context, c LetterChoice, report func(LetterProgress)) error {
+	return st.clear(ctx, &clearing{choice: c, pace: paceOf(0), progress: progressReporter{report: report}, ending: flow.Discarded, act: func(*letterLog, *backend.Delivery, *Letter) error {
 		return nil
 	}})
 }
 
-// clearing takes dead letters out of their side logs.
+// clearing is the state of one Redrive or DropLetters call.
 type clearing struct {
 	choice LetterChoice
 	pace   *pace
-	// act is done with a letter; if it succeeds, the letter is settled.
+	// act is called for each selected letter. If it succeeds, the letter is removed from its log.
 	act      func(l *letterLog, rec *backend.Delivery, letter *Letter) error
 	ending   flow.Ending
-	progress progressTeller
+	progress progressReporter
 }
 
 func (st *Store) clear(ctx context.Context, c *clearing) error {
@@ -96,11 +93,10 @@ func (st *Store) clear(ctx context.Context, c *clearing) error {
 	return nil
 }
 
-// clearLog looks at the first count letters of one side log, and takes out the chosen letters, up
-// to most letters. 0: all.
-func (st *Store) clearLog(ctx context.Context, c *clearing, l *letterLog, count int64, most int) (chosen int, _ error) {
+// clearLog examines the first count letters of a side log, and processes up to limit selected ones. A limit of 0 means all.
+func (st *Store) clearLog(ctx context.Context, c *clearing, l *letterLog, count int64, limit int) (chosen int, _ error) {
 	o := records.Options{AtOnce: lettersAtOnce, Most: count}
-	if c.choice.Fits != nil || l.called != nil || l.chooses != nil || most > 0 {
+	if c.choice.Fits != nil || l.called != nil || l.chooses != nil || limit > 0 {
 		o.Only = make(map[backend.Position]bool)
 		looked := int64(0)
 		for rec, err := range records.All(ctx, st.Backend, l.name, backend.Position{}) {
@@ -112,7 +108,7 @@ func (st *Store) clearLog(ctx context.Context, c *clearing, l *letterLog, count 
 			} else {
 				c.progress.note(func(p *LetterProgress) { p.Looked++ })
 			}
-			if looked++; looked == count || len(o.Only) == most && most > 0 {
+			if looked++; looked == count || len(o.Only) == limit && limit > 0 {
 				break
 			}
 		}
@@ -126,7 +122,7 @@ func (st *Store) clearLog(ctx context.Context, c *clearing, l *letterLog, count 
 	return len(o.Only), err
 }
 
-// clearLetter returns an error other than records.ErrStays only if the next letter would fail as well.
+// clearLetter processes one letter. It returns records.ErrStays if the failure is specific to this letter. Other errors abort.
 func (st *Store) clearLetter(c *clearing, l *letterLog, rec *backend.Delivery) error {
 	letter, began := st.letterOf(rec, l), time.Now()
 	err := c.act(l, rec, &letter)
@@ -158,28 +154,28 @@ func (st *Store) clearLetter(c *clearing, l *letterLog, rec *backend.Delivery) e
 	return err
 }
 
-// canceller is an Engine that knows cancelled runs. Engine was released without the method.
+// canceller is an optional Engine extension that detects cancelled runs. Adding methods to Engine would break the released API.
 type canceller interface {
 	IsCancelled(s *flow.Step, e *event.Event) bool
 }
 
-// renewer is an Engine that runs workflows, likewise.
+// renewer is an optional Engine extension that switches a run to its workflow's newest definition.
 type renewer interface {
 	WithNewest(ctx context.Context, s *flow.Step, run *event.Event, renames map[string]string) (*event.Event, error)
 }
 
-// reopener is an Engine that answers callers, likewise.
+// reopener is an optional Engine extension that resets a caller's stored answer.
 type reopener interface {
-	// Reopen has the location of the event's caller say "no answer yet" instead of the failure.
+	// Reopen makes the answer URL of e's caller report "no answer yet" instead of the failure.
 	Reopen(ctx context.Context, e *event.Event) (undo func())
 }
 
-// recorder is an Engine that keeps history, likewise.
+// recorder is an optional Engine extension that records run history.
 type recorder interface {
 	LetterLeft(s *flow.Step, e *event.Event, kept time.Time, how flow.Ending, at time.Time)
 }
 
-// record tells history that a dead letter of s, which may be nil, leaves the store.
+// record adds the removal of a dead letter to the run's history. s may be nil.
 func (st *Store) record(s *flow.Step, rec *backend.Delivery, how flow.Ending, at time.Time) {
 	engine, ok := st.Engine.(recorder)
 	if !ok || s == nil {
@@ -187,14 +183,14 @@ func (st *Store) record(s *flow.Step, rec *backend.Delivery, how flow.Ending, at
 	}
 	entered, _, _ := flow.Disclose(&rec.Record)
 	if e, err := st.Codec.Decode(&entered, s.Channel.LogName()); err == nil {
-		engine.LetterLeft(s, e, cmp.Or(flow.Due(&rec.Record), rec.Stored), how, at) // by the clock that has timed its failure
+		engine.LetterLeft(s, e, cmp.Or(flow.Due(&rec.Record), rec.Stored), how, at) // prefer the dispatcher's failure time to the broker's
 	}
 }
 
-// errStays: a letter cannot be sent again.
+// errStays means that a dead letter cannot be redriven, and remains stored.
 var errStays = errors.New("it stays among the dead letters")
 
-// sendAgain stores a dead letter where its subscription reads it.
+// sendAgain publishes a dead letter to its subscription's redrive log.
 func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c *LetterChoice) (err error) {
 	switch {
 	case l.step == nil:
@@ -222,8 +218,8 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	r.Header = flow.RecordedSteps(&rec.Record).AppendTo(r.Header)
 	r.Dedup = records.Again(rec).Dedup
 	undo := func() {}
-	if engine, ok := st.Engine.(reopener); ok && !letter.InJoin { // a branch's caller has the join's answer
-		undo = engine.Reopen(st.Working, letter.Event) // first, as the new answer may come at once
+	if engine, ok := st.Engine.(reopener); ok && !letter.InJoin { // in a join, the caller gets the join's answer instead
+		undo = engine.Reopen(st.Working, letter.Event) // before publishing, since the new answer may arrive immediately
 	}
 	if err = st.enterAgain(l.step, &r); err != nil {
 		undo()
@@ -231,14 +227,14 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	return err
 }
 
-// wouldSkipStep reports whether a redrive would send the event past the step at which it has failed. After an unclear edit it is
-// not the step that has failed the event.
+// wouldSkipStep reports whether a redrive would skip the step at which the event failed. ErrStepUnclear does not count, because
+// it comes from an ambiguous edit rather than from the step.
 func (l *Letter) wouldSkipStep() bool {
 	return (l.For == nil || l.hasLostFilter()) && !l.Answered && !flow.ContextIn(l.Event).Returning && l.Reason != flow.ErrStepUnclear.Error()
 }
 
-// hasLostFilter reports whether the event has failed at a filter that its branch no longer has. A letter that an edit has moved
-// names the newer version, so only its cause or its destination tells.
+// hasLostFilter reports whether the event failed at a filter that has since been removed from its branch. A letter moved by an
+// edit already records the new flow version, so only its cause or destination reveals this.
 func (l *Letter) hasLostFilter() bool {
 	if !l.For.LacksFilter() || l.Cause == flow.OtherKey {
 		return false
@@ -246,14 +242,14 @@ func (l *Letter) hasLostFilter() bool {
 	return l.Replaced || l.Cause == flow.StepRemoved || l.Attempts > 0 && l.Destination != egress.Display(l.For.Destination())
 }
 
-// For how long, and how often, a record is published again while the broker restarts. After 10 s a backend would
-// not know that it has stored the record already.
+// The total time and the interval for retrying a publish while the broker restarts. Retries must end within the backend's
+// deduplication window of 10 s.
 const (
 	storeHorizon = 8 * time.Second
 	storePause   = 400 * time.Millisecond
 )
 
-// enterAgain stores a record where the subscription of a step reads it, past its channel's log.
+// enterAgain publishes a record to a step's redrive log, bypassing the channel's log.
 func (st *Store) enterAgain(s *flow.Step, r *backend.Record) error {
 	for end := time.Now().Add(storeHorizon); ; {
 		err := st.Sides.Publish(st.Working, s, sidelog.Redriven, r)
@@ -263,7 +259,7 @@ func (st *Store) enterAgain(s *flow.Step, r *backend.Record) error {
 	}
 }
 
-// revived returns the record with which a dead letter begins anew where it failed.
+// revived returns the record with which a dead letter resumes at the point where it failed.
 func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record, letter *Letter) (backend.Record, error) {
 	e := letter.redriven(egress.Revive(letter.Event))
 	if !letter.Answered {
@@ -287,8 +283,8 @@ func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record
 	return r, err
 }
 
-// redriven returns an event of the letter with the Context that it goes on with. Its link is spent. If the letter has
-// asked for a key that is still missing, the redrive is the operator's word that the key is gone for good.
+// redriven returns e with its Context updated for a redrive, which includes dropping the used late-answer link. If the letter
+// failed because of a signing key that is still missing, the redrive is taken as the operator's decision to do without it.
 func (l *Letter) redriven(e *event.Event) *event.Event {
 	run := flow.ContextOf(e)
 	run.Run.Redrives++

@@ -21,8 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
-// Delivered events are replayed as dead letters are redriven, past the channel's log, but they stay
-// where they are:
+// Like a redrive, a replay bypasses the channel's log. Unlike a redrive, it leaves the stored events in place:
 //
 //	<log>//<uid>/delivered-… --> publish to <log>//<uid>/retry-redriven
 //	                         '-> or post it to an address, and to no step
@@ -31,27 +30,27 @@ import (
 // answers to them. Its value is the start of the replay, in RFC 3339.
 const ReplayAttribute = "sidestepreplay"
 
-// ReplayChoice chooses among events that were delivered and are kept. The zero value is all.
+// ReplayChoice selects retained events. The zero value selects all.
 type ReplayChoice struct {
 	// Of selects subscriptions; channel is "namespace/name". nil selects all.
 	Of func(channel string, s *flow.Subscription) bool
-	// Entered selects events as they entered their Sequence or Parallel, for the steps that it begins with now. Otherwise
-	// a step gets what was delivered to it, wherever it stood then. These differ only after an edit.
+	// Entered replays the events that entered a Sequence or Parallel to its current first steps. Otherwise each step gets the
+	// events that were delivered to it, whatever its position was. The two differ only after an edit.
 	Entered bool
-	// Since and Until bound when they were delivered. Zero: any time.
+	// Since and Until, if not zero, limit the time of the original delivery.
 	Since, Until time.Time
-	// Fits selects single events. nil selects all.
+	// Fits, if set, filters individual events.
 	Fits func(*event.Event) bool
-	// Limit is the most events to select for each subscription, oldest first. 0: any number.
+	// Limit is the maximum number of events per subscription, oldest first. 0 means no limit.
 	Limit int
 }
 
-// Delivered are events that were delivered to a subscription and are kept.
+// Delivered summarizes the retained events of one subscription.
 type Delivered struct {
 	Channel      *flow.Channel
 	Subscription *flow.Subscription
-	// Events is their number, and Bytes their size, payloads included. First and Last are when they
-	// were delivered.
+	// Events is the number of events, and Bytes their total size including payloads. First and Last are the earliest and latest
+	// delivery times.
 	Events, Bytes int64
 	First, Last   time.Time
 }
@@ -87,16 +86,15 @@ func (st *Store) Delivered(ctx context.Context, c ReplayChoice) ([]Delivered, er
 	return all, ctx.Err()
 }
 
-// postsAtOnce bounds the events that are under way to an address.
+// postsAtOnce limits the concurrent requests when replaying to a URL.
 const postsAtOnce = 32
 
-// Replay sends events again that were delivered, rate of them a second; 0: as fast as possible.
-// Each enters its subscription, and no other one of the channel; or if to is not nil, it is posted
-// there, and the answer is discarded. They stay where they are, so that they can be sent once more.
+// Replay sends retained events again, at up to rate per second (0 means no limit). Each event goes only to its own subscription.
+// If to is set, events are posted there instead, and the answers are discarded. The events stay retained.
 //
-// It returns when all have been sent, or with an error when something stops it or ctx ends. tell is
-// called for each event, one at a time: Of is how many are kept, chosen or not.
-func (st *Store) Replay(ctx context.Context, c ReplayChoice, to *egress.Target, rate float64, tell func(LetterProgress)) error {
+// Replay returns when all events have been sent, an error occurs, or ctx ends. report is called for each event, never
+// concurrently. LetterProgress.Of counts all retained events, selected or not.
+func (st *Store) Replay(ctx context.Context, c ReplayChoice, to *egress.Target, rate float64, report func(LetterProgress)) error {
 	ctx, stop := st.untilStopped(ctx)
 	defer stop()
 	began := time.Now()
@@ -107,7 +105,7 @@ func (st *Store) Replay(ctx context.Context, c ReplayChoice, to *egress.Target, 
 	if err != nil {
 		return err
 	}
-	r := replay{store: st, to: to, nonce: rand.Text(), mark: event.Attribute{Name: ReplayAttribute, Value: began.UTC().Format(time.RFC3339)}, pace: paceOf(rate), progress: progressTeller{tell: tell}}
+	r := replay{store: st, to: to, nonce: rand.Text(), mark: event.Attribute{Name: ReplayAttribute, Value: began.UTC().Format(time.RFC3339)}, pace: paceOf(rate), progress: progressReporter{report: report}}
 	var kept int64
 	for _, f := range flows {
 		n, err := st.countRetained(ctx, f)
@@ -135,9 +133,9 @@ type replay struct {
 	store    *Store
 	to       *egress.Target
 	mark     event.Attribute
-	nonce    string // makes new runs of the events
+	nonce    string // mixed into each run's identity, so that replayed events start new runs
 	pace     *pace
-	progress progressTeller
+	progress progressReporter
 }
 
 func (r *replay) flow(ctx context.Context, c *ReplayChoice, f *deliveredFlow) error {
@@ -161,11 +159,11 @@ func (r *replay) flow(ctx context.Context, c *ReplayChoice, f *deliveredFlow) er
 	return err
 }
 
-// one sends an event. It returns an error only if the next one would fail as well.
+// one replays a single event. It returns an error only if the failure would also affect other events.
 func (r *replay) one(ctx context.Context, s *flow.Step, e *event.Event) error {
 	run := flow.ContextOf(e)
-	run.Caller, run.Late = flow.Caller{}, flow.LateAnswer{} // its caller has had the answer, and its link is spent
-	run.Run = run.Run.Within(r.nonce)                       // it is meant to run again, and so needs new keys
+	run.Caller, run.Late = flow.Caller{}, flow.LateAnswer{} // the caller was already answered, and the link is used up
+	run.Run = run.Run.Within(r.nonce)                       // new idempotency keys, so that steps really run again
 	run.Run.Entry = scope.Of(cmp.Or(run.Run.Entry, rand.Text()), r.nonce)
 	run.Run.SenderReplay = false
 	e = run.On(e.With(r.mark))
@@ -188,14 +186,14 @@ func (r *replay) one(ctx context.Context, s *flow.Step, e *event.Event) error {
 			}
 		})
 	case r.to != nil:
-		return err // of the address, as a rule
+		return err // usually a problem with the target URL rather than the subscription
 	default:
 		return fmt.Errorf("subscription %s of channel %s: %w", s.FullName(), s.Channel.LogName(), err)
 	}
 	return nil
 }
 
-// enter stores an event where its subscription reads it.
+// enter publishes an event to its subscription's redrive log.
 func (r *replay) enter(s *flow.Step, e *event.Event) error {
 	if err := payload.Lost(e.Payload); err != nil {
 		return err
@@ -215,10 +213,10 @@ func (r *replay) enter(s *flow.Step, e *event.Event) error {
 	return nil
 }
 
-// errRefused: an address does not take an event, and may take others.
+// errRefused means that the replay target rejected one event, but may accept others.
 var errRefused = errors.New("it was refused")
 
-// How often an event is posted to an address that does not take it, and the first pause, which doubles.
+// The number of attempts per event when replaying to a URL, and the initial backoff.
 const (
 	postAttempts = 5
 	postPause    = 200 * time.Millisecond

@@ -18,33 +18,33 @@ import (
 
 // A channel with Retain keeps its subscriptions' delivered events, to be sent again (replay.go):
 //
-//	a chain has ended well --> publish its first event to <log>//<uid>/delivered-… --> settle its record
+//	a chain succeeds --> publish its first event to <log>//<uid>/delivered-… --> ack its record
 //
-// Each such side log covers a span of time. So events that are too old, or too many, are deleted a whole
-// side log at a time, without being read; and a reader holds at most one part of the kept events.
+// Each side log covers a time span. Events beyond the age or size limit can thus be deleted a whole side log at a time, without
+// being read, and a reader never holds more than a fraction of the retained events.
 //
 //	ns/c//<uid>/delivered-1761130800-10800-0         9:00 to 12:00, full
 //	ns/c//<uid>/delivered-1761130800-10800-1         9:00 to 12:00
 //	ns/c//<uid>/delivered-1761130800-10800-0-large   events of that time whose data is in the store
 //	ns/c//<uid>/delivered-1761141600-10800-0         12:00 to 15:00
 //
-// A payload to which nothing else refers is deleted with the side log; any other is left to the sweeper.
-// An event that cannot be stored there is settled all the same: retention never holds up delivery.
+// A payload that nothing else refers to is deleted with its side log. Other payloads are left to the sweeper. An event that
+// cannot be retained is acked anyway, because retention must never block delivery.
 const (
-	// retainParts is how many side logs the time of Retain, and its bytes, are divided among.
+	// retainParts is the number of side logs among which the retention period and the size limit are divided.
 	retainParts = 8
-	// retainWait is how long an event waits to be stored. After a failure, no event is stored for retainPause.
+	// retainWait is the timeout for retaining an event. After a failure, retention is suspended for retainPause.
 	retainWait  = 5 * time.Second
 	retainPause = 10 * time.Second
-	// retainLook is how often this process looks for side logs that are too old or too many.
-	retainLook = time.Minute
-	// unretained is how long events are kept after their channel has lost its Retain. It is not 0, as
-	// other processes may know of a new Retain before this one does.
+	// pruneInterval is how often this process checks retained events against the age and size limits.
+	pruneInterval = time.Minute
+	// unretained is how long events are kept if their channel has no Retain. It is not 0, because another process may see a newly
+	// added Retain before this one does.
 	unretained = time.Hour
 )
 
-// deliveredHeader is when an event was delivered, in Unix milliseconds: a move to another backend
-// stores it anew.
+// deliveredHeader holds an event's delivery time in Unix milliseconds. The record's own timestamp is reset if the log moves to
+// another backend.
 const deliveredHeader = "sidestep-delivered"
 
 // ownHeader marks the record of a delivered event if no other record refers to its payload.
@@ -57,7 +57,7 @@ type retained struct {
 
 	mu      sync.Mutex
 	logs    map[retainedKey]*retainedLog
-	looked  time.Time
+	checked time.Time
 	looking bool
 }
 
@@ -67,29 +67,29 @@ type retainedKey struct {
 	large bool
 }
 
-// retainedLog is where such events go now.
+// retainedLog is the state of the side log that currently receives the events for a retainedKey.
 type retainedLog struct {
 	part   part
-	there  bool          // the side log is made
-	making chan struct{} // closed when that was tried; nil: nobody does
-	size   int64         // bytes that this process has stored in it
-	shut   time.Time     // until then nothing is stored
+	exists bool          // the side log has been created
+	making chan struct{} // non-nil while the log is being created; closed when that ends
+	size   int64         // bytes that this process has written to the log
+	shut   time.Time     // retention is suspended until this time
 	lost   tally
-	// records that this process has stored ever, and their bytes, tell how large others are.
+	// records and all count the records and bytes that this process has ever stored, to estimate the average record size.
 	records, all int64
 }
 
-// Delivery is an event with which a chain began that has ended well.
+// Delivery is the first event of a chain that completed successfully.
 type Delivery struct {
 	Event *event.Event
-	From  *backend.Delivery // the record that had the event
+	From  *backend.Delivery // the record that the event was read from
 	// OwnsPayload says that no other record refers to the event's payload.
 	OwnsPayload bool
-	// Encode returns the event's record with more headers.
+	// Encode returns the event's record with the given extra headers.
 	Encode func(...backend.Header) (backend.Record, error)
 }
 
-// Retain keeps an event that was delivered to s. A failure is logged and counted, and holds up nothing.
+// Retain stores an event that was delivered to s, for a later replay. A failure is only logged and counted.
 func (st *Store) Retain(ctx context.Context, s *flow.Step, delivered *Delivery) {
 	if !payload.Retainable(delivered.Event.Payload) {
 		return
@@ -103,13 +103,13 @@ func (st *Store) Retain(ctx context.Context, s *flow.Step, delivered *Delivery) 
 
 func (k *retained) keep(ctx context.Context, s *flow.Step, delivered *Delivery) error {
 	if err := k.store.Sides.Supported(); errors.Is(err, errors.ErrUnsupported) {
-		return err // whether it is may not be known yet
+		return err // other errors only mean that support is not known yet
 	}
 	if k.store.Sides.IsShut() {
 		return sidelog.ErrBesideOlderRelease
 	}
 	if err := k.full(s.Channel.LogName()); err != nil {
-		return err // the remaining room is for events on their way
+		return err // leave the remaining space to undelivered events
 	}
 	headers := []backend.Header{{Name: deliveredHeader, Value: strconv.FormatInt(time.Now().UnixMilli(), 10)}}
 	large := payload.Object(delivered.Event.Payload) != ""
@@ -127,7 +127,7 @@ func (k *retained) keep(ctx context.Context, s *flow.Step, delivered *Delivery) 
 		size += delivered.Event.Payload.Size()
 	}
 	for again := false; ; again = true {
-		p, err := k.place(ctx, s, large)
+		p, err := k.currentPart(ctx, s, large)
 		if err != nil {
 			return err
 		}
@@ -143,7 +143,7 @@ func (k *retained) keep(ctx context.Context, s *flow.Step, delivered *Delivery) 
 	}
 }
 
-// log is called with k.mu held.
+// log returns the state for a subscription's side log, creating it if needed. k.mu must be held.
 func (k *retained) log(uid string, large bool) *retainedLog {
 	key := retainedKey{uid, large}
 	l := k.logs[key]
@@ -156,8 +156,8 @@ func (k *retained) log(uid string, large bool) *retainedLog {
 
 var errShut = errors.New("the last one could not be stored")
 
-// place returns the side log that events of a step go to now. It is made if it is missing.
-func (k *retained) place(ctx context.Context, s *flow.Step, large bool) (part, error) {
+// currentPart returns the side log that now receives a step's retained events, creating it if needed.
+func (k *retained) currentPart(ctx context.Context, s *flow.Step, large bool) (part, error) {
 	for {
 		k.mu.Lock()
 		l := k.log(s.UID, large)
@@ -166,19 +166,19 @@ func (k *retained) place(ctx context.Context, s *flow.Step, large bool) (part, e
 			return part{}, errShut
 		}
 		if now := partNow(s.Channel.Retain, large); !now.begin.Equal(l.part.begin) || now.length != l.part.length {
-			l.part, l.there, l.size = now, false, 0
+			l.part, l.exists, l.size = now, false, 0
 		} else if l.size > k.bytes.Load()/retainParts {
 			l.part.number++
-			l.there, l.size = false, 0
+			l.exists, l.size = false, 0
 		}
-		p, there, making := l.part, l.there, l.making
-		if !there && making == nil {
+		p, exists, making := l.part, l.exists, l.making
+		if !exists && making == nil {
 			making = make(chan struct{})
 			l.making = making
-			k.store.Running.Go(func() { k.make(s, p, making) }) // the runner of the task that waits is counted there, too
+			k.store.Running.Go(func() { k.make(s, p, making) }) // safe, as the calling task's runner is also counted in Running
 		}
 		k.mu.Unlock()
-		if there {
+		if exists {
 			return p, nil
 		}
 		select {
@@ -199,16 +199,16 @@ func (k *retained) make(s *flow.Step, p part, over chan struct{}) {
 	if err != nil {
 		l.shut = time.Now().Add(retainPause)
 	} else if l.part == p {
-		l.there = true
+		l.exists = true
 	}
 }
 
-// forget notes that a side log is gone, so that the next event makes it again.
+// forget records that a side log was deleted, so that the next event recreates it.
 func (k *retained) forget(uid string, p part) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if l := k.log(uid, p.large); l.part == p {
-		l.there = false
+		l.exists = false
 	}
 }
 
@@ -222,7 +222,7 @@ func (k *retained) added(s *flow.Step, p part, size int64) {
 	}
 }
 
-// failed counts an event that is not kept, and logs now and then how many there were.
+// failed counts an event that could not be retained, and periodically logs the count.
 func (k *retained) failed(s *flow.Step, large bool, err error) {
 	k.store.Observer.End(&flow.End{Ending: flow.Unretained, Log: s.Channel.LogName(), UID: s.UID})
 	k.mu.Lock()

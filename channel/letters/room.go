@@ -15,42 +15,42 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// Kept dead letters fill their room in time. The consequence depends on whether a limit is set:
+// What happens when stored dead letters run out of space depends on whether a size limit is set:
 //
 //	no limit               --> each step has a share of the store. A step whose share is full is paused, and
-//	                           goes on by itself as soon as there is room again: nothing is removed.
+//	                           resumes automatically once there is space again. Nothing is removed.
 //	DeadLetterLimits.Bytes --> the oldest dead letters are removed.
 //
 // Dead letters that are too old are removed in any case.
 const (
-	// lookEvery is how often the age of a log's dead letters is checked; lookSoon is how often they are
-	// checked while they grow, or while their step is paused.
-	lookEvery = time.Hour
-	lookSoon  = 10 * time.Second
-	// limitStep: dead letters are checked once they have grown by 1/limitStep of their limit.
+	// checkInterval is how often a log is checked for expired dead letters. fastCheckInterval applies while the log is growing or
+	// its step is paused.
+	checkInterval     = time.Hour
+	fastCheckInterval = 10 * time.Second
+	// A log is also checked each time it has grown by 1/limitStep of its size limit.
 	limitStep = 8
 
-	// All dead letters together may take 1/lettersPart of the store. At least leastSharers steps share it,
-	// and a step's share is never below DefaultDeadLetterBytes.
-	lettersPart  = 2
-	leastSharers = 4
-	// unknownRoom is a step's share of a store whose size is unknown.
-	unknownRoom = 1 << 30
+	// All dead letters together may take 1/lettersPart of the store. That space is divided among at least minSharers steps, and a
+	// step's share is never below DefaultDeadLetterBytes.
+	lettersPart = 2
+	minSharers  = 4
+	// defaultShare is a step's share, in bytes, if the size of the store is unknown.
+	defaultShare = 1 << 30
 
-	// nearlyFull is how full a share is when a warning is logged. A paused step goes on below roomAgain.
-	nearlyFull = 0.8
-	roomAgain  = 0.9
+	// Fill levels of a share: a warning is logged at nearlyFull, and a paused step resumes under resumeBelow.
+	nearlyFull  = 0.8
+	resumeBelow = 0.9
 )
 
-// A sample is read to estimate the size of a log that other processes have filled. The whole log is read before a
-// dead letter is removed for its size, or a step is paused.
+// Limits on how much of a log count reads. A sample is enough to estimate the size of a log that other processes filled. The
+// whole log is read before deleting dead letters for lack of space, or pausing a step.
 var (
 	sample = sizes{records: 100_000, bytes: 64 << 20}
 	whole  = sizes{records: math.MaxInt64, bytes: math.MaxInt64}
 )
 
-// DeadLettersError says that a step is paused because its dead letters fill their room. Bytes is 0 while they are
-// being counted after a start.
+// DeadLettersError reports that a step is paused because its dead letters fill its share of the store, Room bytes. Bytes is 0
+// while they are still being measured after startup.
 type DeadLettersError struct{ Bytes, Room int64 }
 
 func (e *DeadLettersError) Error() string {
@@ -60,8 +60,8 @@ func (e *DeadLettersError) Error() string {
 	return fmt.Sprintf("paused: redrive or drop dead letters, which fill their %d MiB", e.Room>>20)
 }
 
-// sizes counts the records of a log that this process has stored or read, and their bytes. The size of the
-// whole log is estimated from them, as no backend tells how many bytes it keeps of one log.
+// sizes counts the records and bytes that this process has written to or read from a log. The log's total size is extrapolated
+// from these, because no backend reports it.
 type sizes struct{ records, bytes int64 }
 
 func (s *sizes) add(records, bytes int64) {
@@ -90,25 +90,24 @@ func (k *kept) stored(name string, bytes int64) {
 	l.grown += bytes
 	l.known.add(1, bytes)
 	if first || l.grown > k.step() {
-		k.look()
+		k.wakeChecker()
 	}
 }
 
-// taken counts a dead letter that is no longer kept. If its step is paused, the room is checked again within
-// a second.
+// taken accounts for a removed dead letter. If its step is paused, it triggers a new check, at most once per second.
 func (k *kept) taken(name string, bytes int64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	l := k.log(name)
 	l.known.add(-1, -bytes)
-	if l.paused && time.Since(l.looked) > time.Second {
-		l.looked = time.Time{}
-		k.look()
+	if l.paused && time.Since(l.checked) > time.Second {
+		l.checked = time.Time{}
+		k.wakeChecker()
 	}
 }
 
-// look wakes run.
-func (k *kept) look() {
+// wakeChecker wakes up the run loop.
+func (k *kept) wakeChecker() {
 	select {
 	case k.wake <- struct{}{}:
 	default:
@@ -129,11 +128,11 @@ func (k *kept) run() {
 	for {
 		names, next := k.due()
 		for _, name := range names {
-			err := k.lookAt(ctx, name)
+			err := k.check(ctx, name)
 			if err != nil && ctx.Err() == nil && !errors.Is(err, records.ErrHeld) {
 				k.store.Logger.Warn("cannot look after the room for dead letters; trying again later", "log", name, "error", err)
 			}
-			k.looked(name, err == nil)
+			k.checked(name, err == nil)
 		}
 		if len(names) > 0 {
 			next = 0 // the checks may change when the next one is due
@@ -147,12 +146,12 @@ func (k *kept) run() {
 	}
 }
 
-// looked notes when a log was checked. A failed check is soon repeated.
-func (k *kept) looked(name string, well bool) {
+// checked records when a log was checked. A failed check is retried soon.
+func (k *kept) checked(name string, well bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	l := k.log(name)
-	if l.looked = time.Now(); !well {
+	if l.checked = time.Now(); !well {
 		l.grown = max(l.grown, 1)
 	}
 }
@@ -162,34 +161,34 @@ func (k *kept) due() (names []string, next time.Duration) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	limited := k.limits.Load().Bytes > 0
-	next = lookEvery / 4
+	next = checkInterval / 4
 	for name, l := range k.logs {
-		every := lookEvery
+		every := checkInterval
 		switch {
-		case l.uncounted > 0 && l.grown > 0: // the count has failed
-			every = lookSoon
+		case l.uncounted > 0 && l.grown > 0: // the last attempt to measure the log failed
+			every = fastCheckInterval
 		case l.uncounted > 0 && k.hasStep(name):
 			every = 0
 		case l.uncounted > 0:
-			next = time.Second // the step may come into the table
+			next = time.Second // the step may appear in the table soon
 		case l.paused || l.grown > 0 && !limited:
-			every = lookSoon
+			every = fastCheckInterval
 		}
-		if since := time.Since(l.looked); since < every && l.grown <= k.step() {
+		if since := time.Since(l.checked); since < every && l.grown <= k.step() {
 			next = min(next, every-since)
 			continue
 		}
-		l.grown, l.looked = 0, time.Now()
+		l.grown, l.checked = 0, time.Now()
 		names = append(names, name)
 	}
-	// Steps wait for their count: short logs first.
+	// Measure short logs first, since their steps stay paused until then.
 	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(k.logs[a].uncounted, k.logs[b].uncounted) })
 	return names, max(next, time.Second)
 }
 
-// lookAt removes dead letters of a log that are too old, or beyond the limit that was set. Without a limit it
-// pauses the step when its share is full.
-func (k *kept) lookAt(ctx context.Context, name string) error {
+// check removes a log's dead letters that are too old or exceed the configured size limit. Without a size limit, it pauses the
+// step when its share is full.
+func (k *kept) check(ctx context.Context, name string) error {
 	log, uid, _, _ := backend.ParseSideLog(name)
 	lag, err := k.store.Backend.Lag(ctx, name, uid)
 	if err = backend.IgnoreNotFound(err); err != nil {
@@ -232,7 +231,7 @@ func (k *kept) wouldPause(name string, records, size, room int64) bool {
 	defer k.mu.Unlock()
 	l := k.log(name)
 	if l.paused {
-		return records != l.counted && float64(size) >= roomAgain*float64(room)
+		return records != l.counted && float64(size) >= resumeBelow*float64(room)
 	}
 	return size >= room
 }
@@ -247,7 +246,7 @@ func (k *kept) share(ctx context.Context, log string) (int64, error) {
 		}
 	}
 	if store <= 0 {
-		return unknownRoom, nil
+		return defaultShare, nil
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -257,15 +256,15 @@ func (k *kept) share(ctx context.Context, log string) (int64, error) {
 			sharers++
 		}
 	}
-	return max(DefaultDeadLetterBytes, store/lettersPart/max(leastSharers, sharers)), nil
+	return max(DefaultDeadLetterBytes, store/lettersPart/max(minSharers, sharers)), nil
 }
 
-// size returns how many bytes the dead letters of a log have. It reads them only if this process has counted
-// too few of them, and they could fill their room.
+// size estimates a log's size in bytes. It reads the log only if this process has seen too few of the records, and there are
+// enough of them to come near the capacity.
 func (k *kept) size(ctx context.Context, name string, records, room int64) (int64, error) {
 	k.mu.Lock()
 	l := k.log(name)
-	if l.known.records > records { // others have removed some
+	if l.known.records > records { // another process has removed records
 		l.known = sizes{records, l.known.of(records)}
 	}
 	known := l.known
@@ -276,20 +275,19 @@ func (k *kept) size(ctx context.Context, name string, records, room int64) (int6
 	return k.count(ctx, name, records, sample)
 }
 
-// fewestToFill returns how many records of the largest size fit in a room.
+// fewestToFill returns how many maximum-size records fit in the given number of bytes.
 func (k *kept) fewestToFill(room int64) int64 {
 	return room / int64(max(1, k.store.Backend.Limits().MaxRecordBytes))
 }
 
-// count reads a log that has so many dead letters, and returns their size. It reads up to most, and estimates
-// the rest.
-func (k *kept) count(ctx context.Context, name string, letters int64, most sizes) (int64, error) {
+// count measures a log that holds the given number of dead letters. It reads up to limit, and extrapolates the rest.
+func (k *kept) count(ctx context.Context, name string, letters int64, limit sizes) (int64, error) {
 	var s sizes
 	for rec, err := range records.All(ctx, k.store.Backend, name, backend.Position{}) {
 		if err != nil {
 			return 0, err
 		}
-		if s.add(1, int64(rec.Size())); s.records >= most.records || s.bytes >= most.bytes {
+		if s.add(1, int64(rec.Size())); s.records >= limit.records || s.bytes >= limit.bytes {
 			s = sizes{letters, s.of(letters)}
 			break
 		}
@@ -315,7 +313,7 @@ func (k *kept) prune(ctx context.Context, name string, letters, size int64, keep
 	err := k.store.Sides.Carry(ctx, name, records.Options{}, func(ctx context.Context, rec *backend.Delivery) (err error) {
 		young := time.Since(rec.Stored) <= keep
 		if young && limit > 0 && size > limit && !counted {
-			// As late as possible: another process may just have removed some.
+			// Measure right before deleting, since another process may just have freed space.
 			if size, err = k.count(ctx, name, letters-int64(gone), whole); err != nil {
 				return err
 			}
@@ -338,7 +336,7 @@ func (k *kept) prune(ctx context.Context, name string, letters, size int64, keep
 	return letters - int64(gone), size, err
 }
 
-// weigh pauses the step of a log whose dead letters fill their room, and resumes it when there is room again.
+// weigh pauses a step whose dead letters have reached their capacity, and resumes it once there is space again.
 func (k *kept) weigh(name string, size, room int64) error {
 	log, uid, _, _ := backend.ParseSideLog(name)
 	fill := float64(size) / float64(room)
@@ -346,7 +344,7 @@ func (k *kept) weigh(name string, size, room int64) error {
 	l := k.log(name)
 	was := l.paused
 	l.uncounted = 0
-	l.fill, l.paused = fill, fill >= 1 || was && fill >= roomAgain
+	l.fill, l.paused = fill, fill >= 1 || was && fill >= resumeBelow
 	warn := fill >= nearlyFull && !l.warned && !l.paused
 	l.warned = fill >= nearlyFull
 	paused := l.paused
@@ -372,8 +370,8 @@ type carrier interface {
 	CarryHeld(ctx context.Context, l backend.Log, group, purpose string) error
 }
 
-// carryHeld carries the events that wait for a step to where its log moves, if the step is paused for its
-// dead letters. Otherwise the move would wait until the step goes on.
+// carryHeld helps a log move to another backend by transferring the backlog of a step that is paused for its dead letters.
+// Otherwise the move would block until the step resumes.
 func (st *Store) carryHeld(ctx context.Context, log, uid string) error {
 	b, ok := st.Backend.(carrier)
 	if !ok {
@@ -399,7 +397,7 @@ func (k *kept) nameOf(uid string) string {
 	return uid
 }
 
-// Fill returns how full the room for a subscription's dead letters is; 1 is full.
+// Fill returns the used fraction of a subscription's dead letter capacity; 1 means full.
 func (st *Store) Fill(log, uid string) float64 {
 	k := &st.kept
 	k.mu.Lock()

@@ -12,19 +12,19 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// The pause of a step whose dead letters fill their room is not stored. A process that starts finds it anew, before
-// it calls any step, since a chain can reach the step from any log:
+// A pause caused by full dead letter storage is not persisted. A starting process must rediscover it before it calls any step,
+// since a chain can reach the paused step from any log:
 //
-//	all steps wait      while the broker tells how many dead letters each has
-//	one step is paused  while its dead letters are read for their size, if there are enough to fill its room
+//	all steps wait      until the broker has reported how many dead letters each has
+//	one step is paused  while its dead letters are measured, if there are enough that they might fill its share
 const (
-	// startLimit is how long all steps wait for that, as one broker of several may be away.
+	// startLimit caps how long all steps wait for the dead letter counts, since one of several brokers may be down.
 	startLimit = 5 * time.Second
-	// lagsAtOnce bounds the questions to the backend that are under way.
+	// lagsAtOnce limits the concurrent Lag queries to the backend.
 	lagsAtOnce = 32
 )
 
-// AwaitStart returns when the steps are paused whose room may be full, or when ctx ends. Only the first calls wait.
+// AwaitStart blocks until the steps whose dead letter storage may be full are paused, or ctx ends. It blocks only at startup.
 func (st *Store) AwaitStart(ctx context.Context) {
 	k := &st.kept
 	k.starting.Do(func() {
@@ -41,7 +41,7 @@ func (st *Store) AwaitStart(ctx context.Context) {
 	}
 }
 
-// start pauses the steps whose room may be full. It goes on until every broker has answered.
+// start pauses the steps whose dead letter storage may be full. It retries until every broker has responded.
 func (k *kept) start() {
 	ctx := k.store.Fetching
 	first, cancel := context.WithTimeout(ctx, startLimit)
@@ -49,12 +49,12 @@ func (k *kept) start() {
 	err := k.pauseUncounted(first, asked)
 	cancel()
 	close(k.started)
-	for pauses := (sleep.Backoff{First: time.Second, Max: lookSoon}); err != nil && pauses.Wait(ctx); {
+	for pauses := (sleep.Backoff{First: time.Second, Max: fastCheckInterval}); err != nil && pauses.Wait(ctx); {
 		err = k.pauseUncounted(ctx, asked)
 	}
 }
 
-// pauseUncounted calls pauseIfMany for each log of dead letters that is not in asked, and adds it there.
+// pauseUncounted calls pauseIfMany for each dead letter log that is not in asked, and adds the log to asked on success.
 func (k *kept) pauseUncounted(ctx context.Context, asked map[string]bool) error {
 	names, err := k.store.Sides.List(ctx)
 	if errors.Is(err, errors.ErrUnsupported) {
@@ -81,7 +81,7 @@ func (k *kept) pauseUncounted(ctx context.Context, asked map[string]bool) error 
 	return err
 }
 
-// pauseIfMany pauses the step of a log that has enough dead letters to fill their room, until run has their size.
+// pauseIfMany pauses a step whose dead letters might fill its share, until the run loop has measured them.
 func (k *kept) pauseIfMany(ctx context.Context, name string) error {
 	log, uid, _, _ := backend.ParseSideLog(name)
 	lag, err := k.store.Backend.Lag(ctx, name, uid)
@@ -98,7 +98,7 @@ func (k *kept) pauseIfMany(ctx context.Context, name string) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.log(name).uncounted = lag.Records
-	k.look()
+	k.wakeChecker()
 	return nil
 }
 

@@ -16,13 +16,13 @@ import (
 
 // Engine is the part of the engine that a Store needs.
 type Engine interface {
-	// PauseFull pauses a subscription whose dead letters fill their room. If why is nil, the subscription goes on.
+	// PauseFull pauses a subscription whose dead letter storage is full. A nil why resumes it.
 	PauseFull(uid string, why *DeadLettersError) error
 	// Post makes one attempt at a request that replays an event of s to another address.
 	Post(ctx context.Context, s *flow.Step, req *egress.Request) egress.Result
 }
 
-// Config of a Store. All fields are required.
+// Config configures a Store. All fields are required.
 type Config struct {
 	Engine   Engine
 	Backend  backend.Backend
@@ -32,33 +32,32 @@ type Config struct {
 	Observer flow.Observer
 	Logger   *slog.Logger
 
-	// Fetching ends when no new work may begin, and Working when work under way must stop.
+	// Fetching is cancelled when no new work may begin, and Working when work in flight must stop.
 	Fetching, Working context.Context
-	// Running counts the Store's goroutines, which end with these contexts.
+	// Running tracks the Store's goroutines, which exit when Fetching and Working are cancelled.
 	Running *sync.WaitGroup
 }
 
 // DeadLetterLimits bound the dead letters that are kept because there is no sink for them. Zero means the
 // default.
 type DeadLetterLimits struct {
-	// Keep is how long a dead letter is kept. Negative: dead letters are dropped.
+	// Keep is how long a dead letter is stored. If it is negative, dead letters are dropped.
 	Keep time.Duration
-	// Bytes limits the dead letters of one subscription: beyond it the oldest are removed. 0: none
-	// are removed, and the subscription is paused while they fill its share of the store.
+	// Bytes limits the size of one subscription's dead letters, beyond which the oldest are removed. If it is 0, none are
+	// removed, and the subscription is instead paused while they fill its share of the store.
 	Bytes int64
 }
 
 // Defaults of the limits.
 const (
 	DefaultKeepDeadLetters = 7 * 24 * time.Hour
-	// DefaultDeadLetterBytes is the least share that a subscription has.
+	// DefaultDeadLetterBytes is a subscription's minimum share of the store for dead letters.
 	DefaultDeadLetterBytes = 64 << 20
 	// DefaultRetainBytes is how many bytes of a subscription's delivered events are kept.
 	DefaultRetainBytes = 1 << 30
 )
 
-// Store has the dead letters and the delivered events of all subscriptions. Its methods may be called from any
-// goroutine.
+// Store manages the dead letters and retained events of all subscriptions. It is safe for concurrent use.
 type Store struct {
 	Config
 	kept     kept
@@ -74,18 +73,17 @@ func New(c *Config) *Store {
 	return st
 }
 
-// Run checks the age and the room of dead letters until Fetching ends.
+// Run enforces the age and size limits of dead letters until Fetching is cancelled.
 func (st *Store) Run() { st.kept.run() }
 
-// Limit sets the limits of dead letters, and the most bytes of a subscription's delivered events. Zero means the
-// default.
+// Limit sets the limits for dead letters, and the maximum size of a subscription's retained events. Zero means the default.
 func (st *Store) Limit(dead DeadLetterLimits, retainBytes int64) {
 	dead.Keep = cmp.Or(dead.Keep, DefaultKeepDeadLetters)
 	st.kept.limits.Store(&dead)
 	st.retained.bytes.Store(cmp.Or(retainBytes, DefaultRetainBytes))
 }
 
-// Found takes the names of all side logs, and has their age and size checked in time.
+// Found takes the names of all side logs, and schedules checks of their age and size.
 func (st *Store) Found(names []string) {
 	st.kept.found(names)
 	st.retained.found(names)
@@ -102,7 +100,7 @@ func (st *Store) Stored(s *flow.Step, rec *backend.Record) {
 	st.kept.stored(sidelog.Name(s, sidelog.DeadLetters), int64(rec.Size()))
 }
 
-// untilStopped returns a context that also ends with Fetching, and with its cause.
+// untilStopped returns a child of ctx that is also cancelled when Fetching is, with the same cause.
 func (st *Store) untilStopped(ctx context.Context) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	unlink := context.AfterFunc(st.Fetching, func() { cancel(context.Cause(st.Fetching)) })

@@ -24,15 +24,15 @@ const (
 // ClaimsConfig says where payloads are stored and served. Room is required.
 type ClaimsConfig struct {
 	Room *claimcheck.Checkroom
-	// LinkBase is the URL at which links are served, without a path and
-	// without a slash at its end. "": nothing is handed over by reference.
+	// LinkBase is the URL at which links are served, without a path or trailing slash. If it is empty, payloads are always sent
+	// by value.
 	LinkBase string
-	// LinkAt, if set, is asked for LinkBase with each link, as that may change.
+	// LinkAt, if set, overrides LinkBase. It is called for each link, so the base URL may change.
 	LinkAt func() string
-	// SpoolDir is an existing folder for large data on its way to a step. "": such data passes through the store.
+	// SpoolDir is an existing directory for buffering large data between steps. If it is empty, the payload store is used.
 	SpoolDir string
 
-	// Threshold, MaxEventBytes and LinkTTL are used where channel.Config.Tuning has none.
+	// Threshold, MaxEventBytes and LinkTTL are fallbacks for the same settings in channel.Config.Tuning.
 	//
 	// Deprecated: use channel.Config.Tuning.
 	Threshold int
@@ -55,8 +55,7 @@ var (
 	_ event.Buffering    = (*Claims)(nil)
 )
 
-// NewClaims makes Claims. There is nothing to close: the Checkroom's stores are
-// their owner's.
+// NewClaims returns a Claims. It needs no closing; the caller remains responsible for the Checkroom's stores.
 func NewClaims(c ClaimsConfig) (*Claims, error) {
 	if c.Room == nil {
 		return nil, errors.New("configure claims: no checkroom")
@@ -68,7 +67,7 @@ func NewClaims(c ClaimsConfig) (*Claims, error) {
 	return claims, nil
 }
 
-// SetLimits is Tune.
+// SetLimits is the old name of Tune.
 //
 // Deprecated: use channel.Dispatcher.Tune, which takes all limits.
 func (c *Claims) SetLimits(threshold int, maxEventBytes int64, linkTTL time.Duration) error {
@@ -100,7 +99,7 @@ func (c *Claims) set(config ClaimsConfig) error {
 	return nil
 }
 
-// Room returns the Checkroom, which also has the stores' quotas and notes.
+// Room returns the underlying payload store, which also manages quotas and notes (small named objects).
 func (c *Claims) Room() *claimcheck.Checkroom { return c.room }
 
 // LinkBase returns the current base URL of links, or "" if none are served.
@@ -129,7 +128,7 @@ func (c *Claims) Store(ctx context.Context, in event.Incoming) (event.Payload, e
 	return c.store(ctx, in, c.config.Load().MaxEventBytes)
 }
 
-// StoreAccepted is Store without a limit, for data that was accepted before.
+// StoreAccepted is like Store without the size limit, for data that has already been accepted.
 func (c *Claims) StoreAccepted(ctx context.Context, in event.Incoming) (event.Payload, error) {
 	return c.store(ctx, in, 0)
 }
@@ -139,7 +138,7 @@ func payloadOf(in event.Incoming, limit int64) claimcheck.Payload {
 		Owner: in.Owner, ContentType: in.ContentType, Head: in.Head, Rest: in.Rest, Length: in.Length, Limit: limit,
 	}
 	if len(p.ContentType) > claimcheck.MaxContentType {
-		p.ContentType = "" // the event has the content type; a link is served without it
+		p.ContentType = "" // too long to store: the event keeps it, but links are served without it
 	}
 	return p
 }
@@ -159,7 +158,7 @@ func (c *Claims) store(ctx context.Context, in event.Incoming, limit int64) (eve
 	return stored, nil
 }
 
-// Admit returns why a namespace may store no payload of a length now, or nil. An unknown length is negative.
+// Admit returns an error if a namespace cannot currently store a payload of the given length, which is negative if unknown.
 func (c *Claims) Admit(namespace string, length int64) error {
 	if c == nil {
 		return nil
@@ -167,7 +166,7 @@ func (c *Claims) Admit(namespace string, length int64) error {
 	return Error(c.room.Room(namespace, length))
 }
 
-// IsLarge reports whether the data of e is too large for a record, and only in memory or the spool.
+// IsLarge reports whether e's data is too large for a record and is not in the payload store yet.
 func (c *Claims) IsLarge(e *event.Event) bool {
 	return c != nil && (e.Payload == nil && len(e.Data) > c.Threshold() || Spooled(e))
 }
@@ -179,8 +178,8 @@ func (c *Claims) Delete(ctx context.Context, p event.Payload) {
 	}
 }
 
-// Rehome stores the payload of e for a record of the channel to, if it is only in memory or the spool, or in another
-// namespace, with which it cannot be shared. same is a payload that it may be equal to, or nil.
+// Rehome ensures that a record in channel to can refer to e's large data. It stores the data if it is only in memory or the
+// spool, and copies it if it belongs to another namespace. same, if not nil, is a payload that may have identical content.
 func (c *Claims) Rehome(ctx context.Context, to *flow.Channel, e *event.Event, same event.Payload) (*event.Event, error) {
 	if e.Payload == nil && c.IsLarge(e) {
 		p, err := c.StoreAccepted(ctx, event.Incoming{

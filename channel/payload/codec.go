@@ -12,27 +12,27 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// claimHeader is the internal header of a record whose data is in a store: a
-// claim to it, signed, and bound to the log that it is in. The record has no data.
+// claimHeader replaces the data in a record whose payload is in the payload store. Its value is a signed claim that is valid only
+// for the record's channel.
 const claimHeader = "sidestep-claim"
 
-// sharedHeader is on a record whose payload other records may refer to as well, as when several
-// subscriptions pass it on, or it is retained. Settling such a record leaves the payload to the sweeper.
+// sharedHeader marks a record whose payload may have other references, because several subscriptions forward it or it is
+// retained. Acking such a record does not delete the payload; that is left to the sweeper.
 const sharedHeader = "sidestep-claim-shared"
 
-// HeaderSize is the most that the headers for a payload add to a record.
+// HeaderSize is the maximum number of bytes that the payload headers add to a record.
 const HeaderSize = len(claimHeader) + claimcheck.MaxHeader + 4 + len(sharedHeader) + 1 + 4
 
-// Codec converts between events and records. A record has a claim instead of a stored payload, and its event's
-// flow.Context in a header.
+// Codec converts between events and records. In a record, a stored payload is represented by a claim, and the event's
+// flow.Context by a header.
 type Codec struct {
 	Claims *Claims // may be nil
 	Signer *flow.Signer
 	Tables *flow.Tables
 	Logger *slog.Logger
-	// MaxRecordBytes is the backend's limit; 0: it is not known.
+	// MaxRecordBytes is the backend's record size limit, or 0 if unknown.
 	MaxRecordBytes int
-	// Runs may be nil.
+	// Runs, if set, renews the payloads that a stored workflow run refers to.
 	Runs RunRenewer
 }
 
@@ -45,8 +45,7 @@ func (x *Codec) Decode(rec *backend.Record, log string) (*event.Event, error) {
 	return e, err
 }
 
-// ownerOf returns the channel whose payloads the records of a log have. The name of a side log begins with
-// its channel's, as in ns/c//uid/purpose.
+// ownerOf returns the channel that owns the payloads of a log's records. For the side log ns/c//uid/purpose, that is ns/c.
 func ownerOf(log string) string {
 	namespace, rest, _ := strings.Cut(log, "/")
 	name, _, _ := strings.Cut(rest, "/")
@@ -59,8 +58,8 @@ func (x *Codec) Attach(rec *backend.Record, log string, e *event.Event) {
 	x.readContext(rec, log, e)
 }
 
-// readClaim ignores a claim that is not ours if the record has data. Otherwise the payload counts as lost: delivering
-// the event empty would hide the loss.
+// readClaim sets e.Payload from the record's claim. An invalid claim is ignored if the record has its own data. Otherwise the
+// payload is marked as lost, because delivering an empty event would hide the loss.
 func (x *Codec) readClaim(rec *backend.Record, log string, e *event.Event) {
 	value := flow.HeaderValue(rec, claimHeader)
 	if value == "" {
@@ -87,8 +86,7 @@ func (x *Codec) readClaim(rec *backend.Record, log string, e *event.Event) {
 	}
 }
 
-// sharing reports whether the records of a channel may be for more than one step, and whether
-// delivered events are kept.
+// sharing reports whether a channel's records may be read by several steps, and whether it retains delivered events.
 func (x *Codec) sharing(log string) (several, retains bool) {
 	v := x.Tables.Hold()
 	defer v.Release()
@@ -99,8 +97,7 @@ func (x *Codec) sharing(log string) (several, retains bool) {
 // severalSteps reports whether the records of c may be for more than one step.
 func severalSteps(c *flow.Channel) bool { return c.Shared || c.Broker || len(c.Subscriptions) > 1 }
 
-// Encode returns e as a record for channel c's log. Its payload is kept for as long as the record
-// may be there.
+// Encode returns e as a record for channel c's log. It extends the payload's lifetime to cover that of the new record.
 func (x *Codec) Encode(ctx context.Context, c *flow.Channel, e *event.Event, extra ...backend.Header) (backend.Record, error) {
 	extra, err := x.appendContext(ctx, extra, c, e, flow.InRecord)
 	if err == nil && e.Type == flow.StoredRunType && x.Runs != nil {
@@ -134,7 +131,7 @@ func (x *Codec) Encode(ctx context.Context, c *flow.Channel, e *event.Event, ext
 	return x.record(e, extra), nil
 }
 
-// record leaves out the run where the record is too large with it: the event matters more.
+// record builds the record for e. If the record is too large, it drops the run header rather than lose the event.
 func (x *Codec) record(e *event.Event, headers []backend.Header) backend.Record {
 	r := event.ToRecord(e, headers...)
 	if x.MaxRecordBytes > 0 && r.Size() > x.MaxRecordBytes {

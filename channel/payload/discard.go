@@ -16,26 +16,24 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Payloads that nobody needs any more are deleted a while after their record
-// was settled:
+// Payloads that are no longer needed are deleted some time after their record is acked:
 //
 //	record settled --> queue --- discardDelay ---> still one group, and the broker answers? --> delete
 //	                     '-- full: left to the sweeper                           '-- no: left to it, too
 //
-// The delay is for records that come back. A step may answer with the payload that it was sent:
-// then two records have it, the step's and the answer's. A process that publishes the answer may be
-// killed before it settles the step's record. That comes back within the backend's redelivery time
-// (10 s) and needs the payload, even if the answer was settled in the meantime. A record that comes
-// back later than that was processed to its end before, and may find its payload deleted.
+// The delay allows for redelivery. If a step answers with the payload that it received, both its input record and the answer's
+// record refer to that payload. The process may be killed after publishing the answer but before acking the input. The input is
+// then redelivered within 10 s and needs the payload, even if the answer has been acked by then. A record that is redelivered
+// even later has already been processed completely, and may find its payload deleted.
 const (
 	discardDelay   = 30 * time.Second
-	finishDelay    = time.Second // when the dispatcher stops
+	finishDelay    = time.Second // replaces discardDelay at shutdown
 	discardTimeout = 30 * time.Second
 	discardQueue   = 8192
 	discardAtOnce  = 8
 )
 
-// Discards deletes payloads, in the order in which their records were settled.
+// Discards is a queue that deletes payloads in the order in which their records were acked.
 type Discards struct {
 	claims  *Claims
 	tables  *flow.Tables
@@ -44,7 +42,7 @@ type Discards struct {
 
 	mu     sync.Mutex
 	queue  []discard
-	pinned map[string]int // how many readers need a payload, by its object
+	pinned map[string]int // reader counts, keyed by object name
 }
 
 // NewDiscards returns an empty queue. If claims is nil, it stays empty.
@@ -52,11 +50,11 @@ func NewDiscards(claims *Claims, tables *flow.Tables, b backend.Admin) *Discards
 	return &Discards{claims: claims, tables: tables, backend: b, wake: make(chan struct{}, 1), pinned: make(map[string]int)}
 }
 
-// Settled names the record that had a payload. The zero value: no record ever had it.
+// Settled identifies the acked record that referred to a payload. It is zero if no record ever did.
 type Settled struct {
-	// Log is the channel's. Source is where the record was: Log, or one of its side logs.
+	// Log is the channel's log. Source is the log that held the record: either Log or one of its side logs.
 	Log, Source string
-	// Group has settled the record; "" if the channel had no subscription.
+	// Group is the consumer group that acked the record, or "" if the channel had no subscription.
 	Group  string
 	Stored time.Time
 }
@@ -65,11 +63,11 @@ type discard struct {
 	Settled
 	claim claimcheck.Claim
 	due   time.Time
-	// last: its channel was draining and had no other group, so it may be gone by the time that is due.
+	// last is true if the channel was draining and had no other group. It may then be deleted before the discard is due.
 	last bool
 }
 
-// Add queues p for deletion, if it is stored and not lent.
+// Add queues p for deletion, unless it is not in the store or a workflow run still needs it.
 func (q *Discards) Add(p event.Payload, from Settled) {
 	if stored, ok := p.(*claimed); ok && !stored.lent {
 		q.add(discard{claim: stored.claim, Settled: from})
@@ -139,7 +137,7 @@ func (q *Discards) Run(ctx context.Context) {
 		if next > 0 {
 			later = time.After(next)
 		} else if len(due) > 0 {
-			continue // something may have come meanwhile
+			continue // more payloads may have been queued during the deletion
 		}
 		select {
 		case <-ctx.Done():
@@ -150,9 +148,8 @@ func (q *Discards) Run(ctx context.Context) {
 	}
 }
 
-// Finish deletes the remaining payloads, due or not, until ctx ends. By then the subscriptions are
-// closed. It leaves the backend a moment to store the last acks: the process may be killed while it
-// stops.
+// Finish deletes all queued payloads, due or not, until ctx ends. Call it after the subscriptions are closed. It first gives the
+// backend a moment to persist the last acks, because the process may be killed during shutdown.
 func (q *Discards) Finish(ctx context.Context) {
 	q.mu.Lock()
 	settled := slices.ContainsFunc(q.queue, func(d discard) bool { return d.Group != "" })
@@ -176,7 +173,7 @@ func (q *Discards) delete(ctx context.Context, due []discard) {
 			continue
 		}
 		if q.pin(due[i].claim.Object, 0) > 0 {
-			q.add(due[i]) // once more
+			q.add(due[i]) // still pinned, so try again later
 			continue
 		}
 		g.Go(func() error {
@@ -190,8 +187,8 @@ func (q *Discards) delete(ctx context.Context, due []discard) {
 	_ = g.Wait()
 }
 
-// alone reports whether no other group can have got the record. Before another group is made the table
-// says so (Channel.Shared). If it does not yet, such a group will only get records published later.
+// alone reports whether no other consumer group can have received the record. Channel.Shared is set before another group is
+// created, so if it is not set yet, a new group will see only later records.
 func (q *Discards) alone(d *discard) bool {
 	if d.Log == "" {
 		return true
@@ -209,8 +206,8 @@ func (q *Discards) alone(d *discard) bool {
 	return len(c.Subscriptions) == groups && !c.Shared
 }
 
-// settled asks the backend whether the acks have arrived, as they are not confirmed: an ack is lost
-// if its connection breaks, and then the record comes back.
+// settled queries the backend, and returns a function that reports whether a record's ack arrived. Acks are not confirmed, so one
+// can be lost with its connection, and the record is then redelivered.
 func (q *Discards) settled(ctx context.Context, due []discard) func(*discard) bool {
 	type key struct{ log, group string }
 	oldest, gone := make(map[key]time.Time), make(map[key]bool)
@@ -229,7 +226,7 @@ func (q *Discards) settled(ctx context.Context, due []discard) func(*discard) bo
 	}
 	return func(d *discard) bool {
 		k := key{d.Source, d.Group}
-		if gone[k] { // no record comes back to a group that was deleted with its channel
+		if gone[k] { // a group that was deleted with its channel gets no redeliveries
 			return d.last && q.tables.Current().ByLog(d.Log) == nil
 		}
 		at, known := oldest[k]

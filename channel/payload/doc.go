@@ -1,5 +1,5 @@
-// Package payload knows where the data of a large event is. The data is in a store of package claimcheck, and
-// records and steps get references to it:
+// Package payload tracks where the data of large events is stored. The data lives in a store of package claimcheck. Records refer
+// to it by a claim (its signed name), and steps by a link:
 //
 //	request --Claims.Store--> store <--claim in a record (Codec)
 //	                            ^
@@ -7,18 +7,18 @@
 //
 // On its way to a step, data may be on the process's own disk instead: see local.go.
 //
-// # What keeps a payload
+// # When a payload is deleted
 //
 // A payload is deleted in one of these ways.
 //
-//   - Early, by [Discards]: 30 s after the only record that referred to it was settled. [Tracker] tells whether there
-//     was another. A payload is not deleted early if it is shared ([Share]: its channel has several subscriptions, a
-//     caller gets it, or it is a flow's origin); if its event became a dead letter, waits in a side log or is retained;
-//     if its record was delivered twice, or could not be settled; while a link to it is valid; or while a shadow reads
-//     it ([Discards.Pin]).
-//   - Likewise 30 s after the part of a join that alone referred to it has gone on: [Tracker.ReleasePart].
-//   - Likewise 30 s after the end of the workflow run that alone had it as a file.
-//   - With the side log of delivered events that alone refers to it: [Claims.Delete].
-//   - Otherwise by the sweeper of package claimcheck: when its time is over, no link is valid, and every record left
-//     in its namespace was stored after that time. [Codec.Encode] renews its time for each new record.
+//   - Early, by [Discards], 30 s after the only record that referred to it was acked. [Tracker] determines whether other records
+//     refer to it. Early deletion is skipped if the payload is shared (see [Share]: its channel has several subscriptions, a
+//     caller gets it, or it is a flow's origin). It is also skipped if the event became a dead letter, waits in a side log or is
+//     retained, or if the record was redelivered or could not be acked. A valid link or a shadow that is reading the payload
+//     ([Discards.Pin]) prevents it too.
+//   - 30 s after the only join part that referred to it was consumed; see [Tracker.ReleasePart].
+//   - 30 s after the end of the only workflow run that held it as a file.
+//   - Together with the side log of retained events that holds the only reference; see [Claims.Delete].
+//   - Otherwise by the sweeper of package claimcheck, once the payload has expired, no link is valid, and all remaining records
+//     in its namespace are newer than the expiry. [Codec.Encode] extends the expiry for each new record.
 package payload

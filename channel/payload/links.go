@@ -13,14 +13,14 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// A link is for the step that it was made for, and ends there:
+// A payload link is meant for one step only, and is removed from that step's answer:
 //
 //	event with payload --ByReference--> dataref: link, no data --> step
 //	event with payload <---Returned---- dataref: link, no data <---' (unchanged)
 //	event with data    <---Returned---- dataref: link, data <------' (attributes copied)
 
-// How an event says that its data is behind a link: the attribute comes from the CloudEvents
-// Dataref extension, and the header tells our links from a client's links.
+// These mark an event whose data is behind a link. The attribute is from the CloudEvents Dataref extension, and the HTTP header
+// distinguishes our links from a client's.
 const (
 	dataref        = "dataref"
 	referenceField = "sidestep-claim"
@@ -32,11 +32,11 @@ type link struct {
 	made             time.Time
 }
 
-// ByReference returns e with a link instead of its payload, the link, and the headers that say so;
-// e itself where it has to be handed over by value.
+// ByReference replaces e's payload with a link. It returns the new event, the link and extra request headers. If the data must be
+// sent by value, it returns e unchanged.
 func (c *Claims) ByReference(ctx context.Context, e *event.Event) (*event.Event, string, []event.Attribute, error) {
 	p, ok := e.Payload.(*claimed)
-	// A client's own dataref is not ours to replace.
+	// Never overwrite a dataref that the client set.
 	if !ok || c == nil || c.LinkBase() == "" || e.Get(dataref) != "" {
 		return e, "", nil, nil
 	}
@@ -49,8 +49,7 @@ func (c *Claims) ByReference(ctx context.Context, e *event.Event) (*event.Event,
 	return referring, l.url, []event.Attribute{{Name: referenceField, Value: l.field}}, nil
 }
 
-// linkShare is the part of a link's time during which it is handed out again: to
-// the steps of a chain that pass it on.
+// A link is reused during the first 1/linkShare of its lifetime, so that the steps of a chain can share it.
 const linkShare = 60
 
 // refer returns a link to the payload.
@@ -75,16 +74,16 @@ func (p *claimed) refer(ctx context.Context) (*link, error) {
 // Refers reports whether e has a link, ours or a client's.
 func Refers(e *event.Event) bool { return e.Get(dataref) != "" }
 
-// Handed is an event as it was before it was handed to a step, with the link that the step was given
-// instead of its payload, "" for none; Owner is the channel for which a large answer is stored.
+// Handed describes what was sent to a step. Event is the original event, and Link is the link that replaced its payload, if any.
+// Owner is the channel for which a large answer is stored.
 type Handed struct {
 	Event       *event.Event
 	Link, Owner string
 }
 
-// Returned removes a link of ours from an answer: later steps must not read a payload that only
-// this step was to see. An answer that has no data but the link gets the payload that the link
-// leads to. A dataref that came with the event, or leads elsewhere, stays.
+// Returned removes our link from a step's answer, because later steps must not read a payload meant only for this step. If the
+// answer has the link but no data, it gets the linked payload as its data. A dataref that was already on the event, or that is
+// not ours, is kept.
 func (c *Claims) Returned(ctx context.Context, reply *event.Event, to Handed) (*event.Event, error) {
 	if c == nil || reply == nil {
 		return reply, nil
@@ -140,10 +139,10 @@ func (c *Claims) Referred(reply *event.Event, to Handed) *event.Event {
 
 var errForeign = errors.New("not a link of ours")
 
-// linked returns the claim behind a link of ours, under any base address. errForeign: the link is not ours.
+// linked returns the claim behind one of our links, whatever its base URL. It returns errForeign for any other URL.
 func (c *Claims) linked(ref string) (claimcheck.Claim, error) {
 	if !strings.Contains(ref, claimcheck.LinkPath) {
-		return claimcheck.Claim{}, errForeign // as nearly all are: no need to parse it
+		return claimcheck.Claim{}, errForeign // the common case, which needs no parsing
 	}
 	u, err := url.Parse(ref)
 	if err != nil {
@@ -172,6 +171,6 @@ func unusable(err error) error {
 	if errors.Is(err, event.ErrPayloadUnavailable) {
 		return fmt.Errorf("read what the answer's dataref leads to: %w", err)
 	}
-	// The text alone: it is not the payload of the event at hand that is gone.
+	// Do not wrap err: ErrPayloadGone would suggest that the current event's own payload is lost.
 	return fmt.Errorf("%w: its dataref leads to a payload that cannot be read (%s): answer with the data itself", egress.ErrReply, err.Error())
 }

@@ -12,16 +12,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/disk"
 )
 
-// A step need not wait for the store if the process has its data:
+// A step need not wait for the payload store if this process has a local copy of the data:
 //
 //	request --Claims.Begin--> spool --> first step     answer --Local.Keep--> spool --> next step
 //	                            '-----> store                                   '-- only for a record: Claims.Rehome --> store
 
-// Spool returns the room on the process's own disk.
+// Spool returns the spool that buffers payloads on the local disk.
 func (c *Claims) Spool() *disk.Spool { return c.spool }
 
-// Begin is Store, but may return while the payload is still being stored. No record may be published with it before
-// AwaitStored. The caller calls end when it has published the record, or has given up.
+// Begin is like Store, but may return while the upload is still running. Call AwaitStored before publishing a record that refers
+// to the payload. Call end after publishing the record or giving up.
 func (c *Claims) Begin(ctx context.Context, in event.Incoming) (_ event.Payload, end func(), _ error) {
 	claim, upload, err := c.room.Begin(ctx, payloadOf(in, c.Limit()), c.spool)
 	if err != nil {
@@ -45,10 +45,10 @@ func uploadOf(p event.Payload) *claimcheck.Upload {
 	return nil
 }
 
-// Begun reports whether Begin has returned p before it was stored.
+// Begun reports whether p was returned by Begin before its upload had finished.
 func Begun(p event.Payload) bool { return uploadOf(p) != nil }
 
-// AwaitStored waits for the store if p is Begun.
+// AwaitStored waits until p's background upload, if any, has finished.
 func AwaitStored(ctx context.Context, p event.Payload) error {
 	if u := uploadOf(p); u != nil {
 		return Error(u.Wait(ctx))
@@ -56,10 +56,10 @@ func AwaitStored(ctx context.Context, p event.Payload) error {
 	return nil
 }
 
-// Local has the local copies of the work on one record. The zero value has none. Any goroutine may call Keep.
+// Local holds the local payload copies made while processing one record. The zero value is empty. Keep is safe for concurrent use.
 type Local struct {
-	upload *claimcheck.Upload // of the record's own payload
-	input  event.Payload      // of the last step
+	upload *claimcheck.Upload // the upload of the record's own payload
+	input  event.Payload      // the most recent step's input
 
 	mu    sync.Mutex
 	files []*disk.SpoolFile
@@ -73,14 +73,14 @@ func (l *Local) Adopt(p event.Payload) {
 	}
 }
 
-// Attach has the payload that was decoded from the record read the adopted copy.
+// Attach makes own, the payload decoded from the record, read from the adopted local copy.
 func (l *Local) Attach(own event.Payload) {
 	if c, ok := own.(*claimed); ok {
 		c.upload = l.upload
 	}
 }
 
-// Keep is Claims.Store, but prefers the spool.
+// Keep is like Claims.Store, but uses the local spool if there is space.
 func (l *Local) Keep(ctx context.Context, c *Claims, in event.Incoming) (event.Payload, error) {
 	f := c.spool.Create(in.Length, 1)
 	if f == nil {
@@ -98,7 +98,7 @@ func (l *Local) Keep(ctx context.Context, c *Claims, in event.Incoming) (event.P
 	}
 	switch err := f.Fill(io.LimitReader(src, max(c.Limit(), c.Limit()+1))); {
 	case errors.Is(err, disk.ErrOverflow):
-		all, _ := spooled{f}.Open(ctx) // a new file opens
+		all, _ := spooled{f}.Open(ctx) // opening a new spool file cannot fail
 		defer all.Close()
 		in.Head, in.Rest = nil, all
 		return c.Store(ctx, in)
@@ -115,7 +115,7 @@ func (l *Local) Keep(ctx context.Context, c *Claims, in event.Incoming) (event.P
 	return spooled{f}, nil
 }
 
-// Enters says that a step is about to get p, which may be nil. The input of the step before is no longer needed.
+// Enters records that p, which may be nil, is the next step's input. It releases the local copy of the previous step's input.
 func (l *Local) Enters(p event.Payload) {
 	switch before := l.input.(type) {
 	case spooled:
@@ -151,7 +151,7 @@ func Spooled(e *event.Event) bool {
 	return is
 }
 
-// Unreadable reports whether the spool has lost the data of e, which may be nil. Its step has to answer again.
+// Unreadable reports whether the spool has lost e's data, so that the step that produced it must run again. e may be nil.
 func Unreadable(e *event.Event) bool {
 	return e != nil && Spooled(e) && e.Payload.(spooled).file.Unreadable()
 }

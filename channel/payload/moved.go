@@ -10,8 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// RenewRecord does for a record of log that is copied as it is what Encode does for a new one: the sweeper goes by the age of
-// records. It returns the claim to the data of the record's event, or nil. room is nil until the payload store is open.
+// RenewRecord extends the lifetime of the payloads of a record that is copied unchanged, as Encode does for a new record. The
+// sweeper goes by record age, which copying resets. It returns the claim for the event's data, if any. room is nil until the
+// payload store is open.
 func RenewRecord(ctx context.Context, room *claimcheck.Checkroom, log string, rec *backend.Record) (*claimcheck.Claim, error) {
 	if entered, answer, answered := flow.Disclose(rec); answered {
 		if _, err := renewClaim(ctx, room, flow.HeaderValue(&answer, claimHeader), ownerOf(log)); err != nil {
@@ -26,7 +27,7 @@ func RenewRecord(ctx context.Context, room *claimcheck.Checkroom, log string, re
 	return renewClaim(ctx, room, flow.HeaderValue(rec, claimHeader), ownerOf(log))
 }
 
-// Reassign is RenewRecord for a record without an enclosed answer that is copied to the log of another channel.
+// Reassign is like RenewRecord, but also re-signs the claim for another channel's log. rec must not enclose an answer.
 func Reassign(ctx context.Context, room *claimcheck.Checkroom, from, to string, rec *backend.Record) error {
 	claim, err := RenewRecord(ctx, room, from, rec)
 	if claim == nil {
@@ -38,7 +39,7 @@ func Reassign(ctx context.Context, room *claimcheck.Checkroom, from, to string, 
 	return err
 }
 
-// renewClaim fails only if it is worth another attempt.
+// renewClaim extends the lifetime of the payload in a claim header. It returns only errors that are worth a retry.
 func renewClaim(ctx context.Context, room *claimcheck.Checkroom, header, owner string) (*claimcheck.Claim, error) {
 	switch {
 	case header == "":

@@ -15,15 +15,15 @@ import (
 //	the flow.Context              is attached, and stored in a header of each record
 //	a link to the origin          is made from the Context for each call, and is taken out of the answer
 //
-// The origin is the payload of the event that entered. Nobody knows which record is the last to refer to it,
-// so it is left to the sweeper; each record renews it.
+// The origin is the payload of the event that entered the flow. There is no way to know which record refers to it last, so each
+// record renews it, and only the sweeper deletes it.
 
-// EnterFlow returns e, which enters the channel c from outside its flow, with its payload as the origin.
+// EnterFlow records e's payload as the flow's origin, for an event that enters channel c from outside the flow.
 func EnterFlow(c *flow.Channel, e *event.Event) (*event.Event, error) {
 	if !c.CarriesData() {
 		return e, nil
 	}
-	e = e.Drop(flow.OriginAttribute) // steps trust the link
+	e = e.Drop(flow.OriginAttribute) // steps trust this link, so a sender must not supply it
 	p, stored := e.Payload.(*claimed)
 	if !stored || !c.Entrance() {
 		return e, nil
@@ -38,7 +38,7 @@ func EnterFlow(c *flow.Channel, e *event.Event) (*event.Event, error) {
 	return run.On(e), nil
 }
 
-// origin returns the claim to the origin of e. It returns false if there is none, or if its key was withdrawn.
+// origin returns the claim for e's origin payload. It returns false if there is none, or if its signing key has been removed.
 func (c *Claims) origin(e *event.Event) (claimcheck.Claim, bool) {
 	o := flow.ContextIn(e).Origin
 	if o.Claim == "" || c == nil {
@@ -48,7 +48,7 @@ func (c *Claims) origin(e *event.Event) (claimcheck.Claim, bool) {
 	return claim, err == nil
 }
 
-// WithOriginLink returns e as a step of the channel in gets it.
+// WithOriginLink adds a link to the flow's original data to e, if the channel is configured to carry that data.
 func (c *Claims) WithOriginLink(ctx context.Context, in *flow.Channel, e *event.Event) (*event.Event, error) {
 	claim, ok := c.origin(e)
 	if !ok || !in.CarriesData() || claim.Namespace() != in.Namespace || c.LinkBase() == "" {
@@ -61,7 +61,7 @@ func (c *Claims) WithOriginLink(ctx context.Context, in *flow.Channel, e *event.
 	return e.With(event.Attribute{Name: flow.OriginAttribute, Value: l.url}), nil
 }
 
-// WithoutOriginLink returns an answer without the link, which the step may have copied: it must not be stored.
+// WithoutOriginLink removes the origin link that a step may have copied to its answer. The link must not be stored.
 func WithoutOriginLink(c *flow.Channel, e *event.Event) *event.Event {
 	if e == nil || !c.CarriesData() {
 		return e
@@ -89,8 +89,8 @@ func (x *Codec) appendContext(ctx context.Context, headers []backend.Header, c *
 	return x.Signer.AppendContext(headers, run.On(e), scope), nil
 }
 
-// readContext attaches the Context that a record has to the event that was decoded from the record, and has its
-// payload. A record that names no run begins one, whose entry is left to the caller.
+// readContext attaches a record's Context to its decoded event e, whose Payload must already be set. A record without a run
+// header starts a new run, and the caller must set its Entry.
 func (x *Codec) readContext(rec *backend.Record, log string, e *event.Event) {
 	run, err := x.Signer.RecordedContext(rec, e)
 	if err != nil {

@@ -10,10 +10,10 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// A claim that was signed with a key that we lack is not read: anyone who can write to a log could have made it. Like an
-// unverified flow.Context it is stored again as it came, so that it counts once its key is back.
+// A claim signed with an unknown key is not honored, because anyone who can write to a log could have forged it. Like an
+// unverified flow.Context, it is stored again unchanged, so that it becomes valid if the key is restored.
 
-// otherKeyError is flow.ErrOtherKey for an event, and event.ErrPayloadGone for a reader of its data.
+// otherKeyError reports an unknown signing key. It wraps flow.ErrOtherKey, or event.ErrPayloadGone when returned from a read.
 type otherKeyError struct{ kind error }
 
 func (e otherKeyError) Unwrap() error { return e.kind }
@@ -30,7 +30,8 @@ func OtherKey(p event.Payload) error {
 	return nil
 }
 
-// brokerOf returns the Broker of a Trigger's log, or "". A claim of another key cannot be signed for the Trigger.
+// brokerOf returns the Broker of a Trigger's log, or "". A claim with an unknown key cannot be re-signed for the Trigger, so it
+// still names the Broker.
 func (x *Codec) brokerOf(log string) string {
 	if c := x.Tables.Current().ByLog(ownerOf(log)); c != nil && c.Trigger != nil {
 		return c.Trigger.Broker
@@ -49,13 +50,13 @@ func (x *Codec) parseClaim(header, log string) (claimcheck.Claim, error) {
 	return claim, err
 }
 
-// awaitsKey reports whether a claim in a record of log will be good once its key is back.
+// awaitsKey reports whether a claim in a record of log would be valid if its signing key were restored.
 func (x *Codec) awaitsKey(header, log string) bool {
 	owner, ok := x.Claims.room.OtherKeyOwner(header)
 	return ok && (owner == ownerOf(log) || owner == x.brokerOf(log))
 }
 
-// encodeOfOtherKey is Encode for an event whose payload p has a claim of another key.
+// encodeOfOtherKey implements Encode for an event whose claim was signed with an unknown key.
 func (x *Codec) encodeOfOtherKey(ctx context.Context, c *flow.Channel, e *event.Event, p lost, headers []backend.Header) (backend.Record, error) {
 	if !x.awaitsKey(p.header, c.LogName()) {
 		return backend.Record{}, p.why

@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// A workflow's run has claims of its own, within its data: see channel/internal/workflows/runfiles.
+// The stored state of a workflow run can contain further claims; see channel/internal/workflows/runfiles.
 
 // RunRenewer renews the claims within a stored run, for a new record of c.
 type RunRenewer interface {
@@ -24,7 +24,7 @@ func ClaimOf(p event.Payload) (_ claimcheck.Claim, shared, stored bool) {
 	return c.claim, c.shared.Load() || c.retained.Load(), true
 }
 
-// Claimed returns the payload of a claim. If that is only lent, no event that gets it has it deleted.
+// Claimed returns the payload for a claim. If lent is set, the caller keeps ownership, and events that use it never delete it.
 func (c *Claims) Claimed(claim claimcheck.Claim, lent bool) event.Payload {
 	p := &claimed{claims: c, claim: claim, lent: lent}
 	p.shared.Store(lent)

@@ -17,13 +17,13 @@ import (
 type claimed struct {
 	claims   *Claims
 	claim    claimcheck.Claim
-	lent     bool                 // a run still needs it
-	shared   atomic.Bool          // other records may refer to it
-	retained atomic.Bool          // the record of a delivered event will refer to it, once this record is settled
+	lent     bool                 // a workflow run still needs the payload, so events must not delete it
+	shared   atomic.Bool          // other records may refer to the payload
+	retained atomic.Bool          // a retained event will still refer to the payload after this record is acked
 	link     atomic.Pointer[link] // the most recent link
 
-	upload  *claimcheck.Upload // nil unless it was handed out before it was stored
-	adopted atomic.Bool        // a Local releases upload
+	upload  *claimcheck.Upload // set if Begin returned before the upload had finished
+	adopted atomic.Bool        // a Local is responsible for releasing upload
 }
 
 func (p *claimed) Size() int64 { return p.claim.Size }
@@ -67,7 +67,7 @@ type openedChunks struct {
 
 func (o *openedChunks) Next(most int) ([]byte, error) {
 	p, err := o.chunks.Next(most)
-	if err != nil && err != io.EOF { // as in opened.Read
+	if err != nil && err != io.EOF { // not errors.Is: a wrapped io.EOF is an error
 		err = Error(err)
 	}
 	return p, err
@@ -95,17 +95,17 @@ func Error(err error) error {
 	return fmt.Errorf("%w: %w", kind, err)
 }
 
-// lost is a payload whose claim is no good.
+// lost is a payload that cannot be read because its claim is unusable.
 type lost struct {
 	why    error
-	header string // the claim, if it only lacks its key: see otherkey.go
+	header string // the raw claim, if the only problem is an unknown key; see otherkey.go
 }
 
 func (lost) Size() int64 { return 0 }
 
 func (l lost) Open(context.Context) (io.ReadCloser, error) { return nil, l.why }
 
-// Share notes that other records may refer to the payload of e: only the sweeper deletes it.
+// Share marks e's payload as possibly referenced by other records, so that only the sweeper deletes it.
 func Share(e *event.Event) {
 	if p, ok := e.Payload.(*claimed); ok {
 		p.shared.Store(true)
@@ -119,7 +119,7 @@ func With(e *event.Event, p event.Payload) *event.Event {
 	return &stored
 }
 
-// Lost returns why p cannot be read, if it stands for a claim that is no good. Otherwise it returns nil.
+// Lost returns the error of a payload whose claim is unusable, and nil for any other payload.
 func Lost(p event.Payload) error {
 	gone, _ := p.(lost)
 	return gone.why
@@ -133,8 +133,8 @@ func Object(p event.Payload) string {
 	return ""
 }
 
-// Retainable reports whether a record of a delivered event may refer to p. It must not if the event came before its
-// channel had Retain: then p may be deleted with other records.
+// Retainable reports whether a retained event may refer to p. It may not if the event arrived before Retain was enabled, because
+// p could then be deleted together with another record.
 func Retainable(p event.Payload) bool {
 	stored, ok := p.(*claimed)
 	return !ok || stored.shared.Load() || stored.retained.Load()

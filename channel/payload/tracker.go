@@ -10,26 +10,25 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Tracker tracks the stored payloads of the work on one record, to know which of them can be deleted afterwards.
-// The zero value holds none.
+// Tracker tracks the payloads stored while processing one record, to determine which can be deleted afterwards. The zero value is
+// ready to use.
 type Tracker struct {
-	// made are the payloads of answers that no record refers to yet.
+	// made holds the answer payloads that were stored during processing.
 	made []claimcheck.Claim
-	// published are the objects that may be in a record by now.
+	// published lists the objects that a published record may refer to.
 	published []string
 	moved     []moved
 }
 
-// moved is data that was stored for a channel: it had been in memory alone, or stored for another
-// namespace.
+// moved caches one result of Rehome: which data was stored for which log.
 type moved struct {
-	data *byte         // in memory, or
-	from event.Payload // stored before
+	data *byte         // identifies the source if it was in memory
+	from event.Payload // identifies the source if it was a payload
 	log  string
 	to   event.Payload
 }
 
-// movedTo returns where the data of e was stored for a log; nil: it was not.
+// movedTo returns the payload that e's data was already stored as for log, or nil.
 func (p *Tracker) movedTo(log string, e *event.Event) event.Payload {
 	for i := range p.moved {
 		m := &p.moved[i]
@@ -40,7 +39,7 @@ func (p *Tracker) movedTo(log string, e *event.Event) event.Payload {
 	return nil
 }
 
-// Answered notes the payload of an answer to an event.
+// Answered records the payload of a step's reply, unless it is the same as that of the input.
 func (p *Tracker) Answered(entering, reply event.Payload) {
 	r, ok := reply.(*claimed)
 	if !ok {
@@ -52,33 +51,31 @@ func (p *Tracker) Answered(entering, reply event.Payload) {
 	p.made = append(p.made, r.claim)
 }
 
-// Publishing notes a payload that a record is about to refer to, whether or not the record will be
-// stored.
+// Publishing records that a record referring to x is about to be published, whether or not that will succeed.
 func (p *Tracker) Publishing(x event.Payload) {
 	if c, ok := x.(*claimed); ok {
 		p.published = append(p.published, c.claim.Object)
 	}
 }
 
-// Withdraw undoes one Publishing: that record is certainly not stored, or is no longer needed.
+// Withdraw undoes one call to Publishing, when the record was definitely not stored or is no longer needed.
 func (p *Tracker) Withdraw(x event.Payload) {
 	if i := slices.Index(p.published, Object(x)); i >= 0 {
 		p.published = slices.Delete(p.published, i, i+1)
 	}
 }
 
-// ReleasePart queues the payload of a join's part for deletion, once the part is marked as gone on. Release sees to own,
-// and to the payloads of answers.
+// ReleasePart queues the payload of a consumed join part for deletion. It skips own and the payloads of answers, which Release handles.
 func (p *Tracker) ReleasePart(q *Discards, part, own event.Payload) {
 	c, ok := part.(*claimed)
 	if ok && p.Owns(part) && c.claim.Object != Object(own) && !slices.ContainsFunc(p.made, func(m claimcheck.Claim) bool { return m.Object == c.claim.Object }) {
 		q.add(discard{claim: c.claim})
-		p.Publishing(part) // only once
+		p.Publishing(part) // prevents queueing the payload twice
 	}
 }
 
-// Release queues payloads for deletion that nobody else can refer to, once the record was settled
-// or given back. own is the record's own payload, and from says which record it was.
+// Release queues unreferenced payloads for deletion, after the record has been acked or returned to the broker. own is the
+// record's own payload, and from identifies the record.
 func (p *Tracker) Release(q *Discards, ending flow.Ending, own event.Payload, from Settled) {
 	for _, c := range p.made {
 		if !slices.Contains(p.published, c.Object) {
@@ -93,9 +90,9 @@ func (p *Tracker) Release(q *Discards, ending flow.Ending, own event.Payload, fr
 	switch ending {
 	case flow.Completed, flow.Replied, flow.Spilled, flow.Dropped, flow.Cancelled, flow.Repeated:
 		q.add(discard{claim: h.claim, Settled: from})
-		p.Publishing(own) // only once: an answer may share the payload of the step's input
+		p.Publishing(own) // prevents queueing it twice, as an answer may share the input's payload
 	case flow.DeadLettered, flow.Poisoned, flow.GivenBack, flow.SetAside, flow.Kept, flow.Forgotten:
-		// The event is delivered again, or somebody may want to look into why it was not.
+		// Keep the payload: the event will be delivered again, or someone may want to inspect it.
 	}
 }
 
@@ -105,8 +102,8 @@ func (p *Tracker) Owns(x event.Payload) bool {
 	return ok && !c.shared.Load() && !slices.Contains(p.published, c.claim.Object)
 }
 
-// Rehome is Claims.Rehome, done once for each payload and channel. own is the record's own payload, with which a
-// step may have answered. With an error it returns e.
+// Rehome is like Claims.Rehome, but stores each payload only once per channel. own is the record's own payload, which the step
+// may have echoed. On error it returns e unchanged.
 func (p *Tracker) Rehome(ctx context.Context, claims *Claims, to *flow.Channel, e *event.Event, own event.Payload) (*event.Event, error) {
 	if stored := p.movedTo(to.LogName(), e); stored != nil {
 		return With(e, stored), nil

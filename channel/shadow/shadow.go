@@ -1,17 +1,16 @@
-// Package shadow calls the shadow of a step: another service, such as the step's next version, that gets the same
-// events. The shadow's answers are compared with the step's, and go nowhere:
+// Package shadow calls a step's shadow: a second service, such as the step's next version, that receives the same events. The
+// shadow's answers are compared with the step's and then discarded:
 //
 //	the step has answered --> Offer --+-- room ------> call, once --> Report
 //	      |                           '-- no room ---> Report: skipped
 //	      v
 //	the event goes on at once
 //
-// The shadow is given events in memory, and payloads where they are in the store. These are not
-// deleted while it needs them.
+// Events for a shadow are held in memory. Their payloads stay in the payload store, and are not deleted while the shadow needs them.
 //
-// A shadow is called after the step has answered: a mirror in front of the step could not pair answers, and would
-// repeat each attempt. It has connections of its own, so that it cannot slow a step on the same host. Sidecars do
-// not report the events in the middle of a chain, so the dispatcher calls a shadowed step itself.
+// A shadow is called after the step has answered. A traffic mirror in front of the step could not pair up the answers, and would
+// repeat every retry. Shadows use separate connections, so that they cannot slow down a step on the same host. Sidecars do not
+// report events in the middle of a chain, so the dispatcher calls a shadowed step itself.
 package shadow
 
 import (
@@ -37,21 +36,20 @@ import (
 )
 
 const (
-	// shadowAtOnce is how many calls of one shadow may be under way, and shadowQueue how many events
-	// wait for that.
+	// shadowAtOnce limits the concurrent calls to one shadow, and shadowQueue the events waiting for a call.
 	shadowAtOnce = 32
 	shadowQueue  = 64
-	// shadowMemory is the part of the budget that the events of all shadows may take.
+	// The events of all shadows together may use 1/shadowMemory of the memory budget.
 	shadowMemory = 8
 	// eventOverhead is the memory that an event takes beside its data.
 	eventOverhead = 4 << 10
 )
 
-// Header is in each request to a shadow, with the value "true".
+// Header is set to "true" in every request to a shadow.
 const Header = "sidestep-shadow"
 
-// Of returns a shadow of step at an address of http or https. Where that has no path, it is
-// called with the step's. It gets no token: tokens are the step's own.
+// Of returns a shadow for step at the given http or https URL. If the URL has no path, the step's path is used. The step's bearer
+// token is never sent to the shadow.
 func Of(step *egress.Target, address string, share float64) (*flow.Shadow, error) {
 	at, err := url.Parse(address)
 	if err != nil || at.Host == "" || at.Scheme != "http" && at.Scheme != "https" {
@@ -71,27 +69,27 @@ func Of(step *egress.Target, address string, share float64) (*flow.Shadow, error
 type Shadowed struct {
 	Channel      *flow.Channel
 	Subscription *flow.Subscription
-	// Since then both are compared.
+	// Since is when the comparison started.
 	Since  time.Time
 	Report *compare.Report
 }
 
-// Config of a Set. If Sender is nil, no shadow is called.
+// Config configures a Set. If Sender is nil, no shadow is called.
 type Config struct {
 	Sender   egress.Sender
 	Budget   *budget.Budget
 	Claims   *payload.Claims // nil if there is no payload store
 	Discards *payload.Discards
-	// Life ends all shadows.
+	// Life is the context whose cancellation stops all shadows.
 	Life context.Context
-	// Logger is told of panics; nil: the default one.
+	// Logger logs panics. If it is nil, slog's default logger is used.
 	Logger *slog.Logger
 }
 
 // Set runs the shadows of a table's steps.
 type Set struct {
 	Config
-	all     atomic.Pointer[map[string]*shadow] // by the UID of the Subscription
+	all     atomic.Pointer[map[string]*shadow] // keyed by Subscription UID
 	running sync.WaitGroup
 	bytes   atomic.Int64
 }
@@ -103,7 +101,7 @@ func New(c Config) *Set {
 	return x
 }
 
-// Wait returns when no call is under way. It is called after Life has ended.
+// Wait blocks until no call is in flight. Call it after Life is cancelled.
 func (x *Set) Wait() { x.running.Wait() }
 
 // List returns the steps of v that have a shadow, in no particular order.
@@ -116,8 +114,8 @@ func (x *Set) List(v *flow.View) (all []Shadowed) {
 	return all
 }
 
-// Follow gives the steps of v their shadows. An unchanged shadow goes on, and the others end. It is
-// called before v is the current table, by one goroutine at a time.
+// Follow starts and stops shadows to match v. Unchanged shadows keep running. Call it before v becomes the current table, and
+// never concurrently.
 func (x *Set) Follow(v *flow.View) {
 	last, now := *x.all.Load(), make(map[string]*shadow)
 	for s := range v.Steps() {
@@ -146,18 +144,18 @@ type shadow struct {
 	of     *Set
 	since  time.Time
 	report *compare.Report
-	life   context.Context // ends when it is no longer wanted
+	life   context.Context // cancelled when the shadow is removed or changed
 	end    context.CancelFunc
 
 	mu      sync.Mutex
-	calls   int // under way
+	calls   int // calls in flight
 	waiting []shadowEvent
 }
 
-// shadowEvent is an event that a step has answered, and that its shadow is to get.
+// shadowEvent is an event that a step has answered, queued for the step's shadow.
 type shadowEvent struct {
 	event     *event.Event
-	answer    compare.Answer // the step's
+	answer    compare.Answer // the step's answer
 	channel   *flow.Channel
 	namespace string
 	format    egress.Format
@@ -165,11 +163,11 @@ type shadowEvent struct {
 	bytes     int64
 }
 
-// isOf reports whether x is the shadow that s has in its table.
+// isOf reports whether x matches the shadow configuration of s.
 func (x *shadow) isOf(s *flow.Step) bool { return x.Shadow == *s.Shadow && x.step == s.Subscriber.URL }
 
-// get returns the shadow of s. It returns nil if s has none, as nearly all steps, or if the current
-// table gives s another shadow.
+// get returns the running shadow of s. It returns nil if s has none, which is the usual case, or if the current table configures
+// a different one.
 func (x *Set) get(s *flow.Step) *shadow {
 	if s.Shadow == nil {
 		return nil
@@ -180,8 +178,7 @@ func (x *Set) get(s *flow.Step) *shadow {
 	return nil
 }
 
-// Offer has the shadow of s called with the event e, which the attempt h has just brought to s. It waits for
-// nothing. An event that the step is given several times is the shadow's once.
+// Offer queues e for the shadow of s, after attempt h has sent it to s. It never blocks. Retries are not passed to the shadow.
 func (x *Set) Offer(s *flow.Step, e *event.Event, h *flow.Hop, res *egress.Result, timeout time.Duration) {
 	if one := x.get(s); one != nil && res.Status != 0 && !res.Busy && h.Attempt <= 1 {
 		one.offer(s, e, h.Took, res, timeout)
@@ -197,7 +194,7 @@ func (x *shadow) offer(s *flow.Step, entered *event.Event, took time.Duration, r
 		bytes: eventOverhead + int64(len(entered.Data)),
 	}
 	if res.Reply != nil {
-		e.bytes += 2 * int64(len(res.Reply.Data)) // the shadow's will be as large
+		e.bytes += 2 * int64(len(res.Reply.Data)) // assume that the shadow's reply is equally large
 	}
 	if !x.of.take(&e) {
 		x.report.Skip()
@@ -230,7 +227,7 @@ func answerOf(res *egress.Result, took time.Duration) compare.Answer {
 	return a
 }
 
-// take reserves an event's memory and payload until release, and reports whether there is room.
+// take reserves memory for an event and pins its payload until release. It returns false if no memory is available.
 func (x *Set) take(e *shadowEvent) bool {
 	b := x.Budget
 	if x.bytes.Add(e.bytes) > b.Total()/shadowMemory || !b.TryAcquire(e.bytes) {
@@ -295,9 +292,9 @@ func (x *shadow) call(e *shadowEvent) {
 	took := time.Since(began)
 	switch {
 	case x.life.Err() != nil:
-		return // nobody asks any more
+		return // the shadow was stopped, so the result is not needed
 	case res.Busy, errors.Is(res.Err, egress.ErrPayload), errors.Is(res.Err, event.ErrPayloadUnavailable):
-		x.report.Skip() // it says nothing of the shadow
+		x.report.Skip() // not the shadow's fault
 		return
 	}
 	res.Reply = x.of.Claims.Referred(payload.WithoutOriginLink(e.channel, res.Reply), payload.Handed{Event: e.event, Link: link})

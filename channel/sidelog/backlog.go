@@ -10,16 +10,16 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Backlog counts the records that groups have left, in their logs and in their side logs.
+// Backlog counts the remaining records of some consumer groups, in their logs and side logs.
 type Backlog struct {
-	// Unsettled are the events still to be delivered. A group without any may be removed.
+	// Unsettled counts the events still to be delivered. A group without any may be removed.
 	Unsettled backend.Lag
-	// Kept are the dead letters that are kept because they have no sink.
+	// Kept counts the dead letters that are stored because they have no sink.
 	Kept backend.Lag
-	// Retained are the delivered events that are kept for a replay.
+	// Retained counts the delivered events that are stored for replay.
 	Retained backend.Lag
-	// Journaled records of Unsettled are in the journals of joins: parts that wait, and parts and marks that have
-	// gone on lately.
+	// Journaled is how many of the Unsettled records are in join journals. These are waiting parts, recently consumed parts, and
+	// markers.
 	Journaled int64
 	// OldestDue is Unsettled.Oldest without delayed events and journals, which wait by design. Only BacklogOf sets it.
 	OldestDue time.Time
@@ -31,15 +31,14 @@ func (b *Backlog) Oldest() time.Time {
 	return Older(Older(b.Unsettled.Oldest, b.Kept.Oldest), b.Retained.Oldest)
 }
 
-// Group names a group: a Subscription's, by the channel's log and its UID.
+// Group identifies a Subscription's consumer group by the channel's log and the Subscription's UID.
 type Group struct{ Log, UID string }
 
-// BacklogOf returns the total backlog of the groups. A missing group counts as empty; ErrNotFound:
-// all are missing. Each call lists all side logs, so ask for many groups at once.
+// BacklogOf returns the total backlog of the groups. A missing group counts as empty, but if all are missing the error is
+// ErrNotFound. Each call lists all side logs, so pass many groups at once.
 //
-// A waiting event is stored in a side log before its record is settled. So the logs are asked
-// first; and where nothing seems to be left the side logs are asked once more, as an event may
-// move from one to another meanwhile and be seen in neither.
+// The main logs are counted first, because an event is written to a side log before its original record is acked. If the total is
+// zero, the side logs are counted again, since an event moving between two of them could have been missed in both.
 func BacklogOf(ctx context.Context, b backend.Admin, groups ...Group) (Backlog, error) {
 	var left Backlog
 	missing := 0
@@ -103,7 +102,7 @@ func LagsOf(ctx context.Context, b backend.Admin, names []string) (all Lags, _ e
 			return all, err
 		}
 		switch {
-		case purpose == History, purpose == Lifecycle, purpose == backend.CallLog: // they refer to no payload
+		case purpose == History, purpose == Lifecycle, purpose == backend.CallLog: // not counted, as these refer to no payloads
 		case IsLater(purpose):
 			all.Later = Sum(all.Later, lag)
 		case purpose == JoinJournal:

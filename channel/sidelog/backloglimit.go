@@ -14,22 +14,21 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// BacklogLimits enforces Channel.MaxBacklog, the most events that a channel's slowest subscription may have left.
-// Beyond it the channel takes no events from outside. Events already in a flow are stored all the same, as only
-// that makes room.
+// BacklogLimits enforces Channel.MaxBacklog. When a channel's slowest subscription reaches that backlog, the channel refuses
+// external events. Events already inside a flow are still stored, since backlogs could not drain otherwise.
 type BacklogLimits struct {
 	Backend backend.Admin
 	Tables  *flow.Tables
 	Logger  *slog.Logger
 
-	over    atomic.Pointer[map[string]*BacklogError] // by log; nil: none is
-	running sync.Mutex                               // held by the goroutine that checks
+	over    atomic.Pointer[map[string]*BacklogError] // channels at their limit, keyed by log; nil if there are none
+	running sync.Mutex                               // held by the running Watch
 }
 
 // backlogPoll is how often the backlog of a channel with a limit is checked.
 const backlogPoll = time.Second
 
-// BacklogError says that a channel has as many events to deliver as it may. It wraps backend.ErrFull.
+// BacklogError reports that a channel has reached its backlog limit. It wraps backend.ErrFull.
 type BacklogError struct {
 	Channel       string
 	Events, Limit int64
@@ -76,7 +75,7 @@ func (l *BacklogLimits) Watch(ctx context.Context) {
 func (l *BacklogLimits) watchAll(ctx context.Context) {
 	defer l.running.Unlock()
 	for failed := false; ; {
-		limited, err := l.look(ctx)
+		limited, err := l.check(ctx)
 		if err != nil && !failed && ctx.Err() == nil {
 			l.Logger.Warn("cannot tell whether channels have as many events left as they may; trying again", "error", err)
 		}
@@ -86,13 +85,13 @@ func (l *BacklogLimits) watchAll(ctx context.Context) {
 	}
 }
 
-// look finds the channels that are over their limits, and reports whether any channel has a limit.
-// A channel that cannot be checked keeps its previous state.
-func (l *BacklogLimits) look(ctx context.Context) (limited bool, failed error) {
+// check finds the channels that are over their limits, and reports whether any channel has a limit. A channel that cannot be
+// checked keeps its previous state.
+func (l *BacklogLimits) check(ctx context.Context) (limited bool, failed error) {
 	channels := withLimit(l.Tables.Current().Table())
 	over := make(map[string]*BacklogError)
 	for _, c := range channels {
-		events, err := mostLeft(ctx, l.Backend, c)
+		events, err := largestBacklog(ctx, l.Backend, c)
 		if err != nil {
 			failed = err
 			if was := l.over.Load(); was != nil && (*was)[c.LogName()] != nil {
@@ -112,9 +111,8 @@ func (l *BacklogLimits) look(ctx context.Context) (limited bool, failed error) {
 	return len(channels) > 0, failed
 }
 
-// mostLeft returns the backlog of a channel's slowest subscription, including its waiting events in
-// side logs.
-func mostLeft(ctx context.Context, b backend.Admin, c *flow.Channel) (int64, error) {
+// largestBacklog returns the backlog of a channel's slowest subscription, including events that wait in side logs.
+func largestBacklog(ctx context.Context, b backend.Admin, c *flow.Channel) (int64, error) {
 	left := make([]int64, 0, len(c.Subscriptions))
 	for _, s := range c.Subscriptions {
 		all, err := BacklogOf(ctx, b, Group{Log: c.LogName(), UID: s.UID})

@@ -8,27 +8,25 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Events that wait for another attempt are tried at once when somebody asks for it, as when their step is well
-// again:
+// An operator can have waiting events retried immediately, for example after their step has recovered:
 //
 //	Dispatcher.TryNow --> number of events in each side log --> Hurry of its runner --> so many are taken as due
 //
-// The count limits the hurry: an event that fails again is stored behind the others, and waits as
-// its policy says.
+// Only the counted events are retried early. An event that fails again is stored behind them, and waits for its normal backoff.
 
-// Hurry has the runner of a side log take events before they are due. A nil *Hurry never does.
+// Hurry makes a side log's runner retry events before they are due. A nil *Hurry never does.
 type Hurry struct {
 	asked chan struct{} // capacity 1
 
 	mu     sync.Mutex
 	events int64
-	at     time.Time // when it was asked for
+	at     time.Time // time of the last call to Ask
 }
 
-// NewHurry returns a Hurry that nobody has asked for yet.
+// NewHurry returns a Hurry with no pending request.
 func NewHurry() *Hurry { return &Hurry{asked: make(chan struct{}, 1)} }
 
-// Ask has the next events be tried at once.
+// Ask requests that the given number of events be retried immediately.
 func (h *Hurry) Ask(events int64) {
 	h.mu.Lock()
 	h.events, h.at = events, time.Now()
@@ -39,7 +37,7 @@ func (h *Hurry) Ask(events int64) {
 	}
 }
 
-// Left reports whether events are still to be tried at once.
+// Left reports whether any immediate retries remain.
 func (h *Hurry) Left() bool {
 	if h == nil {
 		return false
@@ -49,7 +47,7 @@ func (h *Hurry) Left() bool {
 	return h.events > 0
 }
 
-// Takes reports whether an event is to be tried at once that is not due.
+// Takes reports whether rec should be retried now although it is not due, and if so counts it.
 func (h *Hurry) Takes(rec *backend.Delivery) bool {
 	if !h.Left() {
 		return false
@@ -57,14 +55,14 @@ func (h *Hurry) Takes(rec *backend.Delivery) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if rec.Stored.After(h.at) {
-		h.events = 0 // other processes have tried the rest
+		h.events = 0 // rec is newer than the request, so other processes have retried the rest
 		return false
 	}
 	h.events--
 	return true
 }
 
-// Pause waits until the pause is over, or a hurry is asked for. It returns false if ctx has ended.
+// Pause sleeps until the pause is over or Ask is called. It returns false if ctx ends first.
 func (h *Hurry) Pause(ctx context.Context, pause time.Duration) bool {
 	var asked chan struct{}
 	if h != nil {

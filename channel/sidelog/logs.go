@@ -20,51 +20,50 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// How often this process looks for side logs that others have made, and the least time between two
-// looks.
+// The regular and the minimum interval at which this process polls for side logs created by other processes.
 const (
-	sidesPoll  = 10 * time.Second
-	sidesLeast = time.Second
+	sidesPoll    = 10 * time.Second
+	minSidesPoll = time.Second
 )
 
-// Logs makes, fills and finds the side logs on a backend.
+// Logs creates, writes to and lists the side logs on a backend.
 type Logs struct {
 	backend backend.Backend
-	keeper  backend.SideKeeper // nil: the backend knows none
-	working context.Context    // ends the making of side logs, which many callers may share
+	keeper  backend.SideKeeper // nil if the backend does not implement side logs
+	working context.Context    // context for creating side logs, since one creation may serve many callers
 	made    func(name string)
 
-	asked atomic.Bool   // the backend has told whether it has side logs
-	known atomic.Bool   // it has
-	shut  atomic.Bool   // events wait in memory: see Shut
-	look  chan struct{} // capacity 1: there may be new side logs to read
+	asked atomic.Bool   // the backend has been asked whether it supports side logs
+	known atomic.Bool   // the backend supports side logs
+	shut  atomic.Bool   // events wait in memory instead; see Shut
+	wake  chan struct{} // signals that there may be new side logs; capacity 1
 
-	making   singleflight.Group // by name
+	making   singleflight.Group // keyed by side log name
 	refusals refusals
 
 	mu       sync.Mutex
-	carrying map[string]chan struct{} // by name; closed when its Carry ends
+	carrying map[string]chan struct{} // a lock per side log name; closed when the Carry ends
 }
 
-// New returns the side logs of b. made is called for each side log that Publish had to make.
+// New returns the Logs for b. made is called for each side log that is created.
 func New(working context.Context, b backend.Backend, made func(name string)) *Logs {
-	s := &Logs{backend: b, working: working, made: made, look: make(chan struct{}, 1), carrying: make(map[string]chan struct{})}
+	s := &Logs{backend: b, working: working, made: made, wake: make(chan struct{}, 1), carrying: make(map[string]chan struct{})}
 	s.keeper, _ = b.(backend.SideKeeper)
 	return s
 }
 
-// Possible reports whether the backend may have side logs. List asks it, and Supported tells the answer.
+// Possible reports whether the backend might support side logs. Supported gives the definite answer once List has been called.
 func (s *Logs) Possible() bool { return s.keeper != nil }
 
 // Find wakes Run, which then looks for side logs at once.
 func (s *Logs) Find() {
 	select {
-	case s.look <- struct{}{}:
+	case s.wake <- struct{}{}:
 	default:
 	}
 }
 
-// Run looks for side logs until ctx ends, and tells found their names. all is false if a broker did not answer.
+// Run polls for side logs until ctx ends, and passes their names to found. all is false if a broker did not respond.
 func (s *Logs) Run(ctx context.Context, logger *slog.Logger, found func(names []string, all bool)) {
 	for failed := false; ; {
 		names, err := s.List(ctx)
@@ -77,20 +76,20 @@ func (s *Logs) Run(ctx context.Context, logger *slog.Logger, found func(names []
 			logger.Warn("cannot find all side logs, in which events wait; trying again", "error", err)
 		}
 		failed = err != nil
-		if !sleep.For(ctx, sidesLeast) {
+		if !sleep.For(ctx, minSidesPoll) {
 			return
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.look:
+		case <-s.wake:
 		case <-time.After(sidesPoll - sidesPoll/5 + rand.N(2*sidesPoll/5)):
 		}
 	}
 }
 
-// List returns the names of all side logs. If one of several brokers does not answer, it returns
-// the other brokers' side logs, with an error. errors.ErrUnsupported: the backend has no side logs.
+// List returns the names of all side logs. If one of several brokers does not respond, it returns the others' side logs together
+// with an error. The error is errors.ErrUnsupported if the backend does not support side logs.
 func (s *Logs) List(ctx context.Context) ([]string, error) {
 	if s.keeper == nil {
 		return nil, errors.ErrUnsupported
@@ -103,7 +102,7 @@ func (s *Logs) List(ctx context.Context) ([]string, error) {
 	return names, err
 }
 
-// ListOf is List for the logs of some groups. It may return other side logs too.
+// ListOf is like List, for the logs of the given groups. It may return other side logs too.
 func (s *Logs) ListOf(ctx context.Context, groups []Group) ([]string, error) {
 	if s.keeper == nil {
 		return nil, errors.ErrUnsupported
@@ -111,8 +110,8 @@ func (s *Logs) ListOf(ctx context.Context, groups []Group) ([]string, error) {
 	return sideLogsOf(ctx, s.keeper, groups)
 }
 
-// Publish stores r in a side log of a step, which is made if it is missing. errors.ErrUnsupported:
-// the backend has no side logs.
+// Publish stores r in a step's side log, creating the log if needed. It returns errors.ErrUnsupported if the backend does not
+// support side logs.
 func (s *Logs) Publish(ctx context.Context, of *flow.Step, purpose string, r *backend.Record) error {
 	if err := s.Takes(purpose); err != nil {
 		return err
@@ -123,7 +122,7 @@ func (s *Logs) Publish(ctx context.Context, of *flow.Step, purpose string, r *ba
 		return err
 	}
 	err = s.backend.Publish(ctx, name, r)
-	if err == nil && refused { // the backend has completed the half-made side log for this record
+	if err == nil && refused { // creation failed halfway earlier, and the backend has now completed it
 		s.refusals.note(name, nil)
 		s.made(name)
 	}
@@ -136,7 +135,7 @@ func (s *Logs) Publish(ctx context.Context, of *flow.Step, purpose string, r *ba
 	return s.backend.Publish(ctx, name, r)
 }
 
-// Make makes a side log of a step ahead of its first record.
+// Make creates a step's side log ahead of its first record.
 func (s *Logs) Make(ctx context.Context, of *flow.Step, purpose string) error {
 	if err := s.Takes(purpose); err != nil {
 		return err
@@ -144,8 +143,8 @@ func (s *Logs) Make(ctx context.Context, of *flow.Step, purpose string) error {
 	return s.make(ctx, Name(of, purpose))
 }
 
-// Supported tells whether events can wait in side logs: errors.ErrUnsupported if they cannot,
-// ErrUnavailable if the backend has not said so yet.
+// Supported returns nil if the backend supports side logs, errors.ErrUnsupported if it does not, and ErrUnavailable if that is
+// not known yet.
 func (s *Logs) Supported() error {
 	switch {
 	case s.known.Load():
@@ -156,7 +155,7 @@ func (s *Logs) Supported() error {
 	return fmt.Errorf("ask for side logs: %w", backend.ErrUnavailable)
 }
 
-// make makes a side log once, however many events need it at the same moment.
+// make creates a side log. Concurrent calls for the same name share one attempt.
 func (s *Logs) make(ctx context.Context, name string) error {
 	_, err, _ := s.making.Do(name, func() (any, error) {
 		err := backend.EnsureSideLog(ctx, s.backend, name)
@@ -169,10 +168,10 @@ func (s *Logs) make(ctx context.Context, name string) error {
 	return err
 }
 
-// ErrBesideOlderRelease: an older release would not read events in side logs.
+// ErrBesideOlderRelease means that side logs are disabled because an older release, which would not read them, may be running.
 var ErrBesideOlderRelease = fmt.Errorf("no event waits in a side log for an hour after a rollback, as an older release may run beside this one: %w", errors.ErrUnsupported)
 
-// Takes returns nil if events can be stored in a side log of a purpose, and otherwise an error like Supported's.
+// Takes returns nil if events can be stored in side logs with the given purpose. Its errors are like those of Supported.
 func (s *Logs) Takes(purpose string) error {
 	if s.shut.Load() && strings.HasPrefix(purpose, retryPrefix) {
 		return ErrBesideOlderRelease
@@ -180,7 +179,7 @@ func (s *Logs) Takes(purpose string) error {
 	return s.Supported()
 }
 
-// Shut has events wait in memory instead of side logs, or ends that. It reports whether this is a change.
+// Shut sets whether events wait in memory instead of in side logs. It reports whether the setting changed.
 func (s *Logs) Shut(shut bool) (changed bool) { return s.shut.Swap(shut) != shut }
 
 // IsShut reports whether events wait in memory: see Shut.
@@ -189,7 +188,7 @@ func (s *Logs) IsShut() bool { return s.shut.Load() }
 // carryWait is how long Carry waits for another Carry of the same side log in this process.
 const carryWait = 10 * time.Second
 
-// Carry is records.Carry for a side log. One caller at a time carries its records: a second would miss some.
+// Carry calls records.Carry on a side log. Calls for the same log are serialized, because concurrent ones would miss records.
 func (s *Logs) Carry(ctx context.Context, name string, o records.Options, store func(context.Context, *backend.Delivery) error) error {
 	unlock, err := s.lock(ctx, name)
 	if err != nil {
@@ -198,7 +197,7 @@ func (s *Logs) Carry(ctx context.Context, name string, o records.Options, store 
 	defer unlock()
 	_, uid, _, _ := backend.ParseSideLog(name)
 	return records.Carry(ctx, s.backend, name, uid, o, func(ctx context.Context, rec *backend.Delivery) (err error) {
-		defer panics.AsError(&err) // the record stays in the side log
+		defer panics.AsError(&err) // after a panic, the record stays in the side log
 		return store(ctx, rec)
 	})
 }

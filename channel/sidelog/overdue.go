@@ -11,11 +11,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// sinceHeader says since when an event has been due at its step, or was sent to it again. The record's own time does
-// not: an event is stored anew for each pause.
+// sinceHeader holds the time at which an event first became due at its step, or was redriven. The record's timestamp cannot
+// serve, because the event is stored again for each retry.
 const sinceHeader = "sidestep-since"
 
-// SinceOf returns since when the event of a record is due.
+// SinceOf returns when a record's event first became due.
 func SinceOf(rec *backend.Delivery) time.Time {
 	if ms, err := strconv.ParseInt(flow.HeaderValue(&rec.Record, sinceHeader), 10, 64); err == nil {
 		return time.UnixMilli(ms)
@@ -23,7 +23,7 @@ func SinceOf(rec *backend.Delivery) time.Time {
 	return rec.Stored
 }
 
-// Since returns since when the event e of a record has been due: not before the time for which it was sent.
+// Since is like SinceOf, but never returns a time before e's requested delivery time.
 func Since(rec *backend.Delivery, e *event.Event) time.Time {
 	since := SinceOf(rec)
 	if at := e.DeliverAt(); at.After(since) {
@@ -37,26 +37,26 @@ func SinceHeader(since time.Time) backend.Header {
 	return backend.Header{Name: sinceHeader, Value: strconv.FormatInt(since.UnixMilli(), 10)}
 }
 
-// Overdue knows, for each subscription, since when its oldest waiting event has been due.
+// Overdue tracks, for each subscription, when its oldest waiting event first became due.
 type Overdue struct {
 	mu sync.Mutex
-	of map[string][]waits // by UID
+	of map[string][]waits // keyed by subscription UID
 }
 
-// waits is an event's wait: since when the event has been due, and until when it waits.
+// waits holds the time at which an event first became due, and the time at which its current wait ends.
 type waits struct{ since, until time.Time }
 
 const (
-	// mostWaits limits the entries kept for a subscription. Beyond it, a slightly younger event is reported.
-	mostWaits = 64
-	// fetchedWithin is how long after its pause an event is fetched, or waits for a place, at most.
+	// maxWaits limits the entries per subscription. Beyond it, Oldest may report a slightly newer event than the true oldest.
+	maxWaits = 64
+	// fetchedWithin is the time allowed after an event's backoff for fetching it and getting a slot.
 	fetchedWithin = 10 * time.Second
 )
 
-// Add notes an event that has been due since a time, and waits until another.
+// Add records an event that first became due at since, and whose next attempt is at until.
 //
-// Events are forgotten that were due later and do not wait for longer: they are never the
-// oldest. So both times grow from each element to the next.
+// An entry is dropped if another is older and waits at least as long, since it can never be the oldest. The list is therefore
+// sorted by both times.
 func (o *Overdue) Add(uid string, since, until time.Time) {
 	w := waits{since, until.Add(fetchedWithin)}
 	o.mu.Lock()
@@ -68,8 +68,8 @@ func (o *Overdue) Add(uid string, since, until time.Time) {
 	all = slices.DeleteFunc(all, func(a waits) bool { return !a.since.Before(w.since) && !a.until.After(w.until) })
 	at, _ := slices.BinarySearchFunc(all, w, func(a, b waits) int { return a.since.Compare(b.since) })
 	all = slices.Insert(all, at, w)
-	if len(all) > mostWaits {
-		all = slices.Delete(all, mostWaits/2, mostWaits/2+1)
+	if len(all) > maxWaits {
+		all = slices.Delete(all, maxWaits/2, maxWaits/2+1)
 	}
 	if o.of == nil {
 		o.of = make(map[string][]waits)
@@ -77,14 +77,14 @@ func (o *Overdue) Add(uid string, since, until time.Time) {
 	o.of[uid] = all
 }
 
-// Read notes the event of a record that was read from a side log: a former process may have stored it.
+// Read adds an event that was read from a side log, since an earlier process may have stored it.
 func (o *Overdue) Read(uid string, rec *backend.Delivery) {
 	if flow.HeaderValue(&rec.Record, sinceHeader) != "" {
 		o.Add(uid, SinceOf(rec), flow.Due(&rec.Record))
 	}
 }
 
-// Oldest returns since when the first of a subscription's events is due that wait now; zero: none is known.
+// Oldest returns when the subscription's oldest waiting event first became due, or the zero time if none is known.
 func (o *Overdue) Oldest(uid string) time.Time {
 	now := time.Now()
 	o.mu.Lock()

@@ -9,19 +9,19 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// The purposes of side logs, which are the last part of their names. They are a stored format.
+// A side log's purpose is the last part of its name. These values are stored, so they must not change.
 const (
-	// DeadLetters has the dead letters for which there is no sink.
+	// DeadLetters holds the dead letters that have no sink.
 	DeadLetters = "dead-letters"
-	// Redriven has the dead letters and delivered events that were sent again.
+	// Redriven holds redriven dead letters and replayed events.
 	Redriven = retryPrefix + "redriven"
-	// Paused has the events of a paused subscription that a move between backends has carried over.
+	// Paused holds the backlog of a paused subscription whose log was moved to another backend.
 	Paused = retryPrefix + "held"
-	// JoinInbox has the parts on their way to a join, and JoinJournal the parts that wait there.
+	// JoinInbox holds parts on their way to a join's leader, and JoinJournal holds the parts that are waiting.
 	JoinInbox   = joinPrefix + backend.OrderedSuffix
 	JoinJournal = joinPrefix + "-parts" + backend.OrderedSuffix
-	// History has entries on their way to history's database, and Lifecycle events on their way to a workflow's sink. By their
-	// prefix every release leaves them out of backlogs and quotas, and carries them to another backend.
+	// History buffers entries for the history database, and Lifecycle buffers events for a workflow's lifecycle sink. Their
+	// prefix makes every release exclude them from backlogs and quotas, and include them in a move to another backend.
 	History   = backend.RetainedPrefix + "history"
 	Lifecycle = backend.RetainedPrefix + "lifecycle"
 
@@ -41,8 +41,8 @@ func IsJoin(purpose string) bool { return strings.HasPrefix(purpose, joinPrefix+
 // IsLater reports whether a purpose is for delayed events.
 func IsLater(purpose string) bool { return strings.HasPrefix(purpose, laterPrefix) }
 
-// Queues returns the purpose of the side log for the waiting events that have a key, in a partition of an ordered
-// channel. Each partition has its own, as another process may read it.
+// Queues returns the purpose of the side log where keyed events of an ordered channel wait. Each partition has its own side log,
+// because different processes may read different partitions.
 func Queues(partition int) string {
 	if partition == 0 {
 		return retryPrefix + "ordered"
@@ -55,10 +55,10 @@ func HasQueues(purpose string) bool {
 	return strings.HasPrefix(purpose, retryPrefix) && strings.HasSuffix(purpose, backend.OrderedSuffix)
 }
 
-// class is a side log for pauses up to a length.
+// class describes the side log for delays up to maxPause.
 type class struct {
-	purpose string
-	most    time.Duration // 0: any
+	purpose  string
+	maxPause time.Duration // 0 means unlimited
 }
 
 var classes = []class{
@@ -74,11 +74,11 @@ var classes = []class{
 	{retryPrefix + "long", 0},
 }
 
-// Retry returns the purpose of the side log for a pause. Policies lengthen their pauses by up to a tenth, which is no
-// reason to wait behind others that wait for four times as long.
+// Retry returns the purpose of the side log for a retry after pause. It allows for up to 10% of jitter, so that jitter alone does
+// not queue an event behind others that wait four times as long.
 func Retry(pause time.Duration) string {
 	for _, c := range classes {
-		if pause <= c.most+c.most/8 {
+		if pause <= c.maxPause+c.maxPause/8 {
 			return c.purpose
 		}
 	}
@@ -90,27 +90,27 @@ func Later(pause time.Duration) string {
 	return laterPrefix + strings.TrimPrefix(Retry(pause), retryPrefix)
 }
 
-// NextPause returns the next pause of an event that is delayed for the time left. All records of a Later log wait
-// for the same time, so the first is always the first to be due. An event goes through several, the longest first:
+// NextPause returns the next pause for a delayed event, given the time left. All records in one Later log wait equally long, so
+// they become due in order. A delay is split across several such logs, longest first:
 //
 //	in 10 minutes = 4m + 4m + 1m + 16s + 16s + 16s + 4s + 4s + 4s
 func NextPause(left time.Duration) time.Duration {
-	pause := left + time.Millisecond // a record has whole milliseconds, and must not be due too early
+	pause := left + time.Millisecond // round up: records store whole milliseconds, and must not be due early
 	for _, c := range classes {
-		if c.most > 0 && c.most <= left {
-			pause = c.most
+		if c.maxPause > 0 && c.maxPause <= left {
+			pause = c.maxPause
 		}
 	}
 	return pause
 }
 
-// Waits reports whether events wait in the side log of a purpose, and returns their longest pause; 0: any. A later
-// release may have more classes: a side log of an unknown class is read as well.
+// Waits reports whether a side log with this purpose holds waiting events, and returns their maximum pause, or 0 for unlimited.
+// Unknown retry classes count too, because a later release may add some.
 func Waits(purpose string) (longest time.Duration, waits bool) {
 	length := strings.TrimPrefix(strings.TrimPrefix(purpose, laterPrefix), retryPrefix)
 	for _, c := range classes {
 		if c.purpose == retryPrefix+length {
-			return c.most, true
+			return c.maxPause, true
 		}
 	}
 	return 0, strings.HasPrefix(purpose, retryPrefix)

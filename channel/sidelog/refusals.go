@@ -10,14 +10,14 @@ import (
 )
 
 const (
-	// refusalPause is the least time between two attempts to make a side log. Without it, each waiting event
-	// would ask a broker whose quota is used up.
+	// refusalPause is the minimum time between attempts to create a side log. Without it, every waiting event would send a
+	// request to a broker whose quota is exhausted.
 	refusalPause = time.Second
-	// refusalAge is when a refusal is forgotten: its step may be gone.
+	// refusalAge is how long a failed creation is remembered, since its step may have been removed.
 	refusalAge = 10 * time.Minute
 )
 
-// refusals has the side logs that could not be made, by name.
+// refusals tracks the side logs that could not be created, by name.
 type refusals struct {
 	mu   sync.Mutex
 	last map[string]refusal
@@ -28,8 +28,8 @@ type refusal struct {
 	at  time.Time
 }
 
-// mayTry reports whether a side log was refused. It lets one caller try again after each refusalPause, and returns
-// the refusal to the others.
+// mayTry reports whether creating the side log failed before. It lets one caller retry per refusalPause, and returns the last
+// error to the others.
 func (r *refusals) mayTry(name string) (refused bool, _ error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -44,7 +44,7 @@ func (r *refusals) mayTry(name string) (refused bool, _ error) {
 	return true, nil
 }
 
-// note records how an attempt to make a side log ended. A missing channel log is no refusal.
+// note records the result of an attempt to create a side log. A missing channel log does not count as a refusal.
 func (r *refusals) note(name string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -59,7 +59,7 @@ func (r *refusals) note(name string, err error) {
 	r.last[name] = refusal{err, time.Now()}
 }
 
-// IsRefused reports whether the last attempt to make a side log has failed.
+// IsRefused reports whether the last attempt to create a side log failed.
 func (s *Logs) IsRefused(name string) bool {
 	s.refusals.mu.Lock()
 	defer s.refusals.mu.Unlock()

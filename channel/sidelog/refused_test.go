@@ -90,7 +90,7 @@ func limitedKafka(t *testing.T) (_ backend.Backend, exhaust func(bool)) {
 
 var limitedBackends = map[string]func(*testing.T) (backend.Backend, func(bool)){"NATS": limitedNATS, "Kafka": limitedKafka}
 
-// The engine reads a side log when it hears that it was made, or else only after its next look for side logs.
+// Unless it is notified of a new side log, the engine does not read it until its next poll.
 func TestASideLogIsAnnouncedWhenItIsAllowedAtLast(t *testing.T) {
 	for name, limited := range limitedBackends {
 		t.Run(name, func(t *testing.T) {
@@ -106,7 +106,7 @@ func TestASideLogIsAnnouncedWhenItIsAllowedAtLast(t *testing.T) {
 			must(t, err)
 			publish := func() error { return logs.Publish(t.Context(), step, sidelog.Redriven, &backend.Record{}) }
 			exhaust(true)
-			for range 2 { // by the backend, and then from memory
+			for range 2 { // refused first by the backend, and then from the cached error
 				if publish() == nil {
 					t.Fatal("the side log was not refused")
 				}
@@ -133,7 +133,7 @@ func TestARefusedSideLogLosesNoEvent(t *testing.T) {
 	}
 }
 
-// refusedLetters observes that a dead letter could not be stored.
+// refusedLetters is an Observer that records whether storing a dead letter failed.
 type refusedLetters struct{ seen atomic.Bool }
 
 func (*refusedLetters) End(*channel.End) {}
@@ -162,7 +162,7 @@ func refuseSideLogs(t *testing.T, b backend.Backend, ordered bool, exhaust func(
 		return func() bool { mu.Lock(); defer mu.Unlock(); return attempts[id] == n }
 	}
 	c := &channel.Channel{Namespace: "ns", Name: "c", Ordered: ordered, Subscriptions: []*channel.Subscription{{
-		UID: "u", Subscriber: &egress.Target{URL: step.URL}, Policy: egress.Policy{Retry: 1, Delay: 1200 * time.Millisecond}, // too long for memory
+		UID: "u", Subscriber: &egress.Target{URL: step.URL}, Policy: egress.Policy{Retry: 1, Delay: 1200 * time.Millisecond}, // long enough to need a side log
 	}}}
 	_, err := b.EnsureLog(t.Context(), c.Log())
 	must(t, err)
@@ -206,7 +206,7 @@ func refuseSideLogs(t *testing.T, b backend.Backend, ordered bool, exhaust func(
 
 	exhaust(false)
 	await.For(t, "the dead letter to be kept", stored(0, 1))
-	publish("allowed") // it waits in the side log that was refused before
+	publish("allowed") // this event waits in the side log that could not be created earlier
 	await.For(t, "a retry from the side log", attempted("allowed", 2))
 	await.For(t, "its record to be settled", stored(0, 1))
 	if !attempted("refused", 2)() || !attempted("invalid", 1)() {

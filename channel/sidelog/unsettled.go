@@ -10,15 +10,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
-// Source is a log that has events of a group which are not done: they wait, or are dead letters.
+// Source is a log that holds a consumer group's waiting events or dead letters.
 type Source struct {
 	Group Group
 	Name  string
-	// Purpose is that of a side log; "": the log is a partition of the channel's.
+	// Purpose is the side log's purpose, or "" for a partition of the channel's own log.
 	Purpose string
 }
 
-// Sources returns the partitions and the side logs in which some groups have such events.
+// Sources returns the partitions and side logs that may hold waiting events or dead letters of the given groups.
 func (s *Logs) Sources(ctx context.Context, of []records.Group) (all []Source, _ error) {
 	if len(of) == 0 {
 		return nil, nil
@@ -45,7 +45,7 @@ func (s *Logs) Sources(ctx context.Context, of []records.Group) (all []Source, _
 	return all, nil
 }
 
-// Unsettled returns the group's records in a Source behind a position; none if the backend cannot show them.
+// Unsettled yields the group's unacked records in a Source after a position. It yields none if the backend cannot browse them.
 func (s *Logs) Unsettled(ctx context.Context, in Source, after backend.Position) iter.Seq2[*backend.Delivery, error] {
 	all := records.All(ctx, s.backend, in.Name, after)
 	if in.Purpose == "" {

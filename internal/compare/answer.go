@@ -12,7 +12,7 @@ import (
 
 // Answer is a step's response to an event.
 type Answer struct {
-	// Status is the HTTP status; 0: there was no answer.
+	// Status is the HTTP status, or 0 if there was no response.
 	Status int
 	// Event is nil if the step answered without one.
 	Event *event.Event
@@ -26,19 +26,19 @@ type privacy uint8
 
 const (
 	public    privacy = iota
-	valueless         // its place, but not the values
-	private           // nothing, as the place has its name from the data
+	valueless         // the path is visible, but not the values
+	private           // nothing is visible, because the path itself comes from the data
 )
 
-// difference is a place where two answers differ, with the two values.
+// difference is a path at which two answers differ, with both values.
 type difference struct {
 	at           string
 	step, shadow string
 	privacy      privacy
 }
 
-// mostFound bounds the differences of two answers that are listed.
-const mostFound = 8
+// maxDifferences limits how many differences are listed for one pair of answers.
+const maxDifferences = 8
 
 // differences returns nil if the answers are the same, apart from fields that differ each time.
 func differences(step, shadow *Answer) []difference {
@@ -54,8 +54,8 @@ func differences(step, shadow *Answer) []difference {
 	}
 	var found []difference
 	add := func(at, was, is string, p privacy) {
-		if was != is && len(found) < mostFound {
-			found = append(found, difference{at, cut(cmp.Or(was, nothing), mostText), cut(cmp.Or(is, nothing), mostText), p})
+		if was != is && len(found) < maxDifferences {
+			found = append(found, difference{at, cut(cmp.Or(was, nothing), maxText), cut(cmp.Or(is, nothing), maxText), p})
 		}
 	}
 	add("type", a.Type, b.Type, public)
@@ -63,12 +63,12 @@ func differences(step, shadow *Answer) []difference {
 	add("datacontenttype", mediaType(a), mediaType(b), public)
 	for i := range a.Attributes {
 		if name := a.Attributes[i].Name; !varies(name) {
-			add(cut("attribute "+name, mostPlace), a.Attributes[i].Value, b.Get(name), valueless)
+			add(cut("attribute "+name, maxPathLength), a.Attributes[i].Value, b.Get(name), valueless)
 		}
 	}
 	for i := range b.Attributes {
 		if name := b.Attributes[i].Name; !varies(name) && a.Get(name) == "" {
-			add(cut("attribute "+name, mostPlace), "", b.Attributes[i].Value, valueless)
+			add(cut("attribute "+name, maxPathLength), "", b.Attributes[i].Value, valueless)
 		}
 	}
 	return append(found, inData(a, b)...)
@@ -80,13 +80,12 @@ func (a *Answer) kind() string {
 	case a.Event != nil:
 		return "an event"
 	case a.Problem != "" && a.Status != 0:
-		return "unusable: " + cut(a.Problem, mostText)
+		return "unusable: " + cut(a.Problem, maxText)
 	}
 	return "no event"
 }
 
-// varies reports whether an attribute is another one each time by its nature. id is no part of
-// event.Event.Attributes.
+// varies reports whether an attribute is expected to differ on every call. id is not listed, as it is not in Event.Attributes.
 func varies(name string) bool {
 	switch name {
 	case "time", "traceparent", "tracestate", "deliverat", "dataref":
@@ -102,10 +101,10 @@ func mediaType(e *event.Event) string {
 	return e.DataContentType
 }
 
-// Limits on the users' text that is kept, in bytes.
+// Limits on the length of the paths and values in a report, in bytes.
 const (
-	mostPlace = 120
-	mostText  = 120
+	maxPathLength = 120
+	maxText       = 120
 )
 
 const nothing = "nothing"
@@ -116,7 +115,7 @@ func cut(s string, n int) string {
 		return s
 	}
 	n -= len(ellipsis)
-	for n > 0 && s[n]&0xc0 == 0x80 { // within a character
+	for n > 0 && s[n]&0xc0 == 0x80 { // do not cut inside a UTF-8 sequence
 		n--
 	}
 	return s[:n] + ellipsis

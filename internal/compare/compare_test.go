@@ -90,7 +90,7 @@ func TestDifferencesAreFoundWhereTheyAre(t *testing.T) {
 	}
 }
 
-// Whatever steps answer, what is kept of it is small.
+// A report stays small, whatever the steps answer.
 func TestWhatIsKeptIsBounded(t *testing.T) {
 	t.Parallel()
 	r := NewReport()
@@ -112,7 +112,7 @@ func TestWhatIsKeptIsBounded(t *testing.T) {
 	for _, d := range got.Differences {
 		size += len(d.At) + len(d.ID) + len(d.Source) + len(d.Step) + len(d.Shadow)
 	}
-	if len(got.Differences) != mostPlaces || size > 20<<10 || got.Different != events || got.Failed != events {
+	if len(got.Differences) != maxPaths || size > 20<<10 || got.Different != events || got.Failed != events {
 		t.Errorf("%d differences are kept in %d bytes, and %+v", len(got.Differences), size, got.Counts)
 	}
 }

@@ -44,7 +44,7 @@ func sameBytes(a, b *event.Event) bool {
 	return a.Size() == b.Size() && known && both && was == is
 }
 
-// decode reads data that is JSON, as far as its type tells.
+// decode parses e's data as JSON, if its content type is JSON or absent.
 func decode(e *event.Event) (v any, ok bool) {
 	if kind := mediaType(e); kind != "" && kind != "text/json" && kind != "application/json" && !strings.HasSuffix(kind, "+json") {
 		return nil, false
@@ -58,7 +58,7 @@ func decode(e *event.Event) (v any, ok bool) {
 	return v, err == io.EOF
 }
 
-// inText shows two texts from shortly before the first difference on.
+// inText returns excerpts of two texts, starting shortly before their first difference.
 func inText(a, b []byte) []difference {
 	if !utf8.Valid(a) || !utf8.Valid(b) {
 		return nil
@@ -67,22 +67,21 @@ func inText(a, b []byte) []difference {
 	for from < min(len(a), len(b)) && a[from] == b[from] {
 		from++
 	}
-	from = max(0, from-mostText/4)
-	for from > 0 && a[from]&0xc0 == 0x80 { // within a character, which both have
+	from = max(0, from-maxText/4)
+	for from > 0 && a[from]&0xc0 == 0x80 { // back up to the start of a UTF-8 sequence
 		from--
 	}
 	return []difference{{
-		at: "text of data", step: cut(string(a[from:min(len(a), from+2*mostText)]), mostText),
-		shadow: cut(string(b[from:min(len(b), from+2*mostText)]), mostText), privacy: private,
+		at: "text of data", step: cut(string(a[from:min(len(a), from+2*maxText)]), maxText),
+		shadow: cut(string(b[from:min(len(b), from+2*maxText)]), maxText), privacy: private,
 	}}
 }
 
-// walk goes through two JSON values side by side. Elements of a list all have one place, so that
-// events can be counted by it.
+// walk compares two JSON values recursively. All elements of an array share one path, so that differences can be counted per path.
 type walk struct{ found []difference }
 
 func (w *walk) compare(at string, a, b any) {
-	if len(w.found) >= mostFound {
+	if len(w.found) >= maxDifferences {
 		return
 	}
 	switch x := a.(type) {
@@ -110,7 +109,7 @@ func (w *walk) compare(at string, a, b any) {
 
 func (w *walk) add(at, a, b string) {
 	if at == "data" {
-		at = "value of data" // for "data" each event is counted that differs anywhere in it
+		at = "value of data" // the path "data" is reserved for counting any difference in the data
 	}
 	if !slices.ContainsFunc(w.found, func(d difference) bool { return d.at == at }) {
 		w.found = append(w.found, difference{at, a, b, private})
@@ -119,16 +118,16 @@ func (w *walk) add(at, a, b string) {
 
 func (w *walk) objects(at string, a, b map[string]any) {
 	for _, key := range slices.Sorted(maps.Keys(a)) {
-		inner := cut(at+"."+key, mostPlace)
+		inner := cut(at+"."+key, maxPathLength)
 		if is, there := b[key]; there {
 			w.compare(inner, a[key], is)
-		} else if len(w.found) < mostFound {
+		} else if len(w.found) < maxDifferences {
 			w.add(inner, textOf(a[key]), nothing)
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(b)) {
-		if _, there := a[key]; !there && len(w.found) < mostFound {
-			w.add(cut(at+"."+key, mostPlace), nothing, textOf(b[key]))
+		if _, there := a[key]; !there && len(w.found) < maxDifferences {
+			w.add(cut(at+"."+key, maxPathLength), nothing, textOf(b[key]))
 		}
 	}
 }
@@ -137,14 +136,14 @@ func (w *walk) lists(at string, a, b []any) {
 	if len(a) != len(b) {
 		w.add(at, textOf(a), textOf(b))
 	}
-	inner := cut(at+"[]", mostPlace)
+	inner := cut(at+"[]", maxPathLength)
 	for i := range min(len(a), len(b)) {
 		w.compare(inner, a[i], b[i])
 	}
 }
 
-// sameNumber reports whether two numbers have one value: 1.0 and 1e0 do. Whole numbers may have more
-// digits than a float64.
+// sameNumber reports whether two JSON numbers are equal, such as 1.0 and 1e0. Integers are compared as text, because they may
+// exceed the precision of a float64.
 func sameNumber(a, b json.Number) bool {
 	if a == b {
 		return true
@@ -157,7 +156,7 @@ func sameNumber(a, b json.Number) bool {
 	return errX == nil && errY == nil && x == y
 }
 
-// textOf formats a value as people write it, if it is short.
+// textOf returns a short, readable form of a JSON value.
 func textOf(v any) string {
 	switch v := v.(type) {
 	case map[string]any:
@@ -165,9 +164,9 @@ func textOf(v any) string {
 	case []any:
 		return fmt.Sprintf("a list of %d", len(v))
 	case string:
-		return fmt.Sprintf("%q", cut(v, mostText))
+		return fmt.Sprintf("%q", cut(v, maxText))
 	case json.Number:
-		return cut(string(v), mostText)
+		return cut(string(v), maxText)
 	}
 	text, err := json.Marshal(v)
 	if err != nil {

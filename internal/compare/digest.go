@@ -25,10 +25,9 @@ func digestOf(e *event.Event) (Digest, bool) {
 	return Digest{}, false
 }
 
-// Digests takes in answers that are too large for memory, and keeps of them no more than their
-// digest and size.
+// Digests is a payload store for large answers that keeps only their digest and size.
 type Digests struct {
-	// InMemory is the most bytes of data that stay in memory, and Most how many are taken in.
+	// InMemory returns the size up to which data stays in memory, and Most the maximum size accepted, both in bytes.
 	InMemory func() int
 	Most     func() int64
 }
@@ -59,7 +58,7 @@ func (d Digests) Store(_ context.Context, in event.Incoming) (event.Payload, err
 	return digest{size, Digest(sum.Sum(nil))}, nil
 }
 
-// digest is a payload that was not kept.
+// digest is a payload whose data was discarded after hashing.
 type digest struct {
 	size int64
 	sum  Digest

@@ -1,4 +1,4 @@
-// Package compare tells how the answers of two steps differ that got the same events: a step and its shadow.
+// Package compare reports how the answers of a step and its shadow to the same events differ.
 //
 //	Answer, Answer --> Report: how many differ and where, an example for each place, how long they took
 //

@@ -11,8 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// Report is how a shadow does in comparison with its step. Make it with NewReport. Its methods may
-// be called from any goroutine.
+// Report accumulates the comparison of a shadow with its step. Create one with NewReport. It is safe for concurrent use.
 type Report struct {
 	mu           sync.Mutex
 	counts       Counts
@@ -21,29 +20,29 @@ type Report struct {
 	places       map[string]*Difference
 }
 
-// Counts are how many events a shadow should have got, by outcome.
+// Counts counts the events meant for a shadow, by outcome.
 type Counts struct {
-	// Same and Different were answered by both.
+	// Same and Different count the events that both the step and the shadow answered.
 	Same, Different int64
-	// Failed got no answer from the shadow.
+	// Failed counts the events that the shadow did not answer.
 	Failed int64
-	// Skipped were not sent to it, for want of room.
+	// Skipped counts the events that were not sent to the shadow for lack of capacity.
 	Skipped int64
 }
 
-// Difference is a place where answers differ.
+// Difference describes one path at which answers differ.
 type Difference struct {
 	At string
-	// Events that differ there. The fields below describe the last of them.
+	// Events counts the events whose answers differ at this path. The fields below describe the most recent one.
 	Events     int64
 	ID, Source string
-	// Step and Shadow are the two values there, or "" for a viewer that may not see them.
+	// Step and Shadow are the two differing values, or "" if the viewer may not see them.
 	Step, Shadow string
 
 	privacy privacy
 }
 
-// Calls are so many that took so long, within 5 %.
+// Calls is a histogram bucket: the number of calls whose duration was within 5% of Took.
 type Calls struct {
 	Took  time.Duration
 	Calls int64
@@ -52,16 +51,16 @@ type Calls struct {
 // Summary is a snapshot of a Report.
 type Summary struct {
 	Counts
-	// Problem is why the last one failed that did.
+	// Problem is the reason for the shadow's most recent failure.
 	Problem string
-	// Step and Shadow are the times of the events that both have answered, the shortest first.
+	// Step and Shadow are latency histograms for the events that both answered, shortest first.
 	Step, Shadow []Calls
 	// Differences are sorted, the most frequent first.
 	Differences []Difference
 }
 
-// mostPlaces bounds the places that are told apart. Further differences are counted, and not shown.
-const mostPlaces = 24
+// maxPaths limits the distinct paths in a Report. Differences at further paths are counted but not listed.
+const maxPaths = 24
 
 // NewReport makes an empty Report.
 func NewReport() *Report {
@@ -79,13 +78,13 @@ func (r *Report) Skip() {
 func (r *Report) Add(e *event.Event, step, shadow *Answer) {
 	var found []difference
 	if shadow.Status != 0 {
-		found = differences(step, shadow) // takes a while for large ones
+		found = differences(step, shadow) // outside the lock, as this is slow for large answers
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if shadow.Status == 0 {
 		r.counts.Failed++
-		r.problem = cut(shadow.Problem, 2*mostText)
+		r.problem = cut(shadow.Problem, 2*maxText)
 		return
 	}
 	r.step.add(step.Took)
@@ -103,14 +102,14 @@ func (r *Report) Add(e *event.Event, step, shadow *Answer) {
 func (r *Report) note(e *event.Event, d *difference) {
 	at := r.places[d.at]
 	if at == nil {
-		if len(r.places) >= mostPlaces {
+		if len(r.places) >= maxPaths {
 			return
 		}
 		at = &Difference{At: d.at, privacy: d.privacy}
 		r.places[d.at] = at
 	}
 	at.Events++
-	at.ID, at.Source, at.Step, at.Shadow = cut(e.ID, mostText), cut(e.Source, mostText), d.step, d.shadow
+	at.ID, at.Source, at.Step, at.Shadow = cut(e.ID, maxText), cut(e.Source, maxText), d.step, d.shadow
 }
 
 // Counts returns the counts so far.
@@ -120,7 +119,7 @@ func (r *Report) Counts() Counts {
 	return r.counts
 }
 
-// Summary returns a snapshot. With payloads it includes values from events' data.
+// Summary returns a snapshot. It includes values from the events' data only if payloads is set.
 func (r *Report) Summary(payloads bool) Summary {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -144,7 +143,7 @@ func (r *Report) Summary(payloads bool) Summary {
 	return s
 }
 
-// times counts calls by how long they took, in eighths of a power of two: from 1 us on.
+// times is a latency histogram with eight buckets per power of two, starting at 1 µs.
 type times map[int]int64
 
 func (t times) add(took time.Duration) {

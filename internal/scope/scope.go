@@ -1,5 +1,5 @@
-// Package scope makes the Idempotency-Keys of calls. Dispatchers and sidecars both use it, so that a step gets the same
-// key from either. Records have scopes, and steps remember keys: the hash must never change.
+// Package scope derives the Idempotency-Keys of calls. Dispatchers and sidecars share it, so that a step gets the same key from
+// either. The hash must never change, because scopes are stored in records and steps remember keys.
 package scope
 
 import (
@@ -14,10 +14,10 @@ const sumBytes = 16
 // Length is the number of characters of a scope.
 const Length = (sumBytes*8 + 5) / 6
 
-// Of returns the scope of some texts: a hash in letters, digits, - and _.
+// Of hashes texts into a top-level scope, encoded as base64url.
 func Of(texts ...string) string { return Within("", texts...) }
 
-// Within returns a scope of its own for each list of texts inside an outer scope.
+// Within derives a nested scope from an outer scope and texts.
 func Within(outer string, texts ...string) string {
 	var text [Length]byte
 	s := sum('s', outer, texts)
@@ -25,8 +25,8 @@ func Within(outer string, texts ...string) string {
 	return string(text[:])
 }
 
-// Key returns the key of the call that the texts name in a scope. It is a UUID (RFC 9562, version 8), as many
-// services take nothing else.
+// Key returns the Idempotency-Key for the call that texts identify within a scope. It is formatted as a UUID (RFC 9562, version
+// 8), because many services accept nothing else.
 func Key(scope string, texts ...string) string {
 	s := sum('k', scope, texts)
 	s[6], s[8] = s[6]&0x0f|0x80, s[8]&0x3f|0x80

@@ -2,7 +2,7 @@ package scope
 
 import "testing"
 
-// Steps remember keys across an upgrade, and records have scopes.
+// The hashes must be stable across upgrades, because steps remember keys and records store scopes.
 func TestScopesAndKeysNeverChange(t *testing.T) {
 	s := Within(Of("/shop", "order-1"), "flow")
 	if key := Key(s, "charge"); s != "pxvFLmAm_QLM-frm6W3KDg" || key != "44481873-a938-856e-a303-404c9e9af2f8" {

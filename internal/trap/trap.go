@@ -1,5 +1,5 @@
-// Package trap describes flows that are valid and most likely not what their author meant. "dispatcher check", the
-// condition TrapFree and the log use the same texts.
+// Package trap describes flows that are valid but probably not what their author intended. "dispatcher check", the TrapFree
+// condition and the log all use these messages.
 package trap
 
 import (
@@ -10,10 +10,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// Kind names a trap in logs, and is the reason of a condition.
+// Kind identifies a trap in logs, and is used as the reason of a Kubernetes condition.
 type Kind string
 
-// The kinds. Only a step's answer shows BodyDiscarded; the table shows the others.
+// Traps in flows. BodyDiscarded is detected from a step's response, and the others from the configuration.
 const (
 	NoRetries     Kind = "NoRetries"
 	BodyDiscarded Kind = "BodyDiscarded"
@@ -21,19 +21,19 @@ const (
 	ChoiceLost    Kind = "ChoiceLost"
 )
 
-// The kinds that only the answers to a workflow's calls show.
+// Traps that are detected from the responses to a workflow's calls.
 const (
 	UnlistedServer Kind = "UnlistedServer"
 	OtherIssuer    Kind = "OtherIssuer"
 )
 
-// choiceAttribute is channel.ChoiceAttribute.
+// choiceAttribute must equal channel.ChoiceAttribute.
 const choiceAttribute = "answer"
 
-// InTable returns the kinds that Has can tell.
+// InTable returns the kinds that Has can detect.
 func InTable() []Kind { return []Kind{NoRetries, StepsNeverRun, ChoiceLost} }
 
-// Has reports whether the table shows a trap at s.
+// Has reports whether the configuration of s has a trap of kind k.
 func Has(s *flow.Step, k Kind) bool {
 	switch k {
 	case NoRetries:
@@ -42,7 +42,7 @@ func Has(s *flow.Step, k Kind) bool {
 		next, handsOver := s.HandsOver()
 		return handsOver && next != nil
 	case ChoiceLost:
-		if s.Kind != flow.CallsURL || s.AnswersWithin == 0 || s.Subscriber.IDPerLink { // a Job makes no choice
+		if s.Kind != flow.CallsURL || s.AnswersWithin == 0 || s.Subscriber.IDPerLink { // a JobSink answers late, but never with a choice
 			return false
 		}
 		next := s.Successor()
@@ -68,13 +68,13 @@ func Text(s *flow.Step, k Kind) string {
 		"add the headers ce-specversion, ce-id, ce-source and ce-type to pass it on, or answer 204 to end the flow", s.StepName())
 }
 
-// NoRetriesText is the Text of NoRetries.
+// NoRetriesText returns the message for NoRetries.
 func NoRetriesText(step string) string {
 	return fmt.Sprintf("%s has no retries, as a delivery with other fields has no default for retry; one failed attempt makes a dead letter: "+
 		"add retry: 20, or retry: 0 if that is meant", step)
 }
 
-// StepsNeverRunText is the Text of StepsNeverRun. answers is Answers of the channel that gets the events.
+// StepsNeverRunText returns the message for StepsNeverRun. answers is Channel.Answers for the inner flow's channel.
 func StepsNeverRunText(next string, answers bool) string {
 	remedy := "add awaitFlows: true to the spec of the channelTemplate"
 	if !answers {

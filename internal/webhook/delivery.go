@@ -9,20 +9,20 @@ import (
 	"strings"
 )
 
-// Delivery is the content of a signed post.
+// Delivery is the content of a signed webhook request.
 type Delivery struct {
-	// ID is the provider's, which its retries have too; "": the post has none.
+	// ID is the provider's delivery ID, which stays the same across retries. It may be empty.
 	ID string
 	// Data is the body, or for a form its fields as a JSON object.
 	Data []byte
-	// Challenge is set if Slack only tests the address, and wants this text back.
+	// Challenge is set for Slack's URL verification request, and must be echoed in the response.
 	Challenge string
 }
 
-// Open reads a body that Verify has accepted. The error is for the sender.
+// Open parses a body that Verify has accepted. Errors are safe to show to the sender.
 func (s *Signature) Open(contentType string, body []byte) (d Delivery, err error) {
 	d = Delivery{ID: s.id, Data: body}
-	// The content type is not signed, so it must not make a form of signed JSON.
+	// Content-Type is not signed, so an attacker must not be able to use it to have signed JSON parsed as a form.
 	if mediaType, _, _ := mime.ParseMediaType(contentType); mediaType == "application/x-www-form-urlencoded" && !json.Valid(body) {
 		if d.Data, err = formAsJSON(string(body)); err != nil {
 			return d, err
@@ -40,27 +40,27 @@ func (s *Signature) Open(contentType string, body []byte) (d Delivery, err error
 	return d, nil
 }
 
-// names are the fields of a body that say which delivery it is.
+// names holds the body fields that identify a delivery.
 type names struct {
 	ID, Type, Challenge string
 	EventID             string `json:"event_id"`
 	TriggerID           string `json:"trigger_id"`
-	Payload             string // has the JSON of an interaction in Slack
+	Payload             string // the JSON of a Slack interaction
 }
 
 func namesIn(data []byte) (n names) {
-	_ = json.Unmarshal(data, &n) // a field that is no string stays empty
+	_ = json.Unmarshal(data, &n) // fields that are not strings stay empty
 	return n
 }
 
-const mostFields = 1000
+const maxFields = 1000
 
-// formAsJSON makes a string of each field, and a list of one that is repeated.
+// formAsJSON converts a form to a JSON object. Each field becomes a string, or an array if it is repeated.
 func formAsJSON(form string) ([]byte, error) {
-	if strings.Count(form, "&") >= mostFields {
-		return nil, fmt.Errorf("want a form of %d fields at most", mostFields)
+	if strings.Count(form, "&") >= maxFields {
+		return nil, fmt.Errorf("want a form of %d fields at most", maxFields)
 	}
-	fields, err := url.ParseQuery(strings.ReplaceAll(form, ";", "%3B")) // in a form it is a letter like any other
+	fields, err := url.ParseQuery(strings.ReplaceAll(form, ";", "%3B")) // ParseQuery rejects semicolons, which are valid in a form
 	if err != nil {
 		return nil, fmt.Errorf("read the form: %w", err)
 	}

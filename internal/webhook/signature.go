@@ -13,24 +13,24 @@ import (
 	"time"
 )
 
-// Tolerance is how far the time of a signature may be from now. The providers' libraries allow the same.
+// Tolerance is how far a signature's timestamp may be from the current time. It matches the providers' own libraries.
 const Tolerance = 5 * time.Minute
 
-// mostSums limits the signatures of one post. It has several while its secret is being replaced.
-const mostSums = 16
+// maxSignatures limits the signatures checked per request. Providers send several while a secret is being rotated.
+const maxSignatures = 16
 
-// ErrMismatch says that a signature was not made of this body with this secret.
+// ErrMismatch means that the signature does not match the body and the secret.
 var ErrMismatch = errors.New("the signature does not match: want one of the unchanged body, made with the webhook's secret")
 
-// Signature is what the headers of a post claim about its body.
+// Signature is the signature parsed from a webhook request's headers.
 type Signature struct {
 	scheme string
-	prefix string // is signed in front of the body
+	prefix string // prepended to the body for signing
 	sums   [][]byte
-	id     string // of the delivery, if a header has it
+	id     string // the delivery ID, if the scheme sends it in a header
 }
 
-// Parse reads a signature from the headers of a post, and checks its age. The error is for the sender.
+// Parse reads the signature from a request's headers and checks its age. Errors are safe to show to the sender.
 func Parse(scheme string, header func(name string) string, now time.Time) (*Signature, error) {
 	s := &Signature{scheme: scheme}
 	var at, want string
@@ -71,23 +71,23 @@ func Parse(scheme string, header func(name string) string, now time.Time) (*Sign
 }
 
 func (s *Signature) add(item, version string, decode func(string) ([]byte, error)) {
-	if text, known := strings.CutPrefix(item, version); known && len(s.sums) < mostSums {
+	if text, known := strings.CutPrefix(item, version); known && len(s.sums) < maxSignatures {
 		if sum, err := decode(text); err == nil && len(sum) == sha256.Size {
 			s.sums = append(s.sums, sum)
 		}
 	}
 }
 
-// Verify checks the body as it was sent. An error other than ErrMismatch is the fault of the secret, and has no part of it.
+// Verify checks the signature of the raw body. Any error but ErrMismatch means an unusable secret. Errors never quote the secret.
 func (s *Signature) Verify(secret string, body []byte) (err error) {
-	secret = strings.TrimRight(secret, "\r\n") // editors and echo end a file so
+	secret = strings.TrimRight(secret, "\r\n") // editors and echo add a trailing newline to secret files
 	key := []byte(secret)
 	if s.scheme == Standard {
 		if key, err = base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(secret, "whsec_"), "=")); err != nil {
 			return fmt.Errorf("its key %q is not in base64: want whsec_..., as the provider shows it", SecretKey)
 		}
 	}
-	if len(key) == 0 { // anyone could sign with that
+	if len(key) == 0 { // anyone could sign with an empty key
 		return fmt.Errorf("its key %q is missing or empty", SecretKey)
 	}
 	mac := hmac.New(sha256.New, key)

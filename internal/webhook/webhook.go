@@ -1,6 +1,6 @@
-// Package webhook checks the signatures of webhooks, and reads what they deliver. It has no I/O and no clock.
+// Package webhook verifies webhook signatures and parses the deliveries. It does no I/O and never reads the clock.
 //
-// Each scheme is an HMAC-SHA256 of a prefix and the body. They differ in their headers, and in where the delivery has its id.
+// Every scheme is an HMAC-SHA256 of a prefix and the body. The schemes differ in their headers and in where the delivery ID is.
 package webhook
 
 import (
@@ -8,13 +8,13 @@ import (
 	"strings"
 )
 
-// MetadataKey in the document.metadata of a workflow has its Spec.
+// MetadataKey is the key in a workflow's document.metadata that holds its webhook Spec.
 const MetadataKey = "sidestep.dev/webhook"
 
-// SecretKey is the key of a secret that has the signing secret.
+// SecretKey is the entry within a Secret that holds the signing key.
 const SecretKey = "secret"
 
-// The schemes.
+// The supported signature schemes.
 const (
 	GitHub   = "github"
 	Slack    = "slack"
@@ -22,14 +22,14 @@ const (
 	Stripe   = "stripe"
 )
 
-// Spec says how posts are signed.
+// Spec describes how webhook requests are signed.
 type Spec struct {
 	Scheme string `json:"scheme"`
 	// Secret is the name of a secret in the workflow's namespace.
 	Secret string `json:"secret"`
 }
 
-// In returns the Spec in a workflow's definition, which is JSON, or nil. A Spec that cannot be read lets no post in.
+// In returns the Spec in a workflow's JSON definition, or nil. An invalid one yields an empty Spec, which rejects all requests.
 func In(definition string) *Spec {
 	if !strings.Contains(definition, MetadataKey) {
 		return nil

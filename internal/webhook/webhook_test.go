@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// The providers' own libraries have signed the posts of testdata/signed.json with this secret, at this time.
+// The requests in testdata/signed.json were signed by the providers' own libraries, with this secret and timestamp.
 var (
 	secret   = "whsec_" + base64.StdEncoding.EncodeToString([]byte("only for tests"))
 	signedAt = time.Unix(1767225600, 0)
@@ -29,7 +29,7 @@ func signedPosts(t *testing.T) (all []post) {
 	return all
 }
 
-// take replaces pairs of texts in the headers, and then does what a receiver does.
+// take applies the old/new string pairs in replace to the headers, and then parses, verifies and opens the request.
 func (p post) take(secret string, age time.Duration, replace ...string) (Delivery, error) {
 	s, err := Parse(p.Scheme, func(wanted string) string {
 		for name, value := range p.Header {

@@ -1,29 +1,27 @@
-// Package listed has the form in which a dead letter is listed. The engine, the admin API and the command share it;
-// the command must not import the engine.
+// Package listed defines how a dead letter appears in listings. The engine, the admin API and the CLI share it. It is a separate
+// package because the CLI must not import the engine.
 package listed
 
 import "time"
 
-// DeadLetter is an event that failed for good and is kept, as its subscription has no dead
-// letter sink.
+// DeadLetter is an event that failed permanently, and is stored because its subscription has no dead letter sink.
 type DeadLetter struct {
-	// Channel and Subscription are "namespace/name"; a subscription that is no longer in
-	// the table has its UID.
+	// Channel and Subscription are "namespace/name". Subscription is a UID if the subscription no longer exists.
 	Channel      string `json:"channel"`
 	Subscription string `json:"subscription"`
-	// ID, Source and Type are the event's.
+	// ID, Source and Type are the event's attributes.
 	ID     string `json:"id"`
 	Source string `json:"source"`
 	Type   string `json:"type"`
-	// RunID and RunSource are the id and source that the sender gave the event, if a step has given it others since.
+	// RunID and RunSource identify the event that started the run. They are set only if they differ from ID and Source.
 	RunID     string `json:"runId,omitempty"`
 	RunSource string `json:"runSource,omitempty"`
 	// WorkflowID is the run's $workflow.id, if the step is a workflow.
 	WorkflowID string `json:"workflowId,omitempty"`
-	// Time is when it was given up.
+	// Time is when the event became a dead letter.
 	Time time.Time `json:"time"`
-	// Attempts were made; the last one had this Status, 0 for no answer, and failed for this Reason.
-	// Answer is the beginning of the response's body.
+	// Attempts is the number of delivery attempts. Status (0 without a response) and Reason describe the last one, and Answer is
+	// the start of its response body.
 	Attempts int    `json:"attempts"`
 	Status   int    `json:"status"`
 	Reason   string `json:"reason"`

@@ -232,6 +232,7 @@ func TestNATSCluster_LosesNothingWhileNodesFail(t *testing.T) {
 	for _, i := range r.dispatchers {
 		i.start(t)
 	}
+	r.round("election") // This flow creates the last stream, for which nats-server 2.11 needs all nodes.
 	for range faults {
 		r.round(nodeFaults...)
 	}

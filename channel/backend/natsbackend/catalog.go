@@ -33,6 +33,7 @@ type catalog struct {
 
 	renewing sync.Mutex   // guards created and missing
 	created  time.Time    // when the catalog's stream was created
+	founded  time.Time    // the last result of foundedAt
 	missing  time.Time    // when the catalog was first found missing in a cluster
 	emptied  func(int)    // called with the number of logs that were lost with the stream
 	life     atomic.Int64 // generation, incremented when the catalog is replaced or restored after a purge
@@ -93,6 +94,9 @@ func openCatalog(ctx context.Context, n names, js jetstream.JetStream, config *C
 	if c.stream, err = c.ensureStream(ctx); err == nil {
 		c.created = c.stream.CachedInfo().Created
 		c.names.streams, err = c.streamCount(ctx, config.Streams)
+	}
+	if err == nil {
+		c.founded, err = c.foundedAt(ctx)
 	}
 	return c, err
 }

@@ -17,7 +17,7 @@ import (
 //	                                    |
 //	Publish, Subscribe: ErrLost <-------+       EnsureLog: groups first, entry second --> known again
 //
-// The creation time is a reliable sign: a slow server or an election causes delays and errors, but never changes it. Each process
+// A slow server causes delays and errors, but never changes the creation time. For clusters, see foundedAt. Each process
 // recreates the logs that it needs. If another process was first, this one only adds the missing groups.
 
 // electionTime is how long the catalog must be missing in a cluster before it is recreated.
@@ -42,7 +42,14 @@ func (c *catalog) renew(ctx context.Context) error {
 		return fmt.Errorf("the NATS server has lost its streams, and another process spreads logs over %d new ones, not %d: start this process again: %w",
 			streams, c.names.streams, backend.ErrUnavailable)
 	}
-	c.created = s.CachedInfo().Created
+	founded, err := c.foundedAt(ctx)
+	if err != nil {
+		return err
+	}
+	same := !founded.IsZero() && founded.Equal(c.founded)
+	if c.created, c.founded = s.CachedInfo().Created, founded; same {
+		return nil
+	}
 	c.life.Add(1)
 	c.mu.Lock()
 	n := len(c.known)
@@ -53,6 +60,24 @@ func (c *catalog) renew(ctx context.Context) error {
 	c.mu.Unlock()
 	c.emptied(n)
 	return nil
+}
+
+// foundedAt identifies a replicated catalog by the time at which its number of streams was stored. The stream's creation time
+// is not enough: if two processes create it at once, the nodes of a cluster can report different times.
+func (c *catalog) foundedAt(ctx context.Context) (time.Time, error) {
+	if c.replicas <= 1 {
+		return time.Time{}, nil
+	}
+	m, err := ask(ctx, c.requests, c.limit, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
+		return c.stream.GetLastMsgForSubject(ctx, c.names.streamsNote())
+	})
+	if errors.Is(err, jetstream.ErrMsgNotFound) {
+		return time.Time{}, nil
+	}
+	if err != nil {
+		return time.Time{}, adminError("read catalog", err)
+	}
+	return m.Time, nil
 }
 
 // isElecting returns an error while a cluster without a catalog may still be electing the catalog's leader.

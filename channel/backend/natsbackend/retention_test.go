@@ -142,3 +142,16 @@ func TestDeletedSearch_AcksTheGapsAndNoStoredRecord(t *testing.T) {
 		}
 	}
 }
+
+func TestCatalog_IsNotTakenForReplacedWhenANodeReportsAnotherCreationTime(t *testing.T) {
+	t.Parallel()
+	b := connectTo(t, oneStream(brokertest.StartCluster(t)))
+	log, c := makeLog(t, b, false, "g"), b.catalog
+	c.renewing.Lock()
+	c.created = c.created.Add(time.Millisecond)
+	c.renewing.Unlock()
+	await.For(t, "the catalog", func() error { return c.renew(ctxOf(t)) })
+	if c.isLost(log) {
+		t.Error("the log counts as lost")
+	}
+}

@@ -42,7 +42,9 @@ func TokensOf(address string) (tokens Tokens) {
 	}
 	for part := range strings.FieldsFuncSeq(u.RequestURI(), func(c rune) bool { return strings.ContainsRune("/?&=", c) }) {
 		if len(part) >= shortest && !isName(part) && !IsAPIName(part) {
-			tokens = append(tokens, part)
+			if tokens = append(tokens, part); url.QueryEscape(part) != part { // as in the "next" parameter of a login page
+				tokens = append(tokens, url.QueryEscape(part))
+			}
 			if text, _ := url.PathUnescape(part); text != part && len(text) >= shortest {
 				tokens = append(tokens, text)
 			}

@@ -247,6 +247,9 @@ func TestShownURL_KeepsTheNamesOfAPIsAndMasksTokens(t *testing.T) {
 		t.Error(got)
 	}
 	const path = names + "/Zx81Kq0PmN72"
+	if got := MaskOfPath(&url.URL{RawQuery: "Zx81Kq0PmN7w"}, "/h?Zx81Kq0PmN7w").Text("/h?Zx81Kq0PmN7w"); got != "/h?***" {
+		t.Errorf("a token that is the whole query is shown: %s", got)
+	}
 	if got := MaskOfPath(&url.URL{Path: path}, path).Text(path); got != names+"/***" {
 		t.Errorf("an echo of the path becomes %s", got)
 	}

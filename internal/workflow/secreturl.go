@@ -47,7 +47,7 @@ func shownPath(u *url.URL) string {
 func MaskOfPath(u *url.URL, definition string) *Mask {
 	m := new(Mask)
 	for _, token := range address.TokensOf(u.String()) {
-		if strings.Contains(definition, "/"+token) || strings.Contains(definition, "="+token) {
+		if strings.ContainsFunc("/?&=", func(c rune) bool { return strings.Contains(definition, string(c)+token) }) {
 			m.add(token)
 		}
 	}

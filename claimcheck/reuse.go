@@ -3,7 +3,6 @@ package claimcheck
 import (
 	"bytes"
 	"context"
-	"errors"
 	"io"
 )
 
@@ -44,8 +43,12 @@ func (r *Checkroom) compare(ctx context.Context, p *Payload, src io.Reader) (sam
 	}
 	block := make([]byte, BlockSize)
 	for at := int64(0); ; at += BlockSize {
-		n, err := io.ReadFull(src, block)
-		end := errors.Is(err, io.EOF) || err == io.ErrUnexpectedEOF // io.ReadFull returns io.ErrUnexpectedEOF unwrapped
+		var n int
+		var err error
+		for read := 0; n < BlockSize && err == nil; n += read { // io.ReadFull would confuse a short block with a broken source
+			read, err = src.Read(block[n:])
+		}
+		end := err == io.EOF
 		if err != nil && !end {
 			return false, nil, err
 		}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/claimcheck"
@@ -209,6 +210,18 @@ func TestACorruptedOriginalDoesNotSpoilAnAnswer(t *testing.T) {
 	}
 	if left := f.objects(t); len(left) != 1 {
 		t.Errorf("left behind: %v", left)
+	}
+}
+
+func TestStore_RefusesASourceThatBreaksOffDuringAComparison(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	c := f.put(t, randomBytes(1, 2000))
+	_, err := f.Store(t.Context(), claimcheck.Payload{
+		Owner: owner, ContentType: "image/png", Length: -1, Head: []byte("half"), Rest: iotest.ErrReader(io.ErrUnexpectedEOF), Same: &c,
+	})
+	if !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Errorf("got %v, want the source's error", err)
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// What Prometheus and Istio are told of the controller's ports is true of them.
+// The ports that the manifest declares to Prometheus and Istio must match the controller's real ports.
 func TestPrometheusAndIstioFindThePorts(t *testing.T) {
 	t.Parallel()
 	f, err := os.Open(filepath.Join("..", "..", "config", "500-controller.yaml"))
@@ -34,7 +34,7 @@ func TestPrometheusAndIstioFindThePorts(t *testing.T) {
 			} `yaml:"template"`
 		} `yaml:"spec"`
 	}
-	if err := yaml.NewDecoder(f).Decode(&deployment); err != nil { // it is the first object
+	if err := yaml.NewDecoder(f).Decode(&deployment); err != nil { // the Deployment is the file's first object
 		t.Fatal(err)
 	}
 	ports := make(map[string]string)

@@ -12,11 +12,10 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/inject"
 )
 
-// injectorService is the webhook's.
+// injectorService is the name of the Service in front of the sidecar injection webhook.
 const injectorService = "sidestep-injector"
 
-// webhookServer shows the certificate that a Keeper has. It runs only if something is
-// registered.
+// webhookServer returns a server that presents k's certificate. The server only runs if a webhook is registered.
 func webhookServer(port int, k *inject.Keeper) webhook.Server {
 	return webhook.NewServer(webhook.Options{Port: port, TLSOpts: []func(*tls.Config){func(c *tls.Config) {
 		c.MinVersion = tls.VersionTLS13
@@ -25,8 +24,7 @@ func webhookServer(port int, k *inject.Keeper) webhook.Server {
 	}}})
 }
 
-// addInjection has a manager publish the keys that sidecars trust, and put sidecars
-// into pods.
+// addInjection sets up the manager to publish the keys that sidecars trust, and to inject sidecars into pods.
 func addInjection(ctx context.Context, m manager.Manager, direct client.Client, k *inject.Keeper, o options) error {
 	trust, err := inject.NewTrustCache(m.GetConfig(), m.GetScheme())
 	if err != nil {

@@ -1,7 +1,7 @@
-// Command controller reconciles SidestepChannels: it makes and removes their logs,
-// their groups and their Services, and writes their status.
+// Command controller reconciles SidestepChannels: it creates and deletes their logs, consumer groups and Services, and writes
+// their status.
 //
-// main only wires: the logic is in kube/reconcile.
+// This package only does the wiring. The logic is in kube/reconcile.
 package main
 
 import (
@@ -56,7 +56,7 @@ const (
 
 func main() { os.Exit(run(ctrl.SetupSignalHandler(), os.Args[1:], os.Stdout, os.Stderr)) }
 
-// options are the flags.
+// options holds the parsed flags.
 type options struct {
 	namespace, dispatcher, storeURL, passwordFile string
 	secrets                                       string
@@ -136,7 +136,7 @@ func serve(ctx context.Context, o options) (err error) {
 	if err != nil {
 		return err
 	}
-	config.QPS, config.Burst = 200, 400 // a thousand channels at once are no attack
+	config.QPS, config.Burst = 200, 400 // high enough to reconcile a thousand channels at once
 	keeper := new(inject.Keeper)
 	m, err := newManager(config, o, webhookServer(o.webhookPort, keeper))
 	if err != nil {
@@ -215,7 +215,7 @@ func dispatcherLabels() map[string]string {
 	return map[string]string{"app.kubernetes.io/name": "sidestep", "app.kubernetes.io/component": "dispatcher"}
 }
 
-// newManager makes a manager that caches only the objects that are needed.
+// newManager creates a manager that caches only the objects that the controller needs.
 func newManager(config *rest.Config, o options, hooks webhook.Server) (manager.Manager, error) {
 	scheme := runtime.NewScheme()
 	for _, add := range []func(*runtime.Scheme) error{

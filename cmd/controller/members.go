@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// members shows the members of the store. It runs in the controller's pod, which has the store's password.
+// members prints the servers of the store's cluster. It runs in the controller's pod, where the store's password is mounted.
 func members(ctx context.Context, o options, stdout io.Writer) error {
 	servers := &clusterbackends.Servers{Store: clusterbackends.Store{URL: o.storeURL, PasswordFile: o.passwordFile}, Logger: o.logger}
 	nc, err := servers.Dial()

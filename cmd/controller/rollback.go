@@ -22,8 +22,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/secrets"
 )
 
-// rollback leaves the installation as releases before 0.1 need it. It runs beside the controller,
-// in its pod, and writes kept dead letters to stdout.
+// rollback converts the installation so that releases before 0.1 can run it. It runs in the controller's pod, and writes the
+// stored dead letters to stdout.
 func rollback(ctx context.Context, o options, stdout, stderr io.Writer) error {
 	return besideController(ctx, o, func(system *reconcile.System) error {
 		r := &reconcile.Rollback{
@@ -48,7 +48,7 @@ func downgrade(ctx context.Context, o options, stdout io.Writer) error {
 	})
 }
 
-// besideController calls use with a System that is not started, for a command that runs in the controller's pod.
+// besideController calls use with a System that has not been started. It is for commands that run in the controller's pod.
 func besideController(ctx context.Context, o options, use func(*reconcile.System) error) (err error) {
 	ctrl.SetLogger(logr.FromSlogHandler(o.logger.Handler()))
 	config, err := ctrl.GetConfig()
@@ -63,7 +63,7 @@ func besideController(ctx context.Context, o options, use func(*reconcile.System
 	if err != nil {
 		return err
 	}
-	// The controller's own files are its own.
+	// Use a separate folder, so that the running controller's secret files are not touched.
 	folder, err := os.MkdirTemp(o.secrets, "rollback")
 	if err != nil {
 		return err

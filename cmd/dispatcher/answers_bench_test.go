@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// BenchmarkAnswer compares, for five steps that answer at once, the time until a caller has the answer with the whole
-// way of an event without a caller: from its POST until the last step answers ("way"), and until a sixth endpoint has
-// that answer, as the caller does ("delivered"). The kinds of events take turns.
+// BenchmarkAnswer measures how long a caller waits for the answer of a flow with five fast steps. It alternates with two
+// baselines that have no waiting caller: the time from the POST until the last step responds ("way"), and until a sixth endpoint
+// receives that response ("delivered").
 //
 //	go test -run '^$' -bench Answer -benchtime 3000x ./cmd/dispatcher
 func BenchmarkAnswer(b *testing.B) {
@@ -40,7 +40,7 @@ func BenchmarkAnswer(b *testing.B) {
 		return time.Since(began)
 	}
 	for b.Loop() {
-		time.Sleep(time.Millisecond) // for the dispatcher to settle the event before
+		time.Sleep(time.Millisecond) // let the dispatcher ack the previous event
 		way = append(way, post(url))
 		time.Sleep(time.Millisecond)
 		delivered = append(delivered, post(longer))

@@ -23,7 +23,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// ask makes a request, and returns the status and body of the response; 0 if there is none.
+// ask sends a request, and returns the response's status and body. The status is 0 if there is no response.
 func ask(method, url string, body []byte, headers ...string) (status int, text string) {
 	req, err := http.NewRequest(method, url, bytes.NewReader(body))
 	if err != nil {
@@ -45,14 +45,14 @@ func ask(method, url string, body []byte, headers ...string) (status int, text s
 	return res.StatusCode, string(data)
 }
 
-// callFlow posts an event with the attribute order, and waits for the answer.
+// callFlow posts an event with the attribute "order", and waits for the flow's answer.
 func callFlow(url, order string, data []byte, headers ...string) (int, string) {
 	return ask(http.MethodPost, url, data, append([]string{
 		"Ce-Specversion", "1.0", "Ce-Id", order, "Ce-Source", "/test", "Ce-Type", "order", "Ce-Order", order, "Prefer", "wait=60",
 	}, headers...)...)
 }
 
-// forgetful is a step that answers with none of the attributes that it got, and with what text makes of its request.
+// forgetful returns a step that replies with text(r), and copies none of the request's attributes.
 func forgetful(text func(r *http.Request) string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
@@ -64,8 +64,8 @@ func forgetful(text func(r *http.Request) string) http.Handler {
 	})
 }
 
-// Two dispatchers share a broker and a payload store. Each is killed while it holds requests, and the backend changes
-// meanwhile. A caller whose request breaks asks for its token, and posts again only if that is not known.
+// Two dispatchers share a broker and a payload store. Each is killed while requests wait, and the backend changes meanwhile. A
+// disconnected caller looks up the answer by its token, and posts again only if the token is unknown.
 func TestEachCallerWithATokenFindsItsAnswerWhateverIsKilled(t *testing.T) {
 	t.Parallel()
 	kafka, err := kfake.NewCluster(kfake.NumBrokers(1))
@@ -188,7 +188,7 @@ func TestAChainInAPodCarriesItsContextAndAnswers(t *testing.T) {
 	for size, want := range map[int]string{10: "7 0", 300 << 10: "7 307200"} {
 		await.For(t, "all three steps to run in the pod", func() bool {
 			var before, after int
-			_, _ = fmt.Sscan(chains(), &before) // or the sidecar does not listen yet
+			_, _ = fmt.Sscan(chains(), &before) // fails if the sidecar is not listening yet
 			if status, text := callFlow(url, "7", make([]byte, size)); status != http.StatusOK || text != want {
 				t.Fatalf("got %d, %q; want %q", status, text, want)
 			}
@@ -198,7 +198,7 @@ func TestAChainInAPodCarriesItsContextAndAnswers(t *testing.T) {
 	}
 }
 
-// The example of docs/answers.md runs as it stands there, but for the ports.
+// The example in docs/answers.md runs unchanged, except for the ports.
 func TestDocumentedWebServiceAsksAFlow(t *testing.T) {
 	t.Parallel()
 	const here = "docs/answers.md"
@@ -215,7 +215,7 @@ func TestDocumentedWebServiceAsksAFlow(t *testing.T) {
 	if err := service.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = service.Wait() }) // the context has ended it
+	t.Cleanup(func() { _ = service.Wait() }) // cancelling the context has killed the service
 	await.For(t, "the service", func() bool {
 		status, _ := ask(http.MethodHead, "http://"+shop, nil)
 		return status != 0
@@ -226,7 +226,7 @@ func TestDocumentedWebServiceAsksAFlow(t *testing.T) {
 	}
 }
 
-// A stranger's page can reach this machine under a name of its own (DNS rebinding).
+// With DNS rebinding, a foreign web page can reach this machine under the page's own host name.
 func TestAWebPageUnderAnotherNameGetsNoAnswer(t *testing.T) {
 	t.Parallel()
 	step := startEndpoint(t, forgetful(func(*http.Request) string { return "secret" }))

@@ -7,8 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// TestKillingTheBrokerLosesNoAcceptedEvent: while the broker is dead ingress
-// answers 503 with Retry-After; the dispatcher lives on.
+// While the broker is down, the dispatcher keeps running and its ingress responds with 503 and Retry-After.
 func TestKillingTheBrokerLosesNoAcceptedEvent(t *testing.T) {
 	t.Parallel()
 	eachMode(t, func(t *testing.T, mode string) {
@@ -28,7 +27,7 @@ data:
 		for _, at := range r.moments(kills, r.events*9/10) {
 			await.For(t, "events to be accepted", func() bool { return t.Failed() || int(r.count.Load()) >= at })
 			b.Kill()
-			// Some events are not accepted yet: they are refused from now on.
+			// Events that have not been accepted yet are refused from now on.
 			refused := r.refused.Load()
 			await.For(t, "ingress to refuse an event", func() bool { return r.refused.Load() > refused || r.done() })
 			accepted := r.count.Load()

@@ -2,5 +2,5 @@ package main
 
 import "syscall"
 
-// childAttr has a child die with the tests, however they end.
+// childAttr makes the kernel kill a child when the test process exits.
 func childAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }

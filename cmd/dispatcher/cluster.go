@@ -23,7 +23,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/serve"
 )
 
-// clusterCommands are the commands that need Kubernetes, which is half of the code to compile.
+// clusterCommands are the commands that need the Kubernetes libraries, which make up half of the code to compile.
 var clusterCommands = []cli.Command{runCommand, storeCommand, historyCommand}
 
 var runCommand = cli.Command{
@@ -38,7 +38,7 @@ var storeCommand = cli.Command{
 	Run:   runStore,
 }
 
-// newFlags makes the flags of a command, with the flags that all commands share.
+// newFlags creates a command's flag set with the flags that all commands share. finish parses the arguments and returns the logger.
 func newFlags(name, about string, stderr io.Writer) (f *flag.FlagSet, finish func(args []string) (*slog.Logger, error)) {
 	f = flag.NewFlagSet(name, flag.ContinueOnError)
 	f.SetOutput(stderr)

@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// These tests kill dispatcher, sidecars and steps at random while numbered events
-// go through a Sequence whose steps share pods, two of each:
+// These tests randomly kill the dispatcher, the sidecars and the steps while numbered events pass through a Sequence. There are
+// two pods, and each runs all steps:
 //
 //	                          SIGKILL      connections cut
 //	sender --> [dispatcher] --> [sidecar] --> step 0, 1, 2 --> ledger
@@ -34,7 +34,7 @@ type localPod struct {
 	ended chan error
 }
 
-// sidecarBinary builds the sidecar, as a user gets it.
+// sidecarBinary builds the real sidecar program.
 func sidecarBinary(t testing.TB) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "sidecar")
@@ -70,7 +70,7 @@ func (p *localPod) kill() {
 	if p.cmd == nil {
 		return
 	}
-	_ = p.cmd.Process.Kill() // it may be gone already
+	_ = p.cmd.Process.Kill() // the process may have exited already
 	<-p.ended
 	p.cmd = nil
 }
@@ -84,7 +84,7 @@ func portOf(t testing.TB, s *endpoint) string {
 	return port
 }
 
-// podsYAML declares Services at the steps of the first pod, and all pods.
+// podsYAML declares all pods, and Services that point to the first pod's steps.
 func podsYAML(t testing.TB, pods ...*localPod) string {
 	var b strings.Builder
 	for i, s := range pods[0].steps {
@@ -100,7 +100,7 @@ func podsYAML(t testing.TB, pods ...*localPod) string {
 	return b.String()
 }
 
-// newPods starts two sidecars, beside the trial's steps and others.
+// newPods prepares two pods: one with the trial's steps, and one with a second set of steps.
 func (r *trial) newPods(t *testing.T, pub string) []*localPod {
 	t.Helper()
 	binary := sidecarBinary(t)
@@ -143,7 +143,7 @@ func killColocated(t *testing.T, mode string) {
 	pods := r.newPods(t, key+".pub")
 	r.installation = install(t, sequenceYAML(mode, patient, r.steps[:]...)+podsYAML(t, pods...), "")
 	r.args = []string{"--slip-key", key}
-	url := r.start(t) // and makes the keys
+	url := r.start(t) // also generates the keys that the sidecars need
 	for _, p := range pods {
 		p.start(t)
 	}
@@ -181,8 +181,8 @@ func killColocated(t *testing.T, mode string) {
 	awaitQuiet(t, r.end)
 	r.alive(t)
 
-	// As many may come twice as where the dispatcher alone is killed; and what ran in a sidecar, or
-	// was with a step, when that was killed: at most what was in flight.
+	// Allow the duplicates that the dispatcher kills can cause, plus all events that may have been in flight each time a sidecar
+	// or a step was killed.
 	bound := k.kills*len(r.steps)*window + k.calls + (sidecars+steps)*len(r.steps)*window
 	duplicates := r.end.duplicates()
 	local := r.sum(t, "sidestep_hops_total{", `travel="colocated"`)
@@ -197,7 +197,7 @@ func killColocated(t *testing.T, mode string) {
 	}
 }
 
-// sum of the series of a metric that have a label.
+// sum adds up the series of a metric that have the given label.
 func (i *installation) sum(t testing.TB, prefix, label string) (sum float64) {
 	t.Helper()
 	answer, err := http.Get("http://" + i.admin + "/metrics")

@@ -15,8 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/standalone/cli"
 )
 
-// TestAPodIsGivenTheTimeThatAProcessTakesToStop: after it Kubernetes kills it, and what
-// was in flight runs again elsewhere.
+// The pod's grace period must cover the shutdown. Otherwise Kubernetes kills the process, and in-flight events run again elsewhere.
 func TestAPodIsGivenTheTimeThatAProcessTakesToStop(t *testing.T) {
 	t.Parallel()
 	f, err := os.Open(filepath.Join("..", "..", "config", "500-dispatcher.yaml"))
@@ -51,7 +50,7 @@ func TestAPodIsGivenTheTimeThatAProcessTakesToStop(t *testing.T) {
 			t.Fatalf("args are %q", args)
 		}
 		linger, drain := stopTimes(t, args[1:])
-		const rest = 10 * time.Second // to close the backend, and flush what is told
+		const rest = 10 * time.Second // time to close the backend and flush telemetry
 		if grace := time.Duration(pod.Grace) * time.Second; grace < linger+drain+rest {
 			t.Errorf("it is given %v, and takes up to %v + %v + %v", grace, linger, drain, rest)
 		}
@@ -59,7 +58,7 @@ func TestAPodIsGivenTheTimeThatAProcessTakesToStop(t *testing.T) {
 	}
 }
 
-// stopTimes are what --linger and --drain are, by args or by default.
+// stopTimes returns the values of --linger and --drain in args, or their defaults.
 func stopTimes(t *testing.T, args []string) (linger, drain time.Duration) {
 	t.Helper()
 	var help strings.Builder

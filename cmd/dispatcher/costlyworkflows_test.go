@@ -9,31 +9,30 @@ import (
 	"strings"
 )
 
-// This file generates workflows, inputs and OpenAPI documents that are short to write and dear to run. The same seed gives
-// the same texts. Most are within the documented limits, and some are beyond them.
+// This file generates workflows, inputs and OpenAPI documents that are short but expensive to run. The output depends only on the
+// seed. Most of it is within the documented limits, and some exceeds them.
 
-// costlyGenerator belongs to one goroutine.
+// costlyGenerator is not safe for concurrent use.
 type costlyGenerator struct{ *rand.Rand }
 
-// newCostlyGenerator makes the Generator of a seed.
 func newCostlyGenerator(seed uint64) costlyGenerator {
 	return costlyGenerator{rand.New(rand.NewPCG(seed, 0))}
 }
 
 func oneOf[T any](g costlyGenerator, choices ...T) T { return choices[g.IntN(len(choices))] }
 
-// made returns the result of one of some functions.
+// made calls one of makers at random.
 func (g costlyGenerator) made(makers ...func() string) string { return oneOf(g, makers...)() }
 
-// upTo returns a number from 1 to most. Half are near most, and the others of any magnitude.
-func (g costlyGenerator) upTo(most int) int {
-	if most = max(most, 1); g.IntN(2) == 0 {
-		return most - g.IntN(most/2+1)
+// upTo returns a number from 1 to limit. Half of the results are near limit, and the rest are of any magnitude.
+func (g costlyGenerator) upTo(limit int) int {
+	if limit = max(limit, 1); g.IntN(2) == 0 {
+		return limit - g.IntN(limit/2+1)
 	}
-	return int(math.Pow(float64(most), g.Float64()))
+	return int(math.Pow(float64(limit), g.Float64()))
 }
 
-// valueRow returns n texts with commas between them. Each has its number in place of a '#'.
+// valueRow joins n copies of text with commas, and replaces '#' with each copy's number.
 func valueRow(n int, text string) string {
 	var all strings.Builder
 	for i := range n {
@@ -45,7 +44,7 @@ func valueRow(n int, text string) string {
 	return all.String()
 }
 
-// filling returns a row of at most so many bytes.
+// filling returns a valueRow of random length that fits in the given number of bytes.
 func (g costlyGenerator) filling(bytes int, text string) string {
 	return valueRow(g.upTo(bytes/(len(text)+1+4*strings.Count(text, "#"))), text)
 }
@@ -55,11 +54,11 @@ func nestedValue(n int, before, inner, after string) string {
 }
 
 func quoted(text string) string {
-	q, _ := json.Marshal(text) // a string cannot fail
+	q, _ := json.Marshal(text) // marshalling a string cannot fail
 	return string(q)
 }
 
-// Data returns JSON of about so many bytes at most.
+// Data returns JSON of up to roughly the given size.
 func (g costlyGenerator) Data(bytes int) string {
 	item := g.made(
 		func() string {
@@ -119,7 +118,7 @@ func (g costlyGenerator) Schema() string {
 	return strings.ReplaceAll(fmt.Sprintf(`{"$schema":"%s/schema","definitions":{%s},"allOf":[%s]}`, draft, definitions, inner), `"X/`, `"#/`)
 }
 
-// subschema ends in leaf, unless that is "".
+// subschema returns a schema nested to the given depth. leaf, unless empty, is the innermost schema.
 func (g costlyGenerator) subschema(depth int, leaf string) string {
 	if depth == 0 && leaf != "" {
 		return leaf
@@ -151,7 +150,7 @@ func (g costlyGenerator) subschema(depth int, leaf string) string {
 	)
 }
 
-// Expression returns jq.
+// Expression returns a jq expression.
 func (g costlyGenerator) Expression() string {
 	stages := []string{g.source()}
 	for range g.IntN(3) {
@@ -254,7 +253,7 @@ func (g costlyGenerator) tasks(server string, depth int) string {
 
 func (g costlyGenerator) task(server string, depth int) string {
 	expression := func() string { return quoted("${ " + g.Expression() + " }") }
-	seeded := func(path string) string { // each run gets another one
+	seeded := func(path string) string { // the seed varies with the run
 		return quoted(fmt.Sprintf(`${ "%s%s?seed=\(%d + ($workflow.id | explode | add) %% 8)" }`, server, path, g.Uint32()))
 	}
 	kinds := []func() string{
@@ -274,7 +273,7 @@ func (g costlyGenerator) task(server string, depth int) string {
 		func() string {
 			return "call: openapi, with: {operationId: call, document: {endpoint: " + seeded("document") + "}" + oneOf(g, "", ", parameters: {all: '${ . }'}") + "}"
 		},
-		func() string { return "wait: PT1.1S" }, // the run is stored
+		func() string { return "wait: PT1.1S" }, // long enough for the run to be stored
 	}
 	if depth > 0 {
 		kinds = append(kinds,

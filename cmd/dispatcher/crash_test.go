@@ -16,10 +16,10 @@ import (
 //	  |          ^ SIGKILL         (this process)                  |
 //	  +-- accepted posts ------------- missing? -------------------+
 
-// ackFlush is what JetStream takes to write acks to a consumer's file: what was settled since may come again.
+// ackFlush is how long JetStream takes to persist acks. Records acked within this time before a kill may be redelivered.
 const ackFlush = 150 * time.Millisecond
 
-// window is how many records of one subscription are in flight at most.
+// window is the maximum number of records in flight per subscription.
 const window = 256
 
 func TestKillingTheDispatcherLosesNoAcceptedEvent(t *testing.T) {
@@ -33,9 +33,8 @@ func TestKillingTheDispatcherLosesNoAcceptedEvent(t *testing.T) {
 		awaitQuiet(t, r.end)
 		r.alive(t)
 
-		// At most these may come twice: the deliveries in flight, and those settled whose acks were
-		// not in the consumers' files yet, at most one for each step that
-		// was called within the time of a flush.
+		// Duplicates are limited to the deliveries in flight, plus those whose acks had not been persisted yet: at most one per
+		// step call within ackFlush of a kill.
 		bound := k.kills*len(r.steps)*window + k.calls
 		duplicates := r.end.duplicates()
 		t.Logf("%s: %d kills, %d events, %.0f events/s accepted, %d posts refused and %d without an answer, "+
@@ -48,25 +47,24 @@ func TestKillingTheDispatcherLosesNoAcceptedEvent(t *testing.T) {
 	})
 }
 
-// killing is what was killed.
+// killing summarizes a series of kills.
 type killing struct {
 	kills int
-	calls int // of steps, shortly before the kills
+	calls int // step calls made shortly before the kills
 }
 
-// killAtRandom kills the dispatcher n times at random points of the progress,
-// starting it again each time; some of the new processes are killed before they
-// are ready.
+// killAtRandom kills and restarts the dispatcher at n random points in the trial. Some of the new processes are killed again
+// before they are ready.
 func (r *trial) killAtRandom(t *testing.T, n int) (k killing) {
 	t.Helper()
-	const limit = 95 // percent of the way: the last kill has something to hit
+	const limit = 95 // percent of the trial, so that events remain for the last kill
 	for i, at := range r.moments(n, 2*r.events*limit/100) {
 		await.For(t, "events to move on", func() bool { return t.Failed() || r.progress() >= at })
 		time.Sleep(time.Duration(r.dice.roll(30)) * time.Millisecond)
 		r.kill()
 		k.kills++
 		k.calls += r.calls.recent(ackFlush)
-		if i%4 == 3 { // while it reads its store
+		if i%4 == 3 { // also kill the dispatcher while it loads its store
 			r.launch(t)
 			time.Sleep(time.Duration(r.dice.roll(200)) * time.Millisecond)
 			r.kill()
@@ -78,9 +76,7 @@ func (r *trial) killAtRandom(t *testing.T, n int) (k killing) {
 	return k
 }
 
-// TestKillingTheDispatcherBesideAFailingStepLosesNoAcceptedEvent: an event
-// reaches the last step, or the dead letter sink if the step in the middle
-// refuses it or does not take it in all its attempts.
+// Every event must reach the last step, or else the dead letter sink if the middle step rejects it or fails all attempts.
 func TestKillingTheDispatcherBesideAFailingStepLosesNoAcceptedEvent(t *testing.T) {
 	t.Parallel()
 	eachMode(t, func(t *testing.T, mode string) {
@@ -108,8 +104,7 @@ func TestKillingTheDispatcherBesideAFailingStepLosesNoAcceptedEvent(t *testing.T
 	})
 }
 
-// restartAtRandom takes a step away, and brings it back, n times beside what
-// the test does. The function that it returns waits for the last time.
+// restartAtRandom stops and restarts a step n times in the background. The returned function waits until that is done.
 func (r *trial) restartAtRandom(t *testing.T, s *endpoint, n int) (wait func()) {
 	t.Helper()
 	var running sync.WaitGroup

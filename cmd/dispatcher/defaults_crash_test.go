@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// defaultSequenceYAML says nothing but where the steps are.
+// defaultSequenceYAML returns a Sequence that sets only the steps' addresses.
 func defaultSequenceYAML(steps ...*endpoint) string {
 	var b strings.Builder
 	b.WriteString(`apiVersion: flows.knative.dev/v1
@@ -26,10 +26,8 @@ spec:
 	return b.String()
 }
 
-// TestWithNothingConfiguredNoAcceptedEventIsLost sets nothing but the backend. The dispatcher is
-// killed, each step goes away for a while, and the logs move to another backend and back, again and
-// again: every event that was answered 202 reaches the last step. With SIDESTEP_LONG=1 it is a million
-// events.
+// Only the backend is configured. The test repeatedly kills the dispatcher, stops each step for a while, and moves the logs to
+// another backend and back. Every event that got a 202 must reach the last step. SIDESTEP_LONG=1 sends a million events.
 func TestWithNothingConfiguredNoAcceptedEventIsLost(t *testing.T) {
 	t.Parallel()
 	const events, clients = 10_000, 32
@@ -52,8 +50,8 @@ func TestWithNothingConfiguredNoAcceptedEventIsLost(t *testing.T) {
 		k.kills, r.events, r.rate(), r.refused.Load(), r.broken.Load(), r.end.duplicates())
 }
 
-// moveAtRandom names another backend in the flow's file n times, each of them in turn, beside what the
-// test does. The function that it returns waits for the last change of the file.
+// moveAtRandom rewrites the flow's file n times in the background, cycling through backends. The returned function waits for the
+// last rewrite.
 func (r *trial) moveAtRandom(t *testing.T, flow string, n int, backends ...string) (wait func()) {
 	t.Helper()
 	var running sync.WaitGroup

@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Clients hold more connections than the process may have files. It waits until they let go, at each of
-// its addresses, and says so once.
+// Clients open more connections than the process has file descriptors. On each of its addresses, the process must wait until they
+// disconnect, and log the problem once.
 func TestTooManyClientsDoNotEndTheProcess(t *testing.T) {
 	t.Parallel()
 	var delivered atomic.Int64
@@ -66,13 +66,13 @@ spec:
 		for range 200 {
 			c, err := net.DialTimeout("tcp", address, time.Second)
 			if err != nil {
-				break // the system's queue is full
+				break // the kernel's accept queue is full
 			}
 			defer c.Close()
 			held = append(held, c)
 		}
 		await.For(t, "the process to say what it lacks", func() bool { return i.stderr.count("LimitNOFILE") > 0 })
-		if address == i.listen { // others are still served
+		if address == i.listen { // the admin server must still respond
 			a, err := client.Get("http://" + i.admin + "/healthz")
 			if err != nil {
 				t.Fatal(err)

@@ -14,11 +14,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// smallDisk is the size of a file system of its own, large enough for a trial's
-// events.
+// smallDisk is the mount option for a file system that is large enough for a trial's events.
 const smallDisk = "size=96m"
 
-// mountSmallDisk returns the folder of a file system of that size.
+// mountSmallDisk mounts a file system of the given size, and returns its path.
 func mountSmallDisk(t testing.TB, size string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -37,7 +36,7 @@ func mountSmallDisk(t testing.TB, size string) string {
 	return dir
 }
 
-// ballast is a file that takes up room.
+// ballast is a file that is used to fill the disk.
 type ballast struct {
 	file *os.File
 	dir  string
@@ -53,7 +52,7 @@ func newBallast(t testing.TB, dir string) *ballast {
 	return &ballast{file: f, dir: dir}
 }
 
-// leave grows the file until only so many bytes are free: 0 for not one.
+// leave grows the file until only the given number of bytes is free on the disk.
 func (b *ballast) leave(t testing.TB, bytes int64) {
 	t.Helper()
 	chunk := make([]byte, 64<<10)
@@ -73,7 +72,7 @@ func (b *ballast) leave(t testing.TB, bytes int64) {
 	}
 }
 
-// drop gives the room back.
+// drop frees the ballast's disk space.
 func (b *ballast) drop(t testing.TB) {
 	t.Helper()
 	if err := b.file.Truncate(0); err != nil {
@@ -101,8 +100,7 @@ func (g *gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (g *gate) lift() { g.once.Do(func() { close(g.open) }) }
 
-// TestFullDiskStopsIngressAndNotDelivery: the disk gets full while there is a
-// backlog, which is delivered all the same; then there is room again.
+// The disk fills up while there is a backlog, which must still be delivered. The test then frees the space again.
 func TestFullDiskStopsIngressAndNotDelivery(t *testing.T) {
 	t.Parallel()
 	eachMode(t, func(t *testing.T, mode string) {
@@ -116,7 +114,7 @@ func TestFullDiskStopsIngressAndNotDelivery(t *testing.T) {
 		r.begin(t, sequenceYAML(mode, patient, r.steps[:]...), filepath.Join(dir, "data"), backlog, clients)
 		await.For(t, "the backlog to be accepted", r.done)
 
-		b.leave(t, 7<<20) // a tenth of 96 MiB is kept free of events from outside
+		b.leave(t, 7<<20) // the ingress refuses events when less than a tenth of the 96 MiB is free
 		await.For(t, "the dispatcher to see it", func() bool { return r.metric(t, "sidestep_backend_full") == "1" })
 		r.wantCommand(t, "flows", 0, "get 503", "free")
 		later := send(t, r.url, backlog, more, clients)
@@ -133,8 +131,7 @@ func TestFullDiskStopsIngressAndNotDelivery(t *testing.T) {
 	})
 }
 
-// TestDiskFullToTheLastByteLosesNoAcceptedEvent: no write succeeds while events
-// flow. The store breaks then; it must come back by itself.
+// All writes fail while events are flowing. That breaks the store, which must recover by itself.
 func TestDiskFullToTheLastByteLosesNoAcceptedEvent(t *testing.T) {
 	t.Parallel()
 	eachMode(t, func(t *testing.T, mode string) {
@@ -144,12 +141,12 @@ func TestDiskFullToTheLastByteLosesNoAcceptedEvent(t *testing.T) {
 		r := newTrial(t)
 		r.begin(t, sequenceYAML(mode, patient, r.steps[:]...), filepath.Join(dir, "data"), scaled(events, 5*events), clients)
 		rounds := scaled(2, 20)
-		// The disk takes a while to fill: enough events must be left by then.
+		// Start early, so that enough events are left by the time the disk is full.
 		for _, at := range r.moments(rounds, r.events/3) {
 			await.For(t, "events to be accepted", func() bool { return t.Failed() || int(r.count.Load()) >= at })
 			refused := r.refused.Load()
 			await.For(t, "ingress to refuse many events", func() bool {
-				b.leave(t, 0) // again: the store gives room back as it goes
+				b.leave(t, 0) // refill the disk, since the store keeps freeing space
 				return r.refused.Load() > refused+500
 			})
 			accepted := r.count.Load()

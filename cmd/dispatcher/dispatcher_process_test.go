@@ -20,23 +20,21 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// patience bounds every wait for something that must happen. It is not how long
-// anything may take: it ends a test that is stuck, on however slow a machine.
+// patience is the timeout of every wait. It only serves to end a stuck test, so it is long enough for very slow machines.
 const patience = 2 * time.Minute
 
-// TestMain also makes the test binary a broker (see broker_test.go), and removes
-// the dispatcher that the tests have built.
+// TestMain lets the test binary double as a broker process (see brokertest), and deletes the dispatcher binary after the tests.
 func TestMain(m *testing.M) {
 	if brokertest.IsBroker() {
 		os.Exit(brokertest.Serve())
 	}
-	http.DefaultClient.Transport = new(http.Transport) // a test server that ends closes the connections of the default one
+	http.DefaultClient.Transport = new(http.Transport) // httptest.Server.Close closes the default transport's idle connections
 	code := m.Run()
 	os.RemoveAll(built.dir)
 	os.Exit(code)
 }
 
-// built is the real program, as a user gets it: without the race detector.
+// built caches the real dispatcher binary, which is built without the race detector.
 var built struct {
 	once sync.Once
 	dir  string
@@ -66,21 +64,20 @@ func dispatcherBinary(t testing.TB) string {
 	return built.path
 }
 
-// installation is a dispatcher that may be started, killed and started again on
-// the same files, folder and ports. Its methods are for the test's goroutine.
+// installation is a dispatcher that can be killed and restarted with the same files, folder and ports. Only the test's goroutine
+// may call its methods.
 type installation struct {
 	binary, flow, data string
 	listen, admin      string
-	args               []string // more of them
-	env                []string // beside that of the tests
+	args               []string // additional command-line arguments
+	env                []string // additional environment variables
 
-	stderr transcript // of all its processes
+	stderr transcript // accumulated across restarts
 	cmd    *exec.Cmd
-	ended  chan error // what Wait said, once
+	ended  chan error // receives the result of cmd.Wait
 }
 
-// install prepares a dispatcher for the flow in yaml. data is its folder for
-// state, "" for one of the test's own.
+// install prepares a dispatcher for the flow in yaml. data is its state folder, or "" for a temporary folder.
 func install(t testing.TB, yaml, data string) *installation {
 	t.Helper()
 	if data == "" {
@@ -108,7 +105,7 @@ func install(t testing.TB, yaml, data string) *installation {
 	return i
 }
 
-// launch starts a process and does not wait until it is of use.
+// launch starts a process without waiting until it is ready.
 func (i *installation) launch(t testing.TB) io.Reader {
 	t.Helper()
 	i.cmd = exec.Command(i.binary, append([]string{
@@ -137,8 +134,7 @@ func (i *installation) launch(t testing.TB) io.Reader {
 	return stdout
 }
 
-// start starts a process, waits until it has told its addresses, and returns
-// the address of the Sequence, workflow or Broker.
+// start starts a process, waits until it has printed its addresses, and returns the URL of the Sequence, workflow or Broker.
 func (i *installation) start(t testing.TB) string {
 	t.Helper()
 	found := make(chan string, 1)
@@ -170,7 +166,7 @@ func (i *installation) kill() {
 	if i.cmd == nil {
 		return
 	}
-	_ = i.cmd.Process.Kill() // it may be gone already
+	_ = i.cmd.Process.Kill() // the process may have exited already
 	<-i.ended
 	i.cmd = nil
 }
@@ -209,7 +205,7 @@ func (i *installation) alive(t testing.TB) {
 	}
 }
 
-// metric is the value of a metric without labels, as the admin server shows it.
+// metric returns a metric's value from the admin server's /metrics.
 func (i *installation) metric(t testing.TB, name string) string {
 	t.Helper()
 	answer, err := http.Get("http://" + i.admin + "/metrics")
@@ -226,7 +222,7 @@ func (i *installation) metric(t testing.TB, name string) string {
 	return ""
 }
 
-// transcript keeps what processes write.
+// transcript collects the output of processes.
 type transcript struct {
 	mu   sync.Mutex
 	text strings.Builder
@@ -238,14 +234,14 @@ func (l *transcript) Write(p []byte) (int, error) {
 	return l.text.Write(p)
 }
 
-// count tells how often s was written.
+// count returns how often s occurs in the output.
 func (l *transcript) count(s string) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return strings.Count(l.text.String(), s)
 }
 
-// tail is the last n lines.
+// tail returns the last n lines.
 func (l *transcript) tail(n int) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

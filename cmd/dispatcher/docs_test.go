@@ -13,7 +13,7 @@ import (
 
 const root = "../.."
 
-// page is the text of a page of the documentation, by its path in the repository.
+// page returns the text of a documentation page. path is relative to the repository root.
 func page(t testing.TB, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(root, path))
@@ -23,7 +23,7 @@ func page(t testing.TB, path string) string {
 	return string(text)
 }
 
-// blocks are a page's fenced blocks of a language.
+// blocks returns a page's fenced code blocks in the given language.
 func blocks(t testing.TB, path, language string) []string {
 	t.Helper()
 	var found []string
@@ -36,7 +36,7 @@ func blocks(t testing.TB, path, language string) []string {
 	return found
 }
 
-// saved is a folder with a page's first block of YAML, as somebody who follows it has one.
+// saved writes a page's first YAML block to a new folder, as a reader would.
 func saved(t *testing.T, path string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -46,7 +46,7 @@ func saved(t *testing.T, path string) string {
 	return dir
 }
 
-// block is a page's first block of a language that has a text.
+// block returns a page's first code block in the given language that contains text.
 func block(t *testing.T, path, language, text string) string {
 	t.Helper()
 	for _, b := range blocks(t, path, language) {
@@ -67,7 +67,7 @@ func TestDocumentedFilesCanBeUsed(t *testing.T) {
 	}
 }
 
-// A flow is the same with the settings that the page shows as with none.
+// The settings shown in the docs must have the same effect as no settings at all.
 func TestDocumentedSettingsAreTheDefaults(t *testing.T) {
 	t.Parallel()
 	flow := saved(t, "README.md")
@@ -101,7 +101,7 @@ func TestDocumentedSettingsAreTheDefaults(t *testing.T) {
 	}
 }
 
-// pages are all pages of the documentation, by their path in the repository.
+// pages returns the paths of all documentation pages, relative to the repository root.
 func pages(t *testing.T) []string {
 	t.Helper()
 	all := []string{"README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md"}
@@ -133,7 +133,7 @@ func TestDocumentedTargetsExist(t *testing.T) {
 	}
 }
 
-// A link leads to a file, and to a heading in it where it names one.
+// Every link must point to an existing file, and its fragment to an existing heading.
 func TestDocumentedLinksLeadSomewhere(t *testing.T) {
 	t.Parallel()
 	for _, path := range pages(t) {
@@ -156,7 +156,7 @@ func TestDocumentedLinksLeadSomewhere(t *testing.T) {
 	}
 }
 
-// anchors are the headings of a page as links name them.
+// anchors returns the link fragments of a page's headings.
 func anchors(text string) map[string]bool {
 	all := make(map[string]bool)
 	for _, m := range regexp.MustCompile(`(?m)^#+ (.+)$`).FindAllStringSubmatch(text, -1) {

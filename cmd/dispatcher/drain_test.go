@@ -6,8 +6,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// TestTerminatingTheDispatcherLosesAndRepeatsNothing: SIGTERM finishes what is
-// in flight and settles it. What was not begun comes with the next start.
+// On SIGTERM the dispatcher finishes and acks the events in flight. The remaining events are delivered after the next start.
 func TestTerminatingTheDispatcherLosesAndRepeatsNothing(t *testing.T) {
 	t.Parallel()
 	eachMode(t, func(t *testing.T, mode string) {

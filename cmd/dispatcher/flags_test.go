@@ -25,7 +25,7 @@ spec:
 `
 )
 
-// yamlFile makes a file and returns its path.
+// yamlFile writes content to a temporary file and returns its path.
 func yamlFile(t *testing.T, content string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "flow.yaml")
@@ -35,8 +35,7 @@ func yamlFile(t *testing.T, content string) string {
 	return file
 }
 
-// What is the caller's to mend ends with status 2, says what is wrong, and has
-// made nothing.
+// A usage error must exit with status 2, explain the problem, and create nothing.
 func TestMistakesOfTheCallerAreToldWithStatus2(t *testing.T) {
 	t.Parallel()
 	good := yamlFile(t, goodYAML)
@@ -46,7 +45,7 @@ func TestMistakesOfTheCallerAreToldWithStatus2(t *testing.T) {
 	tests := []struct {
 		name string
 		args []string
-		want []string // on stderr
+		want []string // expected on stderr
 	}{
 		{"no command", nil, []string{"Usage: dispatcher COMMAND", "standalone"}},
 		{"unknown command", []string{"standalon"}, []string{`unknown command "standalon"`, "Usage: dispatcher COMMAND"}},
@@ -131,7 +130,7 @@ func TestHelpIsNoMistake(t *testing.T) {
 	}
 }
 
-// A terminal shows the end of what is printed.
+// The error must be printed last, because earlier output may scroll off the terminal.
 func TestAMistakeIsNamedLast(t *testing.T) {
 	t.Parallel()
 	for _, args := range [][]string{
@@ -212,7 +211,7 @@ func TestFilesComeFromTheStandardInput(t *testing.T) {
 	}
 }
 
-// What goes wrong later, without the caller's mistake, is status 1.
+// A failure that is not a usage error exits with status 1.
 func TestStartThatFailsIsStatus1(t *testing.T) {
 	t.Parallel()
 	good := yamlFile(t, goodYAML)
@@ -252,7 +251,7 @@ func TestStartThatFailsIsStatus1(t *testing.T) {
 	}
 }
 
-// The statuses are those of the process, not only of run.
+// The real process must exit with the status that run returns.
 func TestProcessEndsWithTheStatus(t *testing.T) {
 	t.Parallel()
 	binary := dispatcherBinary(t)

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// long tells that SIDESTEP_LONG=1 asks for larger counts.
+// long reports whether SIDESTEP_LONG=1 is set, which makes the tests larger.
 func long() bool { return os.Getenv("SIDESTEP_LONG") == "1" }
 
-// scaled is n, or more with SIDESTEP_LONG=1.
+// scaled returns its second argument if SIDESTEP_LONG=1 is set, and otherwise n.
 func scaled(n, more int) int {
 	if long() {
 		return more
@@ -20,7 +20,7 @@ func scaled(n, more int) int {
 	return n
 }
 
-// seed is SIDESTEP_SEED, or a new one.
+// seed returns SIDESTEP_SEED if it is set, and otherwise a new seed.
 func seed(t testing.TB) uint64 {
 	t.Helper()
 	s := os.Getenv("SIDESTEP_SEED")
@@ -34,7 +34,7 @@ func seed(t testing.TB) uint64 {
 	return n
 }
 
-// eachMode runs a test once with hops that skip the store, and once without.
+// eachMode runs a test twice: with hops that bypass the store, and with every hop stored.
 func eachMode(t *testing.T, f func(t *testing.T, shortCircuit string)) {
 	t.Helper()
 	for _, mode := range []string{"Always", "Never"} {
@@ -45,7 +45,7 @@ func eachMode(t *testing.T, f func(t *testing.T, shortCircuit string)) {
 	}
 }
 
-// sequenceYAML is a Sequence of the steps; delivery is in YAML's flow style.
+// sequenceYAML returns a Sequence of the steps. delivery is in YAML's flow style.
 func sequenceYAML(shortCircuit, delivery string, steps ...*endpoint) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, `apiVersion: flows.knative.dev/v1
@@ -70,12 +70,12 @@ type trial struct {
 	*installation
 	*sender
 	steps [3]*endpoint
-	calls *pulse // of all steps
+	calls *pulse // counts the calls of all steps
 	end   *ledger
 	dice  *dice
 }
 
-// patient has a step's trouble last longer than any test's.
+// patient is a retry policy that outlasts any step outage in these tests.
 const patient = "retry: 50, backoffPolicy: linear, backoffDelay: PT0.1S"
 
 // newTrial starts three healthy steps.
@@ -90,21 +90,21 @@ func newTrial(t *testing.T) *trial {
 	return r
 }
 
-// begin starts the dispatcher and the events.
+// begin starts the dispatcher and begins to send events.
 func (r *trial) begin(t *testing.T, yaml, data string, events, clients int) {
 	t.Helper()
 	r.installation = install(t, yaml, data)
 	r.sender = send(t, r.start(t), 0, events, clients)
 }
 
-// progress is the number of events accepted plus that of those at the end.
+// progress returns the number of accepted events plus the number that have reached the last step.
 func (r *trial) progress() int { return int(r.count.Load()) + r.end.reached() }
 
-// moments are n points in a trial's progress, up to limit, in order.
+// moments returns n random progress values below limit, in ascending order.
 func (r *trial) moments(n, limit int) []int {
 	m := make([]int, n)
 	for i := range m {
-		// One in each nth, so that they are spread and yet anywhere.
+		// Pick one value from each of n equal ranges, so that the values are spread out.
 		m[i] = (i*limit + r.dice.roll(limit)) / n
 	}
 	return m

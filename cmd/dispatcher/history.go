@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/with/sqlite"
 )
 
-// Where the Secret sidestep-history is mounted, and the usage of the flags that say so.
+// The mount path of the Secret sidestep-history, and the help text of the flags that override that path.
 const (
 	historyCertificates      = "/etc/sidestep/history"
 	historyCertificatesUsage = "`FOLDER` with " + historydb.CertificateFile + " and " + historydb.TrustFile +

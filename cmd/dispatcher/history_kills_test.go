@@ -74,7 +74,7 @@ func TestThroughKillsEveryAcceptedRunIsInHistoryOnceWithItsEnd(t *testing.T) {
 	})
 }
 
-// recordedData waits for the end of a run, and returns all that history has of it as plain text.
+// recordedData waits for a run to end, and returns its recorded history as plain text.
 func (i *installation) recordedData(t *testing.T, id string) (text string) {
 	var found adminapi.Recorded
 	await.For(t, "the history of "+id, func() bool {

@@ -19,8 +19,8 @@ import (
 type joinBench struct {
 	*installation
 	broker   string
-	answered atomic.Int64       // when the slow step did, in Unix nanoseconds
-	hops     chan time.Duration // from then until the last step is called
+	answered atomic.Int64       // when the slow step responded, in Unix nanoseconds
+	hops     chan time.Duration // time from the slow step's response to the call of the last step
 }
 
 func newJoinBench(b *testing.B, slow time.Duration) *joinBench {
@@ -56,8 +56,8 @@ func median[T time.Duration | float64](all []T) float64 {
 	return float64(all[len(all)/2])
 }
 
-// BenchmarkJoinBeyondTheSlowerBranch compares the time from the slower branch's answer to the call of the reply with a
-// hop of a Sequence.
+// BenchmarkJoinBeyondTheSlowerBranch measures a join's latency, from the slower branch's response to the call of the reply
+// address. The baseline is one hop of a Sequence.
 func BenchmarkJoinBeyondTheSlowerBranch(b *testing.B) {
 	j := newJoinBench(b, 2*time.Millisecond)
 	var took [2][]time.Duration
@@ -72,8 +72,8 @@ func BenchmarkJoinBeyondTheSlowerBranch(b *testing.B) {
 	b.ReportMetric(median(took[1])/median(took[0]), "hops/join")
 }
 
-// BenchmarkJoinWithAMillionKeys reports memory, the time from a start after kill -9 until the join is led, and the speed
-// of other events beside that of a dispatcher in which nothing waits. It takes minutes.
+// BenchmarkJoinWithAMillionKeys reports memory use, how soon a restarted dispatcher leads the join after kill -9, and the speed
+// of other events compared with a dispatcher without waiting keys. It takes minutes.
 func BenchmarkJoinWithAMillionKeys(b *testing.B) {
 	transport, _ := http.DefaultTransport.(*http.Transport)
 	transport.MaxIdleConnsPerHost = 64
@@ -126,7 +126,7 @@ func BenchmarkJoinWithAMillionKeys(b *testing.B) {
 	b.Logf("after other events: %s; with no key %s; ratios from %.2f to %.2f", full.usage(b), empty.usage(b), ratios[0], ratios[len(ratios)-1])
 }
 
-// usage returns the memory and the processor time of the process in words.
+// usage describes the process's memory use and CPU time.
 func (j *joinBench) usage(b *testing.B) string {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", j.cmd.Process.Pid))
 	if err != nil {

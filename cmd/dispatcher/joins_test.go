@@ -20,7 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// joinedEvents is a step that keeps the joined events that it gets, by their subject and id.
+// joinedEvents is a step that records the joined events it receives, keyed by subject and ID.
 type joinedEvents struct {
 	mu  sync.Mutex
 	got map[string]map[string][]byte
@@ -49,7 +49,7 @@ func (j *joinedEvents) keys() int {
 	return len(j.got)
 }
 
-// only returns the data of the one event that has come for a key, however often.
+// only checks that exactly one distinct event has arrived for a key, and returns its data.
 func (j *joinedEvents) only(t *testing.T, key string) (data []byte) {
 	t.Helper()
 	j.mu.Lock()
@@ -62,7 +62,7 @@ func (j *joinedEvents) only(t *testing.T, key string) (data []byte) {
 	return data
 }
 
-// postPart posts an event until it is accepted, and returns the answer. more are names and values of headers.
+// postPart posts an event until it is accepted, and returns the response body. more holds pairs of header names and values.
 func postPart(t testing.TB, url, id, eventType string, data []byte, more ...string) (answer []byte) {
 	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		req, err := http.NewRequest(http.MethodPost, url, bytes.NewReader(data))
@@ -84,7 +84,7 @@ func postPart(t testing.TB, url, id, eventType string, data []byte, more ...stri
 	return nil
 }
 
-// documentedJoins are the Parallel and the Trigger of docs/joins.md, with their steps at an endpoint.
+// documentedJoins returns the Parallel and the Trigger from docs/joins.md, with their steps pointed at the given endpoint.
 func documentedJoins(t testing.TB, steps *endpoint) string {
 	return strings.ReplaceAll(strings.Join(blocks(t, "docs/joins.md", "yaml"), "---\n"), "127.0.0.1:9201", steps.address)
 }
@@ -98,7 +98,7 @@ func answerWith(w http.ResponseWriter, id, name string, data []byte) {
 
 func (i *installation) parallel() string { return "http://" + i.listen + "/default/quote-kn-parallel" }
 
-// waitingKeys is -1 unless the dispatcher leads the Trigger's join.
+// waitingKeys returns the number of keys that wait in the Trigger's join, or -1 if this dispatcher does not lead that join.
 func (i *installation) waitingKeys(t testing.TB) int {
 	choice := adminapi.WaitChoice{Choice: adminapi.Choice{Subscription: "ship", Limit: 1}}
 	joins, err := (&adminapi.Client{URL: "http://" + i.admin}).Joins(t.Context(), choice)
@@ -165,7 +165,7 @@ func partsIn(t *testing.T, data []byte) []partOfJoined {
 	return whole.Parts
 }
 
-// Keys wait through kill -9 and through a move to another backend, and parts come while the process is killed.
+// Waiting keys must survive kill -9 and a move to another backend, even if parts arrive during the kill.
 func TestJoinsFireOnceThroughKillsAndMoves(t *testing.T) {
 	t.Parallel()
 	for name, start := range map[string]func(testing.TB) outside{"nats": startNATS, "kafka": startKafka} {
@@ -212,13 +212,13 @@ func joinThroughKills(t *testing.T, backend string, other outside) {
 		i.configure(t, flow+configYAML(config))
 		await.For(t, "the logs to have moved", func() bool { return round == 0 || i.home(t, backend) })
 		second := broker
-		if round > 0 { // another dispatcher shares the broker: one of the two hands its parts to the other
+		if round > 0 { // add a second dispatcher, so that one must forward its parts to the join's leader
 			sharer := install(t, flow+configYAML(config), "")
 			sharer.args = i.args
 			second, dispatchers = sharer.start(t), append(dispatchers, sharer)
 		}
 		from, to := round*keys/2, (round+1)*keys/2
-		// A sender that repeats its event would have the Parallel join it twice. So these are accepted before the kill.
+		// Post these events before the kill. If a sender had to retry, the Parallel would join its event twice.
 		each(from, to, func(k string) { postPart(t, i.parallel(), k, "request", nil) })()
 		posted := each(from, to, func(k string) {
 			postPart(t, []string{broker, second}[k[len(k)-1]%2], "packed"+k, "order.packed", nil, "Ce-Orderid", k)

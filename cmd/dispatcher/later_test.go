@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// The command of the page is run as it stands there, but for the address.
+// The command from the docs runs unchanged, except for the address.
 func TestDocumentedReminderComesWhenItIsTime(t *testing.T) {
 	t.Parallel()
 	arrived := make(chan string, 1)
@@ -24,7 +24,7 @@ func TestDocumentedReminderComesWhenItIsTime(t *testing.T) {
 	if err != nil || !strings.Contains(string(out), "202 Accepted") {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	i.kill() // it outlives the process
+	i.kill() // the delayed event must survive a restart
 	i.start(t)
 	select {
 	case got := <-arrived:

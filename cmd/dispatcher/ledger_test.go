@@ -9,12 +9,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// ledger counts how often each post has come to an end of its way.
+// ledger counts how often each post has arrived at a final step or sink.
 type ledger struct {
 	mu     sync.Mutex
 	counts map[post]int
 	events map[int]bool
-	extra  int // arrivals of a post beyond its first
+	extra  int // number of duplicate arrivals
 	last   time.Time
 }
 
@@ -45,21 +45,21 @@ func (l *ledger) hasEvent(event int) bool {
 	return l.events[event]
 }
 
-// reached is how many different events have arrived.
+// reached returns the number of distinct events that have arrived.
 func (l *ledger) reached() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.events)
 }
 
-// duplicates is how many arrivals were of a post that had arrived before.
+// duplicates returns the number of repeated arrivals.
 func (l *ledger) duplicates() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.extra
 }
 
-// quietFor is the time since the last arrival.
+// quietFor returns the time since the last arrival.
 func (l *ledger) quietFor() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -71,7 +71,7 @@ func missing(s *sender, ledgers ...*ledger) []post {
 	var none []post
 	for i := range s.accepted {
 		p := post{s.first + i, int(s.accepted[i].Load())}
-		found := p.attempt == 0 // not accepted (yet)
+		found := p.attempt == 0 // an event that was not accepted cannot be missing
 		for _, l := range ledgers {
 			found = found || l.has(p)
 		}
@@ -110,12 +110,10 @@ func awaitAll(t testing.TB, s *sender, ledgers ...*ledger) {
 	}
 }
 
-// redelivery is how long the broker keeps a record from others when its holder
-// has died (natsbackend's AckWait of 10 s), and a little more.
+// redelivery is slightly longer than the broker takes to redeliver a dead consumer's records (natsbackend's AckWait of 10 s).
 const redelivery = 12 * time.Second
 
-// awaitQuiet waits until what is still to be delivered again has been: only then
-// are duplicates counted.
+// awaitQuiet waits until all pending redeliveries have arrived, so that duplicates can be counted.
 func awaitQuiet(t testing.TB, ledgers ...*ledger) {
 	t.Helper()
 	await.For(t, "the end of redeliveries", func() bool {
@@ -142,7 +140,7 @@ func (p *pulse) beat() {
 	p.buckets[min(int(time.Since(p.begun)/bucket), len(p.buckets)-1)].Add(1)
 }
 
-// recent is how many calls came within the time before now.
+// recent returns the number of calls within the last d.
 func (p *pulse) recent(d time.Duration) int {
 	now := int(time.Since(p.begun) / bucket)
 	sum := 0

@@ -20,7 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// allowance is how many calls of one customer a meteredAPI takes within any second.
+// allowance is how many calls per customer a meteredAPI accepts within any second.
 const allowance = 20
 
 type meteredAPI struct {
@@ -36,7 +36,7 @@ func (a *meteredAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		N        int
 	}
 	if json.NewDecoder(r.Body).Decode(&call) != nil {
-		return // its sender was killed
+		return // the calling dispatcher was killed
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -108,7 +108,7 @@ func startLimitTrial(t *testing.T, kind, backend string) *limitTrial {
 	return r
 }
 
-// post has both dispatchers accept events of a customer.
+// post sends a customer's events, spread over both dispatchers.
 func (r *limitTrial) post(customer string, events int) {
 	const senders = 16
 	var all sync.WaitGroup
@@ -128,7 +128,7 @@ func (r *limitTrial) post(customer string, events int) {
 	all.Wait()
 }
 
-// small returns how long customers with ten calls take on average. Twenty begin each second.
+// small starts twenty customers per second with ten calls each, and returns their mean completion time.
 func (r *limitTrial) small(name string, customers int) (mean time.Duration) {
 	began := make([]time.Time, customers)
 	for i := range began {
@@ -143,7 +143,7 @@ func (r *limitTrial) small(name string, customers int) (mean time.Duration) {
 	return mean
 }
 
-// throughKills has each dispatcher die while calls wait.
+// throughKills kills each dispatcher while calls are queued.
 func (r *limitTrial) throughKills(calls int) {
 	r.post("killed", calls)
 	for i, d := range r.dispatchers {
@@ -154,7 +154,7 @@ func (r *limitTrial) throughKills(calls int) {
 	r.api.await(r.t, "killed", calls)
 }
 
-// waiting returns how many calls are in their lines.
+// waiting returns the number of calls that are queued for the limit.
 func (r *limitTrial) waiting() (calls float64) {
 	for _, d := range r.dispatchers {
 		calls += d.sum(r.t, "sidestep_subscription_waiting_runs", `reason="limit"`)
@@ -162,7 +162,7 @@ func (r *limitTrial) waiting() (calls float64) {
 	return calls
 }
 
-// awaitAllRead returns once the posted events have joined their lines. That may take any time, as long as the lines grow.
+// awaitAllRead waits until all posted events have been queued for the limit. It only times out if the queues stop growing.
 func (r *limitTrial) awaitAllRead() {
 	const events = 10
 	r.post("behind", events)
@@ -174,7 +174,7 @@ func (r *limitTrial) awaitAllRead() {
 	for !isRead() {
 		before := r.waiting()
 		await.For(r.t, fmt.Sprintf("more than %.0f waiting calls", before), func() bool {
-			time.Sleep(time.Second) // metrics are costly
+			time.Sleep(time.Second) // scraping the metrics is expensive
 			return isRead() || r.waiting() > before
 		})
 	}
@@ -197,7 +197,7 @@ func TestTwoDispatchersKeepToALimitByKeyThroughKills(t *testing.T) {
 	r := startLimitTrial(t, "task", onJetStream(t))
 	r.small("small", 3)
 	r.throughKills(80)
-	r.wantRefusedUnder(20) // a server on a busy machine sees calls in heaps
+	r.wantRefusedUnder(20) // on a busy machine, calls reach the server in bursts
 }
 
 func TestLimitsByKeyAtFullSize(t *testing.T) {
@@ -236,7 +236,7 @@ func TestLimitsByKeyAtFullSize(t *testing.T) {
 		t.Run("backlog/"+kind, func(t *testing.T) {
 			r := startLimitTrial(t, kind, onJetStream(t))
 			began := time.Now()
-			r.post("large", 110_000) // some are called meanwhile
+			r.post("large", 110_000) // some of these are delivered while the rest are posted
 			posted := time.Now()
 			r.awaitAllRead()
 			t.Logf("posting took %v, and reading %v more; %.0f calls wait", posted.Sub(began), time.Since(posted), r.waiting())

@@ -11,7 +11,7 @@
 //	dispatcher rollback -f PATH [-f PATH ...]      convert the stored data for older releases
 //	dispatcher --version
 //
-// main only wires: the logic is in kube/serve, internal/natsserver/store and internal/standalone.
+// This package only does the wiring. The logic is in kube/serve, internal/natsserver/store and internal/standalone.
 package main
 
 import (
@@ -79,8 +79,7 @@ func usage(w io.Writer) {
 	fmt.Fprint(w, "\n\"dispatcher COMMAND --help\" lists a command's flags; \"dispatcher --version\" says which one this is.\n")
 }
 
-// untilSignal returns a context that ends with the first SIGTERM or SIGINT. A
-// second one ends the process at once.
+// untilSignal returns a context that is cancelled by the first SIGTERM or SIGINT. A second signal exits the process at once.
 func untilSignal(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(parent)
 	signals := make(chan os.Signal, 2)

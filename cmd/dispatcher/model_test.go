@@ -17,13 +17,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/flowmodel"
 )
 
-// modelPatience outlasts a start of Kafka on an overloaded machine, which other histories wait for.
-const modelPatience = 8 * time.Minute
+// modelTimeout exceeds a Kafka restart on an overloaded machine, since all concurrent histories must wait for that restart.
+const modelTimeout = 8 * time.Minute
 
-// The histories of the reference model, with a real dispatcher and a real broker that are killed.
+// This test plays the reference model's scenarios against a real dispatcher and a real broker, and kills both.
 func TestProcessesDoWhatTheModelSays(t *testing.T) {
 	t.Parallel()
-	// A start of Kafka takes more processor time than twenty histories, so these share their processes.
+	// Starting Kafka takes more CPU time than twenty histories, so the histories share their processes.
 	atOnce, batches := uint64(scaled(2, 20)), uint64(scaled(1, 5))
 	var both sync.WaitGroup
 	for i, name := range []string{"nats", "kafka"} {
@@ -38,7 +38,7 @@ func TestProcessesDoWhatTheModelSays(t *testing.T) {
 	both.Wait()
 }
 
-// playHistories plays n histories side by side, on one dispatcher.
+// playHistories plays n histories concurrently on one dispatcher.
 func playHistories(t *testing.T, broker outside, first, n uint64) {
 	shared := &modelProcesses{installation: install(t, "", ""), broker: broker, flows: make([]string, n)}
 	shared.api = &adminapi.Client{URL: "http://" + shared.admin}
@@ -47,10 +47,10 @@ func playHistories(t *testing.T, broker outside, first, n uint64) {
 	for i := range n {
 		var h *flowmodel.History
 		steps := startEndpoint(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { h.ServeHTTP(w, r) }))
-		h = flowmodel.New(flowmodel.Options{Seed: first + i, Server: "http://" + steps.address, Tick: 50 * time.Millisecond, Patience: modelPatience, Recorded: true})
+		h = flowmodel.New(flowmodel.Options{Seed: first + i, Server: "http://" + steps.address, Tick: 50 * time.Millisecond, Patience: modelTimeout, Recorded: true})
 		all.Go(func() {
 			s := &modelInstallation{modelProcesses: shared, number: i, namespaces: h.Namespaces()}
-			defer s.declare() // -run may leave the history out
+			defer s.declare() // in case -run skips this subtest
 			t.Run(fmt.Sprint(first+i), func(t *testing.T) {
 				s.t = t
 				if err := h.Run(s); err != nil {
@@ -63,18 +63,18 @@ func playHistories(t *testing.T, broker outside, first, n uint64) {
 	shared.alive(t)
 }
 
-// modelProcesses are the dispatcher and the broker of some histories.
+// modelProcesses are the dispatcher and the broker that several histories share.
 type modelProcesses struct {
 	*installation
 	broker   outside
 	api      *adminapi.Client
-	declared sync.WaitGroup // the first flows of all histories
+	declared sync.WaitGroup // done once every history has written its initial flows
 	started  sync.Once
 	// disturbed is held for as long as a disturbance lasts.
 	disturbed sync.Mutex
 
 	mu    sync.Mutex
-	flows []string // of each history
+	flows []string // the YAML of each history
 }
 
 // modelInstallation is a flowmodel.System.
@@ -88,7 +88,7 @@ type modelInstallation struct {
 
 func (s *modelInstallation) declare() { s.once.Do(s.declared.Done) }
 
-// Apply does not wait for an edit: the model's edits change no result, whenever they apply.
+// Apply does not wait for an edit to take effect, since the model's edits never change a result.
 func (s *modelInstallation) Apply(yaml string) {
 	s.write(yaml)
 	s.declare()
@@ -105,7 +105,7 @@ func (s *modelInstallation) write(yaml string) {
 
 func (s *modelInstallation) startAndAwait() {
 	stdout := s.launch(s.t)
-	go func() { _, _ = io.Copy(io.Discard, stdout) }() // until the process ends
+	go func() { _, _ = io.Copy(io.Discard, stdout) }() // ends when the process exits
 	await.For(s.t, "the dispatcher to be ready", func() bool {
 		s.alive(s.t)
 		r, err := http.Get("http://" + s.admin + "/readyz")
@@ -120,7 +120,7 @@ func (s *modelInstallation) Do(r *http.Request) (*http.Response, error) {
 
 func (s *modelInstallation) Disturb(r *rand.Rand) {
 	how := r.IntN(6)
-	if !s.disturbed.TryLock() { // another history's disturbance hits this one, too
+	if !s.disturbed.TryLock() { // another history is already disturbing the shared processes
 		s.disturbed.Lock()
 		how = -1
 	}
@@ -143,7 +143,7 @@ func (s *modelInstallation) Disturb(r *rand.Rand) {
 	}
 }
 
-// insist repeats a request while the dispatcher is still finding its broker again.
+// insist retries a request while the dispatcher reconnects to its broker.
 func (s *modelInstallation) insist(what string, request func() error) {
 	var err error
 	defer func() {
@@ -151,7 +151,7 @@ func (s *modelInstallation) insist(what string, request func() error) {
 			s.t.Logf("%s: %v", what, err)
 		}
 	}()
-	await.Within(s.t, modelPatience, what, func() bool {
+	await.Within(s.t, modelTimeout, what, func() bool {
 		err = request()
 		return err == nil
 	})
@@ -162,7 +162,7 @@ func (s *modelInstallation) Cancel(source, id string) (cancelled bool) {
 		_, err := s.api.Cancel(s.t.Context(), adminapi.Choice{Source: source, ID: id}, true)
 		refused := new(adminapi.Error)
 		if cancelled = err == nil; errors.As(err, &refused) && refused.Status < http.StatusInternalServerError {
-			return nil // there is no such run, or several
+			return nil // no run matches, or several do
 		}
 		return err
 	})

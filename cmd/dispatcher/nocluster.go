@@ -4,6 +4,6 @@ package main
 
 import "github.com/sidestep-dev/sidestep/internal/standalone/cli"
 
-// clusterCommands: a program that is built with the tag nocluster runs files alone. It
-// compiles in half the time.
+// clusterCommands is empty with the build tag nocluster or lean. Such a build only runs flows from files, and compiles in half
+// the time.
 var clusterCommands []cli.Command

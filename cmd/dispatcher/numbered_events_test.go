@@ -13,21 +13,19 @@ import (
 	"time"
 )
 
-// post is one POST of a numbered event. An event whose POST got no answer may
-// have been stored all the same: it is posted again, with the same id, and each
-// post has a number of its own in an extension attribute, so that the one that
-// was accepted can be told from those that were not.
+// post identifies one POST of a numbered event. A POST without a response is retried with the same event ID, although the event
+// may have been stored. Each POST carries its attempt number in an extension attribute, so that the accepted one can be
+// identified.
 type post struct{ event, attempt int }
 
-// Sizes of an event's data, in bytes. From the number firstLarge on it is too large
-// for a record, and goes to the store for payloads.
+// Sizes of event data, in bytes. Events numbered firstLarge or higher are too large for a record, and use the payload store.
 const (
 	dataSize   = 256
 	largeSize  = 300 << 10
 	firstLarge = 1 << 20
 )
 
-// data of an event, which nobody may alter on the way.
+// data returns the event's data, which must arrive unchanged.
 func (p post) data() string {
 	size := dataSize
 	if p.event >= firstLarge {
@@ -40,25 +38,24 @@ func (p post) data() string {
 // sender posts numbered events, each until it is accepted.
 type sender struct {
 	url           string
-	first, events int // of their numbers
+	first, events int // first event number, and number of events
 	client        http.Client
 
-	accepted []atomic.Int32 // by event, from first on: the post that was answered 202, from 1
-	count    atomic.Int64   // of accepted events
+	accepted []atomic.Int32 // for each event, the attempt that got a 202; 0 if none has yet
+	count    atomic.Int64   // number of accepted events
 	refused  atomic.Int64   // posts that were answered 503
 	broken   atomic.Int64   // posts that got no answer
 
 	stop    context.CancelFunc
 	working sync.WaitGroup
 	begun   time.Time
-	took    atomic.Int64 // ns, until all were accepted
+	took    atomic.Int64 // nanoseconds until all events were accepted
 }
 
-// pause before an event is posted again.
+// pause is the delay before an event is posted again.
 const pause = 20 * time.Millisecond
 
-// send begins to post events from the number first on. What goes wrong is
-// reported to t; the end of t stops it.
+// send posts events in the background, numbered from first. It reports errors to t, and stops when the test ends.
 func send(t testing.TB, url string, first, events, clients int) *sender {
 	t.Helper()
 	s := &sender{url: url, first: first, events: events, accepted: make([]atomic.Int32, events)}
@@ -114,8 +111,8 @@ func (s *sender) deliver(ctx context.Context, i int) error {
 	}
 }
 
-// post reports whether p was accepted. Anything but 202, a 503 that says when to
-// come again, a 408, or no answer, is an error.
+// post sends p and reports whether it was accepted. A 503 with Retry-After, a 408 or a missing response can be retried. Any other
+// status than 202 is an error.
 func (s *sender) post(ctx context.Context, p post) (bool, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, s.url, strings.NewReader(p.data()))
 	if err != nil {
@@ -144,7 +141,7 @@ func (s *sender) post(ctx context.Context, p post) (bool, error) {
 			return false, fmt.Errorf("503 with Retry-After %q: want seconds", answer.Header.Get("Retry-After"))
 		}
 		return false, nil
-	case http.StatusRequestTimeout: // the client took a spare connection just as the dispatcher gave up on it
+	case http.StatusRequestTimeout: // the client used an idle connection just as the dispatcher timed it out
 		s.broken.Add(1)
 		return false, nil
 	}
@@ -154,7 +151,7 @@ func (s *sender) post(ctx context.Context, p post) (bool, error) {
 // done reports whether all events were accepted.
 func (s *sender) done() bool { return s.count.Load() == int64(s.events) }
 
-// rate is how many events were accepted in a second, kills included.
+// rate returns the accepted events per second, including the downtime after kills.
 func (s *sender) rate() float64 {
 	return float64(s.events) / time.Duration(s.took.Load()).Seconds()
 }

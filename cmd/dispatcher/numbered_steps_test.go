@@ -17,13 +17,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// endpoint is a step or a sink that can go away and come back on its port.
+// endpoint is a step or sink that can be stopped and restarted on the same port.
 type endpoint struct {
 	address string
 	handler http.Handler
 
 	mu      sync.Mutex
-	running *http.Server // nil while it is away
+	running *http.Server // nil while stopped
 }
 
 func startEndpoint(t testing.TB, h http.Handler) *endpoint {
@@ -39,7 +39,7 @@ func (s *endpoint) url() string { return "http://" + s.address + "/" }
 func (s *endpoint) open(t testing.TB) {
 	t.Helper()
 	l, err := net.Listen("tcp", s.address)
-	// The last listener outlives close if Serve had not begun, or if a child process has not reached exec yet.
+	// The previous listener can outlive close if Serve had not started yet, or if a forked child has not reached exec.
 	for end := time.Now().Add(patience); errors.Is(err, syscall.EADDRINUSE) && time.Now().Before(end); {
 		time.Sleep(5 * time.Millisecond)
 		l, err = net.Listen("tcp", s.address)
@@ -55,7 +55,7 @@ func (s *endpoint) open(t testing.TB) {
 	go func() { _ = running.Serve(l) }() // ends with Close
 }
 
-// close cuts all connections, as the death of the step would.
+// close drops all connections, as if the step had crashed.
 func (s *endpoint) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -65,14 +65,14 @@ func (s *endpoint) close() {
 	}
 }
 
-// call is a request as a step gets it.
+// call is a request that a step has received.
 type call struct {
 	post
 	header http.Header
 	data   []byte
 }
 
-// receive reads a call; what is wrong with it is reported to t.
+// receive parses a request, and reports to t if it is invalid.
 func receive(t testing.TB, w http.ResponseWriter, r *http.Request) (call, bool) {
 	c := call{header: r.Header}
 	var err error
@@ -97,10 +97,10 @@ func (c call) answer(w http.ResponseWriter) {
 			w.Header()[name] = values
 		}
 	}
-	_, _ = io.Copy(w, bytes.NewReader(c.data)) // or the dispatcher was killed
+	_, _ = io.Copy(w, bytes.NewReader(c.data)) // fails only if the dispatcher was killed
 }
 
-// forward is a step that answers with the event.
+// forward returns a step that echoes the event.
 func forward(t testing.TB, calls *pulse) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c, ok := receive(t, w, r); ok {
@@ -110,7 +110,7 @@ func forward(t testing.TB, calls *pulse) http.Handler {
 	})
 }
 
-// collect is a last step, or a dead letter sink: it enters events in a ledger.
+// collect returns a final step or sink that records events in a ledger.
 func collect(t testing.TB, calls *pulse, l *ledger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c, ok := receive(t, w, r); ok {
@@ -121,7 +121,7 @@ func collect(t testing.TB, calls *pulse, l *ledger) http.Handler {
 	})
 }
 
-// deadLetters is a sink: what it takes must say why it is there.
+// deadLetters returns a dead letter sink that requires each event to state why it failed.
 func deadLetters(t testing.TB, l *ledger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, ok := receive(t, w, r)
@@ -137,11 +137,10 @@ func deadLetters(t testing.TB, l *ledger) http.Handler {
 	})
 }
 
-// indigestible events are those that flaky never takes, one in fifty.
+// indigestible reports whether the flaky step always rejects this event, as it does for one in fifty.
 func indigestible(event int) bool { return event%50 == 49 }
 
-// flaky is a step of which a fifth of the calls fails in one way or another,
-// and a hundredth hangs until the dispatcher gives up.
+// flaky returns a step where 20% of the calls fail in various ways, and 1% hang until the dispatcher times out.
 func flaky(t testing.TB, calls *pulse, random *dice) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, ok := receive(t, w, r)
@@ -179,13 +178,13 @@ func reset(t testing.TB, w http.ResponseWriter) {
 	conn.Close()
 }
 
-// dice are random numbers from a seed, for any goroutine.
+// dice is a seeded random number generator that is safe for concurrent use.
 type dice struct {
 	mu sync.Mutex
 	r  *rand.Rand
 }
 
-// newDice prints the seed: with SIDESTEP_SEED set to it, the same are rolled.
+// newDice logs its seed, so that a run can be reproduced with SIDESTEP_SEED.
 func newDice(t testing.TB) *dice {
 	t.Helper()
 	s := seed(t)
@@ -193,7 +192,7 @@ func newDice(t testing.TB) *dice {
 	return &dice{r: rand.New(rand.NewPCG(s, 0))}
 }
 
-// roll returns one of 0 to n-1.
+// roll returns a random number in [0, n).
 func (d *dice) roll(n int) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()

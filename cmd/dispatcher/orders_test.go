@@ -22,7 +22,7 @@ import (
 type cashier struct {
 	mu      sync.Mutex
 	keys    map[string]bool
-	acts    map[string]int // by order
+	acts    map[string]int // number of charges per order
 	repeats int
 }
 
@@ -43,7 +43,7 @@ func (c *cashier) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for name, value := range map[string]string{"ce-specversion": "1.0", "ce-id": rand.Text(), "ce-source": "/cashier", "ce-type": "done"} {
 		w.Header().Set(name, value)
 	}
-	_, _ = w.Write(order) // its dispatcher may have been killed
+	_, _ = w.Write(order) // the dispatcher may have been killed
 }
 
 func (c *cashier) served() int {
@@ -52,8 +52,8 @@ func (c *cashier) served() int {
 	return len(c.acts)
 }
 
-// The second post of an order has other data, as a time stamp would make it: only deduplicate knows it for a repeat, and
-// only the key knows a call that a kill repeats.
+// An order's second post has different data, as if it contained a timestamp, so only the deduplicate setting can catch it. A call
+// that is repeated after a kill can only be caught by its Idempotency-Key.
 func TestOrdersThatArePostedTwiceThroughKillsAreChargedOnce(t *testing.T) {
 	t.Parallel()
 	const senders = 16

@@ -14,9 +14,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
-// outside is a broker that is not part of the dispatcher.
+// outside is an external broker, as opposed to the embedded one.
 type outside struct {
-	config  string // the data of config-sidestep that lead to it
+	config  string // the config-sidestep data that selects this broker
 	kill    func()
 	restart func(testing.TB)
 }
@@ -37,7 +37,7 @@ func configYAML(data string) string {
 	return "---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep, namespace: knative-eventing}\ndata:\n" + data
 }
 
-// Whichever of the two dies, or both at once, no event that was accepted is lost.
+// No accepted event is lost, whether the dispatcher dies, the broker, or both at once.
 func TestKillingTheDispatcherAndItsBrokerLosesNoAcceptedEvent(t *testing.T) {
 	t.Parallel()
 	for name, start := range map[string]func(testing.TB) outside{"nats": startNATS, "kafka": startKafka} {
@@ -62,13 +62,13 @@ func TestKillingTheDispatcherAndItsBrokerLosesNoAcceptedEvent(t *testing.T) {
 	}
 }
 
-// strike kills the dispatcher, the broker, or both, and has them start again.
+// strike kills and restarts the dispatcher, the broker, or both.
 func (r *trial) strike(t *testing.T, b outside, i int) {
 	t.Helper()
 	broker, dispatcher := i%3 != 0, i%3 != 1
 	if broker {
 		b.kill()
-		if !dispatcher { // some events are not accepted yet: they are refused from now on
+		if !dispatcher { // the surviving dispatcher must refuse new events
 			refused := r.refused.Load()
 			await.For(t, "ingress to refuse an event", func() bool { return r.refused.Load() > refused || r.done() })
 		}
@@ -86,9 +86,8 @@ func (r *trial) strike(t *testing.T, b outside, i int) {
 	await.For(t, "ingress to accept again", func() bool { return t.Failed() || r.count.Load() > accepted || r.done() })
 }
 
-// The dispatcher is killed while its logs move from one backend to another: the
-// one that is started then goes on with that, and every event that was accepted
-// comes, from whichever log it is in.
+// The dispatcher is killed while its logs move to another backend. After the restart it must finish the move, and deliver every
+// accepted event from both the old and the new logs.
 func TestKillingTheDispatcherWhileItsLogsMoveLosesNoAcceptedEvent(t *testing.T) {
 	t.Parallel()
 	const clients = 16
@@ -108,7 +107,7 @@ func TestKillingTheDispatcherWhileItsLogsMoveLosesNoAcceptedEvent(t *testing.T) 
 	events, kills, first := scaled(1_500, 10_000), 0, 0
 	for round := range scaled(1, 6) {
 		for i, to := range way {
-			// These events are under way when the logs begin to move, and after.
+			// These events are in flight when the move begins, and afterwards.
 			s := send(t, url, first, events, clients)
 			first += events
 			await.For(t, "events to be accepted", func() bool { return t.Failed() || s.count.Load() > int64(events/8) })
@@ -128,7 +127,7 @@ func TestKillingTheDispatcherWhileItsLogsMoveLosesNoAcceptedEvent(t *testing.T) 
 	t.Logf("%d events, %d kills in %d changes of the backend, %d duplicates at the last step", first, kills, len(way)*scaled(1, 6), r.end.duplicates())
 }
 
-// configure writes the flow anew, as an editor does.
+// configure rewrites the flow's file, as an editor would.
 func (i *installation) configure(t testing.TB, yaml string) {
 	t.Helper()
 	next := i.flow + ".next"

@@ -78,7 +78,7 @@ data:
 	for k := range keys {
 		sending.Go(func() {
 			for ctx.Err() == nil {
-				// Whoever is not answered sends the same event again, perhaps to another dispatcher.
+				// Retry the event until it is accepted, each time at a random dispatcher.
 				for !postKeyed(urls[rand.IntN(dispatchers)], k, accepted[k]+1) {
 					time.Sleep(20 * time.Millisecond)
 				}
@@ -89,7 +89,7 @@ data:
 	}
 	for i, d := range all {
 		time.Sleep(3 * time.Second)
-		step.refuses.Store(int64(i % 2)) // those that wait are under way when a dispatcher dies
+		step.refuses.Store(int64(i % 2)) // in every other round, events are waiting for a retry at the kill
 		time.Sleep(2 * time.Second)
 		d.kill()
 		step.refuses.Store(0)
@@ -138,12 +138,12 @@ func postKeyed(url string, key int, n int64) bool {
 	return answer.StatusCode == http.StatusAccepted
 }
 
-// keyedStep takes the events of keys, which are numbered from 1 on.
+// keyedStep checks that each key's events, which are numbered from 1, arrive in order.
 type keyedStep struct {
-	refuses atomic.Int64   // 1: the events of every third key
-	last    []atomic.Int64 // the highest number of each key that was taken
+	refuses atomic.Int64   // if 1, the step rejects the events of every third key
+	last    []atomic.Int64 // highest event number accepted for each key
 	early   atomic.Int64
-	first   atomic.Value // the first that was early
+	first   atomic.Value // the first event that arrived out of order
 }
 
 func (s *keyedStep) ServeHTTP(w http.ResponseWriter, r *http.Request) {

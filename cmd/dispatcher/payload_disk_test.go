@@ -12,15 +12,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// storeYAML has payloads go to a folder.
+// storeYAML returns a configuration that stores payloads in the given folder.
 func storeYAML(folder string) string {
 	return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep, namespace: knative-eventing}\n" +
 		"data:\n  claim-check: |\n    store: file://" + folder + "\n---\n"
 }
 
-// TestStoreWithoutRoomRefusesLargeEventsAndNoSmallOnes: the disk of the store for
-// payloads, not that of the log, is full or cannot be written to. What is there is
-// delivered all the same.
+// The payload store's disk is full or unwritable, while the log's disk is fine. Events that are already stored must still be delivered.
 func TestStoreWithoutRoomRefusesLargeEventsAndNoSmallOnes(t *testing.T) {
 	t.Parallel()
 	for name, trouble := range map[string]func(t *testing.T, dir string) (end func()){
@@ -81,12 +79,11 @@ func remount(t *testing.T, dir string, flags uintptr) {
 	}
 }
 
-// TestDiskFullToTheLastByteLosesNoLargeEvent: log and payloads share a disk, of which
-// nothing is left while large and small events flow.
+// The log and the payloads share a disk, which fills up completely while large and small events are flowing.
 func TestDiskFullToTheLastByteLosesNoLargeEvent(t *testing.T) {
 	t.Parallel()
 	const events, clients = 400, 4
-	// Payloads of records that are delivered again stay until their time is over.
+	// The disk needs extra space, because the payloads of redelivered records stay until they expire.
 	dir := mountSmallDisk(t, fmt.Sprintf("size=%dm", scaled(96, 256)))
 	b := newBallast(t, dir)
 	r := newTrial(t)

@@ -21,18 +21,18 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// These tests kill the dispatcher while events go through it whose data is in its
-// store for payloads, a folder. What is in that folder is counted afterwards:
+// These tests kill the dispatcher while it processes large events, whose data is in the payload store's folder. Afterwards they
+// count the files in that folder:
 //
 //	sender --> [dispatcher] --> step 0 --> step 1 --> ledger
 //	  |          ^ SIGKILL  '--> folder                  |
 //	  |                             '-- objects too many, or missing?
 //	  +-- accepted posts ------------- missing? ---------+
 
-// claims is the folder of the payloads.
+// claims returns the payload store's folder.
 func (i *installation) claims() string { return filepath.Join(i.data, "claims") }
 
-// files counts what is in the folder: payloads, and all else.
+// files counts the payloads and the other files in the payload store.
 func (i *installation) files(t testing.TB) (payloads, others int) {
 	t.Helper()
 	err := filepath.WalkDir(i.claims(), func(path string, d fs.DirEntry, err error) error {
@@ -54,8 +54,8 @@ func (i *installation) files(t testing.TB) (payloads, others int) {
 	return payloads, others
 }
 
-// sweep does what the dispatcher does every hour, as it would in eight days, while
-// the oldest unsettled record is as old as it is said to be.
+// sweep runs the dispatcher's hourly payload cleanup with the clock set eight days ahead. oldest is the time to assume for the
+// oldest unacked record.
 func (i *installation) sweep(t testing.TB, oldest time.Time) claimcheck.Swept {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join(i.data, "state.json"))
@@ -89,8 +89,8 @@ func (i *installation) sweep(t testing.TB, oldest time.Time) claimcheck.Swept {
 	return swept
 }
 
-// audit stops the dispatcher, and looks at what is left when every record was settled:
-// at most so many payloads that a kill made orphans of, and nothing after their time.
+// audit stops the dispatcher after all records were acked. It checks that at most the given number of orphaned payloads remains,
+// and that a sweep deletes everything once it has expired.
 func (i *installation) audit(t *testing.T, orphans int) {
 	t.Helper()
 	if status := i.terminate(t); status != 0 {
@@ -107,7 +107,7 @@ func (i *installation) audit(t *testing.T, orphans int) {
 	t.Logf("left were %d payloads and %d other files, until their time was over", payloads, others)
 }
 
-// moment is when a test kills the dispatcher: once.
+// moment is a one-time signal for the test to kill the dispatcher.
 type moment struct {
 	once sync.Once
 	come chan struct{}
@@ -115,7 +115,7 @@ type moment struct {
 
 func newMoment() *moment { return &moment{come: make(chan struct{})} }
 
-// now tells that it has come, and whether it is the first time.
+// now fires the signal, and reports whether this was the first call.
 func (m *moment) now() (first bool) {
 	m.once.Do(func() {
 		first = true
@@ -133,18 +133,18 @@ func (m *moment) wait(t testing.TB) {
 	}
 }
 
-// stages are where the dispatcher is killed in the course of a large event. The
-// steps are healthy unless prepare replaces them; hit returns when it is time.
+// stages lists the points in a large event's processing at which the dispatcher is killed. prepare can replace the healthy
+// default steps. hit, if set, replaces the default of waiting for the moment and then killing the dispatcher.
 var stages = []struct {
 	name    string
 	prepare func(t *testing.T, r *trial, m *moment)
 	hit     func(t *testing.T, r *trial, m *moment)
-	late    bool // half a minute after the event
+	late    bool // this stage occurs half a minute after the event
 }{
 	{
 		name: "put",
 		hit: func(t *testing.T, r *trial, _ *moment) {
-			// Half of an event, beside the one that is to arrive.
+			// Send half of a second event, in addition to the event that must arrive.
 			c, err := net.Dial("tcp", r.listen)
 			if err != nil {
 				t.Fatal(err)
@@ -198,7 +198,7 @@ var stages = []struct {
 						w.Header()[name] = values
 					}
 				}
-				// Another answer than what came: it goes to the store.
+				// Reply with different data, so that the reply must be written to the payload store.
 				other := bytes.Repeat([]byte("other"), largeSize/5)
 				w.Header().Set("Content-Length", fmt.Sprint(2*len(other)))
 				_, _ = w.Write(other)
@@ -259,8 +259,7 @@ func TestKillingTheDispatcherAtAnyStageOfALargeEventLosesNothing(t *testing.T) {
 					awaitQuiet(t, r.end)
 				}
 				r.alive(t)
-				// What came back is left to the sweeper, and so is what a post left
-				// that got no answer.
+				// Redelivered events and unanswered posts may each leave a payload for the sweeper.
 				r.audit(t, events+int(r.broken.Load()))
 			})
 		}
@@ -280,13 +279,12 @@ func TestKillingTheDispatcherLosesNoLargeEvent(t *testing.T) {
 		r.alive(t)
 		t.Logf("%s: %d kills, %d events, %d posts refused and %d without an answer, %d duplicates",
 			mode, k.kills, r.events, r.refused.Load(), r.broken.Load(), r.end.duplicates())
-		// What had been settled waits for its deletion in memory: a kill forgets it.
+		// Pending deletions of payloads are queued in memory, so a kill can orphan any of them.
 		r.audit(t, r.events+int(r.broken.Load()))
 	})
 }
 
-// Records that nobody takes for longer than payloads are kept, in a dispatcher that
-// was killed: a sweep must leave what they refer to.
+// After a kill, records stay undelivered for longer than the payload TTL. A sweep must not delete their payloads.
 func TestSweepLeavesThePayloadsOfRecordsThatAreStuck(t *testing.T) {
 	t.Parallel()
 	const events, clients = 40, 4

@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// On Kafka the process that leads a group changes when others join it. Whoever got the records before
-// has to let go of them, as the next one has to know what waits.
+// On Kafka, a group's leader changes when other processes join. The old leader must release its records, so that the new leader
+// sees which events are waiting.
 func TestEventsThatWaitKeepTheirOrderOnKafka(t *testing.T) {
 	t.Parallel()
 	const keys, waiting, each = 4, 2, 160

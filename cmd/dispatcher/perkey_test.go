@@ -18,9 +18,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// TestTwoDispatchersDoNotBreakTheOrderOfAKey: two dispatchers on
-// one external JetStream run a flow of two PerKey channels; the connection of
-// the one that leads is cut in the middle, and the other takes over.
+// Two dispatchers on one external JetStream run a flow of two PerKey channels. The leader's connection is cut midway, and the
+// other dispatcher takes over.
 func TestTwoDispatchersDoNotBreakTheOrderOfAKey(t *testing.T) {
 	t.Parallel()
 	const keys, each = 5, 60
@@ -44,8 +43,7 @@ func TestTwoDispatchersDoNotBreakTheOrderOfAKey(t *testing.T) {
 			if leader := w.leads(); leader == a {
 				a.proxy.Cut()
 			} else {
-				// The one that publishes leads: what it holds must come
-				// back to it, or go to the other, in order.
+				// The publishing dispatcher is the leader. Its unacked records must be redelivered in order, to either dispatcher.
 				b.proxy.Cut()
 				time.AfterFunc(testAckWait, b.proxy.Mend)
 			}
@@ -55,8 +53,8 @@ func TestTwoDispatchersDoNotBreakTheOrderOfAKey(t *testing.T) {
 	w.check(t, each)
 }
 
-// More events wait for a step than the window has room for. Those of other keys arrive meanwhile, and
-// when another dispatcher has taken over and the step goes on, they do as well, in order.
+// More events wait for a step than fit in the window. Events with other keys must still arrive. After another dispatcher has
+// taken over and the step has recovered, the waiting events must arrive in order.
 func TestEventsThatWaitKeepTheirOrderWhenAnotherDispatcherTakesOver(t *testing.T) {
 	t.Parallel()
 	const keys, waiting, each = 5, 3, 150
@@ -107,7 +105,7 @@ func newReplica(t *testing.T, broker *brokertest.Broker, w *orderWatch) *replica
 	}
 	r := startReplica(t, b, w)
 	r.proxy = proxy
-	t.Cleanup(proxy.Mend) // before it is closed
+	t.Cleanup(proxy.Mend) // restore the connection before the replica is closed
 	return r
 }
 
@@ -131,7 +129,7 @@ func startReplica(t *testing.T, b backend.Backend, w *orderWatch) *replica {
 	return r
 }
 
-// perKeyTable is two steps, one after the other.
+// perKeyTable returns a table with two consecutive steps.
 func perKeyTable() *channel.Table {
 	sub := func(n int) *channel.Subscription {
 		return &channel.Subscription{
@@ -162,8 +160,7 @@ func (r *replica) ensure(t *testing.T, table *channel.Table) {
 	}
 }
 
-// publish tries until the event is accepted: the order in which events of a key
-// are accepted is the log's.
+// publish retries until the event is accepted, so that a key's events enter the log in order.
 func (r *replica) publish(t *testing.T, key string, n int) {
 	t.Helper()
 	e := &event.Event{SpecVersion: "1.0", ID: fmt.Sprint(n), Source: key, Type: "t"}
@@ -175,7 +172,7 @@ func (r *replica) publish(t *testing.T, key string, n int) {
 	})
 }
 
-// orderSender is the steps, as one dispatcher reaches them.
+// orderSender fakes the steps for one dispatcher.
 type orderSender struct {
 	w *orderWatch
 	r *replica
@@ -193,13 +190,13 @@ func (s *orderSender) Send(_ context.Context, q *egress.Request, _ egress.Format
 	return egress.Result{Status: 202}
 }
 
-// orderWatch notes what reaches the steps.
+// orderWatch records the events that reach the steps.
 type orderWatch struct {
 	mu     sync.Mutex
 	leader *replica
-	first  map[string][]int // by step and key: the events, when they came first
+	first  map[string][]int // event numbers in order of first arrival, per step and key
 	faults []string
-	// refused are the keys whose events no step takes.
+	// refused holds the keys whose events all steps reject.
 	refused map[string]bool
 }
 

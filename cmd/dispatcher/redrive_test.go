@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// While dead letters are sent again the dispatcher is killed twice. Each of them arrives at the step
-// that has refused it before, or is still kept and is sent the next time.
+// The dispatcher is killed twice during a redrive. Each dead letter must either reach the step that rejected it earlier, or stay
+// stored for the next redrive.
 func TestKillingTheDispatcherLosesNoDeadLetterThatIsSentAgain(t *testing.T) {
 	t.Parallel()
 	events := scaled(10_000, 100_000)
@@ -45,7 +45,7 @@ func TestKillingTheDispatcherLosesNoDeadLetterThatIsSentAgain(t *testing.T) {
 		over := make(chan struct{})
 		go func() {
 			defer close(over)
-			_, _ = api.Redrive(context.Background(), adminapi.Choice{All: true}, adminapi.Unlimited, nil) // it is killed
+			_, _ = api.Redrive(context.Background(), adminapi.Choice{All: true}, adminapi.Unlimited, nil) // interrupted by the kill
 		}()
 		before := arrived.reached()
 		await.For(t, "some to be sent again", func() bool { return arrived.reached() > before+dice.roll(events/10) })

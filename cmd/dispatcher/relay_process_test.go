@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// The answer is too large for memory, so it is nowhere but on its way when the dispatcher dies.
+// The reply is too large for memory and is streamed to the next step, so no complete copy exists when the dispatcher dies.
 func TestKillingTheDispatcherWhileAStepReadsEarlyLosesNothing(t *testing.T) {
 	t.Parallel()
 	data := bytes.Repeat([]byte("an answer, "), 4<<20)
@@ -65,7 +65,7 @@ func TestKillingTheDispatcherWhileAStepReadsEarlyLosesNothing(t *testing.T) {
 	}
 	reading.wait(t)
 	i.kill()
-	// A reset, as some servers take a body that merely ends for a complete one.
+	// The connection must be reset, because some servers mistake a truncated body for a complete one after a normal close.
 	if err := next(); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("the request that broke off ended with %v, want a reset", err)
 	}

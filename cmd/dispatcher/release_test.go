@@ -11,7 +11,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// workload is what counts here of a Deployment or a StatefulSet.
+// workload holds the fields of a Deployment or StatefulSet that these tests check.
 type workload struct {
 	Kind string
 	Spec struct {
@@ -27,7 +27,7 @@ type workload struct {
 	}
 }
 
-// release renders the installation, and yields its containers' arguments by their names.
+// release renders the installation manifests, and returns the containers' arguments keyed by name.
 func release(t *testing.T, storeReplicas string) (args map[string][]string, stores int) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "../../hack/release", "registry", "tag")

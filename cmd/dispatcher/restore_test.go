@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The original goes on after the backup, and deletes the run's payload and closes its link.
+// The copy must work even though the original keeps running after the backup, deletes the run's payload and closes its link.
 func TestACopyOfTheDataFolderGoesOnAtAnotherPath(t *testing.T) {
 	t.Parallel()
 	a := startApprover(t)

@@ -19,8 +19,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// The dispatcher is killed while it delivers events and keeps them. None is lost by that, and afterwards
-// all can be sent again: what was in flight comes back, and is kept then.
+// The dispatcher is killed while it delivers and retains events. All events must be replayable afterwards, because those in
+// flight are redelivered and then retained.
 func TestWhatWasDeliveredCanBeSentAgainAfterKills(t *testing.T) {
 	t.Parallel()
 	events := scaled(10_000, 100_000)
@@ -83,7 +83,7 @@ func (c *counter) Send(_ context.Context, r *egress.Request, _ egress.Format, _ 
 	return egress.Result{Status: http.StatusAccepted}
 }
 
-// each reports whether n events came so often.
+// each reports whether n events have each arrived the given number of times.
 func (c *counter) each(n, times int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

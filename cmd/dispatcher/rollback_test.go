@@ -15,10 +15,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// former is the first version that counts as released.
+// former is the commit of the first release (stored format 1).
 const former = "0cd4b3a"
 
-// formerBinary builds it, which compiles most of its libraries; or it is SIDESTEP_FORMER.
+// formerBinary returns the first release's dispatcher. Building it is slow, so SIDESTEP_FORMER can name an existing binary.
 func formerBinary(t *testing.T) string {
 	t.Helper()
 	return releasedBinary(t, former, "SIDESTEP_FORMER")
@@ -37,7 +37,7 @@ func releasedBinary(t *testing.T, commit, variable string) string {
 	return path
 }
 
-// away is a step that answers 503 to some events while it is ill, and 400 to indigestible ones.
+// away wraps a step so that it responds with 503 to some events while ill is set, and with 400 to those that indigestible selects.
 func away(next http.Handler, ill *atomic.Bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch id := r.Header.Get("Ce-Id"); {
@@ -51,7 +51,7 @@ func away(next http.Handler, ill *atomic.Bool) http.Handler {
 	})
 }
 
-// rollBack runs the command, and returns what it has written of dead letters.
+// rollBack runs the rollback command, and returns its messages and the dead letters that it exported.
 func (i *installation) rollBack(t *testing.T) (said string, letters []map[string]any) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "letters.jsonl")
@@ -73,9 +73,8 @@ func (i *installation) rollBack(t *testing.T) (said string, letters []map[string
 	return stdout.String(), letters
 }
 
-// Events are under way all the time while the program of the first release is replaced by
-// today's, that again by the first, and so on. Those that wait when it goes back arrive, and
-// the dead letters that today's keeps are written down.
+// The test switches back and forth between the first release and the current build while events are flowing. Events that are
+// waiting at a rollback must arrive, and the current build's stored dead letters must be exported.
 func TestUpgradeAndRollbackLoseNoEvent(t *testing.T) {
 	t.Parallel()
 	if !long() && os.Getenv("SIDESTEP_FORMER") == "" {
@@ -104,7 +103,7 @@ func TestUpgradeAndRollbackLoseNoEvent(t *testing.T) {
 		r.binary = today
 		r.start(t)
 		await.For(t, "all events to be accepted", func() bool { return t.Failed() || s.done() })
-		time.Sleep(3 * time.Second) // those that fail are set aside
+		time.Sleep(3 * time.Second) // let the failing events move to side logs
 		r.quit(t)
 		said, letters := r.rollBack(t)
 		t.Logf("round %d: %s", round, said)
@@ -131,7 +130,7 @@ func TestUpgradeAndRollbackLoseNoEvent(t *testing.T) {
 	t.Logf("%d events arrived more than once", r.end.duplicates())
 }
 
-// quit has the process end in order.
+// quit shuts the process down gracefully.
 func (i *installation) quit(t *testing.T) {
 	t.Helper()
 	if status := i.terminate(t); status != exitOK {

@@ -8,8 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Dispatchers that share a broker are scaled away, one after the other, and new ones take their places.
-// Nothing was killed: so no event is lost or comes twice, and the others go on.
+// Dispatchers that share a broker are shut down and replaced one by one. Since none is killed, no event may be lost or
+// duplicated, and the other dispatchers must keep working.
 func TestDispatchersThatAreScaledAwayLoseAndRepeatNothing(t *testing.T) {
 	t.Parallel()
 	for name, start := range map[string]func(testing.TB) outside{"nats": startNATS, "kafka": startKafka} {
@@ -36,7 +36,7 @@ func TestDispatchersThatAreScaledAwayLoseAndRepeatNothing(t *testing.T) {
 				for round := range rounds {
 					leaves := all[round%there]
 					sent := make([]*sender, there)
-					for i, url := range urls { // also to the one that leaves: what it refuses is posted again
+					for i, url := range urls { // includes the dispatcher that is stopping; refused events are retried
 						sent[i] = send(t, url, first, events, clients)
 						first += events
 					}
@@ -69,7 +69,7 @@ func TestDispatchersThatAreScaledAwayLoseAndRepeatNothing(t *testing.T) {
 	}
 }
 
-// longestPause is the longest time in which nothing arrived, until stop is closed.
+// longestPause watches until stop is closed, and returns the longest gap between arrivals.
 func (l *ledger) longestPause(stop <-chan struct{}) (longest time.Duration) {
 	for {
 		longest = max(longest, l.quietFor())

@@ -21,7 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// filesBeneath returns the contents of the files in a folder by their paths.
+// filesBeneath returns the contents of all files under a folder, keyed by path.
 func filesBeneath(t *testing.T, folder string) map[string]string {
 	t.Helper()
 	files := map[string]string{}
@@ -37,7 +37,7 @@ func filesBeneath(t *testing.T, folder string) map[string]string {
 	return files
 }
 
-// placesWith returns the places whose text has a secret, also in lower case or in base64, each with the text around it.
+// placesWith searches the texts in places for a secret, including its lowercase and base64 forms. It returns each match with context.
 func placesWith(secret string, places map[string]string) (found []string) {
 	forms := []string{secret, strings.ToLower(secret)}
 	for skip := range 3 {
@@ -54,14 +54,14 @@ func placesWith(secret string, places map[string]string) (found []string) {
 	return found
 }
 
-// commandOutput returns all that a command of sidestep prints, and whether it has succeeded.
+// commandOutput runs a sidestep command, and returns its output and whether it succeeded.
 func (i *installation) commandOutput(t *testing.T, line string) (string, bool) {
 	var out, notes strings.Builder
 	status := command.Run(t.Context(), command.Program{Args: append(strings.Fields(line), "--address", i.admin), Stdout: &out, Stderr: &notes})
 	return out.String() + notes.String(), status == 0
 }
 
-// everythingShown asks each route and command that shows something, in general and about some runs.
+// everythingShown collects the output of all read-only routes and commands, both in general and for the given runs.
 func (i *installation) everythingShown(t *testing.T, ids []string) map[string]string {
 	t.Helper()
 	routes := []string{
@@ -94,7 +94,7 @@ func (i *installation) everythingShown(t *testing.T, ids []string) map[string]st
 		}
 	}
 	for _, id := range ids {
-		for _, line := range []string{"dead show " + id, "capture -o - " + id, "events " + id} { // not each run has a dead letter, or data
+		for _, line := range []string{"dead show " + id, "capture -o - " + id, "events " + id} { // these fail for runs without a dead letter or data
 			shown[line], _ = i.commandOutput(t, line)
 		}
 	}
@@ -104,10 +104,10 @@ func (i *installation) everythingShown(t *testing.T, ids []string) map[string]st
 func TestSecrets_AreInNoFileLogRouteOrCommand(t *testing.T) {
 	t.Parallel()
 	const (
-		granted  = "Hush4711Granted" // is in a Secret, and may be nowhere
-		computed = "Hush4711InPath"  // is in a URL that a task computes, and may be only in the backend, for a replay after a crash
-		written  = "Hush4711Written" // is in a URL of a file, and may be only in the backend and the stored copies of that file
-		posted   = "739104824711"    // is a password in an input, and may be wherever data is, but not in a captured test
+		granted  = "Hush4711Granted" // from a Secret; must not appear anywhere
+		computed = "Hush4711InPath"  // in a computed URL; allowed only in the backend, for crash recovery
+		written  = "Hush4711Written" // in a URL in a YAML file; allowed only in the backend and in stored copies of that file
+		posted   = "739104824711"    // a password in an input; allowed wherever data is, except in a captured test
 	)
 	var mu sync.Mutex
 	var link, sent string
@@ -253,7 +253,7 @@ func TestForget_ErasesOrNamesWhatIsLeft(t *testing.T) {
 	i.start(t)
 	cases := []struct {
 		id, says string
-		stays    bool // in the payload store
+		stays    bool // the data remains in the payload store
 	}{
 		{"outer", "1 run and 2 kept answers", false},
 		{"told", "lifecycle events with its output: those of default/told", false},

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// The answer has no length, so the second step cannot read it early, and it is only in the spool when the dispatcher dies.
+// The reply has no Content-Length, so it cannot be streamed to the second step. It exists only in the spool when the dispatcher dies.
 func TestKillingTheDispatcherWithAnAnswerInItsSpoolLosesAndLeavesNothing(t *testing.T) {
 	t.Parallel()
 	data := bytes.Repeat([]byte("large data "), 1<<19)

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// The steps of docs/steps.md run as they stand there, each in its flow.
+// The example steps in docs/steps.md run unchanged, each in its flow.
 func TestDocumentedStepsAnswer(t *testing.T) {
 	t.Parallel()
 	const here = "docs/steps.md"
@@ -35,7 +35,7 @@ func TestDocumentedStepsAnswer(t *testing.T) {
 				t.Fatal(err)
 			}
 			command := []string{program, file}
-			if tt.language == "go" { // "go run" would leave the program behind when it is killed
+			if tt.language == "go" { // build first, since killing "go run" would leave the program running
 				command = []string{strings.TrimSuffix(file, ".go")}
 				if out, err := exec.CommandContext(t.Context(), program, "build", "-o", command[0], file).CombinedOutput(); err != nil {
 					t.Fatalf("%v\n%s", err, out)
@@ -46,7 +46,7 @@ func TestDocumentedStepsAnswer(t *testing.T) {
 				t.Fatal(err)
 			}
 			t.Cleanup(func() {
-				_ = step.Process.Kill() // or it has ended
+				_ = step.Process.Kill() // the process may have exited already
 				_ = step.Wait()
 			})
 

@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// With "sync: always" the server settles records more slowly than steps answer events. If it is killed, the
-// answered events that it has not settled must not be delivered again.
+// With "sync: always" the server processes acks more slowly than steps handle events. A kill must not cause that backlog of
+// already handled events to be redelivered.
 func TestAKillRepeatsLittleOfWhatWasSettledWithSyncAlways(t *testing.T) {
 	const senders, load, recent, most = 32, 5 * time.Second, time.Second, 50
 	var mu sync.Mutex
@@ -103,8 +103,7 @@ data: {nats: '{sync: always}'}
 	}
 }
 
-// lag returns the number of records that all subscriptions have yet to settle, from the metrics; -1 if these
-// have none.
+// lag returns the total number of unacked records according to the metrics, or -1 if that metric is missing.
 func (i *installation) lag(t testing.TB) (sum int) {
 	t.Helper()
 	answer, err := http.Get("http://" + i.admin + "/metrics")

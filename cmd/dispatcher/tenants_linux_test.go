@@ -81,7 +81,7 @@ func TestNamespaces_ANoisyOneTakesNothingFromAQuietOne(t *testing.T) {
 	watching.Go(func() {
 		for sleep.For(t.Context(), 20*time.Millisecond) {
 			if peakOf(process.Pid) > podLimit {
-				_ = process.Kill() // as its node would
+				_ = process.Kill() // simulate the pod's OOM kill
 			}
 		}
 	})
@@ -105,7 +105,7 @@ func TestNamespaces_ANoisyOneTakesNothingFromAQuietOne(t *testing.T) {
 	}
 	post(1, "/quiet/echo", "Idempotency-Key", "quiet")
 
-	// A viewer asks for runs of 8 MiB, and never reads the answers.
+	// A viewer requests runs of 8 MiB, and never reads the responses.
 	for n := range 4 {
 		post(1, "/noisy/loop", "Idempotency-Key", "nightly")
 		awaitHistory("noisy", "loop", n+1)
@@ -126,7 +126,7 @@ func TestNamespaces_ANoisyOneTakesNothingFromAQuietOne(t *testing.T) {
 	}
 	view()
 
-	// A sender posts data of an unknown length, data that inflates, and runs whose sink is dead.
+	// A sender posts data of unknown length and highly compressed data, and starts runs whose sink is down.
 	resp, err := http.Post("http://"+i.listen+"/noisy/film", "video/mp4", io.MultiReader(bytes.NewReader(make([]byte, 21<<20))))
 	if err != nil {
 		t.Fatal(err)
@@ -149,7 +149,7 @@ func TestNamespaces_ANoisyOneTakesNothingFromAQuietOne(t *testing.T) {
 		return len(letters) == 1 && strings.Contains(letters[0].Reason, "quotas.payloads")
 	})
 
-	// The author's definitions take history past its cap.
+	// An author's large definitions push the history over its size limit.
 	for n := range definitions {
 		post(1, fmt.Sprint("/noisy/large", n))
 	}
@@ -161,7 +161,7 @@ func TestNamespaces_ANoisyOneTakesNothingFromAQuietOne(t *testing.T) {
 		await.For(t, name+" to rise", func() bool { return i.metric(t, name) != "0" })
 	}
 
-	// One run keeps more answers than the payload store holds.
+	// One run tries to keep more responses than fit in the payload store.
 	ask(http.MethodPost, "http://"+i.listen+"/noisy/hoard", item, "Content-Type", "application/json")
 	await.For(t, "a call to be repeated as its answer has found no room", func() bool {
 		keys := s.keysOf("/film")

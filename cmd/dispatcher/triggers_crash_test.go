@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestKillingTheDispatcherOfABrokerLosesNoAcceptedEvent kills it while events go through Triggers:
+// This test kills the dispatcher while events pass through a Broker's Triggers:
 //
 //	          +--> work --> finish --> ledger
 //	Broker ---+
@@ -31,7 +31,7 @@ func TestKillingTheDispatcherOfABrokerLosesNoAcceptedEvent(t *testing.T) {
 	})
 }
 
-// as has a step answer with events of a type.
+// as wraps a step so that its replies have the given event type.
 func as(eventType string, step http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.Header.Set("Ce-Type", eventType)

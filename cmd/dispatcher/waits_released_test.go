@@ -41,14 +41,14 @@ data:
 ---
 `
 
-// Each round begins waits at one release and ends them at the other: first with the older one leading the joins, then with
-// today's, and then after the older one has gone and the flow was edited.
+// Each round starts waits on one release and ends them on the other. First the older release leads the joins, then the current
+// build does, and finally the older release is stopped and the flow is edited.
 func TestWaitsAndLinksOfTheLastReleaseAreFinishedSideBySide(t *testing.T) {
 	t.Parallel()
 	if !long() && os.Getenv("SIDESTEP_WITH_WAITS") == "" {
 		t.Skip("SIDESTEP_LONG=1 builds the release for it")
 	}
-	var links, approved sync.Map // by order
+	var links, approved sync.Map // keyed by order
 	var offers, packed joinedEvents
 	mux := http.NewServeMux()
 	mux.HandleFunc("/{$}", func(w http.ResponseWriter, r *http.Request) {

@@ -21,7 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Resident memory, in MiB. docs/workflows.md states the margin and the limit of check.
+// Limits on resident memory, in MiB. docs/workflows.md documents the margin, and the limit for the check command.
 const (
 	podLimit      = 1024
 	defaultBudget = 256
@@ -29,17 +29,17 @@ const (
 	checkLimit    = 256
 )
 
-// podEnvironment is that of config/500-dispatcher.yaml, on two processors.
+// podEnvironment matches the environment in config/500-dispatcher.yaml, with two CPUs.
 var podEnvironment = []string{"GOMEMLIMIT=1GiB", "GOMAXPROCS=2"}
 
-// Two namespaces get new generated workflows and inputs in each round, while a third one is greeted.
+// In each round two namespaces run newly generated workflows, while a greeting workflow in a third must stay responsive.
 //
-// SIDESTEP_BOUNDS_FOR is how long it runs, and also demands each greeting within a second. SIDESTEP_SEED is that of the first round.
+// SIDESTEP_BOUNDS_FOR sets the duration, and requires each greeting to finish within a second. SIDESTEP_SEED seeds the first round.
 func TestGeneratedWorkflowsStayWithinTheMemoryAndHoldUpNobody(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it runs for a minute")
 	}
-	length, greetingLimit := time.Minute, time.Minute // other tests load the machine
+	length, greetingLimit := time.Minute, time.Minute // generous, as other tests load the machine
 	if given := os.Getenv("SIDESTEP_BOUNDS_FOR"); given == "" {
 		t.Parallel()
 	} else if d, err := time.ParseDuration(given); err != nil {
@@ -72,7 +72,7 @@ type boundsTrial struct {
 	*installation
 	server  string
 	peak    atomic.Int64 // MiB
-	slowest atomic.Int64 // of the greetings
+	slowest atomic.Int64 // duration of the slowest greeting
 
 	mu       sync.Mutex
 	outcomes map[string]int
@@ -116,7 +116,7 @@ func startBoundsTrial(t *testing.T) *boundsTrial {
 	watching.Go(func() {
 		for sleep.For(t.Context(), 20*time.Millisecond) {
 			if b.peak.Store(max(b.peak.Load(), peakOf(process.Pid))); b.peak.Load() > podLimit {
-				_ = process.Kill() // as its node would
+				_ = process.Kill() // simulate the pod's OOM kill
 			}
 		}
 	})
@@ -135,7 +135,7 @@ func startBoundsTrial(t *testing.T) *boundsTrial {
 
 var residentPeak = regexp.MustCompile(`VmHWM:\s*(\d+) kB`)
 
-// peakOf returns the most memory that a process has had, in MiB; 0 if it has ended.
+// peakOf returns a process's peak memory in MiB, or 0 if it has exited.
 func peakOf(pid int) int64 {
 	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	found := residentPeak.FindSubmatch(status)
@@ -152,7 +152,7 @@ func (b *boundsTrial) count(outcome string) {
 	b.outcomes[outcome]++
 }
 
-// round replaces the workflows, posts each a crowd of one input, and waits for all runs.
+// round replaces the workflows, posts many copies of one input to each, and waits for all runs.
 func (b *boundsTrial) round(t *testing.T, seed uint64) {
 	g, file := newCostlyGenerator(seed), b.greeter(seed)
 	paths := []string{"/a/first", "/a/second", "/b/first"}
@@ -201,9 +201,9 @@ func (b *boundsTrial) check(t *testing.T, text string) bool {
 	ended, peak := make(chan struct{}), int64(0)
 	go func() {
 		defer close(ended)
-		_ = cmd.Wait() // its status is looked at below
+		_ = cmd.Wait() // the exit status is checked below
 	}()
-	// Its rusage would not do: that includes what this process had when it forked.
+	// Poll the child's memory, because its rusage would include this process's memory at the time of the fork.
 	for stuck, running := time.Now().Add(patience), true; running; {
 		select {
 		case <-ended:

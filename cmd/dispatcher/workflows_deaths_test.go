@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// deathTrial has dispatchers with one run, which calls, computes for a while, and calls again. The test lets each call end.
+// deathTrial runs one workflow that makes a call, computes for a while, and makes another call. Each call blocks until released.
 type deathTrial struct {
 	t       *testing.T
 	all     []*installation
@@ -41,7 +41,7 @@ func startDeathTrial(t *testing.T, broker outside, dispatchers int) *deathTrial 
 		return false
 	})
 	const computes = "for: {in: '[range(5)]'}, do: [add: {set: 'reduce range(4000) as $i (.; . + 1)'}]"
-	// After a kill that comes too late the run has to begin anew, for another try.
+	// With "durability: start" the run starts over after a kill, so the test can try again if a kill came too late.
 	files := workflowYAML("sum", "sidestep.dev/channel: {durability: start}", "do: [a: {"+s.post("before", ".")+"}, b: {"+computes+"}, c: {"+s.post("after", ".")+"}]") +
 		configYAML(broker.config+"  claim-check: 'store: file://"+r.store+"'\n  dispatch: 'checkpointAfter: 1h'\n")
 	key := filepath.Join(t.TempDir(), "key")
@@ -63,7 +63,7 @@ func (r *deathTrial) call(path string) (heldCall, *installation) {
 	var call heldCall
 	await.For(r.t, "the call of "+path, func() bool {
 		if len(r.arrived) > 0 {
-			call = <-r.arrived // the last call of a killed process may come late
+			call = <-r.arrived // skip a delayed call from a killed process
 		}
 		return call.path == path
 	})
@@ -74,7 +74,7 @@ func (r *deathTrial) call(path string) (heldCall, *installation) {
 	return call, r.all[at]
 }
 
-// noted returns how many deaths would count after a kill now, once the run has got to its fourth computing: the long one.
+// noted returns the crash count that a kill would now leave. It is 0 until the run reaches its long, fourth computation.
 func (r *deathTrial) noted() int {
 	names, _ := filepath.Glob(filepath.Join(r.store, "global-note", "computing-*"))
 	for _, name := range names {
@@ -88,8 +88,8 @@ func (r *deathTrial) noted() int {
 
 var deathNote = regexp.MustCompile(`(\d) 4`)
 
-// killWhileItComputes returns how many deaths count afterwards. A kill between two computings adds none, and after one that
-// comes too late the run has got past them all.
+// killWhileItComputes kills and restarts the dispatcher, and returns the run's new crash count. A kill between two computations
+// does not raise the count, and a kill after the last computation finds it reset.
 func (r *deathTrial) killWhileItComputes(before int) (deaths int) {
 	call, i := r.call("/before")
 	close(call.end)
@@ -112,7 +112,7 @@ func TestOnlyKillsWhileARunComputesMakeADeadLetter(t *testing.T) {
 			t.Parallel()
 			dispatchers, killsInCalls := 1, 5
 			if name != "embedded" {
-				dispatchers, killsInCalls = 2, scaled(1, 5) // a broker needs seconds to notice a death
+				dispatchers, killsInCalls = 2, scaled(1, 5) // a broker takes seconds to notice a dead client
 			}
 			r := startDeathTrial(t, start(t), dispatchers)
 			first := r.all[0]

@@ -29,8 +29,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/powercut"
 )
 
-// witnessedFiles has workflows whose calls go to a witness: a quick one, and one with every kind of task that calls or waits.
-// Without a durability they have only what lastWithoutCallLog knows.
+// witnessedFiles returns two workflows that call the witness server: a quick one, and one with every kind of task that calls or
+// waits. If durability is "", they only use features that the release lastWithoutCallLog supports.
 func witnessedFiles(server, durability string) string {
 	says := func(task string) string {
 		return `'${ {run: $workflow.input.run, task: "` + task + `", after: [.. | numbers], at: now} }'`
@@ -73,7 +73,7 @@ func witnessedFiles(server, durability string) string {
 - `+call("last"))
 }
 
-// ordeal is dispatchers that run witnessedFiles under load.
+// ordeal is a set of dispatchers that run witnessedFiles under load.
 type ordeal struct {
 	*witness
 	t         *testing.T
@@ -81,11 +81,11 @@ type ordeal struct {
 	processes []*installation
 	client    *http.Client
 	endLoad   func()
-	// posted are all runs so far, accepted or not, and asked the accepted ones whose callers want the answer. The witness guards them.
+	// posted lists all runs, accepted or not. asked lists the accepted runs whose callers want the answer. witness.mu guards both.
 	posted, asked []string
 }
 
-// newOrdeal installs the processes, and starts none.
+// newOrdeal prepares the processes without starting them.
 func newOrdeal(t *testing.T, durability, config string, processes int) *ordeal {
 	o := &ordeal{
 		witness: newWitness(t.Context()), t: t, random: rand.New(rand.NewPCG(seed(t), 0)),
@@ -109,7 +109,7 @@ func newOrdeal(t *testing.T, durability, config string, processes int) *ordeal {
 	return o
 }
 
-// post posts JSON to any process, and returns the status or 0.
+// post posts JSON to a random process. It returns the status, or 0 if the request failed.
 func (o *ordeal) post(path string, body []byte, token string) int {
 	r, _ := http.NewRequestWithContext(o.ctx, http.MethodPost, "http://"+o.processes[rand.IntN(len(o.processes))].listen+path, bytes.NewReader(body))
 	if r.Header.Set("Content-Type", "application/json"); token != "" {
@@ -124,9 +124,9 @@ func (o *ordeal) post(path string, body []byte, token string) int {
 	return answer.StatusCode
 }
 
-// begin starts the processes and the load. The load stops while many runs are open, so that kills also meet their recovery.
+// begin starts the processes and the load. The load pauses while many runs are open, so that kills also hit runs during recovery.
 func (o *ordeal) begin() {
-	senders, mostOpen := 4, scaled(24, 60)
+	senders, maxOpen := 4, scaled(24, 60)
 	for _, i := range o.processes {
 		i.start(o.t)
 	}
@@ -137,7 +137,7 @@ func (o *ordeal) begin() {
 	for range senders {
 		sending.Go(func() {
 			for sleep.For(ctx, rand.N(80*time.Millisecond)) {
-				if look(o.witness, func() bool { return len(o.open) < mostOpen }) {
+				if look(o.witness, func() bool { return len(o.open) < maxOpen }) {
 					o.startRun([]string{"quick", "order"}[rand.IntN(2)], rand.IntN(4) == 0)
 				}
 			}
@@ -145,7 +145,7 @@ func (o *ordeal) begin() {
 	}
 }
 
-// startRun posts once: a run that is not accepted may begin or not.
+// startRun posts a run without retrying. A run that was not accepted may or may not start.
 func (o *ordeal) startRun(workflow string, asks bool) {
 	o.mu.Lock()
 	name, token := fmt.Sprint(workflow, len(o.posted)), ""
@@ -163,13 +163,13 @@ func (o *ordeal) startRun(workflow string, asks bool) {
 	}
 }
 
-// awaitCalls lets some calls be made, most at most.
-func (o *ordeal) awaitCalls(most int) {
-	enough := look(o.witness, func() int { return len(o.answered) }) + most/10 + o.random.IntN(most-most/10)
+// awaitCalls waits for a random number of further calls, up to limit.
+func (o *ordeal) awaitCalls(limit int) {
+	enough := look(o.witness, func() int { return len(o.answered) }) + limit/10 + o.random.IntN(limit-limit/10)
 	o.await("more calls", func() bool { return len(o.answered) >= enough })
 }
 
-// await waits for a condition of the witness. If that never holds it says where runs are.
+// await waits for a condition on the witness. On timeout it logs where the open runs are stuck.
 func (o *ordeal) await(what string, holds func() bool) {
 	o.t.Helper()
 	held := false
@@ -203,7 +203,7 @@ func (o *ordeal) kill() {
 	i.start(o.t)
 }
 
-// freeze stops a process until another has taken its runs over: until that repeats a call, or has ended them all.
+// freeze suspends a process until another process has taken over its runs, by repeating a call or by finishing them all.
 func (o *ordeal) freeze(i *installation, untilTheyEnd bool) {
 	o.awaitCalls(400)
 	unfinished := look(o.witness, func() []string {
@@ -218,7 +218,7 @@ func (o *ordeal) freeze(i *installation, untilTheyEnd bool) {
 		return !untilTheyEnd && o.repeats > repeats || !slices.ContainsFunc(unfinished, func(name string) bool { return o.open[name] })
 	})
 	o.mu.Lock()
-	for _, name := range append(unfinished, o.posted[posted:]...) { // the broker may have sent it later ones too
+	for _, name := range append(unfinished, o.posted[posted:]...) { // the frozen process may have received later runs too
 		o.run(name).woken = map[*witnessedTask]bool{}
 	}
 	o.mu.Unlock()
@@ -234,7 +234,7 @@ func (o *ordeal) awaitOpenRuns() {
 	o.await("accepted runs to end", func() bool { return !slices.ContainsFunc(open, func(name string) bool { return o.open[name] }) })
 }
 
-// judge lets all runs end, also copies of them, and reports what the witness has seen.
+// judge waits for all runs and their duplicates to end, and reports the witness's findings.
 func (o *ordeal) judge() {
 	o.endLoad()
 	o.awaitOpenRuns()
@@ -246,7 +246,7 @@ func (o *ordeal) judge() {
 	if dead, err := (&adminapi.Client{URL: "http://" + i.admin}).DeadLetters(o.ctx, adminapi.Choice{Limit: 3}, false); err != nil || len(dead) > 0 {
 		o.t.Errorf("dead letters: %+v %v", dead, err)
 	}
-	if o.report(); len(o.processes) == 1 && !o.t.Failed() { // several would need PostgreSQL
+	if o.report(); len(o.processes) == 1 && !o.t.Failed() { // with several processes, history would need PostgreSQL
 		await.For(o.t, "history to tell the outcome of each run", o.compareHistory)
 	}
 }
@@ -282,10 +282,10 @@ func (o *ordeal) report() {
 	}
 }
 
-// With SIDESTEP_LONG=1 these are 1,000 kills and 100 freezes. SIDESTEP_KILL_FOR=10m ends them earlier.
+// With SIDESTEP_LONG=1 the test does 1,000 kills and 100 freezes. SIDESTEP_KILL_FOR=10m limits its duration.
 func TestNoFinishedCallIsMadeAgainAndNoRunSplits(t *testing.T) {
 	t.Parallel()
-	most, _ := time.ParseDuration(os.Getenv("SIDESTEP_KILL_FOR"))
+	limit, _ := time.ParseDuration(os.Getenv("SIDESTEP_KILL_FOR"))
 	for name, c := range map[string]struct {
 		broker                    func(testing.TB) outside
 		processes, kills, freezes int
@@ -303,7 +303,7 @@ func TestNoFinishedCallIsMadeAgainAndNoRunSplits(t *testing.T) {
 			o := newOrdeal(t, "calls", c.broker(t).config, c.processes)
 			o.begin()
 			n, began := 0, time.Now()
-			for ; n < c.kills+c.freezes && !o.hasFaults() && (most == 0 || time.Since(began) < most); n++ {
+			for ; n < c.kills+c.freezes && !o.hasFaults() && (limit == 0 || time.Since(began) < limit); n++ {
 				if n < c.kills {
 					o.kill()
 				} else {
@@ -334,7 +334,7 @@ func TestWithDurabilityStartAKillRepeatsFinishedCalls(t *testing.T) {
 
 const lastWithoutCallLog = "53ad2099"
 
-// The two releases share the runs, and each is stopped and leaves its own to the other. Kills come when the older one has gone.
+// Two releases share the runs, and each is stopped so that the other takes over. Kills begin only after the older one is gone.
 func TestRunsGoOnBesideAndAfterAReleaseWithoutACallLog(t *testing.T) {
 	t.Parallel()
 	const variable = "SIDESTEP_WITHOUT_CALL_LOG"
@@ -359,7 +359,7 @@ func TestRunsGoOnBesideAndAfterAReleaseWithoutACallLog(t *testing.T) {
 	o.judge()
 }
 
-// strace records what the process has synced when it is killed, and its successor gets no more than a disk would keep.
+// strace records what the process has synced before it is killed. The next process gets only what would survive a power loss.
 func TestAPowerCutRepeatsNoFinishedCall(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("strace"); err != nil || !long() {
@@ -369,7 +369,7 @@ func TestAPowerCutRepeatsNoFinishedCall(t *testing.T) {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			o := newOrdeal(t, "calls", embeddedConfig+"  nats: '{sync: always}'\n", 1)
 			i, trace := o.processes[0], filepath.Join(t.TempDir(), "trace")
-			// With -D the dispatcher is still our child, and kill returns when strace has closed their stderr.
+			// With strace -D the dispatcher remains our direct child, and kill returns once strace has closed the shared stderr.
 			plain, script := i.binary, fmt.Sprintf("#!/bin/sh\nexec strace -D %s %s \"$@\"\n", strings.Join(powercut.Flags(trace), " "), i.binary)
 			i.binary = trace + ".sh"
 			if err := os.WriteFile(i.binary, []byte(script), 0o700); err != nil {

@@ -25,12 +25,12 @@ const (
 	keepTask = "metadata: {" + keepKey + "}, "
 )
 
-// filmOf returns the film of a stage. Each has other bytes.
+// filmOf returns a large pseudo-random file, the "film". Its content differs for each stage.
 func filmOf(stage int, size int64) io.Reader {
 	return io.LimitReader(rand.NewChaCha8([32]byte{byte(stage)}), size)
 }
 
-// filmSize returns how many bytes from has, or -1 unless each is that of the stage's film.
+// filmSize returns the number of bytes that it reads, or -1 if they do not match filmOf(stage).
 func filmSize(stage int, from io.Reader) (size int64) {
 	film, got, want := filmOf(stage, 1<<40), make([]byte, 1<<16), make([]byte, 1<<16)
 	for {
@@ -45,11 +45,11 @@ func filmSize(stage int, from io.Reader) (size int64) {
 	}
 }
 
-// studio is three services. The first takes its film as a body, the second as an upload, the third as an event. Each checks all bytes, and
-// answers with the next film.
+// studio runs three services, which receive a film as a request body, as an upload and as an event, respectively. Each verifies
+// all bytes, and responds with the next film.
 type studio struct {
 	*installation
-	hangs sync.Map // the places at which one call waits for the kill
+	hangs sync.Map // the points at which a call blocks until the kill
 	hung  chan struct{}
 }
 
@@ -98,7 +98,7 @@ func (s *studio) serve(w http.ResponseWriter, r *http.Request) {
 
 var mappedFiles = regexp.MustCompile(`RssFile:\s*(\d+) kB`)
 
-// ownPeak is peakOf without the pages of the program's file, which the system can take back.
+// ownPeak is like peakOf, but excludes the executable's file-backed pages, which the kernel can reclaim.
 func (s *studio) ownPeak() int64 {
 	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.cmd.Process.Pid))
 	var kib int64
@@ -108,7 +108,7 @@ func (s *studio) ownPeak() int64 {
 	return peakOf(s.cmd.Process.Pid) - kib>>10
 }
 
-// show takes a film through the workflow, and kills the dispatcher at some places. It returns the most memory that a process has had, in MiB.
+// show runs a film through the workflow, and kills the dispatcher at the given points. It returns the peak memory in MiB.
 func (s *studio) show(t *testing.T, name string, size int64, kills ...string) (peak int64) {
 	t.Helper()
 	do := func(method, path string, body io.Reader, header http.Header) *http.Response {
@@ -143,7 +143,7 @@ func (s *studio) show(t *testing.T, name string, size int64, kills ...string) (p
 	return peak
 }
 
-// With SIDESTEP_LONG=1 the film has 512 MiB.
+// With SIDESTEP_LONG=1 the test file is 512 MiB.
 func TestAFilmPassesThreeServicesAndKills(t *testing.T) {
 	t.Parallel()
 	s, size := startStudio(t), int64(6<<20)

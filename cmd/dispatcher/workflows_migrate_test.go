@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// wantCommand runs the command sidestep, and looks for some texts in what it prints.
+// wantCommand runs a sidestep command, and checks its exit status and that its output contains texts.
 func (i *installation) wantCommand(t *testing.T, line string, status int, texts ...string) {
 	t.Helper()
 	var out transcript
@@ -26,7 +26,7 @@ func (i *installation) wantCommand(t *testing.T, line string, status int, texts 
 	}
 }
 
-// awaitRunAt waits until a run of the workflow order is listed at a task, and there alone.
+// awaitRunAt waits until a run of the workflow "order" is listed at the given task and no other.
 func (i *installation) awaitRunAt(t *testing.T, name, task string, reasons ...string) {
 	t.Helper()
 	await.For(t, name+" to wait at "+task, func() bool {
@@ -52,7 +52,7 @@ func TestRunsAreMigratedInEveryKindOfWait(t *testing.T) {
 		}
 		return true
 	})
-	// Each run has the id of the task at which it waits. The summary makes the definition larger than one note.
+	// Each run is named after the task at which it waits. The summary makes the definition too large for one note in the payload store.
 	files := func(version string) string {
 		task := func(name, fields string) string {
 			return "\n- " + name + version + ": {if: '$workflow.input.id == \"" + name + "\"', " + fields + "}"
@@ -76,7 +76,7 @@ func TestRunsAreMigratedInEveryKindOfWait(t *testing.T) {
 	}
 	i.startRun(t, "order", "dead", `{"id":"dead"}`)
 	i.awaitRunAt(t, "dead", "dead1/b", adminapi.AsDeadLetter)
-	i.wantCommand(t, "pause order", 0) // so no run wakes before the next edit
+	i.wantCommand(t, "pause order", 0) // keep the runs from waking before the next edit
 	edit := func(version string) {
 		i.terminate(t)
 		i.configure(t, files(version))
@@ -143,7 +143,7 @@ func TestARunIsMigratedByAnyProcess(t *testing.T) {
 			return len(all) == 1 && all[0].Tasks[0].Name == "paid"
 		})
 	}
-	for name, i := range both { // one of them does not have the mailboxes
+	for name, i := range both { // try both dispatchers, as only one holds the mailboxes
 		i.wantCommand(t, "migrate order --task payed=paid --id "+name, 0, "1 moved")
 		i.announce(t, "paid", name, "1")
 		i.wantOutput(t, name, "[1]")
@@ -174,7 +174,7 @@ func TestARunThatMakesACallIsNotCountedAsMoved(t *testing.T) {
 		all, _ := (&adminapi.Client{URL: "http://" + i.admin}).Workflows(t.Context(), adminapi.Choice{NamesOnly: true})
 		return len(all) == 1 && all[0].Tasks[1].Name == "send"
 	})
-	for range 2 { // the stored decision changes nothing until the run has applied it
+	for range 2 { // a stored migration has no effect until the run applies it
 		i.wantCommand(t, "migrate order --task ship=send --id asked", 0, "0 moved, 0 not moved, 0 had the newest", "1 busy")
 	}
 }

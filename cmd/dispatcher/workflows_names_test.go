@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// heard has a text for each key that a server has been told of.
+// heard collects strings that a test server has received, so that the test can wait for them by key.
 type heard struct{ sync.Map }
 
 func (h *heard) await(t *testing.T, key string) string {
@@ -92,7 +92,7 @@ func TestTheSubjectOfAnOutputIsItsRunUnlessOneIsCarried(t *testing.T) {
 	}
 }
 
-// callerYAML is the Sequence outer, whose first step is the workflow inner.
+// callerYAML returns the Sequence "outer", whose first step is the workflow "inner".
 func callerYAML(channelSpec, moreSteps string) string {
 	return `apiVersion: flows.knative.dev/v1
 kind: Sequence

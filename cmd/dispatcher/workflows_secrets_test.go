@@ -41,7 +41,7 @@ func (i *installation) awaitDeadLetters(t *testing.T, n int) (dead []adminapi.De
 
 func TestSecretsReachServersAndNothingElse(t *testing.T) {
 	t.Parallel()
-	const secret = "hush-4711" // each secret and token begins so
+	const secret = "hush-4711" // the prefix of every secret and token
 	var issued, revoked atomic.Int32
 	idp := startPlainServer(t, func(w http.ResponseWriter, r *http.Request, nth int) bool {
 		switch id, password, _ := r.BasicAuth(); {
@@ -66,7 +66,7 @@ func TestSecretsReachServersAndNothingElse(t *testing.T) {
 			w.Header().Set("Seen", login)
 			w.Header().Set("Content-Type", "application/json")
 			fmt.Fprintf(w, `{"right": %t, "url": %q}`, login == "Bearer "+secret+"a" && r.FormValue("key") == secret+"b", r.RequestURI)
-		case "/fails": // the secret lies across the end of what an error keeps
+		case "/fails": // the secret straddles the point where the error text is truncated
 			http.Error(w, login+strings.Repeat(".", 990)+login, http.StatusInternalServerError)
 		case "/hooks/" + secret + "b":
 			http.Error(w, "no hook at "+r.URL.Path, http.StatusNotFound)

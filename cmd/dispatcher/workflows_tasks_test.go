@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Each run stops at a task with the name x, in another list.
+// Each run stops at a task named x, but each x is in a different task list.
 func TestRunsNameTheirTasksAlsoAfterARestart(t *testing.T) {
 	t.Parallel()
 	s := startPlainServer(t, func(w http.ResponseWriter, r *http.Request, _ int) bool {
@@ -75,7 +75,7 @@ func TestRunsNameTheirTasksAlsoAfterARestart(t *testing.T) {
 		`sidestep_workflow_tasks_total{channel="order",namespace="default",task="choose"}`:                   "5",
 		`sidestep_workflow_faults_total{channel="order",ending="failed",namespace="default",task="early/x"}`: "1",
 	} {
-		await.For(t, series, func() error { // a hop is counted after the store has its record
+		await.For(t, series, func() error { // a hop is counted only after its record has been stored
 			if got := i.metric(t, series); got != want {
 				return fmt.Errorf("it is %q, want %s", got, want)
 			}

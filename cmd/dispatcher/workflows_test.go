@@ -17,14 +17,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// plainServer answers with the request's body, and as an event if it got one. It remembers the Idempotency-Keys of each path.
+// plainServer echoes each request's body, as an event if the request was one. It records the Idempotency-Keys for each path.
 type plainServer struct {
 	*endpoint
 	mu   sync.Mutex
 	keys map[string][]string
 }
 
-// startPlainServer lets special answer a request in the server's place; nth counts the requests of its path from 1.
+// startPlainServer starts a plainServer. special, if set, may handle a request first. nth counts the requests per path from 1.
 func startPlainServer(t *testing.T, special func(w http.ResponseWriter, r *http.Request, nth int) (answered bool)) *plainServer {
 	s := &plainServer{keys: map[string][]string{}}
 	s.endpoint = startEndpoint(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -108,7 +108,7 @@ func TestARunOutlivesKillsWithItsKeysAndItsDefinition(t *testing.T) {
 	for _, path := range []string{"/ship", "/bill"} {
 		await.For(t, "the call of "+path, func() bool { return len(s.keysOf(path)) > 0 })
 		i.kill()
-		// The first kill comes so soon that the run's first record may come back, and begin a copy by the definition it finds.
+		// The first kill is so early that the run's first record may be redelivered, and start a duplicate with the current definition.
 		if path == "/bill" {
 			i.configure(t, definition("new"))
 		}
@@ -117,7 +117,7 @@ func TestARunOutlivesKillsWithItsKeysAndItsDefinition(t *testing.T) {
 	if got, want := i.outputOf("a"), `{"by":"old","n":18446744073709551615}`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	// The acknowledgement of a record may be lost with the process, so only the keys are certain.
+	// A kill may lose an ack and so repeat calls. Only the idempotency keys are deterministic.
 	var all []string
 	for _, path := range []string{"/charge", "/ship", "/bill"} {
 		keys := slices.Compact(s.keysOf(path))
@@ -136,7 +136,7 @@ func TestARunOutlivesKillsWithItsKeysAndItsDefinition(t *testing.T) {
 func TestAFaultedRunIsRedrivenFromItsFailingTask(t *testing.T) {
 	t.Parallel()
 	s := startPlainServer(t, func(w http.ResponseWriter, r *http.Request, nth int) bool {
-		if r.URL.Path == "/busy" && (nth == 3 || nth == 4) { // on a kept connection, and on a new one
+		if r.URL.Path == "/busy" && (nth == 3 || nth == 4) { // fail once on a reused connection, and once on a new one
 			panic(http.ErrAbortHandler)
 		}
 		status := map[string]int{"/busy 1": 503, "/busy 2": 429, "/broken 1": 500}[fmt.Sprint(r.URL.Path, " ", nth)]

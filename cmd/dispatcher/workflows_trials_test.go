@@ -21,7 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// randomTasks returns tasks that take and give a number, and whose result does not depend on time.
+// randomTasks returns tasks that map a number to a number, independent of timing.
 func randomTasks(random *rand.Rand, s *plainServer, depth int) string {
 	var tasks []string
 	for n := range 2 + random.IntN(2) {
@@ -46,17 +46,17 @@ func randomTasks(random *rand.Rand, s *plainServer, depth int) string {
 	return "[" + strings.Join(tasks, ", ") + "]"
 }
 
-// workflowTrial is random workflows on a dispatcher. Each is also the step of a Sequence, which is a step of another Sequence.
+// workflowTrial runs random workflows on a dispatcher. Each workflow is also a step of a Sequence nested in another Sequence.
 type workflowTrial struct {
 	*installation
 	t      *testing.T
 	random *rand.Rand
 	server *plainServer
-	tasks  []string // of each workflow
-	inputs int      // for each workflow
+	tasks  []string // each workflow's task list
+	inputs int      // number of inputs per workflow
 	store  string
-	broker outside // the zero value: the embedded backend
-	batch  string  // the name of the runs at hand
+	broker outside // zero for the embedded backend
+	batch  string  // name of the current batch of runs
 
 	answering sync.WaitGroup
 }
@@ -80,7 +80,7 @@ func startWorkflowTrial(t *testing.T, broker outside) *workflowTrial {
 	return r
 }
 
-// answerLate promises the answers of the path /late, and posts each to its link until that has decided.
+// answerLate responds with 202 to a call that has an answer link. It then posts the answer there until it gets a status below 500.
 func (r *workflowTrial) answerLate(w http.ResponseWriter, req *http.Request, _ int) bool {
 	_, token, late := strings.Cut(req.Header.Get("Sidestep-Answer-Link"), "/_answer/")
 	if !late {
@@ -118,13 +118,13 @@ func (r *workflowTrial) eachRun(f func(workflow, name, input string)) {
 	}
 }
 
-// begin starts the runs, and lets them get some way.
+// begin starts the runs, and lets them make some progress.
 func (r *workflowTrial) begin() {
 	r.eachRun(func(workflow, name, input string) { r.startRun(r.t, workflow, name, input) })
 	time.Sleep(time.Duration(r.random.IntN(200)) * time.Millisecond)
 }
 
-// outputs returns how the runs of a batch end, which disturb begins and disturbs.
+// outputs calls disturb, which starts and disrupts a batch of runs, and returns the runs' results.
 func (r *workflowTrial) outputs(batch string, disturb func(*workflowTrial)) (all []string) {
 	r.batch = batch
 	disturb(r)
@@ -143,7 +143,7 @@ func (r *workflowTrial) must(_ any, err error) {
 
 type workflowDisturbance struct {
 	name     string
-	external bool // it needs a broker; these come last
+	external bool // needs an external broker; such entries must come last
 	disturb  func(*workflowTrial)
 }
 
@@ -222,14 +222,14 @@ func TestRandomWorkflowsEndAsTheyDoUndisturbed(t *testing.T) {
 			t.Parallel()
 			r := startWorkflowTrial(t, start(t))
 			want := r.outputs("calm", (*workflowTrial).begin)
-			// On a broker each restart takes seconds, so a short run has one of the disturbances that any backend can have.
+			// Restarts take seconds on an external broker, so a short test picks just one of the backend-independent disturbances.
 			chosen := r.random.IntN(slices.IndexFunc(workflowDisturbances, func(d workflowDisturbance) bool { return d.external }))
 			for n, d := range workflowDisturbances {
 				if external := r.broker.kill != nil; d.external && !external || external && !d.external && n != chosen && !long() {
 					continue
 				}
 				if name == "kafka" && (d.name == "broker-killed" || d.name == "moved") && !long() {
-					continue // its group takes a minute to form again
+					continue // Kafka's consumer group takes a minute to re-form
 				}
 				if got := r.outputs(d.name, d.disturb); !slices.Equal(got, want) {
 					t.Fatalf("%s: got %q\nwant %q", d.name, got, want)

@@ -21,7 +21,7 @@ const (
 	inNews     = "sidestep.dev/broker: news"
 )
 
-// approver promises an answer to all calls beneath /ask/, and remembers their links by the rest of the path.
+// approver responds with 202 to all calls under /ask/, and records their answer links, keyed by the rest of the path.
 type approver struct {
 	*plainServer
 	links sync.Map
@@ -59,7 +59,7 @@ func (a *approver) link(t *testing.T, name string) string {
 	return link.(string)
 }
 
-// listensFor returns the fields of a task that waits for an event whose subject is the input's member id.
+// listensFor returns the fields of a task that waits for an event whose subject equals the input's "id" field.
 func listensFor(eventType string) string {
 	return "listen: {to: {one: {with: {type: " + eventType + "}, correlate: {id: {from: .subject, expect: '${ $workflow.input.id }'}}}}}"
 }
@@ -73,7 +73,7 @@ func (i *installation) announce(t *testing.T, eventType, subject, data string) {
 	})
 }
 
-// awaitMailbox waits until a run is in its mailbox.
+// awaitMailbox waits until a run is stored and waiting for a signal.
 func (i *installation) awaitMailbox(t *testing.T, name string) {
 	t.Helper()
 	await.For(t, "the run "+name+" to wait", func() bool {
@@ -220,7 +220,7 @@ func TestTheEventOrAnswerThatWasSentFirstDecides(t *testing.T) {
 		i.wantOutput(t, name, []string{"[1]", `{"answer":"yes"}`}[n%2])
 	}
 
-	// The answer of an inner workflow waits for a caller that is removed.
+	// An inner workflow's answer is still pending when its caller is removed.
 	i.startRun(t, "outer", "outer", "{}")
 	await.For(t, "both runs to wait", func() bool {
 		runs, _ := api.Runs(t.Context(), adminapi.Choice{ID: "outer"}, false)
@@ -240,7 +240,7 @@ func TestTheEventOrAnswerThatWasSentFirstDecides(t *testing.T) {
 	i.wantOutput(t, "outer", "5")
 }
 
-// awaitNoRunOfItsOwn waits until nothing is stored but dead letters, and events that may be early for some run.
+// awaitNoRunOfItsOwn waits until the store holds only dead letters, and events that a future run might still listen for.
 func (i *installation) awaitNoRunOfItsOwn(t *testing.T) {
 	t.Helper()
 	await.For(t, "no run to be left", func() error {
@@ -254,8 +254,8 @@ func (i *installation) awaitNoRunOfItsOwn(t *testing.T) {
 	})
 }
 
-// An order is charged, and awaits its approval. The customer may cancel meanwhile. Unless it is approved it is refunded, by
-// a workflow that takes its time.
+// An order is charged and then awaits approval, while the customer may cancel it. A slow second workflow refunds every order that
+// is not approved.
 func TestOrdersAreApprovedOrCancelledThroughKills(t *testing.T) {
 	t.Parallel()
 	embedded := func(testing.TB) outside { return outside{config: embeddedConfig} }
@@ -316,7 +316,7 @@ func TestOrdersAreApprovedOrCancelledThroughKills(t *testing.T) {
 				if len(charges) != 1 || len(refunds) != min(n%4, 1) {
 					t.Errorf("%s is charged under the keys %q, and refunded under %q", id(n), charges, refunds)
 				}
-				// A run that is stored after a slow charge may hear of its cancellation before it asks.
+				// After a slow charge, a run may see the cancellation before it requests approval, and then has no link.
 				if _, asked := a.links.Load(id(n)); asked && n%4 >= 2 {
 					wantLinkStatus(t, a.link(t, id(n))+"?answer=yes", "", http.StatusGone)
 				}

@@ -17,35 +17,35 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// witness is the server of all calls, and their judge. It answers each call with a new number, and each body cites the numbers that
-// have led to it. So it knows which results a run has acted on.
+// witness serves and checks all workflow calls. It answers each call with a unique number, and each request lists the numbers
+// that it depends on. The witness can thus tell which results a run has acted on.
 type witness struct {
 	ctx context.Context
 	// answerLate posts an answer to a link.
 	answerLate func(link string, answer []byte)
 
 	mu       sync.Mutex
-	answered []*witnessedTask // by the number
+	answered []*witnessedTask // indexed by answer number
 	runs     map[string]*witnessedRun
-	bodies   map[string][]byte // by key
+	bodies   map[string][]byte // keyed by idempotency key
 	open     map[string]bool   // accepted runs without an outcome
-	ended    int               // runs with one
+	ended    int               // number of runs with an outcome
 	faults   []string
-	// repeats counts the calls that were answered and made again, and stale those of them that a woken process has made.
+	// repeats counts the calls that were repeated after an answer. stale counts the repeats made by a process resumed after a freeze.
 	repeats, stale int
 }
 
 type witnessedRun struct {
 	tasks   map[string]*witnessedTask
 	outcome []byte
-	// woken is not nil once a process has woken that may have held the run. It has the calls that were repeated too late since.
+	// woken is set once a frozen process that may have held the run resumes. It holds the finished calls repeated since then.
 	woken map[*witnessedTask]bool
 }
 
 type witnessedTask struct {
 	name    string
 	answers int
-	cited   int // the answer that has led to something; 0: none yet
+	cited   int // the answer that the run acted on, or 0
 }
 
 // testimony is the body of a call, an event or an output.
@@ -93,7 +93,7 @@ func (w *witness) run(name string) *witnessedRun {
 	return w.runs[name]
 }
 
-// hear judges what holds for all bodies: a key has one, and a run acts on one answer for each task.
+// hear parses a body and checks two invariants: each key always has the same body, and a run acts on only one answer per task.
 func (w *witness) hear(key string, body []byte) (said testimony) {
 	if json.Unmarshal(body, &said) != nil || key == "" || said.Run == "" ||
 		slices.ContainsFunc(said.After, func(n int) bool { return n < 1 || n >= len(w.answered) }) {
@@ -123,7 +123,7 @@ func (w *witness) call(key string, body []byte, fails bool) int {
 	run := w.run(said.Run)
 	if run.tasks[said.Task] == nil {
 		run.tasks[said.Task] = &witnessedTask{name: said.Task}
-	} else if !isRepeat && said.Task != "try" { // whose retries have keys of their own
+	} else if !isRepeat && said.Task != "try" { // each retry of a try task has a new key
 		w.faultf("two keys for one call: %s", body)
 	}
 	task := run.tasks[said.Task]
@@ -147,7 +147,7 @@ func (w *witness) call(key string, body []byte, fails bool) int {
 	return len(w.answered) - 1
 }
 
-// event judges an emitted event or an output. Like any event these may be delivered twice.
+// event checks an emitted event or an output. Both may be delivered twice.
 func (w *witness) event(id string, body []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -171,7 +171,7 @@ func (w *witness) accepted(name string) {
 	}
 }
 
-// look returns what f reads of the witness.
+// look calls f with w.mu held.
 func look[T any](w *witness, f func() T) T {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -23,7 +23,7 @@ func TestMakeCertificatePublishesNoKey(t *testing.T) {
 	if err := pair.Leaf.VerifyHostname("fd00::7"); err != nil {
 		t.Error(err)
 	}
-	// The kubelet shares 12 KiB among the messages of a pod's containers.
+	// The kubelet allows 12 KiB in total for the termination messages of a pod's containers.
 	if text, err := os.ReadFile(published); err != nil || strings.Contains(string(text), "PRIVATE") || len(text) > 12<<10/20 {
 		t.Errorf("published %d bytes: %s, %v", len(text), text, err)
 	}

@@ -9,8 +9,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The Knative Service that docs/pods.md shows starts a sidecar, for the steps that its
-// annotation names, and says of itself what dispatchers expect.
+// The Knative Service in docs/pods.md must start a sidecar for the steps in its annotation, and have the metadata that
+// dispatchers expect.
 func TestDocumentedKnativeServiceHasASidecar(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/pods.md")
@@ -52,7 +52,7 @@ func TestDocumentedKnativeServiceHasASidecar(t *testing.T) {
 	if want := "default/" + s.Metadata.Name; o.Pod != want || o.Namespace != "default" {
 		t.Errorf("it is %s in %s, want %s in default", o.Pod, o.Namespace, want)
 	}
-	for _, c := range s.Spec.Template.Spec.Containers { // a step may get a file's name
+	for _, c := range s.Spec.Template.Spec.Containers { // any step may be passed a file path, so all need the volume
 		if last := len(c.VolumeMounts) - 1; o.Claims == "" || last < 0 || c.VolumeMounts[last].Path != o.Claims {
 			t.Errorf("%s has %v, and the sidecar keeps large events in %q", c.Name, c.VolumeMounts, o.Claims)
 		}

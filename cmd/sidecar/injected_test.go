@@ -10,8 +10,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// TestWhatIsInjectedIsUnderstood: the controller writes flags of this command into pods,
-// and cannot import it.
+// The controller injects this command's flags into pods, but cannot import this package. This test keeps the two in sync.
 func TestWhatIsInjectedIsUnderstood(t *testing.T) {
 	t.Parallel()
 	b, err := os.ReadFile(filepath.Join("..", "..", "kube", "inject", "testdata", "injected.yaml"))
@@ -44,7 +43,7 @@ func TestWhatIsInjectedIsUnderstood(t *testing.T) {
 	if len(o.Allow) != 2 || o.Pod != "6b0d" || o.Namespace != "n" || !o.await || o.listen != ":9300" || o.ClaimBytes != 256<<20 {
 		t.Errorf("got %+v", o)
 	}
-	// Beside the files that steps write, all must fit into the limit of 160 MiB.
+	// The heap and the files that steps write must together fit in the 160 MiB limit.
 	if most := heapSpare + 2*o.Memory; most > 120<<20 {
 		t.Errorf("the heap may have %d MiB", most>>20)
 	}

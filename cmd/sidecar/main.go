@@ -1,10 +1,10 @@
-// Command sidecar runs chains of steps in the pod that it is in.
+// Command sidecar runs chains of steps inside its own pod.
 //
 //	sidecar --listen ADDR --allow 9101,9102 --trust-keys FILE[,FILE]
 //	sidecar --listen ADDR --step resize=9101 --step caption=9102 --trust-keys FILE[,FILE]
 //	sidecar make-certificate --ip ADDRESS --tls-key FILE
 //
-// main only wires: the logic is in colocate/sidecar.
+// This package only does the wiring. The logic is in colocate/sidecar.
 package main
 
 import (
@@ -35,11 +35,11 @@ import (
 const (
 	exitOK    = 0
 	exitError = 1
-	exitUsage = 2 // and keys that cannot be used: nothing was started
+	exitUsage = 2 // bad flags or unusable keys; nothing was started
 )
 
 func main() {
-	// SIGTERM and SIGINT drain; a second one ends the process at once.
+	// The first SIGTERM or SIGINT starts the drain. A second signal ends the process at once.
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	context.AfterFunc(ctx, stop)
 	os.Exit(run(ctx, os.Args[1:], os.Stdout, os.Stderr))
@@ -55,7 +55,7 @@ type options struct {
 	drain  time.Duration
 }
 
-// usageError is the caller's to mend: nothing was started.
+// usageError reports bad flags or keys, which kept the sidecar from starting.
 type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }
@@ -75,7 +75,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	return exitStatus(err, stderr)
 }
 
-// exitStatus prints the error, if there is one.
+// exitStatus prints err, if there is one, and returns the matching exit status.
 func exitStatus(err error, stderr io.Writer) int {
 	var u usageError
 	switch {
@@ -135,7 +135,7 @@ func parse(args []string, stderr io.Writer) (*options, error) {
 	return o, o.finish(flags, *level, stderr)
 }
 
-// step takes in the flag of that name.
+// step parses one --step flag.
 func (o *options) step(s string) error {
 	name, p, err := sidecar.ParseStep(s)
 	if err != nil {
@@ -168,7 +168,7 @@ func (o *options) finish(flags *flag.FlagSet, level string, stderr io.Writer) er
 	o.Logger = slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: l}))
 	if o.Pod == "" {
 		var id [16]byte
-		rand.Read(id[:]) // it never fails
+		rand.Read(id[:]) // rand.Read never fails
 		o.Pod = hex.EncodeToString(id[:])
 	}
 	if err := o.Validate(); err != nil {
@@ -177,8 +177,8 @@ func (o *options) finish(flags *flag.FlagSet, level string, stderr io.Writer) er
 	return nil
 }
 
-// heapSpare is the memory that the process may need beside events, in bytes. The limit for the heap
-// that is made with it is soft; memory left from a burst is given back as soon as nothing runs.
+// heapSpare is the memory in bytes that the process may need in addition to events. It is part of the soft memory limit. Memory
+// left over from a burst is returned to the OS as soon as the sidecar is idle.
 const heapSpare = 24 << 20
 
 // serve runs until ctx ends, and then drains.
@@ -226,8 +226,8 @@ func serve(ctx context.Context, o *options, stdout io.Writer) error {
 	return errors.Join(shutdown(srv, o.drain), <-served)
 }
 
-func shutdown(srv *sidecar.Server, most time.Duration) error {
-	ctx, cancel := context.WithTimeout(context.Background(), most)
+func shutdown(srv *sidecar.Server, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	return srv.Shutdown(ctx)
 }

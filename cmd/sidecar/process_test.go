@@ -26,10 +26,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// patience bounds every wait for something that must happen.
-const patience = 2 * time.Minute
+// waitTimeout limits every wait in these tests.
+const waitTimeout = 2 * time.Minute
 
-// stepMode, in the environment, makes the test binary a step: see serveStep.
+// stepMode is the environment variable that makes the test binary run as a step. See serveStep.
 const stepMode = "SIDESTEP_TEST_STEP"
 
 func TestMain(m *testing.M) {
@@ -41,9 +41,8 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// serveStep is a step that tells its port, and then each call that has come. It
-// answers with its own name at the end of what it was sent; or with half of an
-// answer that never ends; or not at all.
+// serveStep runs a step that prints its port and then each call. Depending on mode, it echoes the request with its name appended,
+// hangs halfway through the response, or never responds.
 func serveStep(mode string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -75,11 +74,10 @@ func serveStep(mode string) {
 	})))
 }
 
-// programVar names another build of the program in the environment: the protocol is to
-// be understood by those of before.
+// programVar is the environment variable that selects another sidecar binary, to test protocol compatibility with older builds.
 const programVar = "SIDESTEP_TEST_SIDECAR"
 
-// built is the real program, as a user gets it.
+// built caches the real sidecar binary.
 var built struct {
 	once sync.Once
 	dir  string
@@ -162,7 +160,7 @@ func (p *process) line(t *testing.T) string {
 	select {
 	case l := <-p.lines:
 		return l
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatalf("%v writes nothing", p.Args)
 	case <-p.ended:
 		t.Fatalf("%v has ended: %v", p.Args, p.ProcessState)
@@ -170,7 +168,7 @@ func (p *process) line(t *testing.T) string {
 	return ""
 }
 
-// step is a child that is a step.
+// step is a child process that runs serveStep.
 type step struct {
 	*process
 	port uint16
@@ -193,10 +191,10 @@ func startStep(t *testing.T, mode string) *step {
 	return s
 }
 
-// pod is a sidecar that may be started again, and what it runs with.
+// pod is a restartable sidecar and its configuration.
 type pod struct {
 	t      *testing.T
-	keys   string // file of those that it trusts
+	keys   string // path of the file with the trusted keys
 	claims string
 	signer *wire.Signer
 	slip   *wire.Slip
@@ -205,7 +203,7 @@ type pod struct {
 	url string
 }
 
-// newPod starts a sidecar for steps, with a slip for all of them in order.
+// newPod starts a sidecar, and prepares a routing slip that runs all steps in order.
 func newPod(t *testing.T, steps ...*step) *pod {
 	t.Helper()
 	p := &pod{
@@ -232,7 +230,7 @@ func (p *pod) start() {
 	p.url = p.line(p.t)
 }
 
-// rotate replaces the key that is trusted, and that slips are signed with.
+// rotate replaces both the key that signs slips and the public key that the sidecar trusts.
 func (p *pod) rotate() {
 	p.t.Helper()
 	public, private, err := ed25519.GenerateKey(rand.Reader)
@@ -253,7 +251,7 @@ func (p *pod) rotate() {
 	}
 }
 
-// answer is what came of a post.
+// answer is the result of a post.
 type answer struct {
 	status int
 	wire.Outcome
@@ -283,7 +281,7 @@ func (p *pod) background(data string) <-chan *answer {
 }
 
 func (a *answer) post(url, slip, data string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url+wire.ChainPath, strings.NewReader(data))
 	if err != nil {
@@ -316,7 +314,7 @@ func (a *answer) want(t *testing.T, kind wire.Kind, reason wire.Reason, at int, 
 	}
 }
 
-// spools lists what the sidecar keeps in the folder for claims.
+// spools lists the sidecar's files in its --claims folder.
 func (p *pod) spools() []string {
 	p.t.Helper()
 	names, err := filepath.Glob(filepath.Join(p.claims, "sidestep-spool-*"))
@@ -326,7 +324,7 @@ func (p *pod) spools() []string {
 	return names
 }
 
-// get is the status of one of the other paths.
+// get returns the status of a GET request to the sidecar.
 func (p *pod) get(t *testing.T, path string) int {
 	t.Helper()
 	resp, err := http.Get(p.url + path)
@@ -337,7 +335,7 @@ func (p *pod) get(t *testing.T, path string) int {
 	return resp.StatusCode
 }
 
-var large = strings.Repeat("0123456789abcdef", 1<<16) // 1 MiB: more than there is memory for, so a file
+var large = strings.Repeat("0123456789abcdef", 1<<16) // 1 MiB exceeds the memory limit, so the sidecar uses a file
 
 func TestAStepThatIsKilledInMidAnswerLosesNothing(t *testing.T) {
 	t.Parallel()
@@ -350,7 +348,7 @@ func TestAStepThatIsKilledInMidAnswerLosesNothing(t *testing.T) {
 	half.kill()
 	(<-small).want(t, wire.Spilled, wire.Unreachable, 1, "x>first")
 	(<-big).want(t, wire.Spilled, wire.Unreachable, 1, large+">first")
-	// The next chain may be the first to find that nobody listens there any more.
+	// The sidecar may only notice the dead step when the next chain tries to call it.
 	await.For(p.t, "the pod takes no more chains with that step", func() bool {
 		a := p.post("x")
 		return a.err == nil && a.Kind == wire.Busy && a.Reason == wire.Overload && a.Step == 0
@@ -421,7 +419,7 @@ func TestKeysAreRotatedWithoutARestart(t *testing.T) {
 	}
 }
 
-// TestItStartsBeforeItsKeysAreThere: a workload must not wait for who publishes them.
+// A workload must be able to start before the controller has published the keys.
 func TestItStartsBeforeItsKeysAreThere(t *testing.T) {
 	t.Parallel()
 	p := newPod(t, startStep(t, "a"))

@@ -23,20 +23,19 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// flow is a dispatcher with a sequence of two steps that have one attempt and no dead
-// letter sink, and pods of a sidecar and two steps.
+// flow is a dispatcher that runs a two-step sequence without retries or a dead letter sink. Each pod has a sidecar and both steps.
 type flow struct {
 	t       *testing.T
 	backend backend.Backend
 	d       *channel.Dispatcher
 	pods    *colocate.Pods
 	key     ed25519.PrivateKey
-	trusted string // file of the key's public half
+	trusted string // path of the public key file
 	m       colocate.Map
 
 	mu   sync.Mutex
 	ends map[channel.Ending]int
-	ran  map[string]int // steps that answered, by pod
+	ran  map[string]int // number of answered step calls per pod
 }
 
 var sequenceSteps = []string{"first", "second"}
@@ -62,7 +61,7 @@ func newFlow(t *testing.T) *flow {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
 		if err := f.d.Close(ctx); err != nil {
 			t.Errorf("close: %v", err)
@@ -89,7 +88,7 @@ func (f *flow) End(e *channel.End) {
 	f.ends[e.Ending]++
 }
 
-// failed counts the events that were given up: they are kept, or dropped.
+// failed counts the events that failed permanently, whether they were stored as dead letters or dropped.
 func (f *flow) failed() int { return f.ended(channel.Kept) + f.ended(channel.Dropped) }
 
 func (f *flow) ended(e channel.Ending) int {
@@ -104,7 +103,7 @@ func (f *flow) ranIn(pod string) int {
 	return f.ran[pod]
 }
 
-// rolled is a pod: the real sidecar beside steps, each a process.
+// rolled is a pod made of a real sidecar and its steps, each in its own process.
 type rolled struct {
 	sidecar *process
 	steps   []*step
@@ -126,7 +125,7 @@ func (f *flow) pod(id string) *rolled {
 	return r
 }
 
-// run starts the sequence. Services lead to the steps of a pod that stays.
+// run starts the sequence. Its Service addresses point to the given pod, which is never replaced.
 func (f *flow) run(stays *rolled) {
 	f.t.Helper()
 	var seq []*channel.Channel
@@ -134,7 +133,7 @@ func (f *flow) run(stays *rolled) {
 		url := fmt.Sprint("http://127.0.0.1:", stays.steps[i].port, "/")
 		f.m.Services = append(f.m.Services, colocate.Service{Name: "ns/" + name, Hosts: []string{colocate.HostOf(url)}})
 		c := &channel.Channel{Namespace: "ns", Name: fmt.Sprint("c", i), Subscriptions: []*channel.Subscription{{
-			UID: "u" + name, Namespace: "ns", Name: name, Subscriber: &egress.Target{URL: url}, Policy: egress.Policy{Timeout: patience},
+			UID: "u" + name, Namespace: "ns", Name: name, Subscriber: &egress.Target{URL: url}, Policy: egress.Policy{Timeout: waitTimeout},
 		}}}
 		if i > 0 {
 			seq[i-1].Subscriptions[0].Reply = &channel.Destination{Channel: c.Log().Name}
@@ -172,8 +171,8 @@ func (f *flow) publish(n int) {
 	await.For(f.t, "all have ended", func() bool { return f.ended(channel.Completed)+f.failed() == before+n })
 }
 
-// The containers of a pod that is replaced end one by one, and the sidecar last. Nothing
-// tells the dispatcher of it here, as it may be told late.
+// When a pod is replaced, its containers exit one by one, and the sidecar last. The test does not notify the dispatcher, because
+// in a cluster that notification can be late.
 func TestAPodIsReplacedWithoutLosingAnEvent(t *testing.T) {
 	t.Parallel()
 	for name, order := range map[string][]int{"the first step ends first": {0, 1}, "the last step ends first": {1, 0}} {

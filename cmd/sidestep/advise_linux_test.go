@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
-// Somebody asks what to do about a flow, does it, and finds that it was done.
+// The test requests advice for a flow, applies it, and checks that it took effect.
 func TestAdviceCanBeFollowed(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds three programs")
@@ -60,13 +60,13 @@ func TestAdviceCanBeFollowed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text := strings.ReplaceAll(string(patch), "127.0.0.1:9300", free) // others may have that one
+	text := strings.ReplaceAll(string(patch), "127.0.0.1:9300", free) // the default port may be in use
 	line := regexp.MustCompile(`(?m)^#   sidecar (.*)$`).FindStringSubmatch(text)
 	if line == nil {
 		t.Fatalf("it does not say how to start a sidecar:\n%s", text)
 	}
 	sidecar := exec.Command(filepath.Join(programs, "sidecar"), strings.Fields(line[1])...)
-	sidecar.Dir = t.TempDir() // without the key, which a reader's dispatcher makes later
+	sidecar.Dir = t.TempDir() // no key file yet: a user's dispatcher would create it later
 	if err := sidecar.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestAdviceCanBeFollowed(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(files, "pod.yaml"), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for i, deadline := 0, time.Now().Add(patience); ; i++ {
+	for i, deadline := 0, time.Now().Add(waitTimeout); ; i++ {
 		w.post(fmt.Sprint("after-", i))
 		out, err := exec.Command(w.sidestep, "flows", "photos", "3", "-o", "json", "--address", w.admin).Output()
 		var step struct{ InPod int64 }

@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/capture"
 )
 
-// An event fails in a flow, is captured, fails again in another process, and goes through once the step
-// is mended. The page shows these commands, and what they print.
+// An event fails in a flow, is captured, fails again in another process, and succeeds once the step is fixed. The commands and
+// their output come from the docs.
 func TestDocumentedFailureIsRunAgain(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds two programs")
@@ -57,7 +57,7 @@ func TestDocumentedFailureIsRunAgain(t *testing.T) {
 			t.Errorf("%s %s ends with %d, want %d", m[1], m[2], status, want)
 		}
 	}
-	if got, want := w.settle(strings.TrimSpace(got.String())), w.settle(strings.TrimSpace(shown[1])); got != want {
+	if got, want := w.normalize(strings.TrimSpace(got.String())), w.normalize(strings.TrimSpace(shown[1])); got != want {
 		t.Errorf("got\n%s\nthe page says\n%s", got, want)
 	}
 
@@ -66,10 +66,10 @@ func TestDocumentedFailureIsRunAgain(t *testing.T) {
 	if status != 0 || !strings.Contains(out, "order-17 went through") {
 		t.Errorf("once the step is mended it ends with %d:\n%s", status, out)
 	}
-	w.until("is a dead letter", "why order-17") // there: it was another process
+	w.until("is a dead letter", "why order-17") // the replay did not affect the original dispatcher
 }
 
-// A payload that is too large for the log is in the file as a whole, and arrives at the step as it was.
+// A payload that is too large for the log must be captured completely, and reach the step unchanged.
 func TestALargeEventIsCapturedWhole(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds two programs")

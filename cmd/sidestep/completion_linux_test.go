@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// Bash inserts what several names have in common as it is, and evaluates the line for the next Tab.
+// Bash inserts the common prefix of several completions unquoted, and evaluates the line on the next Tab.
 func TestTabsRunNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs the programs")

@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// shop has a way for each value of .do. The Sequence gives the session its address.
+// shop has a workflow that branches on .do. The Sequence only provides the session's URL.
 const shop = `apiVersion: flows.knative.dev/v1
 kind: Sequence
 metadata: {name: greet}
@@ -64,7 +64,7 @@ do:
       catch: {retry: {delay: PT0.01S, limit: {attempt: {count: 2}}}}
 `
 
-// openShop runs shop with a setting of history. restart stops its dispatcher, and starts another.
+// openShop runs shop with the given history setting. restart replaces its dispatcher with a new process.
 func openShop(t *testing.T, history string) (w *session, restart func()) {
 	t.Helper()
 	if testing.Short() {
@@ -110,15 +110,15 @@ func openShop(t *testing.T, history string) (w *session, restart func()) {
 	return w, restart
 }
 
-// order posts an order whose id is its way, and wants a status. For any but 202 it waits for the answer.
-func (w *session) order(way string, want int) {
+// order posts an order whose ID names the branch to take, and checks the status. Unless want is 202, it waits for the answer.
+func (w *session) order(branch string, want int) {
 	w.t.Helper()
 	address := strings.Replace(w.url, "greet-kn-sequence-0", "order", 1)
-	req, err := http.NewRequestWithContext(w.t.Context(), http.MethodPost, address, strings.NewReader(`{"do":"`+way+`"}`))
+	req, err := http.NewRequestWithContext(w.t.Context(), http.MethodPost, address, strings.NewReader(`{"do":"`+branch+`"}`))
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	req.Header = http.Header{"Idempotency-Key": {way}, "Content-Type": {"application/json"}}
+	req.Header = http.Header{"Idempotency-Key": {branch}, "Content-Type": {"application/json"}}
 	if want != http.StatusAccepted {
 		req.Header.Set("Prefer", "wait=60")
 	}
@@ -127,11 +127,11 @@ func (w *session) order(way string, want int) {
 		w.t.Fatal(err)
 	}
 	if resp.Body.Close(); resp.StatusCode != want {
-		w.t.Fatalf("%s was answered %s, want %d", way, resp.Status, want)
+		w.t.Fatalf("%s was answered %s, want %d", branch, resp.Status, want)
 	}
 }
 
-// tells wants a command to print some texts, and none of those that begin with "!".
+// tells checks that a command's output contains each text. A text prefixed with "!" must be absent.
 func (w *session) tells(line string, texts ...string) {
 	w.t.Helper()
 	out, _ := exec.Command(w.sidestep, append(strings.Fields(line), "--address", w.admin)...).CombinedOutput()
@@ -142,12 +142,12 @@ func (w *session) tells(line string, texts ...string) {
 	}
 }
 
-// takesEachWay posts an order for each way, and waits until they stand still.
-func (w *session) takesEachWay() {
+// takesEachBranch posts an order for each of several branches, and waits until each run has ended or is waiting.
+func (w *session) takesEachBranch() {
 	w.t.Helper()
-	for way, end := range map[string]string{"many": "is done", "decline": "is faulted", "sleep": "  until  ", "fail": "dead redrive", "insist": "dead redrive"} {
-		w.order(way, http.StatusAccepted)
-		w.until(end, "why "+way)
+	for branch, end := range map[string]string{"many": "is done", "decline": "is faulted", "sleep": "  until  ", "fail": "dead redrive", "insist": "dead redrive"} {
+		w.order(branch, http.StatusAccepted)
+		w.until(end, "why "+branch)
 	}
 }
 
@@ -163,14 +163,14 @@ func (w *session) tellsTheTruth() {
 
 func TestRunsAreToldTrulyWithoutHistory(t *testing.T) {
 	w, _ := openShop(t, "{keep: 0s}")
-	w.takesEachWay()
+	w.takesEachBranch()
 	w.tellsTheTruth()
 	w.tells("runs --status all", "History has no such run")
 }
 
 func TestHistoryTellsRunsAfterARestart(t *testing.T) {
 	w, restart := openShop(t, "{data: true}")
-	w.takesEachWay()
+	w.takesEachBranch()
 	w.order("plain", http.StatusOK)
 	w.post("hello")
 	w.until("3  completed\n1  faulted\n1  unfinished\n2  dead\n0  cancelled\n7  in all", "runs --count")
@@ -197,7 +197,7 @@ func TestHistoryTellsRunsAfterARestart(t *testing.T) {
 	w.order("plain", http.StatusOK)
 	w.tells("forget plain --yes", "1 run and 1 kept answer")
 	w.tells("why plain", "no run", "was erased")
-	w.order("plain", http.StatusGone) // its name is still there
+	w.order("plain", http.StatusGone) // the erased run's ID is still reserved
 
 	w.order("hang", http.StatusAccepted)
 	w.until("hang", "runs --reason step")

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The files and commands of docs/joins.md, with a branch that is paused and orders that are not packed.
+// This test uses the files and commands of docs/joins.md, with one branch paused and orders that are not packed.
 func TestWaitsOfJoinsAreShownAndEnded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds two programs")
@@ -39,7 +39,7 @@ func TestWaitsOfJoinsAreShownAndEnded(t *testing.T) {
 		w.postWith("paid-"+order, "{}", "ce-type", "order.paid", "ce-orderid", order)
 	}
 	w.until("only order.paid has come with orderid 4711", "why paid-4711")
-	w.until("only order.paid has come with orderid 4712", "why 4712") // which is the id of no event
+	w.until("only order.paid has come with orderid 4712", "why 4712") // 4712 is a join key, not an event ID
 	w.until("say which waits", "joins drop shop")
 	commands := strings.Split(strings.TrimSpace(page.block("sh")), "\n")
 	for i, says := range []string{"4711  has order.paid, waits for order.packed until", "1 wait is released", "no such wait"} {

@@ -1,7 +1,7 @@
-// Command sidestep writes, tests and runs workflows and event flows, and shows those of a dispatcher on this machine or of a cluster.
-// Under the name kubectl-sidestep it is the kubectl plugin "kubectl sidestep".
+// Command sidestep writes, tests and runs workflows and event flows, and inspects them on a local dispatcher or in a cluster.
+// Installed as kubectl-sidestep, it is the kubectl plugin "kubectl sidestep".
 //
-// main only wires: the verbs are in internal/admin/command and internal/standalone/cli, the way into a cluster is in kube/tunnel.
+// The subcommands are in internal/admin/command and internal/standalone/cli. The connection to a cluster is in kube/tunnel.
 package main
 
 import (
@@ -24,7 +24,7 @@ func main() {
 func run() int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	context.AfterFunc(ctx, stop) // a second signal ends it at once
+	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	return command.Run(ctx, command.Program{
 		Name: os.Args[0], Args: os.Args[1:], Version: version.String(),
 		In: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Connect: tunnel.Connect,

@@ -18,7 +18,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// followed are the pages that a reader follows here, each after the pages that it builds on.
+// followed lists the pages whose examples this test runs. Each page comes after the pages that it builds on.
 var followed = [][]string{
 	{"README.md", "docs/api.md"},
 	{"README.md", "docs/steps.md"},
@@ -33,7 +33,7 @@ var followed = [][]string{
 	{"docs/standalone.md", "docs/brokers.md", "docs/configuration.md", "docs/capacity.md"},
 }
 
-// checkedElsewhere are the pages whose examples need steps that misbehave, or other servers, and their tests.
+// checkedElsewhere maps the pages whose examples need misbehaving steps or other servers to the tests that cover them.
 var checkedElsewhere = map[string]string{
 	"docs/pods.md":          "TestAdviceCanBeFollowed, and the tests of cmd/sidecar and kube/inject",
 	"docs/failed-events.md": "TestDocumentedFailureIsRunAgain",
@@ -46,15 +46,15 @@ var checkedElsewhere = map[string]string{
 
 var (
 	fenced = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
-	// A block that begins with the name of a file in a comment is saved under that name.
+	// A code block whose first line is a comment with a file name is saved under that name.
 	fileName = regexp.MustCompile(`^# (\S+\.\w+)\n`)
 	server   = regexp.MustCompile(`standalone |steps --all|^sidecar |^python3 `)
-	// Commands that need a cluster or Kafka's tools, and those that run these tests.
+	// notHere matches the commands to skip: they need a cluster or Kafka's tools, or would run these tests.
 	notHere = regexp.MustCompile(`(?m)^(kubectl|helm|acls|make) `)
 )
 
-// A reader saves each file of a page and types each command, with the page's own ports, and sees the lines that
-// the page shows beneath the command.
+// The test acts as a reader. It saves each file of a page, runs each command with the documented ports, and expects the output
+// shown below the command.
 func TestTheManualCanBeFollowed(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds four programs")
@@ -89,7 +89,7 @@ func checkYAML(t *testing.T, page, block string) {
 	}
 }
 
-// No page has an example that is in no test, except commands and YAML for a cluster, of which the syntax is checked.
+// Every example must be covered by a test. Commands and YAML for a cluster only get a syntax check.
 func TestEveryExampleIsInATest(t *testing.T) {
 	paths, err := filepath.Glob("../../docs/*.md")
 	if err != nil || len(paths) == 0 {
@@ -114,8 +114,7 @@ func TestEveryExampleIsInATest(t *testing.T) {
 	}
 }
 
-// readersPrograms returns a PATH. Its "go run" starts programs that were built before: the reader's
-// folder is no module.
+// readersPrograms returns a PATH in which "go run" starts prebuilt programs, because the reader's folder is not a Go module.
 func readersPrograms(t *testing.T) string {
 	t.Helper()
 	installed, err := build()
@@ -141,13 +140,13 @@ echo "the test has not built this: go $*"; exit 1
 	return installed + ":" + dir + ":" + os.Getenv("PATH")
 }
 
-// reader has a folder and a network of its own, in which every port is free.
+// reader simulates a reader of the manual. It has its own folder and network namespace, so every port is free.
 type reader struct {
 	t         *testing.T
 	dir, path string
-	network   int // a process in it
+	network   int // PID of a process in the network namespace
 	typed     string
-	// stopDispatcher is Ctrl-C in the dispatcher's terminal.
+	// stopDispatcher acts like Ctrl-C in the dispatcher's terminal.
 	stopDispatcher func()
 }
 
@@ -184,7 +183,7 @@ func newReader(t *testing.T, path string) *reader {
 	return r
 }
 
-// follow does what a page says, or a section of it: "page#Heading".
+// follow runs the examples of a page, or of one section if name is "page#Heading".
 func (r *reader) follow(name string) {
 	r.t.Helper()
 	path, heading, _ := strings.Cut(name, "#")
@@ -228,11 +227,11 @@ func (r *reader) shell(command string) *exec.Cmd {
 	return cmd
 }
 
-// run types a command. One that only looks at files or runs is repeated, as events take a moment to arrive.
+// run runs a command and checks its output. Read-only commands are retried, as events take a moment to arrive.
 func (r *reader) run(command, shown string) {
 	r.t.Helper()
 	looks := strings.HasPrefix(command, "ls ") || strings.HasPrefix(command, "cat ") || strings.HasPrefix(command, "sidestep runs ")
-	for deadline := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(100 * time.Millisecond) {
 		out, err := r.shell(command).CombinedOutput()
 		if err == nil && hasLines(string(out), shown) && !refusal.Match(out) {
 			return
@@ -243,10 +242,10 @@ func (r *reader) run(command, shown string) {
 	}
 }
 
-// refusal is an answer that "curl -i" prints without failing.
+// refusal matches an HTTP error in the output of "curl -i", which still exits with 0.
 var refusal = regexp.MustCompile(`(?m)^HTTP/1.1 [45]`)
 
-// start types a command in a terminal of its own, and waits for the lines that the page shows.
+// start runs a command in the background, and waits for the output that the page shows.
 func (r *reader) start(command, shown string) {
 	r.t.Helper()
 	dispatcher := strings.Contains(command, "standalone ")
@@ -289,10 +288,10 @@ func (r *reader) start(command, shown string) {
 	if dispatcher {
 		r.stopDispatcher = func() { stop(os.Interrupt) }
 	}
-	for deadline := time.Now().Add(patience); !hasLines(printed(), shown); time.Sleep(50 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); !hasLines(printed(), shown); time.Sleep(50 * time.Millisecond) {
 		select {
 		case <-ended:
-			r.t.FailNow() // stop says why
+			r.t.FailNow() // stop reports the reason
 		default:
 		}
 		if time.Now().After(deadline) {

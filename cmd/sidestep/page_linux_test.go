@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// page is a page of the documentation, from the last block on that was taken.
+// page is the unread remainder of a documentation page.
 type page struct {
 	t    *testing.T
 	text string
@@ -22,7 +22,7 @@ func openPage(t *testing.T, path string) *page {
 	return &page{t, string(text)}
 }
 
-// section leaves the text beneath a heading of the second level.
+// section narrows the page to the text under a second-level heading.
 func (p *page) section(heading string) {
 	p.t.Helper()
 	_, rest, found := strings.Cut(p.text, "\n## "+heading+"\n")
@@ -32,7 +32,7 @@ func (p *page) section(heading string) {
 	p.text, _, _ = strings.Cut(rest, "\n## ")
 }
 
-// block takes the next fenced block of a language, "" for what a program prints.
+// block consumes the next fenced block in the given language. Program output has the language "".
 func (p *page) block(language string) string {
 	p.t.Helper()
 	at := regexp.MustCompile("(?ms)^```" + language + "\n(.*?)^```$").FindStringSubmatchIndex(p.text)
@@ -44,7 +44,7 @@ func (p *page) block(language string) string {
 	return found
 }
 
-// prints fails unless a command prints on a terminal what a page has, but for numbers.
+// prints checks that a command's terminal output matches want, ignoring numbers.
 func (w *session) prints(line, want string) {
 	w.t.Helper()
 	got, status := onTerminal(w.t, w.dir, "", w.sidestep, append(strings.Fields(line), "--address", w.admin)...)
@@ -55,7 +55,7 @@ func (w *session) prints(line, want string) {
 
 func withoutNumbers(text string) string {
 	for _, r := range [][2]string{
-		{` --address \S+`, ""}, // a page does without
+		{` --address \S+`, ""}, // the docs omit this flag
 		{`\d+(:\d+)*(\.\d+)?`, "N"},
 		{`N m?s\b`, "TIME"},
 		{`N ([KMG]i)?B\b`, "SIZE"},

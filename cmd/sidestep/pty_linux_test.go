@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onTerminal runs a program in a folder, on a terminal of 80 columns, as a person does, who types input when
-// asked. It returns what the terminal was sent, and the exit status.
+// onTerminal runs a program in dir on an 80-column terminal, and types input when prompted. It returns the terminal output and
+// the exit status.
 func onTerminal(t *testing.T, dir, input, program string, args ...string) (string, int) {
 	t.Helper()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)

@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// visitors is a service that remembers who came: event ids, and whether they said that it was a replay.
+// visitors is a service that records the IDs of the events it receives, and whether they were marked as replays.
 type visitors struct {
 	*httptest.Server
 	mu    sync.Mutex
@@ -43,11 +43,11 @@ func newVisitors(t *testing.T) *visitors {
 	return v
 }
 
-// await waits until so many events came for the first time, and so many in replays.
+// await waits for the given numbers of first deliveries and of replays.
 func (v *visitors) await(t *testing.T, first, again int) {
 	t.Helper()
 	var a, b int
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
 		v.mu.Lock()
 		a, b = len(v.first), len(v.again)
 		v.mu.Unlock()
@@ -58,8 +58,7 @@ func (v *visitors) await(t *testing.T, first, again int) {
 	t.Fatalf("%d events came for the first time and %d in a replay, want %d and %d", a, b, first, again)
 }
 
-// The file and the commands of the page are used as they stand there, but for the addresses, and print
-// what it shows, but for the numbers.
+// The file and the commands from the docs run unchanged, except for addresses. Their output must match the docs, ignoring numbers.
 func TestDocumentedReplaySendsWhatWasDelivered(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds two programs")
@@ -89,7 +88,7 @@ func TestDocumentedReplaySendsWhatWasDelivered(t *testing.T) {
 	step.await(t, 40, 0)
 	command := func() string { return strings.TrimPrefix(strings.TrimSpace(page.block("sh")), "sidestep ") }
 	line := command()
-	w.until("40 events", line) // each is kept right after it was delivered
+	w.until("40 events", line) // events are retained just after their delivery
 	w.prints(line, page.block(""))
 	step.await(t, 40, 0)
 
@@ -125,7 +124,7 @@ func TestDocumentedReplaySendsWhatWasDelivered(t *testing.T) {
 		}
 	}
 
-	// A flow that keeps nothing says what it would cost.
+	// For a flow without retain, the command reports what retaining events would cost.
 	if err := os.WriteFile(file, []byte(strings.Replace(yaml, "      retain: 24h\n", "", 1)), 0o600); err != nil {
 		t.Fatal(err)
 	}

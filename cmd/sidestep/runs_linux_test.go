@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// orders are priced under a new id, and then approved by a person, or charged in vain.
+// orders defines flows in which a pricing step changes the event ID. An order then waits for approval, or fails to be charged.
 const orders = `apiVersion: v1
 kind: Service
 metadata: {name: approve, annotations: {sidestep.dev/address: "%[2]s", sidestep.dev/answers-within: 72h}}

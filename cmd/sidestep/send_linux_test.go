@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// answering has a flow that answers with what it got, and a Broker.
+// answering defines a flow that echoes its input, and a Broker.
 const answering = `---
 apiVersion: flows.knative.dev/v1
 kind: Sequence

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// resizer is a version of a step that answers with a size.
+// resizer starts one version of a step that responds with an image size.
 func resizer(t *testing.T, takes time.Duration, width func(id string) int) string {
 	t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -30,8 +30,7 @@ func resizer(t *testing.T, takes time.Duration, width func(id string) int) strin
 	return s.URL
 }
 
-// The file and the command of the page are used as they stand there, but for the addresses, and print
-// what it shows, but for the numbers.
+// The file and the command from the docs run unchanged, except for addresses. The output must match the docs, ignoring numbers.
 func TestDocumentedShadowIsCompared(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds two programs")

@@ -23,8 +23,8 @@ import (
 
 var update = flag.Bool("update", false, "write the transcripts anew")
 
-// patience bounds every wait for something that must happen, on however slow a machine.
-const patience = 2 * time.Minute
+// waitTimeout limits every wait in these tests. It is long enough for very slow machines.
+const waitTimeout = 2 * time.Minute
 
 const greet = `apiVersion: flows.knative.dev/v1
 kind: Sequence
@@ -37,7 +37,7 @@ spec:
     delivery: {retry: 1, backoffPolicy: linear, backoffDelay: PT0.05S}
 `
 
-// build makes the real programs, once for all tests, and returns their folder.
+// build compiles the real programs once for all tests, and returns their folder.
 var build = sync.OnceValues(func() (string, error) {
 	dir, err := os.MkdirTemp("", "sidestep-test")
 	if err != nil {
@@ -62,11 +62,10 @@ func TestMain(m *testing.M) {
 	os.Exit(status)
 }
 
-// session is a terminal in which the command is used, beside a dispatcher that runs a flow of two
-// steps.
+// session runs sidestep commands on a terminal, against a dispatcher with a two-step flow.
 type session struct {
 	t                    *testing.T
-	dir                  string // in which commands are typed
+	dir                  string // the commands' working directory
 	sidestep, admin, url string
 	broken               atomic.Bool // the second step answers 500
 	transcript           strings.Builder
@@ -82,7 +81,7 @@ func newSession(t *testing.T) *session {
 	return w
 }
 
-// run has the dispatcher run a flow.
+// run starts a dispatcher with the given flow.
 func (w *session) run(flow string) {
 	w.t.Helper()
 	programs, err := build()
@@ -98,12 +97,12 @@ func (w *session) run(flow string) {
 		"--admin", "127.0.0.1:0", "--data", filepath.Join(w.t.TempDir(), "data"), "--output", "json", "--log-format", "json"))
 }
 
-// step is both steps: one that answers, and one that does not.
+// step serves both steps. The first echoes the event, and /print responds without an event.
 func (w *session) step(rw http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/print" {
 		if w.broken.Load() {
 			rw.WriteHeader(http.StatusInternalServerError)
-			io.WriteString(rw, "\x1b[2J\x1b[31mout of paper\a\n") // which is to stay text
+			io.WriteString(rw, "\x1b[2J\x1b[31mout of paper\a\n") // the terminal must not interpret these escapes
 		}
 		return
 	}
@@ -115,7 +114,7 @@ func (w *session) step(rw http.ResponseWriter, r *http.Request) {
 	io.Copy(rw, r.Body)
 }
 
-// start runs the dispatcher until the test ends, and reads where it is.
+// start runs the dispatcher until the test ends, and reads its addresses from its output.
 func (w *session) start(run *exec.Cmd) {
 	w.t.Helper()
 	logs, err := run.StderrPipe()
@@ -158,7 +157,7 @@ func (w *session) postData(id, data string) {
 	w.postWith(id, data)
 }
 
-// postWith posts an event with more headers: names, each followed by its value.
+// postWith posts an event with additional headers, given as pairs of names and values.
 func (w *session) postWith(id, data string, headers ...string) {
 	w.t.Helper()
 	req, err := http.NewRequestWithContext(w.t.Context(), http.MethodPost, w.url, strings.NewReader(data))
@@ -187,7 +186,7 @@ func (w *session) postWith(id, data string, headers ...string) {
 func (w *session) until(text, line string) {
 	w.t.Helper()
 	var out []byte
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
 		out, _ = exec.Command(w.sidestep, append(strings.Fields(line), "--address", w.admin)...).CombinedOutput()
 		if strings.Contains(string(out), text) {
 			return
@@ -196,23 +195,23 @@ func (w *session) until(text, line string) {
 	w.t.Fatalf("sidestep %s does not come to say %q, but\n%s", line, text, out)
 }
 
-// types runs a command on a terminal, and notes what that shows.
+// types runs a command on a terminal, and adds its output to the transcript.
 func (w *session) types(line string) {
 	w.t.Helper()
 	w.answers(line, "")
 }
 
-// answers is types, with what is typed when the command asks.
+// answers is like session.types, but enters input when the command prompts.
 func (w *session) answers(line, input string) {
 	w.t.Helper()
 	out, status := onTerminal(w.t, w.dir, input, w.sidestep, append(strings.Fields(line), "--address", w.admin)...)
-	fmt.Fprintf(&w.transcript, "$ sidestep %s\n%s", line, w.settle(screenOf(out)))
+	fmt.Fprintf(&w.transcript, "$ sidestep %s\n%s", line, w.normalize(screenOf(out)))
 	if status != 0 {
 		fmt.Fprintf(&w.transcript, "(status %d)\n", status)
 	}
 	w.transcript.WriteByte('\n')
 	for _, l := range strings.Split(screenOf(out), "\n") {
-		if n := terminal.Columns(strings.TrimSuffix(l, " --address "+w.admin)); n > 80 { // a command stays whole, to be copied
+		if n := terminal.Columns(strings.TrimSuffix(l, " --address "+w.admin)); n > 80 { // commands are not wrapped, so that they can be copied
 			w.t.Errorf("sidestep %s writes a line of %d columns:\n%s", line, n, l)
 		}
 	}
@@ -221,7 +220,7 @@ func (w *session) answers(line, input string) {
 	}
 }
 
-// screenOf is what a terminal shows at the end: lines that were drawn over are gone.
+// screenOf returns the final contents of the terminal, without lines that were overwritten.
 func screenOf(out string) string {
 	out = strings.ReplaceAll(out, "\r\n", "\n")
 	return regexp.MustCompile("[^\n]*\r\x1b\\[K").ReplaceAllString(out, "")
@@ -233,13 +232,13 @@ var (
 	rate     = regexp.MustCompile(` +(\d+\.\d/s|\d+/min)`)
 	clock    = regexp.MustCompile(`\d\d:\d\d:\d\d`)
 	date     = regexp.MustCompile(`\d+ [A-Z][a-z][a-z] 20\d\d`)
-	hangs    = regexp.MustCompile(`(?m)^    has 1 event since .*\n`) // only where the machine is slow
+	hangs    = regexp.MustCompile(`(?m)^    has 1 event since .*\n`) // printed only on slow machines
 	percent  = regexp.MustCompile(` +\d+ %`)
 	bar      = regexp.MustCompile(`[█·]{10,}`)
 )
 
-// settle replaces what is another one each time by what is as wide.
-func (w *session) settle(text string) string {
+// normalize replaces output that varies between runs with placeholders of the same width.
+func (w *session) normalize(text string) string {
 	wide := func(with string) func(string) string {
 		return func(old string) string {
 			if !strings.HasPrefix(old, "  ") {
@@ -248,7 +247,7 @@ func (w *session) settle(text string) string {
 			return fmt.Sprintf("%*s", len(old), with)
 		}
 	}
-	text = strings.ReplaceAll(text, " --address "+w.admin, "") // as in what is typed
+	text = strings.ReplaceAll(text, " --address "+w.admin, "") // the transcript's commands omit this flag too
 	text = address.ReplaceAllStringFunc(text, func(a string) string {
 		if w.ports[a] == "" {
 			w.ports[a] = fmt.Sprint(":", 40001+len(w.ports))
@@ -282,7 +281,7 @@ func (w *session) compare(name string) {
 	}
 }
 
-// An order that is printed, one that is not, and what an operator does about it.
+// One order succeeds and another fails, and an operator then deals with the failure.
 func TestADayWithAFlow(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds two programs")
@@ -337,7 +336,7 @@ func TestMistakesNameWhatToTypeNext(t *testing.T) {
 	w.compare("mistakes.txt")
 }
 
-// Each command that the page shows does what it is there for.
+// Every command shown in the docs must work.
 func TestDocumentedCommandsWork(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds two programs")
@@ -361,7 +360,7 @@ func TestDocumentedCommandsWork(t *testing.T) {
 			continue // there is no cluster here
 		}
 		if strings.HasPrefix(line, "forget ") || strings.HasPrefix(line, "migrate ") || strings.HasPrefix(line, "release ") {
-			continue // greet is no workflow, has no history, and is not shared with another process: other tests run these
+			continue // these need a workflow, history or a second process, and other tests cover them
 		}
 		ran++
 		if out, status := onTerminal(t, w.dir, "", w.sidestep, append(strings.Fields(line), "--address", w.admin)...); status != 0 {

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// ways are flows whose steps hang, fail, answer nonsense, answer late, and answer with an event of their own.
-const ways = `apiVersion: v1
+// troubledFlows defines flows whose steps hang, fail, return garbage, answer late, or reply with a new event.
+const troubledFlows = `apiVersion: v1
 kind: Service
 metadata: {name: price, annotations: {sidestep.dev/address: "%[1]s"}}
 ---
@@ -60,7 +60,7 @@ metadata: {name: invoice}
 spec: {broker: shop, filter: {attributes: {type: order.paid}}, subscriber: {uri: %[1]s/fails}}
 `
 
-// Where an event is, and why, is what has become of it at steps that hang, fail, answer nonsense and answer late.
+// An event's reported location and reason must be correct at steps that hang, fail, return garbage or answer late.
 func TestWhereAnEventIsIsTrueAtEachMoment(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds two programs")
@@ -74,7 +74,7 @@ func TestWhereAnEventIsIsTrueAtEachMoment(t *testing.T) {
 		case "/nonsense":
 			rw.Header().Set("ce-id", "x")
 		case "/hangs":
-			_, _ = io.Copy(io.Discard, r.Body) // only then is it noticed that the caller has left
+			_, _ = io.Copy(io.Discard, r.Body) // the server detects a disconnect only after the body is read
 			<-r.Context().Done()
 		case "/own":
 			for name, value := range map[string]string{"specversion": "1.0", "id": "of-" + r.Header.Get("ce-id"), "source": "/own", "type": "own"} {
@@ -93,7 +93,7 @@ func TestWhereAnEventIsIsTrueAtEachMoment(t *testing.T) {
 		}
 	}))
 	defer hanging.Close()
-	w.run(fmt.Sprintf(ways, steps.URL, hanging.URL))
+	w.run(fmt.Sprintf(troubledFlows, steps.URL, hanging.URL))
 	base := w.url[:strings.LastIndexByte(w.url, '/')]
 	send := func(to, id string, more ...string) {
 		w.url = base + "/" + to

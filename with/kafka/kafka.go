@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Connect connects to the brokers that k names. instance is kafkabackend.Config's. It returns the
-// errors of kafkabackend.Connect.
+// Connect connects to the brokers in k. instance is passed as kafkabackend.Config.Instance. It returns the same errors as
+// kafkabackend.Connect.
 func Connect(ctx context.Context, k *manifest.Kafka, instance string, logger *slog.Logger) (backend.Backend, error) {
 	return kafkabackend.Connect(ctx, kafkabackend.Config{
 		Brokers: k.Brokers, TLS: k.TLS, CAFile: k.Files.CAFile, CertFile: k.Files.CertFile, KeyFile: k.Files.KeyFile,

@@ -9,8 +9,8 @@ import (
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 )
 
-// Exporter sends spans by the protocol "grpc", or else by "http/protobuf". Without an endpoint the
-// variables OTEL_EXPORTER_OTLP_* name the collector.
+// Exporter returns a span exporter that uses gRPC if protocol is "grpc", and HTTP otherwise. If endpoint is empty, the
+// OTEL_EXPORTER_OTLP_* variables select the collector.
 func Exporter(ctx context.Context, protocol, endpoint string) (sdk.SpanExporter, error) {
 	if protocol == "grpc" {
 		var o []otlptracegrpc.Option

@@ -13,7 +13,7 @@ import (
 
 const connectTimeout = 5 * time.Second
 
-// Open returns a database. login is asked before each new connection, so that passwords and certificates can be renewed.
+// Open returns a database handle. It calls login before each new connection, so that passwords and certificates can be rotated.
 func Open(login func(context.Context) (url, password string, err error)) *sql.DB {
 	return sql.OpenDB(connector(login))
 }
@@ -40,7 +40,7 @@ func (login connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if c.RuntimeParams["application_name"] == "" {
 		c.RuntimeParams["application_name"] = "sidestep"
 	}
-	// Each query is planned for its own values: one label has three runs, and another a million.
+	// Plan each query for its actual parameters, since one label may match three runs and another a million.
 	c.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 	return stdlib.GetConnector(*c).Connect(ctx)
 }

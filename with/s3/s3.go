@@ -13,12 +13,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/payloadstores"
 )
 
-// opener opens a bucket by its name. It is nil in a build without the tag of its kind of bucket.
+// opener opens a bucket by name. It is nil if the provider's build tag is not set.
 type opener func(ctx context.Context, bucket string) (claimcheck.Store, error)
 
 // Open opens the store of an s3:// or mem:// URL. With the build tags gcs and azure it also opens gs:// and azblob://.
 func Open(ctx context.Context, rawURL string) (claimcheck.Store, error) {
-	if err := payloadstores.CheckURL(rawURL); err != nil { // also refuses the schemes of missing build tags
+	if err := payloadstores.CheckURL(rawURL); err != nil { // also rejects schemes whose build tag is not set
 		return nil, err
 	}
 	u, err := url.Parse(rawURL)

@@ -9,8 +9,8 @@ import (
 	"github.com/ncruces/go-sqlite3/driver"
 )
 
-// A commit is synced, as its entries are then deleted from the backlog. Deleted rows are overwritten, for "sidestep forget".
-// Checkpoints are rare, so that a page that many commits change is copied once.
+// Commits are synced, because committed entries are then deleted from the backlog. Deleted rows are overwritten, so that
+// "sidestep forget" really erases them. Checkpoints are rare, so that a frequently changed page is copied only once.
 const pragmas = `
 PRAGMA busy_timeout = 5000;
 PRAGMA journal_mode = WAL;
@@ -19,7 +19,7 @@ PRAGMA secure_delete = ON;
 PRAGMA wal_autocheckpoint = 8192;
 PRAGMA journal_size_limit = 67108864`
 
-// Open opens the database in a file, which is made if it is missing.
+// Open opens the database in file, and creates the file if it does not exist.
 func Open(file string) (*sql.DB, error) {
 	file, err := filepath.Abs(file) // a name that begins with "file:" would be read as a URL
 	if err != nil {

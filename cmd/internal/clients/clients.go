@@ -11,5 +11,5 @@ import (
 	"github.com/sidestep-dev/sidestep/with/sqlite"
 )
 
-// All are the clients of this build.
+// All lists the clients that are linked into this build.
 var All = standalone.Clients{Kafka: kafka.Connect, Buckets: s3.Open, Traces: otlp.Exporter, SQLite: sqlite.Open, Postgres: postgres.Open}

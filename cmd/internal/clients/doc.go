@@ -1,2 +1,2 @@
-// Package clients lists the large clients with which both dispatcher and sidestep run files.
+// Package clients lists the large client libraries that the dispatcher and sidestep programs use in standalone mode.
 package clients

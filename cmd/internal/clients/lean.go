@@ -7,6 +7,6 @@ import (
 	"github.com/sidestep-dev/sidestep/with/sqlite"
 )
 
-// All is SQLite alone: a program that is built with the tag lean has no client of Kubernetes, Kafka, S3, PostgreSQL or a collector of traces.
-// It is for the demo and for a first flow, where the time to compile counts.
+// All lists only SQLite. The build tag lean leaves out the clients for Kubernetes, Kafka, S3, PostgreSQL and trace collectors, so
+// that the demo and a user's first flow compile quickly.
 var All = standalone.Clients{SQLite: sqlite.Open}

@@ -12,35 +12,35 @@ import (
 )
 
 const (
-	// answerPoll is how often Watch asks each backend for an answer, and answerTimeout how long it waits.
-	answerPoll    = 2 * time.Second
-	answerTimeout = 5 * time.Second
-	// awayAfter is more than a cluster of brokers takes to elect another leader.
-	awayAfter = 10 * time.Second
+	// Watch probes each backend once per probeInterval, and waits up to probeTimeout for the response.
+	probeInterval = 2 * time.Second
+	probeTimeout  = 5 * time.Second
+	// A backend counts as down once probes have failed for downAfter. That is longer than a broker's leader election takes.
+	downAfter = 10 * time.Second
 )
 
-// noLog is the name of a log that cannot exist: only a broker that works can say so.
+// noLog is a log name that cannot exist. Probes query it, since only a working broker can respond with "not found".
 const noLog = "-/-"
 
-// absence of a backend that does not answer.
-type absence struct {
+// outage tracks a backend that does not respond to probes.
+type outage struct {
 	since time.Time // when the first unanswered probe began
 	err   error
-	// away is set by a probe and not by the clock, so that Watch sees every change that callers of Away see.
-	away bool
+	// down is set by a probe rather than computed from the clock, so that Watch sees every change in the result of Away.
+	down bool
 }
 
-// Away returns why a backend has not answered for a while, or nil. It relies on Watch.
+// Away returns the last probe's error if the backend is down, and nil otherwise. Watch must be running.
 func (p *Pool) Away(id string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if a := p.silent[id]; a != nil && a.away {
+	if a := p.silent[id]; a != nil && a.down {
 		return a.err
 	}
 	return nil
 }
 
-// AnyAway reports whether there is a backend that Away has an error for.
+// AnyAway reports whether any backend is down.
 func (p *Pool) AnyAway() bool {
 	for _, id := range p.Swap.Members() {
 		if p.Away(id) != nil {
@@ -50,19 +50,18 @@ func (p *Pool) AnyAway() bool {
 	return false
 }
 
-// Watch asks all backends for an answer, again and again until ctx ends. It calls changed when Away
-// begins or ceases to return an error for one of them.
+// Watch probes all backends periodically until ctx ends. It calls changed when a backend goes down or recovers.
 func (p *Pool) Watch(ctx context.Context, changed func()) {
-	told := make(map[string]bool)
-	for sleep.For(ctx, answerPoll) {
-		p.ask(ctx)
+	reported := make(map[string]bool)
+	for sleep.For(ctx, probeInterval) {
+		p.probe(ctx)
 		news := false
 		for _, id := range p.Swap.Members() {
 			err := p.Away(id)
-			if away := err != nil; away == told[id] || ctx.Err() != nil {
+			if down := err != nil; down == reported[id] || ctx.Err() != nil {
 				continue
 			}
-			news, told[id] = true, err != nil
+			news, reported[id] = true, err != nil
 			if err != nil {
 				p.logger.Error("a backend does not answer: its events wait, and new ones are refused", "backend", id, "error", err)
 			} else {
@@ -75,9 +74,9 @@ func (p *Pool) Watch(ctx context.Context, changed func()) {
 	}
 }
 
-// ask asks each backend once, all at the same time.
-func (p *Pool) ask(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+// probe queries all backends once, concurrently.
+func (p *Pool) probe(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	began := time.Now()
 	var asking sync.WaitGroup
@@ -85,17 +84,17 @@ func (p *Pool) ask(ctx context.Context) {
 	for _, id := range p.Swap.Members() {
 		m := p.Swap.Member(id)
 		if m == nil {
-			continue // closed meanwhile
+			continue // the backend has just been closed
 		}
 		asking.Go(func() {
 			_, err := m.Lag(ctx, noLog, "")
-			p.note(id, began, err)
+			p.recordProbe(id, began, err)
 		})
 	}
 }
 
-// note remembers since when a backend has not answered.
-func (p *Pool) note(id string, began time.Time, err error) {
+// recordProbe updates a backend's outage state with the result of a probe.
+func (p *Pool) recordProbe(id string, began time.Time, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !errors.Is(err, backend.ErrUnavailable) && !errors.Is(err, context.DeadlineExceeded) {
@@ -103,14 +102,14 @@ func (p *Pool) note(id string, began time.Time, err error) {
 		return
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
-		err = fmt.Errorf("no answer within %v: %w", answerTimeout, backend.ErrUnavailable)
+		err = fmt.Errorf("no answer within %v: %w", probeTimeout, backend.ErrUnavailable)
 	}
 	if a := p.silent[id]; a != nil {
-		a.err, a.away = err, time.Since(a.since) >= awayAfter
+		a.err, a.down = err, time.Since(a.since) >= downAfter
 		return
 	}
 	if p.silent == nil {
-		p.silent = make(map[string]*absence)
+		p.silent = make(map[string]*outage)
 	}
-	p.silent[id] = &absence{since: began, err: err}
+	p.silent[id] = &outage{since: began, err: err}
 }

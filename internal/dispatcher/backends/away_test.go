@@ -26,7 +26,7 @@ func poolOf(t *testing.T, b backend.Backend, logger *slog.Logger) *Pool {
 	return p
 }
 
-// hanging answers no probe until back is closed.
+// hanging is a backend that blocks all probes until its channel back is closed.
 type hanging struct {
 	backend.Backend
 	back chan struct{}
@@ -41,7 +41,7 @@ func (h hanging) Lag(ctx context.Context, log, group string) (backend.Lag, error
 	}
 }
 
-// A caller that has seen an error of Away waits for Watch to report the return.
+// A caller that got an error from Away relies on Watch to report the recovery.
 func TestWatchReportsEachAbsenceThatAwayHasShown(t *testing.T) {
 	for outage := time.Second; outage <= 30*time.Second; outage += time.Second {
 		synctest.Test(t, func(t *testing.T) {
@@ -62,7 +62,7 @@ func TestWatchReportsEachAbsenceThatAwayHasShown(t *testing.T) {
 			if got := reports.Load(); got != want || p.AnyAway() {
 				t.Errorf("an outage of %v: %d reports, want %d; still away: %t", outage, got, want, p.AnyAway())
 			}
-			if away := want > 0; outage <= awayAfter && away || outage >= awayAfter+answerTimeout && !away {
+			if away := want > 0; outage <= downAfter && away || outage >= downAfter+probeTimeout && !away {
 				t.Errorf("an outage of %v: taken for away: %t", outage, away)
 			}
 		})

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Kafka is with/kafka.Connect. It is handed in, so that a program without Kafka needs no client of it.
+// Kafka is the type of with/kafka.Connect. Callers pass it in, so that programs without Kafka need not link its client.
 type Kafka = func(ctx context.Context, k *manifest.Kafka, instance string, logger *slog.Logger) (backend.Backend, error)
 
 var errNoKafka = errors.New("this program was built without Kafka: use another backend, the whole dispatcher, " +

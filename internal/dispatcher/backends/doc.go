@@ -1,11 +1,9 @@
-// Package backends opens the backends that config-sidestep describes, for all programs that do: a
-// standalone process, and the processes of a cluster.
+// Package backends opens the backends that config-sidestep describes. Both standalone and cluster processes use it.
 //
 //	manifest.Config --> Specs --> Pool --+--> NATS ---> natsbackend --+
 //	                     |               +--> Kafka --> kafkabackend -+--> members of a
 //	                     |               '--> embedded: the caller's -'    swapbackend.Backend
 //	                     '--> Homes: where which log belongs
 //
-// A Spec is kept for as long as a log is on its backend, also when the configuration
-// has gone on.
+// A Spec is kept for as long as its backend stores a log, even after the configuration stops naming that backend.
 package backends

@@ -14,11 +14,11 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// downgradePause is between attempts to convert a backend's streams.
+// downgradePause is the delay between attempts to convert a backend's streams.
 const downgradePause = 5 * time.Second
 
-// Downgrade converts the streams of the NATS clusters among specs for releases up to stored format 5. It waits while a node is
-// away, and tells progress what it does.
+// Downgrade converts the streams of the NATS clusters in specs so that releases up to stored format 5 can use them. It waits
+// while a node is down, and writes status messages to progress.
 func Downgrade(ctx context.Context, specs map[string]Spec, open Open, progress io.Writer) error {
 	converted := false
 	for id, spec := range specs {

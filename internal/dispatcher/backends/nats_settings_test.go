@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// An account that allows little, and wants to be asked in its own way.
+// strict configures a NATS account with tight limits, a JetStream domain and a required inbox prefix.
 const strict = `
 	listen: "ADDRESS"
 	jetstream: {store_dir: "FOLDER", domain: hub}
@@ -43,7 +43,7 @@ data:
     maxBytes: 400Mi
 `
 
-// What config-sidestep says reaches the server.
+// The NATS settings in config-sidestep must take effect on the server.
 func TestNATSSettingsAreThoseOfTheConnection(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -88,7 +88,7 @@ func TestNATSSettingsAreThoseOfTheConnection(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// Only now: a publish has the anchor's consumer made, and the server has a data race if that meets a change of the stream.
+	// Publish last: it creates the anchor consumer, and nats-server has a data race if that coincides with a stream update.
 	for _, log := range logs {
 		if err := b.Publish(ctx, log, &backend.Record{Data: []byte("1")}); err != nil {
 			t.Fatal(err)

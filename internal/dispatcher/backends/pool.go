@@ -17,14 +17,13 @@ import (
 )
 
 const (
-	// openTimeout bounds the opening of a backend.
+	// openTimeout limits how long opening a backend may take.
 	openTimeout  = 30 * time.Second
 	closeTimeout = 5 * time.Second
 )
 
-// Pool opens and closes the backends that logs are on: the members of a
-// swapbackend.Backend, by the IDs of their Specs. Its methods are not called at the same
-// time, but for Dial, Watch, Away and AnyAway.
+// Pool opens and closes the members of a swapbackend.Backend, which are keyed by Spec ID. Only Dial, Watch, Away and AnyAway are
+// safe for concurrent use.
 type Pool struct {
 	Swap   *swapbackend.Backend
 	open   Open
@@ -32,16 +31,16 @@ type Pool struct {
 	warned map[string]bool // the unused backends that Keep could not close
 
 	mu     sync.Mutex
-	silent map[string]*absence // by the ID of a Spec
+	silent map[string]*outage // keyed by Spec ID
 }
 
-// NewPool makes a Pool without members. The Backend is to be closed by the caller.
+// NewPool creates an empty Pool. The caller must close swap.
 func NewPool(swap *swapbackend.Backend, open Open, logger *slog.Logger) *Pool {
 	return &Pool{Swap: swap, open: open, logger: logger, warned: make(map[string]bool)}
 }
 
-// Add opens a backend unless it is open. threshold is the most bytes of data that
-// travel in a record: a backend that does not take them is refused.
+// Add opens a backend unless it is already open. threshold is the maximum size in bytes of event data stored inline in a record.
+// Add fails if the backend does not accept records that large.
 func (p *Pool) Add(ctx context.Context, s Spec, threshold int64) error {
 	id := s.ID()
 	if p.Swap.Member(id) != nil {
@@ -56,13 +55,13 @@ func (p *Pool) Add(ctx context.Context, s Spec, threshold int64) error {
 	if err := fits(m, threshold); err != nil {
 		return errors.Join(fmt.Errorf("open backend %s: %w", id, err), m.Close(ctx))
 	}
-	if err := p.Swap.Add(id, m); err != nil { // it was closed meanwhile
+	if err := p.Swap.Add(id, m); err != nil { // p.Swap has been closed in the meantime
 		return errors.Join(fmt.Errorf("open backend %s: %w", id, err), m.Close(ctx))
 	}
 	return nil
 }
 
-// Fits refuses a threshold that one of the backends that are open does not take.
+// Fits returns an error if any open backend cannot store a record with threshold bytes of data.
 func (p *Pool) Fits(threshold int64) error {
 	for _, id := range p.Swap.Members() {
 		if m := p.Swap.Member(id); m != nil {
@@ -74,14 +73,14 @@ func (p *Pool) Fits(threshold int64) error {
 	return nil
 }
 
-// Keep closes the backends that are not used and that no log is on.
+// Keep closes each backend for which used returns false, unless it still stores a log.
 func (p *Pool) Keep(ctx context.Context, used func(id string) bool) {
 	for _, id := range p.Swap.Members() {
 		if used(id) {
 			delete(p.warned, id)
 			continue
 		}
-		// Also if ctx ends meanwhile: once it is removed, nobody else closes it.
+		// Ignore cancellation: once the backend has been removed from p.Swap, nothing else would close it.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 		if err := p.Swap.Remove(ctx, id); err == nil {
 			delete(p.warned, id)
@@ -94,8 +93,7 @@ func (p *Pool) Keep(ctx context.Context, used func(id string) bool) {
 	}
 }
 
-// Dial makes one more connection to the server of a backend; false: it is not
-// JetStream's, or not open.
+// Dial opens an additional connection to a backend's server. It returns false if the backend is not open or is not JetStream.
 func (p *Pool) Dial(id, name string) (*nats.Conn, bool, error) {
 	d, ok := p.Swap.Member(id).(interface {
 		Dial(name string) (*nats.Conn, error)
@@ -107,22 +105,22 @@ func (p *Pool) Dial(id, name string) (*nats.Conn, bool, error) {
 	return c, true, err
 }
 
-// errSmall: a backend's record limit is below the claim check's threshold.
+// errSmall means that a backend's record size limit is too low for the claim check threshold.
 var errSmall = errors.New("it does not take records that are large enough")
 
-// fits refuses a backend that does not take events with data up to the threshold.
+// fits returns an error if b cannot store an event with threshold bytes of data.
 func fits(b backend.Backend, threshold int64) error {
 	record := int64(b.Limits().MaxRecordBytes)
-	most := record - channel.MaxAttributeBytes
-	if threshold <= most {
+	maxData := record - channel.MaxAttributeBytes
+	if threshold <= maxData {
 		return nil
 	}
 	advice := "raise kafka.maxRequestBytes if it is set" // Kafka is the only other backend with a limit
 	if n, ok := b.(*natsbackend.Backend); ok {
-		advice = fmt.Sprintf("raise max_payload of the NATS server to %d", n.MaxPayload()+threshold-most)
+		advice = fmt.Sprintf("raise max_payload of the NATS server to %d", n.MaxPayload()+threshold-maxData)
 	}
-	if most > 0 {
-		advice += fmt.Sprintf(", or lower claim-check.threshold to %d", most)
+	if maxData > 0 {
+		advice += fmt.Sprintf(", or lower claim-check.threshold to %d", maxData)
 	}
 	return fmt.Errorf("%w: it takes %d bytes, and a record has up to %d of data (claim-check.threshold) and %d of attributes: %s",
 		errSmall, record, threshold, channel.MaxAttributeBytes, advice)

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// closing notes whether a backend was given time to close.
+// closing records whether the context passed to Close was already cancelled.
 type closing struct {
 	backend.Backend
 	err error
@@ -22,7 +22,7 @@ func (c *closing) Close(ctx context.Context) error {
 	return c.Backend.Close(ctx)
 }
 
-// A process that is told to stop closes what it had begun to close.
+// A shutdown must not interrupt a backend that is already being closed.
 func TestABackendThatIsNoLongerUsedIsClosedInPeace(t *testing.T) {
 	unused := &closing{Backend: membackend.New(membackend.Options{}), err: context.Canceled}
 	open := func(context.Context, Spec, *slog.Logger) (backend.Backend, error) { return unused, nil }

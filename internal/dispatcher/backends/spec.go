@@ -13,22 +13,22 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Spec says how a backend is reached. It is enough to open a backend that still has records when
-// the configuration no longer names it. It holds no secrets, only the names of files and Secrets.
+// Spec describes how to connect to a backend. It is self-contained, so a backend that still has records can be opened after it
+// has left the configuration. It holds no secrets, only the names of files and Secrets.
 type Spec struct {
 	Kind  string         `json:"kind"`
 	NATS  manifest.NATS  `json:"nats,omitzero"`
 	Kafka manifest.Kafka `json:"kafka,omitzero"`
 }
 
-// SpecOf returns the backend of a kind that a configuration describes.
+// SpecOf returns the Spec of the configured backend of the given kind.
 func SpecOf(c *manifest.Config, kind string) Spec {
 	s := Spec{Kind: kind}
 	switch kind {
 	case manifest.BackendKafka:
 		s.Kafka = c.Kafka
 	default:
-		s.NATS = c.NATS // of the embedded server: how it stores
+		s.NATS = c.NATS // the embedded server uses the storage settings
 	}
 	return s
 }
@@ -43,8 +43,8 @@ func Specs(c *manifest.Config) map[string]Spec {
 	return all
 }
 
-// Homes tells where the logs of a namespace belong, by the IDs of backends. Fill it
-// with HomesOf: names are not made anew for each log.
+// Homes maps each namespace to the ID of the backend that should store its logs. HomesOf computes the IDs once, so that they are
+// not recomputed for each log.
 type Homes struct {
 	Default    string            `json:"default"`
 	Namespaces map[string]string `json:"namespaces,omitempty"`
@@ -91,35 +91,34 @@ func (h *Homes) IDs() []string {
 	return ids
 }
 
-// ID names the place that records are in. Other credentials or storage settings do not change it.
+// ID identifies where the backend stores its records. Changing credentials or storage settings does not change the ID.
 func (s Spec) ID() string {
-	var place []string
+	var location []string
 	switch s.Kind {
 	case manifest.BackendNATS:
 		for url := range strings.SplitSeq(s.NATS.URL, ",") {
-			place = append(place, strings.TrimSpace(url))
+			location = append(location, strings.TrimSpace(url))
 		}
-		// The same servers lead to more than one JetStream.
+		// The same servers can give access to several JetStream domains or accounts.
 		if api := s.NATS.Domain + s.NATS.APIPrefix; api != "" {
-			place = append(place, api)
+			location = append(location, api)
 		}
 	case manifest.BackendKafka:
-		place = slices.Clone(s.Kafka.Brokers)
+		location = slices.Clone(s.Kafka.Brokers)
 	default:
 		return s.Kind
 	}
-	slices.Sort(place)
-	place = append(place, s.Kafka.TopicTemplate)
-	sum := sha256.Sum256([]byte(strings.Join(place, "\x00")))
+	slices.Sort(location)
+	location = append(location, s.Kafka.TopicTemplate)
+	sum := sha256.Sum256([]byte(strings.Join(location, "\x00")))
 	return s.Kind + "-" + hex.EncodeToString(sum[:4])
 }
 
-// Open makes a connection to a backend.
+// Open connects to a backend.
 type Open func(ctx context.Context, s Spec, logger *slog.Logger) (backend.Backend, error)
 
-// Connect returns an Open for backends that are elsewhere; embedded opens the embedded backend.
-// instance returns this process's name at the backend with an ID, which stays the same across
-// restarts; "" is anonymous.
+// Connect returns an Open that dials NATS and Kafka backends, and calls embedded for the embedded backend. instance maps a
+// backend ID to the name that this process uses there. The name must be stable across restarts, or "" to stay anonymous.
 func Connect(embedded Open, kafka Kafka, instance func(id string) string) Open {
 	return func(ctx context.Context, s Spec, logger *slog.Logger) (backend.Backend, error) {
 		switch s.Kind {

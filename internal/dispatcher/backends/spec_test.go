@@ -13,7 +13,7 @@ import (
 func TestEachJetStreamBehindTheSameServersIsAPlaceOfItsOwn(t *testing.T) {
 	id := func(n manifest.NATS) string { return Spec{Kind: manifest.BackendNATS, NATS: n}.ID() }
 	own := id(manifest.NATS{URL: "nats://n"})
-	// As it is in the state of those who upgrade.
+	// Existing installations have stored this ID, so it must not change.
 	if own != "nats-6128bccb" {
 		t.Errorf("the server's own is %s", own)
 	}
@@ -30,7 +30,7 @@ func TestEachJetStreamBehindTheSameServersIsAPlaceOfItsOwn(t *testing.T) {
 	}
 }
 
-// A later release may have named it. Its events must not be looked for in the embedded backend.
+// An unknown kind may come from a later release. Falling back to the embedded backend would miss its events.
 func TestAnUnknownKindOfBackendIsRefused(t *testing.T) {
 	embedded := func(context.Context, Spec, *slog.Logger) (backend.Backend, error) {
 		t.Error("the embedded backend was opened")

@@ -1,5 +1,4 @@
-// Package payloadstores keeps the stores open that payloads are in, and changes them while
-// they are used.
+// Package payloadstores parses payload store URLs, opens the stores, and switches between stores while they are in use.
 //
 //	config-sidestep --Use-----> [new, former, ...] -- Ledger: outlives the process
 //	                                 |                     |
@@ -8,10 +7,9 @@
 //	                                 |
 //	                  Run: sweep, and forget empty stores --> [new]
 //
-// One process decides: a standalone one, or a cluster's controller. The dispatchers of
-// a cluster follow.
+// One process chooses the stores: the standalone process, or the controller in a cluster. A cluster's dispatchers follow its choice.
 //
 // # Goroutines
 //
-// None: Run and its like are the caller's.
+// The package starts no goroutines. Run blocks in the caller's goroutine.
 package payloadstores

@@ -12,8 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/filestore"
 )
 
-// FolderURL returns the URL of a folder, whose path is an absolute one of this system: of C:\claims
-// it is file:///C:/claims.
+// FolderURL converts an absolute OS path to a file URL. For example, C:\claims becomes file:///C:/claims.
 func FolderURL(path string) string {
 	path = filepath.ToSlash(path)
 	if !strings.HasPrefix(path, "/") {

@@ -10,13 +10,13 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Schedules and deduplicate let the store decide which process takes a name. Not every store can, and none says so
-// unless it is tried.
+// Schedules and deduplication rely on the store's create-if-absent operation to pick one process as the owner of a name. Not
+// every store supports that operation, and the only way to find out is to try it.
 
 const (
-	// trialTimeout is how long a store that is away may hold up a start.
+	// trialTimeout limits how long an unavailable store can delay startup.
 	trialTimeout = 3 * time.Second
-	// trialPrefix makes the object of a trial a note without a text, which a sweep deletes if the trial could not.
+	// trialPrefix names the test object like a note, so that the periodic sweep deletes it if trial fails to.
 	trialPrefix = "global-note/trial-"
 
 	condition = "the condition that an object is new (If-None-Match on S3, hard links in a folder)"
@@ -30,7 +30,7 @@ const (
 		": scheduled runs and the events of flows with deduplicate are held back" + remedy
 )
 
-// tryNames tries the current store, unless that has given a certain result. It is called with s.mu held.
+// tryNames tests whether the current store supports create-if-absent, unless that is already known. The caller must hold s.mu.
 func (s *Stores) tryNames(ctx context.Context) {
 	if s.tried == s.current || s.open[s.current] == nil {
 		return
@@ -53,7 +53,8 @@ func (s *Stores) tryNames(ctx context.Context) {
 	}
 }
 
-// trial creates an object twice, and returns what is wrong with the store, or "". With an error that may change.
+// trial creates the same object twice and describes the store's flaw, or returns "" if it finds none. A non-nil error means that
+// the result is inconclusive.
 func trial(ctx context.Context, store claimcheck.Store) (flaw string, _ error) {
 	creator, ok := store.(claimcheck.Creator)
 	if !ok {
@@ -64,7 +65,7 @@ func trial(ctx context.Context, store claimcheck.Store) (flaw string, _ error) {
 	name := trialPrefix + strings.ToLower(rand.Text())
 	defer func() { _ = store.Delete(ctx, name) }()
 	err := creator.Create(ctx, name, []byte("1"))
-	if err == nil || errors.Is(err, claimcheck.ErrExists) { // the client may have sent it twice
+	if err == nil || errors.Is(err, claimcheck.ErrExists) { // the client may have retried the request
 		err = creator.Create(ctx, name, []byte("2"))
 	}
 	switch {

@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
-// bucket is a store whose server has a habit.
+// bucket is a fake store. habit selects how it misbehaves.
 type bucket struct {
 	claimcheck.Store
 	habit func() string
@@ -41,7 +41,7 @@ func (b bucket) Create(ctx context.Context, name string, data []byte) error {
 	return claimcheck.Create(ctx, b.Store, name, data)
 }
 
-// openBucket returns the stores on a bucket, and the last flaw that they have told of.
+// openBucket opens Stores on a fake bucket. It also returns a pointer to the last flaw reported.
 func openBucket(t *testing.T, logger *slog.Logger, habit func() string) (*Stores, *string) {
 	t.Helper()
 	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))

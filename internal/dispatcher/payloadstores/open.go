@@ -18,39 +18,36 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/natsstore"
 )
 
-// ErrURL: the URL does not name a store.
+// ErrURL is returned for a URL that does not name a valid store.
 var ErrURL = errors.New("invalid payload store URL")
 
-// URLOptions for Open.
+// URLOptions are the options of OpenURL.
 type URLOptions struct {
-	// NATS is the connection for nats:// URLs without a url parameter. The caller
-	// closes it, after the store.
+	// NATS is the connection for nats:// URLs without a url parameter. The caller must close it after closing the store.
 	NATS *nats.Conn
-	// NATSDir is natsstore.Config.Dir for that connection.
+	// NATSDir is passed as natsstore.Config.Dir to stores that use the NATS connection above.
 	NATSDir string
-	// Existing has a folder or bucket that is missing be an error,
-	// claimcheck.ErrUnavailable, instead of being made.
+	// Existing makes OpenURL fail with claimcheck.ErrUnavailable instead of creating a missing folder or bucket.
 	Existing bool
-	// Sync has payloads in a folder survive a loss of power, at the price of a sync for each. It does
-	// not affect other stores.
+	// Sync makes folder stores sync each payload to disk, so that it survives a power loss. Other stores ignore it.
 	Sync bool
-	// Buckets opens all other stores: with/s3.Open. Without it their URLs are an error.
+	// Buckets opens all URLs except file:// and nats://; see with/s3.Open. If it is nil, such URLs are rejected.
 	Buckets func(ctx context.Context, url string) (claimcheck.Store, error)
 }
 
-// scheme is how URLs of one kind are read and opened.
+// scheme describes how to validate and open the URLs of one scheme.
 type scheme struct {
-	// params are the allowed query parameters. A parameter marked place says where the store is; the
-	// others say how to reach it.
+	// params are the allowed query parameters. Those with location set are part of the store's ID. The others only affect how the
+	// store is accessed.
 	params map[string]param
 	check  func(*url.URL) error
-	// open is nil for the stores of Options.Buckets.
+	// open is nil for schemes that URLOptions.Buckets opens.
 	open func(context.Context, *url.URL, URLOptions) (claimcheck.Store, error)
 }
 
 type param struct {
-	place bool
-	check func(string) error
+	location bool
+	check    func(string) error
 }
 
 // schemes returns the URL schemes by name.
@@ -59,11 +56,11 @@ func schemes() map[string]scheme {
 		"file": {check: checkFile, open: openFile},
 		"mem":  {check: checkMemory},
 		"s3": {check: checkFolder, params: map[string]param{
-			"endpoint": {place: true, check: checkEndpoint},
-			"region":   {place: true}, "credentials-file": {}, "profile": {}, "part-size": {check: checkSize},
+			"endpoint": {location: true, check: checkEndpoint},
+			"region":   {location: true}, "credentials-file": {}, "profile": {}, "part-size": {check: checkSize},
 		}},
 		"nats": {check: checkBucket, open: openNATS, params: map[string]param{
-			"url": {place: true, check: checkNATS}, "credentials-file": {}, "replicas": {check: checkReplicas}, "max-bytes": {check: checkSize},
+			"url": {location: true, check: checkNATS}, "credentials-file": {}, "replicas": {check: checkReplicas}, "max-bytes": {check: checkSize},
 			accountLimits: {check: checkTrue},
 		}},
 	}
@@ -104,21 +101,20 @@ func OpenURL(ctx context.Context, rawURL string, o URLOptions) (claimcheck.Store
 	return store, nil
 }
 
-// ID names the place that a URL leads to: other credentials, or another part
-// size, do not make it another store.
+// ID identifies the storage location of a URL. URLs that differ only in options such as credentials or part size have the same ID.
 func ID(rawURL string) (string, error) {
 	u, s, err := parseURL(rawURL)
 	if err != nil {
 		return "", err
 	}
-	place := u.Scheme + "\x00" + u.Host + "\x00" + strings.TrimRight(u.Path, "/")
+	location := u.Scheme + "\x00" + u.Host + "\x00" + strings.TrimRight(u.Path, "/")
 	query := u.Query()
 	for _, name := range slices.Sorted(maps.Keys(s.params)) {
-		if s.params[name].place {
-			place += "\x00" + query.Get(name)
+		if s.params[name].location {
+			location += "\x00" + query.Get(name)
 		}
 	}
-	sum := sha256.Sum256([]byte(place))
+	sum := sha256.Sum256([]byte(location))
 	return u.Scheme + "-" + hex.EncodeToString(sum[:6]), nil
 }
 
@@ -129,7 +125,7 @@ func parseURL(rawURL string) (*url.URL, scheme, error) {
 	u, err := url.Parse(rawURL)
 	if err != nil {
 		var why *url.Error
-		if errors.As(err, &why) { // without the URL, which may hold a password
+		if errors.As(err, &why) { // drop the URL from the error, as it may contain a password
 			err = why.Err
 		}
 		return fail("%w", err)
@@ -157,7 +153,7 @@ func parseURL(rawURL string) (*url.URL, scheme, error) {
 	return u, s, nil
 }
 
-// buildTags are the build tags of the schemes that need many more modules.
+// buildTags maps optional schemes to the build tags that enable them. These schemes pull in many more modules.
 var buildTags = map[string]string{"gs": "gcs", "azblob": "azure"}
 
 func (s scheme) checkQuery(raw string) error {
@@ -186,7 +182,7 @@ func (s scheme) checkQuery(raw string) error {
 	return nil
 }
 
-// parseSize reads a number of bytes that was checked; 0 if there is none.
+// parseSize returns an already validated numeric query parameter, or 0 if it is absent.
 func parseSize(u *url.URL, name string) int64 {
 	n, _ := strconv.ParseInt(u.Query().Get(name), 10, 64)
 	return n
@@ -225,7 +221,7 @@ func dialNATS(ctx context.Context, address, credentials string, c natsstore.Conf
 	return &dialed{s, conn}, nil
 }
 
-// dialed closes the connection with the store.
+// dialed is a store that owns its NATS connection, and closes it in Close.
 type dialed struct {
 	claimcheck.Store
 	conn *nats.Conn
@@ -245,8 +241,7 @@ func (d *dialed) Close() error {
 // credentialsFile is the parameter that names a file with credentials.
 const credentialsFile = "credentials-file"
 
-// TakesCredentials reports whether a URL may be given a file with credentials, and has
-// none.
+// TakesCredentials reports whether rawURL supports a credentials file and does not name one yet.
 func TakesCredentials(rawURL string) bool {
 	u, s, err := parseURL(rawURL)
 	if err != nil {
@@ -256,14 +251,14 @@ func TakesCredentials(rawURL string) bool {
 	return takes && !u.Query().Has(credentialsFile) && !NeedsNATS(rawURL)
 }
 
-// WithCredentials returns a URL of the same store, with the credentials in a file.
+// WithCredentials returns rawURL with its credentials-file parameter set to file.
 func WithCredentials(rawURL, file string) string { return withParameter(rawURL, credentialsFile, file) }
 
-// accountLimits is the parameter of natsstore.Config.AccountLimits.
+// accountLimits is the query parameter that sets natsstore.Config.AccountLimits.
 const accountLimits = "account-limits"
 
-// WithAccountLimits returns a URL of the same store, which asks its JetStream account how much room
-// there is if it is on the connection of Options. Any other is returned as it is.
+// WithAccountLimits adds the parameter that makes a store query its JetStream account for the available space. URLs that do not
+// use the connection in URLOptions.NATS are returned unchanged.
 func WithAccountLimits(rawURL string) string {
 	if !NeedsNATS(rawURL) {
 		return rawURL

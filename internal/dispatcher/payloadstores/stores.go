@@ -16,64 +16,59 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Bounds of the time between two sweeps: an eighth of the time that payloads are
-// kept.
+// The sweep interval is an eighth of the payload TTL, clamped to the minimum and maximum below.
 const (
-	sweepShare = 8
-	sweepLeast = time.Minute
-	sweepMost  = time.Hour
-	// openTimeout bounds the opening of a store.
+	sweepShare       = 8
+	minSweepInterval = time.Minute
+	maxSweepInterval = time.Hour
+	// openTimeout limits how long opening a store may take.
 	openTimeout = 30 * time.Second
-	// tryAgain is the time after which a store that was away is tried again.
-	tryAgain = 30 * time.Second
-	// tryCurrentAgain is that time for the store that is written to, for which more work waits.
-	tryCurrentAgain = 2 * time.Second
-	// keep is how many bytes of payloads are cached in memory.
-	keep = 16 << 20
+	// reopenInterval is the delay between attempts to open an unavailable store.
+	reopenInterval = 30 * time.Second
+	// reopenCurrentInterval is the retry delay for the current store. It is shorter because more work depends on that store.
+	reopenCurrentInterval = 2 * time.Second
+	// cacheBytes is the size of the in-memory payload cache.
+	cacheBytes = 16 << 20
 )
 
-// Ledger remembers, beyond the life of the process, the URLs of all stores that may have payloads.
-// New payloads go to the first.
+// Ledger persists the URLs of all stores that may contain payloads. New payloads are written to the first store.
 type Ledger interface {
 	Stores() []string
-	// SetStores is called before payloads are written to a new store, and once
-	// nothing is in a former one.
+	// SetStores is called before the first write to a new store, and after a former store has become empty.
 	SetStores(urls []string) error
 }
 
-// Config of Stores. Ledger and Keys are required.
+// Config configures Stores. Ledger and Keys are required.
 type Config struct {
 	Ledger Ledger
 	Keys   *claimcheck.Keys
-	// TTL and Observer are claimcheck.Config's.
+	// TTL and Observer are passed on to claimcheck.Config.
 	TTL      time.Duration
 	Observer claimcheck.Observer
-	// Sync has payloads in folders survive a loss of power, as records do whose log
-	// syncs each write, or is kept by other machines.
+	// Sync makes payloads in folder stores survive a power loss. That makes them as durable as the records in a log that syncs
+	// each write or is stored on other machines.
 	Sync bool
-	// MayBeAway lets Open succeed while the server of the store that was written to last is away. Run opens it when it is back.
+	// MayBeAway lets Open succeed while the server of the last used store is down. Run opens the store once the server is back.
 	MayBeAway bool
-	// MayLackLedger extends MayBeAway to any store while the Ledger is empty, for a process that may have lost its data folder.
+	// MayLackLedger extends MayBeAway to any store if the Ledger is empty. Set it if the process may have lost its data folder.
 	MayLackLedger bool
-	// Buckets is URLOptions.Buckets.
+	// Buckets is passed on to URLOptions.
 	Buckets func(ctx context.Context, url string) (claimcheck.Store, error)
-	// Dial connects to the JetStream server of nats:// URLs that name none. Any error but ErrURL counts as an outage.
+	// Dial connects to JetStream for nats:// URLs that name no server. Any error other than ErrURL counts as an outage.
 	Dial func() (*nats.Conn, error)
-	// NATSDir is URLOptions.NATSDir.
+	// NATSDir is passed on to URLOptions.
 	NATSDir string
-	// Complete, if set, adds to a URL how its store is reached from here: files with
-	// credentials, say. The place must remain the same.
+	// Complete, if set, adds process-local parameters such as a credentials file to a URL. It must not change the store's ID.
 	Complete func(ctx context.Context, url string) (string, error)
-	// Unused, if set, reports whether no other process writes to a former store any more. Only
-	// then may it be forgotten.
+	// Unused, if set, reports whether all other processes have stopped writing to a former store. Only then may the store be
+	// removed from the Ledger.
 	Unused func(ctx context.Context, id string) (bool, error)
-	// NamesFlawed, if set, is told why the current store cannot decide which process takes a name, and "" once it can.
+	// NamesFlawed, if set, is called with a message when the current store lacks create-if-absent, and with "" once that works.
 	NamesFlawed func(flaw string)
 	Logger      *slog.Logger
 }
 
-// Stores are the stores that payloads are in: the current store, and former stores until nothing is
-// left in them.
+// Stores manages the current payload store, and keeps former stores open until they are empty.
 //
 //	store: a --edit--> store: b
 //	[a]                [b, a] --sweep: is anything left in a?--> [b]
@@ -83,16 +78,15 @@ type Stores struct {
 
 	mu         sync.Mutex // held while the stores change
 	open       map[string]claimcheck.Store
-	tried      string               // the id of the store whose flaw is certain
-	flaw       string               // see NamesFlawed
-	complained map[string]time.Time // when a former store was last logged as away, by its URL
-	current    string               // its id
-	unproven   string               // the URL of a current store that is not in the Ledger, as it has never been opened
-	nats       *nats.Conn           // of Dial; nil until a store needs it
+	tried      string               // ID of the last store that tryNames tested conclusively
+	flaw       string               // last message for NamesFlawed
+	complained map[string]time.Time // when each former store was last logged as unavailable, keyed by URL
+	current    string               // ID of the store that receives new payloads
+	unproven   string               // the current store's URL, if it has never been opened and so is not in the Ledger
+	nats       *nats.Conn           // result of Dial; nil until a store needs it
 }
 
-// Open opens the store of a URL, which is written to from then on, and the former stores, as far as
-// they can be reached.
+// Open opens the store at url and makes it the current store. It also opens all former stores that are reachable.
 func Open(ctx context.Context, url string, c Config) (*Stores, error) {
 	s := &Stores{Config: c, open: make(map[string]claimcheck.Store), complained: make(map[string]time.Time)}
 	if s.Logger == nil {
@@ -103,7 +97,7 @@ func Open(ctx context.Context, url string, c Config) (*Stores, error) {
 	}
 	var err error
 	s.room, err = claimcheck.New(claimcheck.Config{
-		Stores: s.withUnopened(s.open), Current: s.current, Keys: c.Keys, TTL: c.TTL, Observer: c.Observer, Keep: keep,
+		Stores: s.withUnopened(s.open), Current: s.current, Keys: c.Keys, TTL: c.TTL, Observer: c.Observer, Keep: cacheBytes,
 	})
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -112,10 +106,10 @@ func Open(ctx context.Context, url string, c Config) (*Stores, error) {
 	return s, nil
 }
 
-// Room stores payloads in the stores.
+// Room returns the Checkroom that reads and writes payloads in these stores.
 func (s *Stores) Room() *claimcheck.Checkroom { return s.room }
 
-// Current returns the id of the store that is written to.
+// Current returns the ID of the store that receives new payloads.
 func (s *Stores) Current() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -130,11 +124,11 @@ func (s *Stores) load(ctx context.Context, url string) (err error) {
 	return s.remember(url)
 }
 
-// addFormer opens the former stores that are not open, and reports whether there were any.
+// addFormer tries to open the former stores that are not open yet, and reports whether it opened any.
 func (s *Stores) addFormer(ctx context.Context) (added bool) {
 	before := len(s.open)
 	for _, url := range s.urls() {
-		if _, err := s.add(ctx, url); err != nil && ctx.Err() == nil && time.Since(s.complained[url]) >= sweepMost {
+		if _, err := s.add(ctx, url); err != nil && ctx.Err() == nil && time.Since(s.complained[url]) >= maxSweepInterval {
 			s.complained[url] = time.Now()
 			s.Logger.Error("a store that payloads were in cannot be opened: those that are there have to wait, and so may links and names; "+
 				"if it is lost, bring it back empty",
@@ -144,7 +138,7 @@ func (s *Stores) addFormer(ctx context.Context) (added bool) {
 	return len(s.open) > before
 }
 
-// reopen tries again the stores that could not be opened or tried before.
+// reopen retries the stores that could not be opened or tested earlier.
 func (s *Stores) reopen(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -160,8 +154,8 @@ func (s *Stores) reopen(ctx context.Context) error {
 	return s.room.Use(s.withUnopened(s.open), s.current)
 }
 
-// add opens the store of a URL unless it is open, and returns its id. A former store is never
-// created: it would be empty, and its payloads would be taken for lost.
+// add opens the store at url unless it is already open, and returns its ID. A missing former store is never recreated, because it
+// would be empty and its payloads would be treated as lost.
 func (s *Stores) add(ctx context.Context, url string) (string, error) {
 	id, err := ID(url)
 	if err != nil || s.open[id] != nil {
@@ -194,8 +188,8 @@ func (s *Stores) add(ctx context.Context, url string) (string, error) {
 	return id, nil
 }
 
-// remember adds a URL to the Ledger before anything is written to its store. A new store has to be open first, because the
-// stores in the Ledger are never created.
+// remember adds a URL to the Ledger before anything is written to its store. A new store must have been opened first, because add
+// never creates a store that the Ledger already lists.
 func (s *Stores) remember(url string) error {
 	known := s.Ledger.Stores()
 	if len(known) > 0 && known[0] == url {
@@ -230,8 +224,8 @@ func (s *Stores) Use(ctx context.Context, url string) error {
 	return s.room.Use(s.withUnopened(s.open), id)
 }
 
-// Follow opens the stores that another process has decided on, by the Ledger, and closes the stores
-// that are no longer among them. Nothing is written to the Ledger.
+// Follow opens the stores that another process has listed in the Ledger, and closes those that are no longer listed. It never
+// writes to the Ledger.
 func (s *Stores) Follow(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -263,9 +257,9 @@ func (s *Stores) Follow(ctx context.Context) error {
 	return nil
 }
 
-// Run sweeps, and closes former stores that have become empty, until ctx ends.
+// Run periodically deletes expired payloads and closes former stores that have become empty, until ctx ends.
 func (s *Stores) Run(ctx context.Context, oldest claimcheck.Oldest) {
-	every := min(max(s.TTL/sweepShare, sweepLeast), sweepMost)
+	every := min(max(s.TTL/sweepShare, minSweepInterval), maxSweepInterval)
 	for next := time.Now().Add(every); sleep.For(ctx, min(time.Until(next), s.reopenAfter())); {
 		if err := s.reopen(ctx); err != nil && ctx.Err() == nil {
 			s.Logger.Warn("cannot use a former store; trying again", "error", err)
@@ -287,7 +281,7 @@ func (s *Stores) Run(ctx context.Context, oldest claimcheck.Oldest) {
 	}
 }
 
-// forget closes the stores that were written to before and are empty.
+// forget closes the former stores that are empty, and removes them from the Ledger.
 func (s *Stores) forget(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -305,7 +299,7 @@ func (s *Stores) forgetIfEmpty(ctx context.Context, url string) error {
 	if err != nil || s.open[id] == nil {
 		return err
 	}
-	if id != s.current { // else it is the same place, reached in another way
+	if id != s.current { // an old URL may point to the current store, which must stay open
 		empty, err := s.empty(ctx, id)
 		if err != nil || !empty {
 			return err
@@ -318,10 +312,10 @@ func (s *Stores) forgetIfEmpty(ctx context.Context, url string) error {
 	return s.Ledger.SetStores(slices.DeleteFunc(slices.Clone(s.Ledger.Stores()), func(u string) bool { return u == url }))
 }
 
-// empty reports whether nothing is in a former store, and nothing is on its way to it.
+// empty reports whether a former store is empty and no process still writes to it.
 func (s *Stores) empty(ctx context.Context, id string) (bool, error) {
 	if s.Unused != nil {
-		// Ask this first: once no process writes to the store, its last payload is in it.
+		// Check for writers first. Otherwise a payload could arrive after the store was found empty.
 		if unused, err := s.Unused(ctx, id); err != nil || !unused {
 			return false, err
 		}
@@ -345,7 +339,7 @@ func (s *Stores) drop(id string) error {
 	return nil
 }
 
-// Close closes the stores. The users of the Room must have ended.
+// Close closes the stores. The Checkroom returned by Room must no longer be in use.
 func (s *Stores) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// book is a Ledger that a next process reads.
+// book is an in-memory Ledger that survives simulated restarts.
 type book struct {
 	mu   sync.Mutex
 	urls []string
@@ -40,7 +40,7 @@ func (b *book) SetStores(urls []string) error {
 	return nil
 }
 
-// folderStores is Stores on folders, of a process whose ledger is a book.
+// folderStores is a test fixture for Stores that uses folders and an in-memory Ledger.
 type folderStores struct {
 	*Stores
 	t    *testing.T
@@ -130,7 +130,7 @@ func TestFormerStoreIsReadUntilNothingIsInItAndThenForgotten(t *testing.T) {
 	v.wantStores("b", "a")
 	v.wantPayload(old, "old")
 
-	// So does the next process, of which the files name but the new one.
+	// A restarted process also reads both stores, although its configuration names only the new one.
 	next := openFolderStores(t, b, folders, "b")
 	next.wantStores("b", "a")
 	next.wantPayload(old, "old")
@@ -155,7 +155,7 @@ func TestStoreThatIsReturnedToIsNotForgotten(t *testing.T) {
 	v.wantPayload(v.put(strings.NewReader("text")), "text")
 }
 
-// A slow upload is on its way to the former store when that is found empty.
+// A slow upload to the former store is still in flight when that store is found empty.
 func TestUploadThatIsOnItsWayKeepsTheFormerStore(t *testing.T) {
 	t.Parallel()
 	b, folders := new(book), t.TempDir()
@@ -177,8 +177,8 @@ func TestUploadThatIsOnItsWayKeepsTheFormerStore(t *testing.T) {
 	openFolderStores(t, b, folders, "b").wantPayload(c, "first half, second half")
 }
 
-// Its volume is not there when the process starts: what is in it is out of reach,
-// and not lost; an empty folder in its place would say otherwise.
+// The former store's volume is missing at startup. Its payloads must count as unavailable. Recreating the folder would make them
+// look lost.
 func TestFormerStoreThatIsAwayIsOpenedWhenItIsBack(t *testing.T) {
 	t.Parallel()
 	b, folders := new(book), t.TempDir()
@@ -206,7 +206,7 @@ func TestFormerStoreThatIsAwayIsOpenedWhenItIsBack(t *testing.T) {
 	next.wantPayload(c, "text")
 }
 
-// Another process may have yet to learn that a store is a former one.
+// Another process may not have switched to the new store yet.
 func TestAStoreThatOthersMayWriteToIsNotForgotten(t *testing.T) {
 	t.Parallel()
 	v := openFolderStores(t, new(book), t.TempDir(), "a")
@@ -227,7 +227,7 @@ func TestAStoreThatOthersMayWriteToIsNotForgotten(t *testing.T) {
 	v.wantStores("b")
 }
 
-// The note may be the only sign that a link is open, a name taken, or a run cancelled.
+// A note in the unavailable store may be the only record that a link is open, a name is reserved, or a run is cancelled.
 func TestNothingIsMissingWhileAFormerStoreCannotBeOpened(t *testing.T) {
 	t.Parallel()
 	v := openFolderStores(t, &book{urls: []string{"nats://claims"}}, t.TempDir(), "b")
@@ -242,7 +242,7 @@ func TestNothingIsMissingWhileAFormerStoreCannotBeOpened(t *testing.T) {
 	v.wantPayload(v.put(strings.NewReader("text")), "text")
 }
 
-// The default store of a data folder that was moved is such a one.
+// A former folder disappears, for example, when the data folder that contains the default store is moved.
 func TestAFormerFolderThatIsGoneHasNoNotes(t *testing.T) {
 	t.Parallel()
 	folders := t.TempDir()

@@ -11,11 +11,11 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// syncedFolder is set in a process that stores one payload there, and ends.
+// syncedFolder is the environment variable that makes a child process store one payload in the given folder and exit.
 const syncedFolder = "SIDESTEP_TEST_SYNCED_FOLDER"
 
-// What the system is asked for decides what survives a loss of power: the file is synced
-// before it gets its name, and the name before the payload counts as stored.
+// The order of system calls decides what survives a power loss. The file must be synced before it is renamed, and its folder
+// before the payload counts as stored.
 func TestWithSyncThePayloadIsOnTheDiskBeforeItIsStored(t *testing.T) {
 	if dir := os.Getenv(syncedFolder); dir != "" {
 		storeOne(t, dir)
@@ -41,11 +41,11 @@ func TestWithSyncThePayloadIsOnTheDiskBeforeItIsStored(t *testing.T) {
 	}
 	rest := string(trace)
 	for _, next := range []string{
-		"fsync(|/claims>",                  // the name payload
-		"fsync(|/claims/payload>",          // the name ns
-		"fsync(|/claims/payload/ns/|.tmp>", // the data
+		"fsync(|/claims>",                  // persists the folder "payload"
+		"fsync(|/claims/payload>",          // persists the folder "ns"
+		"fsync(|/claims/payload/ns/|.tmp>", // persists the data
 		"rename|/claims/payload/ns/",
-		"fsync(|/claims/payload/ns>", // the payload's name
+		"fsync(|/claims/payload/ns>", // persists the rename
 	} {
 		found := false
 		for !found && rest != "" {

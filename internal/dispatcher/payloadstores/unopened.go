@@ -16,8 +16,9 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// addCurrent is add for the store that is to be written to. With MayBeAway it leaves that unopened while its server is away.
-// A new URL may be a mistake, and a missing folder or bucket does not come back by itself: those stay errors.
+// addCurrent opens the store that will receive new payloads. With MayBeAway, a server that is down is not an error, and the store
+// stays unopened. It still fails for a new URL, which may be a typo, and for a missing folder or bucket, which will not reappear
+// by itself.
 func (s *Stores) addCurrent(ctx context.Context, url string) (string, error) {
 	id, err := s.add(ctx, url)
 	away := errors.Is(err, claimcheck.ErrUnavailable) && !errors.Is(err, jetstream.ErrBucketNotFound) && !strings.HasPrefix(url, "file:")
@@ -41,15 +42,16 @@ func (s *Stores) reopenAfter() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.open[s.current] == nil {
-		return tryCurrentAgain
+		return reopenCurrentInterval
 	}
-	return tryAgain
+	return reopenInterval
 }
 
-// withUnopened returns some open stores, and a stand-in for each known store that could not be opened. Without that its
-// notes would count as missing: links would be over, names free, and cancelled runs would go on.
+// withUnopened returns a copy of open, plus an always-failing placeholder for each known store that could not be opened.
+// Otherwise the notes (small state objects) in such a store would seem deleted: links would count as expired, reserved names as
+// free, and cancelled runs would continue.
 //
-// A missing folder gets none. The default folder moves with its data folder, and takes its notes along.
+// A missing folder gets no placeholder, because the default folder and its notes move along with the data folder.
 func (s *Stores) withUnopened(open map[string]claimcheck.Store) map[string]claimcheck.Store {
 	all := maps.Clone(open)
 	for _, url := range s.urls() {

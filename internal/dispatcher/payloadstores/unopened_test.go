@@ -32,7 +32,7 @@ func startNATS(t *testing.T, dir string, port int) *server.Server {
 
 func TestAProcessStartsWhileTheServerOfItsStoreIsAway(t *testing.T) {
 	dir, v := t.TempDir(), &folderStores{t: t}
-	address, err := freeport.Address() // nobody else takes it while the server is away
+	address, err := freeport.Address() // stays reserved while the server is down
 	v.must(err)
 	port := int(netip.MustParseAddrPort(address).Port())
 	first := startNATS(t, dir, port)

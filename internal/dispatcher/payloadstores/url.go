@@ -9,8 +9,8 @@ import (
 	"strconv"
 )
 
-// This file reads the URLs of payload stores, and opens the stores in folders and on NATS.
-// It is claimcheck/stores, which lists the URLs, without the clients of S3, GCS and Azure.
+// This file validates payload store URLs. Package claimcheck/stores documents their forms, and adds the clients for S3, GCS and
+// Azure that this package leaves out.
 
 func checkFile(u *url.URL) error {
 	switch {
@@ -31,10 +31,10 @@ func checkMemory(u *url.URL) error {
 	return nil
 }
 
-// bucketName is a loose common form of the bucket names of S3, GCS, Azure and NATS.
+// bucketName loosely matches the bucket names of S3, GCS, Azure and NATS.
 var bucketName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{1,221}$`)
 
-// checkBucket checks the URL of a bucket that is used whole.
+// checkBucket checks a URL that must name an entire bucket, without a folder.
 func checkBucket(u *url.URL) error {
 	if u.Path != "" && u.Path != "/" {
 		return fmt.Errorf("path %q: a bucket is used whole", u.Path)
@@ -42,10 +42,10 @@ func checkBucket(u *url.URL) error {
 	return checkFolder(u)
 }
 
-// folderName matches paths that need no escapes in a URL or a policy. A part does not begin with a dot.
+// folderName matches paths that need no escaping in a URL or an access policy. No segment may begin with a dot.
 var folderName = regexp.MustCompile(`^(/[A-Za-z0-9_-][A-Za-z0-9._-]*)*/?$`)
 
-// maxFolder leaves room in a key, of 1024 bytes, for the names of payloads.
+// maxFolder limits the length of a folder path, so that payload names still fit in a 1024-byte object key.
 const maxFolder = 512
 
 // checkFolder checks the URL of a bucket, or of a folder in a bucket.

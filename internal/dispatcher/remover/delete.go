@@ -9,13 +9,13 @@ import (
 // Log is the log of a removed channel.
 type Log struct {
 	Name string
-	// Left counts the events that must not be deleted. It gets all groups of the log, as far as the backend tells them.
+	// Left counts the events that must not be deleted. groups lists the log's consumer groups, as far as the backend reports them.
 	Left func(groups []string) (int64, error)
-	// Drop, if set, has the log deleted with its events. It is called just before, to tell those who wait for them.
+	// Drop, if set, forces deletion even if events remain. It is called first, to notify anyone who waits for those events.
 	Drop func()
 }
 
-// Delete deletes a log with its side logs, and reports whether it is gone. If not, it takes records as before.
+// Delete deletes a log and its side logs, and reports whether it did. A log that was not deleted keeps accepting records.
 func Delete(ctx context.Context, b backend.Admin, l Log) (gone bool, err error) {
 	if l.Drop != nil {
 		l.Drop()

@@ -1,10 +1,11 @@
-// Package remover deletes the logs of removed channels, for processes that run files (internal/standalone) and for
-// the controller of a cluster (kube/reconcile). Package lifecycle decides when.
+// Package remover decides when the logs of removed channels can be deleted, and deletes them. Both internal/standalone and the
+// cluster controller (kube/reconcile) use it.
 //
-//	Flows    which removed channels belong together: a deleted flow drains, is held and goes as a whole
-//	Events   which events a flow has left, also in the inner flows that it has called
-//	Delete   fences a log, counts its events, and deletes it only if there are none
+//	State    tracks a channel or subscription from its creation to its deletion
+//	Flows    groups removed channels, so that a deleted flow is drained, held and deleted as a unit
+//	Events   finds a flow's unfinished events, including those in the nested flows that it has called
+//	Delete   fences a log against writes, counts its events, and deletes it only if there are none
 //
-// The fence holds in every process, so no process needs to know of the removal: its publish fails, and the event
-// stays in the record that it came from.
+// The fence applies to all processes, so they need not know about the removal. A publish to the log fails, and the event stays in
+// the record that it was read from.
 package remover

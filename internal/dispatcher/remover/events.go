@@ -15,18 +15,18 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// Events is a set of the unfinished events of one flow. An event can have several records: one for each branch, or in two
-// logs while it goes from step to step.
+// Events is the set of a flow's unfinished events. An event counts once even if it has several records, such as one per branch,
+// or one in each of two logs while it moves between steps.
 type Events map[eventID]bool
 
 type eventID struct{ entry, scope string }
 
-// mostRecords limits how many records one search reads.
-const mostRecords = 100_000
+// maxRecords limits how many records one search reads.
+const maxRecords = 100_000
 
 var errTooMany = errors.New("too many records to read")
 
-// AddStored adds the events that some groups have, dead letters included.
+// AddStored adds the events stored for the given groups, including dead letters.
 func (e Events) AddStored(ctx context.Context, b backend.Backend, groups []records.Group) error {
 	return e.add(ctx, b, groups, func(rec *backend.Delivery) (eventID, bool) {
 		run := flow.RecordedRun(rec)
@@ -34,8 +34,8 @@ func (e Events) AddStored(ctx context.Context, b backend.Backend, groups []recor
 	})
 }
 
-// AddInInnerFlows adds the events that the steps of a removed channel have handed to flows that t still has. Nothing is stored
-// for them in the channel, but they will return to it. Inner flows with too many records to read are taken to have one.
+// AddInInnerFlows adds the events that the removed channel c has sent into nested flows that are still in t. These events have no
+// record in c, but will return to it. If there are too many records to read, it assumes that one such event exists.
 func (e Events) AddInInnerFlows(ctx context.Context, b backend.Backend, t *channel.Table, c *channel.Channel) error {
 	returning := func(rec *backend.Delivery) (eventID, bool) {
 		for returns := returnsOf(&rec.Record); returns != ""; {
@@ -48,7 +48,7 @@ func (e Events) AddInInnerFlows(ctx context.Context, b backend.Backend, t *chann
 	}
 	groups := innerGroups(t, c)
 	err := e.add(ctx, b, groups, returning)
-	if err == nil && len(e) == 0 { // one may have moved to a log that was read already
+	if err == nil && len(e) == 0 { // scan again: an event may have moved to a log that was already read
 		err = e.add(ctx, b, groups, returning)
 	}
 	if errors.Is(err, errTooMany) && len(e) == 0 {
@@ -67,14 +67,14 @@ func IsReturnTo(to flow.Return, c *channel.Channel) bool {
 	})
 }
 
-// returnsOf does not check the signature: a forged header can only keep a flow from being deleted.
+// returnsOf reads a record's return stack. It skips the signature check, since a forged header can only block a flow's deletion.
 func returnsOf(r *backend.Record) flow.Returns {
 	text, _, _ := strings.Cut(flow.HeaderValue(r, flow.ContextHeader), ";")
 	fields, _ := url.ParseQuery(text)
 	return flow.Returns(fields.Get("returns"))
 }
 
-// innerGroups returns the groups of the flows that the steps of c call, and of the flows that these call, unless they are removed too.
+// innerGroups returns the groups of all flows that the steps of c call, directly or indirectly. It skips removed flows.
 func innerGroups(t *channel.Table, c *channel.Channel) (groups []records.Group) {
 	seen := map[string]bool{"": true}
 	var follow func(log string)
@@ -100,7 +100,7 @@ func innerGroups(t *channel.Table, c *channel.Channel) (groups []records.Group) 
 	return groups
 }
 
-// add adds the events of the groups' records that choose names.
+// add scans the groups' records, and adds the event of each record that choose accepts.
 func (e Events) add(ctx context.Context, b backend.Backend, groups []records.Group, choose func(*backend.Delivery) (eventID, bool)) error {
 	sources, err := sidelog.New(ctx, b, nil).Sources(ctx, groups)
 	if err != nil {
@@ -112,13 +112,13 @@ func (e Events) add(ctx context.Context, b backend.Backend, groups []records.Gro
 		if in.Purpose == "" {
 			all = records.OfGroup(ctx, b, in.Name, in.Group.UID, backend.Position{})
 		}
-		var journal join.Survey // only its end tells which parts have gone on
+		var journal join.Survey // which join parts still wait is only known after reading the entire journal
 		parts := make(map[*join.Part]eventID)
 		for rec, err := range all {
 			if err != nil {
 				return err
 			}
-			if read++; read > mostRecords {
+			if read++; read > maxRecords {
 				return errTooMany
 			}
 			if journal.SeeMark(&rec.Record) {

@@ -5,8 +5,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// Flows tells how the removed channels of a table, those that are Draining, depend on other channels. Channels are
-// named by their logs.
+// Flows records the dependencies between a table's removed (Draining) channels and its other channels. Channels are identified by
+// log name.
 type Flows struct {
 	living map[Flow]bool
 	needs  map[string][]string
@@ -15,7 +15,7 @@ type Flows struct {
 // Flow names a Sequence or Parallel. The zero value is for a channel that is part of neither.
 type Flow struct{ Name, Kind string }
 
-// FlowOf returns the flow that a channel was made for, judging by its name. A "namespace/" before the name is kept.
+// FlowOf derives the flow that owns a channel from the channel's log name. A "namespace/" prefix is preserved.
 func FlowOf(log string) Flow {
 	if name, kind := sequence.OwnerOf(log); kind == sequence.SequenceKind || kind == sequence.ParallelKind {
 		return Flow{name, kind}
@@ -61,12 +61,12 @@ func (f *Flows) join(a, b string) {
 	f.needs[a], f.needs[b] = append(f.needs[a], b), append(f.needs[b], a)
 }
 
-// Lives reports whether a channel is part of a Sequence or Parallel that still exists. If the channel was removed, the
-// flow was shortened: its events may be for steps that remain, so it drains until it is empty, and is never held.
+// Lives reports whether a channel is part of a Sequence or Parallel that still exists. Such a channel is removed when its flow is
+// shortened. Its events may be for the remaining steps, so it drains until it is empty and never becomes Held.
 func (f *Flows) Lives(log string) bool { return f.living[FlowOf(log)] }
 
-// Needed returns the given channels, and all removed channels that their events need to come to their end: those
-// that they lead to, and every channel of the same deleted flow.
+// Needed returns the given channels, plus all removed channels that their events need in order to finish: the channels
+// downstream, and every channel of the same deleted flow.
 func (f *Flows) Needed(by ...string) map[string]bool {
 	needed := make(map[string]bool, len(by))
 	var add func(logs []string)

@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// Retained counts the events that a group keeps for a replay. A position that a living flow has lost has to stay until
-// dispatchers have moved these to the flow's first position.
+// Retained counts the events that a group keeps for replay. When a flow is shortened, the group of a removed position must stay
+// until dispatchers have moved these events to the flow's first position.
 func Retained(ctx context.Context, b backend.Backend, g channel.Group) (int64, error) {
 	var names []string
 	var err error

@@ -1,59 +1,58 @@
 package remover
 
-// This file decides the state of a channel or a subscription, and the fate of the events
-// that are stored for it. It does no I/O: a process that runs files keeps the states in its state
-// file (internal/standalone), a cluster in its objects (kube/reconcile).
+// This file decides the state of a channel or subscription, and what happens to its stored events. It does no I/O. A standalone
+// process saves the states in its state file, and the controller (kube/reconcile) saves them in Kubernetes objects.
 //
 //	Pending --> Active --removed--> Draining --its time is over--> Held --> Moving
 //	               ^                   |                            |          |
 //	               |                   '----------------------------+----------+--nothing is left--> Leaving
 //	               '--named again-----------------------------------'
 //
-// Events that could not be delivered to a removed channel or subscription are held until somebody
-// decides: names it again, has them delivered, or drops them.
+// The undelivered events of a removed channel or subscription stay stored until an operator declares it again, requests their
+// delivery, or drops them.
 
-// State of a channel or subscription.
+// State is the lifecycle state of a channel or subscription.
 type State uint8
 
-// The states, in their order.
+// The states, in lifecycle order.
 const (
-	// Pending: its place in the log is being made. No event was accepted for it.
+	// Pending means that the log or consumer group is being created. No event has been accepted yet.
 	Pending State = iota
-	// Active: it gets events.
+	// Active means that the channel or subscription receives events.
 	Active
-	// Draining: it was removed, and events that are stored for it are still delivered.
+	// Draining means that the channel or subscription was removed, but its stored events are still delivered.
 	Draining
-	// Held: nothing is delivered, and its events stay where they are.
+	// Held means that delivery has stopped, and the events stay where they are stored.
 	Held
-	// Moving: nothing is delivered, and its events are moved to a log of their own, which is Held.
+	// Moving means that delivery has stopped, and the events are being moved to a separate log, which is Held.
 	Moving
-	// Leaving: it is being deleted, with all its stored events.
+	// Leaving means that the channel or subscription is being deleted with all its stored events.
 	Leaving
 )
 
-// Facts are the inputs of a decision.
+// Facts describe one channel or subscription. They are the input of State.Next.
 type Facts struct {
-	// Named: the files, or the cluster's objects, name it.
+	// Named is true if the channel or subscription is declared in the files or in the cluster.
 	Named bool
-	// Left: events are stored for it that it has yet to settle.
+	// Left is true if unacked events remain.
 	Left bool
-	// Growing: there may soon be more. A step leads to it, or somebody works from an older table.
+	// Growing is true if more events may still arrive, from an upstream step or from a process with an older table.
 	Growing bool
-	// Late: it has drained for as long as it may.
+	// Late is true once the drain timeout has passed.
 	Late bool
-	// Recent: it was removed a moment ago, and may be back in another.
+	// Recent is true if the channel or subscription was only just removed, and may reappear shortly.
 	Recent bool
-	// Shared: its log cannot hold its events, as that goes on without it, or is deleted.
+	// Shared is true if the events cannot stay in their log, because others keep using that log or it is being deleted.
 	Shared bool
-	// Dropped: its undelivered events are not wanted.
+	// Dropped is true if the undelivered events should be discarded.
 	Dropped bool
 }
 
-// Next returns the state that follows from the facts. The same facts lead no further.
+// Next returns the state that follows s, given the facts. Applying the same facts again does not change the result.
 func (s State) Next(f Facts) State {
 	switch {
 	case s == Leaving:
-		return Leaving // the deletion is finished first; an object that is back begins anew
+		return Leaving // finish the deletion first; a recreated object then starts from scratch
 	case f.Named && s == Pending:
 		return Pending
 	case f.Named:

@@ -2,7 +2,7 @@ package remover
 
 import "testing"
 
-// each calls f with all states and all facts.
+// each calls f for every combination of state and facts.
 func each(f func(State, Facts)) {
 	for s := Pending; s <= Leaving; s++ {
 		for bits := range 1 << 7 {
@@ -28,7 +28,7 @@ func TestWhatIsNamedIsServedUnlessItIsBeingMadeOrDeleted(t *testing.T) {
 	})
 }
 
-// A step may be away for a moment when its flow is removed, and it may be away for ever.
+// Draining needs a time limit, because a removed flow's step may be down either briefly or forever.
 func TestEventsAreDeliveredUntilTheirTimeIsOver(t *testing.T) {
 	each(func(s State, f Facts) {
 		if s != Active && s != Draining || f.Named {
@@ -40,7 +40,7 @@ func TestEventsAreDeliveredUntilTheirTimeIsOver(t *testing.T) {
 	})
 }
 
-// Whoever looks twice, as after a crash, decides the same.
+// Next must be idempotent, since a decision may be repeated after a crash.
 func TestTheSameFactsLeadNoFurther(t *testing.T) {
 	each(func(s State, f Facts) {
 		if next := s.Next(f); next.Next(f) != next {
@@ -58,7 +58,7 @@ func TestAllThatIsRemovedIsDeletedOnceNothingIsLeft(t *testing.T) {
 	})
 }
 
-// Held events move only if their log cannot hold them, and each state can come to be.
+// Held events move only if they cannot stay in their log. The test also checks that every state is reachable.
 func TestWhatIsHeldMovesOnlyIfItsLogCannotHoldIt(t *testing.T) {
 	seen := make(map[State]bool)
 	each(func(s State, f Facts) {

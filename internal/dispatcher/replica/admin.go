@@ -34,7 +34,7 @@ func (r *readiness) check(further func() error) error {
 	return nil
 }
 
-// metricsHandler has concurrent scrapes share the gathered metrics, which take far more memory than their text.
+// metricsHandler serves /metrics. Concurrent scrapes share one gathered result, which takes far more memory than its text form.
 func (r *Replica) metricsHandler() http.Handler {
 	return adminapi.LimitedHandler(promhttp.HandlerFor(r.Registry, promhttp.HandlerOpts{CoalesceGather: true}))
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// attempts returns the calls of the steps chosen that are not over.
+// attempts returns the in-flight calls to the steps that c selects.
 func (o *operator) attempts(c adminapi.Choice) (all []adminapi.Attempt) {
 	now, v := time.Now(), o.Dispatcher.Hold()
 	defer v.Release()
@@ -38,7 +38,7 @@ func (o *operator) attempts(c adminapi.Choice) (all []adminapi.Attempt) {
 	return all
 }
 
-// tryNow has the events be tried at once that wait for another attempt at the steps chosen.
+// tryNow immediately retries the events that are waiting for a retry at the steps that c selects.
 func (o *operator) tryNow(ctx context.Context, c adminapi.Choice) (int64, error) {
 	return o.Dispatcher.TryNow(ctx, func(ch *channel.Channel, s *channel.Subscription) bool { return s != nil && chosen(&c, ch, s) })
 }

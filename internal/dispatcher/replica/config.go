@@ -21,24 +21,21 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// Config of a Replica. Listen and Admin are required.
+// Config configures a Replica. Listen and Admin are required.
 type Config struct {
-	// Listen, ListenTLS and Admin are addresses of the servers; ListenTLS ""
-	// for none, which takes TLS.
+	// Listen, ListenTLS and Admin are the servers' listen addresses. ListenTLS is optional, and requires the TLS field.
 	Listen, ListenTLS, Admin string
 	TLS                      *tls.Config
-	// Linger is how long a replica serves on after it was told to stop; Drain how long the events in
-	// flight may take after that.
+	// Linger is how long a replica keeps serving after shutdown begins. Drain is how long in-flight events may take after that.
 	Linger, Drain time.Duration
-	// Registry has the metrics; nil: one of its own.
+	// Registry receives the metrics. If it is nil, the replica creates its own.
 	Registry *prometheus.Registry
 	Logger   *slog.Logger
-	// Lost is told now and then of events that failed for good and went to no dead letter sink.
-	// It must not block. nil: nobody is.
+	// Lost, if set, is called periodically with the events that failed permanently and reached no dead letter sink. It must not block.
 	Lost func(telemetry.Lost)
 }
 
-// Validate checks c, and reports all its faults.
+// Validate reports all problems in c.
 func (c *Config) Validate() error {
 	var errs []error
 	if c.Listen == "" || c.Admin == "" {
@@ -55,61 +52,61 @@ func (c *Config) Validate() error {
 
 // Engine configures a Replica's engine. Backend and Key are required.
 type Engine struct {
-	// Backend stays open: it is the caller's.
+	// Backend is owned by the caller. The replica does not close it.
 	Backend backend.Backend
-	// Key signs internal headers: the same for all replicas.
+	// Key signs internal headers. It must be the same on all replicas.
 	Key []byte
-	// Claims stores payloads that are too large for the log, and Links serves them to the holders of
-	// links. nil: such events are refused.
+	// Claims stores payloads that are too large for the log, and Links serves them over HTTP. If both are nil, events with such
+	// payloads are rejected.
 	Claims *channel.Claims
 	Links  http.Handler
-	// SlipKey signs the slips that sidecars run. nil: no chain runs in a pod.
+	// SlipKey signs the routing slips that sidecars execute. If it is nil, no chain runs in a sidecar.
 	SlipKey ed25519.PrivateKey
-	// Egress of the client that calls steps. MaxReplyBytes and Payloads are derived from the other fields.
+	// Egress configures the client that calls steps. Its MaxReplyBytes and Payloads are derived from the other fields.
 	Egress egress.Config
-	// Secrets is channel.Config.Secrets.
+	// Secrets is passed on to channel.Config.
 	Secrets channel.Secrets
-	// RunHistory finds the database of runs; nil: history is off.
+	// RunHistory provides the run history database. If it is nil, run history is off.
 	RunHistory history.Source
 	// Settings are the initial settings; Use changes them.
 	Settings Settings
-	// Circle, if set, is flow.CircleObserver.Circled.
+	// Circle, if set, is called when events loop through a broker's triggers. See flow.CircleObserver.
 	Circle func(broker string, triggers []string)
-	// Entered, if set, is flow.EntryObserver.Entered.
+	// Entered, if set, is called for each event that enters a channel. See flow.EntryObserver.
 	Entered func(*channel.Channel, *event.Event)
-	// HeadStart is channel.Config.HeadStart.
+	// HeadStart is passed on to channel.Config.
 	HeadStart func(log string) bool
-	// Tracer makes a span of each hop; nil: there are none.
+	// Tracer, if set, creates a span for each hop.
 	Tracer channel.Tracer
-	// Admit and AdmitTLS are ingress.Handler.Admit of the two servers.
+	// Admit and AdmitTLS set ingress.Handler.Admit for the HTTP and the HTTPS server, respectively.
 	Admit, AdmitTLS Admission
-	// AdmitLink is ingress.Handler.AdmitLink of the server without TLS.
+	// AdmitLink sets ingress.Handler.AdmitLink for the plain HTTP server.
 	AdmitLink func() error
-	// OwnName is ingress.Handler.OwnName.
+	// OwnName is passed on to ingress.Handler.
 	OwnName func(host string) bool
 }
 
-// Settings are a replica's user settings: internal/dispatcher/settings reads them from a file. Zero means the default.
+// Settings are a replica's user settings, which package settings reads from a file. Zero values select the defaults.
 type Settings struct {
 	Tuning channel.Tuning
-	// Routing says how one of several pods is chosen.
+	// Routing is the policy for balancing calls across pods.
 	Routing balance.Policy
-	// History is how much is remembered of events.
+	// History limits the in-memory history of recent events.
 	History telemetry.HistoryLimits
 
 	// Only Open applies the fields below: a change needs a restart.
 
-	// Window is channel.Config's.
+	// Window is passed on to channel.Config.
 	Window int
-	// MaxStructuredBytes bounds a message in structured mode, which has to be in
-	// memory as a whole; 0: the backend's limit.
+	// MaxStructuredBytes limits the size of a structured-mode message, which must be read into memory completely. If it is 0, the
+	// backend's limit applies.
 	MaxStructuredBytes int
 }
 
 // Admission is the type of ingress.Handler.Admit.
 type Admission = func(context.Context, *channel.Channel, string) (func(*event.Event) error, error)
 
-// Validate checks e, and reports all its faults.
+// Validate reports all problems in e.
 func (e *Engine) Validate() error {
 	var errs []error
 	if e.Backend == nil {
@@ -121,34 +118,30 @@ func (e *Engine) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Life has the hooks and goroutines that run beside the servers, while Serve runs them.
+// Life holds the lifecycle hooks and background goroutines that Serve runs alongside the servers.
 type Life struct {
 	// Begin does the work that must precede the first event, such as applying the first table. It may be nil.
 	Begin func(context.Context) error
-	// Begun is called when events are taken and the replica is ready; an error
-	// stops it.
+	// Begun is called once the replica is ready and accepts events. If it returns an error, the replica stops.
 	Begun func() error
-	// Run are run from then on. Their context ends when the engine has stopped. A func that panics is run again, so it
-	// must end its own goroutines when it is left.
+	// Run lists background functions that run from the end of startup until the engine has stopped. A function that panics is
+	// restarted, so it must stop its own goroutines on exit.
 	Run []func(context.Context)
-	// Ready says why the replica is not ready, or nil, once it has begun.
+	// Ready is an extra readiness check that applies after startup. It returns nil if the replica is ready.
 	Ready func() error
 	// Guard controls access to events at /debug/hops, /debug/dead-letters and /api/v1/. nil admits
 	// every caller of the admin server.
 	Guard Guard
-	// Actors controls actions on a namespace. nil admits nobody, or every caller if Guard is nil too.
+	// Actors authorizes actions on a namespace. If it is nil, all actions are denied, unless Guard is nil too, which allows all.
 	Actors Guard
-	// Pause has subscriptions ("namespace/name") be paused in the table, or not, until it is
-	// called again; nil: it cannot be done from here.
+	// Pause pauses or resumes subscriptions ("namespace/name") in the table. If it is nil, this replica cannot pause anything.
 	Pause func(ctx context.Context, subscriptions []string, paused bool) error
-	// Released is called after a release of the flows that have the chosen subscriptions. It may be nil.
+	// Released, if set, is called after an operator has released the flows that contain the chosen subscriptions.
 	Released func(ctx context.Context, chosen func(*channel.Channel, *channel.Subscription) bool) error
 	// Handlers are added to the admin server.
 	Handlers map[string]http.Handler
-	// StepName returns the display name of the step at an address, or "" if it has only its address.
-	// nil: no step has a name.
+	// StepName, if set, returns the display name of the step at an address, or "" if the step has no name.
 	StepName func(address string) string
-	// Front gets the requests to the admin server first, and hands on the requests that are not for
-	// it; nil: there is none.
+	// Front, if set, is middleware that wraps the admin server's handler.
 	Front func(http.Handler) http.Handler
 }

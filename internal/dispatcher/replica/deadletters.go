@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// letterChoice converts a choice to the engine's type.
+// letterChoice converts an admin API filter to the engine's dead letter filter.
 func letterChoice(c *adminapi.Choice) channel.LetterChoice {
 	out := channel.LetterChoice{Limit: c.Limit, After: c.After, Newest: c.NewestDefinition, Of: func(log string, s *channel.Subscription) bool {
 		namespace, name, _ := strings.Cut(log, "/")
@@ -29,9 +29,9 @@ func letterChoice(c *adminapi.Choice) channel.LetterChoice {
 		return c.Has(flow, log, subscription)
 	}}
 	out.SkipRemoved = c.SkipRemoved
-	out.Renames, _ = c.Renames.Parse() // the route has checked them
+	out.Renames, _ = c.Renames.Parse() // already validated by the HTTP handler
 
-	if c.Flow != "" { // the caller has been admitted to one namespace only
+	if c.Flow != "" { // include nested flows, but only in the namespace that the caller is authorized for
 		out.Inner = func(log string) bool { return c.Namespace == "" || strings.HasPrefix(log, c.Namespace+"/") }
 	}
 	if c.Reason+c.ID+c.Source+c.Type+c.Events.Names != "" || c.OlderThan > 0 {
@@ -62,7 +62,7 @@ func (o *operator) DeadLetters(ctx context.Context, c adminapi.Choice, data bool
 	var all []adminapi.DeadLetter
 	choice := letterChoice(&c)
 	fits := choice.Fits
-	// Each letter is converted as it is read, since the events of a whole page may have hundreds of megabytes.
+	// Convert each dead letter as it is read and release its event, since a page of events can take hundreds of megabytes.
 	choice.Fits = func(l *channel.Letter) bool {
 		if fits != nil && !fits(l) {
 			return false
@@ -84,22 +84,22 @@ func (o *operator) DeadLetters(ctx context.Context, c adminapi.Choice, data bool
 	return all, cmp.Or(err, ctx.Err())
 }
 
-// lettersRecounted bounds the dead letters that one list of flows reads.
+// lettersRecounted is the maximum number of dead letters that one call of countMovedLetters reads.
 const lettersRecounted = 2000
 
-// countMovedLetters counts dead letters at their step. After an edit they may be stored with the step's former subscription.
-// Letters that cannot be read just now stay counted where they are stored.
+// countMovedLetters corrects the per-step dead letter counts. After a flow is edited, a step's dead letters may still be stored
+// under its former subscription. Dead letters that cannot be read stay counted under that subscription.
 func (o *operator) countMovedLetters(ctx context.Context, statuses []channel.Status) {
 	v := o.Dispatcher.Hold()
-	byName, edited, room := make(map[string]*channel.Status), make(map[string]bool), int64(lettersRecounted)
+	byName, edited, remaining := make(map[string]*channel.Status), make(map[string]bool), int64(lettersRecounted)
 	for i := range statuses {
 		status := &statuses[i]
 		if status.Subscription == nil {
 			continue
 		}
 		byName[status.Subscription.FullName()] = status
-		if s, n := v.Step(status.Subscription.UID), status.Kept.Records; s != nil && n > 0 && n <= room && len(v.Versions(s)) > 1 {
-			edited[s.UID], room = true, room-n
+		if s, n := v.Step(status.Subscription.UID), status.Kept.Records; s != nil && n > 0 && n <= remaining && len(v.Versions(s)) > 1 {
+			edited[s.UID], remaining = true, remaining-n
 		}
 	}
 	if v.Release(); len(edited) == 0 {
@@ -116,15 +116,15 @@ func (o *operator) countMovedLetters(ctx context.Context, statuses []channel.Sta
 				from.Kept.Records--
 				to.Kept.Records++
 			}
-			return false // they are only counted
+			return false // count the dead letter without collecting it
 		},
 	})
 }
 
-// stepNames has the name that people call each step.
+// stepNames looks up the display names of steps.
 type stepNames struct {
-	bySubscription map[string]*channel.Subscription // by its full name
-	byAddress      map[[2]string]string             // in a namespace
+	bySubscription map[string]*channel.Subscription // keyed by the subscription's full name
+	byAddress      map[[2]string]string             // keyed by namespace and address
 }
 
 func (o *operator) stepNames(ctx context.Context) (stepNames, error) {
@@ -136,13 +136,13 @@ func (o *operator) stepNames(ctx context.Context) (stepNames, error) {
 		if s != nil && s.Subscriber != nil {
 			names.byAddress[[2]string{s.Namespace, s.Subscriber.Display()}] = s.StepName()
 		}
-		return false // a name needs no backend
+		return false // skip the backend query; only the names are needed
 	})
 	return names, err
 }
 
-// of returns the name of the step that a dead letter failed at. After an edit of its flow, its subscription may
-// call another step.
+// of returns the name of the step at which a dead letter failed. If the flow has been edited since, the dead letter's
+// subscription may now call a different step.
 func (n stepNames) of(l *channel.Letter) string {
 	s := n.bySubscription[l.Subscription]
 	if l.For != nil {
@@ -157,30 +157,30 @@ func (n stepNames) of(l *channel.Letter) string {
 	case !hasAddress, s.Part.Flow == "", s.Subscriber != nil && s.Subscriber.Display() == l.Destination:
 		return s.StepName()
 	case s.Subscriber == nil && l.For != nil && !l.Replaced:
-		if s.Workflow != nil { // the address is a task's
+		if s.Workflow != nil { // the destination belongs to one of the workflow's tasks
 			return s.StepName()
 		}
-		return cmp.Or(n.byAddress[[2]string{s.Namespace, l.Destination}], s.StepName()) // a first step's record names no steps
+		return cmp.Or(n.byAddress[[2]string{s.Namespace, l.Destination}], s.StepName()) // records at a flow's first step list no steps
 	}
 	return cmp.Or(n.byAddress[[2]string{s.Namespace, l.Destination}], address.Short(l.Destination))
 }
 
-// show adds the event's attributes, and at most most bytes of its data.
-func show(ctx context.Context, l *adminapi.DeadLetter, e *event.Event, most int) {
+// show copies e's attributes and up to maxBytes of its data into l.
+func show(ctx context.Context, l *adminapi.DeadLetter, e *event.Event, maxBytes int) {
 	l.ContentType, l.Bytes = e.DataContentType, e.Size()
 	l.Attributes = make(map[string]string, len(e.Attributes))
 	for _, a := range e.Attributes {
-		if l.Attributes[a.Name] = a.Value; a.Name == "knativeerrordest" { // the whole URL is for the dead letter sink alone
+		if l.Attributes[a.Name] = a.Value; a.Name == "knativeerrordest" { // only the dead letter sink may see the full URL
 			l.Attributes[a.Name] = address.Display(a.Value)
 		}
 	}
 	if e.Payload == nil {
-		l.Data = slices.Clone(e.Data[:min(len(e.Data), most)])
+		l.Data = slices.Clone(e.Data[:min(len(e.Data), maxBytes)])
 		return
 	}
 	from, err := e.Payload.Open(ctx)
 	if err == nil {
-		l.Data, err = io.ReadAll(io.LimitReader(from, int64(most)))
+		l.Data, err = io.ReadAll(io.LimitReader(from, int64(maxBytes)))
 		err = errors.Join(err, from.Close())
 	}
 	if err != nil {
@@ -208,7 +208,7 @@ func progressOf(tell func(adminapi.Progress)) func(channel.LetterProgress) {
 	}
 }
 
-// ended adds the remedy to the error of an unfinished action.
+// ended converts the error of an interrupted redrive or drop into one that tells the user how to continue.
 func ended(err error) error {
 	switch {
 	case err == nil:

@@ -12,15 +12,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 )
 
-// The debug pages show sensitive details of events: their subjects, and where they went. Each takes
-// ?namespace=, and then shows only that namespace's events.
+// The debug pages show sensitive details of events, such as their subjects and destinations. The ?namespace= parameter restricts
+// a page to one namespace.
 
-// Guard decides whether a request may see the events of a namespace; "" means all namespaces. If it
-// refuses, it has written the answer.
+// Guard reports whether a request may see the events of a namespace; "" means all namespaces. If it returns false, it has already
+// written the response.
 type Guard func(w http.ResponseWriter, r *http.Request, namespace string) bool
 
-// guardedFor is how long a page goes on for a caller that was admitted: after that it has to be
-// asked for again, with rights as they are then.
+// guardedFor limits how long a debug page streams. The caller must then reconnect, so that its permissions are checked again.
 const guardedFor = time.Hour
 
 // guarded serves a debug page to the callers that the guard admits. A nil guard admits all.
@@ -49,11 +48,11 @@ func namespaceOf(r *http.Request) string {
 	return namespace
 }
 
-// maxDeadLetters limits the dead letters that one request lists: its events are held meanwhile.
+// maxDeadLetters limits how many dead letters one request lists, because their events stay in memory during the request.
 const maxDeadLetters = 1000
 
-// deadLetters lists the dead letters that are kept for want of a sink, one JSON object a
-// line: of one ?channel= and ?subscription=, and at most ?limit= of them.
+// deadLetters writes the stored dead letters (those without a sink) as JSON lines. The parameters ?channel=, ?subscription= and
+// ?limit= narrow the list.
 func (r *Replica) deadLetters(w http.ResponseWriter, req *http.Request, namespace string) {
 	asked := req.URL.Query()
 	q := channel.DeadLetterQuery{Namespace: namespace, Channel: asked.Get("channel"), Subscription: asked.Get("subscription")}
@@ -74,7 +73,7 @@ func (r *Replica) deadLetters(w http.ResponseWriter, req *http.Request, namespac
 	lines := json.NewEncoder(w)
 	for i := range all {
 		if lines.Encode(&all[i]) != nil {
-			return // the client has left
+			return // the client has disconnected
 		}
 	}
 }

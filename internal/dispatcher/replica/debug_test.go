@@ -18,8 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// Who may see the events of one namespace sees no others, also if a channel of another one is
-// asked for by name.
+// A caller who is authorized for one namespace must not see events of another, even by naming one of its channels.
 func TestDebugPagesShowWhatTheGuardAllows(t *testing.T) {
 	step := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusUnprocessableEntity)
@@ -69,7 +68,7 @@ func TestDebugPagesShowWhatTheGuardAllows(t *testing.T) {
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(t.Context(), guard)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	watch, err := http.NewRequestWithContext(ctx, http.MethodGet, admin.URL+"/debug/hops?namespace=mine", nil)
 	if err != nil {

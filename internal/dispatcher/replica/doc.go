@@ -1,6 +1,5 @@
-// Package replica is a dispatcher process whose table comes from elsewhere: the engine with its
-// servers, their start and their end. In a standalone process files feed it, and in a cluster the
-// API server's objects.
+// Package replica runs one dispatcher process: it starts and stops the engine and its servers. The caller supplies the table of
+// channels, from files in a standalone process and from Kubernetes objects in a cluster.
 //
 //	events (HTTP)  --> ingress --+                          +--> backend
 //	events (HTTPS) --> ingress --+--> channel.Dispatcher ---+--> claims, served at links
@@ -10,19 +9,18 @@
 //
 //	admin: /healthz /readyz /metrics /debug/hops /debug/dead-letters /api/v1/, and Life.Handlers
 //
-// # The beginning
+// # Startup
 //
-// New takes the addresses, Open makes the engine, Serve runs it: the admin server
-// first, then Life.Begin, then the servers for events.
+// New binds the addresses, Open creates the engine, and Serve runs it. Serve starts the admin server, calls Life.Begin, and then
+// starts the event servers.
 //
-// # The end
+// # Shutdown
 //
-// Told to stop, a replica is unready at once and serves on for Linger, as its senders learn of that
-// no sooner. Its answers close their connections meanwhile, so that senders connect to other replicas.
-// Then it takes no more events, finishes the events in flight up to Drain, and gives the rest back.
-// Only then are Life.Run and the admin server told to stop.
+// On shutdown a replica becomes unready at once, but keeps serving for Linger, because senders take that long to notice. During
+// that time each response closes its connection, so that senders reconnect to other replicas. The replica then stops accepting
+// events, waits up to Drain for those in flight, and returns the rest to the broker. Life.Run and the admin server stop last.
 //
 // # Goroutines
 //
-// Serve starts and awaits one for each server, and for each of Life.Run.
+// Serve starts one goroutine per server and per function in Life.Run, and waits for them all.
 package replica

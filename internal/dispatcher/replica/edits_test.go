@@ -22,13 +22,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// editedOrder is a replica with a Sequence that a test edits. Its step approve answers late, ship answers 400, and prep
+// editedOrder is a replica with a Sequence that tests edit. The step "approve" answers late, "ship" responds with 400, and "prep"
 // is a nested flow.
 type editedOrder struct {
 	*Replica
 	t       *testing.T
 	backend backend.Backend
-	steps   string // their URL
+	steps   string // base URL of the steps
 	links   chan string
 }
 
@@ -84,7 +84,7 @@ func (o *editedOrder) apply(steps string, paused bool) {
 		}
 		switch step {
 		case "approve":
-			s.AnswersWithin = 10 * guard
+			s.AnswersWithin = 10 * waitTimeout
 		case "prep":
 			s.Subscriber, s.Calls = nil, "n/prep"
 		}

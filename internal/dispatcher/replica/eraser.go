@@ -19,23 +19,23 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// erasedAtOnce is how many requests a forget makes to the payload store at a time. A loop may have left thousands of answers.
+// erasedAtOnce limits the eraser's concurrent requests to the payload store. A workflow loop may have left thousands of answers.
 const erasedAtOnce = 16
 
-// A forget reads the pages of a long run for so long, and until it knows so many answers. It must have time left to erase them.
+// The eraser stops paging through a long run after this much time or this many answers, so that it has time left to erase them.
 const (
-	longestPaging = 20 * time.Second
-	mostAnswers   = 20_000
+	pagingTimeout = 20 * time.Second
+	maxAnswers    = 20_000
 )
 
-// eraser erases the runs of one id with their answers and files, and names what remains.
+// eraser erases all runs with a given ID, including their stored answers and files, and lists the data that it cannot erase.
 type eraser struct {
 	archive
 	store     history.Store
-	flows     map[string]bool // that the runs were in or have called, as namespace/name
+	flows     map[string]bool // flows that the runs belonged to or called, keyed by namespace/name
 	hasEvents bool            // a stored event may still need the files
 
-	mu  sync.Mutex // guards out while requests to the payload store are under way
+	mu  sync.Mutex // guards out during concurrent requests to the payload store
 	out *adminapi.Forgotten
 }
 
@@ -67,7 +67,7 @@ func (e *eraser) eraseAll(ctx context.Context, c adminapi.Choice) error {
 	return nil
 }
 
-// eraseRun takes the files and answers first: once the run is gone, nothing says where they are.
+// eraseRun erases a run's files and answers before its history, because only the history records where they are.
 func (e *eraser) eraseRun(ctx context.Context, key history.Key) error {
 	run, err := e.store.Run(ctx, key)
 	if err != nil {
@@ -90,7 +90,7 @@ func (e *eraser) eraseRun(ctx context.Context, key history.Key) error {
 			}
 		}
 	}
-	if run.Omitted > 0 && !e.eachEntry(ctx, key, func(entry *history.Entry) bool { note(entry); return len(callers) < mostAnswers }) {
+	if run.Omitted > 0 && !e.eachEntry(ctx, key, func(entry *history.Entry) bool { note(entry); return len(callers) < maxAnswers }) {
 		e.remains("perhaps answers of inner flows from the middle of its long run, for a day")
 	}
 	for i := range run.Entries {
@@ -106,9 +106,10 @@ func (e *eraser) eraseRun(ctx context.Context, key history.Key) error {
 	return e.store.Forget(ctx, key)
 }
 
-// eachEntry visits a run's entries until visit returns false, and reports whether it has seen all. An older pod of history has no pages.
+// eachEntry calls visit for a run's entries until visit returns false, and reports whether it visited them all. An older history
+// server does not support paging, so the result is then false.
 func (e *eraser) eachEntry(ctx context.Context, key history.Key, visit func(*history.Entry) bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, longestPaging)
+	ctx, cancel := context.WithTimeout(ctx, pagingTimeout)
 	defer cancel()
 	for skip := 0; ; {
 		page, err := e.store.RunPage(ctx, key, skip)
@@ -123,7 +124,7 @@ func (e *eraser) eachEntry(ctx context.Context, key history.Key, visit func(*his
 	}
 }
 
-// eraseFiles returns the objects that are gone. The files of a dead run stay for its redrive.
+// eraseFiles deletes a run's files and returns the deleted objects. A dead-lettered run keeps its files for a redrive.
 func (e *eraser) eraseFiles(ctx context.Context, run *history.Run, files *history.Files) (gone []string, _ error) {
 	if !e.hasEvents && run.Status != history.Dead && e.engine.Claims != nil {
 		requests, ctx := errgroup.WithContext(ctx)
@@ -194,7 +195,7 @@ func (e *eraser) findStoredEvents(ctx context.Context, c adminapi.Choice) {
 	}
 }
 
-// findLifecycleEvents names the workflows whose sinks have not taken all events. A log cannot delete one record out of turn.
+// findLifecycleEvents reports the workflows with undelivered lifecycle events. Single records cannot be erased from a log.
 func (e *eraser) findLifecycleEvents(ctx context.Context) {
 	keeper, hasSideLogs := e.engine.Backend.(backend.SideKeeper)
 	if !hasSideLogs {

@@ -9,10 +9,10 @@ import (
 func TestErasures_EvictTheLargestNamespace(t *testing.T) {
 	var e erasures
 	e.add(adminapi.Choice{Namespace: "quiet"})
-	for range mostErasures + 10 {
+	for range maxErasures + 10 {
 		e.add(adminapi.Choice{Namespace: "noisy"})
 	}
-	if len(e.all) != mostErasures || e.all[0].namespace != "quiet" {
+	if len(e.all) != maxErasures || e.all[0].namespace != "quiet" {
 		t.Errorf("%d are remembered, the first one of %s", len(e.all), e.all[0].namespace)
 	}
 }

@@ -30,7 +30,7 @@ func (a archive) Forget(ctx context.Context, c adminapi.Choice) (adminapi.Forgot
 		if err := adminapi.MayForget(c.ID, out.Runs, extent.Damaged); err != nil {
 			return out, err
 		}
-		c.Namespace, c.Source, c.ID = out.Runs[0].Namespace, out.Runs[0].Source, out.Runs[0].ID // which may have been a $workflow.id
+		c.Namespace, c.Source, c.ID = out.Runs[0].Namespace, out.Runs[0].Source, out.Runs[0].ID // the caller may have passed a $workflow.id
 		if err := awaited(ctx, s, c.OfID()); err != nil {
 			return out, err
 		}
@@ -42,7 +42,7 @@ func (a archive) Forget(ctx context.Context, c adminapi.Choice) (adminapi.Forgot
 	})
 }
 
-// awaited refuses an id that is unfinished in any flow: an outer run may still need the answer of an inner one.
+// awaited returns an error if any flow has an unfinished run with this ID, since an outer run may still need an inner run's answer.
 func awaited(ctx context.Context, s history.Store, c adminapi.Choice) error {
 	open, err := s.List(ctx, c.HistoryQuery(adminapi.RunFilter{Statuses: []history.Status{history.Unfinished}}))
 	if len(open) == 0 {
@@ -57,11 +57,11 @@ func (a archive) Forgotten(_ context.Context, c adminapi.Choice) error {
 	return nil
 }
 
-// erasures hides erased runs among the recent calls, whose memory can only be overwritten.
+// erasures lists erased runs so that they can be filtered out of the in-memory history, which does not support deletion.
 type erasures struct {
 	mu    sync.Mutex
 	all   []erasure
-	usage budget.Usage // of all
+	usage budget.Usage // number of erasures per namespace
 }
 
 type erasure struct {
@@ -69,20 +69,20 @@ type erasure struct {
 	at                    time.Time
 }
 
-// A process remembers so many erasures, of names up to that length.
+// Limits on the number of erasures that a process remembers, and on the combined length of namespace, source and ID.
 const (
-	mostErasures  = 10_000
-	longestErased = 2 << 10
+	maxErasures     = 10_000
+	maxErasureBytes = 2 << 10
 )
 
 func (e *erasures) add(c adminapi.Choice) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if len(c.Namespace)+len(c.Source)+len(c.ID) > longestErased {
+	if len(c.Namespace)+len(c.Source)+len(c.ID) > maxErasureBytes {
 		return
 	}
 	e.all = append(e.all, erasure{c.Namespace, c.Source, c.ID, time.Now()})
-	if e.usage.Add(c.Namespace, 1); len(e.all) > mostErasures {
+	if e.usage.Add(c.Namespace, 1); len(e.all) > maxErasures {
 		largest := e.usage.Largest()
 		oldest := slices.IndexFunc(e.all, func(x erasure) bool { return x.namespace == largest })
 		e.all = slices.Delete(e.all, oldest, oldest+1)

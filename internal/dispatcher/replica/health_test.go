@@ -20,7 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
-// No input is known that makes computing hang. So a store hangs in its place, in the turn of a run from before the start.
+// No known input makes a computation hang. Instead, the payload store hangs while a run posted before startup has its turn to compute.
 func TestHealthzFailsWhileComputingHangsAndOtherRunsWait(t *testing.T) {
 	must := func(_ any, err error) {
 		t.Helper()

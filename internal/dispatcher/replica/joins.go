@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
-// chosenJoins returns the joins that are meant, and the choice among their waits.
+// chosenJoins returns the joins that c selects, and the filter to apply to their waits.
 func (o *operator) chosenJoins(c *adminapi.WaitChoice) ([]channel.JoinStatus, channel.WaitChoice, error) {
 	waits := channel.WaitChoice{ID: c.ID, OlderThan: c.OlderThan, Limit: c.Limit}
 	for _, text := range c.Keys {
@@ -32,7 +32,7 @@ func (o *operator) chosenJoins(c *adminapi.WaitChoice) ([]channel.JoinStatus, ch
 // refreshesAtOnce limits how many journals one request reads at a time.
 const refreshesAtOnce = 64
 
-// refresh refreshes joins side by side, as each join that another process leads may take seconds.
+// refresh refreshes the joins concurrently, because a join led by another process may take seconds.
 func refresh(ctx context.Context, joins []channel.JoinStatus) {
 	var all errgroup.Group
 	all.SetLimit(refreshesAtOnce)
@@ -43,7 +43,7 @@ func refresh(ctx context.Context, joins []channel.JoinStatus) {
 			return nil
 		})
 	}
-	_ = all.Wait() // a panic is logged and counted, and its join stays as it was
+	_ = all.Wait() // a panic has already been logged and counted, and leaves its join unrefreshed
 }
 
 // Joins implements adminapi.Joiner.
@@ -64,7 +64,7 @@ func (o *operator) Joins(ctx context.Context, c adminapi.WaitChoice) ([]adminapi
 			name := adminapi.RemovedStep
 			if step := joins[i].StepOf(w); step != nil {
 				name = step.StepName()
-				if w.IsLateAnswer() && all[i].AnswersWithin == 0 && all[i].Within == 0 { // another step has the host now
+				if w.IsLateAnswer() && all[i].AnswersWithin == 0 && all[i].Within == 0 { // the subscription now serves a different step
 					all[i].Name, all[i].AnswersWithin = name, step.AnswersWithin
 				}
 			}

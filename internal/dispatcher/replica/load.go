@@ -2,28 +2,28 @@ package replica
 
 import "time"
 
-// Load is how much a replica has to do. The scaler compares the loads of all replicas.
+// Load describes how busy a replica is. The scaler compares the loads of all replicas.
 type Load struct {
-	// Ended is how many records have come to an end since the replica began.
+	// Ended is the number of records that the replica has finished since it started.
 	Ended float64
-	// InFlight are the records that it has under way.
+	// InFlight is the number of records being processed.
 	InFlight int
-	// Places is the used share of the window of the replica's busiest step, from 0 to 1. Steps that
-	// take no more than they get do not count.
+	// Places is the share of call slots in use at the replica's busiest step, from 0 to 1. Steps that could not handle more calls
+	// are ignored.
 	Places float64
-	// Waiting are the events that all subscriptions have yet to settle, and that could be delivered
-	// now; negative if that is not known, or was not asked for.
+	// Waiting is the number of unacked events that are ready for delivery, across all subscriptions. It is negative if the number
+	// is unknown or was not requested.
 	Waiting int64
 }
 
-// leastPlaces is the least part of the places at a step that is looked at.
-const leastPlaces = 0.5
+// Load ignores steps that use less than minSlotShare of their call slots.
+const minSlotShare = 0.5
 
-// waitingFresh is how old the number of events that wait may be.
+// waitingFresh is the maximum age of the cached count of waiting events.
 const waitingFresh = 5 * time.Minute
 
-// Load returns the replica's load. To know how many events wait, the backend is asked for the next
-// call: no call waits for it.
+// Load returns the replica's load without blocking. If waiting is true, it includes the cached count of waiting events, and
+// refreshes that count in the background for the next call.
 func (r *Replica) Load(waiting bool) Load {
 	l := Load{Ended: r.metrics.Ended(), Waiting: -1}
 	if waiting {
@@ -31,7 +31,7 @@ func (r *Replica) Load(waiting bool) Load {
 	}
 	inFlight, parked := r.Dispatcher.Totals()
 	l.InFlight = inFlight - parked
-	for _, w := range r.Dispatcher.Windows(leastPlaces) {
+	for _, w := range r.Dispatcher.Windows(minSlotShare) {
 		if w.Used > l.Places && !r.sender.Crowded(w.Subscription.Subscriber) {
 			l.Places = w.Used
 		}

@@ -7,10 +7,10 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// withoutLostBranches leaves out the positions that a Parallel has lost, unless they have something to show. Processes that
-// share a key keep such a position for as long as the Parallel exists. It has two steps: a filter, and the branch behind it.
+// withoutLostBranches hides the idle branches that were removed from a Parallel, along with their filter steps. Standalone
+// processes that share a signing key keep both steps in the table for as long as the Parallel exists.
 func withoutLostBranches(steps []adminapi.Step) []adminapi.Step {
-	idle, lost := make(map[string]bool), make(map[string]bool) // by the branch's channel
+	idle, lost := make(map[string]bool), make(map[string]bool) // keyed by the branch's channel
 	for i := range steps {
 		if branch := &steps[i]; branch.Removed && isIdleInParallel(branch) {
 			idle[branch.Channel] = true

@@ -20,7 +20,7 @@ func (o *operator) Migrate(ctx context.Context, c adminapi.Choice, dryRun bool) 
 	if err != nil {
 		return m, err
 	}
-	renames, _ := c.Renames.Parse() // the route has checked them
+	renames, _ := c.Renames.Parse() // already validated by the HTTP handler
 	options := channel.MigrateOptions{ID: c.ID, Renames: renames, DryRun: dryRun, Calling: map[string]bool{}}
 	for _, a := range o.attempts(adminapi.Choice{Namespace: s.Channel.Namespace}) {
 		if a.Subscription == s.FullName() {
@@ -64,7 +64,7 @@ func (o *operator) oneWorkflow(c *adminapi.Choice) (found *flow.Step, _ error) {
 	return found, nil
 }
 
-// groupWith counts a run in its group.
+// groupWith counts r in the group with the same version, tasks and reason. It adds a new group unless the limit is reached.
 func groupWith(groups []adminapi.MigratedRuns, r *channel.MigratedRun, why string) []adminapi.MigratedRuns {
 	for i := range groups {
 		if g := &groups[i]; g.Version == r.Version && g.Stay == why && slices.Equal(g.Tasks, r.Tasks) {

@@ -10,8 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 )
 
-// observer is the one observer of a replica's engine and ingress. The metrics pass hops and endings on to the
-// history.
+// observer observes both the engine and the ingress. The embedded Metrics forwards hops and final outcomes to the history.
 type observer struct {
 	*telemetry.Metrics
 	history *telemetry.History

@@ -13,9 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
-// Opening serves the admin address while f prepares Open and Serve, which may take long: /healthz
-// says that the process lives, and /readyz how far it is. It returns f's error, and Serve goes on
-// with the same address: no connection is refused in between.
+// Opening runs f, a possibly slow startup phase, and returns its error. Meanwhile it serves the admin address, where /healthz
+// succeeds and /readyz shows the progress. Serve later reuses the listener, so no connection is refused in between.
 func (r *Replica) Opening(progress func() string, add map[string]http.Handler, f func() error) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
@@ -23,7 +22,7 @@ func (r *Replica) Opening(progress func() string, add map[string]http.Handler, f
 	for pattern, h := range add {
 		mux.Handle(pattern, h)
 	}
-	// /readyz, and all routes that exist only later.
+	// Respond with 503 to /readyz and to all routes that are not available yet.
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		text := errStarting.Error()
 		if how := progress(); how != "" {
@@ -47,13 +46,13 @@ func (r *Replica) Opening(progress func() string, add map[string]http.Handler, f
 	return errors.Join(err, l.back())
 }
 
-// borrowedListener is a listener that its server does not close, but gives back.
+// borrowedListener keeps the underlying listener open when its server shuts down, so that another server can reuse it.
 type borrowedListener struct{ net.Listener }
 
 type deadline interface{ SetDeadline(time.Time) error }
 
-// Close has the server's Accept return.
+// Close unblocks Accept by setting a deadline in the past.
 func (l *borrowedListener) Close() error { return l.Listener.(deadline).SetDeadline(time.Unix(1, 0)) }
 
-// back has the listener accept again.
+// back clears the deadline set by Close, so that the listener accepts connections again.
 func (l *borrowedListener) back() error { return l.Listener.(deadline).SetDeadline(time.Time{}) }

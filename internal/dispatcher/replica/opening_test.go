@@ -38,7 +38,7 @@ func TestTheAdminAddressAnswersWhileTheReplicaIsBeingOpened(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// On the same address, and at any moment from then on.
+	// A request that is sent between Opening and Serve must succeed on the same address.
 	began := make(chan int, 1)
 	go func() { began <- get(t, admin+"/healthz") }()
 	ctx, stop := context.WithCancel(context.Background())

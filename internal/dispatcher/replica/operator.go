@@ -93,7 +93,7 @@ func (o *operator) Pause(ctx context.Context, c adminapi.Choice, paused bool) ([
 		if s != nil && chosen(&c, ch, s) {
 			names = append(names, s.FullName())
 		}
-		return false // the names are enough
+		return false // skip the backend query; only the names are needed
 	})
 	switch {
 	case err != nil:
@@ -110,7 +110,7 @@ func (o *operator) Pause(ctx context.Context, c adminapi.Choice, paused bool) ([
 	return o.Flows(ctx, c)
 }
 
-// chosen reports whether a choice has a subscription, or for nil a channel without any.
+// chosen reports whether c selects the subscription s of ch. s is nil for a channel without subscriptions.
 func chosen(c *adminapi.Choice, ch *channel.Channel, s *channel.Subscription) bool {
 	flow, _ := flowOf(ch, s)
 	subscription := ""
@@ -120,8 +120,7 @@ func chosen(c *adminapi.Choice, ch *channel.Channel, s *channel.Subscription) bo
 	return c.Has(flow, ch.Log().Name, subscription)
 }
 
-// flowOf returns the flow that a subscription is part of, or for nil a channel: "namespace/name",
-// and its kind.
+// flowOf returns the "namespace/name" and kind of the flow that s belongs to. If s is nil, it returns the flow of c.
 func flowOf(c *channel.Channel, s *channel.Subscription) (flow, kind string) {
 	reply := ""
 	if s != nil && s.Reply != nil {
@@ -189,7 +188,7 @@ func stepOf(s *channel.Status) adminapi.Step {
 	if err := cmp.Or(s.State.Err, s.Unknown); err != nil {
 		step.Problem = err.Error()
 	}
-	if s.Channel.Moved { // its steps are stopped, but no resume would help
+	if s.Channel.Moved { // the steps are stopped, but resuming them would not help
 		step.Paused, step.Problem = false, flows.ErrLogMoved.Error()
 	}
 	return step
@@ -205,7 +204,7 @@ func destination(d *channel.Destination) string {
 	return d.Target.Display()
 }
 
-// inOrder sorts the steps of a flow as events take them.
+// inOrder compares steps by flow, and then by the order in which events pass through them.
 func inOrder(a, b adminapi.Step) int {
 	return cmp.Or(
 		cmp.Compare(cmp.Or(a.Flow, a.Channel), cmp.Or(b.Flow, b.Channel)),

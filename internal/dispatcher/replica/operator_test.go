@@ -36,7 +36,7 @@ func TestWhoRunsAReplicaSeesItsFlowsAndSendsDeadLettersAgain(t *testing.T) {
 	api := &adminapi.Client{URL: "http://" + admin}
 	flow := func(settled func(s *adminapi.Step) bool) adminapi.Step {
 		t.Helper()
-		for end := time.Now().Add(guard); ; time.Sleep(20 * time.Millisecond) {
+		for end := time.Now().Add(waitTimeout); ; time.Sleep(20 * time.Millisecond) {
 			steps, err := api.Flows(t.Context(), adminapi.Choice{Channel: "n/c"})
 			if err != nil || len(steps) != 1 {
 				t.Fatalf("flows are %+v, %v", steps, err)
@@ -50,7 +50,7 @@ func TestWhoRunsAReplicaSeesItsFlowsAndSendsDeadLettersAgain(t *testing.T) {
 		}
 	}
 	s := flow(func(s *adminapi.Step) bool { return s.DeadLetters == 3 && s.Lag == 0 && s.InFlight == 0 })
-	s.RoundTrip = 0 // whatever it is
+	s.RoundTrip = 0 // varies between runs
 	part := strings.TrimPrefix(step.URL, "http://127.0.0.1") + "/pay"
 	if want := (adminapi.Step{Channel: "n/c", Subscription: "n/s", Name: "pay", PartName: part, Destination: step.URL + "/pay", DeadLetters: 3}); s != want {
 		t.Errorf("got  %+v\nwant %+v", s, want)
@@ -129,7 +129,7 @@ func page(t *testing.T, url string) string {
 	return string(text)
 }
 
-// Who may look at a namespace may not act there for that alone, and nobody acts on others.
+// Permission to view a namespace does not allow actions, and permission to act does not extend to other namespaces.
 func TestWhoMayLookMayNotActForThat(t *testing.T) {
 	c, e := config(t)
 	r, err := open(c, e)

@@ -22,9 +22,9 @@ import (
 // archive serves the history of runs. It implements adminapi.Archive.
 type archive struct{ *operator }
 
-// askHistory asks the database of a namespace for some time at most, and gives its errors their statuses.
-func askHistory[T any](ctx context.Context, a archive, namespace string, most time.Duration, ask func(context.Context, history.Store) (T, error)) (answer T, err error) {
-	ctx, cancel := context.WithTimeout(ctx, most)
+// askHistory runs a query against a namespace's history database with a timeout, and maps errors to HTTP statuses.
+func askHistory[T any](ctx context.Context, a archive, namespace string, timeout time.Duration, ask func(context.Context, history.Store) (T, error)) (answer T, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var store history.Store
 	if a.engine.RunHistory == nil {
@@ -40,14 +40,14 @@ func askHistory[T any](ctx context.Context, a archive, namespace string, most ti
 	case errors.Is(err, history.ErrQuery):
 		return answer, &adminapi.Error{Status: http.StatusBadRequest, Text: err.Error()}
 	case errors.Is(err, context.DeadlineExceeded):
-		return answer, fmt.Errorf("the database of history has not answered within %s", most)
+		return answer, fmt.Errorf("the database of history has not answered within %s", timeout)
 	}
 	return answer, fmt.Errorf("the database of history cannot be asked: %w", err)
 }
 
 // Reach implements adminapi.Archive.
 func (a archive) Reach(ctx context.Context, c adminapi.Choice) (adminapi.Reach, error) {
-	extent, err := askHistory(ctx, a, c.Namespace, whereMost, func(ctx context.Context, s history.Store) (history.Extent, error) {
+	extent, err := askHistory(ctx, a, c.Namespace, locateTimeout, func(ctx context.Context, s history.Store) (history.Extent, error) {
 		return s.Extent(ctx, c.HistoryQuery(adminapi.RunFilter{}))
 	})
 	var refused *adminapi.Error
@@ -62,22 +62,22 @@ func (a archive) Reach(ctx context.Context, c adminapi.Choice) (adminapi.Reach, 
 
 // Summaries implements adminapi.Archive.
 func (a archive) Summaries(ctx context.Context, c adminapi.Choice, f adminapi.RunFilter) ([]history.Summary, error) {
-	return askHistory(ctx, a, c.Namespace, searchMost, func(ctx context.Context, s history.Store) ([]history.Summary, error) {
+	return askHistory(ctx, a, c.Namespace, searchTimeout, func(ctx context.Context, s history.Store) ([]history.Summary, error) {
 		return s.List(ctx, c.HistoryQuery(f))
 	})
 }
 
 // Counts implements adminapi.Archive.
 func (a archive) Counts(ctx context.Context, c adminapi.Choice, f adminapi.RunFilter, by history.Grouping) ([]history.Count, error) {
-	return askHistory(ctx, a, c.Namespace, searchMost, func(ctx context.Context, s history.Store) ([]history.Count, error) {
+	return askHistory(ctx, a, c.Namespace, searchTimeout, func(ctx context.Context, s history.Store) ([]history.Count, error) {
 		return s.Count(ctx, c.HistoryQuery(f), by)
 	})
 }
 
-// Inner flows have their sender's id too. The limit for each flow keeps those of a loop from hiding the outer run.
+// Limits on the runs shown for one ID. Nested runs share that ID, so without a per-flow limit a loop could crowd out the outer run.
 const (
-	mostTold       = 20
-	mostToldOfFlow = 5
+	maxShown        = 20
+	maxShownPerFlow = 5
 )
 
 // Recorded implements adminapi.Archive.
@@ -86,7 +86,7 @@ func (a archive) Recorded(ctx context.Context, c adminapi.Choice, data bool) (ad
 	if reach.Off+reach.Away != "" {
 		return adminapi.Recorded{Reach: reach}, nil
 	}
-	found, err := askHistory(ctx, a, c.Namespace, searchMost, func(ctx context.Context, s history.Store) (adminapi.Recorded, error) {
+	found, err := askHistory(ctx, a, c.Namespace, searchTimeout, func(ctx context.Context, s history.Store) (adminapi.Recorded, error) {
 		return a.read(ctx, s, c, data)
 	})
 	if refused, is := errors.AsType[*adminapi.Error](err); is && refused.Status == http.StatusBadRequest {
@@ -98,16 +98,16 @@ func (a archive) Recorded(ctx context.Context, c adminapi.Choice, data bool) (ad
 	return found, nil
 }
 
-// pageBytes is the size in JSON from which a page takes no further run.
+// pageBytes is the soft limit on a page's JSON size. Once it is reached, no further run is added.
 const pageBytes = 8 << 20
 
 func (a archive) read(ctx context.Context, s history.Store, c adminapi.Choice, data bool) (found adminapi.Recorded, err error) {
 	var told []history.Summary
-	if told, found.More, err = runsToTell(ctx, s, c); err != nil {
+	if told, found.More, err = runsToShow(ctx, s, c); err != nil {
 		return found, err
 	}
 	if c.After != "" {
-		cursor, skip, isInRun := strings.Cut(c.After, entriesMark)
+		cursor, skip, isInRun := strings.Cut(c.After, entriesSeparator)
 		last := slices.IndexFunc(told, func(r history.Summary) bool { return r.Cursor == cursor })
 		if last < 0 {
 			return found, &adminapi.Error{Status: http.StatusBadRequest, Text: fmt.Sprintf("after is %.32q, which is not among the latest runs with this id: ask again without it", c.After)}
@@ -127,22 +127,22 @@ func (a archive) read(ctx context.Context, s history.Store, c adminapi.Choice, d
 		case err == nil:
 			shown := a.shown(run, data)
 			if run.Omitted > 0 {
-				shown.NextEntries = told[i].Cursor + entriesMark + "0"
+				shown.NextEntries = told[i].Cursor + entriesSeparator + "0"
 			}
 			found.Runs = append(found.Runs, shown)
 			size.addJSON(shown.Tasks)
 			for k := range shown.Entries {
 				size.addJSON(&shown.Entries[k])
 			}
-		case !errors.Is(err, history.ErrNotFound): // else it has just expired
+		case !errors.Is(err, history.ErrNotFound): // a run that is not found has just expired
 			return found, err
 		}
 	}
 	return found, nil
 }
 
-// entriesMark stands between the cursor of a run and the number of its entries that earlier pages had.
-const entriesMark = "~"
+// entriesSeparator separates a run's cursor from the number of entries that earlier pages returned.
+const entriesSeparator = "~"
 
 // readEntries returns one run with a page of its entries.
 func (a archive) readEntries(ctx context.Context, s history.Store, of *history.Summary, position string, data bool) (adminapi.Recorded, error) {
@@ -156,22 +156,22 @@ func (a archive) readEntries(ctx context.Context, s history.Store, of *history.S
 	}
 	shown := a.shown(run, data)
 	if run.Omitted > skip && len(run.Entries) > 0 {
-		shown.NextEntries = of.Cursor + entriesMark + strconv.Itoa(skip+len(run.Entries))
+		shown.NextEntries = of.Cursor + entriesSeparator + strconv.Itoa(skip+len(run.Entries))
 	}
 	return adminapi.Recorded{Runs: []adminapi.RecordedRun{shown}}, nil
 }
 
 type byteCounter int
 
-func (n *byteCounter) addJSON(v any) { _ = json.NewEncoder(n).Encode(v) } // It was read from JSON.
+func (n *byteCounter) addJSON(v any) { _ = json.NewEncoder(n).Encode(v) } // cannot fail, as v was decoded from JSON
 
 func (n *byteCounter) Write(p []byte) (int, error) {
 	*n += byteCounter(len(p))
 	return len(p), nil
 }
 
-// runsToTell returns the runs with an id that all pages together have, and whether there are more.
-func runsToTell(ctx context.Context, s history.Store, c adminapi.Choice) (told []history.Summary, more bool, _ error) {
+// runsToShow returns the runs to show for an ID across all pages, and reports whether the limits excluded any.
+func runsToShow(ctx context.Context, s history.Store, c adminapi.Choice) (told []history.Summary, more bool, _ error) {
 	c.Limit, c.After = adminapi.MaxListed, ""
 	ofFlow := make(map[[2]string]int)
 	for range history.MaxLimit / c.Limit {
@@ -181,7 +181,7 @@ func runsToTell(ctx context.Context, s history.Store, c adminapi.Choice) (told [
 				continue
 			}
 			of := [2]string{r.Namespace, r.Flow}
-			if ofFlow[of]++; ofFlow[of] > mostToldOfFlow || len(told) == mostTold {
+			if ofFlow[of]++; ofFlow[of] > maxShownPerFlow || len(told) == maxShown {
 				more = true
 			} else {
 				told = append(told, r)
@@ -194,7 +194,7 @@ func runsToTell(ctx context.Context, s history.Store, c adminapi.Choice) (told [
 	return told, more, nil
 }
 
-// shown takes out of a run what the asker is not to see.
+// shown converts a run for the API, and removes the fields that the caller must not see.
 func (a archive) shown(run *history.Run, data bool) adminapi.RecordedRun {
 	out := adminapi.RecordedRun{Run: *run}
 	out.Definitions, out.Tasks = nil, a.tasksOf(run.Kind, run.Definitions[run.Definition])
@@ -222,7 +222,7 @@ func (a archive) shown(run *history.Run, data bool) adminapi.RecordedRun {
 	return out
 }
 
-// shownTarget masks the path of a URL once more, as dispatchers of stored format 5 have recorded it whole.
+// shownTarget masks the path of a URL on read, because dispatchers of stored format 5 recorded it unmasked.
 func shownTarget(target string) string {
 	if u, err := url.Parse(target); err == nil && u.Host != "" && u.User == nil && u.RawQuery == "" {
 		return workflow.ShownURL(u)
@@ -230,7 +230,7 @@ func shownTarget(target string) string {
 	return target
 }
 
-// tasksOf returns the outline of a definition, or nil if that cannot be drawn: the calls are of use without it.
+// tasksOf returns the task outline of a definition, or nil if none can be built. The recorded calls are still useful without it.
 func (a archive) tasksOf(kind, definition string) (tasks []adminapi.Task) {
 	var list struct{ Steps []string }
 	switch {
@@ -242,7 +242,7 @@ func (a archive) tasksOf(kind, definition string) (tasks []adminapi.Task) {
 	case kind == "Sequence" && json.Unmarshal([]byte(definition), &list) == nil:
 		for i, name := range list.Steps {
 			if slices.Contains(list.Steps[:i], name) {
-				return nil // a call does not say which of them it is for
+				return nil // calls cannot be matched to steps that share a name
 			}
 			tasks = append(tasks, adminapi.Task{Path: name, Name: name, List: "steps", Kind: "step"})
 		}
@@ -250,7 +250,7 @@ func (a archive) tasksOf(kind, definition string) (tasks []adminapi.Task) {
 	return tasks
 }
 
-// why tells all that this process can learn of an id.
+// why returns everything that this process can find out about an event ID.
 func (a archive) why(ctx context.Context, c adminapi.Choice, data bool) (adminapi.Seen, error) {
 	seen := historian(a).Events(c.OfID())
 	recorded, err := a.Recorded(ctx, c, data)

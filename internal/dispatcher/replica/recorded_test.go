@@ -84,7 +84,7 @@ func TestHistoryIsToldWithinTheAskersRightsAndSaysWhatItLacks(t *testing.T) {
 		t.Errorf("data is told unasked: %s", out)
 	}
 	says("viewer", "why order-1 --data", 0, "Declined: card 4242")
-	says("viewer", "runs of-n --count", 0, "3  faulted") // no such flow is there now
+	says("viewer", "runs of-n --count", 0, "3  faulted") // the flow exists only in the history
 	says("viewer", "runs --status all", 0, "of-n has a gap")
 	says("viewer", "runs --status failed", 2, "want one of completed")
 	says("viewer", "runs --label customer", 2, "want NAME=VALUE")

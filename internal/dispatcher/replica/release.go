@@ -29,7 +29,7 @@ func (o *operator) release(ctx context.Context, c adminapi.Choice) error {
 	return nil
 }
 
-// whyBehind says why an event waits for a newer version of its flow, and what ends the wait.
+// whyBehind returns the message for an event that waits for a newer version of its flow, including how to unblock it.
 func whyBehind(flow string) string {
 	return fmt.Sprintf(`it is of a newer version of its flow than this process has: update the files, or run it by these with "sidestep release %s"`, flow)
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// replayChoice converts a choice to the engine's type.
+// replayChoice converts an admin API filter to the engine's replay filter.
 func replayChoice(c *adminapi.Choice, r *adminapi.Replay) (channel.ReplayChoice, error) {
 	if c.Reason != "" {
 		return channel.ReplayChoice{}, &adminapi.Error{Status: http.StatusBadRequest, Text: "reason is for dead letters: these events were delivered"}
@@ -37,8 +37,7 @@ func replayChoice(c *adminapi.Choice, r *adminapi.Replay) (channel.ReplayChoice,
 	return out, nil
 }
 
-// begins reports whether a flow begins with the channel of a subscription. The events of its later
-// channels all came from there.
+// begins reports whether c is the first channel of its flow. All events in the flow's later channels came through that channel.
 func begins(c *channel.Channel, s *channel.Subscription) bool {
 	_, kind := flowOf(c, s)
 	return kind != sequence.SequenceKind && kind != sequence.ParallelKind || sequence.IsEntrance(c.Name)

@@ -22,26 +22,25 @@ import (
 // Replica is a dispatcher with its servers.
 type Replica struct {
 	Config
-	// Dispatcher is there once Open was called.
+	// Dispatcher is set by Open.
 	Dispatcher *channel.Dispatcher
 
 	engine  Engine
 	hops    telemetry.Hops
 	metrics *telemetry.Metrics
 	history *telemetry.History
-	// standings are the metrics of each subscription.
+	// standings exports the per-subscription metrics.
 	standings *telemetry.SubscriptionMetrics
 	sender    *egress.Client
 	toShadows *egress.Client
-	pods      *colocate.Pods // nil: none
+	pods      *colocate.Pods // nil without Engine.SlipKey
 	ready     readiness
 	erased    erasures
 
 	events, eventsTLS, admin net.Listener
 }
 
-// New makes a Replica without an engine. Nothing serves yet, but its addresses
-// are taken. Close frees it.
+// New creates a Replica without an engine. It binds the addresses, but does not serve yet. The caller must call Close.
 func New(c Config) (*Replica, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -78,7 +77,7 @@ func (r *Replica) listen() (err error) {
 	return nil
 }
 
-// Open makes the engine, with an empty table. It is called once.
+// Open creates the engine with an empty table. It must be called only once.
 func (r *Replica) Open(e Engine) (err error) {
 	if err := e.Validate(); err != nil {
 		return fmt.Errorf("configure replica: %w", err)
@@ -87,11 +86,11 @@ func (r *Replica) Open(e Engine) (err error) {
 	set.MaxStructuredBytes = cmp.Or(set.MaxStructuredBytes, e.Backend.Limits().MaxRecordBytes)
 	r.engine = e
 	client := e.Egress
-	if r.admin != nil { // a simulation listens nowhere
+	if r.admin != nil { // simulations have no listeners
 		client.RefuseCalls = refuseAdmin(r.admin.Addr())
 	}
 	client.MaxReplyBytes = set.MaxStructuredBytes
-	if e.Claims != nil { // not a PayloadStore that is a nil *Claims
+	if e.Claims != nil { // avoid storing a typed nil in the interface
 		client.Payloads = e.Claims
 	}
 	r.sender, r.toShadows = egress.New(client), shadowClient(&r.engine)
@@ -139,7 +138,7 @@ func (r *Replica) Open(e Engine) (err error) {
 	return nil
 }
 
-// Close frees the resources of New and Open, after Serve has returned.
+// Close releases the resources acquired by New and Open. Call it after Serve has returned.
 func (r *Replica) Close() error {
 	var errs []error
 	if r.Dispatcher != nil {
@@ -168,8 +167,7 @@ func (r *Replica) Close() error {
 	return errors.Join(errs...)
 }
 
-// SetPods changes the pods that chains run in. Without a key for slips there are
-// none, which is no error.
+// SetPods changes the pods that chains run in. It does nothing if Engine.SlipKey was not set.
 func (r *Replica) SetPods(m *colocate.Map) error {
 	if r.pods == nil {
 		return nil
@@ -189,7 +187,7 @@ func (r *Replica) Use(s Settings) error {
 	return r.pods.SetPolicy(s.Routing)
 }
 
-// SetSlipKey changes the key that slips are signed with.
+// SetSlipKey changes the key that signs routing slips.
 func (r *Replica) SetSlipKey(key ed25519.PrivateKey) error {
 	if r.pods == nil {
 		return nil
@@ -203,8 +201,7 @@ func (r *Replica) Forget() {
 	r.toShadows.Forget()
 }
 
-// Addresses returns the addresses of the servers for events (TLS "" if there is none) and of the
-// admin server.
+// Addresses returns the listen addresses of the event servers and the admin server. eventsTLS is "" if TLS is off.
 func (r *Replica) Addresses() (events, eventsTLS, admin string) {
 	if r.eventsTLS != nil {
 		eventsTLS = r.eventsTLS.Addr().String()

@@ -31,23 +31,22 @@ import (
 
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m,
-		// One sleeps for 10 s before it sees that its server has ended, the
-		// other keeps the date for the process.
+		// fasthttp's worker pool takes up to 10 s to notice that its server has stopped, and its date updater never exits.
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.(*workerPool).Start.func2"),
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.updateServerDate.func1"))
 }
 
-// guard is how long a test waits for what must come.
-const guard = 30 * time.Second
+// waitTimeout limits every wait in these tests.
+const waitTimeout = 30 * time.Second
 
 func config(t *testing.T) (Config, Engine) {
 	t.Helper()
 	b := membackend.New(membackend.Options{})
 	t.Cleanup(func() { _ = b.Close(context.Background()) })
-	return Config{Listen: "127.0.0.1:0", Admin: "127.0.0.1:0", Drain: guard}, Engine{Backend: b, Key: []byte("0123456789abcdef")}
+	return Config{Listen: "127.0.0.1:0", Admin: "127.0.0.1:0", Drain: waitTimeout}, Engine{Backend: b, Key: []byte("0123456789abcdef")}
 }
 
-// open is a replica with its engine; it is closed when that cannot be made.
+// open calls New and Open. It closes the replica if Open fails.
 func open(c Config, e Engine) (*Replica, error) {
 	r, err := New(c)
 	if err != nil {
@@ -67,7 +66,7 @@ func serve(t *testing.T, c Config, e Engine, subscriber string) (r *Replica, sto
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), guard)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	if _, err := e.Backend.EnsureLog(ctx, backend.Log{Name: "n/c"}); err != nil {
 		t.Fatal(err)
@@ -182,7 +181,7 @@ func TestAReplicaThatIsToldToStopServesOnAndFinishesWhatItHas(t *testing.T) {
 	}
 	stop()
 	await.For(t, "it to be ready no more, as it was told to stop", func() bool { return get(t, admin+"/readyz") == http.StatusServiceUnavailable })
-	// Who has not learned of it yet is served.
+	// Senders that have not noticed the shutdown yet are still served.
 	if got := post(t, http.DefaultClient, events); got != http.StatusAccepted {
 		t.Errorf("while it lingers: answered %d", got)
 	}
@@ -197,7 +196,7 @@ func TestAReplicaThatIsToldToStopServesOnAndFinishesWhatItHas(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(guard):
+	case <-time.After(waitTimeout):
 		t.Fatal("it does not end")
 	}
 	if n := delivered.Load(); n != 2 {
@@ -230,7 +229,7 @@ func TestAReplicaThatStopsSaysWhatItWaitsFor(t *testing.T) {
 	})
 }
 
-// A connection that is still open when the server shuts down is closed, perhaps under a request that has just been sent.
+// Shutdown closes any connection that is still open, which could break a request that has just been sent.
 func TestAReplicaThatIsToldToStopHasSendersCloseTheirConnections(t *testing.T) {
 	certified := httptest.NewTLSServer(nil)
 	defer certified.Close()
@@ -271,7 +270,7 @@ func (f roundTripper) RoundTrip(q *http.Request) (*http.Response, error) { retur
 
 func TestTheTwoDoorsHaveAGateEach(t *testing.T) {
 	sub := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
-	defer sub.Close() // its certificate is used for the replica
+	defer sub.Close() // the replica reuses this server's certificate
 	plain := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer plain.Close()
 	c, e := config(t)
@@ -346,7 +345,7 @@ func TestReadyzIs503BeforeAndAfterServing(t *testing.T) {
 	want("/healthz", 200, "ok")
 }
 
-// What is needed before events are taken comes first, and what runs beside ends last.
+// Life.Begin runs before events are accepted, and the functions in Life.Run stop last.
 func TestALifeHasItsOrder(t *testing.T) {
 	c, e := config(t)
 	r, err := open(c, e)

@@ -26,13 +26,13 @@ func (o *operator) Runs(ctx context.Context, c adminapi.Choice, data bool) (all 
 		return o.cancelled(&c), nil
 	}
 	attempts := o.attempts(adminapi.Choice{Namespace: c.Namespace})
-	underWay := make(map[string][]adminapi.Attempt)
+	inFlight := make(map[string][]adminapi.Attempt)
 	for _, a := range attempts {
-		underWay[a.Entry] = append(underWay[a.Entry], a)
+		inFlight[a.Entry] = append(inFlight[a.Entry], a)
 	}
 	waitsAsChosen := func(r *channel.StoredRun) bool {
 		one := []adminapi.Run{{Entry: r.Run.Entry, Subscription: r.Step.FullName(), Reason: string(r.Waits), Tasks: r.Tasks}}
-		adminapi.WithAttempts(one, underWay[r.Run.Entry])
+		adminapi.WithAttempts(one, inFlight[r.Run.Entry])
 		return (c.Reason == "" || c.Reason == one[0].Reason) && (c.Task == "" || slices.Contains(one[0].Tasks, c.Task))
 	}
 	choice := runChoice(&c)
@@ -127,7 +127,7 @@ func runOf(r *channel.StoredRun) adminapi.Run {
 	return out
 }
 
-// cancelled returns the chosen runs that are cancelled, the latest first.
+// cancelled returns the cancelled runs that c selects, newest first.
 func (o *operator) cancelled(c *adminapi.Choice) (all []adminapi.Run) {
 	choice, behind := runChoice(c), c.After == ""
 	for _, mark := range slices.Backward(o.Dispatcher.Cancellations()) {
@@ -157,7 +157,7 @@ func cancelledRun(c *channel.Cancellation) adminapi.Run {
 	return r
 }
 
-// spreadWithin is how long the other dispatchers take to learn of a cancellation by themselves.
+// spreadWithin is how long the other dispatchers may take to discover a cancellation by polling.
 const spreadWithin = channel.CancellationsPoll + time.Second
 
 // Cancel implements adminapi.RunKeeper.
@@ -193,5 +193,5 @@ func (o *operator) Cancelled(ctx context.Context, c adminapi.Choice) error {
 	return err
 }
 
-// alone reports whether this process is the only one that the page and the command ask, as when files feed it.
+// alone reports whether this is the only process that the web UI and the CLI query, as in standalone mode.
 func (o *operator) alone() bool { return o.life.Guard == nil }

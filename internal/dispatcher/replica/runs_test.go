@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/command"
 )
 
-// admitting returns a Guard for the holders of some tokens, in the namespace n.
+// admitting returns a Guard that grants the given tokens access to the namespace "n".
 func admitting(tokens ...string) Guard {
 	return func(w http.ResponseWriter, r *http.Request, namespace string) bool {
 		for _, token := range tokens {
@@ -129,11 +129,11 @@ func TestAllDispatchersKnowOfACancellationWhenItReturns(t *testing.T) {
 	says("viewer", "runs --reason cancelled -o json", 0, `"id":"order-1"`)
 	says("viewer", "runs --id order-2 --type other", 0, "Found no unfinished run")
 
-	// A program that asks one dispatcher waits until the others have looked.
+	// With wait set, Cancel returns only after the other dispatchers have had time to poll.
 	if _, err := fleetOf("operator").Dispatchers[1].Cancel(t.Context(), adminapi.Choice{Namespace: "n", ID: "order-2"}, true); err != nil {
 		t.Fatal(err)
 	}
 	for len(replicas[0].Dispatcher.Cancellations()) < 2 {
-		says("viewer", "flows", 0, "charge") // on a slow machine it takes longer
+		says("viewer", "flows", 0, "charge") // keep waiting on a slow machine
 	}
 }

@@ -5,14 +5,13 @@ import (
 	"net/url"
 )
 
-// send implements adminapi.Door. No EventPolicy is asked: the user may update the channel, and has been checked
-// for that.
+// send implements adminapi.Door. It skips EventPolicy checks, because the user has already been authorized to update the channel.
 func (r *Replica) send(w http.ResponseWriter, req *http.Request, channel string) error {
 	if err := r.ready.check(nil); err != nil {
 		return err
 	}
 	req = req.Clone(req.Context())
-	req.Host, req.URL = "", &url.URL{Path: "/" + channel} // the host name of a channel would choose that one
+	req.Host, req.URL = "", &url.URL{Path: "/" + channel} // clear Host, which would take precedence over the path
 	r.handler(nil).ServeHTTP(w, req)
 	return nil
 }

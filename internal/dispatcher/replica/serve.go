@@ -22,7 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// Bounds on clients of the servers that are net/http's.
+// Timeouts and limits of the net/http servers.
 const (
 	readHeaderTimeout = 10 * time.Second
 	readTimeout       = 5 * time.Minute
@@ -30,21 +30,21 @@ const (
 	maxHeaderBytes    = 64 << 10
 	// shutdownGrace limits the last steps of a shutdown, once draining is over.
 	shutdownGrace = 5 * time.Second
-	// lastAnswers is how long requests go on waiting for answers when the replica stops. Then they get a Location.
+	// lastAnswers is how long requests keep waiting for a flow's answer during shutdown. They then get a Location to poll.
 	lastAnswers = 2 * time.Second
 )
 
-// serving is one call of Serve.
+// serving holds the state of one call to Serve.
 type serving struct {
 	*Replica
 	life    Life
 	running sync.WaitGroup
 	failed  chan error
-	taking  []interface{ Shutdown(context.Context) error } // servers that take events
+	taking  []interface{ Shutdown(context.Context) error } // servers that accept events
 }
 
-// Serve runs the servers and the replica's Life, until ctx ends or one of the servers fails, and
-// then stops in order. It is called once, after Open.
+// Serve runs the servers and the hooks in life until ctx ends or a server fails, and then shuts down gracefully. It must be
+// called only once, after Open.
 func (r *Replica) Serve(ctx context.Context, life Life) error {
 	s := &serving{Replica: r, life: life, failed: make(chan error, 3)}
 	work, stop := context.WithCancelCause(context.WithoutCancel(ctx))
@@ -54,7 +54,7 @@ func (r *Replica) Serve(ctx context.Context, life Life) error {
 		Name: "sidestep_admin_requests_refused_total", Help: "Requests to the admin API that got 503, as too many others were being answered.",
 	}, func() float64 { return float64(limiter.Refused()) }))
 	admin := s.server(panics.Handler(r.Logger, notForWorkflows(limiter.Wrap(r.adminHandler(&life)))))
-	admin.WriteTimeout = adminapi.AnswerTimeout // Routes that stream extend it.
+	admin.WriteTimeout = adminapi.AnswerTimeout // streaming routes extend this deadline
 	admin.BaseContext = func(net.Listener) context.Context { return work }
 	s.start(admin.Serve, socket.Listener(r.admin, r.Logger))
 
@@ -75,12 +75,12 @@ func (r *Replica) Serve(ctx context.Context, life Life) error {
 	return err
 }
 
-// begin makes the replica take events.
+// begin runs the startup hooks, and starts the event servers and the background loops.
 func (s *serving) begin(ctx, work context.Context) error {
 	if s.life.Begin != nil {
 		err := s.life.Begin(ctx)
 		switch {
-		case ctx.Err() != nil: // the error of a cancelled start is no failure
+		case ctx.Err() != nil: // being cancelled during startup is not a failure
 			s.Logger.Info("stopped while starting", "because", err)
 			return nil
 		case err != nil:
@@ -120,7 +120,7 @@ func (s *serving) begin(ctx, work context.Context) error {
 	return nil
 }
 
-// loop runs a background loop, and again after each panic.
+// loop calls run in a goroutine, and restarts it after a panic.
 func (s *serving) loop(ctx context.Context, name string, run func(context.Context)) {
 	s.running.Go(func() { panics.Restart(ctx, s.Logger, name, run) })
 }
@@ -159,7 +159,7 @@ func (s *serving) drain() {
 	}
 	closing.Wait()
 	if err := s.Dispatcher.Close(ctx); err != nil {
-		// Nothing is lost: it comes back, to another replica or with the next start.
+		// No event is lost: the broker redelivers it to another replica, or after the restart.
 		s.Logger.Warn("not all that was in flight could be finished", "error", err)
 	}
 }
@@ -181,7 +181,7 @@ func (r *Replica) handler(admit Admission) *ingress.Handler {
 	return h
 }
 
-// secure returns the handler of the server with TLS. It serves the same as the plain server.
+// secure returns the handler of the TLS server. It serves the same routes as the plain HTTP server.
 func (r *Replica) secure() http.Handler {
 	events, links := r.handler(r.engine.AdmitTLS), r.engine.Links
 	if links == nil {
@@ -190,8 +190,8 @@ func (r *Replica) secure() http.Handler {
 	return ingress.WithLinks(events, claimcheck.LinkPath, panics.Handler(r.Logger, links))
 }
 
-// pacedListener accepts connections whose reader may not pause for too long: it would
-// keep a block of a payload in memory.
+// pacedListener sets a deadline on each write to its connections. Otherwise a client that stops reading would pin a block of a
+// payload in memory.
 type pacedListener struct{ net.Listener }
 
 func (l pacedListener) Accept() (net.Conn, error) {

@@ -9,13 +9,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/compare"
 )
 
-// Limits on the client that calls shadows. Larger answers are read, and not kept.
+// Limits of the client that calls shadow services. Responses larger than shadowInMemory are read but not kept.
 const (
 	shadowConnections = 32
 	shadowInMemory    = 1 << 20
 )
 
-// shadowClient calls the shadows of steps, on connections of their own and without the steps' tokens.
+// shadowClient returns the client for shadow services. It has its own connections, and does not send the steps' auth tokens.
 func shadowClient(e *Engine) *egress.Client {
 	c := e.Egress
 	c.Token, c.MaxConnsPerHost, c.MaxReplyBytes = nil, shadowConnections, shadowInMemory
@@ -30,7 +30,7 @@ func shadowClient(e *Engine) *egress.Client {
 	return egress.New(c)
 }
 
-// shadows tells how the shadows of the steps chosen do.
+// shadows returns the results of comparing the selected steps with their shadow services.
 func (o *operator) shadows(c adminapi.Choice, payloads bool) []adminapi.Shadow {
 	var all []adminapi.Shadow
 	for _, one := range o.Dispatcher.Shadows() {

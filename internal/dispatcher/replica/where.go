@@ -8,30 +8,30 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
-// historian serves the history of events, and where each is now.
+// historian serves the history and the current location of recent events.
 type historian struct{ *operator }
 
 // Activity implements adminapi.Historian.
 func (h historian) Activity(c adminapi.Choice) []adminapi.Activity { return h.history.Activity(c) }
 
-// whereMost bounds how long the store is asked where events are, and searchMost how long it is searched for an id.
+// locateTimeout limits queries for the location of events, and searchTimeout limits searches for an ID.
 const (
-	whereMost  = 5 * time.Second
-	searchMost = 15 * time.Second
+	locateTimeout = 5 * time.Second
+	searchTimeout = 15 * time.Second
 )
 
 // Events implements adminapi.Historian.
 func (h historian) Events(c adminapi.Choice) adminapi.Seen {
-	ctx, cancel := context.WithTimeout(context.Background(), whereMost)
+	ctx, cancel := context.WithTimeout(context.Background(), locateTimeout)
 	defer cancel()
 	asked := time.Now()
 	seen := h.located(ctx, c, asked)
 	switch {
-	case !h.alone(): // the command asks the store, once for all dispatchers
+	case !h.alone(): // in a cluster, the CLI queries the store once for all dispatchers
 	case c.ID == "":
 		timeline.WithCancelled(&seen, h.cancelled(&adminapi.Choice{Namespace: c.Namespace, Limit: adminapi.MaxListed}), asked)
 	default:
-		ctx, cancel := context.WithTimeout(context.Background(), searchMost)
+		ctx, cancel := context.WithTimeout(context.Background(), searchTimeout)
 		defer cancel()
 		if runs, err := h.Runs(ctx, c.OfRuns(), false); err == nil {
 			timeline.WithStored(&seen, runs, asked)
@@ -40,7 +40,7 @@ func (h historian) Events(c adminapi.Choice) adminapi.Seen {
 	return seen
 }
 
-// located returns the history, and where its hops say that each event is.
+// located returns the recent events, each with its current location as inferred from its hops.
 func (h historian) located(ctx context.Context, c adminapi.Choice, asked time.Time) adminapi.Seen {
 	seen := h.history.Events(c)
 	if seen.Events = h.erased.hide(seen.Events); len(seen.Events) == 0 {
@@ -48,7 +48,7 @@ func (h historian) located(ctx context.Context, c adminapi.Choice, asked time.Ti
 	}
 	steps, err := h.Flows(ctx, adminapi.Choice{Namespace: c.Namespace, NamesOnly: true})
 	if err != nil {
-		return seen // the history is of use without it
+		return seen // the history is still useful without locations
 	}
 	joins := func(c adminapi.WaitChoice) ([]adminapi.Join, error) { return h.Joins(ctx, c) }
 	timeline.Locate(&seen, &timeline.Known{Steps: steps, Now: asked, Joins: joins}, c, func(c adminapi.Choice) ([]adminapi.DeadLetter, error) {

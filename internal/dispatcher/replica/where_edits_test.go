@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// withSequence runs a test once the event "e" was posted to the Sequence a, b, c, d, and a has answered. atB is the step b.
+// withSequence posts the event "e" to a Sequence of the steps a to d, and runs test once step a has replied. atB serves step b.
 func withSequence(t *testing.T, atB http.HandlerFunc, test func(t *testing.T, h *simulation)) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHistory(t, 0)
@@ -43,8 +43,8 @@ func (h *simulation) editTo(steps ...string) {
 	time.Sleep(time.Second / 2)
 }
 
-// onlyPlace returns the way of the event "e", and where it is.
-func (h *simulation) onlyPlace() (adminapi.Event, adminapi.Now) {
+// onlyLocation returns the timeline of the event "e", and its current location.
+func (h *simulation) onlyLocation() (adminapi.Event, adminapi.Now) {
 	h.t.Helper()
 	seen := historian{h.operator}.Events(adminapi.Choice{ID: "e"})
 	if len(seen.Events) != 1 || len(seen.Events[0].Now) != 1 || len(seen.Stored) > 0 {
@@ -84,11 +84,11 @@ func TestACallIsCreditedToItsStepWhicheverNumberThatHasNow(t *testing.T) {
 func TestAnEventIsSaidToLeaveARemovedStepOut(t *testing.T) {
 	withSequence(t, answering(http.StatusInternalServerError), func(t *testing.T, h *simulation) {
 		h.editTo("a", "c", "d")
-		if _, now := h.onlyPlace(); now.Step != adminapi.RemovedStep || now.Text != "to go on without its step, which an edit has removed" {
+		if _, now := h.onlyLocation(); now.Step != adminapi.RemovedStep || now.Text != "to go on without its step, which an edit has removed" {
 			t.Errorf("before its retry is due it is %+v", now)
 		}
 		time.Sleep(time.Minute)
-		way, now := h.onlyPlace()
+		way, now := h.onlyLocation()
 		if now.State != adminapi.Done || !slices.Equal(now.LeftOut, []string{"b"}) || !slices.Equal(now.Seen, []string{"a", "c", "d"}) {
 			t.Errorf("in the end it is %+v", now)
 		}
@@ -111,11 +111,11 @@ func TestADeadLetterIsNotSaidToBeAtTheStepThatHasItsNumberNow(t *testing.T) {
 		withSequence(t, answering(http.StatusBadRequest), func(t *testing.T, h *simulation) {
 			h.editTo(tt.steps...)
 			time.Sleep(time.Minute)
-			if _, now := h.onlyPlace(); now.State != adminapi.Dead || now.Step != "b" {
+			if _, now := h.onlyLocation(); now.State != adminapi.Dead || now.Step != "b" {
 				t.Errorf("%v: it is %+v", tt.steps, now)
 			}
 			h.must(h.Drop(t.Context(), adminapi.Choice{}, func(adminapi.Progress) {}))
-			if _, now := h.onlyPlace(); now.State != adminapi.Gone || now.Text != "it was a dead letter at "+tt.dropped {
+			if _, now := h.onlyLocation(); now.State != adminapi.Gone || now.Text != "it was a dead letter at "+tt.dropped {
 				t.Errorf("%v: once dropped it is %+v", tt.steps, now)
 			}
 		})
@@ -127,7 +127,7 @@ func TestARedrivenDeadLetterIsSaidToLeaveItsRemovedStepOut(t *testing.T) {
 		h.editTo("a", "c", "d")
 		h.must(h.Redrive(t.Context(), adminapi.Choice{SkipRemoved: true}, 0, func(adminapi.Progress) {}))
 		time.Sleep(time.Minute)
-		if _, now := h.onlyPlace(); now.State != adminapi.Done || len(now.LeftOut) != 1 || !slices.Equal(now.Seen, []string{"a", "c", "d"}) {
+		if _, now := h.onlyLocation(); now.State != adminapi.Done || len(now.LeftOut) != 1 || !slices.Equal(now.Seen, []string{"a", "c", "d"}) {
 			t.Errorf("it is %+v", now)
 		}
 	})

@@ -31,18 +31,18 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 )
 
-// TestWhereAnEventIsIsTrueInAnySimulatedHistory asks at random moments where the events of a Sequence, a Parallel
-// or a Broker are, while steps fail, hang, answer nonsense, answer late and rename their events, and while people
-// pause steps, redrive and drop dead letters, edit the flow and restart the process.
+// This test queries the location of events in a Sequence, Parallel or Broker at random moments. Meanwhile steps fail, hang,
+// return garbage, answer late and change event IDs, and operators pause steps, redrive and drop dead letters, edit the flow and
+// restart the process.
 //
-// Each answer is judged when the history is over, by the calls that the steps got before and after it, and by the
-// dead letters that the store had then. It has to be true, or "not known".
+// At the end, each reported location is checked against the step calls before and after the query, and against the dead letters
+// stored at that time. It must be either correct or "not known".
 //
 // SIDESTEP_SEED=N runs one history alone, and SIDESTEP_SEEDS=N the first N.
 func TestWhereAnEventIsIsTrueInAnySimulatedHistory(t *testing.T) {
 	first, end := 0, 24
-	// An answer ends its flow after a swap; a Trigger waits in memory; a renamed answer leaves a step out; a restart
-	// has split an event's way in two.
+	// Regression seeds: a reply ends its flow after steps were swapped; a Trigger waits in memory; a reply with a new ID skips a
+	// step; a restart splits an event's timeline.
 	seeds := []int{81, 1034, 1041, 1202}
 	if n, err := strconv.Atoi(os.Getenv("SIDESTEP_SEEDS")); err == nil {
 		end = n
@@ -80,7 +80,7 @@ func TestWhereAnEventIsIsTrueInAnySimulatedHistory(t *testing.T) {
 	}
 }
 
-// simulation is one flow, what happens to it, and what was said of its events.
+// simulation holds one flow, the actions applied to it, and the locations reported for its events.
 type simulation struct {
 	t     *testing.T
 	r     *rand.Rand
@@ -90,38 +90,38 @@ type simulation struct {
 
 	kind    string
 	mode    channel.ShortCircuit
-	steps   []string // their names, which are their hosts
-	longest []string // by number, also the steps whose number the flow has lost
+	steps   []string // step names, which are also their host names
+	longest []string // step names by position, including positions that edits have removed
 	removed []string
 	paused  map[int]bool
-	// edits, restarts and forgets say what happens in this history. Without them nothing is "not known".
+	// edits, restarts and forgets enable disruptions. If all are false, no location may be "not known".
 	edits, restarts, forgets bool
 
 	events  []string
 	dropped map[string]bool
-	edited  time.Time // last
+	edited  time.Time // time of the last edit
 	answers []answer
 	did     []string
 
 	mu      sync.Mutex
 	healthy bool
-	calls   map[string][]*call // by the id that the event was posted with
+	calls   map[string][]*call // keyed by the event's original ID
 }
 
-// call is one that a step got. Its end is zero while it lasts.
+// call is a request that a step received. Its end is zero while it is in flight.
 type call struct {
 	step       string
 	begin, end time.Time
 	did        string
 }
 
-// answer is what was said of an event, and what the store had at that moment.
+// answer is the reported location of an event, together with the store's state at that moment.
 type answer struct {
 	id      string
 	at      time.Time
 	now     []adminapi.Now
-	letters []string // the steps at which it was a dead letter
-	dropped bool     // a dead letter of it was dropped before
+	letters []string // the steps at which the event was a dead letter
+	dropped bool     // one of the event's dead letters had been dropped
 }
 
 func newHistory(t *testing.T, seed int) *simulation {
@@ -162,13 +162,13 @@ func (h *simulation) must(err error) {
 	}
 }
 
-// start starts a process, which remembers nothing.
+// start starts a replica with an empty in-memory history.
 func (h *simulation) start() {
 	r := &Replica{
 		Config:  Config{Logger: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry()},
 		history: telemetry.NewHistory(telemetry.HistoryLimits{}),
 	}
-	// Storing takes time, as it does in life: hops are put in order by when they began.
+	// Make publishing take time, as in reality, because hops are ordered by their start time.
 	slow := faultbackend.New(h.store.Connect(), faultbackend.Random(1, faultbackend.Chance{
 		Op: faultbackend.Publish, Probability: 1, Fault: faultbackend.Fault{Delay: time.Millisecond},
 	}))
@@ -181,7 +181,7 @@ func (h *simulation) start() {
 }
 
 func (h *simulation) stop() {
-	_ = h.Replica.Close() // it may end attempts
+	_ = h.Replica.Close() // may fail because it aborts attempts in flight
 	h.must(h.engine.Backend.Close(context.Background()))
 }
 
@@ -206,7 +206,7 @@ func (h *simulation) apply() {
 	h.must(err)
 }
 
-// step returns the channel of the step with a number. A step whose number is gone drains.
+// step returns the channel for position n. The channel drains if the flow no longer has that position.
 func (h *simulation) step(name string, n int) *channel.Channel {
 	return &channel.Channel{Name: name, Draining: n >= len(h.steps), Subscriptions: []*channel.Subscription{{
 		Name: name, Step: h.longest[n], Subscriber: &egress.Target{URL: "http://" + h.longest[n]}, Paused: h.paused[n] && n < len(h.steps),
@@ -240,8 +240,8 @@ func (h *simulation) parallel() []*channel.Channel {
 	return all
 }
 
-// broker has two Triggers for the events that are posted, a third for what the first answers, and a fourth for
-// what the third answers.
+// broker returns a Broker with four Triggers. Two match the posted events, the third matches the first Trigger's replies, and the
+// fourth matches the third's replies.
 func (h *simulation) broker() []*channel.Channel {
 	all := []*channel.Channel{{Name: "f-kn-broker", Broker: true, Subscriptions: []*channel.Subscription{{Name: "f-kn-broker"}}}}
 	for n, wants := range []string{"posted", "posted", "of-a", "of-c"} {
@@ -260,7 +260,7 @@ func (h *simulation) note(format string, args ...any) {
 
 func clock(t time.Time) string { return t.Format("04:05.000") }
 
-// something is what senders and people do.
+// something performs one random action of a sender or an operator.
 func (h *simulation) something() {
 	switch op := h.r.IntN(20); {
 	case op < 2:
@@ -312,7 +312,7 @@ func (h *simulation) edit() {
 	h.apply()
 }
 
-// post does what ingress does.
+// post publishes a new event, as the ingress would.
 func (h *simulation) post() {
 	e := &event.Event{SpecVersion: "1.0", ID: fmt.Sprint("e", len(h.events)), Source: "/test", Type: "posted"}
 	switch h.r.IntN(8) {
@@ -336,7 +336,7 @@ func posted(id string) string {
 	return id
 }
 
-// ServeHTTP is every step.
+// ServeHTTP implements all steps.
 func (h *simulation) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body)
 	id, source := r.Header.Get("Ce-Id"), r.Header.Get("Ce-Source")
@@ -376,7 +376,7 @@ func (h *simulation) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// ask asks where some events are, as "sidestep why" does.
+// ask queries the location of some events, as "sidestep why" does.
 func (h *simulation) ask() {
 	synctest.Wait()
 	letters, err := h.DeadLetters(h.t.Context(), adminapi.Choice{Limit: adminapi.MaxListed}, false)
@@ -398,12 +398,12 @@ func (h *simulation) ask() {
 		}
 		h.answers = append(h.answers, a)
 	}
-	time.Sleep(time.Microsecond) // so that what is done next is later than the answers
+	time.Sleep(time.Microsecond) // give the next action a later timestamp than these answers
 }
 
-// judge returns what is untrue in an answer, "" for nothing.
+// judge describes what is wrong with a reported location, or returns "" if it is correct.
 func (h *simulation) judge(a *answer) string {
-	var has, next []*call // the calls under way then, and the later ones
+	var has, next []*call // calls in flight at the time of the query, and later calls
 	for _, c := range h.calls[a.id] {
 		switch {
 		case c.begin.After(a.at):
@@ -436,14 +436,14 @@ func (h *simulation) judge(a *answer) string {
 		case n.State == adminapi.Gone && !a.dropped:
 			return "it was not dropped"
 		case n.State != adminapi.Waiting:
-		case n.Paused && at(next, n.Step) < 0 && at(h.calls[a.id], n.Step) >= 0 && h.diesLater(a): // its last attempt ended in the pause
+		case n.Paused && at(next, n.Step) < 0 && at(h.calls[a.id], n.Step) >= 0 && h.diesLater(a): // the last attempt ended during the pause
 		case len(next) == 0 && !h.leavesOutLater(a):
 			return "it waits for nothing"
-		case h.edited.After(a.at), len(next) == 0: // nobody knew then which step would get it, if any
+		case h.edited.After(a.at), len(next) == 0: // the next step could not be known at the time of the query
 		case n.Step == "", n.Step == adminapi.RemovedStep, strings.HasPrefix(n.Step, "straight to"):
 		case at(next, n.Step) < 0:
 			return "it never comes to " + n.Step
-		case n.Next != nil && next[at(next, n.Step)].begin.Before(n.Next.Add(-time.Millisecond)) && !h.restarts: // a restart ends short pauses
+		case n.Next != nil && next[at(next, n.Step)].begin.Before(n.Next.Add(-time.Millisecond)) && !h.restarts: // a restart skips short retry delays
 			return "it comes before its time"
 		}
 	}
@@ -470,19 +470,19 @@ func (h *simulation) judge(a *answer) string {
 	return ""
 }
 
-// wasRemoved reports whether a step can have been left out. One with a new address is still known by its former name.
+// wasRemoved reports whether an edit may have removed the step. A step with a new address is still reported under its old name.
 func (h *simulation) wasRemoved(step string) bool {
 	return len(h.removed) > 0 && !slices.Contains(h.steps, step)
 }
 
-// leavesOutLater reports whether the event is said to have left a removed step out by the end, or dies of an edit.
+// leavesOutLater reports whether the event later skipped a removed step, or became a dead letter in a history with edits.
 func (h *simulation) leavesOutLater(a *answer) bool {
 	return h.edits && h.diesLater(a) || slices.ContainsFunc(h.answers, func(b answer) bool {
 		return b.id == a.id && b.at.After(a.at) && slices.ContainsFunc(b.now, func(n adminapi.Now) bool { return len(n.LeftOut) > 0 })
 	})
 }
 
-// diesLater reports whether the event became a dead letter after an answer.
+// diesLater reports whether the event became a dead letter after the given query.
 func (h *simulation) diesLater(a *answer) bool {
 	return h.dropped[a.id] || slices.ContainsFunc(h.answers, func(b answer) bool { return b.id == a.id && b.at.After(a.at) && len(b.letters) > 0 })
 }
@@ -499,7 +499,7 @@ func (h *simulation) report(a *answer) string {
 	return b.String() + strings.Join(h.did, "\n")
 }
 
-// pipes is a listener for connections in memory, over which simulated time can pass.
+// pipes is a listener for in-memory connections, which let simulated time advance.
 type pipes struct {
 	conns  chan net.Conn
 	closed chan struct{}

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
-// refuseAdmin returns an egress.Config.RefuseCalls that keeps workflows from the admin server, which may trust all its callers.
+// refuseAdmin returns an egress.Config.RefuseCalls that stops workflows from calling the admin server, which may trust any caller.
 func refuseAdmin(listens net.Addr) func(to netip.AddrPort) error {
 	admin := listens.(*net.TCPAddr).AddrPort()
 	own := admin.Addr().Unmap()
@@ -24,14 +24,15 @@ func refuseAdmin(listens net.Addr) func(to netip.AddrPort) error {
 }
 
 func isOfThisMachine(ip netip.Addr) bool {
-	all, _ := net.InterfaceAddrs() // without them, notForWorkflows still refuses the request
+	all, _ := net.InterfaceAddrs() // if this fails, notForWorkflows still rejects the request
 	return ip.IsLoopback() || slices.ContainsFunc(all, func(a net.Addr) bool {
 		network, is := a.(*net.IPNet)
 		return is && network.IP.Equal(ip.AsSlice())
 	})
 }
 
-// notForWorkflows refuses the calls that no address gives away: from other dispatchers, and through a Service or a proxy.
+// notForWorkflows rejects workflow calls by their header. This catches the calls that refuseAdmin cannot recognize by address:
+// those from other dispatchers, and those through a Service or a proxy.
 func notForWorkflows(admin http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Values(egress.CallHeader) != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// workflows returns the chosen workflows, and the runs at their tasks.
+// workflows returns the workflows that c selects, with the number of runs at each task.
 func (o *operator) workflows(ctx context.Context, c adminapi.Choice) (all []adminapi.Workflow, _ error) {
 	var steps []*flow.Step
 	v := o.Dispatcher.Hold()
@@ -23,32 +23,32 @@ func (o *operator) workflows(ctx context.Context, c adminapi.Choice) (all []admi
 	}
 	v.Release()
 	slices.SortFunc(steps, func(a, b *flow.Step) int { return strings.Compare(a.FullName(), b.FullName()) })
-	ctx, cancel := context.WithTimeout(ctx, searchMost)
+	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 	for _, s := range steps {
 		outline, err := o.Dispatcher.Outline(s.Workflow)
 		if err != nil {
-			return nil, fmt.Errorf("the definition of %s cannot be compiled by this release", s.FullName()) // err may quote it
+			return nil, fmt.Errorf("the definition of %s cannot be compiled by this release", s.FullName()) // err may leak the definition
 		}
 		w := adminapi.Workflow{Channel: s.Channel.LogName(), Subscription: s.FullName()}
 		for _, task := range outline {
 			w.Tasks = append(w.Tasks, adminapi.Task(task))
 		}
 		w.Activity, w.Seconds = o.metrics.Tasks(s.Channel, time.Now())
-		underWay := o.countUnderWay(&w)
+		inFlight := o.countInFlight(&w)
 		if !c.NamesOnly {
-			o.countStored(ctx, &w, s, underWay)
+			o.countStored(ctx, &w, s, inFlight)
 		}
 		all = append(all, w)
 	}
 	return all, nil
 }
 
-// runAtTask is the entry of a run, and the path of a task. It counts once, however many calls or records it has.
+// runAtTask identifies one run at one task, so that the run is counted once even if it has several calls or records there.
 type runAtTask struct{ entry, task string }
 
-// countUnderWay counts the runs with calls under way, and returns their entries.
-func (o *operator) countUnderWay(w *adminapi.Workflow) (entries map[string]bool) {
+// countInFlight adds the runs with calls in flight to w.Activity, and returns their entry IDs.
+func (o *operator) countInFlight(w *adminapi.Workflow) (entries map[string]bool) {
 	entries, counted := make(map[string]bool), make(map[runAtTask]bool)
 	for _, a := range o.attempts(adminapi.Choice{Channel: w.Channel, Subscription: w.Subscription}) {
 		if at := (runAtTask{a.Entry, a.Task}); a.Task != "" && !counted[at] {
@@ -59,13 +59,13 @@ func (o *operator) countUnderWay(w *adminapi.Workflow) (entries map[string]bool)
 	return entries
 }
 
-// countStored counts the runs that wait in the store. A run whose turn has come may have gone on from its record's task.
-func (o *operator) countStored(ctx context.Context, w *adminapi.Workflow, s *flow.Step, underWay map[string]bool) {
+// countStored counts the stored runs at each task. It skips runs that are due, as they may have moved past the recorded task.
+func (o *operator) countStored(ctx context.Context, w *adminapi.Workflow, s *flow.Step, inFlight map[string]bool) {
 	runs, err := o.Dispatcher.Runs(ctx, channel.RunChoice{
 		Namespace: s.Channel.Namespace, Limit: adminapi.MostCounted,
 		Of: func(_ *channel.Channel, sub *channel.Subscription) bool { return sub.UID == s.UID },
 		Fits: func(r *channel.StoredRun) bool {
-			r.Key = "" // or the payload store is asked for the deadline of each late answer
+			r.Key = "" // avoids a payload store lookup for the deadline of each late answer
 			return true
 		},
 	})
@@ -78,7 +78,7 @@ func (o *operator) countStored(ctx context.Context, w *adminapi.Workflow, s *flo
 			switch {
 			case r.Waits == channel.AsDeadLetter:
 				n.DeadLetters++
-			case r.Waits == channel.ForTurn, underWay[at.entry], counted[at]:
+			case r.Waits == channel.ForTurn, inFlight[at.entry], counted[at]:
 				continue
 			default:
 				n.Waiting++
@@ -99,7 +99,7 @@ func (n stepNames) taskOf(l *channel.Letter) string {
 	return ""
 }
 
-// stateOf returns the data that a dead letter has at a task, if it is a workflow's stored run.
+// stateOf returns the input and context of a dead-lettered workflow run at a task. It returns nil for other dead letters.
 func (o *operator) stateOf(ctx context.Context, l *channel.Letter, task string) *adminapi.RunState {
 	if l.For == nil || l.For.Workflow == nil || l.Event.Type != flow.StoredRunType {
 		return nil

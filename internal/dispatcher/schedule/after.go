@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
-// followEnds follows schedule.after. It looks for the end of each run in the logs, as a run can end in many ways, and at any
-// dispatcher. The first dispatcher that sees the end sets the next time for all.
+// followEnds implements schedule.after. It polls the logs to detect the end of each run, because a run can end in many ways and
+// on any dispatcher. The first dispatcher to see the end sets the next start time for all.
 func (f *follower) followEnds(ctx context.Context) {
 	var due time.Time
 	for delay := time.Duration(0); ctx.Err() == nil; delay = f.schedule.After {
@@ -23,10 +23,10 @@ func (f *follower) followEnds(ctx context.Context) {
 			return err
 		})
 		for ctx.Err() == nil && time.Now().Before(due) {
-			sleep.For(ctx, min(time.Until(due), time.Minute)) // the wall clock may be set, or the machine sleep
+			sleep.For(ctx, min(time.Until(due), time.Minute)) // recheck in case the clock jumps or the machine suspends
 		}
 		f.retry(ctx, func() error {
-			if lasts, err := f.lasts(ctx, due.Add(time.Nanosecond)); lasts || err != nil { // as after a restart or an edit
+			if lasts, err := f.lasts(ctx, due.Add(time.Nanosecond)); lasts || err != nil { // a run from before a restart or an edit may be active
 				return err
 			}
 			return f.engine.StartScheduled(context.WithoutCancel(ctx), f.log(), due, due.Add(claimcheck.NoteTTL))
@@ -35,7 +35,7 @@ func (f *follower) followEnds(ctx context.Context) {
 	}
 }
 
-// agree returns the time of the run after the last one: the proposed time, unless a dispatcher has set one already.
+// agree returns the start time of the next run. That is proposed, unless a dispatcher has already stored a time later than last.
 func (f *follower) agree(ctx context.Context, last, proposed time.Time) (time.Time, error) {
 	if f.notes == nil {
 		return proposed, nil
@@ -53,15 +53,15 @@ func (f *follower) agree(ctx context.Context, last, proposed time.Time) (time.Ti
 	return time.Parse(time.RFC3339Nano, string(text))
 }
 
-// awaitEnd returns when the run of a time has ended, or ctx. The longer a run lasts or a search takes, the less often it looks.
+// awaitEnd polls until the run scheduled for due has ended or ctx is done. It backs off for long runs and slow searches.
 func (f *follower) awaitEnd(ctx context.Context, due time.Time) {
-	const least, most = 100 * time.Millisecond, time.Minute
+	const minPause, maxPause = 100 * time.Millisecond, time.Minute
 	began, lasts := time.Now(), true
-	for pause := least; lasts && sleep.For(ctx, pause); {
+	for pause := minPause; lasts && sleep.For(ctx, pause); {
 		f.retry(ctx, func() (err error) {
 			asked := time.Now()
 			lasts, err = f.lasts(ctx, due.Add(time.Nanosecond))
-			pause = min(max(least, time.Since(began)/10, 10*time.Since(asked)), most)
+			pause = min(max(minPause, time.Since(began)/10, 10*time.Since(asked)), maxPause)
 			return err
 		})
 	}

@@ -21,16 +21,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// site is a backend and a payload store, whose dispatchers run one workflow in virtual time.
+// site holds a backend and a payload store, shared by dispatchers that run one workflow in simulated time.
 type site struct {
 	t        *testing.T
 	backend  *membackend.Backend
 	payloads *faultstore.Store
-	table    func() *channel.Table // a dispatcher needs one of its own
+	table    func() *channel.Table // each dispatcher needs its own copy
 	midnight time.Time
 
 	mu    sync.Mutex
-	ended []int // the minutes for which the runs were due
+	ended []int // due times of the finished runs, in minutes
 }
 
 func newSite(t *testing.T) *site {
@@ -73,7 +73,7 @@ func (s *site) until(minute int) {
 	time.Sleep(time.Until(s.midnight.Add(time.Duration(minute) * time.Minute)))
 }
 
-// dispatch runs a dispatcher from one minute to another.
+// dispatch runs a dispatcher between the two given minutes.
 func (s *site) dispatch(from, to int, meanwhile func(context.Context, *channel.Dispatcher)) {
 	s.until(from)
 	key, sender := make([]byte, 32), egress.New(egress.Config{})
@@ -92,7 +92,7 @@ func (s *site) dispatch(from, to int, meanwhile func(context.Context, *channel.D
 	}
 }
 
-// run is dispatch for two dispatchers that follow the schedule.
+// run runs two dispatchers with schedulers between the two given minutes.
 func (s *site) run(from, to int) {
 	var both sync.WaitGroup
 	defer both.Wait()

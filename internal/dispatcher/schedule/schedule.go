@@ -1,11 +1,11 @@
 // Package schedule starts the runs of workflows that have schedule.cron, schedule.every or schedule.after.
 //
-// Every dispatcher follows every schedule, and the engine lets one of their events go on. So there is no leader whose
-// end could cost a run. What has to outlast a restart is in notes of the payload store.
+// Every dispatcher fires every schedule, and the engine deduplicates their events. There is thus no leader whose crash could lose
+// a run. State that must survive a restart is kept in notes (small objects in the payload store).
 //
 // # Goroutines
 //
-// Scheduler.Run starts and awaits one for each workflow with a schedule.
+// Scheduler.Run starts one goroutine per scheduled workflow, and waits for them all.
 package schedule
 
 import (
@@ -22,29 +22,29 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// engine is a channel.Dispatcher.
+// engine is the part of channel.Dispatcher that the scheduler uses.
 type engine interface {
 	StartScheduled(ctx context.Context, log string, due, next time.Time) error
 	Runs(context.Context, channel.RunChoice) ([]channel.StoredRun, error)
 }
 
-// version is a workflow as a table has it. One that is deleted and made again has another uid.
+// version identifies one definition of a workflow. A workflow that is deleted and recreated gets a new uid.
 type version struct{ namespace, name, uid, definition string }
 
 func (v *version) log() string { return v.namespace + "/" + v.name }
 
-// Scheduler follows the schedules of a table.
+// Scheduler starts the scheduled runs of the workflows in a table.
 type Scheduler struct {
 	logger *slog.Logger
-	edited chan map[string]version // has the newest versions by their logs, until Run has taken them
+	edited chan map[string]version // passes the latest versions, keyed by log name, from Use to Run
 }
 
-// New makes a Scheduler without schedules.
+// New creates a Scheduler without schedules.
 func New(logger *slog.Logger) *Scheduler {
 	return &Scheduler{logger: logger, edited: make(chan map[string]version, 1)}
 }
 
-// Use replaces the schedules by those of a table that was applied. One goroutine at a time calls it.
+// Use replaces the schedules with those of a newly applied table. It must not be called concurrently.
 func (s *Scheduler) Use(t *channel.Table) {
 	versions := make(map[string]version)
 	for _, c := range t.Channels {
@@ -64,19 +64,20 @@ var (
 	errRemoved = fmt.Errorf("%w: it is removed", errEdited)
 )
 
-// follower is the goroutine of one version.
+// follower is the state of the goroutine that runs the schedule of one workflow version.
 type follower struct {
 	version
 	schedule workflow.Schedule
 	engine   engine
-	notes    *claimcheck.Checkroom // nil: there is no payload store
+	notes    *claimcheck.Checkroom // nil if there is no payload store
 	logger   *slog.Logger
 	stop     context.CancelCauseFunc
-	// handled gets the time up to which it has started runs, when it ends. So an edit skips no run and repeats none.
+	// On exit, the follower sends the time up to which it has started runs. Its successor resumes there, so an edit neither skips
+	// nor repeats a run.
 	handled chan time.Time
 }
 
-// Run starts runs until ctx ends.
+// Run starts workflow runs on schedule until ctx ends.
 func (s *Scheduler) Run(ctx context.Context, d *channel.Dispatcher) {
 	var notes *claimcheck.Checkroom
 	if d.Claims != nil {
@@ -117,7 +118,8 @@ func (s *Scheduler) run(ctx context.Context, e engine, notes *claimcheck.Checkro
 	}
 }
 
-// takeOver follows the schedule from where former has ended, which may be nil. It returns the zero time unless there are set times.
+// takeOver runs the schedule from where former, if not nil, stopped. For cron and every schedules it returns the time up to which
+// it has started runs. Otherwise it returns the zero time.
 func (f *follower) takeOver(ctx context.Context, former *follower) (handled time.Time) {
 	var since time.Time
 	if former != nil {
@@ -133,7 +135,7 @@ func (f *follower) takeOver(ctx context.Context, former *follower) (handled time
 			return nil
 		}
 		if !since.IsZero() {
-			f.note(ctx, progress{})
+			f.saveProgress(ctx, progress{})
 		}
 		if f.schedule.After > 0 {
 			f.followEnds(ctx)
@@ -145,13 +147,13 @@ func (f *follower) takeOver(ctx context.Context, former *follower) (handled time
 	return handled
 }
 
-// Limits of one request to the payload store, and of one search for runs.
+// Timeouts for one request to the payload store, and for one search for runs.
 const (
 	noteTimeout   = 5 * time.Second
 	searchTimeout = time.Minute
 )
 
-// lasts reports whether a run is unfinished that the schedule has started for a time before t. A dead letter has ended.
+// lasts reports whether any run that was scheduled before t is still unfinished. A dead-lettered run counts as finished.
 func (f *follower) lasts(ctx context.Context, t time.Time) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
@@ -163,7 +165,7 @@ func (f *follower) lasts(ctx context.Context, t time.Time) (bool, error) {
 			return err == nil && due.Before(t) && r.Waits != channel.AsDeadLetter
 		},
 	}
-	for range 2 { // one search misses a run that moves to a log which it has read already
+	for range 2 { // search twice, as a run may move to a log that the first search has already read
 		if runs, err := f.engine.Runs(ctx, choice); err != nil || len(runs) > 0 {
 			return len(runs) > 0, err
 		}

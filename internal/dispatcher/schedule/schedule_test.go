@@ -52,7 +52,7 @@ func TestAStopTellsOfTheRunThatItSkips(t *testing.T) {
 	})
 }
 
-// starter shows each start, also one that the engine would take for a repeat.
+// starter is a fake engine that reports every start, including those that the real engine would deduplicate.
 type starter struct {
 	engine
 	start func(due time.Time)
@@ -63,7 +63,7 @@ func (s starter) StartScheduled(_ context.Context, _ string, due, _ time.Time) e
 	return nil
 }
 
-// On a cluster any object's change brings a new table, also at the very time that a run is due.
+// In a cluster, any object change produces a new table, possibly just when a run is due.
 func TestEditsSkipNoRunAndRepeatNone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())

@@ -14,32 +14,32 @@ import (
 )
 
 const (
-	// makeUpWithin is how old a missed time may be, and still start a run. The engine remembers for that long which times have
-	// had their runs, so a note that is behind repeats none.
+	// makeUpWithin is the maximum age of a missed run that is still started. The engine deduplicates scheduled runs for that
+	// long, so stale saved progress cannot repeat a run.
 	makeUpWithin = time.Hour
-	// longestStop is how long a note of progress outlasts its next time.
-	longestStop = 30 * 24 * time.Hour
+	// maxDowntime is how long saved progress is kept after the next run was due.
+	maxDowntime = 30 * 24 * time.Hour
 )
 
-// progress says how far a schedule has been followed. The zero value says that it has ended.
+// progress records up to when a schedule's runs have been started. The zero value means that the schedule has ended.
 type progress struct {
 	UID     string    `json:"uid"`
 	Handled time.Time `json:"handled"`
-	// Next follows Handled. If the schedule says otherwise, it was edited.
+	// Next is the first due time after Handled. If the current schedule yields a different time, it has been edited.
 	Next time.Time `json:"next"`
 }
 
-// followTimes follows cron and every after since, or for the zero time from where the dispatchers have stopped.
+// followTimes runs a schedule.cron or schedule.every from since on. If since is zero, it resumes from the saved progress.
 func (f *follower) followTimes(ctx context.Context, since time.Time) (handled time.Time) {
 	if since.IsZero() {
 		if since = f.resume(ctx); since.IsZero() {
 			return since
 		}
 	}
-	f.note(ctx, progress{f.uid, since, f.schedule.Next(since)})
+	f.saveProgress(ctx, progress{f.uid, since, f.schedule.Next(since)})
 	handled = follow(ctx, f.logger, since, f.schedule.Next, func(due time.Time) error { return f.startOrSkip(ctx, due) })
 	if errors.Is(context.Cause(ctx), errRemoved) {
-		f.note(ctx, progress{})
+		f.saveProgress(ctx, progress{})
 	}
 	return handled
 }
@@ -56,11 +56,11 @@ func (f *follower) startOrSkip(ctx context.Context, due time.Time) (err error) {
 	} else if err := f.engine.StartScheduled(context.WithoutCancel(ctx), f.log(), due, next); err != nil {
 		return err
 	}
-	f.note(ctx, progress{f.uid, due, next})
+	f.saveProgress(ctx, progress{f.uid, due, next})
 	return nil
 }
 
-// follow starts a run at each time of a schedule after since. A run that cannot be stored is tried again until the next one is due.
+// follow starts a run at each due time after since. A run that cannot be stored is retried until the next run is due.
 func follow(ctx context.Context, logger *slog.Logger, since time.Time, next func(time.Time) time.Time, start func(due time.Time) error) (handled time.Time) {
 	var failed time.Time
 	for due := next(since); !due.IsZero(); {
@@ -73,7 +73,7 @@ func follow(ctx context.Context, logger *slog.Logger, since time.Time, next func
 			return due.Add(-time.Nanosecond)
 		}
 		if pause := time.Until(due); pause > 0 {
-			sleep.For(ctx, min(pause, time.Minute)) // the wall clock may be set, or the machine sleep
+			sleep.For(ctx, min(pause, time.Minute)) // recheck in case the clock jumps or the machine suspends
 			continue
 		}
 		first, skipped := due, 0
@@ -97,12 +97,12 @@ func follow(ctx context.Context, logger *slog.Logger, since time.Time, next func
 	return time.Time{}
 }
 
-// resume returns the time after which runs are still to start: just before the one to make up, or else now. It returns the zero
-// time if ctx ends first.
+// resume returns the time from which to continue the schedule: just before the latest missed run, or now if there is nothing to
+// catch up on. It returns the zero time if ctx ends first.
 func (f *follower) resume(ctx context.Context) time.Time {
 	now := time.Now()
 	handled, err := f.handledUntil(ctx, now)
-	for ; err != nil; handled, err = f.handledUntil(ctx, now) { // an upgrade restarts the payload store too
+	for ; err != nil; handled, err = f.handledUntil(ctx, now) { // retry, as an upgrade also restarts the payload store
 		left := min(time.Until(f.schedule.Next(now)), makeUpWithin-time.Since(now))
 		if left <= 0 {
 			f.logger.Warn("the payload store cannot say whether a scheduled run was missed, so none is made up", "error", err)
@@ -124,9 +124,9 @@ func (f *follower) resume(ctx context.Context) time.Time {
 	return now
 }
 
-// lastTimes returns the last n times of the schedule up to now, the latest first, as far as they are within a period.
+// lastTimes returns up to n due times between now-within and now, newest first.
 func (f *follower) lastTimes(now time.Time, within time.Duration, n int) (times []time.Time) {
-	for back := time.Duration(0); len(times) < n && back < within; { // a schedule only tells later times
+	for back := time.Duration(0); len(times) < n && back < within; { // widen the window, as a schedule only iterates forward
 		back, times = min(2*back+time.Second, within), nil
 		for t := f.schedule.Next(now.Add(-back)); !t.IsZero() && !t.After(now); t = f.schedule.Next(t) {
 			times = append(times, t)
@@ -138,18 +138,18 @@ func (f *follower) lastTimes(now time.Time, within time.Duration, n int) (times 
 
 func (f *follower) progressName() string { return "schedule-" + scope.Key(f.name) }
 
-func (f *follower) note(ctx context.Context, p progress) {
+func (f *follower) saveProgress(ctx context.Context, p progress) {
 	if f.notes == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteTimeout)
 	defer cancel()
-	text, _ := json.Marshal(p) // it has no value that fails
-	// After a failure the store tries again by itself.
-	_ = f.notes.PutLastingNote(ctx, f.namespace, f.progressName(), text, p.Next.Sub(p.Handled)+longestStop)
+	text, _ := json.Marshal(p) // progress always marshals
+	// The store retries a failed write by itself.
+	_ = f.notes.PutLastingNote(ctx, f.namespace, f.progressName(), text, p.Next.Sub(p.Handled)+maxDowntime)
 }
 
-// handledUntil returns up to when this schedule of this workflow has been followed; now if it is new.
+// handledUntil returns the time up to which this schedule's runs have been started. For a new schedule it returns now.
 func (f *follower) handledUntil(ctx context.Context, now time.Time) (time.Time, error) {
 	if f.notes == nil {
 		return now, nil
@@ -167,11 +167,11 @@ func (f *follower) handledUntil(ctx context.Context, now time.Time) (time.Time, 
 	return now, err
 }
 
-// handledByOlderBuild is handledUntil after a build that notes no progress. Its runs have taken the names of their times,
-// which last for about a day at most.
+// handledByOlderBuild is the fallback after an upgrade from a build that saved no progress. It finds the latest due time whose
+// deduplication name is reserved. Those reservations last about a day at most.
 func (f *follower) handledByOlderBuild(ctx context.Context, now time.Time) (time.Time, error) {
-	const mostAsked = 16
-	for _, due := range f.lastTimes(now, claimcheck.NoteTTL+makeUpWithin, mostAsked) {
+	const maxLookups = 16
+	for _, due := range f.lastTimes(now, claimcheck.NoteTTL+makeUpWithin, maxLookups) {
 		name := claimcheck.OncePrefix + scope.Key(scope.Of(f.name, due.UTC().Format(time.RFC3339Nano)))
 		if _, err := f.notes.Note(ctx, f.namespace, name); !errors.Is(err, claimcheck.ErrNotFound) {
 			return due, err

@@ -1,12 +1,12 @@
-// Package settings brings the settings in config-sidestep to the engine. There is one way, for a
-// standalone process and for a cluster, at the start and whenever something changes:
+// Package settings converts config-sidestep into engine settings. Standalone and cluster processes use the same path, both at
+// startup and after each change:
 //
 //	YAML --> manifest.Config --> Of --> replica.Settings --> Replica.Open, and later Replica.Use
 //	                                                                 |
 //	                                               channel.Dispatcher.Tune, colocate.Pods.SetPolicy,
 //	                                               telemetry.History.SetLimits
 //
-// Where backends and payload stores are is not here: internal/dispatcher/backends and internal/dispatcher/payloadstores open them.
+// Backends and payload stores are configured separately, by the packages backends and payloadstores.
 package settings
 
 import (

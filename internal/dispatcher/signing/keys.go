@@ -1,5 +1,5 @@
-// Package signing reads the keys with which the processes of an installation sign their internal
-// headers in logs, and the links to payloads.
+// Package signing manages an installation's signing keys. slipkey.go handles the key pair for routing slips. The shared keys
+// below sign the internal headers of records and the links to payloads.
 //
 //	Secret sidestep-signing, renewed by kube/ring
 //	  key   the signing key, for programs that know of one alone
@@ -9,11 +9,11 @@
 //	        KEY leaked T   is accepted in records alone, and not in links
 //	        KEY names      is accepted nowhere: names derived from it stay the same
 //
-// Standalone processes that have a key in common have these lines in its file.
+// Standalone processes that share a key use the same format in their key file.
 //
 // # Goroutines
 //
-// None: Follow is the caller's.
+// The package starts no goroutines. Follow blocks in the caller's goroutine.
 package signing
 
 import (
@@ -33,16 +33,16 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// File is the name of the file with all keys, beside the file with the signing key.
+// File is the name of the file that lists all keys. It is in the same folder as the signing key's file.
 const File = "keys"
 
-// MinBytes is the least that a key has.
+// MinBytes is the minimum length of a key.
 const MinBytes = 32
 
 // Role is the purpose of a key.
 type Role string
 
-// The roles. The key that signs is the first, and has none.
+// The roles. The current signing key is listed first, and has the empty role.
 const (
 	Signs  Role = ""
 	Next   Role = "next"
@@ -51,15 +51,15 @@ const (
 	Names  Role = "names"
 )
 
-// Key is one of an installation's.
+// Key is one of an installation's signing keys.
 type Key struct {
 	Bytes []byte
 	Role  Role
-	// Until is when a former or leaked key signed last.
+	// Until is when a former or leaked key was last used for signing.
 	Until time.Time
 }
 
-// Parse reads the output of Format, or a single key. Errors hold no key.
+// Parse reads the output of Format, or a single key. Its errors never contain key material.
 func Parse(text []byte) ([]Key, error) {
 	var keys []Key
 	for i, line := range strings.Split(strings.TrimSpace(string(text)), "\n") {
@@ -111,8 +111,8 @@ func Format(keys []Key) []byte {
 	return b.Bytes()
 }
 
-// Replace has the next key sign. Earlier signatures are accepted as before; or, if the keys have
-// leaked, in records alone.
+// Replace promotes the Next key to the signing key. Old signatures stay valid. If leaked is true, they stay valid only in
+// records, and not in links.
 func Replace(keys []Key, leaked bool, now time.Time) []Key {
 	next := slices.IndexFunc(keys, func(k Key) bool { return k.Role == Next })
 	signs := keys[next]
@@ -127,7 +127,7 @@ func Replace(keys []Key, leaked bool, now time.Time) []Key {
 	return append([]Key{signs}, was...)
 }
 
-// Read reads the file with all keys that is beside the named one, or else the named one.
+// Read reads the key list (see File) from the same folder as file. If there is no such list, it reads file itself.
 func Read(file string) ([]Key, error) {
 	keys, err := ReadFile(filepath.Join(filepath.Dir(file), File))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -149,11 +149,10 @@ func ReadFile(file string) ([]Key, error) {
 	return keys, nil
 }
 
-// Headers signs and checks the internal headers of records; *channel.Dispatcher does.
+// Headers signs and verifies the internal headers of records. *channel.Dispatcher implements it.
 type Headers interface{ SetKeys(keys ...[]byte) error }
 
-// Use has claims to payloads, and headers unless they are nil, signed with the first key and
-// accepted with all.
+// Use installs keys in claims and in headers, which may be nil. The first key signs, and all but the Names keys verify.
 func Use(keys []Key, claims *claimcheck.Keys, headers Headers) error {
 	var secrets []claimcheck.Secret
 	var all [][]byte
@@ -169,11 +168,11 @@ func Use(keys []Key, claims *claimcheck.Keys, headers Headers) error {
 	return headers.SetKeys(all...)
 }
 
-// Poll is how often Follow looks at the file. A kubelet takes a minute or two to renew it.
+// Poll is how often Follow reads the file. The kubelet takes a minute or two to update a mounted Secret.
 const Poll = 5 * time.Second
 
-// Follow calls use whenever read, which is Read or ReadFile, has something else than was, until ctx
-// ends.
+// Follow polls file until ctx ends, and calls use whenever the keys change. read is Read or ReadFile, and was holds the keys that
+// are in use at the start.
 func Follow(ctx context.Context, read func(string) ([]Key, error), file string, was []Key, use func([]Key) error, log *slog.Logger) {
 	tick := time.NewTicker(Poll)
 	defer tick.Stop()

@@ -11,10 +11,10 @@ import (
 	"os"
 )
 
-// This file makes and reads the key that signs slips, a sidecar's instructions; see colocate/wire.
+// This file generates and reads the key that signs routing slips, which tell a sidecar what to run. See colocate/wire.
 
-// SlipKeyFile returns the key in a file. If the file is missing, File makes it, and writes the public half
-// to FILE.pub. An existing file must hold such a key.
+// SlipKeyFile reads the Ed25519 private key in file. If the file does not exist, it generates a key pair, and writes the private
+// key to file and the public key to file+".pub".
 func SlipKeyFile(file string) (ed25519.PrivateKey, error) {
 	b, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -30,7 +30,7 @@ func SlipKeyFile(file string) (ed25519.PrivateKey, error) {
 	return key, nil
 }
 
-// ParseSlipKey reads a private key in PEM, PKCS #8.
+// ParseSlipKey parses a PEM-encoded PKCS #8 private key.
 func ParseSlipKey(b []byte) (ed25519.PrivateKey, error) {
 	block, _ := pem.Decode(b)
 	if block == nil {
@@ -47,7 +47,7 @@ func ParseSlipKey(b []byte) (ed25519.PrivateKey, error) {
 	return private, nil
 }
 
-// MakeSlipKey makes a key pair in PEM: PKCS #8 and PKIX.
+// MakeSlipKey generates a PEM-encoded key pair. The private key is in PKCS #8 form, and the public key in PKIX form.
 func MakeSlipKey() (private, public []byte, err error) {
 	pub, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {

@@ -11,32 +11,32 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// Annotations are the parsed annotations of a step's Service. The zero value asks for nothing.
+// Annotations are the parsed annotations of a step's Service. The zero value means that none are set.
 type Annotations struct {
-	// Reference, NoKey, MaxInFlight and Rate are egress.Target's.
+	// Reference, NoKey, MaxInFlight and Rate are copied to egress.Target.
 	Reference   bool
 	NoKey       bool
 	MaxInFlight int
 	Rate        float64
-	// LimitBy is the attribute for each of whose values MaxInFlight and Rate hold; "": they hold for all events together.
+	// LimitBy, if set, names an event attribute. MaxInFlight and Rate then apply separately to each value of that attribute.
 	LimitBy string
-	// ReadEarly is "true", "false", or "" to let BehindProxy decide. BehindProxy is no annotation: the caller sets it
-	// for a Knative Service or a mesh.
+	// ReadEarly is "true", "false", or "" to let BehindProxy decide. BehindProxy is not an annotation: the caller sets it for a
+	// Knative Service or a service mesh.
 	ReadEarly   string
 	BehindProxy bool
-	// LimitKey and IDPerLink are egress.Target's, and no annotations either. The caller sets LimitKey for an object
-	// that shares its server with others.
+	// LimitKey and IDPerLink are set by the caller, and copied to egress.Target. LimitKey is needed for an object that shares its
+	// server with other objects.
 	LimitKey  string
 	IDPerLink bool
-	// Unrepeatable and AnswersWithin are channel.Subscription's.
+	// Unrepeatable and AnswersWithin are copied to channel.Subscription.
 	Unrepeatable  bool
 	AnswersWithin time.Duration
-	// Shadow is a URL or the name of a Service in the same namespace. It gets ShadowShare of the events, 0 means all.
+	// Shadow is a URL or the name of a Service in the same namespace. ShadowShare is the fraction of events it gets; 0 means all.
 	Shadow      string
 	ShadowShare float64
 }
 
-// Limited reports whether the step takes only so many events at a time or a second, or in turns by key.
+// Limited reports whether the step has a concurrency limit, a rate limit or per-key queues.
 func (a *Annotations) Limited() bool { return a.MaxInFlight > 0 || a.Rate > 0 || a.LimitBy != "" }
 
 // CheckTarget returns an error if the step cannot be the target of a workflow.
@@ -70,20 +70,20 @@ func (a *Annotations) limit(t *egress.Target) {
 	}
 }
 
-// Annotation reads one annotation of a step.
+// Annotation parses one annotation of a step.
 type Annotation struct {
 	Read func(text string) error
-	// Careful replaces an invalid value on a cluster: the value was still written for a reason.
+	// Careful is the conservative value that a cluster uses in place of an invalid one, since the user meant to set something.
 	Careful string
 }
 
-// Fields returns the annotations of a step by their keys. Each is read into a.
+// Fields returns the parsers of a step's annotations, keyed by annotation name. Each parser stores its result in a.
 func (a *Annotations) Fields() map[string]Annotation {
 	return map[string]Annotation{
 		"sidestep.dev/payload":         field(&a.Reference, Choice("reference", "value"), "value"),
 		"sidestep.dev/max-in-flight":   field(&a.MaxInFlight, sequence.ParsePlaces, "1"),
 		"sidestep.dev/rate":            field(&a.Rate, sequence.ParseRate, "1/s"),
-		"sidestep.dev/limit-by":        field(&a.LimitBy, attributeName, "specversion"), // one key for all
+		"sidestep.dev/limit-by":        field(&a.LimitBy, attributeName, "specversion"), // the fallback gives all events the same key
 		"sidestep.dev/read-early":      field(&a.ReadEarly, trueOrFalse, "false"),
 		"sidestep.dev/repeatable":      field(&a.Unrepeatable, Choice("false", "true"), "false"),
 		"sidestep.dev/idempotency-key": field(&a.NoKey, Choice("false", "true"), "true"),

@@ -1,8 +1,8 @@
-// Package tables builds the channels and subscriptions of a channel.Table, for files and for clusters alike.
-// A feature of channels or steps is written here, once.
+// Package tables builds the channels and subscriptions of a channel.Table. Standalone and cluster mode share it, so that each
+// feature of channels and steps is implemented once.
 //
-// sequence/manifest and kube/watch decode their objects, resolve addresses and react to bad input: files
-// refuse it, while a cluster goes on without it.
+// Its callers decode objects, resolve addresses and handle invalid input: sequence/manifest rejects such input, while kube/watch
+// skips it.
 package tables
 
 import (
@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// Builder has the defaults for the fields that an object leaves out.
+// Builder holds the defaults for the fields that an object omits.
 type Builder struct {
 	ClusterDomain string
 	ShortCircuit  channel.ShortCircuit
@@ -68,7 +68,7 @@ func (b Builder) Channel(c *sequence.Channel) *channel.Channel {
 	return out
 }
 
-// Subscription is a subscription with its addresses resolved. A nil Destination leads nowhere.
+// Subscription is a subscription with its addresses resolved. Destinations that are not configured are nil.
 type Subscription struct {
 	UID, Name                     string
 	Subscriber, Reply, DeadLetter *channel.Destination
@@ -79,14 +79,14 @@ type Subscription struct {
 // Step describes a subscriber that is called by its URL.
 type Step struct {
 	Annotations
-	// SharesHost is as in channel.Subscription.
+	// SharesHost is copied to channel.Subscription.
 	SharesHost bool
-	// Name and Elsewhere become Step and Elsewhere of the channel.Subscription.
+	// Name and Elsewhere are copied to the fields Step and Elsewhere of channel.Subscription.
 	Name      string
 	Elsewhere bool
-	// LimitedBy is the object, "namespace/name", whose limits the step has on a cluster; "": it has none.
+	// LimitedBy is the "namespace/name" of the cluster object that sets the step's limits, or "" if there are no limits.
 	LimitedBy string
-	// ShadowURL is where Annotations.Shadow leads, "" for nowhere. OfShadow are the annotations there.
+	// ShadowURL is the resolved address of Annotations.Shadow, if any. OfShadow holds the shadow Service's own annotations.
 	ShadowURL string
 	OfShadow  Annotations
 }
@@ -116,8 +116,7 @@ func (b Builder) Subscription(c *sequence.Channel, s *Subscription) *channel.Sub
 	case c.Spec.AwaitFlows && !(out.Part.Filter && s.Reply == nil):
 		out.Calls, out.Step = to.Channel, sequence.FlowName(to.Channel)
 	default:
-		// A channel as a subscriber takes the event and never answers with
-		// one. It is reached in process, as a reply is.
+		// A subscriber that is a channel accepts the event and never replies, so deliver to it in-process, like a reply.
 		out.Reply = to
 	}
 	return out

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Claims observes the claim check. Make it with NewClaims.
+// Claims exports the metrics of the payload store (the claim check). Create it with NewClaims.
 type Claims struct {
 	objects  *prometheus.CounterVec
 	bytes    *prometheus.CounterVec
@@ -21,7 +21,7 @@ type Claims struct {
 
 var _ claimcheck.Observer = (*Claims)(nil)
 
-// The values of the label "what", for payloads.
+// The values of the label "what" in the payload metrics.
 const (
 	stored  = "stored"
 	fetched = "fetched"
@@ -57,7 +57,7 @@ func NewClaims(r prometheus.Registerer) *Claims {
 		}),
 	}
 	for _, what := range []string{stored, fetched, reused, deleted, swept} {
-		c.objects.WithLabelValues(what) // from 0 on, so that an increase is seen
+		c.objects.WithLabelValues(what) // export 0 from the start, so that the first increase is visible
 		c.bytes.WithLabelValues(what)
 	}
 	r.MustRegister(c.objects, c.bytes, c.failures, c.size, c.took)
@@ -95,7 +95,7 @@ func (c *Claims) Swept(size int64) { c.count(swept, size) }
 
 // Failed implements claimcheck.Observer.
 func (c *Claims) Failed(op claimcheck.Op, err error) {
-	if !errors.As(err, new(*claimcheck.QuotaError)) { // A quota is no failure of the store.
+	if !errors.As(err, new(*claimcheck.QuotaError)) { // an exceeded quota is not a store failure
 		c.failures.WithLabelValues(string(op), reason(err)).Inc()
 	}
 }

@@ -1,5 +1,6 @@
-// Package telemetry turns the reports of the engine and ingress into Prometheus metrics, a stream
-// of hops for watchers, and lines in the log about trouble.
+// Package telemetry turns reports from the engine and the ingress into Prometheus metrics, OpenTelemetry spans (tracer.go), a
+// live stream and an in-memory history of hops, and log lines about failing steps. A hop is one attempt to deliver or store an
+// event.
 //
 //	channel.Dispatcher -- Hop, End --> Observer --+--> counters, histograms --> /metrics
 //	ingress.Handler  --- Observe ---------------->+
@@ -7,14 +8,13 @@
 //	                                              +--> History --> /api/v1/events, /api/v1/activity
 //	                                              +--> trouble --> the log: failures, and their end
 //
-// Labels are bounded by the table: namespace, channel, subscription and task names, never ids, URLs or
-// error texts of events.
+// Label cardinality is bounded by the table. Labels hold namespace, channel, subscription and task names, and never event IDs,
+// URLs or error texts.
 //
 // # Decisions
 //
-//   - The History is in memory and is lost with the process: it shows the latest events, without a
-//     database. Hops are encoded into chunks that are written once, so they make no garbage and
-//     readers block nobody.
-//   - Whether an event is remembered for longer is decided when its hops leave the recent ones: by then a later
-//     failure is known. Sampling goes by trace or id, so all dispatchers keep the same events.
+//   - The History shows the latest events without a database, so it is lost when the process exits. Hops are encoded into
+//     append-only chunks, so they create no garbage and readers do not block writers.
+//   - The History decides whether to keep an event for longer only when its hops are evicted from the recent ring, because later
+//     failures are known by then. It samples by trace ID or event ID, so all dispatchers keep the same events.
 package telemetry

@@ -2,8 +2,8 @@ package telemetry
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Expiry registers metrics of events that a broker removes before their delivery, as Kafka does by age, and of
-// logs whose delivered events it cannot remove.
+// Expiry registers metrics for two retention problems: the broker deletes events before they are delivered (as Kafka does by
+// age), or it cannot delete events that have been delivered.
 func Expiry(reg prometheus.Registerer, logs func() int, records func() int64, growing func() int) {
 	gauges(reg)("sidestep_logs_expiring", "Logs whose broker could remove accepted events before they are delivered: the log says which, and what to set.",
 		func() float64 { return float64(logs()) })

@@ -10,8 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// Gauges registers the metrics that are read at each scrape: of the process, the dispatcher and its
-// byte budget.
+// Gauges registers the metrics of the process, the dispatcher and its memory budget. They are computed at each scrape.
 func Gauges(reg prometheus.Registerer, d *channel.Dispatcher, b *budget.Budget) {
 	gauge := gauges(reg)
 	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -92,7 +91,7 @@ func Backends(reg prometheus.Registerer, moving func() int, unreachable func() b
 		oneIf(unreachable))
 }
 
-// Direct registers how many steps are called without the gateway that their URLs lead to.
+// Direct registers a gauge of the steps that are called directly, bypassing Knative's ingress gateway.
 func Direct(reg prometheus.Registerer, steps func() int) {
 	gauges(reg)("sidestep_direct_steps", "Knative Services that are steps and are called without the ingress' gateway.",
 		func() float64 { return float64(steps()) })
@@ -113,7 +112,7 @@ func oneIf(f func() bool) func() float64 {
 	}
 }
 
-// NewInternalErrors returns the counter of this process's contained panics. The caller registers it.
+// NewInternalErrors returns the counter of recovered panics. The caller registers it.
 func NewInternalErrors() prometheus.Collector {
 	return prometheus.NewCounterFunc(
 		prometheus.CounterOpts{Name: "sidestep_internal_errors_total", Help: "Panics that were contained: each is a bug in Sidestep."},

@@ -11,31 +11,30 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A step that hangs makes no hop until its timeout ends, which may take minutes. So the attempts that are
-// under way are looked at every few seconds, and such a step is logged like a step that fails.
+// A hanging step reports no hop until its call times out, which may take minutes. The in-flight attempts are therefore checked
+// every hangCheckInterval, and a step is logged once it has not responded for hangThreshold.
 const (
-	hangsFrom  = 10 * time.Second
-	hangsEvery = 2 * time.Second
+	hangThreshold     = 10 * time.Second
+	hangCheckInterval = 2 * time.Second
 )
 
-// Attempts is the part of a channel.Dispatcher that reports its attempts, and the events that wait
-// behind them.
+// Attempts is the part of channel.Dispatcher that reports in-flight attempts and the events queued behind them.
 type Attempts interface {
 	UnderWay(func(*channel.UnderWay))
 	Statuses(context.Context, func(*channel.Channel, *channel.Subscription) bool) ([]channel.Status, error)
 }
 
-// busyTarget is a step, a reply address or a dead letter sink that has events.
+// busyTarget is a step, reply address or dead letter sink with calls in flight.
 type busyTarget struct {
 	target
-	what   string // "step charge of default/order"
+	what   string // for example "step charge of default/order"
 	attrs  []any
 	events int
-	// since is when it got the first of them, and until when the timeout of that attempt ends; zero: never.
+	// since is when the oldest call began, and until is when that call times out (zero if it has no timeout).
 	since, until time.Time
 }
 
-// busyTargets returns the targets that have events. The target that has had an event for longest comes first.
+// busyTargets returns the targets with calls that have been in flight for at least longerThan, oldest call first.
 func busyTargets(d Attempts, longerThan time.Duration) (all []*busyTarget) {
 	now, found := time.Now(), make(map[target]*busyTarget)
 	d.UnderWay(func(u *channel.UnderWay) {
@@ -59,15 +58,15 @@ func busyTargets(d Attempts, longerThan time.Duration) (all []*busyTarget) {
 	return all
 }
 
-// Awaited returns which steps have events just now, in words; "" if none has.
+// Awaited describes the steps with calls in flight, for a log message. It returns "" if there are none.
 func Awaited(d Attempts) string {
-	const most = 3
+	const maxListed = 3
 	all := busyTargets(d, 0)
 	var parts []string
-	for _, b := range all[:min(len(all), most)] {
+	for _, b := range all[:min(len(all), maxListed)] {
 		parts = append(parts, fmt.Sprintf("%s, which has %s", b.what, events(b.events)))
 	}
-	if more := len(all) - most; more > 0 {
+	if more := len(all) - maxListed; more > 0 {
 		parts = append(parts, fmt.Sprintf("%d more", more))
 	}
 	return strings.Join(parts, ", and ")
@@ -76,20 +75,20 @@ func Awaited(d Attempts) string {
 // hanging is a target that was logged as hanging.
 type hanging struct {
 	*busyTarget
-	logAt time.Time // of the next line
-	pause int       // index of pauses
+	logAt time.Time // when the next log line is due
+	pause int       // index into pauses
 }
 
 // TellHangs logs the steps that do not answer, until ctx ends. It must be called after Tell and Remember.
 func (m *Metrics) TellHangs(ctx context.Context, d Attempts) {
 	logged := make(map[target]*hanging)
-	for sleep.For(ctx, hangsEvery) {
+	for sleep.For(ctx, hangCheckInterval) {
 		now, still, lines := time.Now(), make(map[target]*hanging), 0
-		for _, b := range busyTargets(d, hangsFrom) {
+		for _, b := range busyTargets(d, hangThreshold) {
 			h := logged[b.target]
 			if h == nil {
 				if b.leg == channel.ToStep && now.Sub(b.since) < slowTimes*m.history.meters.usual(b.uid) {
-					continue // its calls always take long
+					continue // this step's calls are always slow
 				}
 				h = new(hanging)
 			}
@@ -100,7 +99,7 @@ func (m *Metrics) TellHangs(ctx context.Context, d Attempts) {
 			m.trouble.logger.Warn(b.hangs(ctx, d, now), b.attrs...)
 		}
 		for at, h := range logged {
-			if still[at] == nil && !h.logAt.IsZero() && !m.trouble.fails(at) { // else the failure is logged
+			if still[at] == nil && !h.logAt.IsZero() && !m.trouble.fails(at) { // failures are logged by m.trouble
 				m.trouble.logger.Info(fmt.Sprintf("%s has answered after %s", h.what, brief(now.Sub(h.since))), h.attrs...)
 			}
 		}
@@ -108,10 +107,10 @@ func (m *Metrics) TellHangs(ctx context.Context, d Attempts) {
 	}
 }
 
-// hangs says for how long a target has not answered, how many events wait for it, and when its timeout ends.
+// hangs returns the log message for a hanging target: how long it has hung, how many events wait, and when the call times out.
 func (b *busyTarget) hangs(ctx context.Context, d Attempts, now time.Time) string {
 	n := b.events
-	ctx, cancel := context.WithTimeout(ctx, hangsEvery)
+	ctx, cancel := context.WithTimeout(ctx, hangCheckInterval)
 	defer cancel()
 	all, err := d.Statuses(ctx, func(_ *channel.Channel, s *channel.Subscription) bool { return s != nil && s.UID == b.uid })
 	if err == nil && len(all) == 1 {
@@ -131,7 +130,7 @@ func (t *trouble) fails(at target) bool {
 	return t.targets[at] != nil && !t.targets[at].succeeded
 }
 
-// usual returns how long a call of a step takes as a rule, 0 if it had none.
+// usual returns the moving average of a step's call duration, or 0 if the step has not been called.
 func (s *meters) usual(uid string) time.Duration {
 	one, ok := s.all.Load(s.keyOf(uid))
 	if !ok {

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// slowStep answers each event after a time.
+// slowStep responds to each event after a configurable delay.
 type slowStep struct{ takes atomic.Int64 }
 
 func (s *slowStep) Send(_ context.Context, r *egress.Request, _ egress.Format, _ time.Duration) egress.Result {
@@ -55,7 +55,7 @@ func TestAStepThatHangsIsLoggedLikeOneThatFails(t *testing.T) {
 		if got, want := Awaited(d), "step charge of default/order, which has 2 events"; got != want {
 			t.Errorf("awaited is %q, want %q", got, want)
 		}
-		time.Sleep(time.Hour) // from its first answer on the step is known to take that long
+		time.Sleep(time.Hour) // after its first response, the step is known to be slow
 		r.want(t,
 			"at=10s msg=step charge of default/order has not answered for 10s; 7 events wait; its timeout ends in 9m50s",
 			"at=20s msg=step charge of default/order has not answered for 20s; 7 events wait; its timeout ends in 9m40s",

@@ -16,46 +16,46 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// History remembers the last hops, so that an event's way can be looked up, and each subscription's
-// recent activity.
+// History keeps the latest hops in memory, so that an event's path can be looked up. It also tracks each subscription's recent
+// activity.
 //
 //	each hop --> recent: all of the last ones, half of the memory
 //	               '-- forgotten there --> troubled: of events that failed, were tried again or slow
 //	                                  '--> sampled: of a share of all others
 //
-// It is in shards, each with a lock of its own, and all hops of an event are in the same one.
+// The history is split into shards, each with its own lock. All hops of an event are in the same shard.
 type History struct {
 	set    atomic.Pointer[historySetting]
 	shards [shards]shard
 	meters meters
-	// underWay has the attempts that have begun and are not over; nil: nobody knows them.
-	underWay atomic.Pointer[func(func(*channel.UnderWay))]
+	// inFlight iterates over the attempts in flight. It is nil until Watch is called.
+	inFlight atomic.Pointer[func(func(*channel.UnderWay))]
 }
 
 const shards = 8
 
 type historySetting struct {
-	HistoryLimits           // plain
-	since         time.Time // then hops began to be remembered, or ended
+	HistoryLimits           // normalized
+	since         time.Time // when recording was last turned on or off
 }
 
-// HistoryLimits say how much is remembered. Zero means the default.
+// HistoryLimits limit the size of a History. Zero values select the defaults.
 type HistoryLimits struct {
-	// MaxBytes of memory are taken for it, as hops come; negative: no event is remembered.
+	// MaxBytes is the memory limit. Memory is allocated as hops arrive. A negative value turns the event history off.
 	MaxBytes int64
-	// Sample is the share of ordinary events, up to 1, that is remembered for longer; negative: none is.
+	// Sample is the fraction of ordinary events that is kept for longer, at most 1. A negative value turns sampling off.
 	Sample float64
 }
 
-// Defaults of HistoryLimits, and the least that a history takes if there is one.
+// The defaults of HistoryLimits, and the minimum size of an enabled history.
 const (
 	DefaultHistoryBytes  = 8 << 20
 	DefaultHistorySample = 0.02
 	MinHistoryBytes      = 1 << 20
 )
 
-// plain returns the limits with their defaults filled in, and with 0 for a feature that is off.
-func (l HistoryLimits) plain() HistoryLimits {
+// normalized returns the limits with their defaults filled in, and with 0 for a feature that is off.
+func (l HistoryLimits) normalized() HistoryLimits {
 	l.MaxBytes, l.Sample = cmp.Or(l.MaxBytes, DefaultHistoryBytes), cmp.Or(l.Sample, DefaultHistorySample)
 	if l.MaxBytes > 0 {
 		l.MaxBytes = max(l.MaxBytes, MinHistoryBytes)
@@ -63,7 +63,7 @@ func (l HistoryLimits) plain() HistoryLimits {
 	return HistoryLimits{max(l.MaxBytes, 0), min(max(l.Sample, 0), 1)}
 }
 
-// NewHistory makes an empty one.
+// NewHistory creates an empty History.
 func NewHistory(l HistoryLimits) *History {
 	s := new(History)
 	s.meters.began = time.Now()
@@ -71,9 +71,9 @@ func NewHistory(l HistoryLimits) *History {
 	return s
 }
 
-// SetLimits changes how much is remembered, at any time.
+// SetLimits changes the limits. It may be called at any time.
 func (s *History) SetLimits(l HistoryLimits) {
-	l = l.plain()
+	l = l.normalized()
 	set := &historySetting{l, time.Now()}
 	if was := s.set.Load(); was != nil && (was.MaxBytes == 0) == (l.MaxBytes == 0) {
 		set.since = was.since
@@ -84,7 +84,7 @@ func (s *History) SetLimits(l HistoryLimits) {
 	}
 }
 
-// hop remembers one. known is the same for all hops with the metrics of this one.
+// hop records h. known caches the step's meter, and is shared by all hops with the same metric labels.
 func (s *History) hop(h *channel.Hop, known *atomic.Pointer[meter]) {
 	slow := h.Leg == channel.ToStep && h.Halt == "" && !egress.FoundNoPlace(h.Result) && s.meters.of(h, known).add(h)
 	if s.set.Load().MaxBytes == 0 {
@@ -97,8 +97,8 @@ func (s *History) hop(h *channel.Hop, known *atomic.Pointer[meter]) {
 	s.add(&line, troubled)
 }
 
-// Accepted remembers that an event from outside was stored, whose request began at start. Of Brokers' events
-// routed is told.
+// Accepted records that the ingress has stored an event. start is when the request began. Events sent to a Broker are recorded by
+// the routed method instead.
 func (s *History) Accepted(c *channel.Channel, e *event.Event, start time.Time) {
 	if s.set.Load().MaxBytes == 0 || c.Broker {
 		return
@@ -107,7 +107,7 @@ func (s *History) Accepted(c *channel.Channel, e *event.Event, start time.Time) 
 	s.add(&h, false)
 }
 
-// Repeated remembers that a post has begun no run.
+// Repeated records that a posted event was a duplicate and started no run.
 func (s *History) Repeated(c *channel.Channel, e *event.Event, start time.Time) {
 	if s.set.Load().MaxBytes > 0 {
 		h := storedHop(c, e, start)
@@ -116,7 +116,7 @@ func (s *History) Repeated(c *channel.Channel, e *event.Event, start time.Time) 
 	}
 }
 
-// storedHop returns the hop of an event that the channel c has taken since start.
+// storedHop returns the hop that represents storing e in channel c, lasting from start until now.
 func storedHop(c *channel.Channel, e *event.Event, start time.Time) adminapi.Hop {
 	return adminapi.Hop{
 		Start: start, Took: time.Since(start), ID: e.ID, Source: e.Source, Type: e.Type, Trace: traceID(e), Bytes: e.Size(),
@@ -125,7 +125,7 @@ func storedHop(c *channel.Channel, e *event.Event, start time.Time) adminapi.Hop
 	}
 }
 
-// routed remembers for which Triggers a Broker has taken an event.
+// routed records which of a Broker's Triggers matched an event.
 func (s *History) routed(r *channel.Route) {
 	if s.set.Load().MaxBytes == 0 {
 		return
@@ -141,7 +141,7 @@ func (s *History) routed(r *channel.Route) {
 	s.add(&h, false)
 }
 
-// ended remembers the ending of a dead letter, of an event that was dropped instead, or a replay.
+// ended records that an event was dropped, discarded, redriven or replayed.
 func (s *History) ended(e *channel.End) {
 	if e.Event == nil || e.Subscription == nil {
 		return
@@ -154,12 +154,12 @@ func (s *History) ended(e *channel.End) {
 	}
 	start := time.Now()
 	if ending == adminapi.Redriven {
-		start = start.Add(-e.Took) // the step may have the event before its redrive is told of
+		start = start.Add(-e.Took) // backdate the hop: the step may receive the event before the redrive is reported
 	}
 	h := storedHop(e.Channel, e.Event, start)
 	h.Leg, h.Subscription, h.Step, h.Ending = adminapi.ToDeadLetter, e.Subscription.Name, e.Subscription.StepName(), ending
 	h.Dest, h.Due = e.Channel.Log().Name+"//"+e.UID, nil
-	if e.Ending == channel.Replayed { // nothing has gone wrong
+	if e.Ending == channel.Replayed { // a replay does not involve a dead letter
 		h.Leg, h.Dest = adminapi.ToSpill, e.Channel.Log().Name
 	}
 	if e.For != nil {
@@ -170,16 +170,16 @@ func (s *History) ended(e *channel.End) {
 	s.add(&h, e.Ending != channel.Replayed)
 }
 
-// Watch has the history ask d which attempts are under way, and which subscription each step has.
+// Watch connects the history to d, which it queries for in-flight attempts and for each step's current subscription.
 func (s *History) Watch(d *channel.Dispatcher) {
 	ask := d.UnderWay
-	s.underWay.Store(&ask)
+	s.inFlight.Store(&ask)
 	s.meters.dispatcher.Store(d)
 }
 
-// attempts returns the attempts under way in a namespace; "": in all.
+// attempts returns the in-flight attempts in a namespace, or in all namespaces if it is "".
 func (s *History) attempts(namespace string) (all []adminapi.Hop) {
-	ask := s.underWay.Load()
+	ask := s.inFlight.Load()
 	if ask == nil {
 		return nil
 	}
@@ -209,8 +209,8 @@ func (s *History) add(h *adminapi.Hop, troubled bool) {
 	s.shards[key%shards].add(key, troubled, encodeHop(buf[:0], h))
 }
 
-// keyOf returns a key that is the same for the hops of an event, in all processes. It uses the
-// trace, if there is one, as steps give their answers ids of their own.
+// keyOf returns a hash that is the same for all hops of an event, in all processes. It prefers the trace ID, because steps may
+// reply with a new event ID.
 func keyOf(h *adminapi.Hop) uint64 {
 	if h.Trace != "" {
 		return xxhash.Sum64String(h.Trace)
@@ -220,7 +220,7 @@ func keyOf(h *adminapi.Hop) uint64 {
 
 func keyOfID(id string) uint64 { return xxhash.Sum64String(id) }
 
-// traceID returns the trace that an event travels with, as traceparent has it, "" if there is none.
+// traceID returns the trace ID from an event's traceparent, or "" if there is none.
 func traceID(e *event.Event) string {
 	const name, before, length = "traceparent", len("00-"), 32
 	parent := ""
@@ -238,7 +238,7 @@ func traceID(e *event.Event) string {
 	return parent[before : before+length]
 }
 
-// size returns how many bytes are taken.
+// size returns the history's memory use in bytes.
 func (s *History) size() (bytes int64) {
 	for i := range s.shards {
 		bytes += s.shards[i].size()

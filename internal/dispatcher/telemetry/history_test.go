@@ -60,7 +60,7 @@ func TestAHopIsRememberedWhole(t *testing.T) {
 	}
 }
 
-// An event is known by what it was when it came, and by what steps have made of it.
+// An event can be found by its original ID, and by the IDs of the steps' replies.
 func TestAnEventIsFoundByAnyOfItsNames(t *testing.T) {
 	t.Parallel()
 	began := time.Now()
@@ -103,7 +103,7 @@ func TestAnEventIsFoundByAnyOfItsNames(t *testing.T) {
 	}
 }
 
-// Steps may answer with events of other names: a page of the list is full all the same.
+// A page must be full even if each event has several IDs because steps reply with new ones.
 func TestAListGoesOnWithOlderEvents(t *testing.T) {
 	t.Parallel()
 	m, history := remembering()
@@ -142,7 +142,7 @@ func TestAListGoesOnWithOlderEvents(t *testing.T) {
 	}
 }
 
-// busy has many events go by.
+// busy records hops for the given number of events.
 func busy(m *Metrics, events int) {
 	hop := sampleHop(0)
 	for i := range events {
@@ -157,7 +157,7 @@ func TestWhatFailedOutlivesABusyHour(t *testing.T) {
 	m, history := remembering()
 	began := time.Now()
 	bad := sampleHop(0)
-	m.Hop(bad) // what led there belongs to it
+	m.Hop(bad) // the hop before the failure must be kept too
 	bad.Result = &egress.Result{Status: 503, Attempts: 1, Err: errors.New("not today"), Body: []byte("we are closed")}
 	m.Hop(bad)
 	busy(m, 200_000)
@@ -198,7 +198,7 @@ func TestOfOrdinaryEventsAShareIsRememberedForLonger(t *testing.T) {
 	}
 }
 
-// largest is a hop of which all texts are longer than what is remembered of them.
+// largest returns a hop whose strings all exceed maxText.
 func largest(i int) *channel.Hop {
 	long := strings.Repeat("x", 2*maxText)
 	h := sampleHop(i)
@@ -215,11 +215,11 @@ func largest(i int) *channel.Hop {
 
 var errFailed = errors.New("it failed")
 
-// What is stated is what it takes, whatever comes.
+// The real memory use must stay within the limit for any input.
 func TestAHistoryTakesNoMoreMemoryThanItMay(t *testing.T) {
 	heap := func() int64 {
 		runtime.GC()
-		runtime.GC() // the first one keeps what pools had
+		runtime.GC() // sync.Pool contents survive the first GC
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
@@ -243,7 +243,7 @@ func TestAHistoryTakesNoMoreMemoryThanItMay(t *testing.T) {
 					t.Fatalf("it never fills: %d bytes", history.size())
 				}
 			}
-			const beside = 32 << 10 // what the test and the runtime have
+			const beside = 32 << 10 // allowance for the test and the runtime
 			took := heap() - before
 			t.Logf("it takes %d bytes of %d, and says %d", took, tt.most, history.size())
 			if took > tt.most+beside || took < tt.most*9/10 {
@@ -309,7 +309,7 @@ func TestActivityIsOfTheLastMinute(t *testing.T) {
 	}
 }
 
-// The step may have a redriven event, and answer, before the redrive is told of.
+// A step may receive and answer a redriven event before the redrive is reported.
 func TestARedriveComesBeforeItsAttempt(t *testing.T) {
 	t.Parallel()
 	m, history := remembering()
@@ -336,7 +336,7 @@ func TestAllRatesAreOfTheSameTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, history := remembering()
-		for i, want := range []float64{32, 59, 56} { // since the start, and then the last minute, in parts of 5 s
+		for i, want := range []float64{32, 59, 56} { // first the time since the start, then the last minute in 5 s buckets
 			time.Sleep(30 * time.Second)
 			h := sampleHop(i)
 			h.Subscription, h.Start = &channel.Subscription{UID: fmt.Sprint(i), Name: fmt.Sprint(i)}, time.Now()
@@ -352,7 +352,7 @@ func TestAllRatesAreOfTheSameTime(t *testing.T) {
 
 func TestRecentCallsAreInParts(t *testing.T) {
 	t.Parallel()
-	now := time.Unix(1_000_000_002, 0) // 2 s of a part are over
+	now := time.Unix(1_000_000_002, 0) // 2 s into a bucket
 	m := newMeter("uid", sampleHop(0).Channel, sampleHop(0).Subscription, time.Now())
 	for _, ago := range []time.Duration{70 * time.Second, 60 * time.Second, 8 * time.Second, 3 * time.Second, 3 * time.Second, time.Second} {
 		h := sampleHop(0)
@@ -392,7 +392,7 @@ func BenchmarkEvents(b *testing.B) {
 	}
 }
 
-// Whoever is told of some Triggers must know that there are more.
+// A truncated list of Triggers must show that it is incomplete.
 func TestNamesOfTriggersAreRememberedWhole(t *testing.T) {
 	t.Parallel()
 	if got := wholeNames("n/a,n/b"); got != "n/a,n/b" {
@@ -415,7 +415,7 @@ func TestHistory_KeepsTheHopsOfAQuietNamespace(t *testing.T) {
 			history.add(&adminapi.Hop{Namespace: namespace, ID: fmt.Sprint(i), Start: at}, true)
 		}
 	}
-	for n := range 100 { // These take all lanes, and then fall silent.
+	for n := range 100 { // these namespaces occupy all lanes, and then go idle
 		add(fmt.Sprint(n), 100)
 	}
 	at = at.Add(2 * time.Hour)

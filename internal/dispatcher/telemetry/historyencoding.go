@@ -9,10 +9,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// maxText bounds each text of a hop, in bytes.
+// maxText is the maximum length in bytes of each string in an encoded hop.
 const maxText = 440
 
-// maxBegan bounds the tasks of a hop, in bytes.
+// maxBegan limits the encoded size of a hop's list of started tasks, in bytes.
 const maxBegan = 2 << 10
 
 // cut shortens a text to maxText, at a character boundary.
@@ -51,11 +51,11 @@ func texts(h *adminapi.Hop) [23]*string {
 const (
 	byReference = 1 << iota
 	answered
-	renamed // the answer has another id or source
+	renamed // the reply has a different ID or source
 	slow
 	final
 	lateAnswer
-	onward // these are in the first byte: see decoder.renamed
+	onward // last flag that fits in the varint's first byte; see decoder.renamed
 	abandoned
 )
 
@@ -98,7 +98,7 @@ func encodeHop(b []byte, h *adminapi.Hop) []byte {
 		b = binary.AppendUvarint(b, n)
 	}
 	for _, t := range texts(h) {
-		if *t == "" { // as half of them are
+		if *t == "" { // fast path: about half of the strings are empty
 			b = append(b, 0)
 			continue
 		}
@@ -106,9 +106,9 @@ func encodeHop(b []byte, h *adminapi.Hop) []byte {
 		b = binary.AppendUvarint(b, uint64(len(text)))
 		b = append(b, text...)
 	}
-	most := min(len(b)+maxBegan, chunkBytes-maxText)
+	limit := min(len(b)+maxBegan, chunkBytes-maxText)
 	for _, one := range h.Began {
-		if len(b) >= most {
+		if len(b) >= limit {
 			break
 		}
 		b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(one.Times)), uint64(len(one.Task)))
@@ -139,19 +139,19 @@ func decodeHop(d decoder) (h adminapi.Hop) {
 	return h
 }
 
-// head is the beginning of a hop. It is read of all hops, and the rest of few.
+// head holds the leading fields of an encoded hop. A search decodes the head of every hop, and the rest only when needed.
 type head struct {
 	end                   int64 // Unix time in nanoseconds
 	namespace, source, id []byte
 }
 
-// renamed reports whether the answer has another id or source: flags come first, in one byte.
+// renamed reports whether the reply has a different ID or source. The flag is in the first byte, so no decoding is needed.
 func (d decoder) renamed() bool { return d[0]&renamed != 0 }
 
 func (d decoder) head() (h head) {
-	d.number() // flags
+	d.number() // skip the flags
 	h.end = int64(d.number() + d.number())
-	for range 5 { // Pause, Bytes, Attempt, Status, Due
+	for range 5 { // skip Pause, Bytes, Attempt, Status and Due
 		d.number()
 	}
 	h.namespace, h.source, h.id = d.text(), d.text(), d.text()

@@ -7,34 +7,34 @@ import (
 	"time"
 )
 
-// ring keeps the last hops as bytes, which cost the garbage collector nothing. Each namespace has a lane, and the longest lane
-// loses its oldest chunk. Times are Unix times in nanoseconds.
+// ring stores the latest hops as bytes, which the garbage collector need not scan. Each namespace has its own lane of chunks.
+// When the ring is full, the longest lane loses its oldest chunk. All times are Unix nanoseconds.
 type ring struct {
-	most, chunks int
-	lanes        map[string]*lane // "" is shared by the namespaces that have found the ring crowded
-	since        int64            // from when no hop is missing of the namespaces without a lane
+	limit, chunks int
+	lanes         map[string]*lane // keyed by namespace; once the ring is crowded, new namespaces share the lane ""
+	since         int64            // namespaces without their own lane have lost no hops since this time
 }
 
 type lane struct {
 	namespace   string
 	chunks      []chunk
-	began, last int64 // the ends of its first and its latest hop
-	since       int64 // from when no hop is missing; 0: none was forgotten
+	began, last int64 // end times of the lane's first and latest hop
+	since       int64 // the lane is complete since this time; 0 if nothing was evicted
 }
 
-// idleLane is after how long a lane without new hops makes way in a crowded ring.
+// In a crowded ring, a lane that has had no new hops for idleLane is evicted first.
 const idleLane = int64(time.Hour)
 
-// chunk has some hops, one after the other. Its hops never change, so it can be read while more is added.
+// chunk is a sequence of encoded hops. It is append-only, so it can be read while hops are added.
 type chunk []byte
 
-// chunkBytes have room for any hop: see maxText.
+// chunkBytes is the capacity of a chunk. It is enough for the largest possible hop; see maxText.
 const chunkBytes = 8 << 10
 
-// add remembers a hop, and returns the chunk that had to go for it, if one had.
+// add appends a hop, and returns the chunk that was evicted to make space, if any.
 func (r *ring) add(key uint64, troubled bool, hop []byte) (gone chunk) {
 	const before = 8 + binary.MaxVarintLen32
-	if r.most == 0 {
+	if r.limit == 0 {
 		return nil
 	}
 	h := decoder(hop).head()
@@ -52,14 +52,14 @@ func (r *ring) add(key uint64, troubled bool, hop []byte) (gone chunk) {
 	}
 	*c = binary.AppendUvarint(*c, length)
 	*c = append(*c, hop...)
-	if r.chunks > r.most {
+	if r.chunks > r.limit {
 		return r.drop(h.end)
 	}
 	return nil
 }
 
 // isCrowded reports whether a further lane would leave too many chunks half empty.
-func (r *ring) isCrowded() bool { return len(r.lanes) > r.most/2 }
+func (r *ring) isCrowded() bool { return len(r.lanes) > r.limit/2 }
 
 func (r *ring) laneOf(namespace []byte, now int64) *lane {
 	l := r.lanes[string(namespace)]
@@ -73,7 +73,7 @@ func (r *ring) laneOf(namespace []byte, now int64) *lane {
 	return l
 }
 
-// drop forgets one chunk.
+// drop evicts one chunk and returns it.
 func (r *ring) drop(now int64) (gone chunk) {
 	var from *lane
 	for _, l := range r.lanes {
@@ -98,7 +98,7 @@ func (r *ring) drop(now int64) (gone chunk) {
 	return gone
 }
 
-// completeSince returns from when no hop of a namespace is missing; "": of any.
+// completeSince returns the time since which the ring holds all hops of a namespace, or of all namespaces if it is "".
 func (r *ring) completeSince(namespace string) int64 {
 	since := r.since
 	if namespace == "" {
@@ -111,16 +111,16 @@ func (r *ring) completeSince(namespace string) int64 {
 	return since
 }
 
-// setMost changes how many chunks there may be, and drops the chunks beyond that.
-func (r *ring) setMost(most int) {
+// setLimit sets the maximum number of chunks, and evicts any excess.
+func (r *ring) setLimit(limit int) {
 	if r.lanes == nil {
 		r.lanes = map[string]*lane{}
 	}
-	for r.most = most; r.chunks > most; {
+	for r.limit = limit; r.chunks > limit; {
 		r.drop(0)
 	}
 	for _, l := range r.lanes {
-		l.chunks = slices.Clone(l.chunks) // without the room that the others had
+		l.chunks = slices.Clone(l.chunks) // release the unused capacity
 	}
 }
 

@@ -10,16 +10,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// eventName tells events apart.
+// eventName identifies an event.
 type eventName struct{ source, id string }
 
-// search is one query of the history. The page asks often, so no more is decoded than has to be.
+// search is one query of the history. The web UI polls often, so a search decodes as little as possible.
 type search struct {
-	namespace string    // whose hops may be seen; "": all
-	rings     [][]chunk // the newest chunk of each first
+	namespace string    // the namespace that the caller may see; "" for all
+	rings     [][]chunk // each sorted newest chunk first
 	names     map[eventName]int64
-	keys      map[uint64]bool // of all hops that may have these names; nil: any
-	attempts  []adminapi.Hop  // under way
+	keys      map[uint64]bool // prefilter on hop keys (see keyOf); nil matches all
+	attempts  []adminapi.Hop  // attempts in flight
 }
 
 // Events implements adminapi.Historian.
@@ -29,7 +29,7 @@ func (s *History) Events(c adminapi.Choice) adminapi.Seen {
 	if set.MaxBytes == 0 {
 		return seen
 	}
-	attempts := s.attempts(c.Namespace) // before the hops: an attempt that ends meanwhile is then among the hops
+	attempts := s.attempts(c.Namespace) // read first, so that an attempt that ends meanwhile shows up as a hop
 	var rings [][]chunk
 	for i := range s.shards {
 		some, since := s.shards[i].all(c.Namespace)
@@ -40,7 +40,7 @@ func (s *History) Events(c adminapi.Choice) adminapi.Seen {
 	}
 	c.ID, c.Source, c.Type = cut(c.ID), cut(c.Source), cut(c.Type)
 	limit := cmp.Or(c.Limit, adminapi.DefaultLimit)
-	for names := 2 * limit; ; names *= 4 { // an event has several if its steps answer with new ones
+	for names := 2 * limit; ; names *= 4 { // widen the search: one event has several names if steps reply with new IDs
 		q := search{namespace: c.Namespace, rings: rings, attempts: attempts}
 		all := q.findNames(&c, names)
 		q.addRelatives()
@@ -51,14 +51,14 @@ func (s *History) Events(c adminapi.Choice) adminapi.Seen {
 	}
 }
 
-// visible reports whether a hop may be seen: a viewer of a namespace need not see where its events go on.
+// visible reports whether the caller may see a hop. Hops in other namespaces are hidden, even for the caller's own events.
 func (q *search) visible(h *head) bool {
 	return q.namespace == "" || string(h.namespace) == q.namespace
 }
 
-// findNames finds names of the events that are meant: at least so many of the last ones. It reports whether these
-// are all.
-func (q *search) findNames(c *adminapi.Choice, least int) (complete bool) {
+// findNames collects the names of the newest events that match c, at least minNames of them if that many exist. It reports
+// whether it collected all matches.
+func (q *search) findNames(c *adminapi.Choice, minNames int) (complete bool) {
 	if names := c.Events.EventNames(); names != nil {
 		q.names = make(map[eventName]int64, len(names))
 		for _, n := range names {
@@ -70,7 +70,7 @@ func (q *search) findNames(c *adminapi.Choice, least int) (complete bool) {
 	if !c.Events.Before.IsZero() {
 		until = c.Events.Before.UnixNano()
 	}
-	wanted := newest{most: least, at: make(map[eventName]int64)}
+	wanted := newest{limit: minNames, at: make(map[eventName]int64)}
 	q.keys = make(map[uint64]bool)
 	for _, ring := range q.rings {
 		for _, chunk := range ring {
@@ -96,7 +96,7 @@ func (q *search) findNames(c *adminapi.Choice, least int) (complete bool) {
 				q.keys[e.key] = true
 			}
 			if !late {
-				break // the chunks behind it are older still
+				break // the remaining chunks are even older
 			}
 		}
 	}
@@ -113,7 +113,7 @@ func (q *search) findNames(c *adminapi.Choice, least int) (complete bool) {
 	return wanted.first == 0
 }
 
-// addRelatives adds the answers to these events, and the events that they answered.
+// addRelatives extends q.names with the replies to the events found, and with the events that they are replies to.
 func (q *search) addRelatives() {
 	type answer struct {
 		to, from eventName
@@ -133,8 +133,8 @@ func (q *search) addRelatives() {
 			}
 		}
 	}
-	const most = 8 // times to look: an event has few steps that answer out of order
-	for range most {
+	const limit = 8 // replies are rarely out of order, so a few passes are enough
+	for range limit {
 		known := len(q.names)
 		for _, a := range answers {
 			_, to := q.names[a.to]
@@ -170,7 +170,7 @@ func (q *search) hops() (hops []adminapi.Hop) {
 	return hops
 }
 
-// attemptsNamed returns the attempts under way with the events that were found.
+// attemptsNamed returns the in-flight attempts for the events in q.names.
 func (q *search) attemptsNamed() (found []adminapi.Hop) {
 	for _, h := range q.attempts {
 		if _, ok := q.names[eventName{cut(h.Source), cut(h.ID)}]; ok {
@@ -180,10 +180,10 @@ func (q *search) attemptsNamed() (found []adminapi.Hop) {
 	return found
 }
 
-// newest keeps the names that were seen last, at least most of them.
+// newest keeps the most recently seen event names. When it grows beyond twice its limit, it trims itself back to the limit.
 type newest struct {
-	most  int
-	at    map[eventName]int64 // when each was seen last
+	limit int
+	at    map[eventName]int64 // when each name was last seen
 	first int64               // anything seen before this is too old
 }
 
@@ -191,10 +191,10 @@ func (l *newest) add(h *head) {
 	if at, ok := l.at[eventName{string(h.source), string(h.id)}]; ok && at >= h.end {
 		return
 	}
-	if l.at[eventName{string(h.source), string(h.id)}] = h.end; len(l.at) <= 2*l.most {
+	if l.at[eventName{string(h.source), string(h.id)}] = h.end; len(l.at) <= 2*l.limit {
 		return
 	}
 	order := slices.Sorted(maps.Values(l.at))
-	l.first = order[len(order)-l.most]
+	l.first = order[len(order)-l.limit]
 	maps.DeleteFunc(l.at, func(_ eventName, at int64) bool { return at < l.first })
 }

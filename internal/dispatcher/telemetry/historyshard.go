@@ -6,17 +6,17 @@ import (
 	"sync"
 )
 
-// shard is a part of a History.
+// shard is one independently locked partition of a History.
 type shard struct {
 	mu                        sync.Mutex
 	recent, troubled, sampled ring
-	// share of all keys whose events are sampled, in parts of 2^64.
+	// share is the sampling rate scaled to 2^64. An event is sampled if its key is below share.
 	share uint64
-	// trouble has keys of events that were troubled lately, each at the place that its number gives.
+	// trouble is a direct-mapped cache of the keys of events that recently failed, were retried or were slow.
 	trouble [512]uint64
 }
 
-// The total memory of a chunk and of a shard, in bytes: the hops, their index, and keys.
+// The memory in bytes that each chunk and each shard counts against the limit, including overhead.
 const (
 	chunkCost = chunkBytes + 64
 	shardCost = 5 << 10
@@ -33,29 +33,29 @@ func (s *shard) setLimits(l HistoryLimits) {
 	if s.share = math.MaxUint64; l.Sample < 1 {
 		s.share = uint64(l.Sample*(1<<32)) << 32
 	}
-	s.troubled.setMost(troubled)
-	s.sampled.setMost(sampled)
-	s.recent.setMost(chunks - troubled - sampled)
+	s.troubled.setLimit(troubled)
+	s.sampled.setLimit(sampled)
+	s.recent.setLimit(chunks - troubled - sampled)
 }
 
 func (s *shard) add(key uint64, troubled bool, hop []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if troubled {
-		s.trouble[s.place(key)] = key
+		s.trouble[s.slot(key)] = key
 	}
 	if old := s.recent.add(key, troubled, hop); old != nil {
 		s.keep(old)
 	}
 }
 
-func (s *shard) place(key uint64) uint64 { return key / shards % uint64(len(s.trouble)) }
+func (s *shard) slot(key uint64) uint64 { return key / shards % uint64(len(s.trouble)) }
 
-// keep copies the troubled and the sampled hops of a chunk that is no longer recent to the other rings.
+// keep takes a chunk that was evicted from the recent ring, and copies its troubled and sampled hops to the other two rings.
 func (s *shard) keep(old chunk) {
 	for e := range old.entries() {
 		switch {
-		case e.troubled || s.trouble[s.place(e.key)] == e.key:
+		case e.troubled || s.trouble[s.slot(e.key)] == e.key:
 			s.troubled.add(e.key, e.troubled, e.hop)
 		case e.key < s.share:
 			s.sampled.add(e.key, false, e.hop)
@@ -63,8 +63,8 @@ func (s *shard) keep(old chunk) {
 	}
 }
 
-// all returns rows of chunks, in each the newest one first, and since when no hop of a namespace is missing, as
-// Unix time in nanoseconds; 0: none was forgotten yet.
+// all returns the shard's chunks in rows, each sorted newest first. since is the Unix time in nanoseconds from which the
+// namespace's hops are complete, or 0 if nothing has been evicted.
 func (s *shard) all(namespace string) (rows [][]chunk, since int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -73,7 +73,7 @@ func (s *shard) all(namespace string) (rows [][]chunk, since int64) {
 			row := slices.Clone(l.chunks)
 			if slices.Reverse(row); r == &s.recent {
 				rows = append(rows, row)
-			} else { // These may have come from several lanes, and so out of order.
+			} else { // these chunks mix hops from several lanes and may be out of order, so each gets its own row
 				rows = slices.AppendSeq(rows, slices.Chunk(row, 1))
 			}
 		}

@@ -16,17 +16,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// Hops is a live stream of hops, one JSON object a line, for a person or a tool
-// that watches. Nobody watching costs one atomic load a hop; a watcher that
-// does not keep up loses hops, and is told how many.
+// Hops streams live hops to HTTP clients as JSON lines. Without watchers, a hop costs one atomic load. A watcher that cannot keep
+// up misses hops, and the stream reports how many.
 type Hops struct {
 	watching atomic.Int32
-	places   budget.Usage
+	slots    budget.Usage
 	mu       sync.Mutex
 	watchers map[*watcher]struct{}
 }
 
-// hopBacklog limits the hops that wait for one watcher; maxWatchers limits the watchers.
+// hopBacklog limits the hops buffered for one watcher, and maxWatchers limits the number of watchers.
 const (
 	hopBacklog  = 4096
 	maxWatchers = 16
@@ -36,7 +35,7 @@ const (
 const writeTimeout = 30 * time.Second
 
 type watcher struct {
-	namespace string // of the channels whose hops it sees; "": all
+	namespace string // the namespace to watch; "" for all
 	lines     chan adminapi.Hop
 	missed    atomic.Int64
 }
@@ -52,7 +51,7 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 		Pod: h.Pod, Spilled: h.Spilled.String(), Final: h.Final, For: wholeNames(h.For), Ending: string(h.Halt),
 	}
 	nameRun(&l, h.Subscription, h.Event)
-	switch h.Halt { // nothing has failed, and the subscription may have another step by now
+	switch h.Halt { // these are not failures; avoid the subscription's step name, which may have changed
 	case flow.StepLeftOut:
 		l.Step, l.Status = adminapi.RemovedStep, http.StatusOK
 		return l
@@ -64,7 +63,7 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 	if h.Stores || h.Halt == flow.RunSleeps {
 		l.Due = dueOf(h.Event)
 	}
-	if h.Leg == channel.ToDeadLetter { // which says itself why it is one
+	if h.Leg == channel.ToDeadLetter { // a dead letter carries the failure's details in an attribute
 		why, _ := base64.StdEncoding.DecodeString(h.Event.Get("knativeerrordata"))
 		l.Answer = string(why[:min(len(why), maxAnswer)])
 	}
@@ -83,7 +82,7 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 	return l
 }
 
-// nameRun adds the sender's name for the event of a hop, if the event has another one, and its $workflow.id.
+// nameRun sets the hop's $workflow.id. It also sets the ID and source of the run's original event, if they differ from e's.
 func nameRun(h *adminapi.Hop, s *channel.Subscription, e *event.Event) {
 	run := &flow.ContextIn(e).Run
 	if h.WorkflowID = s.WorkflowID(*run); run.ID != e.ID || run.Source != e.Source {
@@ -91,7 +90,7 @@ func nameRun(h *adminapi.Hop, s *channel.Subscription, e *event.Event) {
 	}
 }
 
-// dueOf returns when an event is to be delivered, nil for at once.
+// dueOf returns the scheduled delivery time of an event, or nil if the event is not delayed.
 func dueOf(e *event.Event) *time.Time {
 	if at := e.DeliverAt(); !at.IsZero() {
 		return &at
@@ -126,7 +125,7 @@ func (s *Hops) hop(h *channel.Hop) {
 func (s *Hops) add(w *watcher) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.places.Take(w.namespace, 1, maxWatchers) {
+	if !s.slots.Take(w.namespace, 1, maxWatchers) {
 		return false
 	}
 	if s.watchers == nil {
@@ -141,14 +140,14 @@ func (s *Hops) remove(w *watcher) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.watchers, w)
-	s.places.Add(w.namespace, -1)
+	s.slots.Add(w.namespace, -1)
 	s.watching.Add(-1)
 }
 
-// ServeHTTP streams hops until the client leaves.
+// ServeHTTP streams hops until the client disconnects.
 func (s *Hops) ServeHTTP(rw http.ResponseWriter, r *http.Request) { s.Serve(rw, r, "") }
 
-// Serve is ServeHTTP with the hops of channels of one namespace alone; "": of all.
+// Serve is like ServeHTTP, but streams only the hops of one namespace, unless namespace is "".
 func (s *Hops) Serve(rw http.ResponseWriter, r *http.Request, namespace string) {
 	w := &watcher{namespace: namespace, lines: make(chan adminapi.Hop, hopBacklog)}
 	if !s.add(w) {
@@ -169,7 +168,7 @@ func (s *Hops) Serve(rw http.ResponseWriter, r *http.Request, namespace string) 
 			return
 		case l := <-w.lines:
 			l.Missed = w.missed.Swap(0)
-			// A watcher that stalls must not keep its place for ever.
+			// A stalled watcher must not occupy its slot forever.
 			if out.SetWriteDeadline(time.Now().Add(writeTimeout)) != nil {
 				return
 			}

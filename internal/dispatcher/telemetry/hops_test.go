@@ -19,13 +19,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// patience is for machines that do much else at the same time.
-const patience = 2 * time.Minute
+// waitTimeout is long enough for heavily loaded machines.
+const waitTimeout = 2 * time.Minute
 
 // watch opens the stream and returns once the server counts the watcher.
 func watch(t *testing.T, url string) (lines *bufio.Reader, leave func()) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -56,10 +56,10 @@ func next(t *testing.T, lines *bufio.Reader) adminapi.Hop {
 	return l
 }
 
-// wantWatchers polls until so many watch.
+// wantWatchers polls until there are exactly want watchers.
 func wantWatchers(t *testing.T, s *Hops, want int) {
 	t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for int(s.watching.Load()) != want {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d watchers, want %d", s.watching.Load(), want)
@@ -127,8 +127,7 @@ type pipedResponse struct {
 func (p pipedResponse) Write(line []byte) (int, error) { return p.to.Write(line) }
 func (pipedResponse) SetWriteDeadline(time.Time) error { return nil }
 
-// The watcher reads nothing while more hops are made than its backlog holds. Were the hot path to wait for it, this test
-// would hang.
+// The watcher reads nothing while its buffer overflows. This test would hang if the hot path waited for the watcher.
 func TestSlowWatcherDoesNotBlockTheHotPath(t *testing.T) {
 	t.Parallel()
 	s := new(Hops)
@@ -169,7 +168,7 @@ func TestWatcherThatLeavesIsForgotten(t *testing.T) {
 	wantWatchers(t, s, 2)
 	leave()
 	wantWatchers(t, s, 1)
-	// Also one that leaves with the connection full.
+	// Also test a watcher that disconnects while its connection's buffer is full.
 	for i := range 50_000 {
 		m.Hop(sampleHop(i))
 	}

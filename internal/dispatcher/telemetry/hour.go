@@ -9,23 +9,23 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// The last hour of each step, by the minute:
+// This file keeps per-minute statistics of each step for the last hour:
 //
 //	each call of a step --> meter.add -----------------> hour --> /api/v1/hours
 //	once a minute, or when somebody scrapes --> lags --'
 //
-// maxHours is how many steps may have an hour of statistics: 4 MiB, and the reserve of package fair. Further steps get theirs
-// when others have been quiet for an hour.
+// maxHours limits how many steps have these statistics, which then take 4 MiB plus the reserve that budget.Usage allows. Further
+// steps get statistics once other steps have been idle for an hour.
 const maxHours = 4096
 
-// hour has a place for each minute, and one more for that under way.
+// hour is a ring buffer with one slot per minute, plus one for the current minute.
 type hour [adminapi.HourMinutes + 1]minute
 
-// minute takes 16 bytes. at counts minutes since 1970; lag is one more than the events that were left, 0: it is
-// not known.
+// minute holds one minute of statistics in 16 bytes. at is the number of minutes since 1970. lag is the backlog plus one, so that
+// 0 means unknown.
 type minute struct{ at, calls, failed, lag uint32 }
 
-// of returns the minute of a time.
+// of returns the slot for t's minute, and resets it if it held another minute.
 func (h *hour) of(t time.Time) *minute {
 	at := uint32(t.Unix() / 60)
 	m := &h[at%uint32(len(h))]
@@ -43,7 +43,7 @@ func (h *hour) add(end time.Time, failed bool) {
 	}
 }
 
-// read returns the numbers of the hour that ends with the minute of now.
+// read returns the per-minute statistics for the hour up to now. An unknown lag is -1.
 func (h *hour) read(now time.Time) (calls, failed, lag [adminapi.HourMinutes]int64) {
 	first := uint32(now.Unix()/60) + 1 - adminapi.HourMinutes
 	for i := range lag {
@@ -57,7 +57,7 @@ func (h *hour) read(now time.Time) (calls, failed, lag [adminapi.HourMinutes]int
 	return calls, failed, lag
 }
 
-// hours bounds how many there are.
+// hours allocates hour buffers, up to maxHours.
 type hours struct{ taken budget.Usage }
 
 // take returns an empty hour, or nil if there are too many.
@@ -70,7 +70,7 @@ func (s *hours) take(namespace string) *hour {
 
 func (s *hours) giveBack(namespace string) { s.taken.Add(namespace, -1) }
 
-// lags notes how many events each subscription has left.
+// lags records the current backlog of each subscription.
 func (s *History) lags(known []channel.Status, now time.Time) {
 	steps := s.meters.steps()
 	for i := range known {
@@ -80,13 +80,13 @@ func (s *History) lags(known []channel.Status, now time.Time) {
 		}
 		key := s.meters.keyOf(st.Subscription.UID)
 		if step := steps[key]; step != nil && step.UID != st.Subscription.UID {
-			continue // it drains, and its step has another number
+			continue // the subscription is draining, and its step has moved to another position
 		}
 		waiting := st.Unsettled.Records + st.Unanswered + st.Unjoined + st.Limited
 		m, ok := s.meters.all.Load(key)
 		if !ok {
 			if waiting == 0 {
-				continue // most of thousands have never done anything
+				continue // avoid creating meters for thousands of idle subscriptions
 			}
 			m = s.meters.add(key, st.Channel, st.Subscription, now)
 		}
@@ -97,7 +97,7 @@ func (s *History) lags(known []channel.Status, now time.Time) {
 	}
 }
 
-// setHour reports whether the meter had an hour before.
+// setHour replaces the meter's hour buffer, and reports whether it had one before.
 func (m *meter) setHour(h *hour) (had bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -116,7 +116,7 @@ func (m *meter) lag(events int64, now time.Time) {
 	}
 }
 
-// Hours returns the last hour of the subscriptions chosen.
+// Hours returns the last hour's statistics for the subscriptions that c selects.
 func (s *History) Hours(c adminapi.Choice) (all []adminapi.Hour) {
 	now := time.Now()
 	s.meters.each(&c, func(m *meter, log, subscription string) {

@@ -49,8 +49,8 @@ func TestAnHourHasWhatEachMinuteSaw(t *testing.T) {
 	}
 }
 
-// However many steps there are, their hours take no more memory than is said, and steps that come later have one
-// once others were quiet for so long.
+// Hourly statistics must stay within their memory limit for any number of steps. New steps get statistics once other steps have
+// been idle for an hour.
 func TestHoursAreBounded(t *testing.T) {
 	t.Parallel()
 	m, history := remembering()

@@ -11,19 +11,19 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// meters has the meters of all steps, by meterKey.
+// meters holds the meters of all steps, keyed by meterKey.
 type meters struct {
 	all    sync.Map     // string -> *meter
-	many   atomic.Int64 // since they were looked through last
+	many   atomic.Int64 // meters added since the last tidy
 	forget sync.Mutex
 	hours  hours
-	began  time.Time // to count: the first minute is shorter, for all steps alike
-	// dispatcher has the table, which says where each step of a flow is now; nil: where it was called first.
+	began  time.Time // when counting began; shortens the first minute for all steps
+	// dispatcher is used to look up each step's current subscription. If it is nil, a meter keeps its original subscription.
 	dispatcher atomic.Pointer[channel.Dispatcher]
 }
 
-// meterKey returns the key of a step's meter. An edit gives the steps of a flow other subscriptions, and their calls go
-// with them.
+// meterKey returns the key of a step's meter. Steps of a flow are keyed by identity, so that their statistics follow them when an
+// edit moves them to other subscriptions.
 func meterKey(s *channel.Subscription, identity string) string {
 	if s.Part.Flow == "" || identity == "" {
 		return s.UID
@@ -31,7 +31,7 @@ func meterKey(s *channel.Subscription, identity string) string {
 	return identity
 }
 
-// steps returns the steps of the table by meterKey; nil if that is not known.
+// steps returns the table's steps keyed by meterKey, or nil if no dispatcher is set.
 func (s *meters) steps() map[string]*flow.Step {
 	d := s.dispatcher.Load()
 	if d == nil {
@@ -41,7 +41,7 @@ func (s *meters) steps() map[string]*flow.Step {
 	defer v.Release()
 	all := make(map[string]*flow.Step)
 	for step := range v.Steps() {
-		// A number that its flow has lost keeps its last address while it drains.
+		// Prefer the live step: a removed position keeps its last address while it drains, and so may have the same key.
 		if key := meterKey(step.Subscription, step.Identity()); all[key] == nil || all[key].Removed() {
 			all[key] = step
 		}
@@ -49,7 +49,7 @@ func (s *meters) steps() map[string]*flow.Step {
 	return all
 }
 
-// keyOf returns the meterKey of the step that a subscription has now.
+// keyOf returns the meterKey of the step that a subscription currently calls.
 func (s *meters) keyOf(uid string) string {
 	d := s.dispatcher.Load()
 	if d == nil {
@@ -63,7 +63,7 @@ func (s *meters) keyOf(uid string) string {
 	return uid
 }
 
-// each calls visit for the meters of the chosen steps, with the channel and the subscription that each has now.
+// each calls visit for the meter of each step that c selects, passing the step's current channel and subscription.
 func (s *meters) each(c *adminapi.Choice, visit func(m *meter, channel, subscription string)) {
 	steps := s.steps()
 	s.all.Range(func(_, one any) bool {
@@ -72,7 +72,7 @@ func (s *meters) each(c *adminapi.Choice, visit func(m *meter, channel, subscrip
 		if step := steps[m.key]; step != nil {
 			log, subscription = step.Channel.LogName(), step.FullName()
 		} else if steps != nil && m.inFlow {
-			return true // its subscription may call another step
+			return true // skip a removed step, whose subscription may now call a different one
 		}
 		if c.Has(m.flow, log, subscription) {
 			visit(m, log, subscription)
@@ -81,38 +81,38 @@ func (s *meters) each(c *adminapi.Choice, visit func(m *meter, channel, subscrip
 	})
 }
 
-// meter counts the calls of a step in the last minute, in parts of it.
+// meter counts a step's calls over the last minute, in five-second buckets.
 type meter struct {
 	key                         string
-	flow, channel, subscription string // "namespace/name", when the meter was made
+	flow, channel, subscription string // each "namespace/name", as of the meter's creation
 	inFlow                      bool
-	forgotten                   atomic.Bool // by meters
+	forgotten                   atomic.Bool // set when tidy deletes the meter
 
 	mu    sync.Mutex
 	of    adminapi.Activity
 	last  time.Time
-	usual time.Duration // for a call to take
+	usual time.Duration // moving average of the call duration
 	parts [meterParts]part
-	hour  *hour // nil: there are too many
+	hour  *hour // nil if maxHours was reached
 }
 
-// The minute, and one part more, which is under way.
+// A meter has enough buckets for one minute, plus the bucket that is being filled.
 const (
 	meterPart  = 5 * time.Second
 	meterParts = int(time.Minute/meterPart) + 1
 )
 
-// part is some seconds of activity.
+// part is one bucket of a meter.
 type part struct {
-	at                           int64 // which part of all time
+	at                           int64 // the bucket's Unix time divided by meterPart
 	calls, failed, inPod, direct int64
 	took                         time.Duration
 }
 
-// forgetMeters is after how many new meters the idle meters are forgotten.
+// Idle meters are deleted each time forgetMeters new meters have been added.
 const forgetMeters = 1000
 
-// of returns the meter in which h counts. known keeps it for the next such hop.
+// of returns the meter of h's step, and caches it in known.
 func (s *meters) of(h *channel.Hop, known *atomic.Pointer[meter]) *meter {
 	key := meterKey(h.Subscription, h.Identity)
 	if m := known.Load(); m != nil && m.key == key && !m.forgotten.Load() {
@@ -126,7 +126,7 @@ func (s *meters) of(h *channel.Hop, known *atomic.Pointer[meter]) *meter {
 	return m.(*meter)
 }
 
-// add returns the meter of a step that had none.
+// add creates and returns the meter for key. If the meter already exists, add returns that one.
 func (s *meters) add(key string, c *channel.Channel, sub *channel.Subscription, now time.Time) *meter {
 	m, found := s.all.LoadOrStore(key, newMeter(key, c, sub, now))
 	if !found {
@@ -138,7 +138,7 @@ func (s *meters) add(key string, c *channel.Channel, sub *channel.Subscription, 
 	return m.(*meter)
 }
 
-// tidy forgets the meters that were quiet for a minute, or for an hour if they keep an hour of statistics.
+// tidy deletes the meters that have been idle for a minute, or for an hour if they keep an hour of statistics.
 func (s *meters) tidy(now time.Time) {
 	if !s.forget.TryLock() {
 		return
@@ -170,9 +170,9 @@ func (s *meters) read(c *adminapi.Choice) (all []adminapi.Activity) {
 	return all
 }
 
-// secondsCounted returns the time that the parts of the last minute cover.
+// secondsCounted returns how many seconds the buckets of the last minute cover.
 func secondsCounted(began, now time.Time) float64 {
-	counted := time.Minute - meterPart + time.Duration(now.UnixNano()%int64(meterPart)) // the last part is under way
+	counted := time.Minute - meterPart + time.Duration(now.UnixNano()%int64(meterPart)) // the newest bucket is incomplete
 	return max(time.Second, min(counted, now.Sub(began))).Seconds()
 }
 
@@ -184,7 +184,7 @@ func newMeter(key string, c *channel.Channel, s *channel.Subscription, now time.
 	}
 }
 
-// replyChannel returns the channel that gets a step's answers, "" if none does.
+// replyChannel returns the channel that receives a step's replies, or "" if there is none.
 func replyChannel(s *channel.Subscription) string {
 	if s.Reply == nil {
 		return ""
@@ -231,19 +231,19 @@ func (m *meter) add(h *channel.Hop) (slow bool) {
 	return m.slow(h.Took)
 }
 
-// A call is slow if it takes a few times as long as others of its step do, and so long at least.
+// A call is slow if it takes more than slowTimes its step's average, and at least minSlow.
 const (
 	slowTimes = 4
-	slowLeast = 100 * time.Millisecond
+	minSlow   = 100 * time.Millisecond
 )
 
 // slow reports whether a call was unusually slow, and updates the usual duration.
 func (m *meter) slow(took time.Duration) bool {
-	const learn = 16 // calls
+	const learn = 16 // the average spans about this many calls
 	if m.usual == 0 {
 		m.usual = took
 	}
-	slow := took >= slowLeast && took > slowTimes*m.usual
+	slow := took >= minSlow && took > slowTimes*m.usual
 	m.usual += (took - m.usual) / learn
 	return slow
 }

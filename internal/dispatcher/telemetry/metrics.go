@@ -15,8 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
-// Metrics observes the engine and ingress. Make it with New; it is a
-// channel.Observer.
+// Metrics is a channel.Observer that exports the metrics of the engine and the ingress. Create it with New.
 type Metrics struct {
 	hops    *Hops
 	trouble *trouble // nil unless Tell was called
@@ -45,7 +44,7 @@ type Metrics struct {
 
 var _ channel.RouteObserver = (*Metrics)(nil)
 
-// buckets from 100 us to 100 s: a hop within a machine up to a slow step.
+// buckets range from 100 µs, for a hop within one machine, to 100 s, for a slow step.
 var buckets = prometheus.ExponentialBucketsRange(0.0001, 100, 19)
 
 // New registers the metrics with r. hops may be nil.
@@ -72,8 +71,7 @@ func New(r prometheus.Registerer, hops *Hops) *Metrics {
 			Name:    "kn_eventing_dispatch_duration_seconds",
 			Help:    "Duration of attempts to hand an event to a step, a reply address, a dead letter sink or a channel.",
 			Buckets: buckets,
-			// Knative's own channels give it the same labels from here on, and dashboards
-			// ask for them.
+			// The constant labels, and those from kn_channel_name on, match Knative's own channels, because dashboards query them.
 			ConstLabels: prometheus.Labels{"messaging_operation_name": "send", "messaging_system": "knative"},
 		}, []string{
 			"namespace", "channel", "leg",
@@ -132,27 +130,25 @@ func New(r prometheus.Registerer, hops *Hops) *Metrics {
 	return m
 }
 
-// Tell logs to l which steps fail: when that begins, now and then while it lasts, and when it
-// is over. It also logs events that failed for good. It must be called before the first Hop.
-// Close ends it.
+// Tell turns on failure logging to l, until Close. A step is logged when it starts failing, periodically while it fails, and when
+// it recovers. Events that fail permanently are logged too. Tell must be called before the first Hop.
 func (m *Metrics) Tell(l *slog.Logger) { m.trouble = newTrouble(l) }
 
-// TellLost makes Metrics call f for events that failed for good and went to no dead letter sink,
-// whenever Tell logs them. f must not block. It must be called after Tell, and before the first
-// Hop.
+// TellLost sets a callback for events that failed permanently and reached no dead letter sink. f is called whenever such events
+// are logged, and must not block. TellLost must be called after Tell and before the first Hop.
 func (m *Metrics) TellLost(f func(Lost)) { m.trouble.lost = f }
 
-// Remember has h remember hops. It must be called before the first Hop.
+// Remember makes m record hops in h. It must be called before the first Hop.
 func (m *Metrics) Remember(h *History) { m.history = h }
 
-// Close logs the trouble that has not been logged yet.
+// Close logs the failures that have not been logged yet.
 func (m *Metrics) Close() {
 	if m.trouble != nil {
 		m.trouble.close()
 	}
 }
 
-// Ingress counts a request; channel is "" where none was found.
+// Ingress counts a request. channel is "" if the request matched no channel.
 func (m *Metrics) Ingress(namespace, channel string, status int, bytes int64, took time.Duration) {
 	m.ingress.WithLabelValues(namespace, channel, statusLabel(status)).Inc()
 	if status < 300 {
@@ -161,7 +157,7 @@ func (m *Metrics) Ingress(namespace, channel string, status int, bytes int64, to
 	}
 }
 
-// knativeStatus returns the label for a status, with 500 where there was no answer, as in a dead letter.
+// knativeStatus returns the label for an HTTP status. A missing response counts as 500, as it does in dead letters.
 func knativeStatus(status int) string {
 	if status == 0 {
 		status = http.StatusInternalServerError
@@ -182,7 +178,7 @@ func scheme(address string) string {
 	return "http"
 }
 
-// statusLabel returns one of a bounded set of labels: a step can answer any number.
+// statusLabel maps a status to a bounded set of labels, since a step can respond with any number.
 func statusLabel(status int) string {
 	switch {
 	case status == 0:
@@ -193,7 +189,7 @@ func statusLabel(status int) string {
 	return statusLabels[status]
 }
 
-// statusLabels are made once, as one is needed for each event.
+// statusLabels are precomputed, because every event needs one.
 var statusLabels = func() (all [600]string) {
 	for i := range all {
 		all[i] = strconv.Itoa(i)
@@ -206,7 +202,7 @@ func (m *Metrics) Hop(h *channel.Hop) {
 	if h.Task != "" || h.Began != nil {
 		m.tasks.hop(h)
 	}
-	if h.Halt != "" || egress.FoundNoPlace(h.Result) { // no attempt to count
+	if h.Halt != "" || egress.FoundNoPlace(h.Result) { // no call was made, so there is no attempt to count
 		m.remember(h, nil)
 		return
 	}
@@ -234,7 +230,7 @@ func (m *Metrics) remember(h *channel.Hop, known *atomic.Pointer[meter]) {
 	}
 }
 
-// spill counts an event that was given back, once it has gone on.
+// spill counts an event that left its chain early, once the event has been stored or sent to a pod.
 func (m *Metrics) spill(h *channel.Hop) {
 	to := "store"
 	switch {
@@ -270,7 +266,7 @@ func (m *Metrics) End(e *channel.End) {
 		m.history.ended(e)
 	}
 	if e.Ending == channel.Redriven || e.Ending == channel.Replayed || e.Ending == channel.Discarded || e.Ending == channel.Unretained {
-		return // no record was received for it
+		return // these endings do not result from processing a received record
 	}
 	m.steps.Observe(float64(e.Steps))
 	m.settle.Observe(e.Took.Seconds())
@@ -285,7 +281,7 @@ func (m *Metrics) End(e *channel.End) {
 	}
 }
 
-// Ended returns how many records were received and settled, with any outcome.
+// Ended returns how many records were received and acked, with any outcome.
 func (m *Metrics) Ended() (n float64) {
 	r := prometheus.NewRegistry()
 	r.MustRegister(m.endings)
@@ -295,7 +291,7 @@ func (m *Metrics) Ended() (n float64) {
 	}
 	for _, f := range families {
 		for _, one := range f.GetMetric() {
-			if ending := one.GetLabel()[0].GetValue(); slices.Contains(settling, ending) {
+			if ending := one.GetLabel()[0].GetValue(); slices.Contains(ackedEndings, ending) {
 				n += one.GetCounter().GetValue()
 			}
 		}
@@ -303,8 +299,8 @@ func (m *Metrics) Ended() (n float64) {
 	return n
 }
 
-// settling are the endings of records that were received, and do not come again.
-var settling = []string{
+// ackedEndings are the endings after which a received record is not redelivered.
+var ackedEndings = []string{
 	channel.Completed.String(), channel.Replied.String(), channel.DeadLettered.String(), channel.Dropped.String(),
 	channel.Spilled.String(), channel.SetAside.String(), channel.Kept.String(), channel.Cancelled.String(), channel.Repeated.String(),
 }

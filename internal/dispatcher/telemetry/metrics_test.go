@@ -27,7 +27,7 @@ func sampleHop(i int) *channel.Hop {
 	}
 }
 
-// gather returns each series as name{label="value",...}, with what it counts.
+// gather returns the value of each series, keyed by name{label="value",...}.
 func gather(t *testing.T, r *prometheus.Registry) map[string]float64 {
 	t.Helper()
 	families, err := r.Gather()
@@ -88,13 +88,13 @@ func TestNamesAndLabelsOfAllMetrics(t *testing.T) {
 	stored := sampleHop(4)
 	stored.Leg, stored.Travel, stored.Spilled, stored.Result = channel.ToSpill, channel.InPod, channel.Failed, &egress.Result{Status: 202}
 	m.Hop(stored)
-	stored.Result = &egress.Result{Err: errors.New("store down")} // tried again: counted when it is there
+	stored.Result = &egress.Result{Err: errors.New("store down")} // a spill is counted only once it succeeds
 	m.Hop(stored)
 	m.End(&channel.End{Ending: channel.Replied, Steps: 3, Took: time.Second, Risk: time.Millisecond, Again: 2})
 	m.End(&channel.End{Ending: channel.SetAside, Log: "ns/ch"})
 	m.End(&channel.End{Ending: channel.Kept, Log: "ns/ch", Cause: channel.Late, Channel: failed.Channel, Subscription: failed.Subscription})
 	m.End(&channel.End{Ending: channel.Redriven, Log: "ns/ch", Cause: channel.Late, Channel: failed.Channel, Subscription: failed.Subscription})
-	m.End(&channel.End{Ending: channel.Discarded, Log: "ns/ch", Cause: channel.Late}) // its subscription is gone
+	m.End(&channel.End{Ending: channel.Discarded, Log: "ns/ch", Cause: channel.Late}) // the subscription no longer exists
 	wantSeries(t, gather(t, r), map[string]float64{
 		`sidestep_ingress_events_total{channel="ch",code="202",namespace="ns"}`: 2,
 		`sidestep_ingress_events_total{channel="",code="404",namespace=""}`:     1,
@@ -134,12 +134,12 @@ func TestNamesAndLabelsOfAllMetrics(t *testing.T) {
 	})
 }
 
-// Whatever events carry, and whatever a step answers, the series do not grow without end.
+// The number of series must stay bounded, whatever the events contain and the steps return.
 func TestSeriesDoNotGrowWithEvents(t *testing.T) {
 	t.Parallel()
 	r := prometheus.NewPedanticRegistry()
 	m := New(r, nil)
-	for i := range maxTypes + 1 { // the types that are told apart, and the others
+	for i := range maxTypes + 1 { // one more type than can get its own label
 		m.Hop(sampleHop(i))
 		odd := sampleHop(i)
 		odd.Result = &egress.Result{Status: 999}

@@ -18,7 +18,7 @@ var quotaExceeded = prometheus.NewDesc("sidestep_quota_exceeded",
 func (quotas) Describe(ch chan<- *prometheus.Desc) { ch <- quotaExceeded }
 
 func (q quotas) Collect(ch chan<- prometheus.Metric) {
-	seen := make(map[channel.Spent]bool) // a log that moves is on two backends
+	seen := make(map[channel.Spent]bool) // deduplicate: a log that is being moved exists on two backends
 	for _, s := range q.d.Spent() {
 		if seen[s] {
 			continue

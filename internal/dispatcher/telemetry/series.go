@@ -11,12 +11,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 )
 
-// hopSeries are the metrics in which a hop counts. To find them by their labels takes longer than
-// all else that is noted of a hop, so they are cached.
+// hopSeries are the metric series that a hop updates. They are cached, because looking them up by label costs more than all other
+// bookkeeping for a hop.
 type hopSeries struct {
 	took     prometheus.Observer
 	attempts prometheus.Counter
-	meter    atomic.Pointer[meter] // for the history
+	meter    atomic.Pointer[meter] // the step's meter, cached for History.hop
 	kind     hopKind
 }
 
@@ -25,23 +25,23 @@ type hopSeries struct {
 type hopKind struct {
 	channel      *channel.Channel
 	subscription *channel.Subscription
-	eventType    *string // as a label
+	eventType    *string // interned by types.label
 	status       int
 	leg, travel  int
-	https        int // or 0
+	https        int // 1 for HTTPS, otherwise 0
 }
 
-// maxHopSeries limits the cache. It also lets go of the objects of former tables.
+// The cache is cleared when it exceeds maxHopSeries entries. That also releases its pointers into old tables.
 const maxHopSeries = 1 << 14
 
 type hopSeriesCache struct {
 	known sync.Map // hopKind -> *hopSeries
 	n     atomic.Int64
-	// last has the latest series of some subscriptions, whose next hop is mostly of the same kind.
+	// last caches the most recent series by hash of subscription and leg, since consecutive hops usually have the same labels.
 	last [256]atomic.Pointer[hopSeries]
 }
 
-// seriesOf finds the metrics in which h counts.
+// seriesOf returns the metric series that h updates.
 func (m *Metrics) seriesOf(h *channel.Hop) *hopSeries {
 	kind := hopKind{channel: h.Channel, subscription: h.Subscription, status: h.Result.Status, leg: int(h.Leg), travel: int(h.Travel)}
 	if strings.HasPrefix(h.Dest, "https:") {

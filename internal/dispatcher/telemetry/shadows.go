@@ -10,7 +10,7 @@ var shadowEvents = prometheus.NewDesc("sidestep_shadow_events_total",
 	"Events of a step that has a shadow, by how that one's answer compares: same, different, failed, or skipped for want of room. It begins anew with each shadow.",
 	[]string{"namespace", "channel", "subscription", "outcome"}, nil)
 
-// Shadows registers how the shadows of a dispatcher's steps do.
+// Shadows registers the metric that compares d's steps with their shadow services.
 func Shadows(reg prometheus.Registerer, d *channel.Dispatcher) { reg.MustRegister(shadows{d}) }
 
 type shadows struct{ d *channel.Dispatcher }

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
-// system is the messaging system that spans name.
+// system is the value of the span attribute messaging.system.
 const system = "knative"
 
 // operation names a hop's operation in one word.
@@ -45,7 +45,7 @@ func destination(h *channel.Hop) string {
 	return h.Subscription.FullName()
 }
 
-// tracerName returns a span's name. It has few values, and does not depend on the event.
+// tracerName returns a span's name. It does not depend on the event, which keeps the cardinality low.
 func tracerName(h *channel.Hop) string { return operation(h) + " " + destination(h) }
 
 // describeHop sets a span's attributes and status once the hop is over.
@@ -99,7 +99,7 @@ func describeHop(s trace.Span, h *channel.Hop) {
 	s.SetAttributes(all...)
 }
 
-// appendHTTP appends the attributes that the conventions want for a client's request.
+// appendHTTP appends the attributes that OpenTelemetry's semantic conventions define for HTTP client requests.
 func appendHTTP(all []attribute.KeyValue, h *channel.Hop) []attribute.KeyValue {
 	all = append(all, semconv.HTTPRequestMethodKey.String(cmp.Or(h.Method, http.MethodPost)), semconv.URLFull(h.Dest))
 	if u, err := url.Parse(h.Dest); err == nil {
@@ -124,7 +124,7 @@ func port(u *url.URL) int {
 	return 80
 }
 
-// errorType returns one of few values: the status, or the reason why none came.
+// errorType returns a low-cardinality error.type: the HTTP error status, or else the kind of failure.
 func errorType(r *egress.Result) string {
 	var timeout net.Error
 	switch {

@@ -8,10 +8,10 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// ids makes random ids, except for a hop whose context a sidecar has already handed to the step.
+// ids generates random trace and span IDs. If a sidecar has already passed a span ID to the step, that ID is used instead.
 type ids struct{}
 
-// chosenID is the key of that ID in a context.
+// chosenID is the context key for a predetermined span ID.
 type chosenID struct{}
 
 // NewIDs implements sdk.IDGenerator.

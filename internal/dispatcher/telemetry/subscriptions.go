@@ -13,32 +13,32 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// SubscriptionMetrics are the lag, the dead letters and the like of each subscription. The backend is
-// asked for them when somebody scrapes, and for the History once a minute:
+// SubscriptionMetrics exports per-subscription metrics such as lag and dead letters. It queries the backend on each scrape, and
+// once a minute for the History:
 //
 //	scrape --> Collect --ask--> Run: Dispatcher.Statuses --> Collect --> the latest result
 type SubscriptionMetrics struct {
 	d       *channel.Dispatcher
 	history *History
-	ask     chan struct{} // one place
+	ask     chan struct{} // requests a refresh; capacity 1
 	running atomic.Bool
 
 	mu    sync.Mutex
 	known []channel.Status
 	at    time.Time
-	next  chan struct{} // closed when more is known
+	next  chan struct{} // closed when the next refresh ends
 }
 
 const (
-	// standingsFresh is how old an answer may be that is given again.
+	// standingsFresh is how long scrapes reuse a cached result.
 	standingsFresh = 3 * time.Second
 	// standingsWait is how long a scrape waits for the backend. With thousands of subscriptions it
 	// reports the values from the previous scrape.
 	standingsWait = 3 * time.Second
-	// standingsMost bounds one look.
-	standingsMost = time.Minute
-	// standingsRest is the pause after a look, as a multiple of its duration, and historyRest the
-	// pause before a look that only the History needs. That is a minute or more.
+	// standingsTimeout limits one refresh.
+	standingsTimeout = time.Minute
+	// These pauses are multiples of the last refresh's duration. standingsRest follows every refresh. historyRest, but at least a
+	// minute, precedes a refresh that only the History needs.
 	standingsRest = 4
 	historyRest   = 50
 )
@@ -69,7 +69,7 @@ func NewSubscriptionMetrics(reg prometheus.Registerer, d *channel.Dispatcher, h 
 	return s
 }
 
-// Run asks the backend whenever somebody scrapes, and once a minute, until ctx ends.
+// Run queries the backend on each scrape and once a minute, until ctx ends.
 func (s *SubscriptionMetrics) Run(ctx context.Context) {
 	s.running.Store(true)
 	defer s.running.Store(false)
@@ -81,7 +81,7 @@ func (s *SubscriptionMetrics) Run(ctx context.Context) {
 		case <-time.After(max(time.Minute, historyRest*took)):
 		}
 		began := time.Now()
-		limited, cancel := context.WithTimeout(ctx, standingsMost)
+		limited, cancel := context.WithTimeout(ctx, standingsTimeout)
 		known, err := s.d.Statuses(limited, func(_ *channel.Channel, sub *channel.Subscription) bool { return sub != nil })
 		cancel()
 		s.mu.Lock()
@@ -145,13 +145,13 @@ func (s *SubscriptionMetrics) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// isPaused reports whether a subscription is paused, by somebody, as its dead letters fill their room, or for a bug.
+// isPaused reports whether a subscription is paused: by an operator, by reaching its dead letter limit, or by a panic.
 func isPaused(st *channel.Status) bool {
 	var full *channel.DeadLettersError
 	return st.Subscription.Paused || errors.As(st.State.Err, &full) || errors.Is(st.State.Err, panics.ErrInternal)
 }
 
-// latest waits a while for the backend's answer.
+// latest returns the cached statuses. If they are stale, it first waits up to standingsWait for a refresh.
 func (s *SubscriptionMetrics) latest() []channel.Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -172,17 +172,16 @@ func (s *SubscriptionMetrics) latest() []channel.Status {
 	return s.known
 }
 
-// Waiting returns how many events the unpaused subscriptions have yet to settle, not counting
-// events that were set aside. It does not wait for the backend: it returns the count from the last
-// call if that is no older than most, and else -1.
-func (s *SubscriptionMetrics) Waiting(most time.Duration) (events int64) {
+// Waiting returns the number of unacked events of all unpaused subscriptions, excluding those that wait in side logs. It requests
+// a refresh without waiting for it, and returns the cached count, or -1 if that is older than maxAge.
+func (s *SubscriptionMetrics) Waiting(maxAge time.Duration) (events int64) {
 	select {
 	case s.ask <- struct{}{}:
 	default:
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.at) > most {
+	if time.Since(s.at) > maxAge {
 		return -1
 	}
 	unknown := 0
@@ -195,7 +194,7 @@ func (s *SubscriptionMetrics) Waiting(most time.Duration) (events int64) {
 		}
 	}
 	if 2*unknown > len(s.known) {
-		return -1 // a broker is away
+		return -1 // most counts are missing, so a broker is down
 	}
 	return events
 }

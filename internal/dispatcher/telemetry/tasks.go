@@ -15,13 +15,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// maxTasks bounds the labels of one workflow: a definition has half as many tasks, but edits bring new tasks.
+// maxTasks limits the task labels per workflow. It is twice the limit for one definition, because edits introduce new tasks.
 const maxTasks = 512
 
-// otherTask stands for all further tasks. It is no task's path.
+// otherTask is the label for all tasks beyond maxTasks. It cannot collide with a real task path.
 const otherTask = "~other"
 
-// taskMeters counts the starts, calls and faults at the tasks of workflows: for metrics, and over the last minute.
+// taskMeters counts the starts, calls and faults of workflow tasks, both as Prometheus metrics and over the last minute.
 type taskMeters struct {
 	begun, faults *prometheus.CounterVec
 	calls         *prometheus.HistogramVec
@@ -37,12 +37,12 @@ type workflowMeter struct {
 type taskMeter struct {
 	labels []string
 	begun  prometheus.Counter
-	calls  map[int]prometheus.Observer // by status
+	calls  map[int]prometheus.Observer // keyed by HTTP status
 	parts  [meterParts]taskPart
 }
 
 type taskPart struct {
-	at int64 // as in part
+	at int64 // the bucket's Unix time divided by meterPart
 	adminapi.TaskActivity
 }
 
@@ -127,7 +127,7 @@ func (m *taskMeter) part(now time.Time) *taskPart {
 	return p
 }
 
-// Tasks returns the activity at the tasks of a channel's workflow over the last seconds, by their paths.
+// Tasks returns the last minute's activity of a channel's workflow, keyed by task path, and the number of seconds covered.
 func (m *Metrics) Tasks(c *channel.Channel, now time.Time) (all map[string]adminapi.TaskActivity, seconds float64) {
 	all, seconds = make(map[string]adminapi.TaskActivity), secondsCounted(m.tasks.began, now)
 	known, ok := m.tasks.workflows.Load(c.LogName())

@@ -17,19 +17,17 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/version"
 )
 
-// This file makes a span of each hop of an event, for OpenTelemetry.
+// This file creates an OpenTelemetry span for each hop of an event.
 //
 //	channel.Dispatcher -- Begin --> Tracer --> span, and the event with it as traceparent
 //	                   -- Then ---> a step that a sidecar called: its ID follows from the one before
 //	                   -- End ----> attributes --> batches --> OTLP
 //
-// Each hop is the parent of the next, as the event carries its context from step to step, in its
-// record from process to process, and in its request to the step: the step's own spans stand
-// beneath its hop. A sidecar makes no spans. It hands the steps the contexts that the dispatcher's
-// spans will have, and its answer says how long each took.
+// Each hop's span is the parent of the next, because the event carries its trace context from step to step, also in stored
+// records. The context is sent to the step too, so the step's own spans are children of its hop. A sidecar creates no spans. It
+// passes each step the context that the dispatcher's span will have, and reports how long each call took.
 //
-// Attributes follow OpenTelemetry's conventions for messaging, HTTP and CloudEvents;
-// beside them:
+// Attributes follow OpenTelemetry's conventions for messaging, HTTP and CloudEvents. Sidestep adds these:
 //
 //	sidestep.travel        how the event had come: stored, short-circuited, colocated
 //	sidestep.leg           the kind of destination: step, reply, dead-letter, spill, ingress
@@ -39,14 +37,14 @@ import (
 //
 // # Goroutines
 //
-// Only the SDK's batch processor, from Open to Shutdown.
+// The only goroutine is the SDK's batch processor, which runs from OpenTracer until Shutdown.
 //
 // # Decisions
 //
-//   - An answer without a context continues its event's trace, as most steps ignore headers. The header traceparent
-//     counts before the CloudEvents extension, which is never changed.
-//   - Without an exporter the engine does no work for traces. A recorded hop costs about 11 µs and 25 allocations
-//     (BenchmarkHop), and spans that no collector takes are dropped.
+//   - A reply without a trace context continues the request's trace, since most steps ignore headers. The traceparent header
+//     takes precedence over the CloudEvents extension, which is never changed.
+//   - Without an exporter the engine does no tracing work. A recorded hop costs about 11 µs and 25 allocations (BenchmarkHop).
+//     Spans that no collector accepts are dropped.
 
 // Service is the service name in dispatchers' spans, unless OTEL_SERVICE_NAME says otherwise.
 const Service = "sidestep-dispatcher"
@@ -54,20 +52,19 @@ const Service = "sidestep-dispatcher"
 // tracerScope is the instrumentation scope of the spans.
 const tracerScope = "github.com/sidestep-dev/sidestep"
 
-// Tracer implements channel.Tracer. A nil one makes no spans.
+// Tracer implements channel.Tracer. A nil Tracer creates no spans.
 type Tracer struct {
 	provider *sdk.TracerProvider
 	tracer   trace.Tracer
-	// follows: the sampling decision at the start of a trace is final.
+	// follows is true if spans always inherit their parent's sampling decision.
 	follows bool
 }
 
-// OTLP is with/otlp.Exporter. It is handed in, so that a program without traces needs no gRPC.
+// OTLP is the type of with/otlp.Exporter. Callers pass it in, so that programs without tracing need not link gRPC.
 type OTLP = func(ctx context.Context, protocol, endpoint string) (sdk.SpanExporter, error)
 
-// OpenTracer makes the Tracer that c describes, nil if that makes no spans. service names
-// this process. It does not wait for a collector: spans that none takes are dropped,
-// and logged.
+// OpenTracer creates the Tracer that c describes, or returns nil if tracing is off. service names this process. It does not wait
+// for a collector. Spans that cannot be exported are dropped with a warning.
 func OpenTracer(ctx context.Context, c TracingConfig, otlp OTLP, service string, logger *slog.Logger) (*Tracer, error) {
 	for i := range c.unknown {
 		c.unknown[i].log(logger)
@@ -75,7 +72,7 @@ func OpenTracer(ctx context.Context, c TracingConfig, otlp OTLP, service string,
 	if err := c.Validate(); err != nil {
 		return nil, fmt.Errorf("configure tracing: %w", err)
 	}
-	// The SDK has no other way to report invalid settings, and later failed batches.
+	// The SDK reports invalid settings, and later failed exports, only through this global handler.
 	otel.SetErrorHandler(warnOf(logger, "a setting of OpenTelemetry cannot be used; going on without it: look at the variables OTEL_*"))
 	exporter, err := c.exporter(ctx, otlp)
 	if exporter == nil || err != nil {
@@ -128,8 +125,8 @@ func (c *TracingConfig) exporter(ctx context.Context, otlp OTLP) (e sdk.SpanExpo
 	return e, nil
 }
 
-// describeService returns this process's resource, as OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES
-// change it. With an error the resource is partial.
+// describeService returns this process's resource, with overrides from OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES. On error
+// it returns a partial resource.
 func describeService(ctx context.Context, service string) (*resource.Resource, error) {
 	return resource.New(ctx,
 		resource.WithTelemetrySDK(), resource.WithHost(), resource.WithProcessPID(),
@@ -138,15 +135,15 @@ func describeService(ctx context.Context, service string) (*resource.Resource, e
 	)
 }
 
-// Engine returns t as the engine wants it.
+// Engine returns t as a channel.Tracer.
 func (t *Tracer) Engine() channel.Tracer {
 	if t == nil {
-		return nil // and not an interface that holds nil
+		return nil // avoid returning a typed nil
 	}
 	return t
 }
 
-// Shutdown sends the ended spans, until ctx ends.
+// Shutdown flushes the finished spans. It gives up when ctx ends.
 func (t *Tracer) Shutdown(ctx context.Context) error {
 	if t == nil {
 		return nil
@@ -163,7 +160,7 @@ func (t *Tracer) Begin(h *channel.Hop) (*event.Event, channel.Span) {
 	if known && t.follows && !parent.Sampled() {
 		return h.Event, nil
 	}
-	ctx := context.Background() // the trace is the event's, and not a caller's
+	ctx := context.Background() // the parent span comes from the event, not from the caller's context
 	if known {
 		ctx = trace.ContextWithRemoteSpanContext(ctx, contextOf(parent))
 	}
@@ -173,9 +170,9 @@ func (t *Tracer) Begin(h *channel.Hop) (*event.Event, channel.Span) {
 	case s.IsRecording():
 		return h.Event.WithTrace(own), &span{s, t}
 	case known && !parent.Sampled():
-		return h.Event, nil // it says so already
+		return h.Event, nil // the event is already marked as not sampled
 	}
-	return h.Event.WithTrace(own), nil // later hops must not begin a trace either
+	return h.Event.WithTrace(own), nil // mark the event as not sampled, so that later hops start no trace
 }
 
 func (t *Tracer) start(ctx context.Context, h *channel.Hop) trace.Span {
@@ -196,7 +193,7 @@ type span struct {
 // Then implements channel.Span.
 func (s *span) Then(h *channel.Hop) channel.Span {
 	parent := s.SpanContext()
-	ctx := trace.ContextWithSpanContext(context.Background(), parent) // as in Begin
+	ctx := trace.ContextWithSpanContext(context.Background(), parent)
 	ctx = context.WithValue(ctx, chosenID{}, trace.SpanID(traceOf(parent).Next().SpanID))
 	return &span{s.of.start(ctx, h), s.of}
 }

@@ -14,8 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// BenchmarkHop is what one hop costs beside the attempt itself, once there is a
-// Tracer.
+// BenchmarkHop measures the tracing overhead of one hop.
 func BenchmarkHop(b *testing.B) {
 	for name, sampler := range map[string]sdk.Sampler{"recorded": sdk.AlwaysSample(), "not recorded": sdk.ParentBased(sdk.NeverSample())} {
 		b.Run(name, func(b *testing.B) {

@@ -33,7 +33,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// fasthttp's cleaner of idle workers sleeps to the end of its pause.
+	// fasthttp's idle worker cleanup keeps sleeping after its server has stopped.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.(*workerPool).Start.func2"),
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.updateServerDate.func1"))
 }
@@ -48,13 +48,12 @@ type tracedFlow struct {
 	steps    map[string]*httptest.Server
 
 	mu   sync.Mutex
-	seen map[string][]string // trace contexts that steps got
+	seen map[string][]string // trace contexts that each step received
 	// fail is how many times a step answers 500 before it does its work.
 	fail map[string]int
 }
 
-// newFlow has a short circuit in front of each step; those with Colocated that
-// follow one another share a pod with the step before.
+// newFlow creates one step per short-circuit mode. A Colocated step shares a pod with the step before it.
 func newFlow(t *testing.T, sampler sdk.Sampler, modes ...channel.ShortCircuit) *tracedFlow {
 	f := &tracedFlow{
 		t: t, backend: membackend.NewStore(membackend.Options{}).Connect(), exporter: tracetest.NewInMemoryExporter(),
@@ -69,13 +68,13 @@ func newFlow(t *testing.T, sampler sdk.Sampler, modes ...channel.ShortCircuit) *
 	}
 	f.d, err = channel.New(channel.Config{
 		Backend: f.backend, Sender: sender, Key: make([]byte, 32), Tracer: tracer.Engine(), Pods: pods,
-		Tuning: channel.Tuning{CheckpointAfter: patience}, // or a busy machine would cut chains short
+		Tuning: channel.Tuning{CheckpointAfter: waitTimeout}, // otherwise a busy machine would cut chains short
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
 		for _, closing := range []error{f.d.Close(ctx), tracer.Shutdown(ctx), f.backend.Close(ctx)} {
 			if closing != nil {
@@ -95,8 +94,7 @@ func newFlow(t *testing.T, sampler sdk.Sampler, modes ...channel.ShortCircuit) *
 	return f
 }
 
-// add adds a step, which answers with an event of its own and without a word of
-// traces.
+// add adds a step that replies with a new event without a trace context.
 func (f *tracedFlow) add(name string, i int, mode channel.ShortCircuit, last bool) {
 	f.t.Helper()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -118,7 +116,7 @@ func (f *tracedFlow) add(name string, i int, mode channel.ShortCircuit, last boo
 	f.steps[name] = s
 	sub := &channel.Subscription{
 		UID: name, Namespace: "ns", Name: name, Subscriber: &egress.Target{URL: s.URL},
-		Policy: egress.Policy{Retry: 1, Delay: time.Millisecond, Timeout: patience},
+		Policy: egress.Policy{Retry: 1, Delay: time.Millisecond, Timeout: waitTimeout},
 	}
 	if !last {
 		sub.Reply = &channel.Destination{Channel: fmt.Sprint("ns/c", i+1)}
@@ -136,7 +134,7 @@ func (f *tracedFlow) add(name string, i int, mode channel.ShortCircuit, last boo
 	}
 }
 
-// share puts step a, and those that may be colocated, into one pod with a sidecar.
+// share puts step "a" and all Colocated steps into one pod with a sidecar.
 func (f *tracedFlow) share(pods *colocate.Pods, key ed25519.PrivateKey) {
 	f.t.Helper()
 	m := colocate.Map{Pods: []colocate.Pod{{ID: "p", UID: "p", Namespace: "ns", Ports: map[string]uint16{}}}}
@@ -174,7 +172,7 @@ func (f *tracedFlow) share(pods *colocate.Pods, key ed25519.PrivateKey) {
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
 	f.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
 		if err := server.Shutdown(ctx); err != nil {
 			f.t.Errorf("stop the sidecar: %v", err)
@@ -189,7 +187,7 @@ func (f *tracedFlow) share(pods *colocate.Pods, key ed25519.PrivateKey) {
 	await.For(f.t, "the pod is used", func() bool { return pods.Usable() == 1 })
 }
 
-// run publishes an event, with a trace context or "", and waits until all is settled.
+// run publishes an event with an optional parent trace context, and waits until all records are acked.
 func (f *tracedFlow) run(parent string) {
 	f.t.Helper()
 	e := &event.Event{SpecVersion: "1.0", ID: "1", Source: "test", Type: "t", Data: []byte("data")}
@@ -216,8 +214,7 @@ func (f *tracedFlow) run(parent string) {
 	})
 }
 
-// tree is the spans, each behind the names of those above it, by the time at which
-// they began.
+// tree returns one line per span, ordered by start time, in the form "travel: ancestor > parent > span".
 func (f *tracedFlow) tree() []string {
 	f.t.Helper()
 	spans := f.exporter.GetSpans()
@@ -252,7 +249,7 @@ func valueOf(s *tracetest.SpanStub, key attribute.Key) string {
 	return ""
 }
 
-// span is the nth of a name.
+// span returns the nth span with the given name.
 func (f *tracedFlow) span(name string, n int) *tracetest.SpanStub {
 	f.t.Helper()
 	for _, s := range f.exporter.GetSpans() {

@@ -25,7 +25,7 @@ func sameTree(t *testing.T, f *tracedFlow, want ...string) {
 	}
 }
 
-// context is what a step must have got to stand beneath a span.
+// contextOfSpan returns the traceparent that a step needs in order to create children of s.
 func contextOfSpan(s *tracetest.SpanStub) string { return traceOf(s.SpanContext).String() }
 
 func TestEachHopIsASpanBeneathTheOneBefore(t *testing.T) {
@@ -86,8 +86,8 @@ func TestASpanSaysWhatWasSentWhere(t *testing.T) {
 	}
 }
 
-// What fails in a pod is a span as well, and what the durable path makes of it
-// stands beneath the hop that made the event, as the failed one has made none.
+// A failed call in a pod gets a span too. The spans of the durable fallback are children of the hop that produced the event,
+// because the failed hop produced none.
 func TestAFailureInAPodIsASpan(t *testing.T) {
 	t.Parallel()
 	f := newFlow(t, sdk.AlwaysSample(), channel.Colocated, channel.Colocated)
@@ -120,7 +120,7 @@ func TestAFailureInAPodIsASpan(t *testing.T) {
 	}
 }
 
-// Whoever decides not to record a trace has decided for all hops.
+// A decision not to sample a trace applies to all its hops.
 func TestATraceThatIsNotRecordedHasNoSpans(t *testing.T) {
 	t.Parallel()
 	for name, parent := range map[string]string{"of a client": ignored, "of ours": ""} {

@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-// Protocols of Config.
+// The values of TracingConfig.Protocol.
 const (
 	None   = "none"
 	GRPC   = "grpc"
@@ -14,25 +14,25 @@ const (
 	Stdout = "stdout"
 )
 
-// TracingConfig mirrors Knative's ConfigMap config-observability: tracing-protocol, tracing-endpoint,
-// tracing-sampling-rate. The zero value makes no spans.
+// TracingConfig mirrors the keys tracing-protocol, tracing-endpoint and tracing-sampling-rate of Knative's ConfigMap
+// config-observability. The zero value turns tracing off.
 type TracingConfig struct {
-	// Protocol is None, the default, GRPC, HTTP or Stdout.
+	// Protocol is None (the default), GRPC, HTTP or Stdout.
 	Protocol string
 	// Endpoint is the URL of a collector, for GRPC and HTTP.
 	Endpoint string
-	// SamplingRate is the share of new traces that is recorded, from 0 to 1. A trace
-	// that began elsewhere is recorded if it was there.
+	// SamplingRate is the fraction of new traces that is recorded, from 0 to 1. A trace that began elsewhere keeps its original
+	// sampling decision.
 	SamplingRate float64
 
-	// sampler: OTEL_TRACES_SAMPLER says which traces are recorded, and not
-	// SamplingRate; endpoint: OTEL_EXPORTER_OTLP_* say where they go.
+	// sampler is true if OTEL_TRACES_SAMPLER overrides SamplingRate. endpoint is true if the SDK chooses the endpoint from
+	// OTEL_EXPORTER_OTLP_*.
 	sampler, endpoint bool
-	// unknown are environment variables with values that nobody here understands.
+	// unknown lists the environment variables with unsupported values.
 	unknown []unknown
 }
 
-// Validate checks c, and reports all its faults.
+// Validate reports all problems in c.
 func (c *TracingConfig) Validate() error {
 	var errs []error
 	switch c.Protocol {

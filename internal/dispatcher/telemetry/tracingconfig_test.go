@@ -73,7 +73,7 @@ func TestWithoutAnExporterThereIsNoTracer(t *testing.T) {
 	}
 }
 
-// collect starts a collector, and counts what comes to it in an encoding.
+// collect starts a fake collector that counts the requests in the given encoding.
 func collect(t *testing.T, encoding string) (url string, posts *atomic.Int64) {
 	t.Helper()
 	posts = new(atomic.Int64)

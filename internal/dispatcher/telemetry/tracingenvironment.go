@@ -7,16 +7,15 @@ import (
 	"strings"
 )
 
-// unknown is an environment variable that is treated as if it were not set, as
-// OpenTelemetry's specification wants it: it was written for all programs of a cluster,
-// and a dispatcher has to start with it.
+// unknown is an environment variable with an unsupported value. It is treated as unset, as the OpenTelemetry specification
+// requires. The value may be meant for other programs in the cluster, and must not keep a dispatcher from starting.
 type unknown struct{ name, value, want string }
 
 func (u *unknown) log(logger *slog.Logger) {
 	logger.Warn("an environment variable is ignored: its value is not known here", "variable", u.name, "value", u.value, "want", u.want)
 }
 
-// The allowed values of the variables; the SDK knows the samplers.
+// The supported values of the OTEL_* variables. The samplers are implemented by the SDK.
 var (
 	exporters = []string{"otlp", "console", "none"}
 	protocols = []string{GRPC, HTTP, httpJSON}
@@ -25,10 +24,10 @@ var (
 	}
 )
 
-// httpJSON is HTTP for us: the SDK looks at the variable by itself, and writes JSON.
+// httpJSON is treated like HTTP here. The SDK reads the variable itself and switches to JSON.
 const httpJSON = "http/json"
 
-// environment reads variables, and notes the invalid ones.
+// environment reads environment variables, and collects the invalid ones.
 type environment struct {
 	getenv  func(string) string
 	unknown []unknown
@@ -44,8 +43,7 @@ func (e *environment) first(names ...string) (name, value string) {
 	return "", ""
 }
 
-// choice returns the value of the first variable that is set, if that is one of known, in letters
-// of any case; else "".
+// choice returns the lowercased value of the first variable that is set. It returns "" if that value is not in known.
 func (e *environment) choice(known []string, names ...string) string {
 	name, value := e.first(names...)
 	if v := strings.ToLower(value); value == "" || slices.Contains(known, v) {
@@ -73,10 +71,9 @@ func (e *environment) exporter() string {
 	return found
 }
 
-// WithEnvironment returns c as OpenTelemetry's environment variables change it, which are read with
-// getenv: they choose the exporter where c has none, and the SDK goes by them for endpoints,
-// headers, certificates, sampling and the resource. Open logs the variables that have a value
-// unknown here, and goes on without them.
+// WithEnvironment returns c with OpenTelemetry's environment variables applied, which it reads with getenv. They choose the
+// exporter if c has none, and the SDK uses them for endpoints, headers, certificates, sampling and the resource. OpenTracer logs
+// and ignores variables with unsupported values.
 func (c TracingConfig) WithEnvironment(getenv func(string) string) TracingConfig {
 	e := &environment{getenv: getenv}
 	c = c.with(e)
@@ -103,7 +100,7 @@ func (c TracingConfig) with(e *environment) TracingConfig {
 		if c.Protocol == httpJSON {
 			c.Protocol = HTTP
 		}
-		c.endpoint = true // or the SDK's default
+		c.endpoint = true // if no variable sets an endpoint, the SDK uses its default
 	default:
 		return c
 	}

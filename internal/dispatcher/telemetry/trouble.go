@@ -16,47 +16,45 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// trouble knows which steps fail, and which events wait or were lost because of that. hop and
-// end only count. logDue writes the lines, once a second while there is something to tell.
+// trouble tracks failing steps, and the events that wait or were lost because of them. The methods hop and end only count. logDue
+// writes the log lines, and runs once a second while any target is tracked.
 //
 //	failed hop, or event that failed for good --> failingTarget --> logDue --> "step caption of default/pics answers 500; ..."
 //	successful hop                            --> failingTarget --> logDue --> "... is well again after 6m2s; ..."
 type trouble struct {
 	logger *slog.Logger
-	// lost is told whenever a line about events without a dead letter sink is due; nil: nobody is.
+	// lost, if set, is called whenever failed events without a dead letter sink are logged.
 	lost func(Lost)
 	seed maphash.Seed
-	// open is how many failing targets there are. It is 0 when all is well, and then a hop
-	// costs one load.
+	// open mirrors len(targets). While it is 0, a successful hop costs only one atomic load.
 	open atomic.Int64
 
 	mu      sync.Mutex
 	targets map[target]*failingTarget
-	failing budget.Usage // of targets
-	waiting budget.Usage // events known to wait, of all targets
-	lines   int          // lines written by the present logDue
+	failing budget.Usage // number of tracked targets per namespace
+	waiting budget.Usage // number of tracked waiting events per namespace
+	lines   int          // log lines that were due in the current call of logDue
 	timer   *time.Timer
 	closed  bool
 }
 
-// Limits on the remembered trouble, with the reserve of package fair.
+// Limits on failure tracking. budget.Usage allows a reserve on top of the two counts.
 const (
-	// maxWaiting events are known one by one; more are not counted.
+	// maxWaiting limits how many waiting events are tracked. Further events are not counted.
 	maxWaiting = 100_000
-	// maxFailingTargets bounds the failing targets that are remembered.
+	// maxFailingTargets limits how many failing targets are tracked.
 	maxFailingTargets = 20_000
-	// overdue is how long an event may be overdue before another process is assumed to have
-	// taken it.
+	// Once a retry is late by more than overdue, another process is assumed to have taken the event.
 	overdue = 2 * time.Minute
 )
 
-// Lost are events that failed for good and went to no dead letter sink.
+// Lost describes events that failed permanently and reached no dead letter sink.
 type Lost struct {
 	// Channel and Subscription are "namespace/name".
 	Channel, Subscription string
-	// Why is the rest of a sentence: "step pay of shop/orders answers 500".
+	// Why gives the reason as a clause, such as "step pay of shop/orders answers 500".
 	Why string
-	// Events so many. Kept ones can be sent again; the others are dropped.
+	// Events is the number of events. If Kept is true, they are stored and can be redriven. Otherwise they were dropped.
 	Events int
 	Kept   bool
 }
@@ -67,43 +65,42 @@ type target struct {
 	leg channel.Leg
 }
 
-// failingTarget is a target that fails, or did so not long ago.
+// failingTarget is a target that is failing or failed recently.
 type failingTarget struct {
 	namespace string
-	what      string // "step caption of default/pics"
-	dest      string // its address
-	lost      Lost   // names alone
+	what      string // for example "step caption of default/pics"
+	dest      string // the target's address
+	lost      Lost   // template with only Channel and Subscription set
 	attrs     []any
-	fault     string    // the last one: "answers 500"
-	event     string    // the last event that failed
+	fault     string    // the latest failure, for example "answers 500"
+	event     string    // ID of the last event that failed
 	failed    int       // failed attempts since the trouble began
-	passed    int       // events that waited and got through
+	passed    int       // events that succeeded on a retry
 	since     time.Time // when the trouble began
-	last      time.Time // something was wrong
+	last      time.Time // time of the latest failure
 	succeeded bool      // the last attempt succeeded
 
-	waiting map[uint64]time.Time // events, and when they are tried again
+	waiting map[uint64]time.Time // next retry time, keyed by event hash
 
-	logged   bool      // it was logged that it fails
+	logged   bool      // the current failure has been logged
 	loggedAt time.Time // when the last line was written
-	logAt    time.Time // when the next line is due; trouble that lasts is logged sooner
-	pause    int       // index of pauses, for the next line
+	logAt    time.Time // when the next line is due; a new failure that persists is logged sooner
+	pause    int       // index into pauses, for the next line
 
 	final finalFailures
 }
 
-// finalFailures counts the events that failed for good, by outcome.
+// finalFailures counts the events that failed permanently, by outcome.
 type finalFailures struct {
 	fault    string
-	event    string // the ID of the last one
-	all      [3]int // since the trouble began: see failureIndex
+	event    string // ID of the last event that failed
+	all      [3]int // totals since the failures began, indexed by failureIndex
 	unlogged [3]int
 	logAt    time.Time
 	pause    int
 }
 
-// failureIndex returns the index of an ending in the counts of finalFailures, or -1 if it is no
-// failure.
+// failureIndex returns an ending's index in the counters of finalFailures, or -1 if the ending is not a failure.
 func failureIndex(e channel.Ending) int {
 	switch e {
 	case channel.DeadLettered:
@@ -123,14 +120,14 @@ func newTrouble(l *slog.Logger) *trouble {
 
 func (t *trouble) hop(h *channel.Hop) {
 	err := h.Result.Err
-	if h.IsTaskCall() && h.Pause <= 0 { // its workflow deals with a failure, or fails in a hop of its own
+	if h.IsTaskCall() && h.Pause <= 0 { // the workflow either catches the error or reports it in a separate hop
 		err = nil
 	}
 	if err == nil && t.open.Load() == 0 {
 		return
 	}
 	if errors.Is(err, channel.ErrStopped) || errors.Is(err, context.Canceled) {
-		return // nobody's fault
+		return // a shutdown or cancellation is not the target's fault
 	}
 	at := target{h.Subscription.UID, h.Leg}
 	now := time.Now()
@@ -148,7 +145,7 @@ func (t *trouble) hop(h *channel.Hop) {
 			return
 		}
 	}
-	if s.dest != h.Dest { // after an edit the subscription calls another step
+	if s.dest != h.Dest { // the target is new, or an edit has changed its address
 		s.dest, s.what, s.attrs = h.Dest, subject(h), attrs(h)
 		s.lost.Channel, s.lost.Subscription = h.Channel.Namespace+"/"+h.Channel.Name, h.Subscription.Namespace+"/"+h.Subscription.Name
 	}
@@ -166,7 +163,7 @@ func (t *trouble) hop(h *channel.Hop) {
 	}
 }
 
-// add makes a target; nil if there are too many.
+// add starts tracking a target. It returns nil if there are too many.
 func (t *trouble) add(at target, namespace string) *failingTarget {
 	if t.closed || !t.failing.Take(namespace, 1, maxFailingTargets) {
 		return nil
@@ -175,12 +172,12 @@ func (t *trouble) add(at target, namespace string) *failingTarget {
 	t.targets[at] = s
 	t.open.Store(int64(len(t.targets)))
 	if t.timer == nil {
-		t.timer = time.AfterFunc(logEvery, t.logDue)
+		t.timer = time.AfterFunc(logInterval, t.logDue)
 	}
 	return s
 }
 
-// passed notes an attempt that went well.
+// passed records a successful attempt.
 func (t *trouble) passed(s *failingTarget, h *channel.Hop) {
 	s.succeeded = true
 	if t.forget(s, t.id(h)) {
@@ -197,7 +194,7 @@ func (t *trouble) forget(s *failingTarget, id uint64) bool {
 	return true
 }
 
-// id tells events apart.
+// id returns a hash that identifies the hop's event.
 func (t *trouble) id(h *channel.Hop) uint64 {
 	return maphash.Comparable(t.seed, [2]string{h.Event.Source, h.Event.ID})
 }
@@ -209,7 +206,7 @@ func (t *trouble) end(e *channel.End) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	// An event fails for good at the step, or when the step's answer is passed on.
+	// The event failed either at the step or at the reply address. Blame whichever failed last.
 	s := t.targets[target{e.UID, channel.ToStep}]
 	if r := t.targets[target{e.UID, channel.ToReply}]; s == nil || r != nil && r.last.After(s.last) {
 		s = r
@@ -223,7 +220,7 @@ func (t *trouble) end(e *channel.End) {
 	}
 }
 
-// removedStep returns the target that counts events whose step was removed: no attempt has failed for them.
+// removedStep returns a pseudo-target that counts events whose step was removed, since they have no failed attempt.
 func (t *trouble) removedStep(e *channel.End) *failingTarget {
 	at := target{e.UID, channel.FromOutside}
 	s := t.targets[at]
@@ -245,7 +242,7 @@ func (t *trouble) removedStep(e *channel.End) *failingTarget {
 	return s
 }
 
-// close logs the failures that were not logged yet, and ends.
+// close stops the timer, and logs the permanent failures that have not been logged yet.
 func (t *trouble) close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

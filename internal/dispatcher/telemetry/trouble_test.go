@@ -18,16 +18,16 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// told is what somebody who reads the log is told, each line with its time.
-type told struct {
+// logRecorder captures the log lines of a Metrics, with their times.
+type logRecorder struct {
 	*Metrics
 	start time.Time
 	lines bytes.Buffer
 }
 
-func tell(t *testing.T) *told {
+func tell(t *testing.T) *logRecorder {
 	t.Helper()
-	r := &told{Metrics: New(prometheus.NewRegistry(), nil), start: time.Now()}
+	r := &logRecorder{Metrics: New(prometheus.NewRegistry(), nil), start: time.Now()}
 	r.Tell(slog.New(slog.NewTextHandler(&r.lines, &slog.HandlerOptions{
 		ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 			switch a.Key {
@@ -43,13 +43,13 @@ func tell(t *testing.T) *told {
 	return r
 }
 
-// log is all that was written until now.
-func (r *told) log() string {
+// log returns everything logged so far.
+func (r *logRecorder) log() string {
 	synctest.Wait()
 	return r.lines.String()
 }
 
-func (r *told) want(t *testing.T, lines ...string) {
+func (r *logRecorder) want(t *testing.T, lines ...string) {
 	t.Helper()
 	got := strings.ReplaceAll(strings.TrimSpace(r.log()), `"`, "")
 	if want := strings.Join(lines, "\n"); got != want {
@@ -62,8 +62,8 @@ var (
 	fine    = egress.Result{Status: 202}
 )
 
-// attempt is one of event id at the step caption.
-func (r *told) attempt(id int, leg channel.Leg, res egress.Result, pause time.Duration) {
+// attempt reports one attempt to deliver event id at the step "caption".
+func (r *logRecorder) attempt(id int, leg channel.Leg, res egress.Result, pause time.Duration) {
 	r.Hop(&channel.Hop{
 		Leg: leg, Channel: &channel.Channel{Namespace: "default", Name: "pics-kn-sequence-1"},
 		Subscription: &channel.Subscription{UID: "u", Namespace: "default", Name: "pics-kn-sequence-1", Step: "caption"},
@@ -72,7 +72,7 @@ func (r *told) attempt(id int, leg channel.Leg, res egress.Result, pause time.Du
 	})
 }
 
-func (r *told) ended(n int, e channel.Ending) {
+func (r *logRecorder) ended(n int, e channel.Ending) {
 	for range n {
 		r.End(&channel.End{Ending: e, Log: "default/pics-kn-sequence-1", UID: "u"})
 	}
@@ -105,7 +105,7 @@ func TestTroubleIsToldOnceAndWhenItIsOver(t *testing.T) {
 	})
 }
 
-// A step that fails now and then, each time for an instant, is no news each time.
+// A step that fails briefly now and then must not be logged each time.
 func TestShortTroubleDoesNotFillTheLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -125,13 +125,13 @@ func TestShortTroubleDoesNotFillTheLog(t *testing.T) {
 func TestTheLogNamesTheEventThatFailedForGood(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := &told{Metrics: New(prometheus.NewRegistry(), nil)}
+		r := &logRecorder{Metrics: New(prometheus.NewRegistry(), nil)}
 		r.Tell(slog.New(slog.NewTextHandler(&r.lines, nil)))
 		t.Cleanup(r.Close)
 		r.attempt(1, channel.ToStep, egress.Result{Status: 400, Err: egress.ErrStatus}, 0)
 		r.ended(1, channel.Kept)
 		r.attempt(2, channel.ToStep, refusal, time.Minute)
-		time.Sleep(2 * logEvery)
+		time.Sleep(2 * logInterval)
 		if log := r.log(); !strings.Contains(log, "last=1") {
 			t.Errorf("the log does not name event 1, but perhaps the event that only waits:\n%s", log)
 		}
@@ -164,8 +164,7 @@ func TestEventsThatFailForGoodAreToldWithTheirReason(t *testing.T) {
 	}
 }
 
-// The worst of silences: the step fails, and what failed cannot be got rid of.
-// Whoever is told of lost events hears of each of them, and as seldom as the log does.
+// The TellLost callback must account for every lost event, and is rate-limited like the log.
 func TestLostEventsAreToldToWhoWantsToHear(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -183,7 +182,7 @@ func TestLostEventsAreToldToWhoWantsToHear(t *testing.T) {
 			r.attempt(id, channel.ToStep, egress.Result{Status: 500, Err: egress.ErrStatus}, 0)
 			r.ended(1, channel.Kept)
 			r.ended(1, channel.Dropped)
-			r.ended(1, channel.DeadLettered) // it has a sink
+			r.ended(1, channel.DeadLettered) // not lost, since a sink received the event
 			time.Sleep(time.Second / 10)
 		}
 		time.Sleep(time.Hour)
@@ -217,7 +216,7 @@ func TestAStepThatFailsWithItsSinkDownIsTold(t *testing.T) {
 	})
 }
 
-// Whole clusters fail at once.
+// All steps of a cluster can fail at once.
 func TestTroubleEverywhereIsNoFlood(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -239,13 +238,13 @@ func TestWhatIsRememberedOfTroubleIsBounded(t *testing.T) {
 	r := newTrouble(slog.New(slog.DiscardHandler))
 	defer r.close()
 	h := sampleHop(0)
-	r.waiting.Add(h.Channel.Namespace, maxWaiting-10) // as if so many waited elsewhere
+	r.waiting.Add(h.Channel.Namespace, maxWaiting-10) // pretend that many events already wait at other targets
 	h.Result, h.Pause = &egress.Result{Err: errors.New("down")}, time.Minute
 	for i := range maxFailingTargets + 10 {
 		h.Subscription = &channel.Subscription{UID: fmt.Sprint(i)}
 		r.hop(h)
 	}
-	h.Channel = &channel.Channel{Namespace: "quiet"} // which still gets its place
+	h.Channel = &channel.Channel{Namespace: "quiet"} // another namespace must still be tracked
 	r.hop(h)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -254,7 +253,7 @@ func TestWhatIsRememberedOfTroubleIsBounded(t *testing.T) {
 	}
 }
 
-// Events that go on in another process do not keep the trouble from being over.
+// A step counts as recovered even if another process has taken over its waiting events.
 func TestWhatGoesOnElsewhereIsForgotten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -278,7 +277,7 @@ func TestNoTroubleCostsNothing(t *testing.T) {
 	}
 }
 
-// The log gives the reasons that commands and the page give, and names the step that a subscription calls now.
+// The log gives the same reasons as the CLI and the web UI, and names the step that a subscription currently calls.
 func TestTheLogGivesWholeReasons(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

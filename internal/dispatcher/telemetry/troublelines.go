@@ -16,24 +16,23 @@ import (
 	reasons "github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// When lines are written.
+// Rate limits for log lines about failures.
 const (
-	logEvery = time.Second
-	// maxLines are written at a time. One more line counts the lines left out.
+	logInterval = time.Second
+	// maxLines limits the log lines per interval. One extra line reports how many were suppressed.
 	maxLines = 20
-	// lasting is how long trouble must last to be logged, if the same was logged a short while
-	// ago.
+	// lasting is how long a recently recovered target must keep failing before it is logged again.
 	lasting = 10 * time.Second
-	// remembered is how soon trouble must come back to count as the same.
+	// remembered is how long after a recovery a new failure counts as a recurrence.
 	remembered = 10 * time.Minute
-	// forgotten is how long a target that was logged is remembered without being called.
+	// forgotten is how long a target that was logged as failing stays tracked if it gets no more calls.
 	forgotten = 24 * time.Hour
 )
 
-// pauses between the lines about one target, ever longer.
+// pauses are the increasing delays between log lines about the same target.
 var pauses = [...]time.Duration{10 * time.Second, time.Minute, 5 * time.Minute, 15 * time.Minute, time.Hour}
 
-// nextLine returns when the next line is due.
+// nextLine returns when the next log line is due, and advances *pause.
 func nextLine(now time.Time, pause *int) time.Time {
 	d := pauses[*pause]
 	*pause = min(*pause+1, len(pauses)-1)
@@ -66,12 +65,12 @@ func (t *trouble) logDue() {
 	}
 	t.open.Store(int64(len(t.targets)))
 	if t.timer = nil; len(t.targets) > 0 {
-		t.timer = time.AfterFunc(logEvery, t.logDue)
+		t.timer = time.AfterFunc(logInterval, t.logDue)
 	}
 }
 
-// room reports whether one more line may be written just now.
-func (t *trouble) room() bool {
+// allowLine counts a log line, and reports whether it is still within maxLines.
+func (t *trouble) allowLine() bool {
 	t.lines++
 	return t.lines <= maxLines
 }
@@ -88,23 +87,23 @@ func (s *failingTarget) old(now time.Time) bool {
 	return now.Sub(s.last) > keep && !s.final.pending()
 }
 
-// logState logs the state of a target, if that is news.
+// logState logs that a target is failing or has recovered, if a line is due.
 func (t *trouble) logState(s *failingTarget, now time.Time) {
 	switch over := s.over(); {
 	case over && s.logged:
-		if t.room() {
+		if t.allowLine() {
 			t.logger.Info(fmt.Sprintf("%s is well again after %s: %s", s.what, brief(now.Sub(s.since)), s.outcome()), s.attrs...)
 		}
-		// If the trouble comes back soon, it is only logged if it lasts.
+		// If the target fails again soon, log that only if the failure persists.
 		s.pause, s.logAt = 0, now.Add(remembered)
 		s.reset()
 	case over:
-		s.reset() // it was over before it was worth a line
+		s.reset() // the target recovered before its failure was logged
 	case s.logged && !now.Before(s.logAt) && s.last.After(s.loggedAt):
 		t.logFailing(s, now)
 	case s.logged, len(s.waiting) == 0 && s.final.all != [3]int{}:
-		// Nothing is new, or logFinal has logged it.
-	case now.Sub(s.since) >= lasting, now.Sub(s.since) >= logEvery/2 && !now.Before(s.logAt):
+		// Nothing has changed, or logFinal has already logged the failure.
+	case now.Sub(s.since) >= lasting, now.Sub(s.since) >= logInterval/2 && !now.Before(s.logAt):
 		t.logFailing(s, now)
 	}
 }
@@ -116,19 +115,17 @@ func (t *trouble) logFailing(s *failingTarget, now time.Time) {
 		since = fmt.Sprintf(", for %s now", brief(now.Sub(s.since)))
 	}
 	s.logged, s.loggedAt, s.logAt = true, now, nextLine(now, &s.pause)
-	if t.room() {
+	if t.allowLine() {
 		t.logger.Warn(fmt.Sprintf("%s %s%s; %s", s.what, s.fault, since, t.waits(s, now)),
 			append(slices.Clip(s.attrs), "attempts", s.failed, "event", s.event)...)
 	}
 }
 
-// reset resets the counts.
 func (s *failingTarget) reset() {
 	s.logged, s.since, s.failed, s.passed, s.final.all = false, time.Time{}, 0, 0, [3]int{}
 }
 
-// prune forgets events that should have been tried again long ago: another process has them
-// now.
+// prune stops tracking events whose retry is long overdue, since another process must have taken them.
 func (t *trouble) prune(s *failingTarget, now time.Time) {
 	for id, at := range s.waiting {
 		if now.Sub(at) > overdue {
@@ -161,7 +158,7 @@ func (t *trouble) waits(s *failingTarget, now time.Time) string {
 	return fmt.Sprintf("%s%s %s; next try %s", events(n), some, verb(n, "waits", "wait"), at)
 }
 
-// outcome describes the outcomes of the events.
+// outcome summarizes what happened to the affected events, for the recovery message.
 func (s *failingTarget) outcome() string {
 	parts := []string{events(s.passed) + " got through"}
 	for i, n := range s.final.all {
@@ -172,7 +169,7 @@ func (s *failingTarget) outcome() string {
 	return strings.Join(parts, ", ")
 }
 
-// outcomes of events that failed for good.
+// outcomes holds the log texts for permanently failed events, indexed by failureIndex.
 var outcomes = [3]struct{ short, long string }{
 	{"went to the dead letter sink", "sent to the dead letter sink"},
 	{"became dead letters", "sidestep dead list shows the dead letters, which stay in the store as there is no dead letter sink"},
@@ -181,26 +178,26 @@ var outcomes = [3]struct{ short, long string }{
 
 func (d *finalFailures) pending() bool { return d.unlogged != [3]int{} }
 
-// logFinal logs how many events failed for good, if that is news and due.
+// logFinal logs how many events have failed permanently since the last such line, if a line is due.
 func (t *trouble) logFinal(s *failingTarget, now time.Time) {
 	if !s.final.pending() || now.Before(s.final.logAt) && !t.closed {
 		return
 	}
 	for i, n := range s.final.unlogged {
-		if n > 0 && t.room() {
+		if n > 0 && t.allowLine() {
 			t.logger.Warn(fmt.Sprintf("%s failed for good, as %s %s: %s", events(n), s.what, s.final.fault, outcomes[i].long),
 				append(slices.Clip(s.attrs), "last", s.final.event)...)
 		}
 	}
-	t.tellLost(s)
+	t.reportLost(s)
 	if now.Sub(s.final.logAt) > remembered {
 		s.final.pause = 0
 	}
 	s.final.unlogged, s.final.logAt = [3]int{}, nextLine(now, &s.final.pause)
 }
 
-// tellLost tells of events without a dead letter sink that are being logged.
-func (t *trouble) tellLost(s *failingTarget) {
+// reportLost calls t.lost for the newly failed events that reached no dead letter sink.
+func (t *trouble) reportLost(s *failingTarget) {
 	if t.lost == nil {
 		return
 	}
@@ -222,7 +219,7 @@ func verb(n int, one, many string) string {
 	return many
 }
 
-// brief rounds a duration for a reader.
+// brief rounds a duration for display.
 func brief(d time.Duration) string {
 	if d < time.Second {
 		return cmp.Or(d.Round(100*time.Millisecond), 100*time.Millisecond).String()
@@ -230,7 +227,7 @@ func brief(d time.Duration) string {
 	return d.Round(time.Second).String()
 }
 
-// fault describes a failure, as the rest of a sentence that begins with subject.
+// fault describes a failure as a verb phrase, such as "answers 500", to follow subject(h) in a log line.
 func fault(h *channel.Hop) string {
 	r := h.Result
 	var timeout interface{ Timeout() bool }
@@ -238,7 +235,7 @@ func fault(h *channel.Hop) string {
 	case h.Stores:
 		return "does not take an event"
 	case h.Subscription != nil && h.Subscription.Workflow != nil && !h.IsTaskCall() && h.Leg == channel.ToStep:
-		return "meets an error that it does not catch" // whose text may have the event's data
+		return "meets an error that it does not catch" // omit the error text, which may contain event data
 	case errors.Is(r.Err, egress.ErrReply):
 		return "answers wrongly (" + adminapi.Why(r.Status, r.Err.Error(), "") + ")"
 	case r.Status != 0:
@@ -267,7 +264,7 @@ func timedOut(r *egress.Result) string {
 	return ""
 }
 
-// subject returns the target of a hop, in the words of the flow's author.
+// subject names the target of a hop as users know it, such as "step pay of shop/orders".
 func subject(h *channel.Hop) string {
 	flow, _ := adminapi.FlowOfStep(h.Channel.Name, replyChannel(h.Subscription))
 	flow = h.Channel.Namespace + "/" + cmp.Or(flow, h.Channel.Name)
@@ -287,7 +284,7 @@ func subject(h *channel.Hop) string {
 	return fmt.Sprintf("%s %s of %s", what, name, flow)
 }
 
-// attrs returns the names of the Kubernetes objects, to search for.
+// attrs returns log attributes with the names of the Kubernetes objects, so that users can search for them.
 func attrs(h *channel.Hop) []any {
 	return []any{
 		"channel", h.Channel.Namespace + "/" + h.Channel.Name,

@@ -5,22 +5,22 @@ import (
 	"unicode/utf8"
 )
 
-// Bounds on types of events as labels: senders choose them, and each makes series of its own.
+// Limits on the event types used as metric labels. Senders choose the types, and each type creates new series.
 const (
 	maxTypes     = 50
 	maxTypeBytes = 200
 )
 
-// otherType stands for all types beyond the bounds.
+// otherType is the label for all event types beyond the limits.
 var otherType = "other"
 
-// types are the event types that get their own label in metrics: the first that came.
+// types interns the event types that get their own metric label, which are the first maxTypes seen.
 type types struct {
 	mu    sync.RWMutex
-	known map[string]*string // to the same text
+	known map[string]*string // each value points to a copy of its key
 }
 
-// label returns the same address for the same label.
+// label returns the interned label for an event type, so that labels can be compared by pointer.
 func (t *types) label(of string) *string {
 	t.mu.RLock()
 	known := t.known[of]

@@ -1,4 +1,4 @@
-// Package await lets a test wait for a condition that gives no signal.
+// Package await lets a test poll until a condition holds.
 package await
 
 import (
@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-// patience is no claim about speed, as the machine may be overloaded: it only ends a test that hangs.
-const patience = 3 * time.Minute
+// defaultTimeout only serves to end a hanging test. It is generous, because the machine may be overloaded.
+const defaultTimeout = 3 * time.Minute
 
-// A Condition holds once it returns true, or nil. An error describes the present state.
+// A Condition holds once it returns true or a nil error. A non-nil error describes the current state.
 type Condition interface {
 	func() bool | func() error
 }
@@ -21,10 +21,10 @@ var errFalse = errors.New("it is not so")
 // Under testing/synctest it waits in simulated time.
 func For[C Condition](t testing.TB, what string, holds C) {
 	t.Helper()
-	Within(t, patience, what, holds)
+	Within(t, defaultTimeout, what, holds)
 }
 
-// Within is For with a limit of its own: for slower work, or where the test is about the limit.
+// Within is like For with a custom timeout. Use it for slower work, or when the time limit itself is under test.
 func Within[C Condition](t testing.TB, limit time.Duration, what string, holds C) {
 	t.Helper()
 	end := time.Now().Add(limit)
@@ -37,12 +37,12 @@ func Within[C Condition](t testing.TB, limit time.Duration, what string, holds C
 		if asked.After(end) {
 			t.Fatalf("waited %v for %s: %v", limit, what, err)
 		}
-		// A costly question is asked less often, or it would slow down the awaited work.
+		// Poll an expensive condition less often, so that it does not slow down the awaited work.
 		time.Sleep(min(max(pause, 4*time.Since(asked)), 100*time.Millisecond))
 	}
 }
 
-// Through repeats try while it fails with the passing error, and ends the test at any other.
+// Through retries try while it fails with the transient error given as passing. Any other error fails the test.
 func Through(t testing.TB, passing error, what string, try func() error) {
 	t.Helper()
 	For(t, what, func() error {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// failure keeps what a test was ended with.
+// failure is a fake testing.TB that records the fatal error.
 type failure struct {
 	testing.TB
 	text string

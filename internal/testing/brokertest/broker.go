@@ -25,17 +25,16 @@ import (
 const (
 	dirVariable     = "SIDESTEP_TEST_BROKER_DIR"
 	portVariable    = "SIDESTEP_TEST_BROKER_PORT"
-	clusterVariable = "SIDESTEP_TEST_BROKER_CLUSTER" // addresses for routes, ours first
+	clusterVariable = "SIDESTEP_TEST_BROKER_CLUSTER" // cluster route addresses, this node's first
 )
 
-// patience is how long a broker may take to read its store.
-const patience = time.Minute
+// startTimeout is how long a broker may take to load its store.
+const startTimeout = time.Minute
 
 // IsBroker reports whether this process is meant to be a broker.
 func IsBroker() bool { return os.Getenv(dirVariable) != "" }
 
-// Serve runs a broker until the process that started it closes stdin, by its death if nothing else.
-// It returns the exit status.
+// Serve runs a broker until the parent process closes stdin or dies. It returns the exit status.
 func Serve() int {
 	port, err := strconv.Atoi(os.Getenv(portVariable))
 	if err != nil {
@@ -63,17 +62,17 @@ func Serve() int {
 	return 0
 }
 
-// Broker is a NATS server with JetStream, in files, in a process of its own.
+// Broker is a NATS server with file-based JetStream that runs in a child process.
 type Broker struct {
-	// Address is its host and port, the same after a restart.
+	// Address is the broker's host and port. It stays the same across restarts.
 	Address string
 
 	dir    string
-	routes string // of a cluster's node
+	routes string // comma-separated cluster route addresses; "" for a single server
 	cmd    *exec.Cmd
 }
 
-// Start returns a broker that serves JetStream, on a folder of its own.
+// Start starts a broker in a temporary folder, and waits until it serves JetStream.
 func Start(t testing.TB) *Broker {
 	t.Helper()
 	b := &Broker{dir: t.TempDir(), Address: FreeAddress(t)}
@@ -82,7 +81,7 @@ func Start(t testing.TB) *Broker {
 	return b
 }
 
-// start returns once it serves JetStream.
+// start launches the broker, and waits until it serves JetStream.
 func (b *Broker) start(t testing.TB) {
 	t.Helper()
 	b.launch(t)
@@ -104,7 +103,7 @@ func (b *Broker) launch(t testing.TB) {
 	}
 	b.cmd.Stderr = os.Stderr
 	b.cmd.SysProcAttr = childAttr()
-	if _, err := b.cmd.StdinPipe(); err != nil { // open until we die
+	if _, err := b.cmd.StdinPipe(); err != nil { // the pipe closes when the test process exits, which stops the child
 		t.Fatal(err)
 	}
 	if err := b.cmd.Start(); err != nil {
@@ -114,7 +113,7 @@ func (b *Broker) launch(t testing.TB) {
 
 func (b *Broker) await(t testing.TB) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(startTimeout); ; time.Sleep(10 * time.Millisecond) {
 		err := b.reachable()
 		if err == nil {
 			return
@@ -125,8 +124,7 @@ func (b *Broker) await(t testing.TB) {
 	}
 }
 
-// FreeAddress returns a loopback address on which nobody listens, and which nobody else is given:
-// it stays free while its owner is dead.
+// FreeAddress reserves an unused loopback address. No other test gets it, so it stays free while its server is down.
 func FreeAddress(t testing.TB) string {
 	t.Helper()
 	address, err := freeport.Address()
@@ -150,22 +148,22 @@ func (b *Broker) reachable() error {
 	return err
 }
 
-// Kill ends it with SIGKILL.
+// Kill ends the broker with SIGKILL.
 func (b *Broker) Kill() {
 	_ = b.cmd.Process.Kill()
 	_ = b.cmd.Wait()
 }
 
-// Stop ends it in order.
+// Stop shuts the broker down gracefully.
 func (b *Broker) Stop() {
 	b.Signal(os.Interrupt)
 	_ = b.cmd.Wait()
 }
 
-// Signal sends a signal to its process, for example to freeze it.
+// Signal sends a signal to the broker's process, for example to freeze it.
 func (b *Broker) Signal(s os.Signal) { _ = b.cmd.Process.Signal(s) }
 
-// Restart kills it and starts it again on its stored data.
+// Restart kills the broker and starts it again with its stored data.
 func (b *Broker) Restart(t testing.TB) {
 	t.Helper()
 	b.Kill()
@@ -173,15 +171,15 @@ func (b *Broker) Restart(t testing.TB) {
 	b.start(t)
 }
 
-// completeChanges writes the checksum of each stream's configuration anew. A single server that dies between these two files
-// starts without the stream: a limit of NATS, which docs/design/jetstream.md names, and which would fail any test by chance.
+// completeChanges rewrites the checksum of each stream's configuration. A single NATS server that dies between writing the
+// configuration and its checksum loses the stream (see docs/design/jetstream.md), which would make tests flaky.
 func (b *Broker) completeChanges(t testing.TB) {
 	t.Helper()
 	files, _ := fs.Glob(os.DirFS(b.dir), "jetstream/*/streams/*/"+server.JetStreamMetaFile) // the pattern is valid
 	for _, file := range files {
 		stream := filepath.Join(b.dir, filepath.Dir(file))
 		key := sha256.Sum256([]byte(filepath.Base(stream)))
-		sum, _ := highwayhash.NewDigest64(key[:]) // the key has its length
+		sum, _ := highwayhash.NewDigest64(key[:]) // cannot fail with a 32-byte key
 		config, err := os.ReadFile(filepath.Join(b.dir, file))
 		if sum.Write(config); err == nil {
 			err = os.WriteFile(filepath.Join(stream, server.JetStreamMetaFileSum), []byte(hex.EncodeToString(sum.Sum(nil))), 0o600)
@@ -202,7 +200,7 @@ func (b *Broker) Empty(t testing.TB) {
 	b.start(t)
 }
 
-// Bytes returns how large the files with a stream's messages are.
+// Bytes returns the total size of a stream's message files.
 func (b *Broker) Bytes(stream string) (n int64) {
 	dir := os.DirFS(b.dir)
 	files, _ := fs.Glob(dir, "jetstream/*/streams/"+stream+"/msgs/*.blk") // the pattern is valid

@@ -4,5 +4,5 @@ package brokertest
 
 import "syscall"
 
-// childAttr returns nil: here a child sees by its stdin that its parent died.
+// childAttr returns nil. On these systems the child detects its parent's death when stdin closes.
 func childAttr() *syscall.SysProcAttr { return nil }

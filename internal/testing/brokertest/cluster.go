@@ -10,15 +10,14 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// programVariable names a nats-server that clusters run in place of the one in go.mod, to try other versions.
+// programVariable can name a nats-server binary for clusters to run instead of the version in go.mod.
 const programVariable = "SIDESTEP_NATS_SERVER"
 
-// Cluster is three brokers that keep records together. Each can be killed and
-// started again alone.
+// Cluster is a JetStream cluster of three brokers. Each can be killed and restarted individually.
 type Cluster []*Broker
 
-// StartCluster returns a cluster that serves JetStream. Its brokers do not tell
-// clients of each other, so that a client stays with the addresses it was given.
+// StartCluster returns a cluster that serves JetStream. The brokers do not advertise their peers, so a client uses only the
+// addresses that it was given.
 func StartCluster(t testing.TB) Cluster {
 	t.Helper()
 	c := make(Cluster, 3)
@@ -28,7 +27,7 @@ func StartCluster(t testing.TB) Cluster {
 		routes[i] = FreeAddress(t)
 	}
 	for i, b := range c {
-		// Its own is the first.
+		// Each node lists its own route address first.
 		b.routes = strings.Join(append([]string{routes[i]}, append(routes[:i:i], routes[i+1:]...)...), ",")
 		b.launch(t)
 		t.Cleanup(b.Kill)
@@ -39,7 +38,7 @@ func StartCluster(t testing.TB) Cluster {
 	return c
 }
 
-// Restart kills all at once and starts them again on their stored data.
+// Restart kills all brokers, and then starts them again with their stored data.
 func (c Cluster) Restart(t testing.TB) {
 	t.Helper()
 	for _, b := range c {
@@ -62,7 +61,7 @@ func (c Cluster) Addresses() []string {
 	return a
 }
 
-// URL names all brokers.
+// URL returns a NATS URL that lists all brokers.
 func (c Cluster) URL() string { return "nats://" + strings.Join(c.Addresses(), ",nats://") }
 
 // name returns the name of a node in its cluster.
@@ -71,7 +70,7 @@ func (b *Broker) name() string {
 	return "node-" + port
 }
 
-// nodeFlags returns the flags with which the program nats-server is this node.
+// nodeFlags returns the flags that run an external nats-server binary as this node.
 func (b *Broker) nodeFlags(port string) []string {
 	routes := strings.Split(b.routes, ",")
 	return []string{

@@ -1,5 +1,5 @@
-// Package brokertest gives tests a NATS server in a process of its own, or three of
-// them that are a cluster, to be killed, and connections that can be cut or slow.
+// Package brokertest runs a NATS server, or a cluster of three, in child processes that tests can kill. It also provides a proxy
+// that cuts or slows connections.
 //
 //	test --TCP--> [ Proxy: Cut, Mend, Poison ] --TCP--> [ Broker: a child; Kill, Restart ] --> folder
 //
@@ -9,5 +9,5 @@
 //		os.Exit(brokertest.Serve())
 //	}
 //
-// It dies with the test, however that ends.
+// The child exits when the test process does, even after a crash.
 package brokertest

@@ -24,7 +24,7 @@ func (c Cluster) AwaitReplicas(t testing.TB) {
 	})
 }
 
-// Elect forces elections until a node has led every stream and consumer. What its copies lack then shows.
+// Elect forces elections until node has led every stream and consumer. This exposes any data missing from its replicas.
 func (c Cluster) Elect(t testing.TB, node *Broker) {
 	t.Helper()
 	c.awaitGroups(t, node.name()+" to lead", func(nc *nats.Conn, stepDown string, group *jetstream.ClusterInfo) bool {
@@ -35,14 +35,14 @@ func (c Cluster) Elect(t testing.TB, node *Broker) {
 	})
 }
 
-// awaitGroups waits until the Raft group of each stream and consumer has once been ready.
+// awaitGroups waits until ready has returned true at least once for the Raft group of each stream and consumer.
 func (c Cluster) awaitGroups(t testing.TB, what string, ready func(nc *nats.Conn, stepDown string, group *jetstream.ClusterInfo) bool) {
 	t.Helper()
 	js := c.Connect(t)
 	defer js.Conn().Close()
 	done := make(map[string]bool)
 	await.For(t, what, func() (err error) {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // a list that lacks a leader's answer takes longer
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // listing stalls if a leader does not respond
 		defer cancel()
 		check := func(stepDown string, group *jetstream.ClusterInfo) {
 			if done[stepDown] = done[stepDown] || group != nil && ready(js.Conn(), stepDown, group); !done[stepDown] {
@@ -64,13 +64,13 @@ func (c Cluster) awaitGroups(t testing.TB, what string, ready func(nc *nats.Conn
 			err = errors.Join(err, consumers.Err())
 		}
 		if err = errors.Join(err, streams.Err()); err != nil {
-			time.Sleep(100 * time.Millisecond) // the next question would disturb the elections
+			time.Sleep(100 * time.Millisecond) // polling faster would disturb the elections
 		}
 		return err
 	})
 }
 
-// Connect returns a plain client of the cluster, which ends with the test.
+// Connect returns a plain JetStream client for the cluster. The client is closed when the test ends.
 func (c Cluster) Connect(t testing.TB) jetstream.JetStream {
 	t.Helper()
 	nc, err := nats.Connect(c.URL(), nats.MaxReconnects(-1))

@@ -12,15 +12,14 @@ import (
 	"go.uber.org/goleak"
 )
 
-// Proxy stands between one connection and the server, and can cut it, slow it down
-// or spoil it: one of toxiproxy's, in this process.
+// Proxy is an in-process toxiproxy between a client and a server. It can cut, slow down or disrupt their connections.
 type Proxy struct {
 	t       testing.TB
 	address string
 	to      string
 
 	mu     sync.Mutex
-	proxy  *toxiproxy.Proxy // nil while it is cut
+	proxy  *toxiproxy.Proxy // nil between Cut and Mend
 	toxics []toxic
 }
 
@@ -34,7 +33,7 @@ type toxic struct {
 // silence keeps toxics from logging each connection to stderr.
 var silence = sync.OnceFunc(func() { zerolog.SetGlobalLevel(zerolog.Disabled) })
 
-// StartProxy listens on a port and passes on to an address.
+// StartProxy starts a proxy on a free port that forwards to the given address.
 func StartProxy(t testing.TB, to string) *Proxy {
 	t.Helper()
 	silence()
@@ -93,11 +92,11 @@ func (p *Proxy) Mend() {
 	}
 }
 
-// Poison adds one of toxiproxy's toxics in both directions, to connections that are
-// and that will be, until Clear: "latency" {latency, jitter: ms}, "bandwidth" {rate:
-// kB/s}, "slicer" {average_size, delay: µs, in pieces}, "timeout" {timeout: ms} (nothing passes any
-// more, and then the connection is closed), "reset_peer" {timeout: ms} (as soon as
-// something is to pass it is reset).
+// Poison applies a toxiproxy toxic in both directions to all current and future connections, until Clear. The kinds are:
+//   - "latency" {latency, jitter: ms} and "bandwidth" {rate: kB/s}, which slow the traffic
+//   - "slicer" {average_size, delay: µs}, which splits data into small pieces
+//   - "timeout" {timeout: ms}, which blocks all data and then closes the connection
+//   - "reset_peer" {timeout: ms}, which resets the connection as soon as data arrives
 func (p *Proxy) Poison(kind string, attributes map[string]int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -110,7 +109,7 @@ func (p *Proxy) Poison(kind string, attributes map[string]int64) {
 	}
 }
 
-// Clear has everything pass as it is again.
+// Clear removes all toxics.
 func (p *Proxy) Clear() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -120,11 +119,11 @@ func (p *Proxy) Clear() {
 	}
 }
 
-// Trouble is a fault of a connection.
+// Trouble describes a network fault for Poison.
 type Trouble struct {
 	Kind       string
 	Attributes map[string]int64
-	// Breaks connections, rather than slow them.
+	// Breaks is true if the fault breaks connections instead of slowing them.
 	Breaks bool
 }
 

@@ -1,9 +1,9 @@
-// Package envoy runs a real Envoy for tests, with the settings that Istio gives the proxy of a pod.
+// Package envoy runs a real Envoy for tests, configured like Istio's sidecar proxy.
 //
 //	caller --> Outbound --mutual TLS--> Inbound --> server
 //
-// There is no iptables here, so a test hands a listener's address to the client that is to pass it. Istio's own filters, for
-// telemetry and the exchange of metadata, are not in upstream's Envoy.
+// There is no iptables redirection, so a test must point its client at a listener's address. Istio's own filters for telemetry
+// and metadata exchange are missing, because upstream Envoy does not include them.
 package envoy
 
 import (
@@ -45,7 +45,7 @@ func (m *Mesh) Start() {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		_ = cmd.Wait() // it is killed, or its log says why it has ended
+		_ = cmd.Wait() // Envoy was either killed or has logged why it exited
 	}()
 	t.Cleanup(func() { <-ended })
 	await.For(t, "Envoy to serve", func() error {

@@ -19,7 +19,7 @@ import (
 
 type object = map[string]any
 
-// Mesh is the proxies of a test, all in one process. Its methods take and return URLs without a path.
+// Mesh runs all proxies of a test in one Envoy process. Its methods take and return URLs without a path.
 type Mesh struct {
 	t                   testing.TB
 	program             string
@@ -28,10 +28,10 @@ type Mesh struct {
 	addresses           []string
 }
 
-// Protocol is Istio's kind of a port.
+// Protocol is the protocol that Istio assumes for a port.
 type Protocol bool
 
-// A port is TCP if its Service says so, and else HTTP if its traffic is.
+// Istio treats a port as TCP if its Service declares that, and otherwise detects HTTP from the traffic.
 const (
 	HTTP Protocol = false
 	TCP  Protocol = true
@@ -43,13 +43,13 @@ type Share struct {
 	Weight int
 }
 
-// Through puts both proxies in front of a server.
+// Through puts an outbound and an inbound proxy in front of a server, and returns the URL to call.
 func (m *Mesh) Through(p Protocol, server string) string {
 	return m.Outbound(p, Share{m.Inbound(p, server), 1})
 }
 
-// Inbound adds the proxy of a server's pod, which takes mutual TLS alone, as under STRICT. With HTTP it refuses requests
-// for the paths that begin with one of denied, as under an AuthorizationPolicy.
+// Inbound adds the proxy of a server's pod. It requires mutual TLS, like Istio's STRICT mode. With HTTP it rejects the path
+// prefixes in denied, like an AuthorizationPolicy.
 func (m *Mesh) Inbound(p Protocol, server string, denied ...string) string {
 	cluster := m.cluster(server, nil)
 	filter := tcpProxy(cluster)
@@ -96,7 +96,7 @@ func httpProxy(route object, retryOn string, denied []string) object {
 	})
 }
 
-// typed is one of Envoy's extensions.
+// typed returns the configuration of an Envoy extension.
 func typed(kind string, config object) object {
 	config["@type"] = "type.googleapis.com/envoy.extensions." + kind
 	return object{"name": kind, "typed_config": config}
@@ -134,7 +134,7 @@ func (m *Mesh) socket(address string) object {
 	return object{"socket_address": object{"address": a.Addr(), "port_value": a.Port()}}
 }
 
-// identity makes the one certificate that all proxies of a Mesh show and trust.
+// identity creates the single certificate that all proxies of a Mesh present and trust.
 func identity(t testing.TB) object {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

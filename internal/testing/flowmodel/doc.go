@@ -1,10 +1,10 @@
-// Package flowmodel says what a flow means, so that tests can hold the engine to it. Only tests import it.
+// Package flowmodel is a reference model of flow semantics, against which tests check the engine. Only tests import it.
 //
 //	seed --> a tree of flows --+--> meaning.go: a sequential interpreter ---------------> the calls, replies and answers
 //	                           '--> YAML --> a System, which is killed and edited --> steps.go --> must be the same
 //
-// The steps behave as careful users' do: they answer under new ids, and act once for each Idempotency-Key. So a call that
-// comes again with another key shows as a second effect, and a key that two calls share shows as a missing one.
+// The model's steps behave like well-written services: they reply with new event IDs, and act once per Idempotency-Key. A call
+// that is repeated with a different key thus shows up as a duplicate effect, and a key shared by two calls as a missing effect.
 //
-// The model speaks only YAML and HTTP. A System is the engine in simulated time, or real processes on a real broker.
+// The model interacts only through YAML and HTTP. A System is either the engine in simulated time, or real processes on a real broker.
 package flowmodel

@@ -7,15 +7,15 @@ import (
 	"slices"
 )
 
-// Edits change no result, whenever they apply: they add, remove and move extra steps, which pass the data on, and they give
-// steps new addresses. So the interpreter need not know of them. An event that loses its way skips or repeats one of
-// the other steps, which shows in its data; or an extra step that the flow had all along, which is counted.
+// Edits never change a flow's result, so the interpreter can ignore them. They only add, remove and move extra pass-through
+// steps, or change step addresses. Misrouting is still detected: skipping or repeating a regular step changes the event's data,
+// and the calls of extra steps that were always present are counted.
 
-// extra is a step of a Sequence that changes nothing.
+// extra is a step of a Sequence that passes its data through unchanged.
 type extra struct {
 	name   string
 	manner manner
-	// lasting: the flow has had it from the beginning, and still has.
+	// lasting is true if every version of the flow so far has had this step.
 	lasting bool
 }
 
@@ -23,28 +23,28 @@ type manner uint8
 
 const (
 	quick   manner = iota
-	slow           // its calls outlast the drain of a removed step
-	failing        // for some attempts
-	late           // it answers by its link
+	slow           // calls take longer than a removed step may drain
+	failing        // fails the first few attempts
+	late           // responds with 202, and answers later through its link
 )
 
-// place is a step of a Sequence: one of its parts, or an extra.
-type place struct {
+// position is one step of a Sequence. Either part or extra is set.
+type position struct {
 	part    *node
 	extra   *extra
-	address int // counts its new addresses
+	address int // incremented each time an edit changes the step's address
 }
 
-// drawLine returns the first version of a Sequence.
-func (t *tree) drawLine(r *rand.Rand, n *node) (line []place) {
+// drawPositions returns the steps of a Sequence's first version: its parts, plus random extra steps.
+func (t *tree) drawPositions(r *rand.Rand, n *node) (positions []position) {
 	for _, p := range n.parts {
-		line = append(line, place{part: p})
+		positions = append(positions, position{part: p})
 	}
 	for range r.IntN(3) {
 		x := t.newExtra(r, n)
-		x.lasting, line = true, slices.Insert(line, r.IntN(len(line)+1), place{extra: x})
+		x.lasting, positions = true, slices.Insert(positions, r.IntN(len(positions)+1), position{extra: x})
 	}
-	return line
+	return positions
 }
 
 func (t *tree) newExtra(r *rand.Rand, n *node) *extra {
@@ -60,29 +60,29 @@ func (t *tree) edit(r *rand.Rand) {
 	}
 	n := t.sequences[r.IntN(len(t.sequences))]
 	var extras []int
-	for i, p := range n.line {
+	for i, p := range n.positions {
 		if p.extra != nil {
 			extras = append(extras, i)
 		}
 	}
-	switch how, i := r.IntN(7), r.IntN(len(n.line)); {
-	// A post that comes again, and an inner flow that is entered again, begin anew and so get the new address's keys.
-	case how == 0 && n == t.root && t.deduplicate && (n.line[i].extra != nil || n.line[i].part.kind == step):
-		n.line[i].address++
+	switch how, i := r.IntN(7), r.IntN(len(n.positions)); {
+	// Only change addresses in a deduplicated root flow. Elsewhere a repeated event starts over, and gets new idempotency keys.
+	case how == 0 && n == t.root && t.deduplicate && (n.positions[i].extra != nil || n.positions[i].part.kind == step):
+		n.positions[i].address++
 	case how < 3 || len(extras) == 0:
-		n.line = slices.Insert(n.line, r.IntN(len(n.line)+1), place{extra: t.newExtra(r, n)})
+		n.positions = slices.Insert(n.positions, r.IntN(len(n.positions)+1), position{extra: t.newExtra(r, n)})
 	default:
 		i = extras[r.IntN(len(extras))]
-		moved := n.line[i]
-		if n.line = slices.Delete(n.line, i, i+1); how < 5 {
+		moved := n.positions[i]
+		if n.positions = slices.Delete(n.positions, i, i+1); how < 5 {
 			moved.extra.lasting = false
 		} else {
-			n.line = slices.Insert(n.line, r.IntN(len(n.line)+1), moved)
+			n.positions = slices.Insert(n.positions, r.IntN(len(n.positions)+1), moved)
 		}
 	}
 }
 
-// Edit makes a random edit, and returns the flows.
+// Edit makes a random edit, and returns the new YAML of all flows.
 func (h *History) Edit(r *rand.Rand) (yaml string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -103,7 +103,7 @@ func (h *History) ticksOf(e effect) int {
 	return 5
 }
 
-// serveExtra is called with h.mu held.
+// serveExtra handles a call to an extra step. The caller must hold h.mu.
 func (h *History) serveExtra(w http.ResponseWriter, x *extra, c *call, data, link string) {
 	if x.manner == failing && c.attempts <= int(dice(x.name, c.order)%16) {
 		w.WriteHeader(http.StatusInternalServerError)
@@ -120,13 +120,13 @@ func (h *History) serveExtra(w http.ResponseWriter, x *extra, c *call, data, lin
 	w.WriteHeader(http.StatusAccepted)
 }
 
-// letGoOn posts nothing to a link, so that its event goes on as it is. The link has to take that, also if its step is removed.
+// letGoOn posts an empty body to an answer link, so that the event continues unchanged. This must work even if the step was removed.
 func (h *History) letGoOn(link string, e effect) {
 	h.Sleep(int(dice("late", e.step, e.order) % 30))
 	status, text := h.insist(http.MethodPost, link, func(http.Header) []byte { return nil })
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// A call that a crash has cut off counts as failed: if its step is removed by then, the event goes on without.
+	// 410 is allowed for a removed step: if a crash interrupted its call, the event continues without the answer.
 	if status != http.StatusAccepted && status != http.StatusOK && !(status == http.StatusGone && (h.orders[e.order].cancelled || !h.tree.extras[e.step].lasting)) {
 		h.fault("the link of %v answers %d, %q", e, status, text)
 	}

@@ -16,21 +16,21 @@ import (
 )
 
 const (
-	// LargeBytes is the size of some orders' events. A System may have its threshold below it.
+	// LargeBytes is the size of large events. A System can set its claim check threshold lower to exercise the payload store.
 	LargeBytes = 2 << 10
-	// answersWithin is more than a System may be disturbed for in all.
+	// answersWithin is the timeout for late answers. It exceeds the total time for which a System may be disturbed.
 	answersWithin = 10 * time.Minute
 )
 
-// System runs flows.
+// System is the system under test, which runs the flows.
 type System interface {
-	// Apply replaces the flows, and returns once they take events.
+	// Apply replaces the flows, and returns once they accept events.
 	Apply(yaml string)
-	// Do sends a request to a dispatcher, whatever its host. The error says that there is none just now.
+	// Do sends a request to a dispatcher, ignoring the URL's host. An error means that no dispatcher is reachable.
 	Do(*http.Request) (*http.Response, error)
-	// Disturb kills, stops or cuts off some part, and returns when that is back.
+	// Disturb kills, stops or disconnects a component, and returns once that component is back.
 	Disturb(*rand.Rand)
-	// Cancel cancels the runs of a name. It returns true if there was one, once no further call begins for it.
+	// Cancel cancels the runs of an event, and reports whether there were any. It returns once no further call can begin for them.
 	Cancel(source, id string) bool
 	// Redrive sends all dead letters again.
 	Redrive()
@@ -38,53 +38,53 @@ type System interface {
 	Runs() []Stay
 }
 
-// Stay is a place at which an unfinished run is stored.
+// Stay describes where and why an unfinished run is stored.
 type Stay struct {
 	ID, Step, Reason string
 	DeadLetter       bool
-	// ForParts: it waits for the other parts of a join. AtTrigger: that is a Trigger's.
+	// ForParts is true if the run waits for the other parts of a join, and AtTrigger if that join belongs to a Trigger.
 	ForParts, AtTrigger bool
 }
 
-// Options of a History.
+// Options configure a History.
 type Options struct {
 	Seed uint64
-	// Server is the address at which the System reaches the History as a http.Handler.
+	// Server is the URL at which the System can reach History.ServeHTTP.
 	Server string
 	// Tick is the unit of all pauses, and Patience limits each wait for the System.
 	Tick, Patience time.Duration
-	// Simulated: time is, so that waits may run out.
+	// Simulated is true if the test runs in simulated time, where it can afford to let timeouts expire.
 	Simulated bool
-	// Recorded: the flows have history, and the System is a Recorder.
+	// Recorded turns on run history for the flows. The System must then implement Recorder.
 	Recorded bool
 }
 
-// History is random flows, orders and disturbances.
+// History is one random test scenario: flows, the orders posted to them, and disturbances.
 type History struct {
 	Options
 	random  *rand.Rand
 	tree    *tree
 	system  System
-	busy    sync.WaitGroup // senders and late answers
-	sending atomic.Int64   // as many
+	busy    sync.WaitGroup // goroutines that post orders or late answers
+	sending atomic.Int64   // number of goroutines in busy
 	ids     atomic.Int64
 
 	mu      sync.Mutex // guards the fields below
 	orders  map[string]*order
-	calls   map[string]*call // by Idempotency-Key
+	calls   map[string]*call // keyed by Idempotency-Key
 	effects map[effect]int
-	healed  bool // steps that have refused take their events now
+	healed  bool // once set, steps accept the events that they refused earlier
 	faults  []error
 }
 
 // order is an event that a sender posts.
 type order struct {
 	name, id, token    string
-	posts              int  // how often it was sent, with any result
-	cancelled, stopped bool // a cancellation has begun, and has ended
+	posts              int  // number of POST attempts, successful or not
+	cancelled, stopped bool // set when a cancellation begins, and when it has taken effect
 }
 
-// New draws a History.
+// New generates a random History from o.Seed.
 func New(o Options) *History {
 	r := rand.New(rand.NewPCG(o.Seed, 0x666c6f77))
 	return &History{
@@ -96,7 +96,7 @@ func New(o Options) *History {
 // Sleep waits for some ticks.
 func (h *History) Sleep(ticks int) { time.Sleep(time.Duration(ticks) * h.Tick) }
 
-// send runs a sender beside the history.
+// send runs f in a goroutine that h.busy and h.sending track.
 func (h *History) send(f func()) {
 	h.sending.Add(1)
 	h.busy.Go(func() {
@@ -105,12 +105,12 @@ func (h *History) send(f func()) {
 	})
 }
 
-// fault is called with h.mu held.
+// fault records a deviation from the model. The caller must hold h.mu.
 func (h *History) fault(format string, args ...any) {
 	h.faults = append(h.faults, fmt.Errorf(format, args...))
 }
 
-// Run plays the history on a System, and returns how that differs from the model.
+// Run plays the scenario on s, and returns an error that lists all deviations from the model.
 func (h *History) Run(s System) error {
 	h.system, h.tree.recorded = s, h.Recorded
 	s.Apply(h.tree.yaml(h.Server))
@@ -118,7 +118,7 @@ func (h *History) Run(s System) error {
 	for _, o := range orders {
 		delay, again := h.random.IntN(20), h.random.IntN(24)
 		h.send(func() { h.post(o, delay) })
-		if again < 12 { // 0: at the same moment
+		if again < 12 { // post half of the orders twice, sometimes simultaneously
 			h.send(func() { h.post(o, delay+again/3*again) })
 		}
 	}
@@ -133,7 +133,7 @@ func (h *History) Run(s System) error {
 		}
 	}
 	settled := h.settle()
-	// A list of runs is no snapshot: on a slow machine an event that is under way may be missed twice.
+	// Listing runs is not atomic, so on a slow machine settle may miss an event in flight. Retry while effects are missing.
 	for end := time.Now().Add(h.Patience); !h.Simulated && settled == nil && h.lacksEffects(orders) && time.Now().Before(end); {
 		h.Sleep(h.longestPause())
 		settled = h.settle()
@@ -148,7 +148,7 @@ func (h *History) Run(s System) error {
 	return nil
 }
 
-// lacksEffects reports whether something is yet to happen for an order that was not cancelled.
+// lacksEffects reports whether an expected effect is still missing for an order that was not cancelled.
 func (h *History) lacksEffects(orders []*order) bool {
 	want := make(map[effect]int)
 	for _, o := range orders {
@@ -164,7 +164,7 @@ func (h *History) lacksEffects(orders []*order) bool {
 	return false
 }
 
-// Namespaces returns the namespaces of the history's flows. No other history has them.
+// Namespaces returns the namespaces of the history's flows. They are unique to this history.
 func (h *History) Namespaces() (all []string) {
 	for _, n := range h.tree.nodes {
 		all = append(all, n.namespace)
@@ -179,7 +179,7 @@ func (h *History) drawOrders() (all []*order) {
 	for i := range 2 + h.random.IntN(3) {
 		o := &order{name: fmt.Sprint("h", h.Seed, "-order-", i)}
 		if o.id = o.name; i > 1 && !h.tree.deduplicate && h.tree.root.kind != broker && h.random.IntN(2) == 0 {
-			o.id = all[1].id // some senders use an id again, for other data
+			o.id = all[1].id // some senders reuse an ID for different data
 		}
 		if k := h.tree.root.kind; (k == sequence || k == joined) && h.random.IntN(2) == 0 {
 			o.token = "the-token-of-order-" + o.name
@@ -208,7 +208,7 @@ func (h *History) post(o *order, delay int) {
 	}
 }
 
-// insist sends a request until it gets an answer other than "come again".
+// insist retries a request until it gets a response other than 503.
 func (h *History) insist(method, url string, fill func(http.Header) []byte) (status int, text string) {
 	for deadline := time.Now().Add(h.Patience); time.Now().Before(deadline); h.Sleep(2) {
 		header := http.Header{}
@@ -229,21 +229,21 @@ func (h *History) insist(method, url string, fill func(http.Header) []byte) (sta
 	return 0, "no dispatcher has answered"
 }
 
-// cancel cancels an order. Without deduplicate its sender may still begin another run of it.
+// cancel cancels an order. Without deduplication, a repeated post may still start another run of the order.
 func (h *History) cancel(o *order) {
 	h.mu.Lock()
 	before := o.cancelled
 	o.cancelled = true
 	h.mu.Unlock()
 	found := h.system.Cancel("/model", o.id)
-	h.Sleep(3) // a call that is under way ends by itself
+	h.Sleep(3) // let calls that are already in flight finish
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	o.cancelled = before || found
 	o.stopped = o.cancelled && h.tree.deduplicate
 }
 
-// settle heals the steps, and redrives dead letters for as long as that brings events on.
+// settle makes the steps stop refusing events, and redrives dead letters until that has no further effect.
 func (h *History) settle() error {
 	for last := -1; ; h.system.Redrive() {
 		letters, err := h.awaitQuiet()
@@ -261,8 +261,8 @@ func (h *History) settle() error {
 	}
 }
 
-// awaitQuiet returns the dead letters once nothing else is left. An event may be between two logs while they are read, so
-// it looks twice.
+// awaitQuiet waits until only dead letters remain, and returns them. It requires two quiet checks in a row, because one check can
+// miss an event that is moving between logs.
 func (h *History) awaitQuiet() (letters []Stay, _ error) {
 	var waiting []Stay
 	for deadline, pause, quiet := time.Now().Add(h.Patience), 2, 0; quiet < 2; pause = min(2*pause, h.longestPause()) {
@@ -279,7 +279,7 @@ func (h *History) awaitQuiet() (letters []Stay, _ error) {
 	return letters, nil
 }
 
-// longestPause is in ticks. Simulated time costs nothing, but looking does.
+// longestPause returns the maximum poll interval in ticks. In simulated time sleeping is free, while polling still costs CPU.
 func (h *History) longestPause() int {
 	if h.Simulated {
 		return 1024
@@ -287,8 +287,8 @@ func (h *History) longestPause() int {
 	return 16
 }
 
-// left leaves out the dead letters of a cancelled order, which stay until they are dropped, the parts at a Trigger that
-// wait for a dead letter or for an event that was cancelled, and the parts that wait for a flow that could not return.
+// left returns the waiting runs and the dead letters. It omits those that are expected to stay: dead letters of cancelled orders,
+// and join parts that wait for a flow that could not return or, at a Trigger, for a dead-lettered or cancelled event.
 func (h *History) left() (waiting, letters []Stay) {
 	all := h.system.Runs()
 	h.mu.Lock()
@@ -299,7 +299,7 @@ func (h *History) left() (waiting, letters []Stay) {
 			return hasLetter(other) && strings.Contains(other.Reason, "has called this flow")
 		}
 		switch o := h.orders[s.ID]; {
-		case o == nil: // of another history
+		case o == nil: // the run belongs to another History
 		case s.DeadLetter && o.cancelled:
 		case s.DeadLetter:
 			letters = append(letters, s)
@@ -311,7 +311,7 @@ func (h *History) left() (waiting, letters []Stay) {
 	return waiting, letters
 }
 
-// compare returns the differences between the history's effects and answers and the interpreter's.
+// compare checks the observed effects and answers against those that the interpreter predicts.
 func (h *History) compare(orders []*order) error {
 	h.busy.Wait()
 	want, answers, mayStay := make(map[effect]int), make(map[*order]result), false
@@ -333,7 +333,7 @@ func (h *History) compare(orders []*order) error {
 	maps.Copy(all, h.effects)
 	for e := range all {
 		if h.tree.extras[e.step] != nil && h.effects[e] == 1 {
-			continue // whether it comes before a step that ends the flow, or is there at all, depends on the version
+			continue // one call of an extra step is always allowed, since it depends on the flow version
 		}
 		if got, o := h.effects[e], h.orders[e.order]; got > want[e] || got < want[e] && !o.cancelled {
 			h.fault("%v has happened %d times, want %d", e, got, want[e])

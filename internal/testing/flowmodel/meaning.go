@@ -10,17 +10,17 @@ type conduct uint8
 
 const (
 	answers     conduct = iota
-	stumbles            // it fails once before it acts
-	losesAnswer         // it acts, and then fails once
-	ends                // it answers without an event
-	refuses             // it fails for good; outside of joins only until it is healed and redriven
-	ignores             // it never answers by its first link
+	stumbles            // the step fails once before it acts
+	losesAnswer         // the step acts, and then fails once
+	ends                // the step responds without an event
+	refuses             // the step responds with 400: always inside a join, elsewhere until History.healed
+	ignores             // the step never sends its first late answer
 )
 
-// conductOf is a function of the names alone, so that the steps and the interpreter agree.
+// conductOf derives a step's behaviour from the step and order names only, so that the steps and the interpreter agree.
 func (h *History) conductOf(n *node, order string) conduct {
 	switch d := dice(n.name, order) % 16; {
-	case d == 0 && !n.late && !(h.tree.root.kind == broker && h.tree.root.reply): // that join would wait for a day
+	case d == 0 && !n.late && !(h.tree.root.kind == broker && h.tree.root.reply): // a Broker's join would wait a day for the reply
 		return ends
 	case d == 1:
 		return refuses
@@ -42,28 +42,28 @@ func dice(texts ...string) uint32 {
 	return h.Sum32() >> 8
 }
 
-// result is what a step or flow makes of an event. Data is a text that tells the event's whole way.
+// result is the output of a step or flow. Its data spells out the event's entire path, such as "b(a(order))".
 type result struct {
-	outcome string // as in a joined event
+	outcome string // arrived, empty, failed or unwanted
 	data    string
 }
 
 const arrived, empty, failed, unwanted = "arrived", "empty", "failed", "unwanted"
 
-// meaning has the effects that the interpreter expects of one order.
+// meaning is the interpreter for one order. It collects the expected effects.
 type meaning struct {
 	history *History
 	order   string
 	effects map[effect]int
-	letters bool // a dead letter stays
+	letters bool // a dead letter is expected to remain
 }
 
-// effect is the work of a step on an event.
+// effect identifies one execution of a step on an event.
 type effect struct{ order, step, data string }
 
 func (m *meaning) acts(step, data string) { m.effects[effect{m.order, step, data}]++ }
 
-// run is the whole semantics of flows.
+// run interprets the step or flow n on the given data. It defines the semantics of flows.
 func (m *meaning) run(n *node, data string) (r result) {
 	switch n.kind {
 	case step:
@@ -73,7 +73,7 @@ func (m *meaning) run(n *node, data string) (r result) {
 		for i := 0; i < len(n.parts) && r.outcome == arrived; i++ {
 			r = m.run(n.parts[i], r.data)
 		}
-		for _, p := range n.line {
+		for _, p := range n.positions {
 			if p.extra != nil && p.extra.lasting && r.outcome == arrived {
 				m.acts(p.extra.name, "")
 			}
@@ -109,7 +109,7 @@ func (m *meaning) call(n *node, data string) result {
 		m.acts(n.name, data)
 		return result{outcome: empty}
 	case ignores:
-		m.acts(n.name, data) // the redrive is a new round
+		m.acts(n.name, data) // the step acts again after the redrive
 	}
 	m.acts(n.name, data)
 	return result{arrived, answerOf(n.name, data)}

@@ -9,13 +9,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// Recorder is a System that keeps the history of runs, as Options.Recorded asks.
+// Recorder is a System that records run history. Options.Recorded requires it.
 type Recorder interface {
-	// Recorded returns the runs with a sender's id, of all flows.
+	// Recorded returns the runs of all flows for the given event ID.
 	Recorded(id string) []history.Run
 }
 
-// judgeRecords returns how the recorded runs differ from the interpreter's, once their entries have had time to arrive.
+// judgeRecords checks the recorded runs against the interpreter. It retries for a while, as entries are written asynchronously.
 func (h *History) judgeRecords(orders []*order) (err error) {
 	byID := make(map[string][]*order)
 	for _, o := range orders {
@@ -34,7 +34,7 @@ func (h *History) judgeRecords(orders []*order) (err error) {
 	}
 }
 
-// judgeRuns judges the runs of the orders that share an id. left is what the System still stores of them.
+// judgeRuns checks the recorded runs of the orders that share an ID. left lists their runs that the System still stores.
 func (h *History) judgeRuns(orders []*order, runs []history.Run, left []Stay) error {
 	var faults []error
 	fault := func(format string, args ...any) {
@@ -78,7 +78,7 @@ func (h *History) judgeRuns(orders []*order, runs []history.Run, left []Stay) er
 			}
 		}
 	}
-	if roots < len(orders) || roots > posts && !letters { // parts that come after their join are a dead run of their own
+	if roots < len(orders) || roots > posts && !letters { // parts that miss their join are recorded as an extra dead run
 		fault("has %d runs, want %d to %d", roots, len(orders), posts)
 	}
 	if !cancelled && slices.ContainsFunc(left, func(s Stay) bool { return s.DeadLetter }) &&

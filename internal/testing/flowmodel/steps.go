@@ -16,24 +16,24 @@ const (
 	roleSink   = "sink"
 )
 
-// maxAttempts is more than any disturbance explains.
+// maxAttempts detects endless retries. No disturbance causes this many attempts.
 const maxAttempts = 200
 
-// call is what the steps remember of an Idempotency-Key.
+// call is the state that the steps keep for each Idempotency-Key.
 type call struct {
 	effect
 	attempts int
 	acted    bool
 	ignored  bool
-	links    map[string]bool // an edit may change how a link is spelled
-	counted  int             // answers of which a link has said that they count
+	links    map[string]bool // answer links received; an edit may change a link's URL
+	counted  int             // late answers that were accepted with 202
 }
 
-// ServeHTTP is all steps of the history.
+// ServeHTTP implements all steps of the history's flows.
 func (h *History) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
-		w.WriteHeader(http.StatusRequestTimeout) // its dispatcher was killed
+		w.WriteHeader(http.StatusRequestTimeout) // the calling dispatcher was killed
 		return
 	}
 	role, name, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
@@ -42,7 +42,7 @@ func (h *History) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case roleFilter:
 		e.step += "-filter"
 	case roleExtra:
-		e.data = "" // it depends on where the step stands
+		e.data = "" // ignore the data, which depends on the step's position
 	}
 	h.checkNotCancelled(r.Header.Get("Idempotency-Key"), e)
 	h.Sleep(h.ticksOf(e))
@@ -77,7 +77,7 @@ func (h *History) callOf(key string, e effect) *call {
 	return c
 }
 
-// checkNotCancelled is called when a call begins: one that is under way at a cancellation ends by itself.
+// checkNotCancelled records a fault if a new call begins after its order was cancelled. Calls already in flight may finish.
 func (h *History) checkNotCancelled(key string, e effect) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -120,7 +120,7 @@ func (h *History) serveStep(w http.ResponseWriter, n *node, c *call, link string
 	}
 }
 
-// answerLate posts to a link, at times before the step's 202, and at times twice.
+// answerLate posts the step's answer to its link, sometimes before the step has responded with 202, and sometimes twice.
 func (h *History) answerLate(link string, c *call) {
 	e := c.effect
 	d := dice("late", e.step, e.order)
@@ -140,7 +140,7 @@ func (h *History) answerLate(link string, c *call) {
 	}
 }
 
-// newEvent sets the headers of an event under a new id, and returns its data.
+// newEvent sets the headers of an event with a new ID, and returns its data.
 func (h *History) newEvent(header http.Header, eventType, order, text string) []byte {
 	for name, value := range map[string]string{
 		"Ce-Specversion": "1.0", "Ce-Id": fmt.Sprint("made-up-", h.ids.Add(1)), "Ce-Source": "/model", "Ce-Type": eventType, "Ce-Order": order,
@@ -151,11 +151,11 @@ func (h *History) newEvent(header http.Header, eventType, order, text string) []
 	if dice("large", order)%4 == 0 {
 		text += strings.Repeat(" ", LargeBytes)
 	}
-	data, _ := json.Marshal(text) // a string never fails
+	data, _ := json.Marshal(text) // marshalling a string cannot fail
 	return data
 }
 
-// textOf returns the data of an event as the interpreter writes it.
+// textOf converts an event's data to the interpreter's notation.
 func textOf(data []byte) string {
 	var text string
 	if json.Unmarshal(data, &text) == nil {

@@ -12,10 +12,10 @@ type kind uint8
 
 const (
 	step     kind = iota
-	sequence      // its parts one after the other
+	sequence      // a Sequence, whose parts run in order
 	joined        // a Parallel whose branches are joined
 	fanOut        // a Parallel whose branches each reply; only as the root
-	broker        // its parts are Triggers that answer with their own type; only as the root
+	broker        // a Broker whose Triggers each reply with a distinct event type; only as the root
 )
 
 // node is a step or a flow.
@@ -24,14 +24,14 @@ type node struct {
 	namespace, name string
 	parts           []*node
 	shortCircuit    string
-	late            bool    // the step answers by its link
-	inJoin          bool    // a failure of the step is a part of a join, and so cannot be redriven
-	filtered        bool    // the branch has a filter
-	reply           bool    // the flow has a reply of its own; for a Broker, a Trigger that joins all types
-	line            []place // the steps that a Sequence has now
+	late            bool       // the step answers later through its link
+	inJoin          bool       // the step is inside a join, which consumes its failure, so there is no redrive
+	filtered        bool       // the branch has a filter
+	reply           bool       // the flow has a reply of its own; for a Broker, a Trigger that joins all types
+	positions       []position // a Sequence's current steps
 }
 
-// tree is the flows of one history.
+// tree holds the nested flows of one History.
 type tree struct {
 	root        *node
 	nodes       map[string]*node
@@ -57,7 +57,7 @@ func (t *tree) grow(r *rand.Rand, prefix string, k kind, namespace string, depth
 	n.shortCircuit, n.reply = []string{"Always", "Always", "Never"}[r.IntN(3)], depth == 0 && k != broker || r.IntN(3) == 0
 	for i := range 2 + r.IntN(2) {
 		part, in := step, namespace
-		if k != broker && (k != joined || i > 0) && r.IntN(depth+3) < 1 && depth < 3 { // a join begins with a step
+		if k != broker && (k != joined || i > 0) && r.IntN(depth+3) < 1 && depth < 3 { // a join's first branch must be a plain step
 			if part = []kind{sequence, joined}[r.IntN(2)]; r.IntN(3) == 0 {
 				in = prefix + "-b"
 			}
@@ -67,7 +67,7 @@ func (t *tree) grow(r *rand.Rand, prefix string, k kind, namespace string, depth
 		n.parts = append(n.parts, p)
 	}
 	if k == sequence {
-		n.line, t.sequences = t.drawLine(r, n), append(t.sequences, n)
+		n.positions, t.sequences = t.drawPositions(r, n), append(t.sequences, n)
 	}
 	return n
 }
@@ -85,7 +85,7 @@ func (t *tree) entrance() string {
 	return "/" + n.namespace + "/" + channel
 }
 
-// yaml returns the flows, whose steps are beneath the address of a server.
+// yaml returns the flows' manifests. server is the base URL of all steps.
 func (t *tree) yaml(server string) string {
 	w := writer{server: server, tree: t}
 	w.object(t.root)
@@ -109,7 +109,7 @@ func (w *writer) uri(role, name string) string {
 
 const patient = "delivery: {retry: 1000, backoffPolicy: linear, backoffDelay: PT0.05S}"
 
-// destination writes the objects of a part, and returns how its flow names it.
+// destination writes the objects for n, and returns the YAML with which the parent flow refers to n.
 func (w *writer) destination(n *node) string {
 	if n.kind == step {
 		return w.step(n.namespace, roleStep, n.name, n.late, 0)
@@ -119,7 +119,7 @@ func (w *writer) destination(n *node) string {
 		map[kind]string{sequence: "Sequence", joined: "Parallel"}[n.kind], n.namespace, n.name)
 }
 
-// step is destination for a step, at one of its addresses.
+// step returns the YAML that refers to a step. If the step answers late, it also writes a Service for the step.
 func (w *writer) step(namespace, role, name string, answersLate bool, address int) string {
 	path := name
 	if address > 0 {
@@ -132,8 +132,8 @@ func (w *writer) step(namespace, role, name string, answersLate bool, address in
 	return fmt.Sprintf(`ref: {apiVersion: v1, kind: Service, name: %s}, uri: "/%s/%s"`, name, role, path)
 }
 
-// place is destination for a step of the Sequence n.
-func (w *writer) place(n *node, p place) string {
+// position returns the YAML that refers to step p of the Sequence n.
+func (w *writer) position(n *node, p position) string {
 	switch {
 	case p.extra != nil:
 		return w.step(n.namespace, roleExtra, p.extra.name, p.extra.manner == late, p.address)
@@ -149,8 +149,8 @@ func (w *writer) object(n *node) {
 		return
 	}
 	var parts []string
-	for _, p := range n.line {
-		parts = append(parts, "{"+w.place(n, p)+", "+patient+"}")
+	for _, p := range n.positions {
+		parts = append(parts, "{"+w.position(n, p)+", "+patient+"}")
 	}
 	for _, p := range n.parts {
 		switch {
@@ -168,7 +168,7 @@ func (w *writer) object(n *node) {
 	case joined:
 		channel += ", join: {within: 24h}"
 	}
-	if w.tree.deduplicate { // also for inner flows, where it must not hold
+	if w.tree.deduplicate { // also set on nested flows, where it must have no effect
 		channel += ", deduplicate: 24h"
 	}
 	if w.tree.recorded {

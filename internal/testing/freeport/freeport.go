@@ -1,5 +1,5 @@
-// Package freeport hands out free ports. It is for callers that must name a port before it is
-// listened on, or need it again after its owner was killed.
+// Package freeport reserves free ports, for callers that must know a port before they listen on it, or that reuse it after
+// killing its server.
 package freeport
 
 import (
@@ -11,38 +11,37 @@ import (
 	"syscall"
 )
 
-// reserved are the listeners that keep ports for this process.
+// reserved keeps the marker listeners open for the life of the process.
 var reserved struct {
 	sync.Mutex
 	listeners []net.Listener
 }
 
-// marks is the loopback address where a listener on a port says that it is taken on
-// 127.0.0.1. Nobody else is known to listen there.
-const marks = "127.12.0.1"
+// markerHost is an otherwise unused loopback address. A listener on one of its ports signals to other processes that the same
+// port on 127.0.0.1 is reserved.
+const markerHost = "127.12.0.1"
 
-// Address returns a free loopback address. Its port is below the kernel's range for outgoing
-// connections, and no other caller gets it while this process runs: it stays free while its owner
-// is dead. It may be called concurrently, in any number of processes.
+// Address returns a free loopback address. Its port is below the kernel's ephemeral range, and no other caller gets it while this
+// process runs, so it stays free while its server is down. Address is safe for concurrent use, even across processes.
 func Address() (string, error) {
 	for range 1000 {
 		port := 12000 + rand.IntN(20000)
-		mark, err := net.Listen("tcp", fmt.Sprintf("%s:%d", marks, port))
-		if err != nil && !errors.Is(err, syscall.EADDRNOTAVAIL) { // there is one loopback address on macOS
+		marker, err := net.Listen("tcp", fmt.Sprintf("%s:%d", markerHost, port))
+		if err != nil && !errors.Is(err, syscall.EADDRNOTAVAIL) { // macOS has only 127.0.0.1, so continue without a marker
 			continue
 		}
 		address := fmt.Sprintf("127.0.0.1:%d", port)
 		l, err := net.Listen("tcp", address)
 		if err != nil {
-			if mark != nil {
-				mark.Close()
+			if marker != nil {
+				marker.Close()
 			}
 			continue
 		}
 		l.Close()
-		if mark != nil {
+		if marker != nil {
 			reserved.Lock()
-			reserved.listeners = append(reserved.listeners, mark)
+			reserved.listeners = append(reserved.listeners, marker)
 			reserved.Unlock()
 		}
 		return address, nil

@@ -7,7 +7,7 @@ import (
 
 func TestNoAddressIsGivenTwice(t *testing.T) {
 	given := map[string]bool{}
-	for range 500 { // of 20,000: by chance alone some would be
+	for range 500 { // 500 random picks from 20,000 ports would almost surely collide
 		a, err := Address()
 		if err != nil {
 			t.Fatal(err)

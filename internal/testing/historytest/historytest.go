@@ -1,4 +1,4 @@
-// Package historytest gives tests a history on real SQLite.
+// Package historytest provides a SQLite run history database for tests.
 package historytest
 
 import (

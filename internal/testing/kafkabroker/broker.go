@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/freeport"
 )
 
-// Options of a broker. The zero value is one without authentication.
+// Options configure a broker. By default it has no authentication.
 type Options struct {
 	// Dir holds the broker's data. It must exist and be empty, or hold the data of an earlier broker
 	// with the same addresses.
@@ -23,16 +23,15 @@ type Options struct {
 	Secure *Secure
 	// Detached brokers outlive the process that started them.
 	Detached bool
-	// ShortLived brokers do without Java's optimizing compiler, which costs more than it saves in a test.
+	// ShortLived turns off Java's optimizing compiler, which costs more than it saves in a test.
 	ShortLived bool
 	// Properties are added to the broker's configuration.
 	Properties map[string]string
 }
 
-// Broker is a process of its own.
+// Broker is a Kafka broker that runs in a child process.
 type Broker struct {
-	// Address is where it listens without authentication; the same after a
-	// restart. SecureAddress is the other listener's.
+	// Address is the listener without authentication, and SecureAddress the one with TLS and SASL. Both survive a restart.
 	Address, SecureAddress string
 
 	dir        string
@@ -48,7 +47,7 @@ type Broker struct {
 	err  error
 }
 
-// Start returns when the broker answers. ctx bounds only that.
+// Start starts a broker and waits until it responds. ctx limits only the startup.
 func Start(ctx context.Context, o Options) (*Broker, error) {
 	if err := Available(); err != nil {
 		return nil, err
@@ -79,8 +78,7 @@ func Start(ctx context.Context, o Options) (*Broker, error) {
 	return b, b.start(ctx)
 }
 
-// clusterID is any; all brokers of this package have the same, as none ever
-// meets another.
+// clusterID is arbitrary. All brokers can share it, since they never connect to each other.
 const clusterID = "c2lkZXN0ZXAta2Fma2EtMA"
 
 func (b *Broker) format(ctx context.Context) error {
@@ -137,7 +135,7 @@ func (b *Broker) start(ctx context.Context) error {
 	return b.awaitUp(ctx)
 }
 
-// awaitUp returns when the broker takes part in its cluster.
+// awaitUp waits until the broker has registered with its cluster.
 func (b *Broker) awaitUp(ctx context.Context) error {
 	for {
 		err := ready(ctx, b.Address)
@@ -157,7 +155,7 @@ func (b *Broker) awaitUp(ctx context.Context) error {
 
 func tail(text []byte) []byte { return text[max(0, len(text)-4000):] }
 
-// Kill ends it with SIGKILL.
+// Kill ends the broker with SIGKILL.
 func (b *Broker) Kill() {
 	b.mu.Lock()
 	cmd, done := b.cmd, b.done
@@ -166,10 +164,10 @@ func (b *Broker) Kill() {
 	<-done
 }
 
-// Again starts the broker on its stored data, after Kill.
+// Again restarts a killed broker with its stored data.
 func (b *Broker) Again(ctx context.Context) error { return b.start(ctx) }
 
-// Empty starts it after Kill without anything that it stored.
+// Empty deletes a killed broker's data and restarts the broker.
 func (b *Broker) Empty(ctx context.Context) error {
 	if err := os.RemoveAll(dataOf(b.dir)); err != nil {
 		return err

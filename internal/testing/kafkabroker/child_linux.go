@@ -2,7 +2,7 @@ package kafkabroker
 
 import "syscall"
 
-// childAttr makes the kernel end a broker whose parent died, unless it is to outlive it.
+// childAttr makes the kernel kill the broker when its parent dies, unless the broker is detached.
 func childAttr(detached bool) *syscall.SysProcAttr {
 	if detached {
 		return &syscall.SysProcAttr{Setsid: true}

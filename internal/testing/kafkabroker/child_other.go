@@ -4,5 +4,5 @@ package kafkabroker
 
 import "syscall"
 
-// childAttr returns nil: here a broker may outlive a parent that was killed.
+// childAttr returns nil. On these systems a broker may outlive a parent that was killed.
 func childAttr(bool) *syscall.SysProcAttr { return nil }

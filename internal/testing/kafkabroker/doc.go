@@ -1,6 +1,5 @@
-// Package kafkabroker runs a real Kafka broker on this machine: KRaft, one
-// node that is controller and broker, on the loopback interface. Tests kill it
-// and start it again; "hack/kafka up" leaves it running.
+// Package kafkabroker runs a real single-node Kafka broker in KRaft mode on the loopback interface. Tests get one from Shared or
+// StartForTest, and can kill and restart it. "hack/kafka up" leaves one running.
 //
 //	pom.xml -- mvn --> jars (kept in the user's cache) -- java --> formatted folder
 //	                                                                    | copy

@@ -12,13 +12,13 @@ import (
 	"sync"
 )
 
-// Version of the broker, as in pom.xml.
+// Version is the Kafka version. It must match pom.xml.
 const Version = "4.4.0"
 
 //go:embed pom.xml
 var pom []byte
 
-// Available says why no broker can be started here, or nil.
+// Available returns an error if java or mvn is missing.
 func Available() error {
 	for _, program := range []string{"java", "mvn"} {
 		if _, err := exec.LookPath(program); err != nil {
@@ -28,11 +28,10 @@ func Available() error {
 	return nil
 }
 
-// fetching is held while mvn may run: two of them spoil each other's downloads.
+// fetching serializes mvn runs, because concurrent runs corrupt each other's downloads.
 var fetching sync.Mutex
 
-// jars returns the folder with the broker's jars, after having mvn fill it the
-// first time.
+// jars returns the folder with the broker's jars. On first use it downloads them with mvn.
 func jars(ctx context.Context) (string, error) {
 	fetching.Lock()
 	defer fetching.Unlock()
@@ -48,7 +47,7 @@ func jars(ctx context.Context) (string, error) {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return "", err
 	}
-	// In a folder of its own first: two processes may do this at once.
+	// Download into a temporary folder, because two processes may do this at once.
 	tmp, err := os.MkdirTemp(filepath.Dir(dir), "kafka-")
 	if err != nil {
 		return "", err
@@ -63,7 +62,7 @@ func jars(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("have mvn fetch Kafka %s: %w\n%s", Version, err, out)
 	}
 	if err := os.Rename(tmp, dir); err != nil {
-		// Another process was first, or an older list of jars is in the way.
+		// Either another process finished first, or the folder holds the jars of an older pom.xml.
 		if have, err := os.ReadFile(want); err == nil && bytes.Equal(have, pom) {
 			return complete, nil
 		}

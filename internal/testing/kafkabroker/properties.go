@@ -7,8 +7,7 @@ import (
 	"strings"
 )
 
-// properties returns the broker's configuration. Its limits are small: it serves tests, which make
-// many small topics and want it to start soon.
+// properties returns the broker's configuration. It uses small limits, because tests create many small topics and need a fast start.
 func properties(b *Broker, controller string, o Options) string {
 	listeners, protocols := "PLAINTEXT://"+b.Address+",CONTROLLER://"+controller, "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT"
 	advertised := "PLAINTEXT://" + b.Address
@@ -32,7 +31,7 @@ func properties(b *Broker, controller string, o Options) string {
 		"group.initial.rebalance.delay.ms":                 "0",
 		"log.index.size.max.bytes":                         "1048576",
 		"offsets.topic.segment.bytes":                      "16777216",
-		"broker.session.timeout.ms":                        "2000", // a killed one may come back after that
+		"broker.session.timeout.ms":                        "2000", // a killed broker can rejoin after this time
 		"broker.heartbeat.interval.ms":                     "500",
 	}
 	if s := o.Secure; s != nil {
@@ -55,8 +54,7 @@ type Secure struct {
 	// Keystore is a PEM file with the server's private key (PKCS #8) and its
 	// certificate, which must be valid for 127.0.0.1.
 	Keystore string
-	// User and Password are known to PLAIN and to both kinds of SCRAM. OAUTHBEARER takes any
-	// token that is not signed.
+	// User and Password are the credentials for PLAIN and both SCRAM mechanisms. OAUTHBEARER accepts any unsigned token.
 	User, Password string
 }
 
@@ -65,7 +63,7 @@ func (s *Secure) properties() map[string]string {
 	scram := "org.apache.kafka.common.security.scram.ScramLoginModule required;"
 	return map[string]string{
 		prefix + "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER",
-		// Tokens without a signature are taken: {"alg":"none"}.
+		// Accept unsigned tokens ({"alg":"none"}).
 		prefix + "oauthbearer.sasl.jaas.config": "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required " +
 			"unsecuredLoginStringClaim_sub=\"broker\";",
 		prefix + "plain.sasl.jaas.config": fmt.Sprintf(

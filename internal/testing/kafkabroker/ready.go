@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// ready asks for the cluster's metadata: the broker knows itself as a part of
-// it as soon as it serves. Metadata v1 has a plain header and few fields.
+// ready returns nil once the cluster's metadata lists the broker, which means that it is serving. The request is Metadata v1,
+// which is simple to encode by hand.
 func ready(ctx context.Context, address string) error {
 	var d net.Dialer
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)

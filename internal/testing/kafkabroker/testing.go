@@ -11,21 +11,19 @@ import (
 	"go.uber.org/goleak"
 )
 
-// This file gives tests a real Kafka broker: one for all tests of a
-// binary, as it takes seconds to start, or one of their own.
+// This file provides Kafka brokers for tests. A broker takes seconds to start, so the tests of one binary can share one:
 //
 //	SIDESTEP_KAFKA=host:port ---> that one, which is neither killed nor restarted
 //	java and mvn are there   ---> a child of the test binary (package kafkabroker)
 //	neither                  ---> the test is skipped, and says so
 //
-// TestMain ends with os.Exit(kafkatest.Run(m)), which also prints which broker it was.
+// TestMain should end with os.Exit(kafkabroker.RunTests(m)), which also prints which broker was used.
 
-// Variable names the broker to use.
+// Variable is the environment variable that points the tests at an existing broker.
 const Variable = "SIDESTEP_KAFKA"
 
-// patience is how long a broker may take to start; the first time its jars have
-// to be fetched.
-const patience = 10 * time.Minute
+// startTimeout is how long a broker may take to start, including the first download of its jars.
+const startTimeout = 10 * time.Minute
 
 var shared struct {
 	once   sync.Once
@@ -35,13 +33,13 @@ var shared struct {
 	note   string
 }
 
-// TestBroker is a Kafka broker that a test may use, and hurt if it is ours.
+// TestBroker is a Kafka broker for a test. The test may kill it only if Ours returns true.
 type TestBroker struct {
 	Address, SecureAddress string
 	b                      *Broker
 }
 
-// RunTests runs the tests, says which broker they used, and returns the exit status.
+// RunTests runs the tests, stops the shared broker, prints which broker was used, and returns the exit status.
 func RunTests(m *testing.M) int {
 	status := m.Run()
 	if shared.broker != nil {
@@ -54,7 +52,7 @@ func RunTests(m *testing.M) int {
 	return status
 }
 
-// Shared returns the broker of all tests.
+// Shared returns the broker that all tests of the binary share.
 func Shared(t testing.TB) *TestBroker {
 	t.Helper()
 	skipShort(t)
@@ -70,7 +68,7 @@ func Shared(t testing.TB) *TestBroker {
 		if shared.dir, shared.err = os.MkdirTemp("", "sidestep-kafka-"); shared.err != nil {
 			return
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 		defer cancel()
 		shared.broker, shared.err = Start(ctx, Options{Dir: shared.dir, ShortLived: true})
 		shared.note = "Apache Kafka " + Version + " (KRaft, one node), started for the tests"
@@ -81,12 +79,12 @@ func Shared(t testing.TB) *TestBroker {
 	return &TestBroker{Address: shared.broker.Address, b: shared.broker}
 }
 
-// SharedRuns has goleak pass over the goroutine that waits for the shared broker.
+// SharedRuns makes goleak ignore the goroutine that waits for the shared broker.
 func SharedRuns() goleak.Option {
 	return goleak.IgnoreAnyFunction("github.com/sidestep-dev/sidestep/internal/testing/kafkabroker.(*Broker).start.func1")
 }
 
-// skipShort skips a test that needs a broker of its own when tests are to be quick.
+// skipShort skips the test under -short.
 func skipShort(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
@@ -102,7 +100,7 @@ func StartForTest(t testing.TB, o Options) *TestBroker {
 		t.Skip(err)
 	}
 	o.Dir, o.ShortLived = t.TempDir(), true
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	b, err := Start(ctx, o)
 	if b != nil {
@@ -117,31 +115,31 @@ func StartForTest(t testing.TB, o Options) *TestBroker {
 // Ours reports whether the test started the broker, and so may kill it.
 func (b *TestBroker) Ours() bool { return b.b != nil }
 
-// Kill ends it with SIGKILL.
+// Kill ends the broker with SIGKILL.
 func (b *TestBroker) Kill() { b.b.Kill() }
 
-// Again starts the broker on its stored data.
+// Again restarts a killed broker with its stored data.
 func (b *TestBroker) Again(t testing.TB) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	if err := b.b.Again(ctx); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// Empty kills it and starts it without anything that it stored.
+// Empty kills the broker and restarts it without its data.
 func (b *TestBroker) Empty(t testing.TB) {
 	t.Helper()
 	b.Kill()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	if err := b.b.Empty(ctx); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// Restart kills it and starts it again.
+// Restart kills the broker and restarts it with its stored data.
 func (b *TestBroker) Restart(t testing.TB) {
 	t.Helper()
 	b.Kill()

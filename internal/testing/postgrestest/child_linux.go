@@ -6,7 +6,7 @@ import (
 	"syscall"
 )
 
-// confine makes a command end with this process, and not run as root, which PostgreSQL refuses.
+// confine makes cmd exit when this process does. Under root it also switches to the user nobody, as PostgreSQL refuses to run as root.
 func confine(cmd *exec.Cmd) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGQUIT}
 	if os.Geteuid() != 0 {

@@ -18,10 +18,10 @@ import (
 	"github.com/sidestep-dev/sidestep/with/postgres"
 )
 
-// Password is that of the user in a Server's URLs.
+// Password is the password of the user in a Server's URLs.
 const Password = "a pass/word"
 
-// Server listens on the loopback until its test ends.
+// Server is a PostgreSQL server that listens on loopback until its test ends.
 type Server struct {
 	bin, dir, address string
 	process           *exec.Cmd
@@ -43,7 +43,7 @@ func New(t testing.TB) *Server {
 	}
 	s := &Server{bin: filepath.Dir(found[len(found)-1])}
 	var err error
-	s.dir, err = os.MkdirTemp("", "postgres") // another user could not enter t.TempDir
+	s.dir, err = os.MkdirTemp("", "postgres") // the user nobody could not access t.TempDir
 	must(t, err)
 	t.Cleanup(func() {
 		s.Stop()
@@ -85,7 +85,7 @@ func (s *Server) Start(t testing.TB) {
 	})
 }
 
-// Stop cuts off all clients, and ends the server.
+// Stop disconnects all clients and stops the server.
 func (s *Server) Stop() {
 	if s.process != nil {
 		_ = s.process.Process.Signal(os.Interrupt)
@@ -109,7 +109,7 @@ func (s *Server) url() string {
 	return "postgres://sidestep@" + s.address + "/postgres?sslmode=disable"
 }
 
-// Open logs in at a Server's URL.
+// Open connects to a URL returned by Server.URL.
 func Open(url string) *sql.DB {
 	return postgres.Open(func(context.Context) (string, string, error) { return url, Password, nil })
 }

@@ -1,4 +1,4 @@
-// Package powercut makes the files that a loss of power would leave of a process, from a record of its system calls.
+// Package powercut simulates a power loss. From a process's strace output, it reconstructs the files that would have survived.
 package powercut
 
 import (
@@ -17,7 +17,7 @@ import (
 // tracedCalls are the system calls by which a Go program changes files.
 const tracedCalls = "openat,close,write,pwrite64,ftruncate,fsync,fdatasync,mkdirat,linkat,unlinkat,renameat,renameat2"
 
-// Flags have strace write the record to a file. They also slow down syncs, which leaves more unsynced at any moment.
+// Flags returns the strace flags that write a trace to the given file. They also delay syncs, so that more data is unsynced.
 func Flags(trace string) []string {
 	return []string{
 		"-f", "--seccomp-bpf", "-qq", "-xx", "-s", "8388608", "-o", trace, "-e", "signal=none",
@@ -25,30 +25,30 @@ func Flags(trace string) []string {
 	}
 }
 
-// Disk follows the output of strace, and knows at each line which bytes below root were synced. As on ext4
-// and XFS, a sync also saves all names that were made, changed and removed before it.
+// Disk replays strace output, and tracks which bytes under root have been synced. As on ext4 and XFS, a sync also persists all
+// earlier file creations, renames and removals.
 type Disk struct {
 	root         string
-	names, saved map[string]*recordedFile // a folder is nil
-	savedAt      int                      // the line at which saved was current
+	names, saved map[string]*recordedFile // current and synced directory entries; a folder maps to nil
+	savedAt      int                      // trace line at which saved was captured
 	open         map[string]*descriptor
-	unfinished   map[string]call // by thread
+	unfinished   map[string]call // keyed by thread ID
 	// Line is the number of the line that is being read.
 	Line int
-	// printed is called with each line that the program prints, before the program goes on.
+	// printed is called for each line that the traced program wrote to stdout, at that point in the trace.
 	printed func(line string)
-	// removed is called when a file of messages has been removed or replaced.
+	// removed is called when a JetStream message file (.blk) has been removed or replaced.
 	removed func()
-	// BlockSyncs counts the syncs of files of messages, but for the notes'. Replaced counts compactions.
+	// BlockSyncs counts the syncs of message files, excluding those of object stores. Replaced counts compactions.
 	BlockSyncs, Replaced int
 }
 
 type recordedFile struct {
 	changes []change
-	synced  int // how many of them
+	synced  int // number of changes that have been synced
 }
 
-// change writes data at an offset, or without data cuts the file off there.
+// change is a write at an offset or, if data is nil, a truncation to that offset.
 type change struct {
 	at   int
 	data []byte
@@ -61,7 +61,7 @@ type descriptor struct {
 	oSync  bool
 }
 
-// call is a system call that has begun. A sync saves only the changes and names of before its beginning.
+// call is a system call in progress. For a sync it snapshots the state at its start, since only that state is persisted.
 type call struct {
 	name    string
 	args    []string
@@ -198,7 +198,7 @@ func (d *Disk) rename(from, to string) {
 	}
 }
 
-// path returns the path that a folder's descriptor and a name stand for, or "" if it is not below root.
+// path resolves a directory descriptor and a name to a path. It returns "" for paths outside root.
 func (d *Disk) path(args []string) string {
 	path := string(unquote(args[1]))
 	if folder := d.open[args[0]]; folder != nil {
@@ -210,9 +210,9 @@ func (d *Disk) path(args []string) string {
 	return filepath.Clean(path)
 }
 
-// Cut writes the files to a folder as a loss of power would leave them now. All that was synced survives. Of the
-// rest, nothing does, or by chance any beginning of each file's changes: the system writes them when it likes.
-// With allNames, the changes of names all survive.
+// Cut writes the files to a folder as a power loss would leave them now. Synced data always survives. Unsynced changes are either
+// all lost, or a random prefix of them survives in each file, since the OS may write them back at any time. With allNames,
+// unsynced directory changes survive too.
 func (d *Disk) Cut(to string, chance *rand.Rand, allNames bool) error {
 	names, lucky := d.saved, chance.IntN(2) == 0
 	if allNames {

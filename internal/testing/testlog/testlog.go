@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// Buffer collects a log. The zero value is empty; all methods may be called at once.
+// Buffer collects log output. The zero value is ready to use, and it is safe for concurrent use.
 type Buffer struct {
 	mu      sync.Mutex
 	written bytes.Buffer

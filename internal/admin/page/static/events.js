@@ -3,7 +3,7 @@
 import { h } from "./dom.js"
 import { ended, failed, hopsOf, isCall } from "./fate.js"
 import { kind, scale } from "./timeline.js"
-import { brief, clock, lastName, percent, size, ways as travels } from "./words.js"
+import { brief, clock, lastName, local, percent, size, ways as travels } from "./words.js"
 
 /**
  * Whether a failed attempt was made again. A workflow may also catch a failure, and go another way.
@@ -46,15 +46,6 @@ export function filters(query, flows) {
       names.map(name => h("option", { value: name, selected: name === own }, name))),
     h("label", null, "Before ", h("input", { type: "datetime-local", step: 1, "data-look": "before", value: before ? local(before) : "" })),
     step && h("a", { href: "#events" }, `Not only those of ${lastName(step)}`))
-}
-
-/**
- * A time as fields for a time have it: here, and not in UTC.
- * @param {string} time
- */
-export function local(time) {
-  const at = new Date(time)
-  return new Date(at.getTime() - at.getTimezoneOffset() * 60e3).toISOString().slice(0, 19)
 }
 
 /** What the colours of the list mean. */

@@ -4,10 +4,9 @@ import { here, withQuery } from "./address.js"
 import { get } from "./api.js"
 import { chart, periodsOf, tiles, total, versions } from "./counts.js"
 import { h } from "./dom.js"
-import { local } from "./events.js"
 import { extent, warning, warnings } from "./reach.js"
 import { cancelButton, reasons, waitsFor } from "./runs.js"
-import { age, brief, clock, count, lastName, since } from "./words.js"
+import { age, brief, clock, count, lastName, local, since } from "./words.js"
 
 const pageSize = 100
 

@@ -148,3 +148,12 @@ export const lastName = full => full.slice(full.indexOf("/") + 1)
  * @param {Step | BusyStep} s
  */
 export const isHub = s => s.kind === "Broker" && !s.reply
+
+/**
+ * A time as fields for a time have it: here, and not in UTC.
+ * @param {string} time
+ */
+export function local(time) {
+  const at = new Date(time)
+  return new Date(at.getTime() - at.getTimezoneOffset() * 60e3).toISOString().slice(0, 19)
+}

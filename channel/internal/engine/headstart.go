@@ -269,9 +269,10 @@ func (r *runner) give(rec *backend.Delivery) bool {
 	return ok && g.Address() != address && g.Give(rec, address)
 }
 
-// endAhead ends a task that may have no record yet.
-func (in *input) endAhead(e flow.Ending) flow.Ending {
+// endHeadStart ends a task that may have no record yet.
+func (in *input) endHeadStart(e flow.Ending) flow.Ending {
 	switch {
+	case in.ahead == nil:
 	case e == flow.GivenBack:
 		in.r.starts.leave(in.ahead)
 	case !in.hasRecord():

@@ -103,58 +103,92 @@ func (t *task) run() {
 		return
 	}
 	ending := t.work()
-	if t.in.ahead != nil {
-		ending = t.in.endAhead(ending)
+
+	// All this has to be durable before the ack. Whatever cannot finish turns the ending into GivenBack.
+	ending = t.in.endHeadStart(ending)
+	ending = t.finishCaller(ending)
+	t.sender.finishIntents(ending)
+	ending = t.endNotes(ending)
+	ending = t.markCheckpoint(ending)
+	ending = t.settleLease(ending)
+	t.retain(ending)
+	ending = t.settleJob(ending)
+
+	acked := ending != flow.GivenBack && t.ack()
+	t.releasePayloads(ending, acked)
+	if t.r.order != nil {
+		t.queue.leaveQueue(ending)
 	}
+	if !t.queue.requeued {
+		t.report(ending, t.r.log, t.r.uid)
+	}
+}
+
+// finishCaller stores the answer that the task owes, and then wakes the caller if that is a workflow's run.
+func (t *task) finishCaller(ending flow.Ending) flow.Ending {
 	if t.caller.owed != nil && t.caller.owed.Caller.Workflow {
 		ending = t.insist(ending, t.caller.storeForRun)
 	}
 	if t.caller.owed != nil {
 		ending = t.insist(ending, t.caller.storeAnswer)
 	}
-	if t.caller.wakes != nil && ending != flow.GivenBack {
+	if t.caller.wakes != nil {
 		ending = t.insist(ending, func() error { return t.r.eng.rooms.WakeCaller(Task{t}, t.caller.wakes) })
 	}
-	t.sender.finishIntents(ending)
-	ending = t.endNotes(ending)
-	if t.in.checkpoint.mark != nil {
-		ending = t.insist(ending, t.in.checkpoint.mark)
+	return ending
+}
+
+func (t *task) markCheckpoint(ending flow.Ending) flow.Ending {
+	if t.in.checkpoint.mark == nil {
+		return ending
 	}
+	return t.insist(ending, t.in.checkpoint.mark)
+}
+
+func (t *task) settleLease(ending flow.Ending) flow.Ending {
 	if t.in.lease != nil {
 		ending = t.insist(ending, func() error { return t.in.lease.Settle(ending) })
 		t.in.releaseLease()
 	}
+	return ending
+}
+
+func (t *task) retain(ending flow.Ending) {
 	if t.view != nil && t.view.Retains() {
 		t.out.retain(t.view.Step(t.r.uid), t.stepsAtHead, ending)
 	}
+}
+
+func (t *task) settleJob(ending flow.Ending) flow.Ending {
 	if job := t.in.job; job != nil && job.Settle != nil {
-		ending = t.insist(ending, func() error { return job.Settle(t.r.work) })
+		return t.insist(ending, func() error { return job.Settle(t.r.work) })
 	}
-	kept := ending
-	if t.in.rec.Redelivered || t.sender.hasMetCopy() {
-		kept = flow.GivenBack // a former run may have passed its payload on
+	return ending
+}
+
+// ack reports whether the backend has taken the ack of the task's record.
+func (t *task) ack() bool {
+	if err := t.in.sub.Ack(t.in.rec); err != nil {
+		t.r.eng.Logger.Warn("cannot settle; the record will come back",
+			"log", t.r.log, "subscription", t.r.uid, "offset", t.in.rec.Offset, "error", err)
+		return false
 	}
-	if ending != flow.GivenBack {
-		if err := t.in.sub.Ack(t.in.rec); err != nil {
-			kept = flow.GivenBack
-			t.r.eng.Logger.Warn("cannot settle; the record will come back",
-				"log", t.r.log, "subscription", t.r.uid, "offset", t.in.rec.Offset, "error", err)
-		} else {
-			t.sender.deleteIntents()
-		}
+	t.sender.deleteIntents()
+	return true
+}
+
+// releasePayloads deletes the payloads that no record needs any more.
+func (t *task) releasePayloads(ending flow.Ending, acked bool) {
+	if t.in.head == nil {
+		return
 	}
-	if t.in.head != nil {
-		from := payload.Settled{Log: t.r.log, Source: t.r.source, Group: t.r.uid, Stored: t.in.rec.Stored}
-		t.out.stored.Release(t.r.eng.Discards, kept, t.in.head.Payload, from)
-		if t.in.answer != nil {
-			t.out.stored.Release(t.r.eng.Discards, kept, t.in.answer.Payload, from)
-		}
+	if !acked || t.in.rec.Redelivered || t.sender.hasMetCopy() {
+		ending = flow.GivenBack // the record comes back, or an earlier task may have passed its payload on
 	}
-	if t.r.order != nil {
-		t.queue.leaveQueue(ending)
-	}
-	if !t.queue.requeued {
-		t.report(ending, t.r.log, t.r.uid)
+	from := payload.Settled{Log: t.r.log, Source: t.r.source, Group: t.r.uid, Stored: t.in.rec.Stored}
+	t.out.stored.Release(t.r.eng.Discards, ending, t.in.head.Payload, from)
+	if t.in.answer != nil {
+		t.out.stored.Release(t.r.eng.Discards, ending, t.in.answer.Payload, from)
 	}
 }
 

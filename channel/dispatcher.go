@@ -13,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows"
+	"github.com/sidestep-dev/sidestep/channel/internal/workflows/runfiles"
 )
 
 // Dispatcher moves events: it publishes the events that ingress accepts, and runs the subscriptions
@@ -21,65 +22,97 @@ import (
 type Dispatcher struct {
 	Config
 	engine    *engine.Engine
-	waits     *waits.Room
+	links     *waits.Links
+	limits    *limits.Room
 	runs      *runs.Room
-	workflows *workflows.Room
+	waits     *waits.Room
 	recording *recording.Room
+	canceller *runs.Canceller
+	workflows *workflows.Room
 	applied   chan struct{} // capacity 1: the table has changed
 }
 
 // New makes a Dispatcher with an empty table. Close frees it.
 func New(c Config) (*Dispatcher, error) { return assemble(c, (*Dispatcher).rooms) }
 
-// assemble makes the engine and the rooms, and gives the engine those that rooms returns.
+// assemble builds the engine and then the subsystems, each from those before it. The engine calls back only through its hooks.
 func assemble(c Config, rooms func(*Dispatcher) engine.Rooms) (*Dispatcher, error) {
 	if err := c.Validate(); err != nil {
 		return nil, fmt.Errorf("configure dispatcher: %w", err)
 	}
 	c = c.withDefaults()
-	core, err := engine.New(engine.Config{
+	eng, err := engine.New(engine.Config{
 		Backend: c.Backend, Sender: c.Sender, ShadowSender: c.ShadowSender, Key: c.Key, Budget: c.Budget, Claims: c.Claims,
 		Pods: c.Pods, Tuning: c.tuning(), Window: c.Window, AttemptTimeout: c.AttemptTimeout,
 		Observer: c.Observer, HeadStart: c.HeadStart, Tracer: c.Tracer, Logger: c.Logger, Entered: c.Entered,
+		RunRenewer: runfiles.Renewer{Claims: c.Claims},
 	})
 	if err != nil {
 		return nil, err
 	}
-	d := &Dispatcher{Config: c, engine: core, waits: &waits.Room{Parts: &core.Parts, Engine: core}, applied: make(chan struct{}, 1)}
-	d.runs = runs.New(&core.Parts, core, d.waits)
-	d.waits.Runs = d.runs
-	d.recording = recording.New(&core.Parts, core, c.RunHistory)
-	d.recording.OwnerOf, d.recording.Vanished, d.runs.Record = c.OwnerOf, d.runs.Vanished, d.recording.Cancelled
-	d.workflows = workflows.New(&core.Parts, core, d.runs, c.Secrets)
-	d.runs.DiscardFiles = d.workflows.DiscardFiles
-	d.waits.Limits = limits.New(&core.Tables, core.Window, workflows.DeclaredLimits)
-	d.workflows.Limits = workflows.Limits{Room: d.waits.Limits, Leads: d.waits.Leads}
-	core.Start(rooms(d))
-	d.runs.Start()
-	core.Loop("call logs", d.workflows.TrimCallLogs)
-	core.Loop("limits", func(ctx context.Context) { d.waits.PrepareLimits(ctx, d.applied) })
+	d := &Dispatcher{Config: c, engine: eng, applied: make(chan struct{}, 1)}
+	d.links = &waits.Links{Claims: c.Claims, Tables: &eng.Tables, Logger: eng.Warner, AnswerBase: eng.AnswerBase}
+	d.limits = limits.New(&eng.Tables, c.Window, workflows.DeclaredLimits)
+	d.runs = runs.New(runs.Deps{
+		Backend: c.Backend, Tables: &eng.Tables, Sides: eng.Sides, Codec: &eng.Codec, Signer: &eng.Signer,
+		Letters: eng.Letters, Names: &eng.Names, Versions: &eng.Versions, Logger: eng.Warner,
+		Claims: c.Claims, Answers: eng.Answers, Nonces: &eng.Nonces, Links: d.links,
+		DiscardFiles: runfiles.Discarder{Claims: c.Claims, Signer: &eng.Signer, Discards: eng.Discards}.Cancelled,
+	})
+	d.waits = waits.New(waits.Deps{
+		Backend: c.Backend, Tables: &eng.Tables, Sides: eng.Sides, Codec: &eng.Codec, Claims: c.Claims, Discards: eng.Discards,
+		Budget: c.Budget, Nonces: &eng.Nonces, Observer: c.Observer, Logger: eng.Warner,
+		Engine: eng, Links: d.links, Runs: d.runs, Limits: d.limits, LettersKeptFor: eng.Letters.KeptFor,
+	})
+	d.recording = recording.New(recording.Deps{
+		Backend: c.Backend, Tables: &eng.Tables, Sides: eng.Sides, Nonces: &eng.Nonces, Logger: eng.Warner,
+		History: c.RunHistory, OwnerOf: c.OwnerOf, Vanished: d.runs.Vanished,
+		Signer: &eng.Signer, Sender: c.Sender, Engine: eng,
+	})
+	d.canceller = &runs.Canceller{Room: d.runs, HurryOrders: eng.HurryOrders, Withdraw: d.waits.WithdrawCancelled, Record: d.recording.Cancelled}
+	callLogs := workflows.NewCallLogs(c.Backend, eng.Sides, &eng.Tables, eng.Warner)
+	d.workflows = workflows.New(workflows.Deps{
+		Engine: eng, Tables: &eng.Tables, Budget: c.Budget, Observer: c.Observer, Logger: eng.Warner,
+		Sender: c.Sender, Timeout: eng.Timeout, Secrets: c.Secrets, Callers: eng.Callers, Nonces: &eng.Nonces, Limits: d.limits, Links: d.links,
+		Signer: &eng.Signer, Claims: c.Claims, Discards: eng.Discards, CallLogs: callLogs, Mailboxes: d.waits,
+		Runs: d.runs, LearnMigrations: d.canceller.LearnMigrations,
+	})
+
+	eng.Start(rooms(d))
+	eng.Loop("cancellations", d.canceller.Load)
+	eng.Loop("call logs", callLogs.Trim)
+	eng.Loop("limits", func(ctx context.Context) { d.waits.PrepareLimits(ctx, d.applied) })
 	return d, nil
 }
 
-// rooms lists where the engine calls a room. The functions narrow an engine.Task to the interface that the room has declared.
+// rooms lists where the engine calls a room. Each function passes on only the views of the task that are needed.
 func (d *Dispatcher) rooms() engine.Rooms {
 	return engine.Rooms{
 		Kinds: map[flow.Kind]engine.Work{
-			flow.RunsWorkflow: func(t engine.Task, s *flow.Step) engine.Outcome { return d.workflows.Run(t, s) },
+			flow.RunsWorkflow: func(t engine.Task, s *flow.Step) engine.Outcome {
+				return d.workflows.Run(t, t.Budget(), t.Writer(), t.Reporter(), s)
+			},
 		},
 		Checks: []engine.Check{
 			{Name: "is its run cancelled?", Ask: func(t engine.Task, s *flow.Step) engine.Outcome { return d.runs.Check(t, s) }},
 			{Name: "is it a part of a wait?", Ask: d.checkWaits},
-			{Name: "is it a run whose workflow is gone?", Ask: func(t engine.Task, s *flow.Step) engine.Outcome { return d.workflows.Check(t, s) }},
+			{Name: "is it a run whose workflow is gone?", Ask: func(t engine.Task, s *flow.Step) engine.Outcome { return d.workflows.Check(t.At(), s) }},
 		},
-		Waits:          d.waits,
-		Cancellations:  d.workflows.Cancellations(d.runs),
-		Recorder:       d.recording,
-		Notes:          func(t engine.Task, s *flow.Step, e *event.Event) engine.Notes { return d.recording.Notes(t, s, e) },
-		OfferLink:      func(t engine.Task, s *flow.Step) (engine.StepLink, error) { return d.waits.OfferLink(t, s) },
-		Admit:          func(t engine.Task, s *flow.Step) (engine.Ticket, engine.Outcome) { return d.waits.Admit(t, s) },
-		ReadInbox:      func(inbox engine.Inbox) { d.waits.Lead(inbox) },
-		WakeCaller:     func(t engine.Task, owed *callers.Owed) error { return d.waits.WakeCaller(t, owed) },
+		Branches:      waits.Branches{Links: d.links},
+		Listeners:     waits.Listeners{},
+		Links:         d.links,
+		Cancellations: d.runs,
+		Recorder:      d.recording,
+		Notes:         func(t engine.Task, s *flow.Step, e *event.Event) engine.Notes { return d.recording.Notes(t, s, e) },
+		OfferLink:     func(t engine.Task, s *flow.Step) (engine.StepLink, error) { return d.links.OfferLink(t, s) },
+		Admit: func(t engine.Task, s *flow.Step) (engine.Ticket, engine.Outcome) {
+			return d.waits.Admit(t, t.Writer(), s)
+		},
+		CountWaiting: d.waits.Count,
+		ReadInbox:    func(inbox engine.Inbox) { d.waits.Lead(inbox) },
+		WakeCaller: func(t engine.Task, owed *callers.Owed) error {
+			return d.waits.WakeCaller(t.Context(), t.Writer(), owed)
+		},
 		WithNewest:     d.workflows.WithNewest,
 		LastDeathAfter: d.workflows.LastDeathAfter,
 	}
@@ -87,9 +120,9 @@ func (d *Dispatcher) rooms() engine.Rooms {
 
 func (d *Dispatcher) checkWaits(t engine.Task, s *flow.Step) engine.Outcome {
 	if t.At().Detour == nil {
-		return d.waits.Enter(t, s)
+		return waits.Enter(t, s)
 	}
-	return d.waits.Detour(t, d.workflows.Recipient(t), s)
+	return d.waits.Detour(t, t.Budget(), t.Writer(), t.Reporter(), d.workflows.Recipient(t, t.Budget()), s)
 }
 
 // Close stops in order: no more records are fetched; tasks in flight are finished until ctx ends
@@ -99,6 +132,6 @@ func (d *Dispatcher) checkWaits(t engine.Task, s *flow.Step) engine.Outcome {
 func (d *Dispatcher) Close(ctx context.Context) error {
 	defer d.workflows.Stop()
 	defer d.recording.Stop()
-	defer d.waits.Limits.Stop()
+	defer d.limits.Stop()
 	return d.engine.Close(ctx)
 }

@@ -28,7 +28,7 @@ func (w *world) runLocal(t engine.Task, s *flow.Step) engine.Outcome {
 	step := w.steps[s.Step]
 	w.mu.Unlock()
 	at := t.At()
-	attempt := t.Begin(s, s.Step, "", "", at.Tried.Attempts+1)
+	attempt := t.Reporter().Begin(s, s.Step, "", "", at.Tried.Attempts+1)
 	res := step(&egress.Request{Event: at.Event})
 	if attempt.End(&res); res.Err != nil {
 		return at.AfterAttempt(s, res)

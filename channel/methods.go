@@ -8,7 +8,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/recording"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
@@ -33,7 +32,7 @@ func (d *Dispatcher) Apply(t *Table) (uint64, error) {
 }
 
 // Hold pins the current table until Release.
-func (d *Dispatcher) Hold() *View { return d.engine.Hold() }
+func (d *Dispatcher) Hold() *View { return d.engine.Tables.Hold() }
 
 // Observed returns the epoch of the oldest table that a publish or a chain still works from. Once
 // it has reached the epoch that Apply returned, nothing is routed by an older table any more.
@@ -213,7 +212,9 @@ func (d *Dispatcher) GiveTime(ctx context.Context, l *Link, within time.Duration
 }
 
 // DropNotice returns the DropNotice with the backend, payload store and keys of d.
-func (d *Dispatcher) DropNotice() DropNotice { return d.waits.DropNotice() }
+func (d *Dispatcher) DropNotice() DropNotice {
+	return DropNotice{Backend: d.engine.Backend, Claims: d.engine.Claims, Signer: &d.engine.Signer}
+}
 
 // Joins returns the joins whose hosts are wanted, in no particular order. It asks the backend nothing.
 func (d *Dispatcher) Joins(want func(*Channel, *Subscription) bool) (all []JoinStatus) {
@@ -224,19 +225,19 @@ func (d *Dispatcher) Joins(want func(*Channel, *Subscription) bool) (all []JoinS
 // step for it; other processes learn of that by LearnCancellation or WatchCancellations. If the run is cancelled
 // already, Cancel does again what an error may have left undone.
 func (d *Dispatcher) Cancel(ctx context.Context, c RunChoice) (Cancellation, error) {
-	return d.runs.Cancel(ctx, c)
+	return d.canceller.Cancel(ctx, c)
 }
 
 // LearnCancellation has this process know at once of a cancellation that another one has made. ErrNoRun: there is none.
 func (d *Dispatcher) LearnCancellation(ctx context.Context, namespace, entry string) error {
-	return d.runs.LearnCancellation(ctx, namespace, entry)
+	return d.canceller.LearnCancellation(ctx, namespace, entry)
 }
 
 // Cancellations returns the cancellations that this process knows, the oldest first.
 func (d *Dispatcher) Cancellations() (all []Cancellation) { return d.runs.Cancellations() }
 
 // WatchCancellations learns the cancellations of other processes, and removes old ones, until ctx ends.
-func (d *Dispatcher) WatchCancellations(ctx context.Context) { d.runs.WatchCancellations(ctx) }
+func (d *Dispatcher) WatchCancellations(ctx context.Context) { d.canceller.WatchCancellations(ctx) }
 
 // Runs returns the places at which the chosen runs are stored, step by step, the oldest of each log first. A run that
 // is in several branches has several. Of a cancelled run only dead letters are returned.
@@ -260,16 +261,20 @@ func (d *Dispatcher) Outline(w *flow.Workflow) ([]workflow.Outlined, error) {
 func (d *Dispatcher) Stalled() error { return d.workflows.Stalled() }
 
 // RunsHeldUp returns how many runs of workflows wait for their turn to compute, and how many for their share of the budget.
-func (d *Dispatcher) RunsHeldUp() (forTurn, forMemory int) { return d.workflows.RunsHeldUp() }
+func (d *Dispatcher) RunsHeldUp() (forTurn, forMemory int) {
+	return d.workflows.WaitingForCPU(), d.engine.Shares.Waiting()
+}
 
 // CallLogCounts returns how often a run has gone on from its call log, and how often one has worked without the call log that it wants.
-func (d *Dispatcher) CallLogCounts() (recovered, unlogged uint64) { return d.workflows.CallLogCounts() }
+func (d *Dispatcher) CallLogCounts() (recovered, unlogged uint64) {
+	return d.workflows.CallLogs.Counts()
+}
 
 // RollBack empties the side logs as to says. It returns how many events waited there, and how many
 // dead letters were written. Dispatchers that run subscriptions meanwhile have to be told: see
 // SetBesideOlderRelease. After an error it may be called again, and goes on from there.
 func (d *Dispatcher) RollBack(ctx context.Context, to Rollback) (waited, letters int, err error) {
-	return engine.RollBack(ctx, &d.engine.Parts, to)
+	return d.engine.RollBack(ctx, to)
 }
 
 // HasHistory reports whether the runs that pass a channel go into history now.

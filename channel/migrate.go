@@ -23,4 +23,6 @@ func (d *Dispatcher) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions
 }
 
 // LearnMigrations has this process know at once of the migrations that others have made.
-func (d *Dispatcher) LearnMigrations(ctx context.Context) error { return d.runs.LearnMigrations(ctx) }
+func (d *Dispatcher) LearnMigrations(ctx context.Context) error {
+	return d.canceller.LearnMigrations(ctx)
+}

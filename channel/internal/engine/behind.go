@@ -82,7 +82,7 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 	case s.Workflow != nil && (at.Leg != flow.ToStep || t.workspace != nil || at.Event.Type == flow.StoredRunType):
 		return Outcome{} // a run that has begun has its definition with it
 	}
-	e := lineage.Event{Steps: at.Steps, Received: t.received}
+	e := lineage.Event{Steps: at.Steps, Received: t.in.received}
 	if s.Workflow == nil {
 		e.Follows = flow.WayOf(at.Event).Order()
 		e.Steps = cmp.Or(e.Steps, e.Follows)
@@ -95,12 +95,12 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 	if !eng.Versions.IsNewer(t.r.work, t.view, s, e) {
 		return Outcome{}
 	}
-	if eng.MayWarn("behind " + s.Namespace + "/" + cmp.Or(s.Part.Flow, s.Name)) {
+	if eng.Warner.MayWarn("behind " + s.Namespace + "/" + cmp.Or(s.Part.Flow, s.Name)) {
 		eng.Logger.Warn("this process is behind: events of a newer version of a flow wait for a process that has it. "+
 			`Give this one the same files, or run "sidestep release FLOW" if its files are the right ones`, "subscription", s.FullName())
 	}
 	pause := behindPauseMost
-	if age := time.Since(cmp.Or(e.Stored, t.in.due, t.received)); age < behindEarly {
+	if age := time.Since(cmp.Or(e.Stored, t.in.due, t.in.received)); age < behindEarly {
 		pause = min(max(age/2, editPoll), behindPauseEarly)
 	}
 	if left := UntilDue(at.Event); left > 0 && at.Leg == flow.ToStep {

@@ -58,7 +58,7 @@ func (eng *Engine) deliveries(b *flow.Broker, e *event.Event) []delivery {
 	for _, s := range b.Wanted(e) {
 		switch {
 		case s.Workflow != nil:
-			all = append(all, delivery{channel: s.Channel, headers: eng.rooms.Waits.HeardHeaders(e), names: s.FullName()})
+			all = append(all, delivery{channel: s.Channel, headers: eng.rooms.Listeners.HeardHeaders(e), names: s.FullName()})
 		case s.Channel.Ordered:
 			all = append(all, delivery{channel: s.Channel, names: s.FullName()})
 		default:
@@ -99,7 +99,7 @@ func namesOf(triggers []*flow.Step) []backend.Header {
 
 // acceptForTriggers stores an event from outside that was sent to a Broker.
 func (eng *Engine) acceptForTriggers(ctx context.Context, left *time.Duration, broker *flow.Channel, e *event.Event, bid *Bid) (*flow.Route, error) {
-	v := eng.Hold()
+	v := eng.Tables.Hold()
 	defer v.Release()
 	b := v.Broker(broker.LogName())
 	if b == nil {
@@ -285,7 +285,7 @@ func (r *runner) hasLeftTable() bool { return r.eng.Tables.Current().Step(r.uid)
 // triggers returns the steps of the Triggers that the record is for: the Triggers that it names,
 // even if their filters have changed since, or else the Triggers that want it now.
 func (in *input) triggers() (wanted []*flow.Step) {
-	v := in.r.eng.Hold()
+	v := in.r.eng.Tables.Hold()
 	defer v.Release()
 	names := flow.HeaderValue(&in.rec.Record, triggersHeader)
 	if names == "" {
@@ -305,7 +305,7 @@ func (in *input) triggers() (wanted []*flow.Step) {
 // processFor makes one Trigger process the event of the record.
 func (t *task) processFor(s *flow.Step) (ending flow.Ending) {
 	one := t.r.newTask(input{sub: t.in.sub, rec: t.in.rec, head: t.in.head, repliesAtHead: t.in.repliesAtHead, trigger: s.UID})
-	one.received, ending = t.received, flow.GivenBack
+	one.in.received, ending = t.in.received, flow.GivenBack
 	defer one.containRest()
 	defer one.sender.local.Release()
 	defer func() {
@@ -402,7 +402,7 @@ func (s *share) slow() bool {
 
 // appendFor stores a record in the log of c, or in its inbox if it is for the listens of a workflow.
 func (eng *Engine) appendFor(ctx context.Context, c *flow.Channel, r *backend.Record) error {
-	if !eng.rooms.Waits.IsHeard(c, r) {
+	if !eng.rooms.Listeners.IsHeard(c, r) {
 		return eng.append(ctx, c.LogName(), r)
 	}
 	s := eng.Tables.Current().Step(c.Subscriptions[0].UID)

@@ -116,7 +116,7 @@ func (an *answerer) storeForRun() error {
 	case err == nil:
 		an.owed = nil
 	case isOutage(err):
-		an.r.eng.SayStoreAway(an.r.uid, "to answer the workflow that has called them", err)
+		an.r.eng.Warner.SayStoreAway(an.r.uid, "to answer the workflow that has called them", err)
 		return err
 	}
 	return nil

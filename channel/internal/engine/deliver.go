@@ -78,7 +78,7 @@ func (t *task) callURL(s *flow.Step) Outcome {
 	if s.AnswersWithin > 0 {
 		var err error
 		if link, err = t.r.eng.rooms.OfferLink(Task{t}, s); err != nil {
-			t.r.eng.SayStoreAway(s.UID, "to open their links", err)
+			t.r.eng.Warner.SayStoreAway(s.UID, "to open their links", err)
 			return Outcome{Verdict: StoreAway}
 		}
 	}
@@ -283,10 +283,10 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 	case errors.Is(res.Err, ErrUnderWay):
 		o.Verdict = OthersAway
 	case intent.Waits():
-		eng.SayStoreAway(s.UID, IntentNeed, res.Err)
+		eng.Warner.SayStoreAway(s.UID, IntentNeed, res.Err)
 		o.Verdict = StoreAway
 	case storeDown(res):
-		eng.SayStoreAway(s.UID, "to read or store their data", res.Err)
+		eng.Warner.SayStoreAway(s.UID, "to read or store their data", res.Err)
 		o.Verdict = StoreAway
 	case res.Status == http.StatusConflict && !target.NoKey:
 		o = snd.at.afterConflict(s, res, snd.othersMayBeAtWork())

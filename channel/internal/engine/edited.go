@@ -124,10 +124,10 @@ func (t *task) mayLackEdit(s *flow.Step, way flow.Way) bool {
 	if t.in.lease != nil || t.in.view().IsRedriven() || t.view.Knows(s, cmp.Or(t.at.Steps, way.Order())) {
 		return false
 	}
-	if max(time.Since(t.in.rec.Stored), time.Since(t.received)) < editLag {
+	if max(time.Since(t.in.rec.Stored), time.Since(t.in.received)) < editLag {
 		return true
 	}
-	if eng := t.r.eng; !t.view.Knows(s, cmp.Or(way.Began, t.at.Steps)) && eng.MayWarn(s.Namespace+"/"+s.Part.Flow) {
+	if eng := t.r.eng; !t.view.Knows(s, cmp.Or(way.Began, t.at.Steps)) && eng.Warner.MayWarn(s.Namespace+"/"+s.Part.Flow) {
 		eng.Logger.Warn("an event comes from a version of its flow that this process has not read, and goes on without the steps that only that version has: "+
 			"see that all processes have the same flows", "subscription", s.FullName())
 	}
@@ -196,7 +196,7 @@ func (t *task) followWay(s *flow.Step) Outcome {
 	}
 	e := at.Reply
 	if at.Leg != flow.ToReply {
-		e = t.r.eng.rooms.Waits.CloseLink(t.r.work, s, t.at.Event)
+		e = t.r.eng.rooms.Links.CloseLink(t.r.work, s, t.at.Event)
 		e = flow.PassInside(e, e)
 	}
 	t.hops.tellLeftOut(s, turn.LeftOut)
@@ -262,7 +262,7 @@ func (t *task) followBranch(s *flow.Step, way flow.Way) Outcome {
 		return t.at.refusedByRemovedStep(s)
 	}
 	t.hops.tellLeftOut(s, 1)
-	return t.r.eng.rooms.Waits.BranchLeftOut(t.r.work, s, t.at.Event)
+	return t.r.eng.rooms.Branches.LeftOut(t.r.work, s, t.at.Event)
 }
 
 // isRefused reports whether the last attempt at the step has failed. A record of an older release tells that only by its status.

@@ -4,18 +4,25 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/singleflight"
 
+	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/callers"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/lineage"
 	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/shadow"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
 // Defaults of Config, and bounds that are not worth a setting.
@@ -30,11 +37,53 @@ const (
 	MaxAttributeBytes = 64 << 10
 )
 
+// Config of an Engine. The fields are those of channel.Config, which checks them and fills in the defaults.
+type Config struct {
+	Backend              backend.Backend
+	Sender, ShadowSender egress.Sender
+	Key                  []byte
+	Budget               *budget.Budget
+	Claims               *payload.Claims
+	Pods                 Pods
+	Tuning               Tuning
+	Window               int
+	AttemptTimeout       time.Duration
+	Observer             flow.Observer
+	HeadStart            func(log string) bool
+	Tracer               Tracer
+	Logger               *slog.Logger
+	Entered              func(*flow.Channel, *event.Event)
+
+	// RunRenewer renews the files of stored runs. It may be nil.
+	RunRenewer payload.RunRenewer
+}
+
 // Engine moves events: it publishes the events that ingress accepts, and runs the subscriptions
 // of the current table. Its methods may be called from any goroutine. The logs and groups of a
 // table must exist before it is applied. The Engine makes only side logs, and logs that the broker has lost.
 type Engine struct {
-	Parts
+	Config
+
+	// Package channel hands each subsystem those of these stores that it declares.
+	Tables   flow.Tables
+	Signer   flow.Signer
+	Nonces   Nonces
+	Codec    payload.Codec
+	Discards *payload.Discards
+	Sides    *sidelog.Logs
+	Letters  *letters.Store
+	Shares   *Shares
+	Names    Names
+	Versions lineage.Order
+	Answers  *callers.Notes // nil without Claims
+	Callers  *callers.Calls // nil without Claims
+	Warner   *Warner
+
+	limit           int // of a record, in bytes
+	checkpointAfter atomic.Int64
+	answerBase      atomic.Pointer[string]
+	producers       sync.Map // the time of the last NoteProducer by the UID of a step
+
 	rooms  Rooms
 	checks []Check
 
@@ -68,14 +117,15 @@ type Engine struct {
 // records come back.
 var ErrStopped = errors.New("dispatcher stopped")
 
-// New makes an Engine with an empty table. The rooms are made of its Parts, and then Start is called.
+// New makes an Engine with an empty table. The subsystems are built on its stores, and then Start is called.
 func New(c Config) (*Engine, error) {
 	eng := &Engine{
-		Parts:   Parts{Config: c, limit: c.Backend.Limits().MaxRecordBytes, Shares: NewShares(c.Budget)},
+		Config: c, limit: c.Backend.Limits().MaxRecordBytes, Shares: NewShares(c.Budget),
 		runners: make(map[string]*runner),
 		full:    make(map[string]error),
 	}
 	eng.Nonces.start()
+	eng.Warner = &Warner{Logger: c.Logger, tables: &eng.Tables}
 	eng.panics.paused, eng.panics.restarts = make(map[string]error), make(map[string][]time.Time)
 	eng.fetching, eng.stopFetching = context.WithCancelCause(context.Background())
 	eng.working, eng.stopWorking = context.WithCancelCause(context.Background())
@@ -87,7 +137,7 @@ func New(c Config) (*Engine, error) {
 		return nil, err
 	}
 	eng.Tables.Replace(empty)
-	eng.Codec = payload.Codec{Claims: eng.Claims, Signer: &eng.Signer, Tables: &eng.Tables, Logger: eng.Logger, MaxRecordBytes: eng.limit}
+	eng.Codec = payload.Codec{Claims: eng.Claims, Signer: &eng.Signer, Tables: &eng.Tables, Logger: eng.Logger, MaxRecordBytes: eng.limit, Runs: c.RunRenewer}
 	eng.Discards = payload.NewDiscards(eng.Claims, &eng.Tables, eng.Backend)
 	eng.Sides = sidelog.New(eng.working, eng.Backend, func(name string) { eng.ReadSides(name) })
 	eng.backlogs = sidelog.BacklogLimits{Backend: eng.Backend, Tables: &eng.Tables, Logger: eng.Logger}
@@ -148,7 +198,7 @@ func (eng *Engine) apply(t *flow.Table) (uint64, error) {
 	}
 	eng.shadows.Follow(v)
 	eng.panics.follow(v)
-	eng.traps.follow(v)
+	eng.Warner.traps.follow(v)
 	eng.rooms.Recorder.Follow(v)
 	eng.Tables.Replace(v)
 	eng.noteVersions(former, v)
@@ -257,3 +307,26 @@ func (eng *Engine) Close(ctx context.Context) error {
 	eng.Discards.Finish(ctx)
 	return err
 }
+
+// Timeout returns how long one attempt at a destination of s may take.
+func (eng *Engine) Timeout(s *flow.Step) time.Duration {
+	if s.Policy.Timeout == 0 {
+		return eng.AttemptTimeout
+	}
+	return s.Policy.Timeout
+}
+
+// Tight reports whether e, with its progress header, may exceed the backend's record limit.
+func (eng *Engine) Tight(e *event.Event) bool {
+	size := event.RecordSize(e) + flow.ContextSize(e)
+	switch {
+	case eng.Claims.IsLarge(e):
+		size += payload.HeaderSize - len(e.Data)
+	case e.Payload != nil:
+		size += payload.HeaderSize
+	}
+	return size > eng.limit-flow.MaxProgressHeader
+}
+
+// Discard deletes the payload of an event that is not going to be published.
+func (eng *Engine) Discard(e *event.Event) { eng.Discards.Add(e.Payload, payload.Settled{}) }

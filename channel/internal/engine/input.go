@@ -14,10 +14,11 @@ import (
 
 // input is the record of a task. open decodes it.
 type input struct {
-	r       *runner
-	sub     backend.Subscription
-	rec     *backend.Delivery
-	charged int64 // bytes of the budget that the record takes
+	r        *runner
+	sub      backend.Subscription
+	rec      *backend.Delivery
+	charged  int64 // bytes of the budget that the record takes
+	received time.Time
 
 	head          *event.Event   // the record's event
 	answer        *event.Event   // and with it, if it waited on its way to a reply address
@@ -37,7 +38,7 @@ type input struct {
 	ahead *headStart // set while the task has a head start, and rec is provisional; nil for nearly all
 }
 
-// checkpoint is a state that a room has brought the task's event to: see Task.Checkpoint.
+// checkpoint is a state that a room has brought the task's event to: see TaskWriter.Checkpoint.
 type checkpoint struct {
 	name string
 	mark func() error
@@ -103,7 +104,8 @@ func (in *input) releaseLease() {
 
 // Input describes the record of a task.
 type Input struct {
-	Record *backend.Delivery
+	Record   *backend.Delivery
+	Received time.Time // when the task began
 	// Event, Steps and Progress are decoded from it.
 	Event    *event.Event
 	Steps    flow.Steps
@@ -126,7 +128,7 @@ func (in *input) view() Input {
 		ticket = in.job.Ticket
 	}
 	return Input{
-		Record: in.rec, Event: in.head, Steps: in.steps, Progress: in.progress, Ahead: in.ahead != nil, Lease: in.lease,
+		Record: in.rec, Received: in.received, Event: in.head, Steps: in.steps, Progress: in.progress, Ahead: in.ahead != nil, Lease: in.lease,
 		Log: in.r.source, UID: in.r.uid, Namespace: in.r.namespace, SideLog: in.r.sideLog, Window: cap(in.r.slots), Ticket: ticket,
 	}
 }
@@ -141,10 +143,10 @@ const nameHeader = "sidestep-record"
 
 // addEntry adds the headers of a record that enters c.
 func (eng *Engine) addEntry(c *flow.Channel, r *backend.Record) {
-	if eng.rooms.Waits.AddEntry(c, r); c.IsWorkflow() && c.Durability != flow.DurableStart {
+	if eng.rooms.Branches.AddEntry(c, r); c.IsWorkflow() && c.Durability != flow.DurableStart {
 		r.Header = append(r.Header, backend.Header{Name: nameHeader, Value: eng.Nonces.Next()})
 	}
-	if c.IsWorkflow() && eng.Versions.InUse() && !eng.rooms.Waits.IsHeard(c, r) { // so that no older definition begins the run
+	if c.IsWorkflow() && eng.Versions.InUse() && !eng.rooms.Listeners.IsHeard(c, r) { // so that no older definition begins the run
 		r.Header = eng.Versions.OfWorkflow(c.Subscriptions[0]).AppendTo(r.Header)
 	}
 }

@@ -30,15 +30,10 @@ type Intent struct {
 	answered bool
 }
 
-// Intent returns the Intent of the call with an Idempotency-Key. number counts its earlier attempts.
-func (t Task) Intent(s *flow.Step, key string, number int) *Intent {
-	return t.t.sender.newIntent(s, key, number)
-}
-
 func (snd *sender) newIntent(s *flow.Step, key string, number int) *Intent {
 	eng, in, run := snd.r.eng, snd.out.in, flow.RunOf(snd.at.Event)
 	if eng.intents == nil {
-		if eng.MayWarn(s.UID + IntentNeed) {
+		if eng.Warner.MayWarn(s.UID + IntentNeed) {
 			eng.Logger.Warn("without a payload store a crash can repeat a call that is not repeatable: set claim-check.store", "subscription", s.FullName())
 		}
 		return nil

@@ -1,6 +1,12 @@
 package engine
 
 import (
+	"crypto/rand"
+	"encoding/hex"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
@@ -22,3 +28,24 @@ func idempotencyKey(s *flow.Step, were flow.Steps, leg flow.Leg, target *egress.
 		return run.Key("reply")
 	}
 }
+
+// Nonces makes Dedup keys that no other process and no other call makes.
+type Nonces struct {
+	prefix string
+	n      atomic.Uint64
+}
+
+func (n *Nonces) start() {
+	var b [8]byte
+	rand.Read(b[:]) // never fails: it crashes the program instead
+	n.prefix = "n" + hex.EncodeToString(b[:]) + "-"
+}
+
+// Next returns a new key.
+func (n *Nonces) Next() string {
+	var buf [40]byte
+	return string(strconv.AppendUint(append(buf[:0], n.prefix...), n.n.Add(1), 36))
+}
+
+// Made reports whether Next has returned a key.
+func (n *Nonces) Made(key string) bool { return strings.HasPrefix(key, n.prefix) }

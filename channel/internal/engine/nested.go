@@ -21,7 +21,7 @@ var errTooDeep = fmt.Errorf("flows are nested more than %d deep: does one call i
 
 // callFlow stores the event at hand in the flow that s calls.
 func (t *task) callFlow(s *flow.Step) Outcome {
-	inner, run := t.view.ByLog(s.Calls), t.r.eng.rooms.Waits.TakenBy(s, t.at.Event)
+	inner, run := t.view.ByLog(s.Calls), t.r.eng.rooms.Branches.TakenBy(s, t.at.Event)
 	if run.Returns.Depth() >= flow.MaxReturns {
 		return RefusedAt(inner.URL, 0, errTooDeep)
 	}

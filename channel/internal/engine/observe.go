@@ -29,16 +29,16 @@ type Span interface {
 }
 
 // BeginHop has the Tracer begin a span for h.
-func (parts *Parts) BeginHop(h *flow.Hop) (s Span) {
-	if parts.Tracer != nil {
-		h.Event, s = parts.Tracer.Begin(h)
+func (eng *Engine) BeginHop(h *flow.Hop) (s Span) {
+	if eng.Tracer != nil {
+		h.Event, s = eng.Tracer.Begin(h)
 	}
 	return s
 }
 
 // EndHop reports h's result to the observer and the span.
-func (parts *Parts) EndHop(h *flow.Hop, s Span) {
-	parts.Observer.Hop(h)
+func (eng *Engine) EndHop(h *flow.Hop, s Span) {
+	eng.Observer.Hop(h)
 	if s != nil {
 		s.End(h)
 	}

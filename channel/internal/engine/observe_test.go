@@ -14,17 +14,17 @@ func (noObserver) Hop(*flow.Hop) {}
 
 // Tracing must cost nothing where it is not used.
 func TestWithoutATracerAHopAllocatesNothing(t *testing.T) {
-	parts := &Parts{Config: Config{Observer: noObserver{}}}
+	eng := &Engine{Config: Config{Observer: noObserver{}}}
 	e := &event.Event{SpecVersion: "1.0", ID: "1", Source: "s", Type: "t"}
 	task := new(task)
 	if n := testing.AllocsPerRun(100, func() {
 		h := &task.hops.hop
 		*h = flow.Hop{Leg: flow.ToStep, Event: e, Start: time.Now()}
-		span := parts.BeginHop(h)
+		span := eng.BeginHop(h)
 		if h.Event != e || span != nil {
 			t.Fatal("something was traced")
 		}
-		parts.EndHop(h, span)
+		eng.EndHop(h, span)
 	}); n != 0 {
 		t.Errorf("%v allocations", n)
 	}

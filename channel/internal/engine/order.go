@@ -402,7 +402,7 @@ func (q *queueEntry) rankIn(l *keyQueues) keyRank {
 
 // storeLast stores the event as it came, at the end of the side log.
 func (q *queueEntry) storeLast(l *keyQueues) error {
-	v := q.r.eng.Hold()
+	v := q.r.eng.Tables.Hold()
 	defer v.Release()
 	s := v.Step(q.r.uid)
 	if s == nil {

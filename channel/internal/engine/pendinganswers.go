@@ -65,10 +65,10 @@ func (r *runner) answerWaits(err error) bool {
 		return true
 	case isOutage(err):
 		r.eng.Answers.MarkBehind()
-		r.eng.SayStoreAway(r.uid, "to answer their callers", err)
+		r.eng.Warner.SayStoreAway(r.uid, "to answer their callers", err)
 		return true
 	}
-	if r.eng.answerWrites.lost.Add(1); r.eng.MayWarn(r.uid + "lost answer") {
+	if r.eng.answerWrites.lost.Add(1); r.eng.Warner.MayWarn(r.uid + "lost answer") {
 		r.eng.Logger.Error("the answer of a flow can never be stored for its caller, and is lost", "log", r.log, "error", err)
 	}
 	return false
@@ -98,7 +98,7 @@ func (an *answerer) storeAnswer() error {
 
 // publishPending adds an answer to the side log of the runner's step. If an edit has removed that step, the flow's last step gets it.
 func (r *runner) publishPending(rec *backend.Record) error {
-	v := r.eng.Hold()
+	v := r.eng.Tables.Hold()
 	defer v.Release()
 	s := v.Step(r.uid)
 	if s == nil {

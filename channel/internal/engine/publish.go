@@ -116,7 +116,7 @@ func (eng *Engine) acceptIn(
 	r.Dedup = eng.Nonces.Next()
 	eng.addEntry(c, &r)
 	var ahead *headStart
-	if eng.HeadStart != nil && BidOf(&r) == nil && !eng.rooms.Waits.IsHeard(c, &r) { // only a stored record may take a name
+	if eng.HeadStart != nil && BidOf(&r) == nil && !eng.rooms.Listeners.IsHeard(c, &r) { // only a stored record may take a name
 		ahead = eng.headStart(c, e, &r)
 	}
 	if err = payload.AwaitStored(ctx, e.Payload); ahead != nil {
@@ -223,7 +223,7 @@ func (eng *Engine) Room(c *flow.Channel) error {
 
 // Full counts the channels that have no room for more events.
 func (eng *Engine) Full() (n int) {
-	v := eng.Hold()
+	v := eng.Tables.Hold()
 	defer v.Release()
 	for _, c := range v.Table().Channels {
 		if c.Refuses == "" && eng.Room(c) != nil {
@@ -312,7 +312,7 @@ func (t *task) published(c *flow.Channel, err error) Outcome {
 	case Gone(err):
 		return Outcome{Verdict: ChannelMissing}
 	case errors.Is(err, event.ErrPayloadUnavailable):
-		t.r.eng.SayStoreAway(t.at.uid, "to read or store their data", err)
+		t.r.eng.Warner.SayStoreAway(t.at.uid, "to read or store their data", err)
 		fallthrough
 	case errors.Is(err, errNoRoom):
 		return Outcome{Verdict: StoreAway}
@@ -379,7 +379,7 @@ func (out *writer) store(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.E
 	rec.Dedup = out.in.dedup(s, leg, e.Payload)
 	eng.addEntry(c, &rec)
 	out.stored.Publishing(e.Payload)
-	if err = eng.appendFor(out.r.work, c, &rec); err == nil && leg != flow.ToSpill && !c.Broker && !eng.rooms.Waits.IsHeard(c, &rec) {
+	if err = eng.appendFor(out.r.work, c, &rec); err == nil && leg != flow.ToSpill && !c.Broker && !eng.rooms.Listeners.IsHeard(c, &rec) {
 		eng.rooms.Recorder.Entered(s, c, e)
 	}
 	return err

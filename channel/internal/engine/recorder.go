@@ -32,16 +32,6 @@ type Notes interface {
 	End(flow.Ending) flow.Ending
 }
 
-// Notes returns the task's Notes, or nil.
-func (t Task) Notes() Notes { return t.t.hops.notes }
-
-// Joined says that a part has left the join of s.
-func (t Task) Joined(s *flow.Step, part *event.Event) {
-	if notes := t.t.notesFor(s, part); notes != nil {
-		notes.Joined(s, part)
-	}
-}
-
 func (t *task) notesFor(s *flow.Step, e *event.Event) Notes {
 	if t.hops.notes == nil && t.r.eng.rooms.Notes != nil {
 		t.hops.notes = t.r.eng.rooms.Notes(Task{t}, s, e)
@@ -82,13 +72,3 @@ func (t *task) endNotes(ending flow.Ending) flow.Ending {
 func (e lettersEngine) LetterLeft(s *flow.Step, of *event.Event, kept time.Time, how flow.Ending, at time.Time) {
 	e.eng.rooms.Recorder.LetterLeft(s, of, kept, how, at)
 }
-
-type noRecorder struct{}
-
-func (noRecorder) Follow(*flow.View) {}
-
-func (noRecorder) Found([]string) {}
-
-func (noRecorder) Entered(*flow.Step, *flow.Channel, *event.Event) {}
-
-func (noRecorder) LetterLeft(*flow.Step, *event.Event, time.Time, flow.Ending, time.Time) {}

@@ -116,7 +116,7 @@ func (t *task) endRepeat() (_ flow.Ending, ended bool) {
 		if err == nil {
 			return flow.Repeated, first != nil
 		}
-		t.r.eng.SayStoreAway(t.r.uid, "to learn whether they are repeats", err)
+		t.r.eng.Warner.SayStoreAway(t.r.uid, "to learn whether they are repeats", err)
 		t.r.countStuck(t, true)
 		if !sleep.For(t.r.session, StuckPause(pauses, sideLogAgain)) {
 			return flow.GivenBack, true

@@ -40,8 +40,8 @@ type Rollback struct {
 // RollBack empties the side logs as to says. It returns how many events waited there, and how many
 // dead letters were written. Dispatchers that run subscriptions meanwhile have to be told: see
 // SetBesideOlderRelease. After an error it may be called again, and goes on from there.
-func RollBack(ctx context.Context, parts *Parts, to Rollback) (waited, letters int, err error) {
-	names, err := parts.Sides.List(ctx)
+func (eng *Engine) RollBack(ctx context.Context, to Rollback) (waited, letters int, err error) {
+	names, err := eng.Sides.List(ctx)
 	if errors.Is(err, errors.ErrUnsupported) {
 		return 0, 0, nil
 	}
@@ -62,15 +62,15 @@ func RollBack(ctx context.Context, parts *Parts, to Rollback) (waited, letters i
 		case purpose == PendingPurpose: // these are no events, and wait for the next upgrade
 		case retained && to.Letters == nil:
 		case retained: // an older release would never delete it
-			err = parts.Letters.DeleteDelivered(ctx, name)
+			err = eng.Letters.DeleteDelivered(ctx, name)
 		case purpose == sidelog.DeadLetters && to.Letters == nil:
 		case purpose == sidelog.DeadLetters:
-			n, err = parts.Letters.Export(ctx, name, out)
+			n, err = eng.Letters.Export(ctx, name, out)
 			letters += n
 		case sidelog.IsJoin(purpose):
-			err = checkJoinEmpty(ctx, parts, name, uid)
+			err = eng.checkJoinEmpty(ctx, name, uid)
 		default:
-			n, err = returnFrom(ctx, parts, name, to)
+			n, err = eng.returnFrom(ctx, name, to)
 			waited += n
 		}
 		if err != nil {
@@ -85,27 +85,27 @@ var errNobodys = errors.New("nobody waits for it")
 
 // returnFrom empties a side log. A side log with queues of keys is first read once through to know them.
 // Then an event that is not the first of its key is stored anew, behind the earlier events of its key.
-func returnFrom(ctx context.Context, parts *Parts, name string, f Rollback) (n int, err error) {
+func (eng *Engine) returnFrom(ctx context.Context, name string, f Rollback) (n int, err error) {
 	log, uid, purpose, _ := backend.ParseSideLog(name)
 	var l *keyQueues
 	if sidelog.HasQueues(purpose) {
-		l = newKeyQueues(0, parts.Nonces.Next(), false)
+		l = newKeyQueues(0, eng.Nonces.Next(), false)
 	}
 	for {
-		lag, err := parts.Backend.Lag(ctx, name, uid)
+		lag, err := eng.Backend.Lag(ctx, name, uid)
 		if err != nil || lag.Records == 0 {
 			return n, backend.IgnoreNotFound(err)
 		}
-		err = parts.Sides.Carry(ctx, name, records.Options{}, func(_ context.Context, rec *backend.Delivery) error {
+		err = eng.Sides.Carry(ctx, name, records.Options{}, func(_ context.Context, rec *backend.Delivery) error {
 			if l != nil && !l.TakeFirst(&rec.Record) {
-				return parts.Backend.Publish(ctx, name, &rec.Record)
+				return eng.Backend.Publish(ctx, name, &rec.Record)
 			}
 			to, err := f.Log(ctx, log, uid, flow.Answered(&rec.Record))
 			if err == nil && to == nil {
 				err = errNobodys
 			}
 			if err == nil {
-				err = returnOne(ctx, parts, rec, log, uid, to)
+				err = eng.returnOne(ctx, rec, log, uid, to)
 			}
 			if err == nil {
 				n++
@@ -127,36 +127,36 @@ func returnFrom(ctx context.Context, parts *Parts, name string, f Rollback) (n i
 }
 
 // returnOne stores a record of a side log of log in the log of to.
-func returnOne(ctx context.Context, parts *Parts, rec *backend.Delivery, log, uid string, to *flow.Channel) error {
-	plain, err := plainRecord(ctx, parts, &rec.Record, log, uid, to)
+func (eng *Engine) returnOne(ctx context.Context, rec *backend.Delivery, log, uid string, to *flow.Channel) error {
+	plain, err := eng.plainRecord(ctx, &rec.Record, log, uid, to)
 	if err != nil {
 		return err
 	}
 	plain.Dedup = records.Again(rec).Dedup
-	return parts.Backend.Publish(ctx, to.Log().Name, &plain)
+	return eng.Backend.Publish(ctx, to.Log().Name, &plain)
 }
 
 // plainRecord turns a record of a side log into a record for the plain log of the channel to, whose
 // subscription stands for the event's destination.
-func plainRecord(ctx context.Context, parts *Parts, rec *backend.Record, log, uid string, to *flow.Channel) (backend.Record, error) {
+func (eng *Engine) plainRecord(ctx context.Context, rec *backend.Record, log, uid string, to *flow.Channel) (backend.Record, error) {
 	if _, answer, answered := flow.Disclose(rec); answered {
-		e, err := parts.Codec.Decode(&answer, log)
+		e, err := eng.Codec.Decode(&answer, log)
 		if err != nil {
 			return backend.Record{}, err
 		}
-		return parts.Codec.Encode(ctx, to, e)
+		return eng.Codec.Encode(ctx, to, e)
 	}
 	e, err := event.FromRecord(rec)
 	if err != nil {
 		return backend.Record{}, err
 	}
-	p, err := parts.Signer.Progress(rec, e, uid)
+	p, err := eng.Signer.Progress(rec, e, uid)
 	if err != nil {
-		parts.Logger.Warn("ignoring what was tried before", "log", log, "subscription", uid, "event", e.ID, "error", err)
+		eng.Logger.Warn("ignoring what was tried before", "log", log, "subscription", uid, "event", e.ID, "error", err)
 	}
-	parts.Codec.Attach(rec, log, e)
+	eng.Codec.Attach(rec, log, e)
 	if p == nil {
-		return parts.Codec.Encode(ctx, to, e)
+		return eng.Codec.Encode(ctx, to, e)
 	}
 	sub := to.Subscriptions[0]
 	former := flow.Progress{Tried: flow.Tried{Tried: p.Tried.Tried}}
@@ -165,12 +165,12 @@ func plainRecord(ctx context.Context, parts *Parts, rec *backend.Record, log, ui
 		_, last := egress.FailureOf(e)
 		former.Tried.Tried = egress.Tried{Attempts: sub.Policy.Retry + 1, Last: last, NotBefore: time.Now()}
 	}
-	return parts.Codec.Encode(ctx, to, e, parts.Signer.Header(e, sub.UID, &former))
+	return eng.Codec.Encode(ctx, to, e, eng.Signer.Header(e, sub.UID, &former))
 }
 
 // checkJoinEmpty returns an error unless a side log of a join is empty: releases without joins would lose its parts.
-func checkJoinEmpty(ctx context.Context, parts *Parts, name, uid string) error {
-	lag, err := parts.Backend.Lag(ctx, name, uid)
+func (eng *Engine) checkJoinEmpty(ctx context.Context, name, uid string) error {
+	lag, err := eng.Backend.Lag(ctx, name, uid)
 	if err != nil || lag.Records == 0 {
 		return backend.IgnoreNotFound(err)
 	}

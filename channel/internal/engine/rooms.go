@@ -22,7 +22,9 @@ type Rooms struct {
 	// Checks are asked before each leg, in their order: see checks.go.
 	Checks []Check
 
-	Waits         Waits
+	Branches      Branches
+	Listeners     Listeners
+	Links         Links
 	Cancellations Cancellations
 	Recorder      Recorder
 
@@ -32,6 +34,8 @@ type Rooms struct {
 	OfferLink func(Task, *flow.Step) (StepLink, error)
 	// Admit returns the ticket for an attempt at a step with a limit by key, or else how the event waits.
 	Admit func(Task, *flow.Step) (Ticket, Outcome)
+	// CountWaiting returns how many runs wait at a subscription, as in Status.
+	CountWaiting func(uid string) (unanswered, unjoined, limited int64)
 	// ReadInbox reads the inbox of a subscription, and returns when Inbox.Read has.
 	ReadInbox func(Inbox)
 	// WakeCaller brings the answer of a flow to a caller that is a stored run. It is repeated until it succeeds.
@@ -87,27 +91,30 @@ type StepLink interface {
 	Promised(*egress.Result) Outcome
 }
 
-// Waits is told where events enter and leave steps, as something may wait for them there.
-type Waits interface {
+// Branches follows events through the branches of a Parallel that joins.
+type Branches interface {
 	// AddEntry adds headers to a record that enters a channel.
 	AddEntry(*flow.Channel, *backend.Record)
-	// HeardHeaders returns the headers of a Broker's event for a step that listens. IsHeard reports whether a record has them: it
-	// goes to the step's inbox.
-	HeardHeaders(*event.Event) []backend.Header
-	IsHeard(*flow.Channel, *backend.Record) bool
 	// TakenBy returns the Context of an event that s hands to a nested flow.
 	TakenBy(s *flow.Step, e *event.Event) flow.Context
-	// CloseLink returns e as it leaves s.
-	CloseLink(ctx context.Context, s *flow.Step, e *event.Event) *event.Event
-	// BranchAnswered is Undecided unless a join takes the answer of s to e, which may be nil.
-	BranchAnswered(s *flow.Step, e, answer *event.Event) Outcome
-	// BranchLeftOut returns the outcome of an event whose branch was removed.
-	BranchLeftOut(ctx context.Context, s *flow.Step, e *event.Event) Outcome
+	// Answered is Undecided unless a join takes the answer of s to e, which may be nil.
+	Answered(s *flow.Step, e, answer *event.Event) Outcome
+	// LeftOut returns the outcome of an event whose branch was removed.
+	LeftOut(ctx context.Context, s *flow.Step, e *event.Event) Outcome
 	// Failed returns f as it goes on after it has failed for good at s.
-	Failed(ctx context.Context, v *flow.View, s *flow.Step, f Failing, last egress.Result) Failing
-	// Count returns how many runs wait at a subscription, as in Status.
-	Count(uid string) (unanswered, unjoined int64)
-	Limited(uid string) int64
+	Failed(v *flow.View, s *flow.Step, f Failing, last egress.Result) Failing
+}
+
+// Listeners marks a Broker's events for a workflow that listens. Such a record goes to the step's inbox, and starts no run.
+type Listeners interface {
+	HeardHeaders(*event.Event) []backend.Header
+	IsHeard(*flow.Channel, *backend.Record) bool
+}
+
+// Links closes the link of an event that leaves its step, with an answer or as a dead letter. It returns the event without the link.
+type Links interface {
+	CloseLink(context.Context, *flow.Step, *event.Event) *event.Event
+	CloseFailedLink(context.Context, *flow.Step, *event.Event) *event.Event
 }
 
 // Failing is an event that becomes a dead letter, with the step's answer if that could not be passed on.
@@ -133,13 +140,20 @@ func (r Rooms) withDefaults() Rooms {
 		flow.PassesOn:  func(t Task, _ *flow.Step) Outcome { return AnsweredWith(t.At().Event) },
 	}
 	maps.Copy(kinds, r.Kinds)
-	r.Kinds, r.Waits, r.Cancellations = kinds, cmp.Or[Waits](r.Waits, noRoom{}), cmp.Or[Cancellations](r.Cancellations, noRoom{})
-	r.Recorder = cmp.Or[Recorder](r.Recorder, noRecorder{})
+	r.Kinds = kinds
+	r.Branches = cmp.Or[Branches](r.Branches, noRoom{})
+	r.Listeners = cmp.Or[Listeners](r.Listeners, noRoom{})
+	r.Links = cmp.Or[Links](r.Links, noRoom{})
+	r.Cancellations = cmp.Or[Cancellations](r.Cancellations, noRoom{})
+	r.Recorder = cmp.Or[Recorder](r.Recorder, noRoom{})
 	if r.OfferLink == nil {
 		r.OfferLink = func(Task, *flow.Step) (StepLink, error) { return nil, nil }
 	}
 	if r.Admit == nil {
 		r.Admit = func(Task, *flow.Step) (Ticket, Outcome) { return nil, Outcome{} }
+	}
+	if r.CountWaiting == nil {
+		r.CountWaiting = func(string) (_, _, _ int64) { return 0, 0, 0 }
 	}
 	if r.ReadInbox == nil {
 		r.ReadInbox = func(Inbox) {}
@@ -158,33 +172,27 @@ func (r Rooms) withDefaults() Rooms {
 	return r
 }
 
-// noRoom is Waits and Cancellations where nothing waits and nothing is cancelled.
+// noRoom stands in where nothing waits, and nothing is cancelled or recorded.
 type noRoom struct{}
 
-func (noRoom) AddEntry(*flow.Channel, *backend.Record) {}
+func (noRoom) AddEntry(*flow.Channel, *backend.Record)                   {}
+func (noRoom) TakenBy(_ *flow.Step, e *event.Event) flow.Context         { return flow.ContextOf(e) }
+func (noRoom) Answered(_ *flow.Step, _, _ *event.Event) Outcome          { return Outcome{} }
+func (noRoom) LeftOut(context.Context, *flow.Step, *event.Event) Outcome { return AnsweredWith(nil) }
 
-func (noRoom) HeardHeaders(*event.Event) []backend.Header { return nil }
+func (noRoom) Failed(_ *flow.View, _ *flow.Step, f Failing, _ egress.Result) Failing { return f }
 
+func (noRoom) HeardHeaders(*event.Event) []backend.Header  { return nil }
 func (noRoom) IsHeard(*flow.Channel, *backend.Record) bool { return false }
-
-func (noRoom) TakenBy(_ *flow.Step, e *event.Event) flow.Context { return flow.ContextOf(e) }
 
 func (noRoom) CloseLink(_ context.Context, _ *flow.Step, e *event.Event) *event.Event { return e }
 
-func (noRoom) BranchAnswered(_ *flow.Step, _, _ *event.Event) Outcome { return Outcome{} }
+func (noRoom) CloseFailedLink(_ context.Context, _ *flow.Step, e *event.Event) *event.Event { return e }
 
-func (noRoom) BranchLeftOut(context.Context, *flow.Step, *event.Event) Outcome {
-	return AnsweredWith(nil)
-}
-
-func (noRoom) Failed(_ context.Context, _ *flow.View, _ *flow.Step, f Failing, _ egress.Result) Failing {
-	return f
-}
-
-func (noRoom) Count(string) (_, _ int64) { return 0, 0 }
-
-func (noRoom) Limited(string) int64 { return 0 }
-
-func (noRoom) IsCancelled(*flow.Step, *event.Event) bool { return false }
-
+func (noRoom) IsCancelled(*flow.Step, *event.Event) bool       { return false }
 func (noRoom) Ended(context.Context, *flow.Step, *event.Event) {}
+
+func (noRoom) Follow(*flow.View)                                                      {}
+func (noRoom) Found([]string)                                                         {}
+func (noRoom) Entered(*flow.Step, *flow.Channel, *event.Event)                        {}
+func (noRoom) LetterLeft(*flow.Step, *event.Event, time.Time, flow.Ending, time.Time) {}

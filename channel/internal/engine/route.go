@@ -201,7 +201,7 @@ func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 // earlier is as in outcome.
 func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) action {
 	at := &t.at
-	if t.chain.Ran, at.Event = append(t.chain.Ran, s.UID), t.r.eng.rooms.Waits.CloseLink(t.r.work, s, t.at.Event); !earlier {
+	if t.chain.Ran, at.Event = append(t.chain.Ran, s.UID), t.r.eng.rooms.Links.CloseLink(t.r.work, s, t.at.Event); !earlier {
 		at.Steps = s.Steps()
 	}
 	if answer != nil && t.meetsEdit(s, earlier) {
@@ -213,7 +213,7 @@ func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) acti
 	if s.Kind != flow.CallsURL || s.AnswersWithin > 0 {
 		t.r.eng.trapsOfAnswer(s, answer)
 	}
-	if o := t.r.eng.rooms.Waits.BranchAnswered(s, at.Event, answer); o.Verdict != Undecided {
+	if o := t.r.eng.rooms.Branches.Answered(s, at.Event, answer); o.Verdict != Undecided {
 		return t.route(s, o)
 	}
 	switch endsFlow := answer == nil || s.Last(); {
@@ -306,7 +306,8 @@ func (t *task) afterFailure(s *flow.Step, f *Failure) action {
 		return t.route(s, Outcome{Verdict: InputNotKept})
 	}
 	eng.trapsOfFailure(s, at.Event, f.Result)
-	noted := eng.rooms.Waits.Failed(t.r.work, t.view, s, Failing{Event: at.Event, Reply: at.Reply}, f.Result)
+	failing := Failing{Event: eng.rooms.Links.CloseFailedLink(t.r.work, s, at.Event), Reply: at.Reply}
+	noted := eng.rooms.Branches.Failed(t.view, s, failing, f.Result)
 	if at.Event, at.Reply, at.Detour = noted.Event, noted.Reply, noted.Detour; !noted.InBranch {
 		t.caller.failCaller(s, f.Result)
 	}

@@ -120,8 +120,7 @@ func (eng *Engine) Statuses(ctx context.Context, want func(*flow.Channel, *flow.
 			continue
 		}
 		s.State, _ = eng.State(s.Subscription.UID)
-		s.Unanswered, s.Unjoined = eng.rooms.Waits.Count(s.Subscription.UID)
-		s.Limited = eng.rooms.Waits.Limited(s.Subscription.UID)
+		s.Unanswered, s.Unjoined, s.Limited = eng.rooms.CountWaiting(s.Subscription.UID)
 		if s.Unknown = err; err != nil {
 			continue
 		}
@@ -136,7 +135,7 @@ func (eng *Engine) Statuses(ctx context.Context, want func(*flow.Channel, *flow.
 }
 
 func (eng *Engine) wanted(want func(*flow.Channel, *flow.Subscription) bool) (all []Status) {
-	v := eng.Hold()
+	v := eng.Tables.Hold()
 	defer v.Release()
 	for _, c := range v.Table().Channels {
 		if len(c.Subscriptions) == 0 && want(c, nil) {
@@ -266,7 +265,7 @@ func (eng *Engine) Windows(least float64) (all []Window) {
 	if len(used) == 0 {
 		return nil
 	}
-	v := eng.Hold()
+	v := eng.Tables.Hold()
 	defer v.Release()
 	for uid, share := range used {
 		if s := v.Step(uid); s != nil && s.Kind == flow.CallsURL && !s.Limited() {
@@ -278,7 +277,7 @@ func (eng *Engine) Windows(least float64) (all []Window) {
 
 // Shadows returns all steps that have a shadow, in no particular order.
 func (eng *Engine) Shadows() []shadow.Shadowed {
-	v := eng.Hold()
+	v := eng.Tables.Hold()
 	defer v.Release()
 	return eng.shadows.List(v)
 }

@@ -56,7 +56,6 @@ type task struct {
 	workspace   Workspace // nil unless a room keeps something between two legs
 	beforeLease *LegState // where the task stood when it took its lease
 
-	received    time.Time
 	stepsAtHead flow.Steps // the flow's steps when the first step was called
 	stuck       bool
 	early       bool // it is tried before it is due: see sidelog.Hurry
@@ -66,8 +65,8 @@ type task struct {
 
 // newTask returns the task of a record, ready to be run.
 func (r *runner) newTask(in input) *task {
-	t := &task{r: r, in: in, received: time.Now()}
-	t.in.r, t.chain.r = r, r
+	t := &task{r: r, in: in}
+	t.in.r, t.chain.r, t.in.received = r, r, time.Now()
 	t.hops = reporter{r: r, at: &t.at, in: &t.in}
 	t.out = writer{r: r, at: &t.at, in: &t.in, chain: &t.chain, hops: &t.hops}
 	t.caller = answerer{r: r, at: &t.at, out: &t.out}
@@ -204,7 +203,7 @@ func (t *task) insist(ending flow.Ending, write func() error) flow.Ending {
 
 // report tells the observer how the task ended for the subscription that has the log.
 func (t *task) report(ending flow.Ending, log, uid string) {
-	end := flow.End{Ending: ending, Log: log, UID: uid, Steps: len(t.chain.Ran), Took: time.Since(t.received)}
+	end := flow.End{Ending: ending, Log: log, UID: uid, Steps: len(t.chain.Ran), Took: time.Since(t.in.received)}
 	if !t.chain.Started.IsZero() {
 		end.Risk = time.Since(t.chain.Started)
 	}

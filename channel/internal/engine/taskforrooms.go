@@ -13,8 +13,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// Task is what a room may see of a task, and do with it. Each room declares an interface with the methods that it needs. A
-// room cannot choose the next leg: it returns an Outcome.
+// Task tells a subsystem where a task stands. What the subsystem may do with the task is in three further views, so that a
+// function gets only those that it uses. Each is one pointer, and goes into an interface without an allocation. A subsystem
+// cannot choose the next leg: it returns an Outcome.
 type Task struct{ t *task }
 
 // Context ends when the work has to stop. Any goroutine may call it.
@@ -35,12 +36,6 @@ func (t Task) SetEvent(e *event.Event) { t.t.setEvent(e) }
 // Input describes the task's record.
 func (t Task) Input() Input { return t.t.in.view() }
 
-// Received returns when the task began.
-func (t Task) Received() time.Time { return t.t.received }
-
-// AwaitRecord waits until the record of a task with a head start is stored. After false the task has to end as GivenBack.
-func (t Task) AwaitRecord() bool { return t.t.in.ahead == nil || t.t.in.hasRecord() }
-
 // Chain is the work that a task has done since its record was stored, and that a crash would repeat.
 type Chain struct {
 	Ran         []string  // UIDs of the steps that answered
@@ -52,12 +47,14 @@ type Chain struct {
 // Chain returns the task's Chain, for the room to keep up to date.
 func (t Task) Chain() *Chain { return &t.t.chain.Chain }
 
-// Checkpoint names the state that the event is in now. mark is called once that state or a later one is safe, before the record is
-// settled, and again until it succeeds. It is not called if the task goes back to an earlier state, or passes another checkpoint.
-func (t Task) Checkpoint(name string, mark func() error) { t.t.in.checkpoint = checkpoint{name, mark} }
-
 // BeforeAttempt is Undecided if the step is to be called now: see retry.go.
 func (t Task) BeforeAttempt(s *flow.Step) Outcome { return t.t.beforeStep(s) }
+
+// TaskBudget charges memory to a task.
+type TaskBudget Task
+
+// Budget returns that view of the task.
+func (t Task) Budget() TaskBudget { return TaskBudget(t) }
 
 // Workspace is what a kind of step keeps in memory while its task waits for a moment.
 type Workspace interface {
@@ -66,29 +63,49 @@ type Workspace interface {
 }
 
 // Workspace returns the variable that has the task's Workspace.
-func (t Task) Workspace() *Workspace { return &t.t.workspace }
+func (t TaskBudget) Workspace() *Workspace { return &t.t.workspace }
 
 // Holder returns a new holder of memory in the share that s has of the budget.
-func (t Task) Holder(s *flow.Step) *Holder {
+func (t TaskBudget) Holder(s *flow.Step) *Holder {
 	return &Holder{Shares: t.t.r.eng.Shares, Namespace: s.Channel.Namespace, Step: s.UID, Beside: &t.t.r.held}
 }
 
 // Grow waits for n more bytes of the budget. The caller then passes them to Charge.
-func (t Task) Grow(n int64) error {
+func (t TaskBudget) Grow(n int64) error {
 	return t.t.r.eng.Budget.Grow(t.t.r.session, t.t.in.charged+t.t.sender.replies.Held(), n)
 }
 
 // Charge adds n to the bytes that the task gives back to the budget at its end.
-func (t Task) Charge(n int64) {
+func (t TaskBudget) Charge(n int64) {
 	t.t.r.held.Add(n)
 	t.t.in.charged += n
 }
 
+// TaskWriter makes a task's work durable.
+type TaskWriter Task
+
+// Writer returns that view of the task.
+func (t Task) Writer() TaskWriter { return TaskWriter(t) }
+
+// AwaitRecord waits until the record of a task with a head start is stored. After false the task has to end as GivenBack.
+func (t TaskWriter) AwaitRecord() bool { return t.t.in.ahead == nil || t.t.in.hasRecord() }
+
+// Checkpoint names the state that the event is in now. mark is called once that state or a later one is safe, before the record is
+// settled, and again until it succeeds. It is not called if the task goes back to an earlier state, or passes another checkpoint.
+func (t TaskWriter) Checkpoint(name string, mark func() error) {
+	t.t.in.checkpoint = checkpoint{name, mark}
+}
+
+// Intent returns the Intent of the call with an Idempotency-Key. number counts its earlier attempts.
+func (t TaskWriter) Intent(s *flow.Step, key string, number int) *Intent {
+	return t.t.sender.newIntent(s, key, number)
+}
+
 // Payloads knows which payloads are to be deleted once the record is settled.
-func (t Task) Payloads() *payload.Tracker { return &t.t.out.stored }
+func (t TaskWriter) Payloads() *payload.Tracker { return &t.t.out.stored }
 
 // RecordFor returns e as a record for a side log of s, and e with the payload of that record.
-func (t Task) RecordFor(s *flow.Step, e *event.Event, headers ...backend.Header) (rec backend.Record, _ *event.Event, err error) {
+func (t TaskWriter) RecordFor(s *flow.Step, e *event.Event, headers ...backend.Header) (rec backend.Record, _ *event.Event, err error) {
 	if e, err = t.t.out.rehome(s.Channel, e); err == nil {
 		rec, err = t.t.out.recordFor(s, e, headers...)
 	}
@@ -96,8 +113,8 @@ func (t Task) RecordFor(s *flow.Step, e *event.Event, headers ...backend.Header)
 }
 
 // WaitingRecord returns the event at hand as a record from which a Job goes on at s, with the attempts so far.
-func (t Task) WaitingRecord(s *flow.Step, headers ...backend.Header) (backend.Record, error) {
-	at := t.At()
+func (t TaskWriter) WaitingRecord(s *flow.Step, headers ...backend.Header) (backend.Record, error) {
+	at := t.t.at
 	headers = append(append(headers, repliesLeftHeader(t.t.chain.RepliesLeft)...), sidelog.SinceHeader(sidelog.Since(t.t.in.rec, at.Event)))
 	if !at.Tried.None() {
 		headers = append(headers, t.t.r.eng.Signer.Header(at.Event, s.UID, &flow.Progress{Tried: at.Tried}))
@@ -106,13 +123,13 @@ func (t Task) WaitingRecord(s *flow.Step, headers ...backend.Header) (backend.Re
 }
 
 // StoreReply stores the answer of s to e in a side log, from where another task takes it to the reply of s.
-func (t Task) StoreReply(s *flow.Step, e, answer *event.Event) error {
+func (t TaskWriter) StoreReply(s *flow.Step, e, answer *event.Event) error {
 	return t.t.out.storeInSideLog(s, sidelog.Retry(0), e, answer, &flow.Progress{Leg: flow.ToReply})
 }
 
 // Emit stores e for the Triggers of a Broker that want it. key tells it from the other events that the task emits, and name
 // is as Hop.Task. With an error the Outcome is Failed, or says how to wait.
-func (t Task) Emit(s *flow.Step, b *flow.Broker, e *event.Event, key, name string) (Outcome, error) {
+func (t TaskWriter) Emit(s *flow.Step, b *flow.Broker, e *event.Event, key, name string) (Outcome, error) {
 	t.t.in.effect, t.t.hops.emitting = key, name
 	wanted, err := t.t.out.publishToTriggers(s, flow.ToReply, b, e)
 	if t.t.in.effect, t.t.hops.emitting = "", ""; err == nil && !wanted {
@@ -121,19 +138,45 @@ func (t Task) Emit(s *flow.Step, b *flow.Broker, e *event.Event, key, name strin
 	return t.t.published(b.Channel, err), err
 }
 
+// TaskReporter reports a task's work to the Observer and to history.
+type TaskReporter Task
+
+// Reporter returns that view of the task.
+func (t Task) Reporter() TaskReporter { return TaskReporter(t) }
+
 // Hop returns a hop of e to dest, for the room to complete and report. It is valid until the task's next hop.
-func (t Task) Hop(s *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop {
+func (t TaskReporter) Hop(s *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop {
 	return t.t.hops.call(s, leg, dest, e)
 }
 
 // Tell reports a hop that the room has made up by itself.
-func (t Task) Tell(h flow.Hop) {
+func (t TaskReporter) Tell(h flow.Hop) {
 	t.t.hops.hop = h
 	t.t.r.eng.Observer.Hop(&t.t.hops.hop)
 }
 
 // Passes adds a name to the Hop.Began of the next hop.
-func (t Task) Passes(name string) { t.t.hops.taskBegins(name) }
+func (t TaskReporter) Passes(name string) { t.t.hops.taskBegins(name) }
+
+// Notes returns the task's Notes, or nil.
+func (t TaskReporter) Notes() Notes { return t.t.hops.notes }
+
+// Joined says that a part has left the join of s.
+func (t TaskReporter) Joined(s *flow.Step, part *event.Event) {
+	if notes := t.t.notesFor(s, part); notes != nil {
+		notes.Joined(s, part)
+	}
+}
+
+// Begin begins an Attempt of s. name, method and number are as Hop.Task, Hop.Method and Hop.Attempt.
+func (t TaskReporter) Begin(s *flow.Step, dest, name, method string, number int) Attempt {
+	a := &attempt{step: s, hops: reporter{r: t.t.r, at: &t.t.at, in: &t.t.in, began: t.t.hops.takeBegan()}}
+	h := a.hops.call(s, flow.ToStep, dest, t.t.at.Event)
+	h.Task, h.Method, h.Attempt = name, method, number
+	a.span = t.t.r.eng.BeginHop(h)
+	a.hops.begins(h, t.t.r.eng.Timeout(s), 0)
+	return a
+}
 
 // Attempt is a call of a room that is under way. A task may have several at once, each in a goroutine.
 type Attempt interface {
@@ -144,16 +187,6 @@ type Attempt interface {
 	Send(ctx context.Context, req *egress.Request, link Link) egress.Result
 	// End reports the result, unless that is nil. It may be called again with nil.
 	End(*egress.Result)
-}
-
-// Begin begins an Attempt of s. name, method and number are as Hop.Task, Hop.Method and Hop.Attempt.
-func (t Task) Begin(s *flow.Step, dest, name, method string, number int) Attempt {
-	a := &attempt{step: s, hops: reporter{r: t.t.r, at: &t.t.at, in: &t.t.in, began: t.t.hops.takeBegan()}}
-	h := a.hops.call(s, flow.ToStep, dest, t.t.at.Event)
-	h.Task, h.Method, h.Attempt = name, method, number
-	a.span = t.t.r.eng.BeginHop(h)
-	a.hops.begins(h, t.t.r.eng.Timeout(s), 0)
-	return a
 }
 
 type attempt struct {

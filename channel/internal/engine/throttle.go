@@ -23,22 +23,22 @@ const (
 )
 
 // NoteProducer says that the step with a UID makes payloads of small events.
-func (parts *Parts) NoteProducer(uid string) {
-	if _, known := parts.producers.Swap(uid, time.Now()); !known {
-		for other, noted := range parts.producers.Range { // so that removed steps do not pile up
+func (eng *Engine) NoteProducer(uid string) {
+	if _, known := eng.producers.Swap(uid, time.Now()); !known {
+		for other, noted := range eng.producers.Range { // so that removed steps do not pile up
 			if time.Since(noted.(time.Time)) > producerMemory {
-				parts.producers.Delete(other)
+				eng.producers.Delete(other)
 			}
 		}
 	}
 }
 
 // RoomForAnswers reports why a step of c should get no new events now, or nil.
-func (parts *Parts) RoomForAnswers(c *flow.Channel, uid string) error {
-	if noted, known := parts.producers.Load(uid); !known || time.Since(noted.(time.Time)) > producerMemory {
+func (eng *Engine) RoomForAnswers(c *flow.Channel, uid string) error {
+	if noted, known := eng.producers.Load(uid); !known || time.Since(noted.(time.Time)) > producerMemory {
 		return nil
 	}
-	err := parts.Claims.Admit(c.Namespace, -1)
+	err := eng.Claims.Admit(c.Namespace, -1)
 	if full, is := errors.AsType[*claimcheck.QuotaError](err); is && full.Used/throttleQuotas >= full.Quota {
 		return err
 	}
@@ -56,7 +56,7 @@ func (t *task) isThrottled(s *flow.Step) bool {
 	if err == nil || t.mayHoldPayloads(s) || !t.in.view().MayWaitForQuota() {
 		return false
 	}
-	t.r.eng.SayStoreAway(s.UID, "as their namespace has twice its quotas.payloads", err)
+	t.r.eng.Warner.SayStoreAway(s.UID, "as their namespace has twice its quotas.payloads", err)
 	return true
 }
 
@@ -66,5 +66,5 @@ func (t *task) mayHoldPayloads(s *flow.Step) bool {
 	if e.Payload != nil || in.Lease != nil || IsNested(e) || flow.ContextIn(e).Caller.Workflow {
 		return true
 	}
-	return s.Workflow != nil && (e.Type == flow.StoredRunType || !in.OthersUntil(t.received, t.r.eng.rooms.LastDeathAfter).IsZero())
+	return s.Workflow != nil && (e.Type == flow.StoredRunType || !in.OthersUntil(t.in.received, t.r.eng.rooms.LastDeathAfter).IsZero())
 }

@@ -48,13 +48,13 @@ func (l *loggedTraps) follow(v *flow.View) {
 }
 
 func (eng *Engine) logTrap(s *flow.Step, k trap.Kind, e *event.Event) {
-	if eng.traps.add(stepTrap{uid: s.UID, kind: k}) {
-		eng.warnOfTrap(s, k, trap.Text(s, k), e)
+	if eng.Warner.traps.add(stepTrap{uid: s.UID, kind: k}) {
+		eng.Warner.warnOfTrap(s, k, trap.Text(s, k), e)
 	}
 }
 
-func (parts *Parts) warnOfTrap(s *flow.Step, k trap.Kind, text string, e *event.Event) {
-	parts.Logger.Warn(text, "trap", string(k), "subscription", s.FullName(), "id", flow.RunOf(e).ID)
+func (w *Warner) warnOfTrap(s *flow.Step, k trap.Kind, text string, e *event.Event) {
+	w.Warn(text, "trap", string(k), "subscription", s.FullName(), "id", flow.RunOf(e).ID)
 }
 
 // trapsOfAnswer is told of the answers of steps that call no URL, or that answer late.
@@ -84,8 +84,8 @@ func (eng *Engine) bodyDiscarded(s *flow.Step, e *event.Event) {
 }
 
 // LogTrap logs a trap of one task of a workflow, unless it has before.
-func (parts *Parts) LogTrap(s *flow.Step, task string, k trap.Kind, text string, e *event.Event) {
-	if parts.traps.add(stepTrap{s.UID, k, task}) {
-		parts.warnOfTrap(s, k, text, e)
+func (w *Warner) LogTrap(s *flow.Step, task string, k trap.Kind, text string, e *event.Event) {
+	if w.traps.add(stepTrap{s.UID, k, task}) {
+		w.warnOfTrap(s, k, text, e)
 	}
 }

@@ -88,7 +88,7 @@ func (eng *Engine) setQuotas(logs, payloads int64) {
 
 // oneNamespace reports whether all channels are in one namespace.
 func (eng *Engine) oneNamespace() bool {
-	v := eng.Hold()
+	v := eng.Tables.Hold()
 	defer v.Release()
 	all := v.Table().Channels
 	return !slices.ContainsFunc(all, func(c *flow.Channel) bool { return c.Namespace != all[0].Namespace })
@@ -121,3 +121,11 @@ func (eng *Engine) Spent() (all []Spent) {
 	}
 	return all
 }
+
+// CheckpointAfter returns the present value of that setting of Tuning.
+func (eng *Engine) CheckpointAfter() time.Duration {
+	return time.Duration(eng.checkpointAfter.Load())
+}
+
+// AnswerBase returns the present value of that setting of Tuning.
+func (eng *Engine) AnswerBase() string { return *eng.answerBase.Load() }

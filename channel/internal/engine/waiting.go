@@ -194,7 +194,7 @@ func (t *task) leave(a action) flow.Ending {
 		a.turnAt != nil && t.at.Tried.None() {
 		return flow.GivenBack
 	}
-	v := t.r.eng.Hold()
+	v := t.r.eng.Tables.Hold()
 	defer v.Release()
 	if s := v.Step(t.at.uid); s != nil && t.storeWaiting(s, a.wait) == nil {
 		return flow.SetAside

@@ -1,27 +1,34 @@
 package engine
 
 import (
+	"log/slog"
 	"sync"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// warnedSteps are the UIDs of the steps that the log has warned of since some time.
-type warnedSteps struct {
-	mu    sync.Mutex
-	uids  map[string]bool
-	since time.Time
+// Warner is a logger that keeps a warning about a step from being repeated for each event.
+type Warner struct {
+	*slog.Logger
+	tables     *flow.Tables
+	traps      loggedTraps
+	storeNeeds sync.Map // a storeNeed by the UID of a step
+
+	mu     sync.Mutex
+	warned map[string]bool
+	since  time.Time // when warned was last emptied
 }
 
 // MayWarn reports true once in ten minutes for each UID of a step, or other text.
-func (parts *Parts) MayWarn(uid string) bool {
-	w := &parts.warned
+func (w *Warner) MayWarn(uid string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if time.Since(w.since) > 10*time.Minute {
-		w.uids, w.since = make(map[string]bool), time.Now()
+		w.warned, w.since = make(map[string]bool), time.Now()
 	}
-	first := !w.uids[uid]
-	w.uids[uid] = true
+	first := !w.warned[uid]
+	w.warned[uid] = true
 	return first
 }
 
@@ -35,27 +42,27 @@ type storeNeed struct {
 const storeNeedLasts = stuckPauseMost * 3 / 2
 
 // StoreNeed returns for what events of a subscription have just waited for the payload store in this process, or "".
-func (parts *Parts) StoreNeed(uid string) string {
-	if last, ok := parts.storeNeeds.Load(uid); ok && time.Since(last.(storeNeed).at) < storeNeedLasts {
+func (w *Warner) StoreNeed(uid string) string {
+	if last, ok := w.storeNeeds.Load(uid); ok && time.Since(last.(storeNeed).at) < storeNeedLasts {
 		return last.(storeNeed).text
 	}
 	return ""
 }
 
 // SayStoreAway logs, now and then, for what the events of a subscription wait for the payload store. err may be nil.
-func (parts *Parts) SayStoreAway(uid, need string, err error) {
-	if _, known := parts.storeNeeds.Swap(uid, storeNeed{need, time.Now()}); !known {
-		for other := range parts.storeNeeds.Range { // so that removed steps do not pile up
-			if parts.StoreNeed(other.(string)) == "" {
-				parts.storeNeeds.Delete(other)
+func (w *Warner) SayStoreAway(uid, need string, err error) {
+	if _, known := w.storeNeeds.Swap(uid, storeNeed{need, time.Now()}); !known {
+		for other := range w.storeNeeds.Range { // so that removed steps do not pile up
+			if w.StoreNeed(other.(string)) == "" {
+				w.storeNeeds.Delete(other)
 			}
 		}
 	}
-	if s := parts.Tables.Current().Step(uid); s != nil && parts.MayWarn(uid+need) {
+	if s := w.tables.Current().Step(uid); s != nil && w.MayWarn(uid+need) {
 		about := []any{"subscription", s.FullName(), "need", need}
 		if err != nil {
 			about = append(about, "error", err)
 		}
-		parts.Logger.Warn("events wait for the payload store, which is away or full", about...)
+		w.Warn("events wait for the payload store, which is away or full", about...)
 	}
 }

@@ -19,9 +19,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// Parts returns the parts of an engine that runs nothing, with stores in memory, and the one step of its table. That is in the
+// Idle returns an engine that runs nothing, with stores in memory, and the one step of its table. That is in the
 // channel ns/c, and has the UID u.
-func Parts(t *testing.T, sub *flow.Subscription) (*engine.Parts, *flow.Step) {
+func Idle(t *testing.T, sub *flow.Subscription) (*engine.Engine, *flow.Step) {
 	t.Helper()
 	must := func(err error) {
 		t.Helper()
@@ -52,7 +52,7 @@ func Parts(t *testing.T, sub *flow.Subscription) (*engine.Parts, *flow.Step) {
 	must(err)
 	_, err = eng.Sides.List(t.Context())
 	must(err)
-	return &eng.Parts, view.Step(sub.UID)
+	return eng, view.Step(sub.UID)
 }
 
 type deaf struct{}
@@ -74,21 +74,21 @@ type Task struct {
 }
 
 // NewTask stores an event with an id for s, and returns its task.
-func NewTask(t *testing.T, parts *engine.Parts, s *flow.Step, id string) *Task {
+func NewTask(t *testing.T, eng *engine.Engine, s *flow.Step, id string) *Task {
 	t.Helper()
 	e := &event.Event{SpecVersion: "1.0", ID: id, Source: "test", Type: "t", DataContentType: "application/json", Data: []byte("{}")}
 	e = flow.NewRun(e, "entry-"+id).On(e)
-	rec, err := parts.Codec.Encode(t.Context(), s.Channel, e)
+	rec, err := eng.Codec.Encode(t.Context(), s.Channel, e)
 	if err == nil {
-		err = parts.Backend.Publish(t.Context(), s.Channel.LogName(), &rec)
+		err = eng.Backend.Publish(t.Context(), s.Channel.LogName(), &rec)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	return &Task{
 		State: engine.LegState{Leg: flow.ToStep, Place: engine.Place{Event: e, Travel: flow.Stored}},
-		t:     t, view: parts.Tables.Current(), chain: engine.Chain{RepliesLeft: engine.MaxReplies},
-		in: engine.Input{Record: &backend.Delivery{Record: rec, Stored: time.Now()}, Event: e, Log: s.Channel.LogName(), UID: s.UID, Namespace: s.Namespace},
+		t:     t, view: eng.Tables.Current(), chain: engine.Chain{RepliesLeft: engine.MaxReplies},
+		in: engine.Input{Record: &backend.Delivery{Record: rec, Stored: time.Now()}, Received: time.Now(), Event: e, Log: s.Channel.LogName(), UID: s.UID, Namespace: s.Namespace},
 	}
 }
 
@@ -96,14 +96,21 @@ func (t *Task) Context() context.Context  { return t.t.Context() }
 func (t *Task) Fetching() context.Context { return t.t.Context() }
 func (t *Task) View() *flow.View          { return t.view }
 func (t *Task) Input() engine.Input       { return t.in }
-func (t *Task) Received() time.Time       { return t.in.Record.Stored }
 func (t *Task) AwaitRecord() bool         { return true }
 func (t *Task) At() engine.LegState       { return t.State }
 func (t *Task) SetEvent(e *event.Event)   { t.State.Event = e }
 func (t *Task) Chain() *engine.Chain      { return &t.chain }
 
-func (t *Task) Hop(_ *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop {
+func (t *Task) Checkpoint(_ string, mark func() error) { t.Mark = mark }
+
+// Reporter is a fake of engine.TaskReporter that reports to nobody.
+type Reporter struct{}
+
+func (Reporter) Hop(_ *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop {
 	return &flow.Hop{Leg: leg, Dest: dest, Event: e}
 }
 
-func (t *Task) Checkpoint(_ string, mark func() error) { t.Mark = mark }
+func (Reporter) Tell(flow.Hop)                   {}
+func (Reporter) Passes(string)                   {}
+func (Reporter) Joined(*flow.Step, *event.Event) {}
+func (Reporter) Notes() engine.Notes             { return nil }

@@ -84,7 +84,7 @@ func (room *Room) writeBatch(ctx context.Context, namespace string, batch *histo
 	ctx, cancel := context.WithTimeout(ctx, writeTime)
 	defer cancel()
 	if err = store.Write(ctx, batch); err != nil && room.life.Err() == nil {
-		if room.writeErrors.Add(1); room.MayWarn("history") {
+		if room.writeErrors.Add(1); room.Logger.MayWarn("history") {
 			room.Logger.Warn("history's database takes no entries; they wait in the backend, and the runs go on", "error", err)
 		}
 	}

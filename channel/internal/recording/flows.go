@@ -83,7 +83,7 @@ func (room *Room) Follow(v *flow.View) {
 	}
 	byStep := map[string]*recordedFlow{}
 	for name, all := range steps {
-		if f := newFlow(name, all); f.hasSink || f.keep > 0 && room.source != nil {
+		if f := newFlow(name, all); f.hasSink || f.keep > 0 && room.History != nil {
 			for _, s := range all {
 				byStep[s.UID] = f
 			}

@@ -94,7 +94,7 @@ func (o *outbox) loseEvent(why error) {
 	if why == nil {
 		return
 	}
-	if o.usage.lost.Add(1); o.room.MayWarn(o.name) {
+	if o.usage.lost.Add(1); o.room.Logger.MayWarn(o.name) {
 		o.room.Logger.Warn("lifecycle events are lost; the runs go on", "workflow", backend.MainLog(o.name), "error", why)
 	}
 }
@@ -132,7 +132,7 @@ func (o *outbox) sendEvents(ctx context.Context, sub backend.Subscription) error
 			if earlier != nil {
 				<-earlier
 			}
-			err := panics.Contain(o.room.Logger, func() error { return o.insist(ctx, e, rec.Stored) })
+			err := panics.Contain(o.room.Logger.Logger, func() error { return o.insist(ctx, e, rec.Stored) })
 			if errors.Is(err, errHeldTooLong) {
 				cancel()
 			}
@@ -152,7 +152,7 @@ func (o *outbox) insist(ctx context.Context, e *event.Event, stored time.Time) e
 		case err == nil, !again, time.Since(stored) > lifecycleLife:
 			return err
 		case time.Since(began) > holdMost:
-			if o.room.MayWarn(o.name + " waits") {
+			if o.room.Logger.MayWarn(o.name + " waits") {
 				o.room.Logger.Warn("the sink of lifecycle events takes none; they wait for a day", "workflow", backend.MainLog(o.name), "error", err)
 			}
 			return errHeldTooLong
@@ -178,20 +178,20 @@ func (o *outbox) send(ctx context.Context, e *event.Event) (again bool, _ error)
 		return true, room.publishIn(ctx, to.Channel, e)
 	default:
 		req := egress.Request{Target: &to.Target, Event: e, Namespace: s.Namespace}
-		res := room.Sender.Send(ctx, &req, s.Policy.Format, min(room.Timeout(s), holdMost))
+		res := room.Sender.Send(ctx, &req, s.Policy.Format, min(room.Engine.Timeout(s), holdMost))
 		return egress.Retryable(res), res.Err
 	}
 }
 
 func (room *Room) publishIn(ctx context.Context, log string, e *event.Event) error {
-	v := room.Hold()
+	v := room.Tables.Hold()
 	defer v.Release()
 	c := v.ByLog(log)
 	if c == nil {
 		return fmt.Errorf("there is no channel %s", log)
 	}
-	if err := room.engine.Room(c); err != nil {
+	if err := room.Engine.Room(c); err != nil {
 		return err
 	}
-	return room.engine.Publish(ctx, c, e)
+	return room.Engine.Publish(ctx, c, e)
 }

@@ -85,7 +85,7 @@ func (room *Room) outbox(name string) *outbox {
 func (room *Room) Found(names []string) {
 	for _, name := range names {
 		_, uid, purpose, _ := backend.ParseSideLog(name)
-		if (purpose == sidelog.Lifecycle || purpose == sidelog.History && room.source != nil) && room.Tables.Current().Step(uid) != nil {
+		if (purpose == sidelog.Lifecycle || purpose == sidelog.History && room.History != nil) && room.Tables.Current().Step(uid) != nil {
 			room.tend()
 			room.outbox(name).startReading()
 		}

@@ -6,9 +6,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
@@ -17,14 +20,7 @@ import (
 
 // Room records the runs of one process. It implements engine.Recorder.
 type Room struct {
-	*engine.Parts
-	// OwnerOf is as in channel.Config, and may be nil.
-	OwnerOf func(channel string) (name, kind string)
-	// Vanished returns the entries whose runs neither work nor wait.
-	Vanished func(ctx context.Context, entries map[string]bool) (map[string]bool, error)
-
-	engine Engine
-	source history.Source // may be nil
+	Deps
 
 	flows    atomic.Pointer[map[string]*recordedFlow] // by the UIDs of their steps
 	arrivals arrivals
@@ -47,13 +43,34 @@ type Room struct {
 	outboxes map[string]*outbox
 }
 
+// Deps are the stores and subsystems that a Room uses.
+type Deps struct {
+	Backend backend.Backend
+	Tables  *flow.Tables
+	Sides   *sidelog.Logs
+	Nonces  *engine.Nonces
+	Logger  *engine.Warner
+
+	// History and OwnerOf are RunHistory and OwnerOf of channel.Config, and may be nil.
+	History history.Source
+	OwnerOf func(channel string) (name, kind string)
+	// Vanished returns the entries whose runs neither work nor wait.
+	Vanished func(ctx context.Context, entries map[string]bool) (map[string]bool, error)
+
+	// These deliver lifecycle events.
+	Signer *flow.Signer
+	Sender egress.Sender
+	Engine Engine
+}
+
 // Engine takes lifecycle events for a sink that is a channel, and describes the methods.
 type Engine interface {
 	Room(*flow.Channel) error
 	Publish(context.Context, *flow.Channel, *event.Event) error
+	Timeout(*flow.Step) time.Duration
 }
 
-// Task is what the room needs of a task of the engine, which describes the methods.
+// Task says where a task stands: see the engine's type of this name.
 type Task interface {
 	Context() context.Context
 	View() *flow.View
@@ -61,9 +78,9 @@ type Task interface {
 	At() engine.LegState
 }
 
-// New returns a Room. Without a source it only sends lifecycle events.
-func New(parts *engine.Parts, e Engine, source history.Source) *Room {
-	room := &Room{Parts: parts, engine: e, source: source, outboxes: map[string]*outbox{}, feeding: budget.New(feedsAtOnce * batchBytes)}
+// New returns a Room. Without History it only sends lifecycle events.
+func New(deps Deps) *Room {
+	room := &Room{Deps: deps, outboxes: map[string]*outbox{}, feeding: budget.New(feedsAtOnce * batchBytes)}
 	room.life, room.end = context.WithCancel(context.Background())
 	room.flows.Store(new(map[string]*recordedFlow))
 	room.removed.since = map[*recordedFlow]time.Time{}
@@ -95,7 +112,7 @@ func (room *Room) spawn(name string, work func(context.Context)) {
 	room.mu.Lock()
 	defer room.mu.Unlock()
 	if room.life.Err() == nil {
-		room.running.Go(func() { panics.Restart(room.life, room.Logger, name, work) })
+		room.running.Go(func() { panics.Restart(room.life, room.Logger.Logger, name, work) })
 	}
 }
 
@@ -119,10 +136,10 @@ func (room *Room) tend() {
 }
 
 func (room *Room) store(namespace string) (history.Store, error) {
-	if room.source == nil {
+	if room.History == nil {
 		return nil, history.ErrOff
 	}
-	return room.source(namespace)
+	return room.History(namespace)
 }
 
 // Counts are the numbers of one process, for metrics.

@@ -47,14 +47,14 @@ const mostCancelledWaits = 64
 // Cancel cancels the one run that has the Namespace, ID, Source and Entry of c. From then on this process begins no
 // step for it; other processes learn of that by LearnCancellation or WatchCancellations. If the run is cancelled
 // already, Cancel does again what an error may have left undone.
-func (room *Room) Cancel(ctx context.Context, c RunChoice) (Cancellation, error) {
-	if room.Claims == nil {
+func (cn *Canceller) Cancel(ctx context.Context, c RunChoice) (Cancellation, error) {
+	if cn.Claims == nil {
 		return Cancellation{}, fmt.Errorf("cancel a run without a payload store: %w", errors.ErrUnsupported)
 	}
 	if c.ID == "" && c.Entry == "" {
 		return Cancellation{}, errors.New("cancel a run: want its id or its entry")
 	}
-	q := &runSearch{room: room, RunChoice: RunChoice{Namespace: c.Namespace, ID: c.ID, Source: c.Source, Entry: c.Entry, Limit: journalBatch}}
+	q := &runSearch{room: cn.Room, RunChoice: RunChoice{Namespace: c.Namespace, ID: c.ID, Source: c.Source, Entry: c.Entry, Limit: journalBatch}}
 	var asleep atomic.Pointer[StoredRun] // with its data, which the search lets go of
 	q.Fits = func(r *StoredRun) bool {
 		if r.Waits == ForDelay && engine.UntilDue(r.Event) > time.Minute {
@@ -66,10 +66,10 @@ func (room *Room) Cancel(ctx context.Context, c RunChoice) (Cancellation, error)
 	if err != nil {
 		return Cancellation{}, err
 	}
-	if places, err = room.oneRun(places); err != nil {
-		return room.cancelledBefore(&c, err)
+	if places, err = cn.oneRun(places); err != nil {
+		return cn.cancelledBefore(&c, err)
 	}
-	cancelled, err := room.putCancellation(ctx, c.Namespace, places)
+	cancelled, err := cn.putCancellation(ctx, c.Namespace, places)
 	if err != nil {
 		return Cancellation{}, err
 	}
@@ -80,16 +80,15 @@ func (room *Room) Cancel(ctx context.Context, c RunChoice) (Cancellation, error)
 	}
 	later, err := q.round(ctx)
 	places = append(places, later...)
-	if r := asleep.Load(); r != nil && err == nil && room.DiscardFiles != nil &&
-		!slices.ContainsFunc(places, func(o StoredRun) bool { return o.Cursor != r.Cursor }) {
-		room.DiscardFiles(ctx, r.Step, r.Event) // its only record may not be read for days
+	if r := asleep.Load(); r != nil && err == nil && !slices.ContainsFunc(places, func(o StoredRun) bool { return o.Cursor != r.Cursor }) {
+		cn.DiscardFiles(ctx, r.Step.Channel, r.Event) // its only record may not be read for days
 	}
 	for i := range places {
-		if r := &places[i]; room.Record != nil && !slices.ContainsFunc(places[:i], func(o StoredRun) bool { return o.Step == r.Step && o.Run == r.Run }) {
-			err = errors.Join(err, room.Record(ctx, r.Step, r.context.On(r.Event)))
+		if r := &places[i]; !slices.ContainsFunc(places[:i], func(o StoredRun) bool { return o.Step == r.Step && o.Run == r.Run }) {
+			err = errors.Join(err, cn.Record(ctx, r.Step, r.context.On(r.Event)))
 		}
 	}
-	if err = errors.Join(err, room.endWaits(ctx, waitsOf(places)), room.tellCancelled(ctx, places)); err != nil {
+	if err = errors.Join(err, cn.endWaits(ctx, waitsOf(places)), cn.tellCancelled(ctx, places)); err != nil {
 		err = fmt.Errorf("the run is cancelled, but its links or its caller may not say so: cancel it again: %w", err)
 	}
 	return *cancelled, err
@@ -133,13 +132,13 @@ func (c *Cancellation) Fits(choice *RunChoice) bool {
 }
 
 // putCancellation stores the cancellation of the run that has some places, unless it has one.
-func (room *Room) putCancellation(ctx context.Context, namespace string, places []StoredRun) (*Cancellation, error) {
+func (cn *Canceller) putCancellation(ctx context.Context, namespace string, places []StoredRun) (*Cancellation, error) {
 	first := &places[0]
-	if c := room.known.of(first.Run.Entry, first.Step, first.context); c != nil {
+	if c := cn.known.of(first.Run.Entry, first.Step, first.context); c != nil {
 		return c, nil
 	}
 	others, all := 0, new(budget.Usage)
-	for _, c := range room.known.byName() {
+	for _, c := range cn.known.byName() {
 		all.Add(c.Namespace, 1)
 		if c.Namespace == namespace {
 			others++
@@ -163,19 +162,19 @@ func (room *Room) putCancellation(ctx context.Context, namespace string, places 
 	}
 	for i := range places {
 		if i == 0 || places[i].Step != places[i-1].Step {
-			room.raiseFlag(ctx, places[i].Step)
+			cn.raiseFlag(ctx, places[i].Step)
 		}
 	}
 	text, err := json.Marshal(c)
 	if err == nil {
-		err = room.Claims.Room().PutNotice(ctx, c.name(), text)
+		err = cn.Claims.Room().PutNotice(ctx, c.name(), text)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the payload store does not confirm the cancellation, so the run may go on: cancel it again: %w", err)
 	}
-	room.known.change(func(all map[string]*Cancellation) { all[c.name()] = c })
-	room.engine.HurryOrders()
-	room.Logger.Info("a run is cancelled", "id", c.ID, "source", c.Source, "entry", c.Entry, "subscription", c.Subscription)
+	cn.known.change(func(all map[string]*Cancellation) { all[c.name()] = c })
+	cn.HurryOrders()
+	cn.Logger.Info("a run is cancelled", "id", c.ID, "source", c.Source, "entry", c.Entry, "subscription", c.Subscription)
 	return c, nil
 }
 
@@ -193,8 +192,8 @@ func (room *Room) tellCancelled(ctx context.Context, places []StoredRun) (err er
 	told := make(map[flow.Caller]bool)
 	for i := range places {
 		r := &places[i]
-		err = errors.Join(err, waits.LinkIn(room.Claims).Cancel(ctx, r.Step, r.context.Late.Key))
-		waits.LinkIn(room.Claims).Close(ctx, r.Step, r.links, waits.LinkCancelled)
+		err = errors.Join(err, room.Links.Cancel(ctx, r.Step, r.context.Late.Key))
+		room.Links.Close(ctx, r.Step, r.links, waits.LinkCancelled)
 		if caller := r.context.Caller; caller.ID != "" && !told[caller] {
 			told[caller] = true
 			_, failed := room.Answers.Put(ctx, &callers.Owed{Caller: caller, Channel: r.Step.Channel, Answer: engine.CancelledAt(cmp.Or(r.stepName(), waits.RemovedBranch))})
@@ -213,9 +212,9 @@ func (r *StoredRun) stepName() string {
 }
 
 // endWaits withdraws the parts of cancelled runs from the waits in the joins that this process leads.
-func (room *Room) endWaits(ctx context.Context, all []CancelledWait) (err error) {
+func (cn *Canceller) endWaits(ctx context.Context, all []CancelledWait) (err error) {
 	for _, w := range all {
-		err = errors.Join(err, room.waits.WithdrawCancelled(ctx, w.Host, w.Key))
+		err = errors.Join(err, cn.Withdraw(ctx, w.Host, w.Key))
 	}
 	return err
 }
@@ -225,9 +224,8 @@ func (room *Room) TellCancelled(ctx context.Context, host *flow.Step, parts []*b
 	var places []StoredRun
 	for _, part := range parts {
 		if r, ok := room.storedRun(&runLog{step: host}, &backend.Delivery{Record: *part}); ok && room.IsCancelled(host, r.Event) {
-			if places = append(places, r); room.DiscardFiles != nil {
-				room.DiscardFiles(ctx, host, r.Event)
-			}
+			places = append(places, r)
+			room.DiscardFiles(ctx, host.Channel, r.Event)
 		}
 	}
 	return room.tellCancelled(ctx, places)
@@ -249,7 +247,7 @@ func (room *Room) Check(t Task, s *flow.Step) engine.Outcome {
 		return engine.Outcome{}
 	}
 	if !m.isRead() && room.awaitsStore(t, s) {
-		room.SayStoreAway(s.UID, "to learn which runs of their namespace are cancelled", nil)
+		room.Logger.SayStoreAway(s.UID, "to learn which runs of their namespace are cancelled", nil)
 		return engine.Outcome{Verdict: engine.BackendAway} // it stays in its log
 	}
 	// The parts of a lease may be of several runs, so package waits asks for each.
@@ -278,11 +276,11 @@ func (room *Room) awaitsStore(t Task, s *flow.Step) bool {
 	}
 }
 
-// Ended tells the links of an event that its run is cancelled.
+// Ended tells the links of an event that its run is cancelled, and deletes its files.
 func (room *Room) Ended(ctx context.Context, s *flow.Step, e *event.Event) {
-	notes := waits.LinkIn(room.Claims)
-	_ = notes.Cancel(ctx, s, flow.ContextOf(e).Late.Key) // its verdict is tried again in the background
+	_ = room.Links.Cancel(ctx, s, flow.ContextOf(e).Late.Key) // its verdict is tried again in the background
 	if keys := waits.LinkOfRun(e); keys != "" && room.Signer.IsStoredRun(s.Channel, e) {
-		notes.Close(ctx, s, keys, waits.LinkCancelled)
+		room.Links.Close(ctx, s, keys, waits.LinkCancelled)
 	}
+	room.DiscardFiles(ctx, s.Channel, e)
 }

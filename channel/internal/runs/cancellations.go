@@ -168,29 +168,20 @@ func (m *registry) open() {
 	})
 }
 
-// Start reads the cancellations in the background.
-func (room *Room) Start() {
-	m := &room.known
-	m.began, m.read = time.Now(), make(chan struct{})
-	if room.Claims == nil {
-		m.open()
-		return
-	}
-	m.now.Store(new(snapshot))
-	room.engine.Loop("cancellations", func(ctx context.Context) {
-		for pauses := 1; room.readCancellations(ctx) != nil; pauses++ {
-			if !sleep.For(ctx, engine.StuckPause(pauses, CancellationsPoll)) {
-				return
-			}
+// Load reads the cancellations for the first time. It retries until that succeeds or ctx ends.
+func (cn *Canceller) Load(ctx context.Context) {
+	for pauses := 1; cn.Claims != nil && cn.readCancellations(ctx) != nil; pauses++ {
+		if !sleep.For(ctx, engine.StuckPause(pauses, CancellationsPoll)) {
+			return
 		}
-		m.open()
-	})
+	}
+	cn.known.open()
 }
 
 // readCancellations learns the cancellations and migrations that other processes have stored.
-func (room *Room) readCancellations(ctx context.Context) (err error) {
+func (cn *Canceller) readCancellations(ctx context.Context) (err error) {
 	defer panics.AsError(&err)
-	m, store := &room.known, room.Claims.Room()
+	m, store := &cn.known, cn.Claims.Room()
 	m.reading.Lock()
 	defer m.reading.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
@@ -199,7 +190,7 @@ func (room *Room) readCancellations(ctx context.Context) (err error) {
 	if version == m.version {
 		return away
 	}
-	known, unlisted := m.byName(), room.migrations.all()
+	known, unlisted := m.byName(), cn.migrations.all()
 	texts, err := store.Notices(ctx, func(name string) bool {
 		defer delete(unlisted, name)
 		return known[name] != nil || unlisted[name] != nil
@@ -209,45 +200,45 @@ func (room *Room) readCancellations(ctx context.Context) (err error) {
 	} else {
 		clear(unlisted)
 	}
-	room.migrations.change(texts, slices.Collect(maps.Values(unlisted))...)
-	return errors.Join(away, err, room.learn(ctx, texts))
+	cn.migrations.change(texts, slices.Collect(maps.Values(unlisted))...)
+	return errors.Join(away, err, cn.learn(ctx, texts))
 }
 
 // learn takes on the cancellations among some notices, and ends their waits in the joins that this process leads.
-func (room *Room) learn(ctx context.Context, notices map[string][]byte) (err error) {
+func (cn *Canceller) learn(ctx context.Context, notices map[string][]byte) (err error) {
 	found := make(map[string]*Cancellation)
 	for name, text := range notices {
 		if c := new(Cancellation); json.Unmarshal(text, c) == nil && c.name() == name {
 			found[name] = c
 		}
 	}
-	room.known.change(func(all map[string]*Cancellation) { maps.Copy(all, found) })
+	cn.known.change(func(all map[string]*Cancellation) { maps.Copy(all, found) })
 	if len(found) > 0 {
-		room.engine.HurryOrders()
+		cn.HurryOrders()
 	}
 	for _, c := range found {
-		err = errors.Join(err, room.endWaits(ctx, c.Waits))
+		err = errors.Join(err, cn.endWaits(ctx, c.Waits))
 	}
 	return err
 }
 
 // LearnCancellation has this process know at once of a cancellation that another one has made. ErrNoRun: there is none.
-func (room *Room) LearnCancellation(ctx context.Context, namespace, entry string) error {
-	if room.Claims == nil {
+func (cn *Canceller) LearnCancellation(ctx context.Context, namespace, entry string) error {
+	if cn.Claims == nil {
 		return ErrNoRun
 	}
 	name := noticeName(namespace, entry)
-	text, err := room.Claims.Room().Notice(ctx, name)
+	text, err := cn.Claims.Room().Notice(ctx, name)
 	switch {
 	case err == nil:
-		err = room.learn(ctx, map[string][]byte{name: text})
+		err = cn.learn(ctx, map[string][]byte{name: text})
 	case errors.Is(err, claimcheck.ErrNotFound): // it may hold for another namespace, or for all
-		err = room.readCancellations(ctx)
+		err = cn.readCancellations(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("read the cancellation: %w", err)
 	}
-	if set := room.known.now.Load(); set == nil || set.byEntry[entry] == nil {
+	if set := cn.known.now.Load(); set == nil || set.byEntry[entry] == nil {
 		return ErrNoRun
 	}
 	return nil
@@ -263,23 +254,23 @@ func (room *Room) Cancellations() (all []Cancellation) {
 }
 
 // WatchCancellations learns the cancellations and migrations of other processes, and removes old ones, until ctx ends.
-func (room *Room) WatchCancellations(ctx context.Context) {
-	if room.Claims == nil {
+func (cn *Canceller) WatchCancellations(ctx context.Context) {
+	if cn.Claims == nil {
 		return
 	}
 	var unused map[string]bool
 	var flagged time.Time
 	for pruned, failed := time.Now(), false; sleep.For(ctx, CancellationsPoll); {
-		err := room.readCancellations(ctx)
+		err := cn.readCancellations(ctx)
 		if err != nil && !failed && ctx.Err() == nil {
-			room.Logger.Warn("cannot read from the payload store which runs are cancelled; trying again", "error", err)
+			cn.Logger.Warn("cannot read from the payload store which runs are cancelled; trying again", "error", err)
 		}
 		if failed = err != nil; time.Since(pruned) >= pruneEvery {
-			unused, pruned = room.prune(ctx, unused), time.Now()
-			room.pruneMigrations(ctx)
-			room.keepFlags(ctx, !failed)
+			unused, pruned = cn.prune(ctx, unused), time.Now()
+			cn.pruneMigrations(ctx)
+			cn.keepFlags(ctx, !failed)
 		} else if time.Since(flagged) >= flagsEvery {
-			room.keepFlags(ctx, false)
+			cn.keepFlags(ctx, false)
 			flagged = time.Now()
 		}
 	}

@@ -52,7 +52,7 @@ func (room *Room) raiseFlag(ctx context.Context, s *flow.Step) {
 	if !room.Sides.Possible() {
 		return
 	}
-	if err := backend.EnsureSideLog(ctx, room.Backend, sidelog.Name(s, cancelledFlag)); err != nil && ctx.Err() == nil && room.MayWarn(cancelledFlag) {
+	if err := backend.EnsureSideLog(ctx, room.Backend, sidelog.Name(s, cancelledFlag)); err != nil && ctx.Err() == nil && room.Logger.MayWarn(cancelledFlag) {
 		room.Logger.Warn("the backend cannot note that a namespace has cancellations; trying again. "+
 			"Until then a dispatcher that starts without its payload store would not heed them", "namespace", s.Channel.Namespace, "error", err)
 	}

@@ -173,9 +173,9 @@ func (room *Room) pruneMigrations(ctx context.Context) {
 }
 
 // LearnMigrations has this process know at once of the migrations that others have stored.
-func (room *Room) LearnMigrations(ctx context.Context) error {
-	if room.Claims == nil {
+func (cn *Canceller) LearnMigrations(ctx context.Context) error {
+	if cn.Claims == nil {
 		return fmt.Errorf("migrate runs without a payload store: %w", errors.ErrUnsupported)
 	}
-	return room.readCancellations(ctx)
+	return cn.readCancellations(ctx)
 }

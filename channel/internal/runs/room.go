@@ -2,47 +2,74 @@ package runs
 
 import (
 	"context"
+	"time"
 
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/callers"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/lineage"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
+	"github.com/sidestep-dev/sidestep/channel/letters"
+	"github.com/sidestep-dev/sidestep/channel/payload"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// Room finds and cancels runs. It implements engine.Cancellations.
+// Room finds stored runs, and knows which are cancelled or migrated. It implements engine.Cancellations.
 type Room struct {
-	*engine.Parts
-	// Record, unless nil, is told of each stored event whose run is cancelled.
-	Record func(context.Context, *flow.Step, *event.Event) error
-	// DiscardFiles, unless nil, is told of a run that is cancelled in its sleep, or in its mailbox.
-	DiscardFiles func(context.Context, *flow.Step, *event.Event)
-
-	engine Engine
-	waits  Waits
-	known  registry
-	flags  flagCache
-
+	Deps
+	known      registry
+	flags      flagCache
 	migrations migrations
 }
 
-// Engine is what the room needs of the engine, which describes the methods.
-type Engine interface {
-	Loop(name string, run func(context.Context))
-	HurryOrders()
+// Deps are the stores that a Room uses.
+type Deps struct {
+	// It reads the logs, and works out why each record waits.
+	Backend  backend.Backend
+	Tables   *flow.Tables
+	Sides    *sidelog.Logs
+	Codec    *payload.Codec
+	Signer   *flow.Signer
+	Letters  *letters.Store
+	Names    *engine.Names
+	Versions *lineage.Order
+	Logger   *engine.Warner
+
+	// It stores cancellations, and cleans up after their runs. Claims and Answers may be nil.
+	Claims       *payload.Claims
+	Answers      *callers.Notes
+	Nonces       *engine.Nonces
+	Links        *waits.Links
+	DiscardFiles func(_ context.Context, _ *flow.Channel, run *event.Event)
 }
 
-// Waits ends the waits of cancelled runs.
-type Waits interface {
-	WithdrawCancelled(ctx context.Context, host, key string) error
+// New returns a Room. Tasks wait until Canceller.Load has read the cancellations.
+func New(deps Deps) *Room {
+	room := &Room{Deps: deps, known: registry{began: time.Now(), read: make(chan struct{})}}
+	room.known.now.Store(new(snapshot))
+	if deps.Claims == nil {
+		room.known.open()
+	}
+	return room
 }
 
-// Task is what the room needs of a task of the engine.
+// Canceller puts cancellations into a Room, its own and those of other processes, and acts on them. It is built after the
+// subsystems that it calls, which in turn only need the Room.
+type Canceller struct {
+	*Room
+	// HurryOrders releases the events that wait behind a cancelled one of their key.
+	HurryOrders func()
+	// Withdraw takes the parts of cancelled runs out of a wait.
+	Withdraw func(ctx context.Context, host, key string) error
+	// Record notes in history that the run of a stored event is cancelled.
+	Record func(context.Context, *flow.Step, *event.Event) error
+}
+
+// Task says where a task stands: see the engine's type of this name.
 type Task interface {
 	Fetching() context.Context
 	At() engine.LegState
 	Input() engine.Input
-}
-
-// New returns a Room. Tasks wait until Start has read the cancellations.
-func New(parts *engine.Parts, e Engine, w Waits) *Room {
-	return &Room{Parts: parts, engine: e, waits: w}
 }

@@ -21,7 +21,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
-	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
@@ -131,7 +130,7 @@ func (room *Room) addLatestDeadlines(ctx context.Context, all []StoredRun) {
 		r := &all[i]
 		if key, ok := join.ParseKey(r.Key); ok && r.Waits == ForAnswer && room.Claims != nil && ctx.Err() == nil {
 			reading.Go(func() error {
-				n, err := waits.LinkIn(room.Claims).Wait(ctx, key)
+				n, err := room.Links.Wait(ctx, key)
 				if err == nil && n != nil && n.Until.Sub(r.Until) > time.Second {
 					r.Until = n.Until
 				}

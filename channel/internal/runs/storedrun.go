@@ -79,7 +79,7 @@ func (room *Room) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) 
 	case r.Progress != nil:
 		r.Waits, r.Until = ForRetry, r.Progress.Tried.NotBefore
 	default:
-		r.StoreNeed = room.StoreNeed(l.step.UID)
+		r.StoreNeed = room.Logger.StoreNeed(l.step.UID)
 	}
 	if r.Waits != AsDeadLetter {
 		room.renameTasks(&r)

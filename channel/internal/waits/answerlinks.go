@@ -13,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
@@ -69,7 +70,7 @@ func (room *Room) linkOf(ctx context.Context, token string) (l *Link, err error)
 	l = &Link{token: token}
 	l.key, _ = join.ParseKey(token[:keyLength]) // it is signed
 	// The wait note is read first, as it is closed after the verdict was stored.
-	if l.wait, err = LinkIn(room.Claims).Wait(ctx, l.key); err != nil {
+	if l.wait, err = room.Links.Wait(ctx, l.key); err != nil {
 		return nil, err
 	}
 	v, over := room.Tables.Current(), l.wait.IsOver() || l.wait == nil && NeedsWaitNote(token[:keyLength])
@@ -80,7 +81,7 @@ func (room *Room) linkOf(ctx context.Context, token string) (l *Link, err error)
 	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // a note without a log is that of a dropped event
 		return nil, ErrLinkGone
 	case l.host == nil && over: // this process may lack the host for a moment, and a second answer must hear of the first
-		verdict, err := LinkIn(room.Claims).VerdictIn(ctx, l.wait.Namespace(), l.key)
+		verdict, err := room.Links.VerdictIn(ctx, l.wait.Namespace(), l.key)
 		if err == nil && verdict.State == LinkAnswered {
 			return nil, ErrLinkAnswered
 		}
@@ -90,7 +91,7 @@ func (room *Room) linkOf(ctx context.Context, token string) (l *Link, err error)
 	case l.host == nil, !over && room.isUnowned(ctx, v, l.wait):
 		return nil, ErrLinkAway
 	}
-	verdict, err := LinkIn(room.Claims).Verdict(ctx, l.host, l.key)
+	verdict, err := room.Links.Verdict(ctx, l.host, l.key)
 	if err != nil {
 		return nil, err
 	}
@@ -189,7 +190,7 @@ func (room *Room) postToLink(ctx context.Context, l *Link, e *event.Event, edit 
 		err = l.Err()
 	}
 	if err != nil {
-		room.Discard(e)
+		room.Discards.Add(e.Payload, payload.Settled{})
 		return err
 	}
 	// The step may have lost its annotation since it gave the link away.
@@ -202,13 +203,13 @@ func (room *Room) postToLink(ctx context.Context, l *Link, e *event.Event, edit 
 	}
 	rec, err := room.Codec.Encode(ctx, l.Channel, e, part.Header())
 	if err != nil {
-		room.Discard(e)
+		room.Discards.Add(e.Payload, payload.Settled{})
 		return err
 	}
 	rec.Key, rec.Dedup = "", part.Subject
 	err = room.Sides.Publish(ctx, l.host, sidelog.JoinInbox, &rec)
 	if engine.Refused(err) {
-		room.Discard(e)
+		room.Discards.Add(e.Payload, payload.Settled{})
 	}
 	for backend.Transient(err) && sleep.For(ctx, engine.PublishMaxPause) {
 		err = room.Sides.Publish(ctx, l.host, sidelog.JoinInbox, &rec)
@@ -229,7 +230,7 @@ func (room *Room) postToLink(ctx context.Context, l *Link, e *event.Event, edit 
 
 // awaitVerdict returns the verdict on a link for which an answer was just stored.
 func (room *Room) awaitVerdict(ctx context.Context, l *Link, answer string) (LinkVerdict, error) {
-	notes, backoff := LinkIn(room.Claims), sleep.Backoff{First: 2 * time.Millisecond, Max: verdictWait / 8}
+	notes, backoff := room.Links, sleep.Backoff{First: 2 * time.Millisecond, Max: verdictWait / 8}
 	j := room.terms.led(l.host.UID)
 	inVain := l.host.Paused || j != nil && j.inbox.IsFull()
 	for end := time.Now().Add(verdictWait); !inVain && time.Now().Before(end) && backoff.Wait(ctx); {
@@ -257,7 +258,7 @@ func (room *Room) GiveTime(ctx context.Context, l *Link, within time.Duration) (
 	if l.wait == nil || l.wait.Until.IsZero() {
 		return until, ErrNoDeadline
 	}
-	notes, longer := LinkIn(room.Claims), *l.wait
+	notes, longer := room.Links, *l.wait
 	if longer.Until = time.Now().Add(min(within, l.within)); !longer.Until.After(l.wait.Until) {
 		return l.wait.Until, nil
 	}

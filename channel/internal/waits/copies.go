@@ -8,14 +8,14 @@ func (t visit) endCopies(j *term, host *flow.Step, p *pendingPart) {
 	if host.Channel.Trigger == nil || p.IsLate() || !j.Knows(&p.Part) {
 		return
 	}
-	t.Joined(host, p.event)
+	t.reporter.Joined(host, p.event)
 	recs, err := j.PartHeaders(t.Context(), p.Key)
 	if err != nil || len(recs) == 0 {
 		return // history holds up no join
 	}
 	for _, other := range t.room.assemble(host, recs).Pieces {
 		if other.ID == p.ID && other.Event != nil {
-			t.Joined(host, other.Event)
+			t.reporter.Joined(host, other.Event)
 		}
 	}
 }

@@ -37,8 +37,8 @@ type DropNotice struct {
 	Signer *flow.Signer
 }
 
-// DropNotice returns the DropNotice with the backend, payload store and keys of this process.
-func (room *Room) DropNotice() DropNotice { return DropNotice{room.Backend, room.Claims, &room.Signer} }
+// links is enough to read and write the notes of links.
+func (n DropNotice) links() *Links { return &Links{Claims: n.Claims} }
 
 // Tell reads the records that a group has left, just before its log is deleted. step is the name that callers hear.
 func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) error {
@@ -83,10 +83,10 @@ func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) erro
 		telling.Go(func() (err error) {
 			defer panics.AsError(&err)
 			if hasLink {
-				err = LinkIn(n.Claims).PutOver(ctx, key, run.Late.Key, new(LinkWait))
+				err = n.links().PutOver(ctx, key, run.Late.Key, new(LinkWait))
 			}
 			for key := range ofRun.All() {
-				err = errors.Join(err, LinkIn(n.Claims).DeleteWait(ctx, key))
+				err = errors.Join(err, n.links().DeleteWait(ctx, key))
 			}
 			if err == nil && run.Caller.ID != "" {
 				_, err = answers.Put(ctx, &callers.Owed{Caller: run.Caller, Answer: failure})
@@ -148,7 +148,7 @@ func (n DropNotice) eachRecord(ctx context.Context, g records.Group, show func(*
 // wakeDropped is WakeCaller for a flow whose events are dropped after its removal.
 func (n DropNotice) wakeDropped(ctx context.Context, caller flow.Caller, failure callers.Answer) error {
 	key := LinkKey(caller)
-	note, err := LinkIn(n.Claims).Wait(ctx, key)
+	note, err := n.links().Wait(ctx, key)
 	if err != nil || note == nil || note.IsOver() {
 		return err
 	}

@@ -154,7 +154,7 @@ func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ e
 // writes that into the wait note, and the other follows the note. Hosts are removed from the end of a flow, so a wait
 // never returns to a journal that has marked it.
 func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, error) {
-	p, notes := &pieces[0], LinkIn(j.room.Claims)
+	p, notes := &pieces[0], j.room.Links
 	if len(pieces) > 1 {
 		return nil, nil // it is complete
 	}

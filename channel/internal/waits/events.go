@@ -23,14 +23,17 @@ import (
 //	Broker --> the inbox --hear, for each filter that wants it--+--> the mailboxes of the runs that listen
 //	                                                            '--> it waits for a listener --forwardEvents--> mailboxes
 
+// Listeners implements engine.Listeners.
+type Listeners struct{}
+
 // HeardHeaders returns the headers of a Broker's record for the listens of a workflow.
-func (*Room) HeardHeaders(e *event.Event) []backend.Header {
+func (Listeners) HeardHeaders(e *event.Event) []backend.Header {
 	now := time.Now()
 	p := join.PartFor(join.KeyOf(e.Source, e.ID), join.HeardRole, join.Key{}, e.Source, e.ID, now, now)
 	return []backend.Header{p.Header()}
 }
 
-func (*Room) IsHeard(c *flow.Channel, r *backend.Record) bool {
+func (Listeners) IsHeard(c *flow.Channel, r *backend.Record) bool {
 	if !c.IsWorkflow() {
 		return false
 	}
@@ -192,7 +195,7 @@ func (t visit) expireEvents(s *flow.Step, events []join.Piece) engine.Outcome {
 }
 
 func (t visit) warnOfUnheard(s *flow.Step, e *event.Event, why string) {
-	if t.room.MayWarn(s.UID) {
+	if t.room.Logger.MayWarn(s.UID) {
 		t.room.Logger.Warn("events for the listens of a workflow are dropped", "subscription", s.FullName(), "event", e.ID, "source", e.Source, "reason", why)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/join"
-	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
 // The leader takes the first answer of a link in the order of the inbox. It notes that verdict before it settles the record,
@@ -47,7 +46,7 @@ func (t visit) storeAnswer(host *flow.Step, p *pendingPart) (ended *lease, err e
 			return nil, err
 		}
 	}
-	rec, err := t.partRecord(host, p)
+	rec, err := p.record(t.writer, host)
 	if err != nil {
 		return nil, err
 	}
@@ -59,14 +58,14 @@ func (t visit) storeAnswer(host *flow.Step, p *pendingPart) (ended *lease, err e
 	case !j.holds():
 		return nil, engine.ErrNotOurs
 	case first:
-		return nil, LinkIn(room.Claims).PutVerdict(t.Context(), host, p.Key, LinkVerdict{State: LinkAnswered, Answer: p.Subject})
+		return nil, room.Links.PutVerdict(t.Context(), host, p.Key, LinkVerdict{State: LinkAnswered, Answer: p.Subject})
 	}
 	if moved, err := t.followMovedWait(host, p); moved || err != nil { // it may have left just now
 		return nil, err
 	}
 	v, err := j.verdict(host, p.Key)
 	if err != nil || v.State != LinkAnswered || v.Answer != "" && v.Answer != p.Subject { // else it may be a copy of the first
-		t.Payloads().Withdraw(p.event.Payload)
+		t.writer.Payloads().Withdraw(p.event.Payload)
 	}
 	return nil, err
 }
@@ -74,21 +73,17 @@ func (t visit) storeAnswer(host *flow.Step, p *pendingPart) (ended *lease, err e
 // followMovedWait hands an answer on if an edit has moved its wait away from host, and reports whether it has.
 func (t visit) followMovedWait(host *flow.Step, p *pendingPart) (moved bool, _ error) {
 	room := t.room
-	n, err := LinkIn(room.Claims).Wait(t.Context(), p.Key)
+	n, err := room.Links.Wait(t.Context(), p.Key)
 	to := n.Host(room.Tables.Current())
 	if err != nil || to == nil || to.UID == host.UID {
 		return false, err
 	}
-	rec, err := t.partRecord(to, p)
-	if err != nil {
-		return true, err
-	}
-	return true, room.Sides.Publish(t.Context(), to, sidelog.JoinInbox, &rec)
+	return true, room.sendToInbox(t.Context(), t.writer, to, p)
 }
 
 // verdict returns the verdict on a link that takes no more answers. It notes one if a former leader has not got that far.
 func (j *term) verdict(host *flow.Step, key join.Key) (LinkVerdict, error) {
-	notes := LinkIn(j.room.Claims)
+	notes := j.room.Links
 	leased := j.Claimed(key)
 	v, err := notes.Verdict(j.ctx, host, key)
 	switch {

@@ -108,7 +108,7 @@ func (t visit) makeJoined(s *flow.Step) engine.Outcome {
 	if err == nil && c.late {
 		var ended bool
 		if ended, err = t.endLink(s, whole); err != nil {
-			t.room.SayStoreAway(s.UID, "to close their links", err)
+			t.room.Logger.SayStoreAway(s.UID, "to close their links", err)
 			t.releaseParts(c.charged) // the task may wait for long
 		} else if !ended {
 			return engine.EndAs(flow.Completed)
@@ -116,7 +116,7 @@ func (t visit) makeJoined(s *flow.Step) engine.Outcome {
 	}
 	for i := 0; err == nil && !c.late && i < len(whole.Pieces); i++ {
 		if part := whole.Pieces[i].Event; part != nil {
-			t.Joined(s, part)
+			t.reporter.Joined(s, part)
 		}
 	}
 	if err == nil && c.Reason == join.Dropped {
@@ -198,7 +198,7 @@ func (t visit) tellJoined(s *flow.Step, w *join.Whole, e *event.Event) {
 			continue // the answer has never waited, and a hop would make a second way of the same run
 		}
 		if part := w.Pieces[i].Event; part != nil {
-			t.Tell(flow.Hop{
+			t.reporter.Tell(flow.Hop{
 				Leg: flow.ToReply, Channel: s.Channel, Subscription: s.Subscription, Event: part, Stores: true, Start: now, Dest: dest,
 				Attempt: 1, Result: &egress.Result{Status: http.StatusOK, Attempts: 1, Reply: e}, For: w.First.Key.String(),
 				Late: w.IsLateAnswer() || w.First.Role == join.RunRole,
@@ -269,10 +269,10 @@ func (t visit) releasePayloads(ending flow.Ending) {
 		return
 	}
 	if c.last != nil {
-		t.Payloads().Withdraw(c.last.event.Payload)
+		t.writer.Payloads().Withdraw(c.last.event.Payload)
 	}
 	for _, p := range c.payloads {
-		t.Payloads().ReleasePart(t.room.Discards, p, t.Input().Event.Payload)
+		t.writer.Payloads().ReleasePart(t.room.Discards, p, t.Input().Event.Payload)
 	}
 }
 

@@ -56,10 +56,10 @@ func detourWith(p *pendingPart) engine.Outcome {
 }
 
 // enterJoin is called before a step that belongs to a join. It is undecided if the step is to get the event.
-func (t visit) enterJoin(s *flow.Step) engine.Outcome {
+func enterJoin(t Task, s *flow.Step) engine.Outcome {
 	e := t.At().Event
 	if s.Channel.Trigger != nil {
-		return t.triggerPart(s, e)
+		return triggerPart(t, s, e)
 	}
 	if run := flow.ContextOf(e); run.Takers != "" { // a redriven event may be for another step than before
 		run.Takers = run.Takers.Without(s.JoinSource())
@@ -67,11 +67,11 @@ func (t visit) enterJoin(s *flow.Step) engine.Outcome {
 		t.SetEvent(e)
 	}
 	switch ticket, has := ticketAt(s, e); {
-	case !has && !s.IsJoined(e) && t.enteredWithoutJoin(s): // an event that only looks joined must not get past the join
-	case s.Part.Filter && (!has || t.entersParallel(s)), !has && !t.isJoined(s, e) && !s.PassesOn():
-		t.SetEvent(withTicket(s, e, t.newTicket(s)))
+	case !has && !s.IsJoined(e) && enteredWithoutJoin(t, s): // an event that only looks joined must not get past the join
+	case s.Part.Filter && (!has || entersParallel(t, s)), !has && !isJoined(t, s, e) && !s.PassesOn():
+		t.SetEvent(withTicket(s, e, newTicket(t, s)))
 	case s.Part.Filter:
-	case !has && t.isJoined(s, e):
+	case !has && isJoined(t, s, e):
 		return engine.AnsweredWith(e) // a joined event that was a dead letter, and is redriven
 	case has && s.PassesOn(): // its subscriber is a channel, which answers nothing
 		if to, _ := s.StepFor(t.At().Steps, flow.WayOf(e)); to != s {
@@ -87,7 +87,7 @@ func (t visit) enterJoin(s *flow.Step) engine.Outcome {
 
 // enteredWithoutJoin reports whether the event at s, which has no ticket, entered its Parallel before that got its join.
 // Other branches may have replied already, so a join would wait in vain.
-func (t visit) enteredWithoutJoin(s *flow.Step) bool {
+func enteredWithoutJoin(t Task, s *flow.Step) bool {
 	switch {
 	case !s.Part.Filter: // else its filter would have given it a ticket
 		return t.Chain().Replay == ""
@@ -103,9 +103,9 @@ func (t visit) enteredWithoutJoin(s *flow.Step) bool {
 }
 
 // triggerPart makes a part of an event that has come to a Trigger.
-func (t visit) triggerPart(s *flow.Step, e *event.Event) engine.Outcome {
+func triggerPart(t Task, s *flow.Step, e *event.Event) engine.Outcome {
 	slot := slices.Index(s.Join.Types, e.Type)
-	if slot < 0 || t.isJoined(s, e) || s.StoppedHere() || engine.UntilDue(e) > 0 {
+	if slot < 0 || isJoined(t, s, e) || s.StoppedHere() || engine.UntilDue(e) > 0 {
 		return engine.Outcome{} // mostly it is a joined event
 	}
 	value := s.Join.KeyOf(e)
@@ -124,7 +124,7 @@ func (t visit) triggerPart(s *flow.Step, e *event.Event) engine.Outcome {
 
 // isJoined reports whether the join of s has made e. Any sender can write its type and source, so the signed Context has
 // to say so. Release c0a5202b does not write that: its joined events come back with signed attempts, or are redriven.
-func (t visit) isJoined(s *flow.Step, e *event.Event) bool {
+func isJoined(t Task, s *flow.Step, e *event.Event) bool {
 	if !s.IsJoined(e) {
 		return false
 	}
@@ -146,8 +146,11 @@ func branchPart(s *flow.Step, ticket join.Ticket, o join.Outcome, e *event.Event
 	return p
 }
 
-// BranchAnswered is undecided unless the answer of s to the event entered, nil for none, ends a branch of a join.
-func (*Room) BranchAnswered(s *flow.Step, entered, answer *event.Event) engine.Outcome {
+// Branches turns the outcomes of a Parallel's branches into parts. It implements engine.Branches.
+type Branches struct{ Links *Links }
+
+// Answered is undecided unless the answer of s to the event entered, nil for none, ends a branch of a join.
+func (Branches) Answered(s *flow.Step, entered, answer *event.Event) engine.Outcome {
 	ticket, has := ticketAt(s, entered)
 	how := join.Arrived
 	switch {
@@ -163,20 +166,19 @@ func (*Room) BranchAnswered(s *flow.Step, entered, answer *event.Event) engine.O
 	return detourWith(branchPart(s, ticket, how, answer))
 }
 
-// BranchLeftOut returns the outcome of an event whose branch was removed. Its join need not wait for it.
-func (room *Room) BranchLeftOut(ctx context.Context, s *flow.Step, e *event.Event) engine.Outcome {
+// LeftOut returns the outcome of an event whose branch was removed. Its join need not wait for it.
+func (b Branches) LeftOut(ctx context.Context, s *flow.Step, e *event.Event) engine.Outcome {
 	ticket, joins := ticketAt(s, e)
 	if !joins {
 		return engine.AnsweredWith(nil)
 	}
-	p := branchPart(s, ticket, join.Unwanted, payload.With(room.CloseLink(ctx, s, e), nil))
+	p := branchPart(s, ticket, join.Unwanted, payload.With(b.Links.CloseLink(ctx, s, e), nil))
 	p.Name, p.branches = RemovedBranch, ""
 	return detourWith(p)
 }
 
-// Failed closes the link of an event that has failed for good at s, and has its join told.
-func (room *Room) Failed(ctx context.Context, v *flow.View, s *flow.Step, f engine.Failing, last egress.Result) engine.Failing {
-	f.Event = room.closeFailedLink(ctx, s, f.Event)
+// Failed notifies the join of an event that has failed for good at s.
+func (Branches) Failed(v *flow.View, s *flow.Step, f engine.Failing, last egress.Result) engine.Failing {
 	branch, p := failedBranch(v, s, f.Event, last)
 	if f.InBranch = branch != nil; f.InBranch {
 		f.Event, f.Reply = spendTicket(branch, f.Event, f.Reply)
@@ -242,18 +244,18 @@ func (t visit) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
 	case p.Role == join.HeardRole:
 		return t.hear(host, p)
 	}
-	h := t.Hop(s, flow.ToReply, sidelog.Name(host, sidelog.JoinInbox), p.event)
+	h := t.reporter.Hop(s, flow.ToReply, sidelog.Name(host, sidelog.JoinInbox), p.event)
 	h.Stores, h.Attempt, h.For, h.Late = true, t.At().Pauses+1, p.Key.String(), p.AwaitsAnswer()
 	var span engine.Span
 	if !p.inInbox { // else the process that stored the part has told of it
-		span = room.BeginHop(h)
+		span = room.Engine.BeginHop(h)
 	}
 	ended, err := t.storePart(host, p)
 	if engine.EndPublish(h, err); ended != nil {
 		h.Result.Status = http.StatusOK // not 202, as nothing was stored
 	}
 	if !p.inInbox {
-		room.EndHop(h, span)
+		room.Engine.EndHop(h, span)
 	}
 	switch {
 	case ended != nil:
@@ -282,7 +284,7 @@ func (t visit) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 	if p.inInbox && p.IsAnswer() && room.Claims != nil {
 		return t.storeAnswer(host, p)
 	}
-	rec, err := t.partRecord(host, p)
+	rec, err := p.record(t.writer, host)
 	if err != nil {
 		return nil, err
 	}
@@ -323,11 +325,20 @@ func (t visit) mayAdd(host *flow.Step, p *pendingPart) bool {
 	return !p.goesOn && !p.stored && host.Channel.Namespace == t.Input().Namespace
 }
 
-// partRecord returns the record of a part for a side log of host. Afterwards the part's event has the record's payload.
-func (t visit) partRecord(host *flow.Step, p *pendingPart) (rec backend.Record, err error) {
-	rec, p.event, err = t.RecordFor(host, p.event, p.branches.AppendTo(p.Headers())...)
+// record returns the record of a part for a side log of host. Afterwards the part's event has the record's payload.
+func (p *pendingPart) record(writer TaskWriter, host *flow.Step) (rec backend.Record, err error) {
+	rec, p.event, err = writer.RecordFor(host, p.event, p.branches.AppendTo(p.Headers())...)
 	rec.Key = ""
 	return rec, err
+}
+
+// sendToInbox stores a part in the inbox of host, for its leader to take.
+func (room *Room) sendToInbox(ctx context.Context, writer TaskWriter, host *flow.Step, p *pendingPart) error {
+	rec, err := p.record(writer, host)
+	if err != nil {
+		return err
+	}
+	return room.Sides.Publish(ctx, host, sidelog.JoinInbox, &rec)
 }
 
 // pieceOf decodes the record of a part.

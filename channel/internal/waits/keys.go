@@ -18,7 +18,7 @@ const entryHeader = "sidestep-entry"
 
 // AddEntry adds the entryHeader to a record of c that has its Dedup. Copies of an event get the same, wherever a crash has
 // stored them: a step that answers late answers only the first copy, so the copies' parts have to meet.
-func (*Room) AddEntry(c *flow.Channel, r *backend.Record) {
+func (Branches) AddEntry(c *flow.Channel, r *backend.Record) {
 	if c.Join == nil || c.Trigger != nil || !c.Entrance() {
 		return
 	}
@@ -31,8 +31,8 @@ func (*Room) AddEntry(c *flow.Channel, r *backend.Record) {
 
 // linkKey returns the key of the link that s gets for e. It has the entry, as a sender may post one event twice, and
 // each run wants an answer.
-func (t visit) linkKey(s *flow.Step, e *event.Event) join.Key {
-	if _, named := flow.StoredRun(&t.Input().Record.Record); !named && t.lease() == nil {
+func linkKey(t Task, s *flow.Step, e *event.Event) join.Key {
+	if _, named := flow.StoredRun(&t.Input().Record.Record); !named && t.Input().Lease == nil {
 		return join.KeyOf(append(t.Input().Position(), s.UID)...) // an older release may have handed out this link already
 	}
 	run := flow.RunOf(e)

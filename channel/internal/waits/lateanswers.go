@@ -33,8 +33,9 @@ import (
 type stepLink struct {
 	LinkURL
 	Offer
-	holder visit
-	step   *flow.Step
+	links *Links
+	task  Task
+	step  *flow.Step
 }
 
 func (l *stepLink) Attach(req *egress.Request) {
@@ -45,64 +46,61 @@ func (l *stepLink) Attach(req *egress.Request) {
 
 // OfferLink opens the link that s is about to get, and gives the event at hand its key. Without a payload store, whose
 // keys sign them, there are no links.
-func (room *Room) OfferLink(task Task, s *flow.Step) (engine.StepLink, error) {
-	if room.Claims == nil {
+func (links *Links) OfferLink(t Task, s *flow.Step) (engine.StepLink, error) {
+	if links.Claims == nil {
 		return nil, nil
 	}
-	t := visit{Task: task, room: room}
-	run, l := flow.ContextOf(t.At().Event), &stepLink{holder: t, step: s}
+	run, l := flow.ContextOf(t.At().Event), &stepLink{links: links, task: t, step: s}
 	var known bool
 	if l.Key, known = join.ParseKey(run.Late.Key); !known {
-		l.Key = t.linkKey(s, t.At().Event)
+		l.Key = linkKey(t, s, t.At().Event)
 	}
 	l.Wait.Task, l.Wait.Within = s.StepName(), s.AnswersWithin
 	l.Wait.PlaceAt(s)
-	if err := LinkIn(room.Claims).Offer(t.Context(), t.View(), s, &l.Offer, s.AnswersWithin); err != nil {
+	if err := links.Offer(t.Context(), t.View(), s, &l.Offer, s.AnswersWithin); err != nil {
 		return nil, err
 	}
 	if !known {
 		run.Late.Key = strings.ToUpper(l.Key.String()) // see NeedsWaitNote
 		t.SetEvent(run.On(t.At().Event))
 	}
-	l.LinkURL = NewOffer(room.Parts, s, run.Late.Key)
+	l.LinkURL = links.URL(s, run.Late.Key)
 	return l, nil
 }
 
 // CloseLink returns e without its link. If it has one, s has answered at once or has failed, and may
 // have given the link away.
-func (room *Room) CloseLink(ctx context.Context, s *flow.Step, e *event.Event) *event.Event {
+func (links *Links) CloseLink(ctx context.Context, s *flow.Step, e *event.Event) *event.Event {
 	late := &flow.ContextIn(e).Late
 	if *late == (flow.LateAnswer{}) {
 		return e
 	}
 	// Before a flow's first approval, only the sender can have made a choice. Channel.Carry must not take it past that step.
-	if v := room.Tables.Current(); !v.BehindApproval(v.ByLog(s.Channel.LogName())) {
+	if v := links.Tables.Current(); !v.BehindApproval(v.ByLog(s.Channel.LogName())) {
 		e = e.Drop(ChoiceAttribute)
 	}
 	written := late.Key
-	if key, ok := join.ParseKey(written); ok && room.Claims != nil {
-		notes := LinkIn(room.Claims)
+	if key, ok := join.ParseKey(written); ok && links.Claims != nil {
 		// If a copy of the event waits, the link is that copy's.
-		if n, err := notes.Wait(ctx, key); err != nil || n == nil || n.Until.IsZero() {
-			if err != nil || notes.DeleteWait(ctx, key) != nil || !NeedsWaitNote(written) {
-				_ = notes.PutVerdict(ctx, s, key, LinkVerdict{State: LinkUnused}) // it is tried again in the background
+		if n, err := links.Wait(ctx, key); err != nil || n == nil || n.Until.IsZero() {
+			if err != nil || links.DeleteWait(ctx, key) != nil || !NeedsWaitNote(written) {
+				_ = links.PutVerdict(ctx, s, key, LinkVerdict{State: LinkUnused}) // it is tried again in the background
 			}
 		}
 	}
 	return withoutLink(e)
 }
 
-// closeFailedLink is CloseLink for an event that becomes a dead letter. If its link was answered before the step failed, the
+// CloseFailedLink is CloseLink for an event that becomes a dead letter. If its link was answered before the step failed, the
 // link is spent, and the redrive needs a new one.
-func (room *Room) closeFailedLink(ctx context.Context, s *flow.Step, e *event.Event) *event.Event {
+func (links *Links) CloseFailedLink(ctx context.Context, s *flow.Step, e *event.Event) *event.Event {
 	key, offered := join.ParseKey(flow.ContextOf(e).Late.Key)
-	if !offered || room.Claims == nil {
-		return room.CloseLink(ctx, s, e)
+	if !offered || links.Claims == nil {
+		return links.CloseLink(ctx, s, e)
 	}
-	notes := LinkIn(room.Claims)
-	n, _ := notes.Wait(ctx, key) // without the store the link stays as it is
-	v, _ := notes.Verdict(ctx, s, key)
-	e = room.CloseLink(ctx, s, e)
+	n, _ := links.Wait(ctx, key) // without the store the link stays as it is
+	v, _ := links.Verdict(ctx, s, key)
+	e = links.CloseLink(ctx, s, e)
 	if v.State == LinkAnswered && (n == nil || n.Until.IsZero()) { // else a copy of the event has the answer
 		e = flow.RunOf(e).NextRound().On(e)
 	}
@@ -118,12 +116,12 @@ func withoutLink(e *event.Event) *event.Event {
 
 // Promised returns the event at hand as the part that waits for the answer that its step has promised by a 202.
 func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
-	t, s := l.holder, l.step
-	within, err := ReadTerms(t.room.Parts, s, s.AnswersWithin, res, &l.Wait)
+	t, s := l.task, l.step
+	within, err := l.links.ReadTerms(s, s.AnswersWithin, res, &l.Wait)
 	if err != nil {
 		return engine.RefusedAt("", res.Status, err)
 	}
-	LinkIn(t.room.Claims).FollowMove(t.Context(), l.Key, &l.Wait, t.View())
+	l.links.FollowMove(t.Context(), l.Key, &l.Wait, t.View())
 	host := l.Wait.Host(t.View())
 	if host == nil {
 		host = s
@@ -134,9 +132,9 @@ func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
 	part.Reason, l.Wait.Until = strings.Join(l.Wait.Choices, ","), part.Deadline
 	if !l.Settled {
 		l.Wait.Entry, l.Wait.Promised = flow.RunOf(t.At().Event).Entry, part.Since
-		_ = LinkIn(t.room.Claims).PutWait(t.Context(), l.Key, &l.Wait, within) // without the note the join still checks the answer, only later
+		_ = l.links.PutWait(t.Context(), l.Key, &l.Wait, within) // without the note the join still checks the answer, only later
 	}
-	run := t.room.TakenBy(s, t.At().Event)
+	run := Branches{}.TakenBy(s, t.At().Event)
 	run.Late.Steps, run.Late.Replies = string(l.Wait.Steps), strconv.Itoa(t.Chain().RepliesLeft)
 	t.Chain().Ran = append(t.Chain().Ran, s.UID)
 	return engine.Outcome{Verdict: engine.MustDetour, Detour: &pendingPart{Part: part, event: run.On(t.At().Event), host: host.UID}}
@@ -149,7 +147,7 @@ func (t visit) endLink(s *flow.Step, w *join.Whole) (ended bool, _ error) {
 	if accepted.Outcome == join.Missing || t.room.Claims == nil {
 		return true, nil
 	}
-	notes, v := LinkIn(t.room.Claims), LinkVerdict{State: LinkAnswered, Answer: posted.Subject}
+	notes, v := t.room.Links, LinkVerdict{State: LinkAnswered, Answer: posted.Subject}
 	if posted.Outcome == join.Missing {
 		v = LinkVerdict{State: LinkOver}
 	}

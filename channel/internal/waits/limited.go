@@ -22,9 +22,8 @@ import (
 //
 // Its record is that of any waiting event, with the headers of a part.
 
-// LimitedTask is a Task that can leave its event in a side log.
-type LimitedTask interface {
-	Task
+// WaitingWriter encodes a task's event with its attempts so far: see the engine's TaskWriter.
+type WaitingWriter interface {
 	WaitingRecord(*flow.Step, ...backend.Header) (backend.Record, error)
 }
 
@@ -58,7 +57,7 @@ func (room *Room) PrepareLimits(ctx context.Context, applied <-chan struct{}) {
 
 // prepareLimit leaves errors to the first call, which tries again.
 func (room *Room) prepareLimit(ctx context.Context, uid string) {
-	view := room.Hold() // so that the step's logs are not deleted meanwhile
+	view := room.Tables.Hold() // so that the step's logs are not deleted meanwhile
 	defer view.Release()
 	s := view.Step(uid)
 	if s == nil || s.StoppedHere() || s.Removed() || s.Channel.Draining || s.Channel.Closed || room.Sides.IsShut() {
@@ -70,7 +69,7 @@ func (room *Room) prepareLimit(ctx context.Context, uid string) {
 }
 
 // Admit returns the ticket for an attempt at a step with a limit by key, or else how the event waits.
-func (room *Room) Admit(t LimitedTask, s *flow.Step) (engine.Ticket, engine.Outcome) {
+func (room *Room) Admit(t Task, writer WaitingWriter, s *flow.Step) (engine.Ticket, engine.Outcome) {
 	in, line, j := t.Input(), limits.LineAt(s.Channel.Namespace, s.Subscriber, t.At().Event), room.terms.led(s.UID)
 	woken, _ := in.Ticket.(*limits.Ticket)
 	holder := room.Limits.Holder(woken)
@@ -83,7 +82,7 @@ func (room *Room) Admit(t LimitedTask, s *flow.Step) (engine.Ticket, engine.Outc
 		}
 	}
 	if !stays {
-		switch o, err := room.park(t, s, j, line); {
+		switch o, err := room.park(t, writer, s, j, line); {
 		case err == nil:
 			return nil, o
 		case !engine.RefusedForGood(err):
@@ -103,14 +102,14 @@ func (room *Room) Admit(t LimitedTask, s *flow.Step) (engine.Ticket, engine.Outc
 }
 
 // park stores an event that has to wait in a line. j is nil unless this process leads.
-func (room *Room) park(t LimitedTask, s *flow.Step, j *term, line limits.Line) (engine.Outcome, error) {
+func (room *Room) park(t Task, writer WaitingWriter, s *flow.Step, j *term, line limits.Line) (engine.Outcome, error) {
 	e, tried := t.At().Event, t.At().Tried
 	key := join.KeyOf(append(t.Input().Position(), t.Input().UID, e.Source, e.ID)...) // the same if the record comes again
 	p := join.LimitedPart(key, e.ID, time.Now(), room.Limits.Encode(line))
 	if former, _ := join.PartOf(&t.Input().Record.Record); former.Role == join.LimitedRole && t.Input().UID == s.UID && tried.None() {
 		p.Since = former.Since // its wait has begun in the inbox, or in another line
 	}
-	rec, err := t.WaitingRecord(s, p.Headers()...)
+	rec, err := writer.WaitingRecord(s, p.Headers()...)
 	if rec.Key = ""; err != nil {
 		return engine.Outcome{}, err
 	}
@@ -123,14 +122,4 @@ func (room *Room) park(t LimitedTask, s *flow.Step, j *term, line limits.Line) (
 	}
 	j.lineUp(&p, false) // also after an error: the index has the part
 	return engine.EndAs(flow.SetAside), err
-}
-
-// Limited counts the events or runs that wait for a limit at a step, if this process leads there.
-func (room *Room) Limited(uid string) int64 {
-	j := room.terms.led(uid)
-	if j == nil {
-		return 0
-	}
-	keys, _ := j.Limited()
-	return int64(keys)
 }

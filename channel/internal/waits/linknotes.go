@@ -12,7 +12,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/join"
-	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
@@ -102,19 +101,13 @@ type LinkVerdict struct {
 // LinkUnused is LinkOver for a step that has not said 202, and may be called again. Only verdicts have it.
 const LinkUnused LinkState = "unused"
 
-// LinkNotes reads and writes the notes of links. Each call takes PublishHorizon at most.
-type LinkNotes struct{ claims *payload.Claims }
-
-// LinkIn returns the Notes in a payload store.
-func LinkIn(claims *payload.Claims) LinkNotes { return LinkNotes{claims} }
-
 func linkNoteName(key join.Key) string { return "late-" + key.String() }
 
 // Wait returns the wait note of a link, or nil.
-func (notes LinkNotes) Wait(ctx context.Context, key join.Key) (*LinkWait, error) {
+func (links *Links) Wait(ctx context.Context, key join.Key) (*LinkWait, error) {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
-	text, err := notes.claims.Room().GlobalNote(ctx, linkNoteName(key))
+	text, err := links.Claims.Room().GlobalNote(ctx, linkNoteName(key))
 	if errors.Is(err, claimcheck.ErrNotFound) {
 		return nil, nil
 	}
@@ -126,41 +119,41 @@ func (notes LinkNotes) Wait(ctx context.Context, key join.Key) (*LinkWait, error
 }
 
 // FollowMove gives n the host that the stored note has: an early answer may have left a removed host while the step was called.
-func (notes LinkNotes) FollowMove(ctx context.Context, key join.Key, n *LinkWait, v *flow.View) {
+func (links *Links) FollowMove(ctx context.Context, key join.Key, n *LinkWait, v *flow.View) {
 	// Without the store the event goes to the former host, whose leader hands it on.
-	if now, err := notes.Wait(ctx, key); err == nil && now.Host(v) != nil && now.UID != n.UID && !now.Host(v).Removed() {
+	if now, err := links.Wait(ctx, key); err == nil && now.Host(v) != nil && now.UID != n.UID && !now.Host(v).Removed() {
 		n.UID, n.Log, n.Name, n.Steps, n.Displaced = now.UID, now.Log, now.Name, now.Steps, now.Displaced
 	}
 }
 
 // PutWait stores a wait note for a wait that lasts so long. It stays a day longer, as the leader may be late.
-func (notes LinkNotes) PutWait(ctx context.Context, key join.Key, n *LinkWait, lasts time.Duration) error {
+func (links *Links) PutWait(ctx context.Context, key join.Key, n *LinkWait, lasts time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
 	text, err := json.Marshal(n)
 	if err != nil {
 		return err
 	}
-	return noteError(notes.claims.Room().PutGlobalNote(ctx, linkNoteName(key), text, max(lasts, 0)+claimcheck.NoteTTL))
+	return noteError(links.Claims.Room().PutGlobalNote(ctx, linkNoteName(key), text, max(lasts, 0)+claimcheck.NoteTTL))
 }
 
 // DeleteWait deletes the wait note of a link.
-func (notes LinkNotes) DeleteWait(ctx context.Context, key join.Key) error {
+func (links *Links) DeleteWait(ctx context.Context, key join.Key) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
-	return noteError(notes.claims.Room().DeleteGlobalNote(ctx, linkNoteName(key)))
+	return noteError(links.Claims.Room().DeleteGlobalNote(ctx, linkNoteName(key)))
 }
 
 // Verdict returns the verdict on a link whose wait is at host.
-func (notes LinkNotes) Verdict(ctx context.Context, host *flow.Step, key join.Key) (LinkVerdict, error) {
-	return notes.VerdictIn(ctx, host.Channel.Namespace, key)
+func (links *Links) Verdict(ctx context.Context, host *flow.Step, key join.Key) (LinkVerdict, error) {
+	return links.VerdictIn(ctx, host.Channel.Namespace, key)
 }
 
 // VerdictIn is Verdict for a host of which only the namespace is known.
-func (notes LinkNotes) VerdictIn(ctx context.Context, namespace string, key join.Key) (LinkVerdict, error) {
+func (links *Links) VerdictIn(ctx context.Context, namespace string, key join.Key) (LinkVerdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
-	text, err := notes.claims.Room().Note(ctx, namespace, linkNoteName(key))
+	text, err := links.Claims.Room().Note(ctx, namespace, linkNoteName(key))
 	if errors.Is(err, claimcheck.ErrNotFound) {
 		err = nil
 	}
@@ -169,31 +162,31 @@ func (notes LinkNotes) VerdictIn(ctx context.Context, namespace string, key join
 }
 
 // PutVerdict stores a verdict. After an error it is tried again in the background.
-func (notes LinkNotes) PutVerdict(ctx context.Context, host *flow.Step, key join.Key, v LinkVerdict) error {
+func (links *Links) PutVerdict(ctx context.Context, host *flow.Step, key join.Key, v LinkVerdict) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
 	text := strings.TrimSuffix(string(v.State)+" "+v.Answer, " ")
-	return noteError(notes.claims.Room().PutNoteSoon(ctx, host.Channel.Namespace, linkNoteName(key), []byte(text)))
+	return noteError(links.Claims.Room().PutNoteSoon(ctx, host.Channel.Namespace, linkNoteName(key), []byte(text)))
 }
 
 // End closes a link for good. late is as its event has it, as far as that is known.
-func (notes LinkNotes) End(ctx context.Context, host *flow.Step, key join.Key, late flow.LateAnswer, v LinkVerdict) error {
-	if err := notes.PutVerdict(ctx, host, key, v); err != nil {
+func (links *Links) End(ctx context.Context, host *flow.Step, key join.Key, late flow.LateAnswer, v LinkVerdict) error {
+	if err := links.PutVerdict(ctx, host, key, v); err != nil {
 		return err
 	}
 	var n LinkWait
 	n.PlaceAt(host) // it leads to the verdict if the link's own subscription is gone
 	// After a crash the event may come again, and has to find the same step from this host.
 	n.Steps = cmp.Or(flow.Steps(late.Steps), n.Steps)
-	return notes.PutOver(ctx, key, late.Key, &n)
+	return links.PutOver(ctx, key, late.Key, &n)
 }
 
 // PutOver stores n as the note of a wait that is over, for as long as the link would be open without it.
-func (notes LinkNotes) PutOver(ctx context.Context, key join.Key, written string, n *LinkWait) error {
+func (links *Links) PutOver(ctx context.Context, key join.Key, written string, n *LinkWait) error {
 	if n.Until = time.Unix(0, 0); written == "" || NeedsWaitNote(written) {
-		return notes.PutWait(ctx, key, n, 0)
+		return links.PutWait(ctx, key, n, 0)
 	}
-	return notes.PutWait(ctx, key, n, join.MaxWithin)
+	return links.PutWait(ctx, key, n, join.MaxWithin)
 }
 
 func noteError(err error) error {
@@ -204,13 +197,13 @@ func noteError(err error) error {
 }
 
 // LatestDeadline returns until when a run waits at a link whose first deadline has passed: it may have been given more time.
-func (notes LinkNotes) LatestDeadline(ctx context.Context, s *flow.Step, name string) (time.Time, error) {
+func (links *Links) LatestDeadline(ctx context.Context, s *flow.Step, name string) (time.Time, error) {
 	key, _ := join.ParseKey(name)
-	n, err := notes.Wait(ctx, key)
+	n, err := links.Wait(ctx, key)
 	if err != nil || n == nil {
 		return time.Time{}, err
 	}
-	v, err := notes.Verdict(ctx, s, key)
+	v, err := links.Verdict(ctx, s, key)
 	if v.State == LinkAnswered {
 		return n.Until.Add(answerOnItsWay), err
 	}
@@ -221,26 +214,26 @@ func (notes LinkNotes) LatestDeadline(ctx context.Context, s *flow.Step, name st
 const answerOnItsWay = time.Minute
 
 // Close closes the links of a workflow's run. A verdict that cannot be stored now is stored in the background.
-func (notes LinkNotes) Close(ctx context.Context, s *flow.Step, keys join.Keys, why LinkState) {
+func (links *Links) Close(ctx context.Context, s *flow.Step, keys join.Keys, why LinkState) {
 	for key := range keys.All() {
-		n, err := notes.Wait(ctx, key)
-		v, _ := notes.Verdict(ctx, s, key)
+		n, err := links.Wait(ctx, key)
+		v, _ := links.Verdict(ctx, s, key)
 		if v.State == LinkOpen || why == LinkCancelled {
 			v = LinkVerdict{State: why}
 		}
 		if err == nil && n != nil && n.Until.IsZero() && v.State == LinkOver { // its call has not promised, and may be made again
-			_ = notes.DeleteWait(ctx, key)
+			_ = links.DeleteWait(ctx, key)
 			continue
 		}
-		_ = notes.End(ctx, s, key, flow.LateAnswer{}, v)
+		_ = links.End(ctx, s, key, flow.LateAnswer{}, v)
 	}
 }
 
 // Cancel closes the link whose key is written so, if there is one.
-func (notes LinkNotes) Cancel(ctx context.Context, s *flow.Step, written string) error {
+func (links *Links) Cancel(ctx context.Context, s *flow.Step, written string) error {
 	key, ok := join.ParseKey(written)
 	if !ok {
 		return nil
 	}
-	return notes.End(ctx, s, key, flow.LateAnswer{Key: written}, LinkVerdict{State: LinkCancelled})
+	return links.End(ctx, s, key, flow.LateAnswer{Key: written}, LinkVerdict{State: LinkCancelled})
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/flow"
-	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
@@ -24,15 +23,15 @@ type Offer struct {
 }
 
 // Offer opens a link before it is handed out, unless a copy of its event has. It completes l.
-func (notes LinkNotes) Offer(ctx context.Context, view *flow.View, s *flow.Step, l *Offer, within time.Duration) error {
-	earlier, err := notes.Wait(ctx, l.Key)
+func (links *Links) Offer(ctx context.Context, view *flow.View, s *flow.Step, l *Offer, within time.Duration) error {
+	earlier, err := links.Wait(ctx, l.Key)
 	if err != nil {
 		return err
 	}
-	v, err := notes.Verdict(ctx, s, l.Key)
+	v, err := links.Verdict(ctx, s, l.Key)
 	if err == nil && v.State == LinkUnused { // the step is called again, as after a crash, and may say 202 this time
 		v = LinkVerdict{}
-		err = notes.PutVerdict(ctx, s, l.Key, v)
+		err = links.PutVerdict(ctx, s, l.Key, v)
 	}
 	// After an edit, an earlier answer or copy of the event is still in the journal of the step's former subscription.
 	if host := earlier.Host(view); host != nil && (!host.Removed() || v.State != LinkOpen) {
@@ -41,7 +40,7 @@ func (notes LinkNotes) Offer(ctx context.Context, view *flow.View, s *flow.Step,
 	if l.Settled = v.State != LinkOpen || !l.Wait.Until.IsZero(); err != nil || l.Settled {
 		return err
 	}
-	return notes.PutWait(ctx, l.Key, &l.Wait, within)
+	return links.PutWait(ctx, l.Key, &l.Wait, within)
 }
 
 // IsPromise reports whether a step that answers late has said that its answer will come.
@@ -52,14 +51,14 @@ var TermFields = []string{"sidestep-answer-within", "sidestep-answer-choices", "
 
 // ReadTerms reads the terms that the step s has set in its 202, and returns how long the wait lasts. Choices that cannot be read
 // are an error, as the link would take any answer.
-func ReadTerms(parts *engine.Parts, s *flow.Step, most time.Duration, res *egress.Result, n *LinkWait) (within time.Duration, err error) {
+func (links *Links) ReadTerms(s *flow.Step, most time.Duration, res *egress.Result, n *LinkWait) (within time.Duration, err error) {
 	var fields [3]string
 	copy(fields[:], res.Fields)
 	if within = most; fields[0] != "" {
 		if promised, err := notation.ParseDuration(fields[0]); err == nil && promised > 0 {
 			within = min(within, promised)
-		} else if parts.MayWarn(s.UID) {
-			parts.Logger.Warn("a step's Sidestep-Answer-Within cannot be read, so its events wait for as long as its annotation says: want a time such as 90s, 2h or 3d",
+		} else if links.Logger.MayWarn(s.UID) {
+			links.Logger.Warn("a step's Sidestep-Answer-Within cannot be read, so its events wait for as long as its annotation says: want a time such as 90s, 2h or 3d",
 				"subscription", s.FullName(), "step", s.StepName(), "value", fmt.Sprintf("%.64s", fields[0]))
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
@@ -61,6 +62,16 @@ var (
 	ErrNoDeadline    = errors.New("this link cannot be given more time: its step has not said 202 yet, or an older release has made it")
 )
 
+// Links issues and closes links, and keeps their state in the payload store. Each access to that takes PublishHorizon at most.
+// It implements engine.Links.
+type Links struct {
+	Claims *payload.Claims // nil: there are no links
+	Tables *flow.Tables
+	Logger *engine.Warner
+	// AnswerBase returns the current value of that setting of engine.Tuning.
+	AnswerBase func() string
+}
+
 // LinkKey returns the key under which a workflow's run waits for the answer to one of its calls.
 func LinkKey(c flow.Caller) join.Key { return join.KeyOf(c.Namespace, c.ID) }
 
@@ -74,10 +85,10 @@ type LinkURL struct {
 	token string
 }
 
-// NewOffer returns the link with a key, as that is written in its event, for a wait at s.
-func NewOffer(parts *engine.Parts, s *flow.Step, key string) LinkURL {
-	token := parts.Claims.Room().Token(key + s.UID)
-	return LinkURL{Text: cmp.Or(parts.AnswerBase(), parts.Claims.LinkBase()) + LateAnswerPath + token, token: token}
+// URL returns the link with a key, as that is written in its event, for a wait at s.
+func (links *Links) URL(s *flow.Step, key string) LinkURL {
+	token := links.Claims.Room().Token(key + s.UID)
+	return LinkURL{Text: cmp.Or(links.AnswerBase(), links.Claims.LinkBase()) + LateAnswerPath + token, token: token}
 }
 
 // Attach gives the request's event the link, and asks for the headers with the terms.

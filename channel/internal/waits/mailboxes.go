@@ -104,7 +104,7 @@ func (t visit) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcome {
 	var o engine.Outcome
 	switch c.Reason {
 	case join.Dropped:
-		LinkIn(t.room.Claims).Close(t.Context(), s, LinkOfRun(e), LinkOver)
+		t.room.Links.Close(t.Context(), s, LinkOfRun(e), LinkOver)
 		o = engine.Outcome{Verdict: engine.Dropped}
 	case join.Full:
 		o = engine.RefusedAt("", 0, &join.IncompleteError{Reason: c.Reason, Whole: whole})
@@ -139,21 +139,21 @@ func dueSince(why join.Reason, run *join.Piece, whole *join.Whole) (due time.Tim
 }
 
 // WakeCaller sends the answer of a flow to the workflow's run that has called it, if that has stopped waiting in memory.
-func (room *Room) WakeCaller(task Task, owed *callers.Owed) error {
-	t, key := visit{Task: task, room: room}, LinkKey(owed.Caller)
-	n, err := LinkIn(room.Claims).Wait(t.Context(), key)
+func (room *Room) WakeCaller(ctx context.Context, writer TaskWriter, owed *callers.Owed) error {
+	key := LinkKey(owed.Caller)
+	n, err := room.Links.Wait(ctx, key)
 	if err != nil || n == nil || n.IsOver() {
 		return err
 	}
 	host := n.Host(room.Tables.Current())
 	if host == nil {
-		return sendToRemoved(t.Context(), room.Backend, n, key, owed.Answer)
+		return sendToRemoved(ctx, room.Backend, n, key, owed.Answer)
 	}
 	p := answerMail(n, key, owed.Answer)
-	_, err = t.storePart(host, p)
+	err = room.sendToInbox(ctx, writer, host, p)
 	if engine.RefusedForGood(err) {
 		p.event, p.Outcome, p.Reason = noAnswer(key), join.Lost, err.Error()
-		_, err = t.storePart(host, p)
+		err = room.sendToInbox(ctx, writer, host, p)
 	}
 	return err
 }
@@ -162,7 +162,7 @@ func (room *Room) WakeCaller(task Task, owed *callers.Owed) error {
 func answerMail(n *LinkWait, key join.Key, a callers.Answer) *pendingPart {
 	mailbox, _ := join.ParseKey(n.Mailbox)
 	now := time.Now()
-	p := &pendingPart{event: noAnswer(key), stored: true}
+	p := &pendingPart{event: noAnswer(key)}
 	// A redrive of the flow answers a second time.
 	p.Part = join.PartFor(mailbox, join.AnswerRole, key, "", fmt.Sprint(a.Failure == nil, now.UnixNano()), now, now.Add(mailWait))
 	switch {
@@ -206,7 +206,7 @@ func sendToRemoved(ctx context.Context, b backend.Backend, n *LinkWait, key join
 
 // storeAnswerForRun is storeAnswer for the link of a workflow's call. The verdict alone says which answer is the first.
 func (t visit) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, error) {
-	notes, first := LinkIn(t.room.Claims), LinkVerdict{State: LinkAnswered, Answer: p.Subject}
+	notes, first := t.room.Links, LinkVerdict{State: LinkAnswered, Answer: p.Subject}
 	v, err := notes.Verdict(t.Context(), host, p.Key)
 	if err == nil && v.State == LinkOpen {
 		v, err = first, notes.PutVerdict(t.Context(), host, p.Key, first)

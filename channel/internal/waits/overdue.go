@@ -42,7 +42,7 @@ func (t visit) keepOverdue(s *flow.Step, pieces []join.Piece) error {
 	for _, p := range pieces {
 		// An event without a correlation is for no run in particular, and has not waited at all.
 		isEarly := p.Role == join.EventRole && !p.Late && p.Deadline.Sub(p.Since) > early/2 && !c.term.WasDelivered(p)
-		until := p.Since.Add(mailWait + t.room.Letters.KeptFor(s.Channel)) // the run may have failed after the event
+		until := p.Since.Add(mailWait + t.room.LettersKeptFor(s.Channel)) // the run may have failed after the event
 		switch {
 		case c.Reason != join.TimedOut, !isEarly && p.Role != join.LetterRole, time.Until(until) < time.Second:
 		case t.deadRunsSeen(s, c.term).Before(p.Since.Add(-early)):

@@ -111,7 +111,7 @@ func (p *journalPart) Read(b []byte) (int, error) {
 
 // chargeParts waits for n more bytes of the budget.
 func (t visit) chargeParts(n int64) error {
-	err := t.Grow(n)
+	err := t.budget.Grow(n)
 	if err == nil {
 		t.countParts(n)
 	}
@@ -126,7 +126,7 @@ func (t visit) releaseParts(n int64) {
 }
 
 func (t visit) countParts(n int64) {
-	t.Charge(n)
+	t.budget.Charge(n)
 	t.lease().charged += n
 }
 
@@ -171,7 +171,7 @@ func (t visit) storeJoined(data event.Incoming) (event.Payload, error) {
 	defer t.releaseParts(need)
 	p, err := t.room.Claims.StoreAccepted(t.Context(), data)
 	if err == nil {
-		t.Payloads().Answered(nil, p)
+		t.writer.Payloads().Answered(nil, p)
 	}
 	return p, err
 }

@@ -3,6 +3,7 @@ package waits
 import (
 	"cmp"
 	"context"
+	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -11,24 +12,47 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/limits"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/payload"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// Room has the waits of one process. It implements engine.Waits.
+// Room brings the parts of each wait together, and leads the joins that the backend assigns to this process.
 type Room struct {
-	*engine.Parts
-	Engine Engine
-	Runs   Runs
-	Limits *limits.Room
-
+	Deps
 	terms   terms
 	inboxes inboxIndexes
 	ages    journalAges
 }
 
-// Engine has the inboxes read.
+// Deps are the stores and subsystems that a Room uses.
+type Deps struct {
+	Backend  backend.Backend
+	Tables   *flow.Tables
+	Sides    *sidelog.Logs
+	Codec    *payload.Codec
+	Claims   *payload.Claims // may be nil
+	Discards *payload.Discards
+	Budget   *budget.Budget
+	Nonces   *engine.Nonces
+	Observer flow.Observer
+	Logger   *engine.Warner
+
+	Engine         Engine
+	Links          *Links
+	Runs           Runs
+	Limits         *limits.Room
+	LettersKeptFor func(*flow.Channel) time.Duration
+}
+
+// New returns a Room that leads no join yet.
+func New(deps Deps) *Room { return &Room{Deps: deps} }
+
+// Engine reads the inboxes, and traces hops.
 type Engine interface {
 	HasInbox(uid string) (has, unknown bool)
 	ReadSides(names ...string)
+	BeginHop(*flow.Hop) engine.Span
+	EndHop(*flow.Hop, engine.Span)
 }
 
 // Runs knows the names of runs, and which are cancelled.
@@ -42,40 +66,48 @@ type Runs interface {
 	TellCancelled(ctx context.Context, host *flow.Step, parts []*backend.Record) error
 }
 
-// Task is what the room needs of a task of the engine, which describes the methods.
+// Task says where a task stands. The engine's types of the same names describe the methods of this and the next three interfaces.
 type Task interface {
-	// Where it stands.
 	Context() context.Context
 	View() *flow.View
 	Input() engine.Input
 	At() engine.LegState
 	SetEvent(*event.Event)
 	Chain() *engine.Chain
+}
 
-	// Memory for parts.
+// TaskBudget pays for the parts that a task reads.
+type TaskBudget interface {
 	Grow(n int64) error
 	Charge(n int64)
+}
 
-	// Storing them.
+// TaskWriter stores parts.
+type TaskWriter interface {
 	Payloads() *payload.Tracker
 	RecordFor(*flow.Step, *event.Event, ...backend.Header) (backend.Record, *event.Event, error)
 	StoreReply(s *flow.Step, e, answer *event.Event) error
+}
 
-	// Telling the Observer.
+// TaskReporter reports the parts that enter and leave a join.
+type TaskReporter interface {
 	Hop(s *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop
 	Tell(flow.Hop)
 	Joined(s *flow.Step, part *event.Event)
 }
 
-// visit is a task while it works in this room.
+// visit is a task on a detour: it hands in a part, or ends a wait.
 type visit struct {
 	Task
+	budget    TaskBudget
+	writer    TaskWriter
+	reporter  TaskReporter
+	recipient Recipient
 	room      *Room
-	recipient Recipient // nil unless it is on a detour
 }
 
 // Enter is asked before a leg without a detour. It is Undecided unless the event, or its answer, is a part of a join.
-func (room *Room) Enter(t Task, s *flow.Step) engine.Outcome {
+func Enter(t Task, s *flow.Step) engine.Outcome {
 	if s.Join == nil && s.AnswersWithin == 0 {
 		return engine.Outcome{}
 	}
@@ -85,9 +117,9 @@ func (room *Room) Enter(t Task, s *flow.Step) engine.Outcome {
 	case engine.OtherKey(at.Event) != nil:
 		return o // its tickets cannot be read, and the engine makes a dead letter of it
 	case s.Join != nil && at.Leg == flow.ToStep:
-		o = visit{Task: t, room: room}.enterJoin(s)
+		o = enterJoin(t, s)
 	case s.JoinsAnswer() && at.Leg == flow.ToReply: // a late answer that was kept with its dead letter
-		o = room.BranchAnswered(s, at.Event, at.Reply)
+		o = Branches{}.Answered(s, at.Event, at.Reply)
 	}
 	if o.Verdict == engine.Undecided && at.Leg == flow.ToStep && s.AnswersWithin > 0 && flow.ContextOf(at.Event).WasChosenAt(s) {
 		return engine.EndAs(flow.Completed) // it has come back from the Broker with its choice, and the filter still matches
@@ -96,8 +128,8 @@ func (room *Room) Enter(t Task, s *flow.Step) engine.Outcome {
 }
 
 // Detour does the work of the task's detour.
-func (room *Room) Detour(task Task, to Recipient, s *flow.Step) engine.Outcome {
-	t := visit{task, room, to}
+func (room *Room) Detour(task Task, b TaskBudget, w TaskWriter, r TaskReporter, to Recipient, s *flow.Step) engine.Outcome {
+	t := visit{task, b, w, r, to, room}
 	var o engine.Outcome
 	switch detour := t.At().Detour.(type) {
 	case inboxRecord:

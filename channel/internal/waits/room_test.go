@@ -1,6 +1,7 @@
 package waits
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"slices"
@@ -17,21 +18,18 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/enginetest"
 	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// fakeTask is a task of a process that leads no join.
-type fakeTask struct {
-	*enginetest.Task
-	unused
-	parts *engine.Parts
+// fakeWriter is enough for a process that leads no join.
+type fakeWriter struct {
+	TaskWriter
+	codec *payload.Codec
 }
 
-// unused has the methods that only the holder of a lease needs.
-type unused struct{ Task }
-
-func (t fakeTask) RecordFor(s *flow.Step, e *event.Event, headers ...backend.Header) (backend.Record, *event.Event, error) {
-	rec, err := t.parts.Codec.Encode(t.Context(), s.Channel, e, headers...)
+func (w fakeWriter) RecordFor(s *flow.Step, e *event.Event, headers ...backend.Header) (backend.Record, *event.Event, error) {
+	rec, err := w.codec.Encode(context.Background(), s.Channel, e, headers...)
 	return rec, e, err
 }
 
@@ -41,16 +39,21 @@ func (noCancellations) CancelledWaits() map[string]bool { return nil }
 
 func TestAPromisedEventAndItsFirstAnswerMeetInTheInboxUnderOneKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		parts, s := enginetest.Parts(t, &flow.Subscription{Subscriber: &egress.Target{URL: "http://s"}, AnswersWithin: time.Hour})
-		room, task := &Room{Parts: parts, Runs: noCancellations{}}, fakeTask{Task: enginetest.NewTask(t, parts, s, "1"), parts: parts}
-		offered, err := room.OfferLink(task, s)
+		eng, s := enginetest.Idle(t, &flow.Subscription{Subscriber: &egress.Target{URL: "http://s"}, AnswersWithin: time.Hour})
+		links := &Links{Claims: eng.Claims, Tables: &eng.Tables, Logger: eng.Warner, AnswerBase: eng.AnswerBase}
+		room := New(Deps{
+			Backend: eng.Backend, Tables: &eng.Tables, Sides: eng.Sides, Codec: &eng.Codec, Claims: eng.Claims, Nonces: &eng.Nonces,
+			Engine: eng, Links: links, Runs: noCancellations{},
+		})
+		task := enginetest.NewTask(t, eng, s, "1")
+		offered, err := links.OfferLink(task, s)
 		if err != nil {
 			t.Fatal(err)
 		}
 		req := &egress.Request{Target: s.Subscriber, Event: task.State.Event}
 		offered.Attach(req)
 		task.State.Detour = offered.Promised(&egress.Result{Status: http.StatusAccepted, Fields: []string{"", "yes, no"}}).Detour
-		if o := room.Detour(task, nil, s); o != engine.EndAs(flow.Replied) {
+		if o := room.Detour(task, nil, fakeWriter{codec: &eng.Codec}, enginetest.Reporter{}, nil, s); o != engine.EndAs(flow.Replied) {
 			t.Fatalf("the task goes on with %+v", o)
 		}
 
@@ -64,7 +67,7 @@ func TestAPromisedEventAndItsFirstAnswerMeetInTheInboxUnderOneKey(t *testing.T) 
 			}
 		}
 		var stored []join.Part
-		for rec, err := range records.All(t.Context(), parts.Backend, sidelog.Name(s, sidelog.JoinInbox), backend.Position{}) {
+		for rec, err := range records.All(t.Context(), eng.Backend, sidelog.Name(s, sidelog.JoinInbox), backend.Position{}) {
 			if err != nil {
 				t.Fatal(err)
 			}

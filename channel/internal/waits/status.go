@@ -94,7 +94,7 @@ func (room *Room) withLatestDeadline(ctx context.Context, w *join.Whole) error {
 	if !w.IsLateAnswer() || room.Claims == nil {
 		return nil
 	}
-	n, err := LinkIn(room.Claims).Wait(ctx, w.First.Key)
+	n, err := room.Links.Wait(ctx, w.First.Key)
 	if err == nil && n != nil && n.Until.Sub(w.First.Deadline) > time.Second {
 		w.First.Deadline = n.Until
 	}
@@ -213,18 +213,20 @@ func WaitingParts(ctx context.Context, b backend.Backend, g sidelog.Group) (int6
 
 // Count counts the keys that wait at a step. The first branch of a Parallel that also answers late has both kinds in
 // one journal, and they all count as unjoined.
-func (room *Room) Count(uid string) (unanswered, unjoined int64) {
+func (room *Room) Count(uid string) (unanswered, unjoined, limited int64) {
 	j, s := room.terms.led(uid), room.Tables.Current().Step(uid)
-	if j == nil || s == nil {
-		return 0, 0
+	if j == nil {
+		return 0, 0, 0
 	}
-	if s.Workflow != nil {
-		_, limited := j.Limited()
-		return int64(max(0, j.Runs()-limited)), 0
+	limitedKeys, limitedParts := j.Limited()
+	switch keys, _ := j.joining(); {
+	case s == nil:
+	case s.Workflow != nil:
+		unanswered = int64(max(0, j.Runs()-limitedParts))
+	case s.Join != nil && s.Join.Host == s:
+		unjoined = int64(keys)
+	default:
+		unanswered = int64(keys)
 	}
-	keys, _ := j.joining()
-	if s.Join != nil && s.Join.Host == s {
-		return 0, int64(keys)
-	}
-	return int64(keys), 0
+	return unanswered, unjoined, int64(limitedKeys)
 }

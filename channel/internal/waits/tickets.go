@@ -27,7 +27,7 @@ func withoutTicket(s *flow.Step, e *event.Event) *event.Event {
 }
 
 // TakenBy returns the Context of an event that s answers later. If s is a branch of a join, its part keeps the name of s.
-func (*Room) TakenBy(s *flow.Step, e *event.Event) flow.Context {
+func (Branches) TakenBy(s *flow.Step, e *event.Event) flow.Context {
 	run := flow.ContextOf(e)
 	if ticket, has := ticketAt(s, e); has && s.IsBranch() {
 		run.Takers = run.Takers.With(s.JoinSource(), join.Taker{Name: s.PartName(), Branches: string(branchesOf(s, ticket))})
@@ -45,13 +45,13 @@ func branchesOf(s *flow.Step, ticket join.Ticket) flow.Steps {
 
 // entersParallel reports whether an event has entered the Parallel of s with this record. A move may have
 // carried it into a side log.
-func (t visit) entersParallel(s *flow.Step) bool {
+func entersParallel(t Task, s *flow.Step) bool {
 	return s.Part.Filter && s.UID == t.Input().UID && (!t.Input().SideLog || flow.HeaderValue(&t.Input().Record.Record, entryHeader) != "")
 }
 
 // newTicket returns the ticket of an event for the branch of s.
-func (t visit) newTicket(s *flow.Step) join.Ticket {
-	e, entered := t.At().Event, t.entersParallel(s)
+func newTicket(t Task, s *flow.Step) join.Ticket {
+	e, entered := t.At().Event, entersParallel(t, s)
 	ticket := join.Ticket{Branch: s.Part.Number, Branches: len(s.Join.Names), Subject: e.ID, Entered: t.Input().Record.Stored}
 	if n := t.At().Steps.Len(); n > 0 {
 		ticket.Branches = n

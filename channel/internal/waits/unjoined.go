@@ -55,9 +55,9 @@ func (t visit) sendOneByOne(s *flow.Step, w *join.Whole) engine.Outcome {
 		t.lease().id = w.First.Key.String() + "-" + strconv.Itoa(i) // for the record's Dedup
 		answer := flow.Detached(p.Event)
 		// The record also has the event for a dead letter. The branch's input is gone, so the answer stands in.
-		err := t.StoreReply(s, answer, answer)
+		err := t.writer.StoreReply(s, answer, answer)
 		if errors.Is(err, backend.ErrTooLarge) {
-			err = t.StoreReply(s, payload.With(answer, nil), answer)
+			err = t.writer.StoreReply(s, payload.With(answer, nil), answer)
 		}
 		if err != nil {
 			t.releaseParts(t.lease().charged) // the task may wait for long

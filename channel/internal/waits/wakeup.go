@@ -15,13 +15,13 @@ import (
 var wakeUpName = join.KeyOf("", "wake up")
 
 // WakeUp sends mail that ends no wait to a mailbox of the workflow s. Its event has the id.
-func WakeUp(ctx context.Context, sides *sidelog.Logs, s *flow.Step, mailbox join.Key, id string) error {
+func (room *Room) WakeUp(ctx context.Context, s *flow.Step, mailbox join.Key, id string) error {
 	now, e := time.Now(), noAnswer(wakeUpName)
 	p := join.PartFor(mailbox, join.AnswerRole, wakeUpName, "", id, now, now.Add(time.Minute))
 	e.ID, p.Outcome = id, join.Empty
 	rec := event.ToRecord(e)
 	rec.Header = append(rec.Header, p.Header())
-	return sides.Publish(ctx, s, sidelog.JoinInbox, &rec)
+	return room.Sides.Publish(ctx, s, sidelog.JoinInbox, &rec)
 }
 
 // InterruptedWait returns since when the run of a lease had waited, if nothing but WakeUp has woken it.

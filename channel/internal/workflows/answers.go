@@ -58,11 +58,11 @@ func (c *call) makeWithLink(ctx context.Context) {
 		return
 	}
 	l := &waits.Offer{Key: c.linkKey, Wait: *c.waitNote()}
-	if err := waits.LinkIn(c.room.Claims).Offer(ctx, c.room.Tables.Current(), c.step, l, c.effect.AnswersWithin); err != nil {
+	if err := c.room.Links.Offer(ctx, c.room.Tables.Current(), c.step, l, c.effect.AnswersWithin); err != nil {
 		c.putOff(err) // without its note a link leads nowhere
 		return
 	}
-	c.link = waits.NewOffer(c.room.Parts, c.step, strings.ToUpper(l.Key.String()))
+	c.link = c.room.Links.URL(c.step, strings.ToUpper(l.Key.String()))
 	c.dispatch(ctx)
 	c.outcome.ContentType = c.withoutLink(c.outcome.ContentType)
 	for _, fields := range []map[string]string{c.outcome.Header, c.outcome.Attributes} {
@@ -82,7 +82,7 @@ func (c *call) makeWithLink(ctx context.Context) {
 	}
 	if !l.Settled {
 		l.Wait.Entry, l.Wait.Promised = c.entry, time.Now()
-		_ = waits.LinkIn(c.room.Claims).PutWait(ctx, l.Key, &l.Wait, within) // without the note the run still checks the answer, only later
+		_ = c.room.Links.PutWait(ctx, l.Key, &l.Wait, within) // without the note the run still checks the answer, only later
 	}
 	c.promise = &promise{l.Wait.Until, l.Wait.Choices}
 }
@@ -100,7 +100,7 @@ func (c *call) readPromise(terms *waits.LinkWait) (within time.Duration, promise
 			c.result.Fields = append(c.result.Fields, c.outcome.Header[name])
 		}
 	}
-	within, err := waits.ReadTerms(c.room.Parts, c.step, c.effect.AnswersWithin, &c.result, terms)
+	within, err := c.room.Links.ReadTerms(c.step, c.effect.AnswersWithin, &c.result, terms)
 	if err != nil {
 		c.outcome = workflow.Outcome{Err: workflow.AnswerError(http.StatusBadGateway, "Invalid terms", err.Error())}
 		return 0, false
@@ -140,7 +140,7 @@ func (c *call) awaitLater(ctx context.Context, waiting *callers.Call) (_ callers
 
 // noteWait stores the note by which a flow finds the run's mailbox, or puts the call off.
 func (c *call) noteWait(ctx context.Context) bool {
-	if err := waits.LinkIn(c.room.Claims).PutWait(ctx, c.linkKey, c.waitNote(), workflow.MaxLife); err != nil {
+	if err := c.room.Links.PutWait(ctx, c.linkKey, c.waitNote(), workflow.MaxLife); err != nil {
 		c.putOff(err)
 		return false
 	}

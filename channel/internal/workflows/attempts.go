@@ -49,7 +49,7 @@ func (w *stint) nextAttempt(c *call) *engine.Retry {
 		if c.intent.Waits() {
 			need = engine.IntentNeed
 		}
-		w.room.SayStoreAway(w.step.UID, need, c.result.Err)
+		w.room.Logger.SayStoreAway(w.step.UID, need, c.result.Err)
 		r.Tried.UncountedSince = cmp.Or(r.Tried.UncountedSince, time.Now())
 		r.Pause = min(max(time.Since(r.Tried.UncountedSince)/2, engine.ShortWait), storePauseMost)
 		r.Tried.NotBefore = time.Now().Add(r.Pause)

@@ -12,23 +12,33 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows/calllog"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// callLogs has the call log of each workflow.
-type callLogs struct {
-	opened time.Time
-	all    sync.Map // *callLog by sidelog.Group
+// CallLogs has the call log of each workflow.
+type CallLogs struct {
+	backend backend.Backend
+	sides   *sidelog.Logs
+	tables  *flow.Tables
+	logger  *engine.Warner
+	opened  time.Time
+	all     sync.Map // *callLog by sidelog.Group
 
 	recovered, unlogged atomic.Uint64
 }
 
-// CallLogCounts returns how often a run has gone on from its call log, and how often one has worked without the call log that it wants.
-func (room *Room) CallLogCounts() (recovered, unlogged uint64) {
-	return room.callLogs.recovered.Load(), room.callLogs.unlogged.Load()
+// NewCallLogs returns CallLogs that grow until Trim is called.
+func NewCallLogs(b backend.Backend, sides *sidelog.Logs, tables *flow.Tables, logger *engine.Warner) *CallLogs {
+	return &CallLogs{backend: b, sides: sides, tables: tables, logger: logger, opened: time.Now()}
+}
+
+// Counts returns how often a run has gone on from its call log, and how often one has worked without the call log that it wants.
+func (cl *CallLogs) Counts() (recovered, unlogged uint64) {
+	return cl.recovered.Load(), cl.unlogged.Load()
 }
 
 type callLog struct {
@@ -53,23 +63,23 @@ func (l *callLog) digestOf(definition string) calllog.Key {
 	return d.sum
 }
 
-// callLogOf returns nil if the backend cannot have one.
-func (room *Room) callLogOf(s *flow.Step) *callLog {
+// of returns nil if the backend cannot have one.
+func (cl *CallLogs) of(s *flow.Step) *callLog {
 	g := sidelog.Group{Log: s.Channel.LogName(), UID: s.UID}
-	if l, has := room.callLogs.all.Load(g); has {
+	if l, has := cl.all.Load(g); has {
 		return l.(*callLog)
 	}
-	browser, able := room.Backend.(backend.Browser)
+	browser, able := cl.backend.(backend.Browser)
 	if !able {
 		return nil
 	}
 	l, named := new(callLog), &flow.Step{Channel: s.Channel, Subscription: s.Subscription} // s would keep its whole table in memory
 	l.Log = calllog.New(calllog.Config{
 		Backend: browser, Namespace: s.Channel.Namespace, Name: sidelog.Name(s, backend.CallLog),
-		Append:    func(ctx context.Context, r *backend.Record) error { return room.appendTo(ctx, l, named, r) },
-		OldestDue: func(ctx context.Context) (time.Time, error) { return room.oldestDue(ctx, g) },
+		Append:    func(ctx context.Context, r *backend.Record) error { return cl.appendTo(ctx, l, named, r) },
+		OldestDue: func(ctx context.Context) (time.Time, error) { return cl.oldestDue(ctx, g) },
 	})
-	first, _ := room.callLogs.all.LoadOrStore(g, l)
+	first, _ := cl.all.LoadOrStore(g, l)
 	return first.(*callLog)
 }
 
@@ -77,13 +87,13 @@ func (room *Room) callLogOf(s *flow.Step) *callLog {
 const refusalPatience = 3 * time.Second
 
 // appendTo stores a record. errors.ErrUnsupported: there will be no call log for now.
-func (room *Room) appendTo(ctx context.Context, l *callLog, s *flow.Step, r *backend.Record) error {
-	err := room.Sides.Publish(ctx, s, backend.CallLog, r)
+func (cl *CallLogs) appendTo(ctx context.Context, l *callLog, s *flow.Step, r *backend.Record) error {
+	err := cl.sides.Publish(ctx, s, backend.CallLog, r)
 	switch since := l.refusedSince.Load(); {
-	case err == nil || !room.Sides.IsRefused(l.Name):
+	case err == nil || !cl.sides.IsRefused(l.Name):
 		l.refusedSince.Store(nil)
 	case since == nil:
-		if _, away := room.Backend.Lag(ctx, s.Channel.LogName(), s.UID); away == nil {
+		if _, away := cl.backend.Lag(ctx, s.Channel.LogName(), s.UID); away == nil {
 			l.refusedSince.Store(new(time.Now()))
 		}
 	case time.Since(*since) > refusalPatience:
@@ -93,8 +103,8 @@ func (room *Room) appendTo(ctx context.Context, l *callLog, s *flow.Step, r *bac
 }
 
 // oldestDue is as in calllog.Config. A run in its mailbox is due only while its leader works on it.
-func (room *Room) oldestDue(ctx context.Context, g sidelog.Group) (oldest time.Time, _ error) {
-	sources, err := room.Sides.Sources(ctx, []records.Group{{Log: g.Log, Name: g.UID}})
+func (cl *CallLogs) oldestDue(ctx context.Context, g sidelog.Group) (oldest time.Time, _ error) {
+	sources, err := cl.sides.Sources(ctx, []records.Group{{Log: g.Log, Name: g.UID}})
 	if err != nil {
 		return oldest, err
 	}
@@ -102,7 +112,7 @@ func (room *Room) oldestDue(ctx context.Context, g sidelog.Group) (oldest time.T
 		if source.Purpose == sidelog.DeadLetters || source.Purpose == sidelog.JoinJournal {
 			continue
 		}
-		lag, err := room.Backend.Lag(ctx, source.Name, g.UID)
+		lag, err := cl.backend.Lag(ctx, source.Name, g.UID)
 		if backend.IgnoreNotFound(err) != nil {
 			return oldest, err
 		}
@@ -113,15 +123,15 @@ func (room *Room) oldestDue(ctx context.Context, g sidelog.Group) (oldest time.T
 	return oldest, nil
 }
 
-// TrimCallLogs keeps the call logs small until ctx ends.
-func (room *Room) TrimCallLogs(ctx context.Context) {
+// Trim keeps the call logs small until ctx ends.
+func (cl *CallLogs) Trim(ctx context.Context) {
 	const atOnce = 16
 	for sleep.For(ctx, calllog.TrimEvery) {
-		view := room.Tables.Current()
+		view := cl.tables.Current()
 		var logs []*calllog.Log
-		for key, l := range room.callLogs.all.Range {
+		for key, l := range cl.all.Range {
 			if s := view.Step(key.(sidelog.Group).UID); s == nil || s.Channel.LogName() != key.(sidelog.Group).Log {
-				room.callLogs.all.Delete(key)
+				cl.all.Delete(key)
 			} else {
 				logs = append(logs, l.(*callLog).Log)
 			}
@@ -130,20 +140,34 @@ func (room *Room) TrimCallLogs(ctx context.Context) {
 		var all errgroup.Group
 		all.SetLimit(atOnce)
 		for s := range view.Steps() {
-			if s.Workflow != nil && !s.StoppedHere() && room.Sides.Supported() == nil {
-				all.Go(func() error { return room.trim(ctx, s) })
+			if s.Workflow != nil && !s.StoppedHere() && cl.sides.Supported() == nil {
+				all.Go(func() error { return cl.trimOne(ctx, s) })
 			}
 		}
-		if err := all.Wait(); err != nil && ctx.Err() == nil && !errors.Is(err, errors.ErrUnsupported) && room.MayWarn(backend.CallLog) {
-			room.Logger.Warn("cannot remove the results of finished runs from a call log; trying again", "error", err)
+		if err := all.Wait(); err != nil && ctx.Err() == nil && !errors.Is(err, errors.ErrUnsupported) && cl.logger.MayWarn(backend.CallLog) {
+			cl.logger.Warn("cannot remove the results of finished runs from a call log; trying again", "error", err)
 		}
 	}
 }
 
-func (room *Room) trim(ctx context.Context, s *flow.Step) (err error) {
+func (cl *CallLogs) trimOne(ctx context.Context, s *flow.Step) (err error) {
 	defer panics.AsError(&err)
-	if l := room.callLogOf(s); l != nil {
+	if l := cl.of(s); l != nil {
 		return l.Trim(ctx)
 	}
 	return nil
+}
+
+// isSettled says no when in doubt, as while the log moves to another backend: that may repeat calls, but loses no run.
+func (cl *CallLogs) isSettled(ctx context.Context, in engine.Input) (bool, error) {
+	own := in.Record.Position()
+	for d, err := range records.OfGroup(ctx, cl.backend, in.Log, in.UID, calllog.Before(own)) {
+		switch {
+		case err != nil || d.Incarnation != own.Incarnation:
+			return false, err
+		case d.Partition > own.Partition || d.Partition == own.Partition && d.Offset >= own.Offset:
+			return d.Position() != own, nil
+		}
+	}
+	return true, nil
 }

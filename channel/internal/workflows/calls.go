@@ -60,7 +60,7 @@ type call struct {
 func (w *stint) perform(ready []*workflow.Effect, wake time.Time) engine.Outcome {
 	for _, e := range ready {
 		emits := e.Request == nil && e.Target == ""
-		if (emits || e.Once) && !w.AwaitRecord() {
+		if (emits || e.Once) && !w.writer.AwaitRecord() {
 			return engine.EndAs(flow.GivenBack)
 		}
 		if emits {
@@ -137,7 +137,7 @@ func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
 		computer: &w.computer, room: w.room, step: w.step, effect: e, key: w.key(e.Key), replies: w.Chain().RepliesLeft, memory: reservation{of: w.memory},
 	}
 	if e.Keeps {
-		w.room.NoteProducer(w.step.UID)
+		w.room.Engine.NoteProducer(w.step.UID)
 		if err = w.files().Admit(len(w.run.Files())); err != nil {
 			return nil, err
 		}
@@ -166,9 +166,9 @@ func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
 		c.mailbox, c.linkKey, c.noted = w.mailbox(), w.linkKey(e), c.flow() == "" && c.room.Claims != nil
 	}
 	c.again, c.retried = w.run.Attempts(e) != workflow.Attempts{}, e.Retried()+w.run.Attempts(e).Uncounted
-	c.attempt = w.Begin(w.step, dest, e.Task, method, w.tried(e).Attempts+1)
+	c.attempt = w.reporter.Begin(w.step, dest, e.Task, method, w.tried(e).Attempts+1)
 	if e.Once && c.flow() == "" { // a flow runs once for each key anyway
-		if c.intent = w.Intent(w.step, c.key, intentNumber(e, w.tried(e))); c.intent != nil {
+		if c.intent = w.writer.Intent(w.step, c.key, intentNumber(e, w.tried(e))); c.intent != nil {
 			c.intent.Logged = w.log != nil
 		}
 	}
@@ -238,7 +238,7 @@ func (w *stint) emit(effect *workflow.Effect) {
 		err = workflow.ConfigurationError("%s", why)
 	}
 	if broker := w.View().Broker(w.step.Workflow.Broker); err == nil && broker != nil {
-		switch o, refused := w.Emit(w.step, broker, e, w.key(effect.Key), effect.Task); {
+		switch o, refused := w.writer.Emit(w.step, broker, e, w.key(effect.Key), effect.Task); {
 		case o.Verdict == engine.Failed:
 			err = workflow.LimitError("the event cannot be stored: %v", refused)
 		case refused != nil:
@@ -341,7 +341,7 @@ func (c *call) takeAnswer(ctx context.Context, e *event.Event) {
 
 // callFlow is a caller of a flow, as a request with a token is. A later call with the same key gets the same answer.
 func (c *call) callFlow(ctx context.Context, log string) {
-	view := c.room.Hold()
+	view := c.room.Tables.Hold()
 	defer view.Release()
 	inner, run := view.ByLog(log), flow.ContextOf(c.event)
 	caller := callerOf(log, run.Run, c.key)
@@ -393,5 +393,5 @@ func (c *call) enter(ctx context.Context, inner *flow.Channel, e *event.Event, c
 		Namespace: inner.Namespace, Name: caller.ID, Entry: c.room.Nonces.Next(),
 		At: cmp.Or(c.putOffSince, time.Now()).Truncate(time.Millisecond), Window: claimcheck.NoteTTL,
 	}
-	return c.room.engine.Forward(ctx, c.step, inner, e, bid, c.replies-1)
+	return c.room.Engine.Forward(ctx, c.step, inner, e, bid, c.replies-1)
 }

@@ -76,7 +76,7 @@ func (w *stint) openChain() {
 		w.run.SetBookmark("")
 		return
 	}
-	if w.log = w.room.callLogOf(w.step); w.log == nil {
+	if w.log = w.room.CallLogs.of(w.step); w.log == nil {
 		w.withoutLog(errors.ErrUnsupported)
 		return
 	}
@@ -97,10 +97,10 @@ func (w *stint) openChain() {
 // withoutLog has the run go on as with flow.DurableStart.
 func (w *stint) withoutLog(why error) {
 	w.log = nil
-	w.room.callLogs.unlogged.Add(1)
+	w.room.CallLogs.unlogged.Add(1)
 	w.run.Record(false)
 	w.run.SetBookmark("")
-	if w.room.MayWarn(w.step.UID + backend.CallLog) {
+	if w.room.Logger.MayWarn(w.step.UID + backend.CallLog) {
 		w.room.Logger.Warn("the backend gives a workflow no call log, so it runs as with durability: start, and a crash repeats finished calls",
 			"subscription", w.step.FullName(), "error", why)
 	}
@@ -112,7 +112,7 @@ func (w *stint) retryLog(err error, attempt int) error {
 	if errors.Is(err, errors.ErrUnsupported) && w.chain.IsEmpty() {
 		return err
 	}
-	if attempt > quietAttempts && w.room.MayWarn(w.log.Name) {
+	if attempt > quietAttempts && w.room.Logger.MayWarn(w.log.Name) {
 		w.room.Logger.Warn("runs wait for the backend, to store the results of their calls", "subscription", w.step.FullName(), "error", err)
 	}
 	patience := w.Fetching()
@@ -182,7 +182,7 @@ func (w *stint) markWhenSafe(o *engine.Outcome) {
 	ends := o.Verdict == engine.Answered || o.Verdict == engine.Failed || o.Verdict == engine.Cancelled
 	releaseFiles := w.releaseFiles(o)
 	if w.log == nil && releaseFiles != nil {
-		w.Checkpoint("", releaseFiles)
+		w.writer.Checkpoint("", releaseFiles)
 	}
 	if w.log == nil || !ends && o.Place.Event == nil {
 		return
@@ -191,7 +191,7 @@ func (w *stint) markWhenSafe(o *engine.Outcome) {
 		w.SetEvent(e.With(event.Attribute{Name: endedAttribute, Value: "true"}))
 	}
 	task, log, stint, twinsUntil := w.Task, w.log, w.chain.Stint, w.memory.twinsUntil
-	w.Checkpoint(w.run.Bookmark(), func() error {
+	w.writer.Checkpoint(w.run.Bookmark(), func() error {
 		err := log.Finish(task.Context(), stint, later(task.Input().Origin().Due, twinsUntil))
 		if backend.IgnoreNotFound(err) != nil && !errors.Is(err, errors.ErrUnsupported) {
 			return err
@@ -222,7 +222,7 @@ const (
 // checkpointIsDue reports whether the run has worked for so many times checkpointAfter. With a call log a checkpoint only shortens
 // the replay, so it waits until the entries outweigh the run: else a loop would write all its items again and again.
 func (w *stint) checkpointIsDue(times int64) bool {
-	worked, after := time.Since(w.Chain().Started), w.room.CheckpointAfter()
+	worked, after := time.Since(w.Chain().Started), w.room.Engine.CheckpointAfter()
 	if worked < time.Duration(times)*after {
 		return w.memory.bytes > mostLogged
 	}

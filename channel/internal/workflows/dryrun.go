@@ -49,16 +49,18 @@ func NewDryRun(c *flow.Channel, p *workflow.Program, id string, input workflow.M
 	d, subscription := &DryRun{Run: run, id: id}, *c.Subscriptions[0]
 	run.UnrepeatableTargets = subscription.Workflow.Unrepeatable
 	subscription.Policy.NoJitter = true
-	parts := &engine.Parts{Config: engine.Config{
-		Budget: budget.New(1 << 40), AttemptTimeout: engine.DefaultAttemptTimeout, Logger: slog.New(slog.DiscardHandler),
-	}}
-	room := New(parts, nil, nil, func(ctx context.Context, namespace, name string) (map[string]string, error) {
-		return d.Secrets(ctx, namespace, name)
+	memory, logger := budget.New(1<<40), &engine.Warner{Logger: slog.New(slog.DiscardHandler)}
+	room := New(Deps{
+		Budget: memory, Logger: logger, Links: &waits.Links{Logger: logger},
+		Timeout: func(s *flow.Step) time.Duration { return cmp.Or(s.Policy.Timeout, engine.DefaultAttemptTimeout) },
+		Secrets: func(ctx context.Context, namespace, name string) (map[string]string, error) {
+			return d.Secrets(ctx, namespace, name)
+		},
 	})
 	room.now, room.dry = clock, true
 	room.programs.put("", p.Text, p, 0)
 	step := &flow.Step{Subscription: &subscription, Channel: c}
-	holder := &engine.Holder{Shares: engine.NewShares(parts.Budget), Namespace: c.Namespace, Step: step.UID, Beside: new(atomic.Int64)}
+	holder := &engine.Holder{Shares: engine.NewShares(memory), Namespace: c.Namespace, Step: step.UID, Beside: new(atomic.Int64)}
 	d.stint = &stint{
 		visit: visit{room: room}, computer: room.computerOf(step), step: step, run: run,
 		memory: &runMemory{Holder: holder, turn: make(chan struct{}, 1)},

@@ -38,30 +38,6 @@ func (w *stintFiles) StoresEvents(target string) bool {
 	return target == "" || w.step.Workflow.Targets[target].Channel != ""
 }
 
-func (room *Room) storedRuns() runfiles.StoredRuns {
-	return runfiles.StoredRuns{Claims: room.Claims, Signer: &room.Signer, Discards: room.Discards}
-}
-
-// Cancellations returns all, which also deletes the files of a stored run when that ends.
-func (room *Room) Cancellations(all engine.Cancellations) engine.Cancellations {
-	return cancellations{all, room.storedRuns()}
-}
-
-// DiscardFiles deletes the files of a stored run that is cancelled, and cannot be at work.
-func (room *Room) DiscardFiles(ctx context.Context, s *flow.Step, e *event.Event) {
-	room.storedRuns().Cancelled(ctx, s.Channel, e)
-}
-
-type cancellations struct {
-	engine.Cancellations
-	files runfiles.StoredRuns
-}
-
-func (c cancellations) Ended(ctx context.Context, s *flow.Step, e *event.Event) {
-	c.Cancellations.Ended(ctx, s, e)
-	c.files.Cancelled(ctx, s.Channel, e)
-}
-
 // keepsInput reports whether the input of a run that begins is a file.
 func (w *stint) keepsInput() bool {
 	if w.definition == w.step.Workflow.Definition {
@@ -81,13 +57,13 @@ func (w *stint) reserveFiles() bool {
 	if w.room.starts.Begin(w.step.Channel.Namespace, w.fileRoom, w.room.Claims.Room().FreeFor(w.step.Channel.Namespace)) {
 		return true
 	}
-	w.room.SayStoreAway(w.step.UID, "to have room for the answers of their runs", nil)
+	w.room.Logger.SayStoreAway(w.step.UID, "to have room for the answers of their runs", nil)
 	return false
 }
 
 // mayHaveBegun reports whether another process, or an earlier one, may have worked on the record.
 func (w *stint) mayHaveBegun() bool {
-	return !w.Input().OthersUntil(w.Received(), w.room.LastDeathAfter).IsZero()
+	return !w.Input().OthersUntil(w.Input().Received, w.room.LastDeathAfter).IsZero()
 }
 
 // reserveFilesAgain counts the answers that a run has yet to get, if it began before this stint.
@@ -119,8 +95,8 @@ func (w *stint) takeInput(e *event.Event) (*workflow.File, error) {
 		return nil, err
 	}
 	if w.memory.input = (takenInput{e, f}); w.files().Is(f, e.Payload) {
-		f.Shared = f.Shared || !w.Payloads().Owns(e.Payload)
-		w.Payloads().Publishing(e.Payload)
+		f.Shared = f.Shared || !w.writer.Payloads().Owns(e.Payload)
+		w.writer.Payloads().Publishing(e.Payload)
 	}
 	return f, nil
 }
@@ -153,7 +129,7 @@ func (w *stint) releaseFiles(o *engine.Outcome) func() error {
 	if o.Verdict != engine.Answered && o.Verdict != engine.Cancelled || w.run == nil || w.run.Files() == nil {
 		return nil
 	}
-	task, discards, store, files, input := w.Task, w.room.Discards, w.files(), w.run.Files(), w.memory.input
+	task, payloads, discards, store, files, input := w.Task, w.writer.Payloads(), w.room.Discards, w.files(), w.run.Files(), w.memory.input
 	owned := store.Owned(files)
 	if o.Answer != nil && owned[payload.Object(o.Answer.Payload)] != nil {
 		owned[payload.Object(o.Answer.Payload)] = o.Answer.Payload // it knows whether it is lent, or a caller gets it
@@ -172,11 +148,11 @@ func (w *stint) releaseFiles(o *engine.Outcome) func() error {
 			}
 			isInput := input.of != nil && object == payload.Object(input.of.Payload)
 			if isInput { // the task deletes it, unless it makes a dead letter of it
-				task.Payloads().Withdraw(p)
+				payloads.Withdraw(p)
 			}
-			if (!isInput || !isInputAtHand) && task.Payloads().Owns(p) {
+			if (!isInput || !isInputAtHand) && payloads.Owns(p) {
 				discards.Add(p, payload.Settled{})
-				task.Payloads().Publishing(p) // only once
+				payloads.Publishing(p) // only once
 			}
 		}
 		return nil
@@ -251,7 +227,7 @@ func (c *call) takeFile(ctx context.Context, e *event.Event) (f *workflow.File, 
 // discardReply deletes the payload of a step's answer, unless that is a file of the run.
 func (c *call) discardReply(e *event.Event) {
 	if !c.files().Is(c.outcome.File, e.Payload) && !c.files().Is(c.effect.File, e.Payload) {
-		c.room.Discard(e)
+		c.room.Discards.Add(e.Payload, payload.Settled{})
 	}
 }
 

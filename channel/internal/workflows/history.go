@@ -42,7 +42,7 @@ func (w *stint) recordDefinition() {
 }
 
 func (w *stint) taskBegins(task string) {
-	if w.Passes(task); w.page != nil {
+	if w.reporter.Passes(task); w.page != nil {
 		w.page.Began(task, w.now())
 	}
 }
@@ -76,7 +76,7 @@ func (w *stint) recordFiles(o *engine.Outcome) {
 
 // flushPage is called before the run is stored. After false the task has to end as GivenBack.
 func (w *stint) flushPage() bool {
-	return w.page == nil || !w.page.MustFlush() || w.AwaitRecord() && w.page.Flush(w.Context()) == nil
+	return w.page == nil || !w.page.MustFlush() || w.writer.AwaitRecord() && w.page.Flush(w.Context()) == nil
 }
 
 // recordCall notes an attempt that has ended. Its request has no credentials yet, and its answer is masked already.

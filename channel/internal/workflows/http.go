@@ -206,7 +206,7 @@ func (c *call) checkServer(r *workflow.Request) error {
 
 // logTrap is for a trap that only the answer of a server shows. It is named once for each task.
 func (c *call) logTrap(k trap.Kind, text string) {
-	c.room.LogTrap(c.step, c.effect.Task, k, text, c.attempt.Hop().Event)
+	c.room.Logger.LogTrap(c.step, c.effect.Task, k, text, c.attempt.Hop().Event)
 }
 
 // documentName says for which workflow an OpenAPI document was fetched, and how. An edit of the workflow fetches it anew.

@@ -17,13 +17,6 @@ import (
 // A call with a limit is ready once it has a ticket. Until then it waits in its line: in memory while the run has other calls under way, and
 // else with the run in its mailbox. The interpreter knows nothing of that, and no attempt is counted.
 
-// Limits are what the room needs for calls with a limit.
-type Limits struct {
-	*limits.Room
-	// Leads reports whether this process has the mailboxes of a workflow. Only that one makes its limited calls.
-	Leads func(uid string) bool
-}
-
 // DeclaredLimits implements limits.Declared.
 func DeclaredLimits(w *flow.Workflow) iter.Seq2[string, limits.Rule] {
 	return func(yield func(string, limits.Rule) bool) {
@@ -81,7 +74,7 @@ func (w *stint) admit(e *workflow.Effect) bool {
 	if c.ticket != nil || slices.Contains(l.lines, c.line) {
 		return c.ticket != nil
 	}
-	if w.room.Limits.Leads(w.step.UID) {
+	if w.room.Mailboxes.Leads(w.step.UID) {
 		c.ticket = l.holder.Take(c.line)
 	}
 	if c.ticket == nil && len(l.lines) < workflow.MaxCalls {
@@ -105,7 +98,7 @@ func (w *stint) lineUp(wanted []*workflow.Effect, busy bool) {
 			delete(l.calls, e)
 		}
 	}
-	if busy && w.room.Limits.Leads(w.step.UID) {
+	if busy && w.room.Mailboxes.Leads(w.step.UID) {
 		l.holder.WaitIn(l.lines...)
 	} else {
 		l.holder.WaitIn()

@@ -65,10 +65,10 @@ func (c *call) secret(ctx context.Context, name string) (map[string]string, erro
 		return nil, workflow.ConfigurationError("%v", err)
 	case !slices.Contains(newest.Secrets, name): // the run has an older definition
 		return nil, workflow.SecretError("the workflow no longer has the secret %s in use.secrets", name)
-	case c.room.secrets == nil:
+	case c.room.Secrets == nil:
 		return nil, workflow.SecretError("the secret %s is not granted: this process has no secrets; give it a folder of them with --secrets", name)
 	}
-	keys, err := c.room.secrets(ctx, c.step.Channel.Namespace, strings.ToLower(name))
+	keys, err := c.room.Secrets(ctx, c.step.Channel.Namespace, strings.ToLower(name))
 	switch {
 	case errors.Is(err, ErrSecretsAway), ctx.Err() != nil:
 		return nil, unsentError{errors.Join(err, ctx.Err())}

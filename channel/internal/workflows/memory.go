@@ -39,18 +39,18 @@ const (
 
 // memoryAt returns the memory of the task's run at the workflow s.
 func (t visit) memoryAt(s *flow.Step) *runMemory {
-	m, _ := (*t.Workspace()).(*runMemory)
+	m, _ := (*t.budget.Workspace()).(*runMemory)
 	if m == nil || m.Step != s.UID {
 		t.Release()
-		m = &runMemory{Holder: t.Holder(s), turn: make(chan struct{}, 1)}
-		*t.Workspace() = m
+		m = &runMemory{Holder: t.budget.Holder(s), turn: make(chan struct{}, 1)}
+		*t.budget.Workspace() = m
 	}
 	return m
 }
 
 // Release gives back the budget that the task holds for a run.
 func (t visit) Release() {
-	if held := *t.Workspace(); held != nil {
+	if held := *t.budget.Workspace(); held != nil {
 		held.Release()
 	}
 }

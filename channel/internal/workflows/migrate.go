@@ -14,7 +14,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
-	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
@@ -89,10 +88,10 @@ func (room *Room) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions, t
 	if err := newest.CheckRenames(o.Renames); err != nil {
 		return fmt.Errorf("%w: %w", ErrRenames, err)
 	}
-	if err := room.runs.LearnMigrations(ctx); err != nil {
+	if err := room.LearnMigrations(ctx); err != nil {
 		return fmt.Errorf("read earlier migrations: %w", err)
 	}
-	earlier, at := slices.Clone(room.runs.Migrations(s)), room.nextMove(s)
+	earlier, at := slices.Clone(room.Runs.Migrations(s)), room.nextMove(s)
 	m := &migrator{
 		MigrateOptions: o, room: room, step: s, newest: newest, tell: tell, seen: map[string]bool{}, awaited: map[*runs.Migration]bool{},
 		decision: runs.Migration{Definition: definitionName(s, s.Workflow.Definition), Time: at, Until: at.Add(migrationLasts), Renames: o.Renames},
@@ -108,7 +107,7 @@ func (room *Room) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions, t
 		}
 	}
 	if !o.DryRun && o.ID == "" {
-		room.runs.RemoveMigrations(ctx, slices.DeleteFunc(earlier, func(e *runs.Migration) bool { return m.awaited[e] || at.Sub(e.Time) < migrationKnown }))
+		room.Runs.RemoveMigrations(ctx, slices.DeleteFunc(earlier, func(e *runs.Migration) bool { return m.awaited[e] || at.Sub(e.Time) < migrationKnown }))
 	}
 	return nil
 }
@@ -137,7 +136,7 @@ func (m *migrator) checkOldNames(ctx context.Context) error {
 
 // find returns the stored runs behind a cursor that have yet to be decided on, and that fit.
 func (m *migrator) find(ctx context.Context, after string, limit int, fits func(*runs.StoredRun) bool) ([]runs.StoredRun, error) {
-	return m.room.runs.Runs(ctx, runs.RunChoice{
+	return m.room.Runs.Runs(ctx, runs.RunChoice{
 		Namespace: m.step.Channel.Namespace, ID: m.ID, Events: true, Limit: limit, After: after,
 		Of: func(_ *flow.Channel, s *flow.Subscription) bool { return s.UID == m.step.UID },
 		Fits: func(r *runs.StoredRun) bool {
@@ -201,7 +200,7 @@ func (m *migrator) try(ctx context.Context, r *runs.StoredRun) *trial {
 	room, c := m.room, m.room.computerOf(m.step)
 	room.moving.Lock()
 	defer room.moving.Unlock()
-	t := &trial{MigratedRun: MigratedRun{ID: r.Run.ID, Tasks: r.Tasks}, mailbox: r.Key, awaits: room.runs.MigrationsOf(m.step, r.Run)}
+	t := &trial{MigratedRun: MigratedRun{ID: r.Run.ID, Tasks: r.Tasks}, mailbox: r.Key, awaits: room.Runs.MigrationsOf(m.step, r.Run)}
 	var run *workflow.Run
 	if run, t.Stays = room.restore(ctx, m.step, r.Event); t.Stays != nil {
 		return t
@@ -243,7 +242,7 @@ func (m *migrator) store(ctx context.Context, ids []string) error {
 		}
 		m.hasStored = true
 	}
-	if err := m.room.runs.PutMigration(ctx, m.step, m.decision, ids); err != nil {
+	if err := m.room.Runs.PutMigration(ctx, m.step, m.decision, ids); err != nil {
 		return err
 	}
 	m.room.Logger.Info("runs are migrated", "workflow", m.step.FullName(), "runs", len(ids), "version", m.newest.Version())
@@ -256,7 +255,7 @@ func (m *migrator) wake(ctx context.Context, all []*trial) error {
 	sending.SetLimit(wakeUpsAtOnce)
 	for _, t := range all {
 		if mailbox, has := join.ParseKey(t.mailbox); has && (t.Moves || len(t.awaits) > 0) {
-			sending.Go(func() error { return waits.WakeUp(ctx, m.room.Sides, m.step, mailbox, wakeUpID(&m.decision)) })
+			sending.Go(func() error { return m.room.Mailboxes.WakeUp(ctx, m.step, mailbox, wakeUpID(&m.decision)) })
 		}
 	}
 	return sending.Wait()

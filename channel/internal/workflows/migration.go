@@ -26,20 +26,20 @@ func (w *stint) migrate() engine.Outcome {
 	if w.At().Event.Type != flow.StoredRunType {
 		return engine.Outcome{}
 	}
-	for _, m := range w.room.runs.MigrationsOf(w.step, flow.RunOf(w.At().Event)) {
+	for _, m := range w.room.Runs.MigrationsOf(w.step, flow.RunOf(w.At().Event)) {
 		if !m.Time.After(w.run.MovedAt()) {
 			continue
 		}
 		definition, err := w.room.definitionOf(w.Context(), w.step, m)
 		if errors.Is(err, event.ErrPayloadUnavailable) {
-			w.room.SayStoreAway(w.step.UID, "to get the definition that they were migrated to", err)
+			w.room.Logger.SayStoreAway(w.step.UID, "to get the definition that they were migrated to", err)
 			return engine.Outcome{Verdict: engine.StoreAway}
 		}
 		if err == nil {
 			w.compute(func() { err = w.move(definition, moveOf(m)) })
 		}
 		w.recordDefinition()
-		if err != nil && w.room.MayWarn(w.step.UID+" migration") {
+		if err != nil && w.room.Logger.MayWarn(w.step.UID+" migration") {
 			w.room.Logger.Warn("a run cannot be migrated now, and keeps its definition until it can",
 				"workflow", w.step.FullName(), "id", flow.RunOf(w.At().Event).ID, "error", err)
 		}
@@ -81,10 +81,10 @@ func moveOf(m *runs.Migration) workflow.Move {
 
 // learnMigration has the process know of the migration that a run is woken for.
 func (t visit) learnMigration(s *flow.Step, run *event.Event, wakeUp *join.Piece) error {
-	if slices.ContainsFunc(t.room.runs.MigrationsOf(s, flow.RunOf(run)), func(m *runs.Migration) bool { return wakeUpID(m) == wakeUp.Event.ID }) {
+	if slices.ContainsFunc(t.room.Runs.MigrationsOf(s, flow.RunOf(run)), func(m *runs.Migration) bool { return wakeUpID(m) == wakeUp.Event.ID }) {
 		return nil
 	}
-	if err := t.room.runs.LearnMigrations(t.Context()); err != nil {
+	if err := t.room.LearnMigrations(t.Context()); err != nil {
 		return fmt.Errorf("%w: %w", event.ErrPayloadUnavailable, err)
 	}
 	return nil

@@ -32,7 +32,7 @@ func (room *Room) WithNewest(ctx context.Context, s *flow.Step, e *event.Event, 
 	if err != nil {
 		return nil, err
 	}
-	if room.Tight(e) {
+	if room.Engine.Tight(e) {
 		return nil, errors.New("with the newest definition the run is too large for the log, and there is no payload store")
 	}
 	return room.Claims.Rehome(ctx, s.Channel, e, nil)
@@ -70,7 +70,7 @@ func (room *Room) move(run *workflow.Run, definition string, how workflow.Move) 
 // nextMove returns the time of a move that is decided now. It is after all earlier ones, whatever the clocks of their processes said.
 func (room *Room) nextMove(s *flow.Step) time.Time {
 	at := time.Now().UTC().Truncate(time.Millisecond)
-	if all := room.runs.Migrations(s); len(all) > 0 && !at.After(all[len(all)-1].Time) {
+	if all := room.Runs.Migrations(s); len(all) > 0 && !at.After(all[len(all)-1].Time) {
 		return all[len(all)-1].Time.Add(time.Millisecond)
 	}
 	return at

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
@@ -65,7 +64,7 @@ func (w *stint) recover() engine.Outcome {
 	if o := w.checkHold(); o.Verdict != engine.Undecided { // the entries may be those of another process that has slept as long
 		return o
 	}
-	w.room.callLogs.recovered.Add(1)
+	w.room.CallLogs.recovered.Add(1)
 	w.tasks, w.unsaved = r.Step.Tasks, true
 	if r.left == 0 && r.Step.Output == nil && r.Step.Fault == nil {
 		r.Resume()
@@ -231,20 +230,20 @@ func (w *stint) returnMail() bool {
 // The backend knows: the record is settled then.
 func (w *stint) checkHold() engine.Outcome {
 	since := w.Input().Origin().Due
-	if w.Input().Ahead || since.After(w.Received()) {
-		since = w.Received()
+	if w.Input().Ahead || since.After(w.Input().Received) {
+		since = w.Input().Received
 	}
-	if !w.log.MayHaveMissed(later(since, w.room.callLogs.opened)) {
+	if !w.log.MayHaveMissed(later(since, w.room.CallLogs.opened)) {
 		return engine.Outcome{}
 	}
-	if !w.AwaitRecord() {
+	if !w.writer.AwaitRecord() {
 		return engine.EndAs(flow.GivenBack)
 	}
 	if lease := w.Input().Lease; lease != nil {
 		return waits.CheckLease(lease)
 	}
 	for attempt := 1; ; attempt++ {
-		switch settled, err := w.isSettled(); {
+		switch settled, err := w.room.CallLogs.isSettled(w.Context(), w.Input()); {
 		case settled:
 			return engine.EndAs(flow.Repeated)
 		case err == nil, errors.Is(err, errors.ErrUnsupported):
@@ -253,19 +252,4 @@ func (w *stint) checkHold() engine.Outcome {
 			return engine.EndAs(flow.GivenBack)
 		}
 	}
-}
-
-// isSettled says no when in doubt, as while the log moves to another backend: that may repeat calls, but loses no run.
-func (w *stint) isSettled() (bool, error) {
-	in := w.Input()
-	own := in.Record.Position()
-	for d, err := range records.OfGroup(w.Context(), w.room.Backend, in.Log, in.UID, calllog.Before(own)) {
-		switch {
-		case err != nil || d.Incarnation != own.Incarnation:
-			return false, err
-		case d.Partition > own.Partition || d.Partition == own.Partition && d.Offset >= own.Offset:
-			return d.Position() != own, nil
-		}
-	}
-	return true, nil
 }

@@ -9,26 +9,26 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
+	"github.com/sidestep-dev/sidestep/channel/callers"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/limits"
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows/runfiles"
+	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/payload"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // Room runs the workflows of one process.
 type Room struct {
-	*engine.Parts
-	// Limits is set before the first run.
-	Limits  Limits
-	engine  Engine
-	runs    Runs
-	secrets Secrets
-	now     func() time.Time // the clock of the code that a Simulation shares
-	dry     bool             // it is that of a DryRun
+	Deps
+	now func() time.Time // the clock of the code that a Simulation shares
+	dry bool             // it is that of a DryRun
 
 	turns     *cpuQueue
 	gate      workflow.Gate
@@ -41,17 +41,53 @@ type Room struct {
 	tokens    tokens
 	naps      naps
 	starts    runfiles.Starts
-	callLogs  callLogs
 	// moving is held while an operator's command has a run in memory. The budget does not count its memory, so runs take turns.
 	moving sync.Mutex
 	// definitions are those of migrations, by workflow and name.
 	definitions cache[[2]string, string]
 }
 
-// Engine starts other flows, and describes the methods.
+// Deps are the stores and subsystems that a Room uses.
+type Deps struct {
+	Engine   Engine
+	Tables   *flow.Tables
+	Budget   *budget.Budget
+	Observer flow.Observer
+	Logger   *engine.Warner
+
+	// These make calls. Secrets and Callers may be nil.
+	Sender  egress.Sender
+	Timeout func(*flow.Step) time.Duration
+	Secrets Secrets
+	Callers *callers.Calls
+	Nonces  *engine.Nonces
+	Limits  *limits.Room
+	Links   *waits.Links
+
+	// These store runs and their files. Claims may be nil.
+	Signer    *flow.Signer
+	Claims    *payload.Claims
+	Discards  *payload.Discards
+	CallLogs  *CallLogs
+	Mailboxes Mailboxes
+
+	Runs            Runs
+	LearnMigrations func(context.Context) error
+}
+
+// Mailboxes hold the runs that wait. Package waits describes the methods.
+type Mailboxes interface {
+	Leads(uid string) bool
+	WakeUp(ctx context.Context, s *flow.Step, mailbox join.Key, id string) error
+}
+
+// Engine starts other flows, and sets the bounds for what a run stores.
 type Engine interface {
 	Forward(ctx context.Context, s *flow.Step, c *flow.Channel, e *event.Event, bid *engine.Bid, repliesLeft int) error
 	PublishOnce(ctx context.Context, c *flow.Channel, e *event.Event, bid *engine.Bid) error
+	CheckpointAfter() time.Duration
+	Tight(*event.Event) bool
+	NoteProducer(uid string)
 }
 
 // Runs finds runs, and knows which are cancelled or migrated. Package runs describes the methods.
@@ -63,55 +99,57 @@ type Runs interface {
 	MigrationsOf(*flow.Step, flow.Run) []*runs.Migration
 	PutMigration(ctx context.Context, s *flow.Step, m runs.Migration, ids []string) error
 	RemoveMigrations(context.Context, []*runs.Migration)
-	LearnMigrations(context.Context) error
 }
 
-// Task is what the room needs of a task of the engine, which describes the methods.
+// Task says where a task stands. The engine's types of the same names describe the methods of this and the next three interfaces.
 type Task interface {
-	// Where it stands.
 	Context() context.Context
 	Fetching() context.Context
 	View() *flow.View
 	Input() engine.Input
-	Received() time.Time
-	AwaitRecord() bool
 	At() engine.LegState
 	Chain() *engine.Chain
 	SetEvent(*event.Event)
-	Checkpoint(name string, mark func() error)
+}
 
-	// Memory for the run.
+// TaskBudget pays for the memory of a run.
+type TaskBudget interface {
 	Workspace() *engine.Workspace
 	Holder(*flow.Step) *engine.Holder
+}
 
-	// Its files.
+// TaskWriter makes the effects of a run durable.
+type TaskWriter interface {
+	AwaitRecord() bool
+	Checkpoint(name string, mark func() error)
 	Payloads() *payload.Tracker
-
-	// Effects, and telling the Observer.
-	Begin(s *flow.Step, dest, name, method string, number int) engine.Attempt
 	Intent(s *flow.Step, key string, number int) *engine.Intent
 	Emit(s *flow.Step, b *flow.Broker, e *event.Event, key, name string) (engine.Outcome, error)
+}
+
+// TaskReporter reports the tasks and calls of a run.
+type TaskReporter interface {
+	Begin(s *flow.Step, dest, name, method string, number int) engine.Attempt
 	Hop(s *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop
 	Passes(name string)
 	Notes() engine.Notes
 }
 
-// visit is a task while it works in this room. It implements waits.Recipient.
+// visit is a task that computes for a workflow. It implements waits.Recipient.
 type visit struct {
 	Task
-	room *Room
+	budget TaskBudget
+	room   *Room
 }
 
-// New returns a Room. secrets may be nil.
-func New(parts *engine.Parts, e Engine, runs Runs, secrets Secrets) *Room {
-	room := &Room{Parts: parts, engine: e, runs: runs, secrets: secrets, now: time.Now, turns: newCPUQueue(min(2*runtime.GOMAXPROCS(0), mostComputing))}
+// New returns a Room, which has to be stopped.
+func New(deps Deps) *Room {
+	room := &Room{Deps: deps, now: time.Now, turns: newCPUQueue(min(2*runtime.GOMAXPROCS(0), mostComputing))}
 	room.programs.most, room.documents.most, room.filters.most, room.tokens.fetches.most = programsKept, documentsKept, filtersKept, tokensKept
 	room.definitions.most = definitionsKept
-	room.callLogs.opened = time.Now()
-	room.gate = make(workflow.Gate, max(parts.Budget.Total()/budgetOfAPlace, 1))
-	if parts.Claims != nil {
-		room.deaths = newCrashWatch(parts.Claims.Room(), room.turns, parts.Logger)
-		parts.Codec.Runs = room.storedRuns()
+	room.gate = make(workflow.Gate, max(deps.Budget.Total()/budgetOfAPlace, 1))
+	if deps.Claims != nil {
+		room.deaths = newCrashWatch(deps.Claims.Room(), room.turns, deps.Logger.Logger)
 	}
 	return room
 }
@@ -165,8 +203,7 @@ var errNoWorkflow = fmt.Errorf("%w: the event is a run of a workflow, whose name
 
 // Check is Undecided unless the event was stored by a workflow that has had the channel of s. Its data is not for s to see. A sink of
 // dead letters gets stored runs too, but of other channels.
-func (room *Room) Check(t Task, s *flow.Step) engine.Outcome {
-	at := t.At()
+func (room *Room) Check(at engine.LegState, s *flow.Step) engine.Outcome {
 	if at.Event.Type != flow.StoredRunType || s.Kind == flow.RunsWorkflow || at.Leg != flow.ToStep || at.Travel != flow.Stored {
 		return engine.Outcome{}
 	}

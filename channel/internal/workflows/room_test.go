@@ -23,6 +23,7 @@ import (
 // fakeTask is a task whose calls all get 503.
 type fakeTask struct {
 	*enginetest.Task
+	enginetest.Reporter
 	unused
 	shares    *engine.Shares
 	workspace engine.Workspace
@@ -30,13 +31,9 @@ type fakeTask struct {
 }
 
 // unused has the methods that these runs do not need.
-type unused struct{ Task }
+type unused struct{ TaskWriter }
 
 func (t *fakeTask) Workspace() *engine.Workspace { return &t.workspace }
-
-func (t *fakeTask) Passes(string) {}
-
-func (t *fakeTask) Notes() engine.Notes { return nil }
 
 func (t *fakeTask) Holder(s *flow.Step) *engine.Holder {
 	return &engine.Holder{Shares: t.shares, Step: s.UID, Beside: new(atomic.Int64)}
@@ -68,18 +65,21 @@ func TestAStoredRunGoesOnWithItsAttemptsWhicheverReleaseHasStoredIt(t *testing.T
 	ownAttempts := regexp.MustCompile(`,"attempts":\{[^}]*\}`)
 	for _, where := range []string{"in the run", "in the record", "in an attribute"} {
 		synctest.Test(t, func(t *testing.T) {
-			parts, s := enginetest.Parts(t, &flow.Subscription{Policy: egress.Policy{Retry: 2}, Workflow: &flow.Workflow{
+			eng, s := enginetest.Idle(t, &flow.Subscription{Policy: egress.Policy{Retry: 2}, Workflow: &flow.Workflow{
 				Definition: p.Text, Targets: map[string]flow.Destination{"a": {Target: egress.Target{URL: "http://a"}}},
 			}})
-			room := New(parts, nil, new(runs.Room), nil)
+			room := New(Deps{
+				Engine: eng, Tables: &eng.Tables, Budget: eng.Budget, Observer: eng.Observer, Logger: eng.Warner, Signer: &eng.Signer,
+				Claims: eng.Claims, CallLogs: NewCallLogs(eng.Backend, eng.Sides, &eng.Tables, eng.Warner), Runs: new(runs.Room),
+			})
 			defer room.Stop()
-			task := &fakeTask{shares: parts.Shares}
-			task.Task = enginetest.NewTask(t, parts, s, "1")
-			o := room.Run(task, s)
-			for ; o.Verdict == engine.AttemptFailed && len(task.attempts) < 9; o = room.Run(task, s) {
+			task := &fakeTask{shares: eng.Shares}
+			task.Task = enginetest.NewTask(t, eng, s, "1")
+			o := room.Run(task, task, task, task, s)
+			for ; o.Verdict == engine.AttemptFailed && len(task.attempts) < 9; o = room.Run(task, task, task, task, s) {
 				run, tried := o.Place.Event, o.Retry.Tried
 				if where != "in the run" {
-					run = parts.Signer.StoreRun(s.Channel, run, ownAttempts.ReplaceAll(run.Data, nil))
+					run = eng.Signer.StoreRun(s.Channel, run, ownAttempts.ReplaceAll(run.Data, nil))
 				}
 				switch where {
 				case "in the record":

@@ -54,6 +54,8 @@ type stint struct {
 	visit
 	computer
 	logged
+	writer    TaskWriter   // nil while a stored run only takes its mail
+	reporter  TaskReporter // likewise
 	memory    *runMemory
 	step      *flow.Step
 	run       *workflow.Run
@@ -89,12 +91,12 @@ type stint struct {
 }
 
 // Run is the work of a step that is a workflow.
-func (room *Room) Run(task Task, s *flow.Step) engine.Outcome {
+func (room *Room) Run(task Task, b TaskBudget, writer TaskWriter, reporter TaskReporter, s *flow.Step) engine.Outcome {
 	if pause := time.Until(task.At().Tried.NotBefore); pause > 0 {
 		return engine.WaitFor(pause)
 	}
 	for {
-		w := &stint{visit: visit{task, room}, step: s, definition: s.Workflow.Definition}
+		w := &stint{visit: visit{task, b, room}, writer: writer, reporter: reporter, step: s, definition: s.Workflow.Definition}
 		if o := w.work(); !w.overtaken {
 			return o
 		}
@@ -131,7 +133,7 @@ func (w *stint) work() (o engine.Outcome) {
 		o = w.turn()
 	}
 	if o.Verdict == engine.Cancelled {
-		waits.LinkIn(room.Claims).Close(t.Context(), s, w.links, waits.LinkCancelled)
+		room.Links.Close(t.Context(), s, w.links, waits.LinkCancelled)
 	}
 	w.recordFiles(&o)
 	if o.Place.Event != nil && o.Verdict != engine.Failed && !w.flushPage() {
@@ -144,7 +146,7 @@ func (w *stint) work() (o engine.Outcome) {
 
 // open starts the run of the event at hand, or restores it.
 func (w *stint) open() engine.Outcome {
-	if w.page = recording.PageOf(w.Notes()); w.page != nil && w.page.HasSink() && !w.AwaitRecord() {
+	if w.page = recording.PageOf(w.reporter.Notes()); w.page != nil && w.page.HasSink() && !w.writer.AwaitRecord() {
 		return engine.EndAs(flow.GivenBack)
 	}
 	reserved := reservation{of: w.memory}
@@ -153,14 +155,14 @@ func (w *stint) open() engine.Outcome {
 	case w.Context().Err() != nil:
 		return engine.EndAs(flow.GivenBack)
 	case errors.Is(err, event.ErrPayloadUnavailable):
-		w.room.SayStoreAway(w.step.UID, "to read or store their data", err)
+		w.room.Logger.SayStoreAway(w.step.UID, "to read or store their data", err)
 		return engine.Outcome{Verdict: engine.StoreAway}
 	case err != nil:
 		return w.fail(err)
 	}
 	if w.At().Event.Get(unsureAttribute) != "" {
-		w.run.DoubtAll(w.Received())
-	} else if until := w.Input().OthersUntil(w.Received(), w.room.LastDeathAfter); !until.IsZero() {
+		w.run.DoubtAll(w.Input().Received)
+	} else if until := w.Input().OthersUntil(w.Input().Received, w.room.LastDeathAfter); !until.IsZero() {
 		w.run.DoubtAll(until)
 		w.memory.recovering = true
 	}
@@ -212,12 +214,12 @@ func (w *stint) load(e *event.Event, memory *reservation) (err error) {
 // fail ends the run for good. The failure is a hop of its own, as it need not be a call's.
 func (w *stint) fail(why error) engine.Outcome {
 	o := failure(why)
-	h := w.Hop(w.step, flow.ToStep, w.step.Destination(), w.At().Event)
+	h := w.reporter.Hop(w.step, flow.ToStep, w.step.Destination(), w.At().Event)
 	h.Result, h.Final, h.Task = &o.Failure.Result, true, engine.FirstTask(w.tasks)
 	if o.Failure.Task = h.Task; h.Task != "" && h.Task == w.lastTask {
 		h.Result.Attempts = w.lastAttempt
 	}
-	w.room.EndHop(h, nil)
+	w.room.Observer.Hop(h)
 	return o
 }
 
@@ -254,7 +256,7 @@ func (w *stint) turn() engine.Outcome {
 	if w.isCopy {
 		return w.endAsCopy()
 	}
-	if w.room.runs.IsCancelled(w.step, w.At().Event) {
+	if w.room.Runs.IsCancelled(w.step, w.At().Event) {
 		return engine.Outcome{Verdict: engine.Cancelled}
 	}
 	if w.hasCalled && len(w.calls) == 0 { // a migration may have come meanwhile; if the payload store is away, it waits for a later turn
@@ -296,7 +298,7 @@ func (w *stint) end(step workflow.Step) engine.Outcome {
 		return o
 	}
 	if ended != "" {
-		waits.LinkIn(w.room.Claims).Close(w.Context(), w.step, ended, waits.LinkOver)
+		w.room.Links.Close(w.Context(), w.step, ended, waits.LinkOver)
 	}
 	switch {
 	case step.Fault != nil:
@@ -382,7 +384,7 @@ func (w *stint) sleep(step workflow.Step) engine.Outcome {
 
 // halt tells the Observer that the run makes no more calls: its last call does not say so.
 func (w *stint) halt(why flow.Halt, e *event.Event, res egress.Result) {
-	h := w.Hop(w.step, flow.ToStep, w.step.Destination(), e)
+	h := w.reporter.Hop(w.step, flow.ToStep, w.step.Destination(), e)
 	res.Status, res.Attempts = http.StatusOK, 1
 	h.Halt, h.Attempt, h.Result, h.Task = why, 1, &res, engine.FirstTask(w.tasks)
 	w.room.Observer.Hop(h)
@@ -391,7 +393,7 @@ func (w *stint) halt(why flow.Halt, e *event.Event, res egress.Result) {
 // suspend returns o as the outcome of the stored run, which gets the attributes.
 func (w *stint) suspend(o engine.Outcome, attributes ...event.Attribute) engine.Outcome {
 	stored := w.stored()
-	if w.room.Tight(stored) {
+	if w.room.Engine.Tight(stored) {
 		return w.fail(workflow.LimitError("the run is too large for the log, and there is no payload store"))
 	}
 	if ended := w.commitLeave(o.Verdict); ended.Verdict != engine.Undecided {

@@ -23,10 +23,10 @@ const stalledAfter = time.Minute
 // turn. Nothing but the end of the process ends that computing.
 func (room *Room) Stalled() error { return room.turns.Stalled(stalledAfter) }
 
-// RunsHeldUp returns how many runs of workflows wait for their turn to compute, and how many for their share of the budget.
-func (room *Room) RunsHeldUp() (forTurn, forMemory int) {
-	forTurn, _ = room.turns.Waiting()
-	return forTurn, room.Shares.Waiting()
+// WaitingForCPU returns how many runs wait for their turn to compute.
+func (room *Room) WaitingForCPU() int {
+	n, _ := room.turns.Waiting()
+	return n
 }
 
 // computer computes for one run. Any goroutine may use it.

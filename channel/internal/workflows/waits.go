@@ -65,7 +65,7 @@ func (w *stint) park(step workflow.Step, until time.Time) engine.Outcome {
 	if former, is := waits.InterruptedWait(w.Input().Lease); is && !w.unsaved && !w.hasCalled {
 		since = former
 	}
-	if !w.AwaitRecord() {
+	if !w.writer.AwaitRecord() {
 		return engine.EndAs(flow.GivenBack)
 	}
 	o := w.suspend(engine.Outcome{Verdict: engine.MustDetour})
@@ -86,7 +86,7 @@ func (w *stint) park(step workflow.Step, until time.Time) engine.Outcome {
 }
 
 // Recipient returns the side of the mailboxes that knows workflows.
-func (room *Room) Recipient(t Task) waits.Recipient { return visit{t, room} }
+func (room *Room) Recipient(t Task, b TaskBudget) waits.Recipient { return visit{t, b, room} }
 
 // Wake gives a stored run its mail.
 func (t visit) Wake(s *flow.Step, run *event.Event, mail []join.Piece) engine.Outcome {
@@ -94,7 +94,7 @@ func (t visit) Wake(s *flow.Step, run *event.Event, mail []join.Piece) engine.Ou
 	case t.Context().Err() != nil:
 		return engine.Outcome{Verdict: engine.BackendAway}
 	case isStoreAway(err):
-		t.room.SayStoreAway(s.UID, "to wake", err)
+		t.room.Logger.SayStoreAway(s.UID, "to wake", err)
 		return engine.Outcome{Verdict: engine.BackendAway}
 	case err != nil:
 		return failure(err)
@@ -130,7 +130,7 @@ func (t visit) withMail(s *flow.Step, e *event.Event, mail []join.Piece) (woken 
 	}
 	w.run.Extend(time.Now(), func(wait workflow.Wait) (until time.Time) {
 		if err == nil {
-			until, err = waits.LinkIn(t.room.Claims).LatestDeadline(t.Context(), s, wait.Name)
+			until, err = t.room.Links.LatestDeadline(t.Context(), s, wait.Name)
 		}
 		return until
 	})

@@ -4,11 +4,12 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 )
 
 // wholeOfTheEngine matches a line of code, not a comment, that names a type through which a room could reach more than it has declared.
-var wholeOfTheEngine = regexp.MustCompile(`(?m)^[^/\n]*\bengine\.(Engine|Task|Inbox|New)\b.*$`)
+var wholeOfTheEngine = regexp.MustCompile(`(?m)^[^/\n]*\bengine\.(Engine|Parts|Config|Task\w*|Inbox|New)\b.*$`)
 
 func TestRoomsDeclareWhatTheyNeed(t *testing.T) {
 	t.Parallel()
@@ -18,6 +19,9 @@ func TestRoomsDeclareWhatTheyNeed(t *testing.T) {
 			t.Fatalf("%s has no files: %v", folder, err)
 		}
 		for _, name := range files {
+			if strings.HasSuffix(name, "_test.go") {
+				continue // a test wires its subsystem, as package channel does
+			}
 			text, err := os.ReadFile(name)
 			if err != nil {
 				t.Fatal(err)
@@ -31,7 +35,7 @@ func TestRoomsDeclareWhatTheyNeed(t *testing.T) {
 	}
 	for _, room := range rooms[1:] {
 		for _, line := range uses(room) {
-			t.Errorf("%s: %s\n\tinstead: add the method that is needed to the room's own interface", room, line)
+			t.Errorf("%s: %s\n\tinstead: add the store to its Deps, or the method to one of its own interfaces", room, line)
 		}
 	}
 }

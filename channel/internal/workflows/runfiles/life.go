@@ -48,7 +48,7 @@ func (s Store) Renew(ctx context.Context, run *event.Event, files []*workflow.Fi
 	return run.With(event.Attribute{Name: renewAttribute, Value: strconv.FormatInt(time.Now().Add(left/2).Unix(), 10)}), payload.Error(err)
 }
 
-// WithoutFiles returns a stored run whose files StoredRuns leaves alone.
+// WithoutFiles returns a stored run whose files Renewer and Discarder leave alone.
 func WithoutFiles(run *event.Event) *event.Event { return run.Drop(renewAttribute) }
 
 // Owned returns the payloads of the files that nothing needs but their run, by their objects. Several files may have one.
@@ -109,17 +109,13 @@ func (s Store) KeepLinked(ctx context.Context, files []*workflow.File) error {
 	return nil
 }
 
-// StoredRuns looks after the files of runs that are not in memory.
-type StoredRuns struct {
-	Claims   *payload.Claims
-	Signer   *flow.Signer
-	Discards *payload.Discards
-}
+// Renewer keeps the files of stored runs from expiring. Claims may be nil.
+type Renewer struct{ Claims *payload.Claims }
 
 // RenewRun implements payload.RunRenewer.
-func (r StoredRuns) RenewRun(ctx context.Context, c *flow.Channel, run *event.Event) (*event.Event, error) {
+func (r Renewer) RenewRun(ctx context.Context, c *flow.Channel, run *event.Event) (*event.Event, error) {
 	due := run.Get(renewAttribute)
-	if due == "" {
+	if due == "" || r.Claims == nil {
 		return run, nil
 	}
 	if at, _ := strconv.ParseInt(due, 10, 64); time.Now().Unix() < at {
@@ -132,14 +128,21 @@ func (r StoredRuns) RenewRun(ctx context.Context, c *flow.Channel, run *event.Ev
 	return Store{Claims: r.Claims, Channel: c}.Renew(ctx, run, files)
 }
 
+// Discarder deletes the files of stored runs.
+type Discarder struct {
+	Claims   *payload.Claims
+	Signer   *flow.Signer
+	Discards *payload.Discards
+}
+
 // Cancelled deletes the files of a run that was cancelled. Files that it cannot find are left to the sweeper.
-func (r StoredRuns) Cancelled(ctx context.Context, c *flow.Channel, run *event.Event) {
-	if run.Get(renewAttribute) == "" || !r.Signer.IsStoredRun(c, run) {
+func (d Discarder) Cancelled(ctx context.Context, c *flow.Channel, run *event.Event) {
+	if run.Get(renewAttribute) == "" || !d.Signer.IsStoredRun(c, run) {
 		return
 	}
 	files, _ := filesOf(ctx, run)
-	for _, p := range (Store{Claims: r.Claims, Channel: c}).Owned(files) {
-		r.Discards.Add(p, payload.Settled{})
+	for _, p := range (Store{Claims: d.Claims, Channel: c}).Owned(files) {
+		d.Discards.Add(p, payload.Settled{})
 	}
 }
 

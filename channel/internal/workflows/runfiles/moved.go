@@ -29,6 +29,6 @@ func RenewRecord(ctx context.Context, room *claimcheck.Checkroom, log string, re
 		run.Payload = claims.Claimed(*saved, true)
 	}
 	namespace, _, _ := strings.Cut(log, "/")
-	_, err = StoredRuns{Claims: claims}.RenewRun(ctx, &flow.Channel{Namespace: namespace}, run)
+	_, err = Renewer{Claims: claims}.RenewRun(ctx, &flow.Channel{Namespace: namespace}, run)
 	return err
 }

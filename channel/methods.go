@@ -285,3 +285,42 @@ type HistoryCounts = recording.Counts
 
 // HistoryCounts returns the numbers of this process.
 func (d *Dispatcher) HistoryCounts() HistoryCounts { return d.recording.Counts() }
+
+// ForgetAnswer erases the answer that is kept for a caller, and returns it; nil: there was none.
+func (d *Dispatcher) ForgetAnswer(ctx context.Context, c flow.Caller) (*callers.Answer, error) {
+	if d.engine.Answers == nil {
+		return nil, nil
+	}
+	return d.engine.Answers.Forget(ctx, c)
+}
+
+// Inspect returns the data that a workflow's stored run has at a task. Each part is cut at most bytes.
+func (d *Dispatcher) Inspect(ctx context.Context, s *flow.Step, run *event.Event, task string, most int) (workflow.Inspected, error) {
+	return d.workflows.Inspect(ctx, s, run, task, most)
+}
+
+// Migrate has the waiting runs of a step that is a workflow go on by its present definition, and tells of each. Other processes
+// learn of that by LearnMigrations or WatchCancellations. After an error another call goes on with the rest.
+func (d *Dispatcher) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions, tell func(MigratedRun)) error {
+	return d.workflows.Migrate(ctx, s, o, tell)
+}
+
+// LearnMigrations has this process know at once of the migrations that others have made.
+func (d *Dispatcher) LearnMigrations(ctx context.Context) error {
+	return d.canceller.LearnMigrations(ctx)
+}
+
+// ShareVersions is for processes that share their groups and payload store, and may get an edit at very different times. Each
+// calls it before it applies a table, with its former table. From then on an event of a newer version of its flow than this
+// process has waits for a process that has that version.
+func (d *Dispatcher) ShareVersions(ctx context.Context, former, next *Table) {
+	d.engine.ShareVersions(ctx, former, next)
+}
+
+// ReleaseVersions has such events of some flows go on by the versions of this process. It reports whether it shares any of the flows.
+func (d *Dispatcher) ReleaseVersions(ctx context.Context, want func(*Channel, *Subscription) bool) (found bool, _ error) {
+	return d.engine.ReleaseVersions(ctx, want)
+}
+
+// FlowsBehind counts the flows in which this process has had such an event wait within the last minute.
+func (d *Dispatcher) FlowsBehind() int { return d.engine.Versions.Behind() }

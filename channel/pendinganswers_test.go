@@ -46,7 +46,7 @@ func TestAnswers_OutlastAnOutageOfThePayloadStoreAndARestart(t *testing.T) {
 				}
 			}
 			w.wantCalls("http://s0", events)
-			if left, err := w.backend.Lag(t.Context(), backend.SideLog("ns/c0", "u0", engine.PendingPurpose), "u0"); err != nil || left.Records != 0 {
+			if left, err := w.backend.Lag(t.Context(), backend.SideLog("ns/c0", "u0", engine.PendingAnswersPurpose), "u0"); err != nil || left.Records != 0 {
 				t.Errorf("%d pending answers are left: %v", left.Records, err)
 			}
 		})

@@ -2,12 +2,16 @@ package channel
 
 import (
 	"context"
+	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows"
+	"github.com/sidestep-dev/sidestep/channel/internal/workflows/runfiles"
+	"github.com/sidestep-dev/sidestep/claimcheck"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // Constants that package [engine] describes.
@@ -47,12 +51,10 @@ type (
 	Window       = engine.Window
 	Tuning       = engine.Tuning
 	Spent        = engine.Spent
+	Rollback     = engine.Rollback
 )
 
-// LinkState is described at [waits.LinkState].
-type LinkState = waits.LinkState
-
-// Constants that package [links] describes.
+// Constants that package [waits] describes.
 const (
 	LinkOpen        = waits.LinkOpen
 	LinkAnswered    = waits.LinkAnswered
@@ -64,7 +66,7 @@ const (
 	PlainAnswerType = waits.PlainAnswerType
 )
 
-// Errors that package [links] describes.
+// Errors that package [waits] describes.
 var (
 	ErrNoLink        = waits.ErrNoLink
 	ErrLinkGone      = waits.ErrLinkGone
@@ -79,6 +81,7 @@ var (
 // Types that package [waits] describes.
 type (
 	Link         = waits.Link
+	LinkState    = waits.LinkState
 	DropNotice   = waits.DropNotice
 	JoinObserver = waits.JoinObserver
 	JoinStatus   = waits.JoinStatus
@@ -130,11 +133,31 @@ const (
 	LinkHeader        = workflows.LinkHeader
 )
 
-// Secrets is described at [workflows.Secrets].
-type Secrets = workflows.Secrets
+// Types that package [workflows] describes.
+type (
+	MigrateOptions = workflows.MigrateOptions
+	MigratedRun    = workflows.MigratedRun
+	Secrets        = workflows.Secrets
+)
 
-// ErrSecretsAway is described at [workflows.ErrSecretsAway].
-var ErrSecretsAway = workflows.ErrSecretsAway
+// Errors that package [workflows] describes.
+var (
+	ErrRenames     = workflows.ErrRenames
+	ErrSecretsAway = workflows.ErrSecretsAway
+)
 
-// Rollback is described at [engine.Rollback].
-type Rollback = engine.Rollback
+// DryRun makes the calls of a workflow's run for "sidestep test". Its types are internal, so other programs cannot use it.
+type DryRun = workflows.DryRun
+
+// NewDryRun starts a run of the workflow of c, whose definition is p.
+func NewDryRun(c *Channel, p *workflow.Program, id string, input workflow.Message, clock func() time.Time) (*DryRun, error) {
+	return workflows.NewDryRun(c, p, id, input, clock)
+}
+
+// KeepPayloads returns a swapbackend.Config.Copying that renews the payloads of each record. Without it, a record that has waited for longer
+// than their time loses them to the sweeper once it has moved. room returns nil until the payload store is open.
+func KeepPayloads(room func() *claimcheck.Checkroom) func(ctx context.Context, log string, r *backend.Record) error {
+	return func(ctx context.Context, log string, r *backend.Record) error {
+		return runfiles.RenewRecord(ctx, room(), log, r)
+	}
+}

@@ -119,7 +119,7 @@ func (eng *Engine) acceptForTriggers(ctx context.Context, left *time.Duration, b
 		return &route, nil
 	}
 	for i := range to {
-		to[i].headers = bid.AppendTo(to[i].headers)
+		to[i].headers = bid.appendTo(to[i].headers)
 		// Once one log has the event its payload is needed, even if the other logs refuse it.
 		if err := eng.acceptFor(ctx, left, &to[i], e, replies, i == 0); err != nil {
 			return nil, err
@@ -242,7 +242,7 @@ func (t *task) deadLetterToBroker(s *flow.Step) Outcome {
 // answersBroker notes that an answer of s goes back to the Broker, and may do so RepliesLeft more times. It reports
 // a circle of Triggers once.
 func (eng *Engine) answersBroker(s *flow.Step, repliesLeft int) {
-	triggers := eng.circles.Answered(s, MaxReplies-repliesLeft)
+	triggers := eng.cycles.noteAnswer(s, MaxReplies-repliesLeft)
 	if triggers == nil {
 		return
 	}

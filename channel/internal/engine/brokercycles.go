@@ -13,17 +13,17 @@ import (
 // This file notices Triggers whose steps answer each other without end.
 
 const (
-	// cycleFrom is how often an event has gone back to its Broker when the Triggers that answer it are first
-	// noted as a circle. circleTold is when the circle is reported: by then all of its Triggers are noted.
-	cycleFrom = 32
-	cycleTold = 64
-	// cycleQuiet is how long after its last answer a circle is forgotten. If it begins again, it is reported
+	// cycleNoteDepth is how often an event has gone back to its Broker when the Triggers that answer it are first
+	// noted as a circle. cycleReportDepth is when the circle is reported: by then all of its Triggers are noted.
+	cycleNoteDepth   = 32
+	cycleReportDepth = 64
+	// cycleForgetAfter is how long after its last answer a circle is forgotten. If it begins again, it is reported
 	// again.
-	cycleQuiet = 10 * time.Minute
-	// cycleShown is how long after its last answer Of and All still name a circle.
-	cycleShown = time.Minute
-	// maxCycle limits how many Triggers of a circle are named.
-	maxCycle = 32
+	cycleForgetAfter = 10 * time.Minute
+	// cycleShowFor is how long after its last answer CircleOf and Circles still name a circle.
+	cycleShowFor = time.Minute
+	// maxCycleTriggers limits how many Triggers of a circle are named.
+	maxCycleTriggers = 32
 )
 
 // cycleFinder finds the Triggers that answer each other in a circle. Its zero value is ready for use.
@@ -48,17 +48,17 @@ func cycleBroker(s *flow.Step) string {
 	return s.Reply.Channel
 }
 
-// Answered notes that the Trigger of s answers an event which has gone back to its Broker went times. It
+// noteAnswer notes that the Trigger of s answers an event which has gone back to its Broker went times. It
 // returns the names of the circle's Triggers when the circle is to be reported, else nil.
-func (c *cycleFinder) Answered(s *flow.Step, went int) (news []string) {
-	if went < cycleFrom {
+func (c *cycleFinder) noteAnswer(s *flow.Step, went int) (news []string) {
+	if went < cycleNoteDepth {
 		return nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	broker, now := cycleBroker(s), time.Now()
 	of := c.of[broker]
-	if of == nil || now.Sub(of.last) > cycleQuiet {
+	if of == nil || now.Sub(of.last) > cycleForgetAfter {
 		if c.of == nil {
 			c.of = make(map[string]*cycle)
 		}
@@ -67,18 +67,18 @@ func (c *cycleFinder) Answered(s *flow.Step, went int) (news []string) {
 	}
 	of.last = now
 	of.answers++ // an event from outside may come with few answers left
-	if i, known := slices.BinarySearch(of.triggers, s.FullName()); !known && len(of.triggers) < maxCycle {
+	if i, known := slices.BinarySearch(of.triggers, s.FullName()); !known && len(of.triggers) < maxCycleTriggers {
 		of.triggers = slices.Insert(of.triggers, i, s.FullName())
 	}
-	if of.told || went < cycleTold || of.answers < cycleTold-cycleFrom {
+	if of.told || went < cycleReportDepth || of.answers < cycleReportDepth-cycleNoteDepth {
 		return nil
 	}
 	of.told = true
 	return slices.Clone(of.triggers)
 }
 
-// Err returns why an answer of s does not go back to its Broker any more.
-func (c *cycleFinder) Err(s *flow.Step) error {
+// refusal returns why an answer of s does not go back to its Broker any more.
+func (c *cycleFinder) refusal(s *flow.Step) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	text := "Triggers answer each other in a circle"
@@ -88,8 +88,9 @@ func (c *cycleFinder) Err(s *flow.Step) error {
 	return errors.New(text + "; the event went back to their Broker as often as it may")
 }
 
-// Of returns the Triggers that answer each other in a circle just now, if s is one of them, else "".
-func (c *cycleFinder) Of(s *flow.Subscription) string {
+// CircleOf returns the Triggers that answer each other in a circle just now, if s is one of them, else "".
+func (eng *Engine) CircleOf(s *flow.Subscription) string {
+	c := &eng.cycles
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, one := range c.of {
@@ -100,8 +101,9 @@ func (c *cycleFinder) Of(s *flow.Subscription) string {
 	return ""
 }
 
-// All returns the Triggers that answer each other in a circle just now, by the log of their Broker.
-func (c *cycleFinder) All() map[string][]string {
+// Circles returns the Triggers that answer each other in a circle just now, by the log of their Broker.
+func (eng *Engine) Circles() map[string][]string {
+	c := &eng.cycles
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	all := make(map[string][]string)
@@ -113,4 +115,4 @@ func (c *cycleFinder) All() map[string][]string {
 	return all
 }
 
-func (c *cycle) running() bool { return c.told && time.Since(c.last) < cycleShown }
+func (c *cycle) running() bool { return c.told && time.Since(c.last) < cycleShowFor }

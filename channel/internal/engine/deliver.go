@@ -192,7 +192,7 @@ func (t *task) reply(s *flow.Step, answer *event.Event) Outcome {
 		return Outcome{Verdict: ChannelMissing}
 	case s.Channel.Trigger != nil: // it goes to a Broker that has to be asked whether it may
 		if t.r.eng.answersBroker(s, t.chain.RepliesLeft); t.chain.RepliesLeft <= 1 {
-			return RefusedAt(s.Reply.Target.URL, 0, t.r.eng.circles.Err(s))
+			return RefusedAt(s.Reply.Target.URL, 0, t.r.eng.cycles.refusal(s))
 		}
 		answer = answer.With(event.Attribute{Name: repliesAttribute, Value: strconv.Itoa(t.chain.RepliesLeft)})
 	}
@@ -278,9 +278,9 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 	case snd.r.work.Err() != nil:
 		o = EndAs(flow.GivenBack)
 	case res.Again, errors.Is(res.Err, errPaused), snd.ticket != nil && egress.FoundNoPlace(&res):
-	case errors.Is(res.Err, ErrFinished):
+	case errors.Is(res.Err, ErrCopyFinished):
 		o = EndAs(flow.Repeated)
-	case errors.Is(res.Err, ErrUnderWay):
+	case errors.Is(res.Err, errCopyInFlight):
 		o.Verdict = OthersAway
 	case intent.Waits():
 		eng.Warner.SayStoreAway(s.UID, IntentNeed, res.Err)
@@ -298,7 +298,7 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 	intent.End(&res, o.Verdict == StoreAway || o.Retry != nil && o.Retry.Tried.Attempts == snd.at.Tried.Attempts)
 	res.Attempts = h.Attempt
 	h.Took, h.Result, h.Reference = time.Since(h.Start), &res, referred
-	if !errors.Is(res.Err, ErrFinished) && !errors.Is(res.Err, ErrUnderWay) {
+	if !errors.Is(res.Err, ErrCopyFinished) && !errors.Is(res.Err, errCopyInFlight) {
 		eng.EndHop(h, span)
 		snd.hops.noteSent(h)
 	} else if span != nil { // the copy that has made the call reports it

@@ -55,20 +55,21 @@
 //
 // The other files are entered only where their case applies:
 //
-//   - the events of one key in order: order.go, orderreading.go
+//   - the events of one key in order: order.go, orderreading.go, keyqueue.go
 //   - steps that share a pod, and a pod that dies in mid-chain: pods.go
-//   - a Broker: broker.go. A Trigger's filter is compiled by package filter, put into Channel.Trigger by kube/watch
+//   - a Broker: broker.go, brokercycles.go. A Trigger's filter is compiled by package filter, put into Channel.Trigger by kube/watch
 //     or sequence/manifest, and applied by flow.Broker.Wanted before the event is stored.
 //   - a large answer that the next step reads while it comes: relay.go
 //   - a chain that begins while its event is being stored: headstart.go
-//   - an event that is posted twice: repeats.go
-//   - a call that is made at most once: intents.go
-//   - the answer for a caller: caller.go, and pendinganswers.go while the payload store is away;
+//   - an event that is posted twice: repeats.go, names.go
+//   - a call that is made at most once: intents.go, intentstore.go
+//   - the answer for a caller: caller.go, and pendinganswers.go and pendingrecord.go while the payload store is away;
 //     a flow as a step of another one: nested.go
 //   - a paused step: pause.go; an edited flow: edited.go, by flow/way.go and package lineage;
-//     a deleted flow: checkStep in checks.go, internal/dispatcher/remover and internal/dispatcher/remover
+//     a deleted flow: checkStep in checks.go, and internal/dispatcher/remover
 //   - settings and quotas that change while events flow: tune.go; reports for operators: status.go
-//   - a panic: contain.go; a flow that is most likely a mistake: traps.go; saying that the payload store is away: warnings.go
+//   - a panic: contain.go; a flow that is most likely a mistake, or a payload store that is away: warnings.go
+//   - memory that grows while a task works: memoryshares.go; going back to a release without side logs: rollback.go
 //
 // # Rooms
 //

@@ -72,14 +72,14 @@ type Engine struct {
 	Discards *payload.Discards
 	Sides    *sidelog.Logs
 	Letters  *letters.Store
-	Shares   *Shares
-	Names    Names
+	Shares   *MemoryShares
+	Names    UniqueNames
 	Versions lineage.Order
 	Answers  *callers.Notes // nil without Claims
 	Callers  *callers.Calls // nil without Claims
 	Warner   *Warner
 
-	limit           int // of a record, in bytes
+	maxRecordBytes  int // of a record, in bytes
 	checkpointAfter atomic.Int64
 	answerBase      atomic.Pointer[string]
 	producers       sync.Map // the time of the last NoteProducer by the UID of a step
@@ -89,7 +89,7 @@ type Engine struct {
 
 	shadows  *shadow.Set
 	backlogs sidelog.BacklogLimits
-	circles  cycleFinder
+	cycles   cycleFinder
 	making   singleflight.Group // of logs that the broker has lost, by name
 	horizon  horizon
 	attempts attempts
@@ -110,7 +110,7 @@ type Engine struct {
 	running                   sync.WaitGroup // runners
 	cleaning                  sync.WaitGroup // discards
 
-	intents *Intents // nil without Claims
+	intents *intentStore // nil without Claims
 }
 
 // ErrStopped is the cause with which work in flight is cancelled when an Engine stops. Unsettled
@@ -120,7 +120,7 @@ var ErrStopped = errors.New("dispatcher stopped")
 // New makes an Engine with an empty table. The subsystems are built on its stores, and then Start is called.
 func New(c Config) (*Engine, error) {
 	eng := &Engine{
-		Config: c, limit: c.Backend.Limits().MaxRecordBytes, Shares: NewShares(c.Budget),
+		Config: c, maxRecordBytes: c.Backend.Limits().MaxRecordBytes, Shares: NewMemoryShares(c.Budget),
 		runners: make(map[string]*runner),
 		full:    make(map[string]error),
 	}
@@ -137,7 +137,7 @@ func New(c Config) (*Engine, error) {
 		return nil, err
 	}
 	eng.Tables.Replace(empty)
-	eng.Codec = payload.Codec{Claims: eng.Claims, Signer: &eng.Signer, Tables: &eng.Tables, Logger: eng.Logger, MaxRecordBytes: eng.limit, Runs: c.RunRenewer}
+	eng.Codec = payload.Codec{Claims: eng.Claims, Signer: &eng.Signer, Tables: &eng.Tables, Logger: eng.Logger, MaxRecordBytes: eng.maxRecordBytes, Runs: c.RunRenewer}
 	eng.Discards = payload.NewDiscards(eng.Claims, &eng.Tables, eng.Backend)
 	eng.Sides = sidelog.New(eng.working, eng.Backend, func(name string) { eng.ReadSides(name) })
 	eng.backlogs = sidelog.BacklogLimits{Backend: eng.Backend, Tables: &eng.Tables, Logger: eng.Logger}
@@ -152,8 +152,8 @@ func New(c Config) (*Engine, error) {
 		return nil, fmt.Errorf("configure dispatcher: %w", err)
 	}
 	if eng.Claims != nil {
-		eng.Names.Room = eng.Claims.Room()
-		eng.intents = newIntents(eng.Claims.Room())
+		eng.Names.store = eng.Claims.Room()
+		eng.intents = newIntentStore(eng.Claims.Room())
 		eng.Answers = &callers.Notes{Codec: &eng.Codec}
 		eng.Callers = callers.New(eng.Answers, eng.Budget)
 	}
@@ -168,7 +168,7 @@ func (eng *Engine) Start(rooms Rooms) {
 		eng.Loop("side logs", func(ctx context.Context) { eng.Sides.Run(ctx, eng.Logger, eng.foundSides) })
 	}
 	if eng.Claims != nil {
-		eng.Loop("intents", eng.intents.Run)
+		eng.Loop("intents", eng.intents.deleteLoop)
 		eng.cleaning.Go(func() { eng.Discards.Run(eng.working) })
 	}
 }
@@ -325,7 +325,7 @@ func (eng *Engine) Tight(e *event.Event) bool {
 	case e.Payload != nil:
 		size += payload.HeaderSize
 	}
-	return size > eng.limit-flow.MaxProgressHeader
+	return size > eng.maxRecordBytes-flow.MaxProgressHeader
 }
 
 // Discard deletes the payload of an event that is not going to be published.

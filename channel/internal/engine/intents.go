@@ -17,7 +17,7 @@ import (
 // IntentNeed says for what an event waits if the intent of its call cannot be stored: see SayStoreAway.
 const IntentNeed = "to store the intent of a call that is not repeatable"
 
-// Intent lets an attempt at an unrepeatable call be sent at most once: see package once. Other calls have a nil Intent.
+// Intent lets an attempt at an unrepeatable call be sent at most once: see intentstore.go. Other calls have a nil Intent.
 type Intent struct {
 	// Logged: a call log decides between the copies of the event, so they neither wait for this attempt nor end because of it.
 	Logged bool
@@ -43,7 +43,7 @@ func (snd *sender) newIntent(s *flow.Step, key string, number int) *Intent {
 		lease = in.lease.ID() // with another lease the event may be a join of more parts
 	}
 	return &Intent{sender: snd, patience: min(eng.Timeout(s), Patience), note: intentNote{
-		IntentName: IntentName{
+		intentName: intentName{
 			Namespace: s.Channel.Namespace,
 			Attempt:   scope.Of(run.Entry, key, run.LastWait, strconv.Itoa(run.Redrives), strconv.Itoa(number)),
 		},
@@ -74,8 +74,8 @@ func (i *Intent) store(ctx context.Context) error {
 	if !i.Logged {
 		i.note.Deadline = time.Now().Add(i.patience)
 	}
-	i.err = i.sender.r.eng.intents.Store(ctx, &i.note)
-	if i.stored = i.err == nil; i.Waits() && !errors.Is(i.err, ErrUnderWay) {
+	i.err = i.sender.r.eng.intents.create(ctx, &i.note)
+	if i.stored = i.err == nil; i.Waits() && !errors.Is(i.err, errCopyInFlight) {
 		i.err = fmt.Errorf("%w: %w", event.ErrPayloadUnavailable, i.err)
 	}
 	return i.err
@@ -83,7 +83,7 @@ func (i *Intent) store(ctx context.Context) error {
 
 // Waits reports whether the attempt was not made and is to be tried later, as the payload store is away or a copy is making it.
 func (i *Intent) Waits() bool {
-	return i != nil && i.err != nil && !errors.Is(i.err, ErrCutOff) && !errors.Is(i.err, ErrFinished)
+	return i != nil && i.err != nil && !errors.Is(i.err, errIntentCutOff) && !errors.Is(i.err, ErrCopyFinished)
 }
 
 // End is called by the task's goroutine with the result of the attempt. again: the server has not acted, and the next attempt
@@ -92,7 +92,7 @@ func (i *Intent) End(res *egress.Result, again bool) {
 	switch {
 	case i == nil, i.Waits(), !i.stored && i.err == nil:
 	case i.stored && again:
-		i.sender.r.eng.intents.Withdraw(i.sender.r.work, &i.note)
+		i.sender.r.eng.intents.withdraw(i.sender.r.work, &i.note)
 	default:
 		i.answered = res.Err == nil && !i.Logged
 		i.sender.intents = append(i.sender.intents, i)
@@ -114,7 +114,7 @@ func (snd *sender) finishIntents(ending flow.Ending) {
 	}
 	for _, i := range snd.intents {
 		if i.answered {
-			snd.r.eng.intents.Finish(snd.r.work, &i.note)
+			snd.r.eng.intents.finish(snd.r.work, &i.note)
 		}
 	}
 }
@@ -127,6 +127,6 @@ func (snd *sender) hasMetCopy() bool {
 // deleteIntents is called when the record is settled.
 func (snd *sender) deleteIntents() {
 	for _, i := range snd.intents {
-		snd.r.eng.intents.DeleteLater(i.note.IntentName)
+		snd.r.eng.intents.deleteLater(i.note.intentName)
 	}
 }

@@ -17,26 +17,26 @@ import (
 // An intent is a note which says that one attempt at an unrepeatable call is about to be sent. Only the task that creates the
 // note may send it. docs/design/runs.md has the reasons and the bounds.
 //
-//	Store --> the call --+--> its answer is stored --> Finish --> the record is settled --> DeleteLater
-//	                     '--> the server has not acted --> Withdraw
+//	create -> the call --+--> its answer is stored --> finish --> the record is settled --> deleteLater
+//	                     '--> the server has not acted --> withdraw
 
 const (
 	// intentTTL is how long an intent stays if its process ends before it has deleted it.
 	intentTTL = 30 * 24 * time.Hour
 	// intentLinger is how long an intent outlasts its record, for copies of that record and for frozen processes.
 	intentLinger = time.Hour
-	// maxLingering and maxUnsent bound the memory of Intents.
-	maxLingering = 200_000
-	maxUnsent    = 10_000
-	// deletesAtOnce lets the deletions keep up with the calls on a store with slow requests.
-	deletesAtOnce = 32
+	// maxLingeringIntents and maxUnsentIntents bound the memory of an intentStore.
+	maxLingeringIntents = 200_000
+	maxUnsentIntents    = 10_000
+	// intentDeletesAtOnce lets the deletions keep up with the calls on a store with slow requests.
+	intentDeletesAtOnce = 32
 )
 
-// Errors of Intents.Store for an attempt that has been begun before.
+// Errors of intentStore.create for an attempt that has been begun before.
 var (
-	ErrCutOff   error = cutOffError{}
-	ErrUnderWay       = errors.New("a copy of the event is making this call")
-	ErrFinished       = errors.New("a copy of the event has made this call, and has gone on")
+	errIntentCutOff error = cutOffError{}
+	errCopyInFlight       = errors.New("a copy of the event is making this call")
+	ErrCopyFinished       = errors.New("a copy of the event has made this call, and has gone on")
 )
 
 // cutOffError is a timeout, so that retries and catches treat it as one.
@@ -49,14 +49,14 @@ func (cutOffError) Error() string {
 		"ask the service whether it has acted before you redrive"
 }
 
-// IntentName identifies an attempt. It is the same for each copy of the event.
-type IntentName struct{ Namespace, Attempt string }
+// intentName identifies an attempt. It is the same for each copy of the event.
+type intentName struct{ Namespace, Attempt string }
 
-func (n IntentName) note() string { return claimcheck.OncePrefix + "intent-" + scope.Key(n.Attempt) }
+func (n intentName) note() string { return claimcheck.OncePrefix + "intent-" + scope.Key(n.Attempt) }
 
 // intentNote is the text of the note. It is a stored format.
 type intentNote struct {
-	IntentName `json:"-"`
+	intentName `json:"-"`
 	// Token tells the task that has created the note from all others.
 	Token string `json:"token"`
 	// Record is a hash of the position of the task's record. Tasks of other records wait for the outcome until Deadline.
@@ -72,33 +72,33 @@ func (i *intentNote) encode() []byte {
 	return text
 }
 
-// Intents keeps intents in the payload store. Its methods may be called from any goroutine.
-type Intents struct {
+// intentStore keeps intents in the payload store. Its methods may be called from any goroutine.
+type intentStore struct {
 	room  *claimcheck.Checkroom
 	added chan struct{} // capacity 1: lingering has grown
 
 	mu        sync.Mutex
 	lingering []lingeringIntent // the oldest first
 	// unsent has the tokens of intents that a failed request to the store may have left there, although no server has acted.
-	unsent     map[IntentName]string
+	unsent     map[intentName]string
 	lastUnsent time.Time
 }
 
 type lingeringIntent struct {
-	IntentName
+	intentName
 	until time.Time
 }
 
-// newIntents returns Intents that delete nothing until Run is called.
-func newIntents(room *claimcheck.Checkroom) *Intents {
-	return &Intents{room: room, added: make(chan struct{}, 1)}
+// newIntentStore returns an intentStore that deletes nothing until deleteLoop is called.
+func newIntentStore(room *claimcheck.Checkroom) *intentStore {
+	return &intentStore{room: room, added: make(chan struct{}, 1)}
 }
 
-// Store returns nil if the caller may make the attempt. Errors other than those above are the payload store's.
-func (s *Intents) Store(ctx context.Context, i *intentNote) error {
-	ctx, cancel := context.WithTimeout(ctx, nameTimeout)
+// create returns nil if the caller may make the attempt. Errors other than those above are the payload store's.
+func (s *intentStore) create(ctx context.Context, i *intentNote) error {
+	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
-	i.Token = s.takeToken(i.IntentName)
+	i.Token = s.takeToken(i.intentName)
 	text, err := s.room.FirstNote(ctx, i.Namespace, i.note(), i.encode(), intentTTL, func([]byte) bool { return true })
 	if err != nil {
 		s.keepToken(i)
@@ -110,29 +110,29 @@ func (s *Intents) Store(ctx context.Context, i *intentNote) error {
 	case first.Token == i.Token:
 		return nil
 	case first.Finished && first.Route == i.Route:
-		return ErrFinished
+		return ErrCopyFinished
 	case first.Record != i.Record && time.Now().Before(first.Deadline):
-		return ErrUnderWay
+		return errCopyInFlight
 	}
-	return ErrCutOff
+	return errIntentCutOff
 }
 
-// Withdraw deletes an intent of the caller's own, so that the attempt can be made again. It does so also while the process stops.
-func (s *Intents) Withdraw(ctx context.Context, i *intentNote) {
-	if s.delete(context.WithoutCancel(ctx), i.IntentName) != nil {
+// withdraw deletes an intent of the caller's own, so that the attempt can be made again. It does so also while the process stops.
+func (s *intentStore) withdraw(ctx context.Context, i *intentNote) {
+	if s.delete(context.WithoutCancel(ctx), i.intentName) != nil {
 		s.keepToken(i)
 	}
 }
 
-// Finish notes that the answer to the attempt is safe. If that fails, a copy of the event takes the outcome for unknown.
-func (s *Intents) Finish(ctx context.Context, i *intentNote) {
-	ctx, cancel := context.WithTimeout(ctx, nameTimeout)
+// finish notes that the answer to the attempt is safe. If that fails, a copy of the event takes the outcome for unknown.
+func (s *intentStore) finish(ctx context.Context, i *intentNote) {
+	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
 	i.Finished = true
 	_ = s.room.PutLastingNote(ctx, i.Namespace, i.note(), i.encode(), intentTTL) // it tries on in the background
 }
 
-func (s *Intents) takeToken(name IntentName) string {
+func (s *intentStore) takeToken(name intentName) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if token, kept := s.unsent[name]; kept {
@@ -142,22 +142,22 @@ func (s *Intents) takeToken(name IntentName) string {
 	return rand.Text()
 }
 
-func (s *Intents) keepToken(i *intentNote) {
+func (s *intentStore) keepToken(i *intentNote) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if time.Since(s.lastUnsent) > intentLinger { // other processes have taken over the events of an earlier outage
-		s.unsent = make(map[IntentName]string)
+		s.unsent = make(map[intentName]string)
 	}
-	if len(s.unsent) < maxUnsent {
-		s.unsent[i.IntentName], s.lastUnsent = i.Token, time.Now()
+	if len(s.unsent) < maxUnsentIntents {
+		s.unsent[i.intentName], s.lastUnsent = i.Token, time.Now()
 	}
 }
 
-// DeleteLater has Run delete an intent whose record is settled.
-func (s *Intents) DeleteLater(name IntentName) {
+// deleteLater has deleteLoop delete an intent whose record is settled.
+func (s *intentStore) deleteLater(name intentName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.lingering) < 2*maxLingering { // else Run cannot keep up, and the intent expires
+	if len(s.lingering) < 2*maxLingeringIntents { // else deleteLoop cannot keep up, and the intent expires
 		s.lingering = append(s.lingering, lingeringIntent{name, time.Now().Add(intentLinger)})
 	}
 	select {
@@ -166,15 +166,15 @@ func (s *Intents) DeleteLater(name IntentName) {
 	}
 }
 
-// Run deletes the intents of DeleteLater until ctx ends.
-func (s *Intents) Run(ctx context.Context) {
+// deleteLoop deletes the intents of deleteLater until ctx ends.
+func (s *intentStore) deleteLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		due, left := s.takeDue()
 		var deleting sync.WaitGroup
 		for _, name := range due {
 			deleting.Go(func() {
 				if s.delete(ctx, name) != nil {
-					s.DeleteLater(name)
+					s.deleteLater(name)
 					sleep.For(ctx, time.Second)
 				}
 			})
@@ -192,17 +192,17 @@ func (s *Intents) Run(ctx context.Context) {
 	}
 }
 
-func (s *Intents) takeDue() (due []IntentName, left int) {
+func (s *intentStore) takeDue() (due []intentName, left int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for len(due) < deletesAtOnce && len(s.lingering) > 0 && (len(s.lingering) > maxLingering || time.Now().After(s.lingering[0].until)) {
-		due, s.lingering = append(due, s.lingering[0].IntentName), s.lingering[1:]
+	for len(due) < intentDeletesAtOnce && len(s.lingering) > 0 && (len(s.lingering) > maxLingeringIntents || time.Now().After(s.lingering[0].until)) {
+		due, s.lingering = append(due, s.lingering[0].intentName), s.lingering[1:]
 	}
 	return due, len(s.lingering)
 }
 
-func (s *Intents) delete(ctx context.Context, name IntentName) error {
-	ctx, cancel := context.WithTimeout(ctx, nameTimeout)
+func (s *intentStore) delete(ctx context.Context, name intentName) error {
+	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
 	return s.room.DeleteNote(ctx, name.Namespace, name.note())
 }

@@ -19,11 +19,11 @@ import (
 // keyQueues has a queue for each key of an ordered subscription that has events waiting. It has only
 // their numbers: the event with the lowest one is the first of its key.
 type keyQueues struct {
-	Term   uint64        // of the subscription to the channel's log
-	Since  time.Time     // when the Queues were made
-	Known  atomic.Bool   // all events are in queues
-	Sooner chan struct{} // capacity 1: an event may be due earlier than Left said
-	Moved  atomic.Int64  // records that were stored anew
+	term   uint64        // of the subscription to the channel's log
+	since  time.Time     // when the queues were made
+	known  atomic.Bool   // all events are in queues
+	sooner chan struct{} // capacity 1: an event may be due earlier than left said
+	moved  atomic.Int64  // records that were stored anew
 
 	mu       sync.Mutex
 	label    string // is on the records that this process has stored
@@ -31,7 +31,7 @@ type keyQueues struct {
 	keys     map[uint64]keyQueue // by the hash of the key: two with the same hash wait for each other
 	last     uint64              // no number is higher
 	events   int
-	hurried  bool  // see Hurry
+	hurried  bool  // see hurry
 	earliest int64 // no first event is due before; Unix nanoseconds
 }
 
@@ -52,26 +52,26 @@ const missedMost = 16
 // that the side log is empty.
 func newKeyQueues(term uint64, label string, known bool) *keyQueues {
 	l := &keyQueues{
-		Term: term, label: label, Since: time.Now(), Sooner: make(chan struct{}, 1),
+		term: term, label: label, since: time.Now(), sooner: make(chan struct{}, 1),
 		seed: maphash.MakeSeed(), keys: make(map[uint64]keyQueue), earliest: neverDue,
 	}
-	l.Known.Store(known)
+	l.known.Store(known)
 	return l
 }
 
 // numberHeader has an event's number, and the label of the process that stored it.
 const numberHeader = "sidestep-number"
 
-// Header returns the header for the record of the event with a number.
-func (l *keyQueues) Header(number uint64) backend.Header {
+// header returns the header for the record of the event with a number.
+func (l *keyQueues) header(number uint64) backend.Header {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return backend.Header{Name: numberHeader, Value: strconv.FormatUint(number, 10) + ";" + l.label}
 }
 
-// Enter returns the number of an event that was read, and whether this process has stored it.
+// enter returns the number of an event that was read, and whether this process has stored it.
 // Events that other processes stored are put into their queues.
-func (l *keyQueues) Enter(r *backend.Record) (number uint64, own bool) {
+func (l *keyQueues) enter(r *backend.Record) (number uint64, own bool) {
 	text, label, _ := strings.Cut(flow.HeaderValue(r, numberHeader), ";")
 	number, _ = strconv.ParseUint(text, 10, 64) // 0 if it has none
 	l.mu.Lock()
@@ -80,19 +80,19 @@ func (l *keyQueues) Enter(r *backend.Record) (number uint64, own bool) {
 	if own {
 		return number, true
 	}
-	return l.Put(r.Key, number, flow.Due(r)), false
+	return l.put(r.Key, number, flow.Due(r)), false
 }
 
-// Relabel makes all records count as stored by others.
-func (l *keyQueues) Relabel(label string) {
+// relabel makes all records count as stored by others.
+func (l *keyQueues) relabel(label string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.label = label
 }
 
-// Put notes when an event is due, and returns its number. The number 0 means a new event, which
+// put notes when an event is due, and returns its number. The number 0 means a new event, which
 // becomes the last of its key.
-func (l *keyQueues) Put(key string, number uint64, due time.Time) uint64 {
+func (l *keyQueues) put(key string, number uint64, due time.Time) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if number == 0 {
@@ -126,30 +126,30 @@ func (l *keyQueues) expect(due int64) {
 	}
 	l.earliest = due
 	select {
-	case l.Sooner <- struct{}{}:
+	case l.sooner <- struct{}{}:
 	default:
 	}
 }
 
-// Hurry has the side log be read once more, although no event may be due: some may not have to wait for their time.
-func (l *keyQueues) Hurry() {
+// hurry has the side log be read once more, although no event may be due: some may not have to wait for their time.
+func (l *keyQueues) hurry() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.hurried = true
 	l.expect(0)
 }
 
-// BeginReading is called when a reading of the whole side log begins.
-func (l *keyQueues) BeginReading() {
+// beginReading is called when a reading of the whole side log begins.
+func (l *keyQueues) beginReading() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.hurried = false
-	l.Moved.Store(0)
+	l.moved.Store(0)
 }
 
-// Follow appends a new event to its key's queue, and returns its number. It returns 0 if the key
+// follow appends a new event to its key's queue, and returns its number. It returns 0 if the key
 // has no queue.
-func (l *keyQueues) Follow(key string) (number uint64) {
+func (l *keyQueues) follow(key string) (number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	k := maphash.String(l.seed, key)
@@ -174,8 +174,8 @@ const (
 	rankDone // this is another copy
 )
 
-// RankOf returns an event's position. The first event of a key, if it is due, counts as under way from then on.
-func (l *keyQueues) RankOf(key string, number uint64) keyRank {
+// rankOf returns an event's position. The first event of a key, if it is due, counts as under way from then on.
+func (l *keyQueues) rankOf(key string, number uint64) keyRank {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	k := maphash.String(l.seed, key)
@@ -184,7 +184,7 @@ func (l *keyQueues) RankOf(key string, number uint64) keyRank {
 	switch {
 	case !there:
 		return rankDone
-	case i > 0 || !l.Known.Load() || at.due > time.Now().UnixNano():
+	case i > 0 || !l.known.Load() || at.due > time.Now().UnixNano():
 		return rankBehind
 	}
 	at.due, at.missed = neverDue, 0
@@ -192,8 +192,8 @@ func (l *keyQueues) RankOf(key string, number uint64) keyRank {
 	return rankFirst
 }
 
-// Retry makes an event due whose task has left it unsettled.
-func (l *keyQueues) Retry(key string, number uint64) {
+// retry makes an event due whose task has left it unsettled.
+func (l *keyQueues) retry(key string, number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	k := maphash.String(l.seed, key)
@@ -204,8 +204,8 @@ func (l *keyQueues) Retry(key string, number uint64) {
 	}
 }
 
-// Remove forgets an event that is done, or was not stored after all.
-func (l *keyQueues) Remove(key string, number uint64) {
+// remove forgets an event that is done, or was not stored after all.
+func (l *keyQueues) remove(key string, number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	k := maphash.String(l.seed, key)
@@ -228,26 +228,26 @@ func (l *keyQueues) Remove(key string, number uint64) {
 	l.keys[k] = at
 }
 
-// TakeFirst removes an event that was read from its queue if it is the first of its key. Otherwise it
+// takeFirst removes an event that was read from its queue if it is the first of its key. Otherwise it
 // prepares the record for being stored anew.
-func (l *keyQueues) TakeFirst(r *backend.Record) bool {
-	number, _ := l.Enter(r)
+func (l *keyQueues) takeFirst(r *backend.Record) bool {
+	number, _ := l.enter(r)
 	l.mu.Lock()
 	at := l.keys[maphash.String(l.seed, r.Key)]
 	l.mu.Unlock()
-	if l.Known.Load() && (len(at.numbers) == 0 || number <= at.numbers[0]) {
-		l.Remove(r.Key, number)
+	if l.known.Load() && (len(at.numbers) == 0 || number <= at.numbers[0]) {
+		l.remove(r.Key, number)
 		return true
 	}
 	r.Header = slices.DeleteFunc(r.Header, func(h backend.Header) bool { return h.Name == numberHeader })
-	r.Header = append(r.Header, l.Header(number))
+	r.Header = append(r.Header, l.header(number))
 	r.Dedup = ""
 	return false
 }
 
-// Survey finds out again when the first event is due. It is called after the side log was read once
+// survey finds out again when the first event is due. It is called after the side log was read once
 // through since a time, and reports whether an event is missing that was due then.
-func (l *keyQueues) Survey(since time.Time) (missing bool) {
+func (l *keyQueues) survey(since time.Time) (missing bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.earliest = neverDue
@@ -262,9 +262,9 @@ func (l *keyQueues) Survey(since time.Time) (missing bool) {
 	return missing
 }
 
-// Left returns how many events there are, and when the first is due: Never if the first event of
+// left returns how many events there are, and when the first is due: neverDue if the first event of
 // every key is under way.
-func (l *keyQueues) Left() (events int, due int64) {
+func (l *keyQueues) left() (events int, due int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.events == 0 {

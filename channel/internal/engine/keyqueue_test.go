@@ -19,7 +19,7 @@ func TestQueuesKeepTheOrderOfAKey(t *testing.T) {
 		l := newKeyQueues(1, "0", true)
 		var log []backend.Record
 		store := func(key, id string, number uint64) {
-			log = append(log, backend.Record{Key: key, Data: []byte(id), Header: []backend.Header{l.Header(number)}})
+			log = append(log, backend.Record{Key: key, Data: []byte(id), Header: []backend.Header{l.header(number)}})
 			if r.IntN(5) == 0 {
 				log = append(log, log[len(log)-1])
 			}
@@ -29,9 +29,9 @@ func TestQueuesKeepTheOrderOfAKey(t *testing.T) {
 			if step < 200 {
 				key, id := fmt.Sprint(r.IntN(4)), fmt.Sprint(step)
 				accepted[key] = append(accepted[key], id)
-				number := l.Follow(key)
+				number := l.follow(key)
 				if number == 0 {
-					number = l.Put(key, 0, time.Time{})
+					number = l.put(key, 0, time.Time{})
 				}
 				store(key, id, number)
 			}
@@ -39,13 +39,13 @@ func TestQueuesKeepTheOrderOfAKey(t *testing.T) {
 				l = newKeyQueues(1, fmt.Sprint(step), false)
 				for own := false; !own; {
 					var number uint64
-					if number, own = l.Enter(&log[0]); !own {
+					if number, own = l.enter(&log[0]); !own {
 						rec := log[0]
-						rec.Header = []backend.Header{l.Header(number)}
+						rec.Header = []backend.Header{l.header(number)}
 						log = append(log[1:], rec)
 					}
 				}
-				l.Known.Store(true)
+				l.known.Store(true)
 			}
 			for range r.IntN(3) {
 				if len(log) == 0 {
@@ -53,17 +53,17 @@ func TestQueuesKeepTheOrderOfAKey(t *testing.T) {
 				}
 				rec := log[0]
 				log = log[1:]
-				number, _ := l.Enter(&rec)
-				switch l.RankOf(rec.Key, number) {
+				number, _ := l.enter(&rec)
+				switch l.rankOf(rec.Key, number) {
 				case rankBehind:
 					log = append(log, rec)
 				case rankFirst:
 					if r.IntN(3) == 0 { // it has to wait once more
-						store(rec.Key, string(rec.Data), l.Put(rec.Key, number, time.Time{}))
+						store(rec.Key, string(rec.Data), l.put(rec.Key, number, time.Time{}))
 						continue
 					}
 					done[rec.Key] = append(done[rec.Key], string(rec.Data))
-					l.Remove(rec.Key, number)
+					l.remove(rec.Key, number)
 				case rankDone:
 				}
 			}
@@ -76,7 +76,7 @@ func TestQueuesKeepTheOrderOfAKey(t *testing.T) {
 				t.Fatalf("seed %d: key %s: done were %v, want %v", seed, key, done[key], want)
 			}
 		}
-		if events, due := l.Left(); events != 0 || due != neverDue {
+		if events, due := l.left(); events != 0 || due != neverDue {
 			t.Fatalf("seed %d: %d events are left, due at %d", seed, events, due)
 		}
 	}

@@ -25,8 +25,8 @@ import (
 // That one may take more than the whole Budget has. Still an eighth is left to all who are no holders, and a namespace that
 // holds little goes on until the holders have half as much again as the Budget.
 
-// Shares are those of all steps and namespaces. Make them with NewShares.
-type Shares struct {
+// MemoryShares are those of all steps and namespaces. Make them with NewMemoryShares.
+type MemoryShares struct {
 	budget *budget.Budget
 	total  atomic.Int64 // all.held, to be read without the lock
 
@@ -35,8 +35,8 @@ type Shares struct {
 	taken   int64                      // of all.held, from the Budget
 	byName  map[shareName]*memoryShare // while they have members
 	waiters []*shareWaiter
-	passing *Holder     // may grow once beyond its share, by an amount that is not known yet
-	look    *time.Timer // set while there are waiters: the Budget does not tell when others give bytes back
+	passing *MemoryHolder // may grow once beyond its share, by an amount that is not known yet
+	poll    *time.Timer   // set while there are waiters: the Budget does not tell when others give bytes back
 }
 
 // shareName has no step for the share of a namespace.
@@ -51,28 +51,28 @@ type memoryShare struct {
 	blocked bool // while the waiters are gone through: a larger one still waits for this share
 }
 
-// shareWaiter is a Holder that waits.
+// shareWaiter is a MemoryHolder that waits.
 type shareWaiter struct {
-	*Holder
+	*MemoryHolder
 	n       int64
 	granted chan struct{}
 }
 
 const (
-	// FreeShare is how much a step or a namespace may hold however little is free.
-	FreeShare = 4 << 20
+	// guaranteedShare is how much a step or a namespace may hold however little is free.
+	guaranteedShare = 4 << 20
 
-	namespaceTimes    = 3
-	sharePollInterval = 50 * time.Millisecond
+	namespaceShareFactor = 3
+	sharePollInterval    = 50 * time.Millisecond
 )
 
-// NewShares makes the Shares of a Budget.
-func NewShares(b *budget.Budget) *Shares {
-	return &Shares{budget: b, byName: make(map[shareName]*memoryShare)}
+// NewMemoryShares makes the MemoryShares of a Budget.
+func NewMemoryShares(b *budget.Budget) *MemoryShares {
+	return &MemoryShares{budget: b, byName: make(map[shareName]*memoryShare)}
 }
 
-// Held returns the bytes that the holders of a step have.
-func (s *Shares) Held(namespace, step string) int64 {
+// heldBy returns the bytes that the holders of a step have.
+func (s *MemoryShares) heldBy(namespace, step string) int64 {
 	if s.total.Load() == 0 {
 		return 0
 	}
@@ -85,16 +85,16 @@ func (s *Shares) Held(namespace, step string) int64 {
 }
 
 // Waiting returns how many wait to grow.
-func (s *Shares) Waiting() int {
+func (s *MemoryShares) Waiting() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.waiters)
 }
 
-// Holder has bytes of a step's share. Set its fields before its first use, and give all bytes back in the end. Its methods
+// MemoryHolder has bytes of a step's share. Set its fields before its first use, and give all bytes back in the end. Its methods
 // may be called from any goroutine.
-type Holder struct {
-	Shares          *Shares
+type MemoryHolder struct {
+	Shares          *MemoryShares
 	Namespace, Step string
 	// Beside counts the bytes of the Budget that the step holds otherwise.
 	Beside *atomic.Int64
@@ -102,14 +102,14 @@ type Holder struct {
 	held  int64
 	waits int
 	in    [3]*memoryShare // the step's, the namespace's and that of all; set while it holds or waits
-	pass  atomic.Bool     // it is Shares.passing
+	pass  atomic.Bool     // it is MemoryShares.passing
 }
 
 // Grow waits for n more bytes. An error is the context's, and nothing was taken.
 //
 // A holder that cannot know n beforehand calls Grow with 0 until MayGrow is true, then grows, and then calls Grown.
-func (h *Holder) Grow(ctx context.Context, n int64) error {
-	s, w := h.Shares, &shareWaiter{Holder: h, n: n, granted: make(chan struct{})}
+func (h *MemoryHolder) Grow(ctx context.Context, n int64) error {
+	s, w := h.Shares, &shareWaiter{MemoryHolder: h, n: n, granted: make(chan struct{})}
 	s.mu.Lock()
 	h.change(0, 1)
 	s.waiters = append(s.waiters, w)
@@ -133,9 +133,9 @@ func (h *Holder) Grow(ctx context.Context, n int64) error {
 }
 
 // MayGrow reports whether the holder may grow now, by an amount that Grown will tell.
-func (h *Holder) MayGrow() bool {
+func (h *MemoryHolder) MayGrow() bool {
 	s := h.Shares
-	if s.total.Load() <= FreeShare || h.pass.Load() {
+	if s.total.Load() <= guaranteedShare || h.pass.Load() {
 		return true
 	}
 	s.mu.Lock()
@@ -150,7 +150,7 @@ func (h *Holder) MayGrow() bool {
 }
 
 // Grown counts n bytes that are in memory already, or with a negative n gives bytes back.
-func (h *Holder) Grown(n int64) {
+func (h *MemoryHolder) Grown(n int64) {
 	if n == 0 && !h.pass.Load() {
 		return
 	}
@@ -165,9 +165,9 @@ func (h *Holder) Grown(n int64) {
 }
 
 // fits reports whether a share has room for n more bytes.
-func (h *Holder) fits(of *memoryShare, n, free int64) bool {
+func (h *MemoryHolder) fits(of *memoryShare, n, free int64) bool {
 	switch held := of.held + n; {
-	case held <= FreeShare:
+	case held <= guaranteedShare:
 		return true
 	case of.times == 0:
 		return n <= free || h.isModest(n)
@@ -177,22 +177,22 @@ func (h *Holder) fits(of *memoryShare, n, free int64) bool {
 }
 
 // isModest reports whether the holder's namespace holds little with n more bytes, and the Budget is not exceeded by far.
-func (h *Holder) isModest(n int64) bool {
+func (h *MemoryHolder) isModest(n int64) bool {
 	s := h.Shares
 	if of := s.byName[shareName{namespace: h.Namespace}]; of != nil {
 		n += of.held
 	}
-	return n <= FreeShare && s.all.held+n <= s.budget.Total()/2*3
+	return n <= guaranteedShare && s.all.held+n <= s.budget.Total()/2*3
 }
 
 // free returns what the Budget would have left if all that is held were taken from it.
-func (s *Shares) free() int64 { return s.budget.Free() - (s.all.held - s.taken) }
+func (s *MemoryShares) free() int64 { return s.budget.Free() - (s.all.held - s.taken) }
 
 // change adds to the bytes of h, and to the number of its calls that wait. It is called with the lock held.
-func (h *Holder) change(bytes int64, waits int) {
+func (h *MemoryHolder) change(bytes int64, waits int) {
 	s := h.Shares
 	if h.in[0] == nil {
-		h.in = [...]*memoryShare{s.join(shareName{h.Namespace, h.Step}, 1), s.join(shareName{namespace: h.Namespace}, namespaceTimes), &s.all}
+		h.in = [...]*memoryShare{s.join(shareName{h.Namespace, h.Step}, 1), s.join(shareName{namespace: h.Namespace}, namespaceShareFactor), &s.all}
 	}
 	before := h.waiting()
 	h.held, h.waits = h.held+bytes, h.waits+waits
@@ -213,14 +213,14 @@ func (h *Holder) change(bytes int64, waits int) {
 	}
 }
 
-func (h *Holder) waiting() int64 {
+func (h *MemoryHolder) waiting() int64 {
 	if h.waits > 0 {
 		return h.held
 	}
 	return 0
 }
 
-func (s *Shares) join(name shareName, times int64) *memoryShare {
+func (s *MemoryShares) join(name shareName, times int64) *memoryShare {
 	of := s.byName[name]
 	if of == nil {
 		of = &memoryShare{name: name, times: times}
@@ -230,14 +230,14 @@ func (s *Shares) join(name shareName, times int64) *memoryShare {
 	return of
 }
 
-func (s *Shares) leave(of *memoryShare) {
+func (s *MemoryShares) leave(of *memoryShare) {
 	if of.members--; of.members == 0 {
 		delete(s.byName, of.name)
 	}
 }
 
 // grant lets all waiters go on that may, the largest first. It is called with the lock held.
-func (s *Shares) grant() {
+func (s *MemoryShares) grant() {
 	if len(s.waiters) == 0 {
 		return
 	}
@@ -257,31 +257,31 @@ func (s *Shares) grant() {
 		close(w.granted)
 		return true
 	})
-	if len(s.waiters) > 0 && s.look == nil {
-		s.look = time.AfterFunc(sharePollInterval, func() {
+	if len(s.waiters) > 0 && s.poll == nil {
+		s.poll = time.AfterFunc(sharePollInterval, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.look = nil
+			s.poll = nil
 			s.grant()
 		})
 	}
 }
 
 // admit reports whether w goes on now.
-func (s *Shares) admit(w *shareWaiter, free int64) bool {
+func (s *MemoryShares) admit(w *shareWaiter, free int64) bool {
 	beyond, waits := false, false
 	for _, of := range w.in {
 		if inLine := of.blocked && of == w.in[0]; !inLine && w.fits(of, w.n, free) { // only its own step waits behind a large one
 			continue
 		}
 		beyond = true
-		if atWork := of.held - of.waiting; of.blocked || s.passing != nil || atWork > max(FreeShare, of.times*free/2) {
+		if atWork := of.held - of.waiting; of.blocked || s.passing != nil || atWork > max(guaranteedShare, of.times*free/2) {
 			w.in[0].blocked, of.blocked, waits = true, true, true
 			break // a step that is at its own limit holds up nobody else
 		}
 	}
 	if beyond && !waits && w.n == 0 {
-		s.passing = w.Holder
+		s.passing = w.MemoryHolder
 		w.pass.Store(true)
 	}
 	return !waits

@@ -16,12 +16,12 @@ import (
 
 const mib = 1 << 20
 
-func holderOf(s *Shares, namespace, step string) *Holder {
-	return &Holder{Shares: s, Namespace: namespace, Step: step, Beside: new(atomic.Int64)}
+func holderOf(s *MemoryShares, namespace, step string) *MemoryHolder {
+	return &MemoryHolder{Shares: s, Namespace: namespace, Step: step, Beside: new(atomic.Int64)}
 }
 
 // growBy grows by n bytes: announced, or as a run does that computes them.
-func growBy(ctx context.Context, h *Holder, n int64, announced bool) error {
+func growBy(ctx context.Context, h *MemoryHolder, n int64, announced bool) error {
 	if announced {
 		return h.Grow(ctx, n)
 	}
@@ -35,7 +35,7 @@ func growBy(ctx context.Context, h *Holder, n int64, announced bool) error {
 }
 
 // fill has holders of a step take 2 MiB each, one after the other, and keep them until the test ends.
-func fill(t *testing.T, s *Shares, namespace, step string, beside int64, announced bool) {
+func fill(t *testing.T, s *MemoryShares, namespace, step string, beside int64, announced bool) {
 	for range 200 {
 		go func() {
 			h := holderOf(s, namespace, step)
@@ -51,13 +51,13 @@ func fill(t *testing.T, s *Shares, namespace, step string, beside int64, announc
 func TestAStepLeavesRoomForItsNeighboursAndANamespaceForOthers(t *testing.T) {
 	for _, announced := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			s := NewShares(budget.New(256 * mib))
+			s := NewMemoryShares(budget.New(256 * mib))
 			for _, c := range []struct {
 				namespace, step string
 				want            int64
 			}{{"a", "1", 128}, {"a", "2", 64}, {"a", "3", 0}, {"b", "1", 32}} {
 				fill(t, s, c.namespace, c.step, 0, announced)
-				if got := s.Held(c.namespace, c.step) / mib; got < c.want-2 || got > c.want+2 {
+				if got := s.heldBy(c.namespace, c.step) / mib; got < c.want-2 || got > c.want+2 {
 					t.Errorf("announced %v: step %s of %s holds %d MiB, want %d", announced, c.step, c.namespace, got, c.want)
 				}
 			}
@@ -69,7 +69,7 @@ func TestWhatAStepHoldsOtherwiseCountsTowardsItsShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := budget.New(256 * mib)
 		b.Force(60 * mib)
-		s := NewShares(b)
+		s := NewMemoryShares(b)
 		if fill(t, s, "a", "1", 60*mib, true); b.Used() != 128*mib {
 			t.Errorf("%d MiB are in use", b.Used()/mib)
 		}
@@ -79,7 +79,7 @@ func TestWhatAStepHoldsOtherwiseCountsTowardsItsShare(t *testing.T) {
 func TestAWaiterGoesOnWhenOthersGiveBytesBackToTheBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := budget.New(100 * mib)
-		s := NewShares(b)
+		s := NewMemoryShares(b)
 		holderOf(s, "a", "1").Grown(10 * mib)
 		b.Force(90 * mib)
 		h := holderOf(s, "a", "1")
@@ -100,7 +100,7 @@ func TestHoldersThatGrowAgainAndAgainAllEndAndStayNearTheBudget(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const rounds, mostGrowth = 4, 5 * mib
 			b := budget.New([]int64{1, 16, 256}[seed%3] * mib)
-			s := NewShares(b)
+			s := NewMemoryShares(b)
 			var computing sync.Mutex // as turns do, it bounds how many grow by unknown amounts at once
 			var all sync.WaitGroup
 			for n := range uint64(100) {
@@ -119,7 +119,7 @@ func TestHoldersThatGrowAgainAndAgainAllEndAndStayNearTheBudget(t *testing.T) {
 								_ = h.Grow(t.Context(), 0)
 							}
 						}
-						if held += more; b.Used() > b.Total()+FreeShare+2*rounds*mostGrowth {
+						if held += more; b.Used() > b.Total()+guaranteedShare+2*rounds*mostGrowth {
 							t.Errorf("seed %d: %d of %d MiB are in use", seed, b.Used()/mib, b.Total()/mib)
 						}
 						time.Sleep(time.Duration(random.IntN(100)) * time.Millisecond)
@@ -137,7 +137,7 @@ func TestHoldersThatGrowAgainAndAgainAllEndAndStayNearTheBudget(t *testing.T) {
 func TestOneHolderBeyondTheBudgetLeavesRoomForSmallOnes(t *testing.T) {
 	t.Parallel()
 	b := budget.New(256 * mib)
-	s := NewShares(b)
+	s := NewMemoryShares(b)
 	large, neighbour, small := holderOf(s, "a", "1"), holderOf(s, "a", "2"), holderOf(s, "b", "1")
 	if large.Grown(300 * mib); !b.TryAcquire(mib) || !small.MayGrow() || neighbour.MayGrow() {
 		t.Errorf("%d MiB are free; another namespace may grow: %t, the same one: %t", b.Free()/mib, small.MayGrow(), neighbour.MayGrow())
@@ -152,7 +152,7 @@ func TestOneHolderBeyondTheBudgetLeavesRoomForSmallOnes(t *testing.T) {
 
 func TestALargeWaiterHoldsUpOnlyItsOwnStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := NewShares(budget.New(256 * mib))
+		s := NewMemoryShares(budget.New(256 * mib))
 		holderOf(s, "c", "1").Grown(100 * mib)
 		go func() { _ = holderOf(s, "a", "1").Grow(t.Context(), 200*mib) }()
 		synctest.Wait()

@@ -26,7 +26,7 @@ import (
 // Only a stored record takes a name, so no crash leaves a name without a run. A record that comes again finds its own
 // bid. The names are notes in the payload store, as no log can be asked by key on every backend.
 //
-// intents.go decides in the same way which task makes a call that must not be repeated.
+// intentstore.go decides in the same way which task makes a call that must not be repeated.
 
 // Bid is how a record asks for a name. No text has a semicolon.
 type Bid struct {
@@ -52,8 +52,8 @@ func (c *Bid) String() string {
 	}, ";")
 }
 
-// AppendTo adds the header with c, unless c is nil.
-func (c *Bid) AppendTo(headers []backend.Header) []backend.Header {
+// appendTo adds the header with c, unless c is nil.
+func (c *Bid) appendTo(headers []backend.Header) []backend.Header {
 	if c == nil {
 		return headers
 	}
@@ -87,15 +87,15 @@ func parseBid(text string) *Bid {
 const (
 	// nameSlack is how much longer than its window a name is stored: for clocks that differ, and records that are read late.
 	nameSlack = time.Hour
-	// nameTimeout limits one decision.
-	nameTimeout = 5 * time.Second
-	// remembered is how many decisions are kept at least, so that a request and the task of its record need only one.
-	remembered = 4096
+	// noteTimeout limits one decision.
+	noteTimeout = 5 * time.Second
+	// rememberedNames is how many decisions are kept at least, so that a request and the task of its record need only one.
+	rememberedNames = 4096
 )
 
-// Names asks the payload store. Its methods may be called from any goroutine.
-type Names struct {
-	Room *claimcheck.Checkroom
+// UniqueNames asks the payload store. Its methods may be called from any goroutine.
+type UniqueNames struct {
+	store *claimcheck.Checkroom
 
 	asking         singleflight.Group
 	mu             sync.Mutex
@@ -103,7 +103,7 @@ type Names struct {
 }
 
 // First returns the Bid that c repeats, or nil if the record of c is to go on. That record must be stored.
-func (n *Names) First(ctx context.Context, c *Bid) (*Bid, error) {
+func (n *UniqueNames) First(ctx context.Context, c *Bid) (*Bid, error) {
 	key := c.Name + c.Entry
 	first, err, _ := n.asking.Do(key, func() (_ any, err error) {
 		defer panics.AsError(&err)
@@ -122,16 +122,16 @@ func (n *Names) First(ctx context.Context, c *Bid) (*Bid, error) {
 	return repeated, nil
 }
 
-// IsDecided reports whether the payload store has lately said whether c is a repeat. First lets an Optional bid go on without that.
-func (n *Names) IsDecided(c *Bid) bool {
+// isDecided reports whether the payload store has lately said whether c is a repeat. First lets an Optional bid go on without that.
+func (n *UniqueNames) isDecided(c *Bid) bool {
 	_, known := n.recall(c.Name + c.Entry)
 	return known
 }
 
-func (n *Names) ask(ctx context.Context, c *Bid) (*Bid, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), nameTimeout) // others may wait for this answer
+func (n *UniqueNames) ask(ctx context.Context, c *Bid) (*Bid, error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteTimeout) // others may wait for this answer
 	defer cancel()
-	text, err := n.Room.FirstNote(ctx, c.Namespace, claimcheck.OncePrefix+scope.Key(c.Name), []byte(c.String()), c.Window+nameSlack, func(text []byte) bool {
+	text, err := n.store.FirstNote(ctx, c.Namespace, claimcheck.OncePrefix+scope.Key(c.Name), []byte(c.String()), c.Window+nameSlack, func(text []byte) bool {
 		held := parseBid(string(text))
 		return held != nil && c.At.Sub(held.At) < c.Window
 	})
@@ -145,7 +145,7 @@ func (n *Names) ask(ctx context.Context, c *Bid) (*Bid, error) {
 	return held, nil
 }
 
-func (n *Names) recall(key string) (first *Bid, known bool) {
+func (n *UniqueNames) recall(key string) (first *Bid, known bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if first, known = n.recent[key]; !known {
@@ -154,10 +154,10 @@ func (n *Names) recall(key string) (first *Bid, known bool) {
 	return first, known
 }
 
-func (n *Names) remember(key string, first *Bid) {
+func (n *UniqueNames) remember(key string, first *Bid) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.recent == nil || len(n.recent) >= remembered {
+	if n.recent == nil || len(n.recent) >= rememberedNames {
 		n.recent, n.former = make(map[string]*Bid), n.recent
 	}
 	n.recent[key] = first

@@ -54,7 +54,7 @@ func measure(b *testing.B, dir string, store claimcheck.Store) {
 		return // the trial run
 	}
 	keys := must(claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32)))
-	names := &Names{Room: must(claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"s": store}, Current: "s", Keys: keys}))}
+	names := &UniqueNames{store: must(claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"s": store}, Current: "s", Keys: keys}))}
 	before := liveHeap()
 	var next atomic.Int64
 	b.SetParallelism(16)
@@ -73,7 +73,7 @@ func measure(b *testing.B, dir string, store claimcheck.Store) {
 	b.ReportMetric((liveHeap()-before)/mib, "MiB-live")
 
 	began := time.Now()
-	must(names.Room.Notices(b.Context(), func(string) bool { return false }))
+	must(names.store.Notices(b.Context(), func(string) bool { return false }))
 	b.ReportMetric(float64(time.Since(began).Milliseconds()), "ms/other-list")
 
 	listed, most := 0, 0.0

@@ -105,14 +105,14 @@ func (o *order) able() bool {
 
 func (o *order) holds(l *keyQueues) bool {
 	term, _ := o.term()
-	return term != 0 && l.Term == term
+	return term != 0 && l.term == term
 }
 
 // begin returns the queues if they are ours and known, and keeps them until end is called.
 func (o *order) begin() *keyQueues {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if l := o.keyQueues; !o.replacing && l != nil && l.Known.Load() && o.holds(l) {
+	if l := o.keyQueues; !o.replacing && l != nil && l.known.Load() && o.holds(l) {
 		o.storing++
 		return l
 	}
@@ -191,7 +191,7 @@ func (o *order) ask(ctx context.Context) bool {
 	defer o.asking.Unlock()
 	l, err := o.learn(ctx)
 	o.letGo(err)
-	return err == nil && l.Known.Load()
+	return err == nil && l.known.Load()
 }
 
 // learn returns the queues, which may have to be read from the side log before they are known.
@@ -206,8 +206,8 @@ func (o *order) learn(ctx context.Context) (*keyQueues, error) {
 	}
 	l := o.keyQueues
 	o.mu.Unlock()
-	if l != nil && l.Term == term {
-		if n, _ := l.Left(); n > 0 || !l.Known.Load() || time.Since(l.Since) < lookAnew {
+	if l != nil && l.term == term {
+		if n, _ := l.left(); n > 0 || !l.known.Load() || time.Since(l.since) < lookAnew {
 			return l, nil
 		}
 	}
@@ -225,7 +225,7 @@ func (o *order) learn(ctx context.Context) (*keyQueues, error) {
 		next = newKeyQueues(term, o.main.eng.Nonces.Next(), lag.Records == 0)
 		return next
 	})
-	if err == nil && !next.Known.Load() {
+	if err == nil && !next.known.Load() {
 		o.main.eng.ReadSides(o.log())
 		o.wake()
 	}
@@ -287,7 +287,7 @@ func (o *order) hurry() {
 	l := o.keyQueues
 	o.mu.Unlock()
 	if l != nil { // else the side log is yet to be read
-		l.Hurry()
+		l.hurry()
 		o.wake()
 	}
 }
@@ -392,9 +392,9 @@ func (q *queueEntry) enter(l *keyQueues) (first bool, err error) {
 
 func (q *queueEntry) rankIn(l *keyQueues) keyRank {
 	if q.r.sideLog {
-		return l.RankOf(q.in.rec.Key, q.number)
+		return l.rankOf(q.in.rec.Key, q.number)
 	}
-	if q.number = l.Follow(q.in.rec.Key); q.number == 0 {
+	if q.number = l.follow(q.in.rec.Key); q.number == 0 {
 		return rankFirst
 	}
 	return rankBehind
@@ -408,10 +408,10 @@ func (q *queueEntry) storeLast(l *keyQueues) error {
 	if s == nil {
 		return backend.ErrNotFound
 	}
-	l.Moved.Add(1)
+	l.moved.Add(1)
 	err := q.storeInQueue(s, l, q.in.head, q.in.answer, q.in.progress)
 	if err != nil && !q.r.sideLog {
-		l.Remove(q.in.rec.Key, q.number)
+		l.remove(q.in.rec.Key, q.number)
 	}
 	return err
 }
@@ -430,7 +430,7 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 		return ErrNotOurs
 	}
 	defer o.end()
-	q.number = l.Put(q.in.rec.Key, q.number, p.Tried.NotBefore)
+	q.number = l.put(q.in.rec.Key, q.number, p.Tried.NotBefore)
 	err := q.storeInQueue(s, l, e, answer, p)
 	switch {
 	case err == nil && q.r.isCancelled(e): // just now: the reading for that may have missed it
@@ -438,15 +438,15 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 	case err == nil:
 		o.wake()
 	case q.r.sideLog:
-		l.Put(q.in.rec.Key, q.number, time.Unix(0, neverDue))
+		l.put(q.in.rec.Key, q.number, time.Unix(0, neverDue))
 	default:
-		l.Remove(q.in.rec.Key, q.number)
+		l.remove(q.in.rec.Key, q.number)
 	}
 	return err
 }
 
 func (q *queueEntry) storeInQueue(s *flow.Step, l *keyQueues, e, answer *event.Event, p *flow.Progress) error {
-	err := q.out.storeInSideLog(s, q.r.order.purpose, e, answer, p, l.Header(q.number))
+	err := q.out.storeInSideLog(s, q.r.order.purpose, e, answer, p, l.header(q.number))
 	if err == nil && !q.r.order.holds(l) {
 		return ErrNotOurs // the new leader may have read the queues already: the record stays
 	}
@@ -461,10 +461,10 @@ func (q *queueEntry) leaveQueue(e flow.Ending) {
 	case key == "":
 	case e == flow.GivenBack:
 		if r.sideLog {
-			r.keyQueues.Retry(key, q.number)
+			r.keyQueues.retry(key, q.number)
 		}
 		r.reopen()
 	case r.sideLog && !q.queued:
-		r.keyQueues.Remove(key, q.number)
+		r.keyQueues.remove(key, q.number)
 	}
 }

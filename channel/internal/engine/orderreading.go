@@ -22,8 +22,8 @@ func (o *order) prepare(side *runner) error {
 	if err != nil {
 		return errNotDue
 	}
-	if l.Known.Load() {
-		_, due := l.Left()
+	if l.known.Load() {
+		_, due := l.left()
 		if due := time.Unix(0, due); due.After(side.due) {
 			return errNotDue
 		}
@@ -51,7 +51,7 @@ func (o *order) read(side *runner) error {
 	checkTerm := time.NewTicker(readPause)
 	defer checkTerm.Stop()
 	for {
-		if l.Known.Load() && at.left <= 0 {
+		if l.known.Load() && at.left <= 0 {
 			if err := o.awaitDue(side, &at); err != nil {
 				return err
 			}
@@ -79,8 +79,8 @@ func (o *order) read(side *runner) error {
 			continue
 		}
 		at.left, at.empty = at.left-1, false
-		number, own := l.Enter(&rec.Record)
-		if !l.Known.Load() {
+		number, own := l.enter(&rec.Record)
+		if !l.known.Load() {
 			o.approach(side, &at, own)
 		}
 		if err := side.begin(rec, number); err != nil {
@@ -104,10 +104,10 @@ func (o *order) approach(side *runner, at *reading, own bool) {
 	case !own:
 	case term == 0 || term != at.term:
 		at.term = term
-		side.keyQueues.Relabel(o.main.eng.Nonces.Next())
+		side.keyQueues.relabel(o.main.eng.Nonces.Next())
 		sleep.For(side.session, subscribePause) // each reading stores all records again
 	default:
-		side.keyQueues.Known.Store(true)
+		side.keyQueues.known.Store(true)
 		at.left = 0
 	}
 }
@@ -118,35 +118,35 @@ func (o *order) silence(side *runner, at *reading) error {
 	if err != nil || lag.Records > 0 {
 		return backend.IgnoreNotFound(err)
 	}
-	events, _ := side.keyQueues.Left()
+	events, _ := side.keyQueues.left()
 	at.left, at.empty = 0, true
-	if events > 0 && side.keyQueues.Known.Load() {
+	if events > 0 && side.keyQueues.known.Load() {
 		o.forget(side.keyQueues) // a process that does not know the queues has taken some
 		return errReopen
 	}
-	side.keyQueues.Known.Store(true)
+	side.keyQueues.known.Store(true)
 	return nil
 }
 
 // awaitDue waits until there is a reason to read the side log once more.
 func (o *order) awaitDue(side *runner, last *reading) error {
 	l := side.keyQueues
-	if l.Survey(last.began) {
+	if l.survey(last.began) {
 		o.forget(l)
 		return errReopen
 	}
-	if events, _ := l.Left(); events == 0 && !last.empty {
+	if events, _ := l.left(); events == 0 && !last.empty {
 		last.left = 1
 		return nil
 	}
 	began := time.Now()
 	next := began
-	if moved := l.Moved.Load(); last.of > 0 {
+	if moved := l.moved.Load(); last.of > 0 {
 		took := max(next.Sub(last.began), time.Duration(moved)*readLeast)
 		next = next.Add(time.Duration(readRest * float64(took) * float64(moved) / float64(last.of)))
 	}
 	for {
-		events, first := l.Left()
+		events, first := l.left()
 		due := time.Unix(0, first)
 		if due.Before(next) {
 			due = next
@@ -157,7 +157,7 @@ func (o *order) awaitDue(side *runner, last *reading) error {
 			return ErrNotOurs
 		case events > 0 && pause <= 0:
 			*last = reading{began: time.Now(), of: events, left: events}
-			l.BeginReading()
+			l.beginReading()
 			return nil
 		case pause > holdMost && side.inFlight.Load() == 0 && time.Since(began) >= linger:
 			side.due = time.Now().Add(min(pause, lookAgain))
@@ -165,7 +165,7 @@ func (o *order) awaitDue(side *runner, last *reading) error {
 		}
 		wait := time.NewTimer(min(pause, readPause))
 		select {
-		case <-l.Sooner:
+		case <-l.sooner:
 		case <-wait.C:
 		case <-side.session.Done():
 		}

@@ -109,7 +109,7 @@ func (r *runner) publishPending(rec *backend.Record) error {
 			s = end.Step
 		}
 	}
-	return r.eng.Sides.Publish(r.work, s, PendingPurpose, &backend.Record{Header: rec.Header, Data: rec.Data, Dedup: r.eng.Nonces.Next()})
+	return r.eng.Sides.Publish(r.work, s, PendingAnswersPurpose, &backend.Record{Header: rec.Header, Data: rec.Data, Dedup: r.eng.Nonces.Next()})
 }
 
 // storePending is all the work of a task whose record is a pending answer. An answer that still has to wait goes to the end of

@@ -21,8 +21,8 @@ import (
 // the data, as that decides which caller gets the answer. The header also says that the record is due in many years, so
 // dispatchers of stored format 5 leave it alone.
 
-// PendingPurpose names the side log. By its prefix every release moves and holds its records as it does delayed events.
-const PendingPurpose = "retry-later-answers"
+// PendingAnswersPurpose names the side log. By its prefix every release moves and holds its records as it does delayed events.
+const PendingAnswersPurpose = "retry-later-answers"
 
 const pendingHeader = "sidestep-pending-answer"
 
@@ -52,13 +52,13 @@ func encodePendingAnswer(ctx context.Context, codec *payload.Codec, o *callers.O
 	}
 	var p flow.Progress
 	p.Tried.NotBefore = time.Now().AddDate(100, 0, 0)
-	rec.Header = append(rec.Header, codec.Signer.Header(pendingSignedAs(rec), PendingPurpose, &p))
+	rec.Header = append(rec.Header, codec.Signer.Header(pendingSignedAs(rec), PendingAnswersPurpose, &p))
 	return rec, nil
 }
 
-// DecodePendingAnswer undoes Encode.
+// DecodePendingAnswer undoes encodePendingAnswer.
 func DecodePendingAnswer(codec *payload.Codec, rec *backend.Record) (_ *callers.Owed, err error) {
-	if p, err := codec.Signer.Progress(rec, pendingSignedAs(rec), PendingPurpose); p == nil || err != nil {
+	if p, err := codec.Signer.Progress(rec, pendingSignedAs(rec), PendingAnswersPurpose); p == nil || err != nil {
 		return nil, fmt.Errorf("read pending answer: %w", flow.ErrForged)
 	}
 	own, answer, hasEvent := flow.Disclose(rec)

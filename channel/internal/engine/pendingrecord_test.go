@@ -21,7 +21,7 @@ func TestEncode_TheRecordIsSignedAndNeverDueForOlderDispatchers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if longest, _ := sidelog.Waits(PendingPurpose); longest != 0 || !sidelog.IsLater(PendingPurpose) || flow.Due(rec).Before(time.Now().AddDate(10, 0, 0)) {
+	if longest, _ := sidelog.Waits(PendingAnswersPurpose); longest != 0 || !sidelog.IsLater(PendingAnswersPurpose) || flow.Due(rec).Before(time.Now().AddDate(10, 0, 0)) {
 		t.Error("an older dispatcher would read the record, and drop it")
 	}
 	rec.Data = bytes.Replace(rec.Data, []byte("ann"), []byte("bob"), 1)

@@ -170,7 +170,7 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 		Scope: flow.RunOf(t.at.Event).Scope, Carry: s.Channel.CarriedInPods(), WantsAnswer: wantsAnswer(t.at.Event) || last.JoinsAnswer(),
 	}
 	if eng.Claims == nil {
-		run.Room = eng.limit - flow.MaxProgressHeader
+		run.Room = eng.maxRecordBytes - flow.MaxProgressHeader
 	}
 	t.hops.begins(h, 0, n)
 	defer t.hops.ends()

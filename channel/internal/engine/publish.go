@@ -77,7 +77,7 @@ func EndPublish(h *flow.Hop, err error) {
 func (eng *Engine) accept(ctx context.Context, c *flow.Channel, e *event.Event, bid *Bid) (route *flow.Route, err error) {
 	left := PublishHorizon
 	if !c.Broker {
-		err = eng.acceptIn(ctx, &left, c, e, true, bid.AppendTo(nil)...)
+		err = eng.acceptIn(ctx, &left, c, e, true, bid.appendTo(nil)...)
 	} else if err = payload.AwaitStored(ctx, e.Payload); err == nil {
 		route, err = eng.acceptForTriggers(ctx, &left, c, e, bid)
 	}
@@ -372,7 +372,7 @@ func (out *writer) store(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.E
 	if leg != flow.ToSpill { // a spill has its steps header already
 		e, extra = c.Enter(e), c.Steps().AppendTo(extra)
 	}
-	rec, err := eng.Codec.Encode(out.r.work, c, e, out.chain.returned.AppendTo(extra)...)
+	rec, err := eng.Codec.Encode(out.r.work, c, e, out.chain.returned.appendTo(extra)...)
 	if err != nil {
 		return err
 	}

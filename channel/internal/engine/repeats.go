@@ -16,7 +16,7 @@ import (
 
 // An event that is posted twice is one run if its channel has Deduplicate, or if both posts have one token. Each post is
 // stored as always, with a bid to the event's name. The request asks which record has the name so that it can tell the sender;
-// the task asks so that only one record goes on. See package once.
+// the task asks so that only one record goes on. See names.go.
 
 // Repeat says that an event has been accepted before, and begins no run.
 type Repeat struct {
@@ -51,7 +51,7 @@ func (eng *Engine) Accept(ctx context.Context, c *flow.Channel, e *event.Event, 
 		return nil, fmt.Errorf("%w: %w", ErrUndecided, err)
 	}
 	if first == nil {
-		if bid == nil || eng.Names.IsDecided(bid) { // else its task may yet find it a repeat
+		if bid == nil || eng.Names.isDecided(bid) { // else its task may yet find it a repeat
 			eng.rooms.Recorder.Entered(nil, c, e)
 		}
 		return nil, nil
@@ -147,7 +147,7 @@ func (eng *Engine) Forward(ctx context.Context, s *flow.Step, c *flow.Channel, e
 		return err
 	}
 	left := PublishHorizon
-	if err = eng.acceptIn(ctx, &left, c, e, true, bid.AppendTo(repliesLeftHeader(repliesLeft))...); err == nil {
+	if err = eng.acceptIn(ctx, &left, c, e, true, bid.appendTo(repliesLeftHeader(repliesLeft))...); err == nil {
 		eng.rooms.Recorder.Entered(s, c, e)
 	}
 	return err

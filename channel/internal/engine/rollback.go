@@ -59,7 +59,7 @@ func (eng *Engine) RollBack(ctx context.Context, to Rollback) (waited, letters i
 		_, uid, purpose, _ := backend.ParseSideLog(name)
 		retained := backend.IsRetained(name)
 		switch {
-		case purpose == PendingPurpose: // these are no events, and wait for the next upgrade
+		case purpose == PendingAnswersPurpose: // these are no events, and wait for the next upgrade
 		case retained && to.Letters == nil:
 		case retained: // an older release would never delete it
 			err = eng.Letters.DeleteDelivered(ctx, name)
@@ -97,7 +97,7 @@ func (eng *Engine) returnFrom(ctx context.Context, name string, f Rollback) (n i
 			return n, backend.IgnoreNotFound(err)
 		}
 		err = eng.Sides.Carry(ctx, name, records.Options{}, func(_ context.Context, rec *backend.Delivery) error {
-			if l != nil && !l.TakeFirst(&rec.Record) {
+			if l != nil && !l.takeFirst(&rec.Record) {
 				return eng.Backend.Publish(ctx, name, &rec.Record)
 			}
 			to, err := f.Log(ctx, log, uid, flow.Answered(&rec.Record))
@@ -121,7 +121,7 @@ func (eng *Engine) returnFrom(ctx context.Context, name string, f Rollback) (n i
 			return n, err
 		}
 		if l != nil {
-			l.Known.Store(true)
+			l.known.Store(true)
 		}
 	}
 }

@@ -265,7 +265,7 @@ func (t *task) handOn(s *flow.Step, answer *event.Event) action {
 			return EndAs(flow.Completed).action
 		}
 		if eng.answersBroker(s, t.chain.RepliesLeft); t.chain.RepliesLeft <= 1 {
-			return t.route(s, RefusedAt(s.ReplyChannel.URL, 0, eng.circles.Err(s)))
+			return t.route(s, RefusedAt(s.ReplyChannel.URL, 0, eng.cycles.refusal(s)))
 		}
 	}
 	n := successor(s, wanted)

@@ -312,7 +312,7 @@ func (r *runner) charge(n int64) error {
 // holdsItsShare reports whether the subscription has its share of the budget, with the memory that its tasks have grown by.
 func (r *runner) holdsItsShare() bool {
 	held := r.held.Load()
-	return held > FreeShare && held+r.eng.Shares.Held(r.namespace, r.uid) > r.eng.Budget.Free()
+	return held > guaranteedShare && held+r.eng.Shares.heldBy(r.namespace, r.uid) > r.eng.Budget.Free()
 }
 
 // errNotDue: the next record is due so late that no goroutine waits for it.

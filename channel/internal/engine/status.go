@@ -281,9 +281,3 @@ func (eng *Engine) Shadows() []shadow.Shadowed {
 	defer v.Release()
 	return eng.shadows.List(v)
 }
-
-// CircleOf returns the Triggers that answer each other in a circle just now, if s is one of them, else "".
-func (eng *Engine) CircleOf(s *flow.Subscription) string { return eng.circles.Of(s) }
-
-// Circles returns the Triggers that answer each other in a circle just now, by the log of their Broker.
-func (eng *Engine) Circles() map[string][]string { return eng.circles.All() }

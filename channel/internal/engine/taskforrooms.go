@@ -66,8 +66,8 @@ type Workspace interface {
 func (t TaskBudget) Workspace() *Workspace { return &t.t.workspace }
 
 // Holder returns a new holder of memory in the share that s has of the budget.
-func (t TaskBudget) Holder(s *flow.Step) *Holder {
-	return &Holder{Shares: t.t.r.eng.Shares, Namespace: s.Channel.Namespace, Step: s.UID, Beside: &t.t.r.held}
+func (t TaskBudget) Holder(s *flow.Step) *MemoryHolder {
+	return &MemoryHolder{Shares: t.t.r.eng.Shares, Namespace: s.Channel.Namespace, Step: s.UID, Beside: &t.t.r.held}
 }
 
 // Grow waits for n more bytes of the budget. The caller then passes them to Charge.

@@ -45,7 +45,7 @@ type Tuning struct {
 // each chain. New does the same with Config.Tuning. An error changes nothing.
 func (eng *Engine) Tune(t Tuning) error {
 	if eng.Claims != nil {
-		if err := Fits(cmp.Or(t.Threshold, payload.DefaultThreshold), eng.limit); err != nil {
+		if err := Fits(cmp.Or(t.Threshold, payload.DefaultThreshold), eng.maxRecordBytes); err != nil {
 			return err
 		}
 		if err := eng.Claims.Tune(t.Threshold, t.MaxEventBytes, t.LinkTTL); err != nil {

@@ -167,7 +167,7 @@ func (out *writer) recordFor(s *flow.Step, e *event.Event, extra ...backend.Head
 	if err != nil {
 		return backend.Record{}, err
 	}
-	rec, err := out.r.eng.Codec.Encode(out.r.work, s.Channel, e, out.chain.returned.AppendTo(extra)...)
+	rec, err := out.r.eng.Codec.Encode(out.r.work, s.Channel, e, out.chain.returned.appendTo(extra)...)
 	if err == nil {
 		out.stored.Publishing(e.Payload)
 	}

@@ -20,7 +20,7 @@ const (
 	// mostPassed is how many younger calls a call may pass as it joins a line. Calls are stored side by side, and so join out of order.
 	mostPassed = 1024
 
-	// maxKeys of all limits are counted apart, and shared among namespaces by package fair. Further keys of a limit share
+	// maxKeys of all limits are counted apart, and shared among namespaces by budget.Usage. Further keys of a limit share
 	// overflowKeys lines, which is stricter than they need. Beyond maxOverflowKeys of those, they share the one lastKey.
 	maxKeys         = 1 << 20
 	overflowKeys    = 1 << 12

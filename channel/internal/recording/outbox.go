@@ -20,7 +20,7 @@ import (
 
 const (
 	// MaxBacklog is how many bytes of entries may wait in the backend, and how many of lifecycle events. Each gets no more than
-	// one part in storeShare of a store whose size is known. Package fair adds a reserve for the namespaces that have little.
+	// one part in storeShare of a store whose size is known. budget.Usage adds a reserve for the namespaces that have little.
 	MaxBacklog = 256 << 20
 	storeShare = 8
 	// ownRoom is what an outbox may have beyond that limit: a sink that is down must not cost the other workflows of its

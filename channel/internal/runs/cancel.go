@@ -279,7 +279,7 @@ func (room *Room) awaitsStore(t Task, s *flow.Step) bool {
 // Ended tells the links of an event that its run is cancelled, and deletes its files.
 func (room *Room) Ended(ctx context.Context, s *flow.Step, e *event.Event) {
 	_ = room.Links.Cancel(ctx, s, flow.ContextOf(e).Late.Key) // its verdict is tried again in the background
-	if keys := waits.LinkOfRun(e); keys != "" && room.Signer.IsStoredRun(s.Channel, e) {
+	if keys := waits.LinksOfRun(e); keys != "" && room.Signer.IsStoredRun(s.Channel, e) {
 		room.Links.Close(ctx, s, keys, waits.LinkCancelled)
 	}
 	room.DiscardFiles(ctx, s.Channel, e)

@@ -26,7 +26,7 @@ const (
 	CancellationsPoll = 2 * time.Second
 	// MaxCancellations limits the cancellations that are remembered for one namespace.
 	MaxCancellations = 10_000
-	// sharedCancellations limits those of all namespaces, with the reserve of package fair.
+	// sharedCancellations limits those of all namespaces, with the reserve of budget.Usage.
 	sharedCancellations = 5 * MaxCancellations
 	// KeepCancellations is how long a cancellation is remembered at least. It also stays while its run has a record.
 	KeepCancellations = 30 * 24 * time.Hour

@@ -42,7 +42,7 @@ type Migration struct {
 
 const (
 	migrationPrefix = "migration-"
-	// maxMigrations limits the notices of all namespaces to 32 MiB, with the reserve of package fair. Each has up to runsOfANotice.
+	// maxMigrations limits the notices of all namespaces to 32 MiB, with the reserve of budget.Usage. Each has up to runsOfANotice.
 	maxMigrations = 4096
 	runsOfANotice = 1024
 	runHashBytes  = 8

@@ -33,7 +33,7 @@ type Deps struct {
 	Codec    *payload.Codec
 	Signer   *flow.Signer
 	Letters  *letters.Store
-	Names    *engine.Names
+	Names    *engine.UniqueNames
 	Versions *lineage.Order
 	Logger   *engine.Warner
 

@@ -29,7 +29,7 @@ func (room *Room) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) 
 	steps := flow.RecordedSteps(&entered)
 	part, isPart := join.PartOf(&rec.Record)
 	if part.Role == join.RunRole {
-		r.links = waits.LinkOfRun(e)
+		r.links = waits.LinksOfRun(e)
 	}
 	if isPart && part.Role != join.LimitedRole {
 		steps = flow.Steps(r.context.Late.Steps)

@@ -73,15 +73,15 @@ func (room *Room) linkOf(ctx context.Context, token string) (l *Link, err error)
 	if l.wait, err = room.Links.Wait(ctx, l.key); err != nil {
 		return nil, err
 	}
-	v, over := room.Tables.Current(), l.wait.IsOver() || l.wait == nil && NeedsWaitNote(token[:keyLength])
-	if l.host = l.wait.Host(v); l.host == nil && (over || l.wait == nil) {
+	v, over := room.Tables.Current(), l.wait.isOver() || l.wait == nil && needsWaitNote(token[:keyLength])
+	if l.host = l.wait.host(v); l.host == nil && (over || l.wait == nil) {
 		l.host = v.Step(token[keyLength:])
 	}
 	switch {
 	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // a note without a log is that of a dropped event
 		return nil, ErrLinkGone
 	case l.host == nil && over: // this process may lack the host for a moment, and a second answer must hear of the first
-		verdict, err := room.Links.VerdictIn(ctx, l.wait.Namespace(), l.key)
+		verdict, err := room.Links.verdictIn(ctx, l.wait.namespace(), l.key)
 		if err == nil && verdict.State == LinkAnswered {
 			return nil, ErrLinkAnswered
 		}
@@ -91,14 +91,14 @@ func (room *Room) linkOf(ctx context.Context, token string) (l *Link, err error)
 	case l.host == nil, !over && room.isUnowned(ctx, v, l.wait):
 		return nil, ErrLinkAway
 	}
-	verdict, err := room.Links.Verdict(ctx, l.host, l.key)
+	verdict, err := room.Links.verdict(ctx, l.host, l.key)
 	if err != nil {
 		return nil, err
 	}
 	if room.Runs.CancelledWaits()[l.key.String()] { // a cancellation is remembered for longer than a verdict
 		verdict.State = LinkCancelled
 	}
-	if l.State = verdict.State; l.State == LinkUnused || l.State == LinkOpen && over {
+	if l.State = verdict.State; l.State == linkUnused || l.State == LinkOpen && over {
 		l.State = LinkOver
 	}
 	l.Channel, l.Step, l.within = l.host.Channel, l.host.StepName(), l.host.AnswersWithin
@@ -229,24 +229,24 @@ func (room *Room) postToLink(ctx context.Context, l *Link, e *event.Event, edit 
 }
 
 // awaitVerdict returns the verdict on a link for which an answer was just stored.
-func (room *Room) awaitVerdict(ctx context.Context, l *Link, answer string) (LinkVerdict, error) {
+func (room *Room) awaitVerdict(ctx context.Context, l *Link, answer string) (linkVerdict, error) {
 	notes, backoff := room.Links, sleep.Backoff{First: 2 * time.Millisecond, Max: verdictWait / 8}
 	j := room.terms.led(l.host.UID)
 	inVain := l.host.Paused || j != nil && j.inbox.IsFull()
 	for end := time.Now().Add(verdictWait); !inVain && time.Now().Before(end) && backoff.Wait(ctx); {
-		if v, err := notes.Verdict(ctx, l.host, l.key); err != nil || v.State != LinkOpen {
+		if v, err := notes.verdict(ctx, l.host, l.key); err != nil || v.State != LinkOpen {
 			return v, err
 		}
 	}
 	subject, err := room.inboxes.firstAnswer(ctx, room.Backend, sidelog.Name(l.host, sidelog.JoinInbox), l.key, answer)
 	if err != nil {
-		return LinkVerdict{}, fmt.Errorf("look for an earlier answer: %w", err)
+		return linkVerdict{}, fmt.Errorf("look for an earlier answer: %w", err)
 	}
-	if v, err := notes.Verdict(ctx, l.host, l.key); err != nil || v.State != LinkOpen {
+	if v, err := notes.verdict(ctx, l.host, l.key); err != nil || v.State != LinkOpen {
 		return v, err
 	}
-	first := LinkVerdict{State: LinkAnswered, Answer: subject}
-	return first, notes.PutVerdict(ctx, l.host, l.key, first)
+	first := linkVerdict{State: LinkAnswered, Answer: subject}
+	return first, notes.putVerdict(ctx, l.host, l.key, first)
 }
 
 // GiveTime has the wait of a link last for a time from now, at most the step's AnswersWithin, and returns its end. It
@@ -265,11 +265,11 @@ func (room *Room) GiveTime(ctx context.Context, l *Link, within time.Duration) (
 	if err := notes.PutWait(ctx, l.key, &longer, time.Until(longer.Until)); err != nil {
 		return until, err
 	}
-	v, err := notes.Verdict(ctx, l.host, l.key)
+	v, err := notes.verdict(ctx, l.host, l.key)
 	switch ended := (&Link{State: v.State}).Err(); {
 	case ended != nil: // the leader may have closed the note just before
-		return until, cmp.Or(notes.DeleteWait(ctx, l.key), ended)
-	case l.wait.IsOver(): // the leader may have read the note just before
+		return until, cmp.Or(notes.deleteWait(ctx, l.key), ended)
+	case l.wait.isOver(): // the leader may have read the note just before
 		return until, ErrLinkOver
 	}
 	return longer.Until, err

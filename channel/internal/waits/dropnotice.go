@@ -74,7 +74,7 @@ func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) erro
 		var ofRun join.Keys
 		if p, _ := join.PartOf(rec); p.Role == join.RunRole {
 			if e, err := event.FromRecord(rec); err == nil {
-				ofRun = LinkOfRun(e)
+				ofRun = LinksOfRun(e)
 			}
 		}
 		if !hasLink && ofRun == "" && run.Caller.ID == "" {
@@ -83,10 +83,10 @@ func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) erro
 		telling.Go(func() (err error) {
 			defer panics.AsError(&err)
 			if hasLink {
-				err = n.links().PutOver(ctx, key, run.Late.Key, new(LinkWait))
+				err = n.links().putOver(ctx, key, run.Late.Key, new(LinkWait))
 			}
 			for key := range ofRun.All() {
-				err = errors.Join(err, n.links().DeleteWait(ctx, key))
+				err = errors.Join(err, n.links().deleteWait(ctx, key))
 			}
 			if err == nil && run.Caller.ID != "" {
 				_, err = answers.Put(ctx, &callers.Owed{Caller: run.Caller, Answer: failure})
@@ -149,7 +149,7 @@ func (n DropNotice) eachRecord(ctx context.Context, g records.Group, show func(*
 func (n DropNotice) wakeDropped(ctx context.Context, caller flow.Caller, failure callers.Answer) error {
 	key := LinkKey(caller)
 	note, err := n.links().Wait(ctx, key)
-	if err != nil || note == nil || note.IsOver() {
+	if err != nil || note == nil || note.isOver() {
 		return err
 	}
 	return sendToRemoved(ctx, n.Backend, note, key, failure)

@@ -167,7 +167,7 @@ func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, er
 	if err != nil {
 		return nil, err
 	}
-	switch noted := n.Host(j.room.Tables.Current()); {
+	switch noted := n.host(j.room.Tables.Current()); {
 	case noted != nil && noted.UID != host.UID && (p.IsAnswer() || !noted.Removed()):
 		to = noted
 	case p.IsAnswer() && noted == nil:
@@ -176,11 +176,11 @@ func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, er
 		if to, steps, _ = host.Home(n.Steps, flow.Way{}); to == host {
 			return nil, nil
 		}
-		n.MoveTo(to, steps)
+		n.moveTo(to, steps)
 		err = notes.PutWait(j.ctx, p.Key, n, max(time.Until(n.Until), to.AnswersWithin))
 	default:
 		n = cmp.Or(n, new(LinkWait))
-		n.MoveTo(to, steps)
+		n.moveTo(to, steps)
 	}
 	if !p.IsAnswer() {
 		if n.Until.IsZero() {

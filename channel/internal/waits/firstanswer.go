@@ -58,7 +58,7 @@ func (t visit) storeAnswer(host *flow.Step, p *pendingPart) (ended *lease, err e
 	case !j.holds():
 		return nil, engine.ErrNotOurs
 	case first:
-		return nil, room.Links.PutVerdict(t.Context(), host, p.Key, LinkVerdict{State: LinkAnswered, Answer: p.Subject})
+		return nil, room.Links.putVerdict(t.Context(), host, p.Key, linkVerdict{State: LinkAnswered, Answer: p.Subject})
 	}
 	if moved, err := t.followMovedWait(host, p); moved || err != nil { // it may have left just now
 		return nil, err
@@ -74,7 +74,7 @@ func (t visit) storeAnswer(host *flow.Step, p *pendingPart) (ended *lease, err e
 func (t visit) followMovedWait(host *flow.Step, p *pendingPart) (moved bool, _ error) {
 	room := t.room
 	n, err := room.Links.Wait(t.Context(), p.Key)
-	to := n.Host(room.Tables.Current())
+	to := n.host(room.Tables.Current())
 	if err != nil || to == nil || to.UID == host.UID {
 		return false, err
 	}
@@ -82,10 +82,10 @@ func (t visit) followMovedWait(host *flow.Step, p *pendingPart) (moved bool, _ e
 }
 
 // verdict returns the verdict on a link that takes no more answers. It notes one if a former leader has not got that far.
-func (j *term) verdict(host *flow.Step, key join.Key) (LinkVerdict, error) {
+func (j *term) verdict(host *flow.Step, key join.Key) (linkVerdict, error) {
 	notes := j.room.Links
 	leased := j.Claimed(key)
-	v, err := notes.Verdict(j.ctx, host, key)
+	v, err := notes.verdict(j.ctx, host, key)
 	switch {
 	case err != nil, v.State != LinkOpen:
 		return v, err
@@ -98,7 +98,7 @@ func (j *term) verdict(host *flow.Step, key join.Key) (LinkVerdict, error) {
 	}
 	for _, r := range recs {
 		if p, _ := join.PartOf(r); p.IsAnswer() {
-			v = LinkVerdict{State: LinkAnswered, Answer: p.Subject}
+			v = linkVerdict{State: LinkAnswered, Answer: p.Subject}
 		}
 	}
 	if v.State == LinkOpen {
@@ -107,5 +107,5 @@ func (j *term) verdict(host *flow.Step, key join.Key) (LinkVerdict, error) {
 		}
 		v.State = LinkOver
 	}
-	return v, notes.PutVerdict(j.ctx, host, key, v)
+	return v, notes.putVerdict(j.ctx, host, key, v)
 }

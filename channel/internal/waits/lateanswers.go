@@ -27,12 +27,12 @@ import (
 //	POST to the link --> the inbox -> part --'
 //
 // This file has the event's side. The link's side is in answerlinks.go, and firstanswer.go has the leader's choice
-// among answers. They meet in the notes of package links.
+// among answers. They meet in the notes of linknotes.go.
 
 // stepLink is the link of one attempt at a step. It implements engine.StepLink.
 type stepLink struct {
 	LinkURL
-	Offer
+	LinkOffer
 	links *Links
 	task  Task
 	step  *flow.Step
@@ -57,11 +57,11 @@ func (links *Links) OfferLink(t Task, s *flow.Step) (engine.StepLink, error) {
 	}
 	l.Wait.Task, l.Wait.Within = s.StepName(), s.AnswersWithin
 	l.Wait.PlaceAt(s)
-	if err := links.Offer(t.Context(), t.View(), s, &l.Offer, s.AnswersWithin); err != nil {
+	if err := links.Offer(t.Context(), t.View(), s, &l.LinkOffer, s.AnswersWithin); err != nil {
 		return nil, err
 	}
 	if !known {
-		run.Late.Key = strings.ToUpper(l.Key.String()) // see NeedsWaitNote
+		run.Late.Key = strings.ToUpper(l.Key.String()) // see needsWaitNote
 		t.SetEvent(run.On(t.At().Event))
 	}
 	l.LinkURL = links.URL(s, run.Late.Key)
@@ -83,8 +83,8 @@ func (links *Links) CloseLink(ctx context.Context, s *flow.Step, e *event.Event)
 	if key, ok := join.ParseKey(written); ok && links.Claims != nil {
 		// If a copy of the event waits, the link is that copy's.
 		if n, err := links.Wait(ctx, key); err != nil || n == nil || n.Until.IsZero() {
-			if err != nil || links.DeleteWait(ctx, key) != nil || !NeedsWaitNote(written) {
-				_ = links.PutVerdict(ctx, s, key, LinkVerdict{State: LinkUnused}) // it is tried again in the background
+			if err != nil || links.deleteWait(ctx, key) != nil || !needsWaitNote(written) {
+				_ = links.putVerdict(ctx, s, key, linkVerdict{State: linkUnused}) // it is tried again in the background
 			}
 		}
 	}
@@ -99,7 +99,7 @@ func (links *Links) CloseFailedLink(ctx context.Context, s *flow.Step, e *event.
 		return links.CloseLink(ctx, s, e)
 	}
 	n, _ := links.Wait(ctx, key) // without the store the link stays as it is
-	v, _ := links.Verdict(ctx, s, key)
+	v, _ := links.verdict(ctx, s, key)
 	e = links.CloseLink(ctx, s, e)
 	if v.State == LinkAnswered && (n == nil || n.Until.IsZero()) { // else a copy of the event has the answer
 		e = flow.RunOf(e).NextRound().On(e)
@@ -121,8 +121,8 @@ func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
 	if err != nil {
 		return engine.RefusedAt("", res.Status, err)
 	}
-	l.links.FollowMove(t.Context(), l.Key, &l.Wait, t.View())
-	host := l.Wait.Host(t.View())
+	l.links.followMove(t.Context(), l.Key, &l.Wait, t.View())
+	host := l.Wait.host(t.View())
 	if host == nil {
 		host = s
 		l.Wait.PlaceAt(s)
@@ -147,9 +147,9 @@ func (t visit) endLink(s *flow.Step, w *join.Whole) (ended bool, _ error) {
 	if accepted.Outcome == join.Missing || t.room.Claims == nil {
 		return true, nil
 	}
-	notes, v := t.room.Links, LinkVerdict{State: LinkAnswered, Answer: posted.Subject}
+	notes, v := t.room.Links, linkVerdict{State: LinkAnswered, Answer: posted.Subject}
 	if posted.Outcome == join.Missing {
-		v = LinkVerdict{State: LinkOver}
+		v = linkVerdict{State: LinkOver}
 	}
 	if c.Reason == join.TimedOut {
 		n, err := notes.Wait(t.Context(), c.Key)
@@ -165,7 +165,7 @@ func (t visit) endLink(s *flow.Step, w *join.Whole) (ended bool, _ error) {
 			accepted.Deadline = accepted.Since.Add(n.Until.Sub(accepted.Since).Round(time.Second))
 		}
 	}
-	return true, notes.End(t.Context(), s, c.Key, flow.ContextOf(accepted.Event).Late, v)
+	return true, notes.end(t.Context(), s, c.Key, flow.ContextOf(accepted.Event).Late, v)
 }
 
 // endLateWait returns the outcome of the event that has waited for a late answer at s.

@@ -26,8 +26,8 @@ import (
 // store was away: those are open unless a note says otherwise. Their keys are written in lower case, and all others in
 // upper case, which that release reads as well.
 
-// NeedsWaitNote reports whether a link is over without a wait note. key is as in the link.
-func NeedsWaitNote(key string) bool { return key != strings.ToLower(key) }
+// needsWaitNote reports whether a link is over without a wait note. key is as in the link.
+func needsWaitNote(key string) bool { return key != strings.ToLower(key) }
 
 // LinkWait describes the wait behind a link.
 type LinkWait struct {
@@ -55,16 +55,16 @@ type LinkWait struct {
 
 // PlaceAt makes s the host of the wait.
 func (n *LinkWait) PlaceAt(s *flow.Step) {
-	n.MoveTo(s, s.Steps())
+	n.moveTo(s, s.Steps())
 }
 
-// MoveTo makes host the host of the wait, at which steps lead to its step.
-func (n *LinkWait) MoveTo(host *flow.Step, steps flow.Steps) {
+// moveTo makes host the host of the wait, at which steps lead to its step.
+func (n *LinkWait) moveTo(host *flow.Step, steps flow.Steps) {
 	n.UID, n.Log, n.Name, n.Steps, n.Displaced = host.UID, host.Channel.LogName(), host.Name, steps, steps != host.Steps()
 }
 
-// Host returns the step whose journal has the wait, or is about to get it back. It is nil while the flow is away.
-func (n *LinkWait) Host(v *flow.View) *flow.Step {
+// host returns the step whose journal has the wait, or is about to get it back. It is nil while the flow is away.
+func (n *LinkWait) host(v *flow.View) *flow.Step {
 	if n == nil {
 		return nil
 	}
@@ -82,24 +82,24 @@ func (n *LinkWait) Host(v *flow.View) *flow.Step {
 	return nil
 }
 
-// Namespace returns that of the wait's host.
-func (n *LinkWait) Namespace() string {
+// namespace returns that of the wait's host.
+func (n *LinkWait) namespace() string {
 	namespace, _, _ := strings.Cut(n.Log, "/")
 	return namespace
 }
 
-// IsOver reports whether the wait's time is up.
-func (n *LinkWait) IsOver() bool { return n != nil && !n.Until.IsZero() && time.Now().After(n.Until) }
+// isOver reports whether the wait's time is up.
+func (n *LinkWait) isOver() bool { return n != nil && !n.Until.IsZero() && time.Now().After(n.Until) }
 
-// LinkVerdict is the end of a link. The zero value: it has none yet.
-type LinkVerdict struct {
+// linkVerdict is the end of a link. The zero value: it has none yet.
+type linkVerdict struct {
 	State LinkState
 	// Answer is the Subject of the part that counts; "" if an older release has written the note.
 	Answer string
 }
 
-// LinkUnused is LinkOver for a step that has not said 202, and may be called again. Only verdicts have it.
-const LinkUnused LinkState = "unused"
+// linkUnused is LinkOver for a step that has not said 202, and may be called again. Only verdicts have it.
+const linkUnused LinkState = "unused"
 
 func linkNoteName(key join.Key) string { return "late-" + key.String() }
 
@@ -112,16 +112,16 @@ func (links *Links) Wait(ctx context.Context, key join.Key) (*LinkWait, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, noteError(err)
+		return nil, linkNoteError(err)
 	}
 	n := new(LinkWait)
 	return n, json.Unmarshal(text, n)
 }
 
-// FollowMove gives n the host that the stored note has: an early answer may have left a removed host while the step was called.
-func (links *Links) FollowMove(ctx context.Context, key join.Key, n *LinkWait, v *flow.View) {
+// followMove gives n the host that the stored note has: an early answer may have left a removed host while the step was called.
+func (links *Links) followMove(ctx context.Context, key join.Key, n *LinkWait, v *flow.View) {
 	// Without the store the event goes to the former host, whose leader hands it on.
-	if now, err := links.Wait(ctx, key); err == nil && now.Host(v) != nil && now.UID != n.UID && !now.Host(v).Removed() {
+	if now, err := links.Wait(ctx, key); err == nil && now.host(v) != nil && now.UID != n.UID && !now.host(v).Removed() {
 		n.UID, n.Log, n.Name, n.Steps, n.Displaced = now.UID, now.Log, now.Name, now.Steps, now.Displaced
 	}
 }
@@ -134,23 +134,23 @@ func (links *Links) PutWait(ctx context.Context, key join.Key, n *LinkWait, last
 	if err != nil {
 		return err
 	}
-	return noteError(links.Claims.Room().PutGlobalNote(ctx, linkNoteName(key), text, max(lasts, 0)+claimcheck.NoteTTL))
+	return linkNoteError(links.Claims.Room().PutGlobalNote(ctx, linkNoteName(key), text, max(lasts, 0)+claimcheck.NoteTTL))
 }
 
-// DeleteWait deletes the wait note of a link.
-func (links *Links) DeleteWait(ctx context.Context, key join.Key) error {
+// deleteWait deletes the wait note of a link.
+func (links *Links) deleteWait(ctx context.Context, key join.Key) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
-	return noteError(links.Claims.Room().DeleteGlobalNote(ctx, linkNoteName(key)))
+	return linkNoteError(links.Claims.Room().DeleteGlobalNote(ctx, linkNoteName(key)))
 }
 
-// Verdict returns the verdict on a link whose wait is at host.
-func (links *Links) Verdict(ctx context.Context, host *flow.Step, key join.Key) (LinkVerdict, error) {
-	return links.VerdictIn(ctx, host.Channel.Namespace, key)
+// verdict returns the verdict on a link whose wait is at host.
+func (links *Links) verdict(ctx context.Context, host *flow.Step, key join.Key) (linkVerdict, error) {
+	return links.verdictIn(ctx, host.Channel.Namespace, key)
 }
 
-// VerdictIn is Verdict for a host of which only the namespace is known.
-func (links *Links) VerdictIn(ctx context.Context, namespace string, key join.Key) (LinkVerdict, error) {
+// verdictIn is Verdict for a host of which only the namespace is known.
+func (links *Links) verdictIn(ctx context.Context, namespace string, key join.Key) (linkVerdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
 	text, err := links.Claims.Room().Note(ctx, namespace, linkNoteName(key))
@@ -158,38 +158,38 @@ func (links *Links) VerdictIn(ctx context.Context, namespace string, key join.Ke
 		err = nil
 	}
 	state, answer, _ := strings.Cut(string(text), " ")
-	return LinkVerdict{LinkState(state), answer}, noteError(err)
+	return linkVerdict{LinkState(state), answer}, linkNoteError(err)
 }
 
-// PutVerdict stores a verdict. After an error it is tried again in the background.
-func (links *Links) PutVerdict(ctx context.Context, host *flow.Step, key join.Key, v LinkVerdict) error {
+// putVerdict stores a verdict. After an error it is tried again in the background.
+func (links *Links) putVerdict(ctx context.Context, host *flow.Step, key join.Key, v linkVerdict) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
 	text := strings.TrimSuffix(string(v.State)+" "+v.Answer, " ")
-	return noteError(links.Claims.Room().PutNoteSoon(ctx, host.Channel.Namespace, linkNoteName(key), []byte(text)))
+	return linkNoteError(links.Claims.Room().PutNoteSoon(ctx, host.Channel.Namespace, linkNoteName(key), []byte(text)))
 }
 
-// End closes a link for good. late is as its event has it, as far as that is known.
-func (links *Links) End(ctx context.Context, host *flow.Step, key join.Key, late flow.LateAnswer, v LinkVerdict) error {
-	if err := links.PutVerdict(ctx, host, key, v); err != nil {
+// end closes a link for good. late is as its event has it, as far as that is known.
+func (links *Links) end(ctx context.Context, host *flow.Step, key join.Key, late flow.LateAnswer, v linkVerdict) error {
+	if err := links.putVerdict(ctx, host, key, v); err != nil {
 		return err
 	}
 	var n LinkWait
 	n.PlaceAt(host) // it leads to the verdict if the link's own subscription is gone
 	// After a crash the event may come again, and has to find the same step from this host.
 	n.Steps = cmp.Or(flow.Steps(late.Steps), n.Steps)
-	return links.PutOver(ctx, key, late.Key, &n)
+	return links.putOver(ctx, key, late.Key, &n)
 }
 
-// PutOver stores n as the note of a wait that is over, for as long as the link would be open without it.
-func (links *Links) PutOver(ctx context.Context, key join.Key, written string, n *LinkWait) error {
-	if n.Until = time.Unix(0, 0); written == "" || NeedsWaitNote(written) {
+// putOver stores n as the note of a wait that is over, for as long as the link would be open without it.
+func (links *Links) putOver(ctx context.Context, key join.Key, written string, n *LinkWait) error {
+	if n.Until = time.Unix(0, 0); written == "" || needsWaitNote(written) {
 		return links.PutWait(ctx, key, n, 0)
 	}
 	return links.PutWait(ctx, key, n, join.MaxWithin)
 }
 
-func noteError(err error) error {
+func linkNoteError(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -203,7 +203,7 @@ func (links *Links) LatestDeadline(ctx context.Context, s *flow.Step, name strin
 	if err != nil || n == nil {
 		return time.Time{}, err
 	}
-	v, err := links.Verdict(ctx, s, key)
+	v, err := links.verdict(ctx, s, key)
 	if v.State == LinkAnswered {
 		return n.Until.Add(answerOnItsWay), err
 	}
@@ -217,15 +217,15 @@ const answerOnItsWay = time.Minute
 func (links *Links) Close(ctx context.Context, s *flow.Step, keys join.Keys, why LinkState) {
 	for key := range keys.All() {
 		n, err := links.Wait(ctx, key)
-		v, _ := links.Verdict(ctx, s, key)
+		v, _ := links.verdict(ctx, s, key)
 		if v.State == LinkOpen || why == LinkCancelled {
-			v = LinkVerdict{State: why}
+			v = linkVerdict{State: why}
 		}
 		if err == nil && n != nil && n.Until.IsZero() && v.State == LinkOver { // its call has not promised, and may be made again
-			_ = links.DeleteWait(ctx, key)
+			_ = links.deleteWait(ctx, key)
 			continue
 		}
-		_ = links.End(ctx, s, key, flow.LateAnswer{}, v)
+		_ = links.end(ctx, s, key, flow.LateAnswer{}, v)
 	}
 }
 
@@ -235,5 +235,5 @@ func (links *Links) Cancel(ctx context.Context, s *flow.Step, written string) er
 	if !ok {
 		return nil
 	}
-	return links.End(ctx, s, key, flow.LateAnswer{Key: written}, LinkVerdict{State: LinkCancelled})
+	return links.end(ctx, s, key, flow.LateAnswer{Key: written}, linkVerdict{State: LinkCancelled})
 }

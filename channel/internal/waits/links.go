@@ -1,9 +1,15 @@
 package waits
 
 import (
+	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -15,10 +21,6 @@ import (
 )
 
 // This file has the URLs to which late answers are posted, for steps and workflows alike. It knows nothing of the waits behind them.
-//
-//	links.go  how a link is made, and goes out with a call; mask.go keeps it out of errors
-//	offer.go  how it is opened, and the terms that a 202 sets
-//	notes.go  how it stands, as any dispatcher can read in the payload store
 
 const (
 	// LateAnswerPath begins the paths of the links. No namespace can have this name, so that it can be published alone.
@@ -32,8 +34,8 @@ const (
 	// ChoiceType is the type of an answer that is only a choice, on its way to its event.
 	ChoiceType = "dev.sidestep.choice"
 
-	// RunAttribute of a stored run has the join.Keys of the answers that it may still get.
-	RunAttribute = "sidesteplinks"
+	// RunLinksAttribute of a stored run has the join.Keys of the answers that it may still get.
+	RunLinksAttribute = "sidesteplinks"
 	// maxLinkText limits a step's text for the page of its link, in bytes.
 	maxLinkText = 2000
 )
@@ -58,7 +60,7 @@ var (
 	ErrLinkAnswered  = errors.New("this was answered already; the first answer counts")
 	ErrLinkOver      = errors.New("the flow no longer waits for this answer")
 	ErrLinkCancelled = fmt.Errorf("this was cancelled: %w", ErrLinkOver)
-	ErrLinkLost      = fmt.Errorf("the run was lost or dropped: %w", ErrLinkOver)
+	errLinkLost      = fmt.Errorf("the run was lost or dropped: %w", ErrLinkOver)
 	ErrNoDeadline    = errors.New("this link cannot be given more time: its step has not said 202 yet, or an older release has made it")
 )
 
@@ -75,9 +77,9 @@ type Links struct {
 // LinkKey returns the key under which a workflow's run waits for the answer to one of its calls.
 func LinkKey(c flow.Caller) join.Key { return join.KeyOf(c.Namespace, c.ID) }
 
-// LinkOfRun returns the keys of the answers that a stored run may still get. Any sender can write the attribute, so e must be
+// LinksOfRun returns the keys of the answers that a stored run may still get. Any sender can write the attribute, so e must be
 // known to be such a run.
-func LinkOfRun(e *event.Event) join.Keys { return join.Keys(e.Get(RunAttribute)) }
+func LinksOfRun(e *event.Event) join.Keys { return join.Keys(e.Get(RunLinksAttribute)) }
 
 // LinkURL is a link as it goes out with an attempt. It implements engine.Link.
 type LinkURL struct {
@@ -93,7 +95,7 @@ func (links *Links) URL(s *flow.Step, key string) LinkURL {
 
 // Attach gives the request's event the link, and asks for the headers with the terms.
 func (u LinkURL) Attach(req *egress.Request) {
-	req.Event, req.Fields = req.Event.With(event.Attribute{Name: LinkAttribute, Value: u.Text}), TermFields
+	req.Event, req.Fields = req.Event.With(event.Attribute{Name: LinkAttribute, Value: u.Text}), LinkTermHeaders
 }
 
 // Detach removes the link from an answer or an error.
@@ -105,4 +107,85 @@ func (u LinkURL) Detach(res egress.Result) egress.Result {
 		res.Body = u.Mask(res.Body)
 	}
 	return res
+}
+
+// maskedPiece is the length from which a piece of a link's token is masked. No word of an error is so long and in the token
+// by chance.
+const maskedPiece = 8
+
+// Mask returns a step's error without the token of its link, since viewers of events read errors and must not be able
+// to answer. It masks pieces too: the error may be cut off within the token, or have it wrapped over lines.
+func (u LinkURL) Mask(text []byte) []byte {
+	token := []byte(u.token)
+	masked := make([]byte, 0, len(text))
+	for len(text) > 0 {
+		n := 0
+		for n < len(text) && bytes.Contains(token, text[:n+1]) {
+			n++
+		}
+		if n >= maskedPiece {
+			masked, text = append(masked, "xxxxx"...), text[n:]
+		} else {
+			masked, text = append(masked, text[0]), text[1:]
+		}
+	}
+	return masked
+}
+
+// LinkOffer is the link of one attempt.
+type LinkOffer struct {
+	Key  join.Key
+	Wait LinkWait
+	// Settled: the event has come twice, and its first copy has begun the wait or ended it.
+	Settled bool
+}
+
+// Offer opens a link before it is handed out, unless a copy of its event has. It completes l.
+func (links *Links) Offer(ctx context.Context, view *flow.View, s *flow.Step, l *LinkOffer, within time.Duration) error {
+	earlier, err := links.Wait(ctx, l.Key)
+	if err != nil {
+		return err
+	}
+	v, err := links.verdict(ctx, s, l.Key)
+	if err == nil && v.State == linkUnused { // the step is called again, as after a crash, and may say 202 this time
+		v = linkVerdict{}
+		err = links.putVerdict(ctx, s, l.Key, v)
+	}
+	// After an edit, an earlier answer or copy of the event is still in the journal of the step's former subscription.
+	if host := earlier.host(view); host != nil && (!host.Removed() || v.State != LinkOpen) {
+		l.Wait = *earlier
+	}
+	if l.Settled = v.State != LinkOpen || !l.Wait.Until.IsZero(); err != nil || l.Settled {
+		return err
+	}
+	return links.PutWait(ctx, l.Key, &l.Wait, within)
+}
+
+// IsPromise reports whether a step that answers late has said that its answer will come.
+func IsPromise(res *egress.Result) bool { return res.Err == nil && res.Status == http.StatusAccepted }
+
+// LinkTermHeaders are the headers of a 202 in which a step sets the terms of its link: see ReadTerms.
+var LinkTermHeaders = []string{"sidestep-answer-within", "sidestep-answer-choices", "sidestep-answer-text"}
+
+// ReadTerms reads the terms that the step s has set in its 202, and returns how long the wait lasts. Choices that cannot be read
+// are an error, as the link would take any answer.
+func (links *Links) ReadTerms(s *flow.Step, most time.Duration, res *egress.Result, n *LinkWait) (within time.Duration, err error) {
+	var fields [3]string
+	copy(fields[:], res.Fields)
+	if within = most; fields[0] != "" {
+		if promised, err := notation.ParseDuration(fields[0]); err == nil && promised > 0 {
+			within = min(within, promised)
+		} else if links.Logger.MayWarn(s.UID) {
+			links.Logger.Warn("a step's Sidestep-Answer-Within cannot be read, so its events wait for as long as its annotation says: want a time such as 90s, 2h or 3d",
+				"subscription", s.FullName(), "step", s.StepName(), "value", fmt.Sprintf("%.64s", fields[0]))
+		}
+	}
+	if n.Choices, err = notation.ParseChoices(fields[1]); err != nil {
+		return 0, fmt.Errorf("%w: Sidestep-Answer-Choices: %w", egress.ErrReply, err)
+	}
+	if n.Text, err = url.PathUnescape(fields[2]); err != nil {
+		n.Text = fields[2] // as in "10% off"
+	}
+	n.Text = strings.ToValidUTF8(n.Text[:min(len(n.Text), maxLinkText)], "")
+	return within, nil
 }

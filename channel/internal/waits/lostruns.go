@@ -67,7 +67,7 @@ func (all *journalAges) of(log string) *journalAge {
 	return all.byLog[log]
 }
 
-// checkRun returns ErrLinkLost if the run of an open link is in no log, and ErrUnavailable if that is likely but unknown.
+// checkRun returns errLinkLost if the run of an open link is in no log, and ErrUnavailable if that is likely but unknown.
 func (room *Room) checkRun(ctx context.Context, l *Link) error {
 	browser, can := room.Backend.(backend.Browser)
 	if !can || l.wait == nil || l.wait.Entry == "" || time.Since(l.wait.Promised) < promiseGrace {
@@ -106,7 +106,7 @@ func (room *Room) checkRun(ctx context.Context, l *Link) error {
 		age.extend(l.wait.Promised)
 	case err == nil:
 		age.hasLost = true
-		return ErrLinkLost
+		return errLinkLost
 	case age.hasLost, errors.Is(err, flow.ErrLogMoved):
 		return errors.Join(err, backend.ErrUnavailable)
 	case limited.Err() != nil && ctx.Err() == nil:

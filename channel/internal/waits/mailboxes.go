@@ -104,7 +104,7 @@ func (t visit) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcome {
 	var o engine.Outcome
 	switch c.Reason {
 	case join.Dropped:
-		t.room.Links.Close(t.Context(), s, LinkOfRun(e), LinkOver)
+		t.room.Links.Close(t.Context(), s, LinksOfRun(e), LinkOver)
 		o = engine.Outcome{Verdict: engine.Dropped}
 	case join.Full:
 		o = engine.RefusedAt("", 0, &join.IncompleteError{Reason: c.Reason, Whole: whole})
@@ -142,10 +142,10 @@ func dueSince(why join.Reason, run *join.Piece, whole *join.Whole) (due time.Tim
 func (room *Room) WakeCaller(ctx context.Context, writer TaskWriter, owed *callers.Owed) error {
 	key := LinkKey(owed.Caller)
 	n, err := room.Links.Wait(ctx, key)
-	if err != nil || n == nil || n.IsOver() {
+	if err != nil || n == nil || n.isOver() {
 		return err
 	}
-	host := n.Host(room.Tables.Current())
+	host := n.host(room.Tables.Current())
 	if host == nil {
 		return sendToRemoved(ctx, room.Backend, n, key, owed.Answer)
 	}
@@ -206,10 +206,10 @@ func sendToRemoved(ctx context.Context, b backend.Backend, n *LinkWait, key join
 
 // storeAnswerForRun is storeAnswer for the link of a workflow's call. The verdict alone says which answer is the first.
 func (t visit) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, error) {
-	notes, first := t.room.Links, LinkVerdict{State: LinkAnswered, Answer: p.Subject}
-	v, err := notes.Verdict(t.Context(), host, p.Key)
+	notes, first := t.room.Links, linkVerdict{State: LinkAnswered, Answer: p.Subject}
+	v, err := notes.verdict(t.Context(), host, p.Key)
 	if err == nil && v.State == LinkOpen {
-		v, err = first, notes.PutVerdict(t.Context(), host, p.Key, first)
+		v, err = first, notes.putVerdict(t.Context(), host, p.Key, first)
 	}
 	if err != nil || v != first {
 		return nil, err
@@ -220,3 +220,38 @@ func (t visit) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, error
 	mail.Outcome, mail.Reason = p.Outcome, p.Reason
 	return t.storePart(host, &mail)
 }
+
+// wakeUpName is the name of no wait. So a release that knows no wake-up takes it for an answer that nothing asks for.
+var wakeUpName = join.KeyOf("", "wake up")
+
+// WakeUp sends mail that ends no wait to a mailbox of the workflow s. Its event has the id.
+func (room *Room) WakeUp(ctx context.Context, s *flow.Step, mailbox join.Key, id string) error {
+	now, e := time.Now(), noAnswer(wakeUpName)
+	p := join.PartFor(mailbox, join.AnswerRole, wakeUpName, "", id, now, now.Add(time.Minute))
+	e.ID, p.Outcome = id, join.Empty
+	rec := event.ToRecord(e)
+	rec.Header = append(rec.Header, p.Header())
+	return room.Sides.Publish(ctx, s, sidelog.JoinInbox, &rec)
+}
+
+// InterruptedWait returns since when the run of a lease had waited, if nothing but WakeUp has woken it.
+func InterruptedWait(l engine.Lease) (since time.Time, is bool) {
+	c, has := l.(*lease)
+	if !has {
+		return since, false
+	}
+	for i := range c.mail {
+		switch p := &c.mail[i]; {
+		case p.Role == join.RunRole:
+			since = p.Since
+		case IsWakeUp(p):
+			is = true
+		default:
+			return since, false
+		}
+	}
+	return since, is
+}
+
+// IsWakeUp reports whether a piece of mail is from WakeUp.
+func IsWakeUp(p *join.Piece) bool { return p.Role == join.AnswerRole && p.Keys.Has(wakeUpName) }

@@ -18,7 +18,7 @@ import (
 )
 
 // This file brings late answers to a workflow's run. A call with a link may promise an answer, as a step does; and a flow
-// does so by taking longer than ShortWait. Either way a wait note (package links) leads to the run's mailbox, to which
+// does so by taking longer than ShortWait. Either way a wait note (waits.LinkWait) leads to the run's mailbox, to which
 // package waits brings the answer.
 
 // LinkHeader has the link for the late answer to a workflow's HTTP call.
@@ -44,7 +44,7 @@ func callerOf(log string, run flow.Run, key string) flow.Caller {
 	return caller
 }
 
-// Wait returns the note that leads the call's late answer to its run.
+// waitNote returns the note that leads the call's late answer to its run.
 func (c *call) waitNote() *waits.LinkWait {
 	n := &waits.LinkWait{Mailbox: c.mailbox.String(), Task: c.effect.Task, Within: c.effect.AnswersWithin}
 	n.PlaceAt(c.step)
@@ -57,7 +57,7 @@ func (c *call) makeWithLink(ctx context.Context) {
 		c.refuse(workflow.ConfigurationError("late answers need a payload store"))
 		return
 	}
-	l := &waits.Offer{Key: c.linkKey, Wait: *c.waitNote()}
+	l := &waits.LinkOffer{Key: c.linkKey, Wait: *c.waitNote()}
 	if err := c.room.Links.Offer(ctx, c.room.Tables.Current(), c.step, l, c.effect.AnswersWithin); err != nil {
 		c.putOff(err) // without its note a link leads nowhere
 		return
@@ -96,7 +96,7 @@ func (c *call) readPromise(terms *waits.LinkWait) (within time.Duration, promise
 		return 0, false
 	}
 	if c.effect.Request != nil {
-		for _, name := range waits.TermFields {
+		for _, name := range waits.LinkTermHeaders {
 			c.result.Fields = append(c.result.Fields, c.outcome.Header[name])
 		}
 	}

@@ -17,14 +17,14 @@ import (
 // not counted, and neither is a plain row.
 
 const (
-	// MaxBreadth is how many events those runs may start, beyond the first Row runs.
+	// MaxBreadth is how many events those runs may start, beyond the first breadthRow runs.
 	MaxBreadth = 10_000
 	// breadthRow is as many runs as may start each other in a row.
 	breadthRow = 255
 
-	// alwaysCounted is the depth from which the first runs that are seen count, too. Otherwise runs that sleep between
+	// alwaysCountedDepth is the depth from which the first runs that are seen count, too. Otherwise runs that sleep between
 	// their starts could double again after each restart, and each time that they are forgotten.
-	alwaysCounted = 16
+	alwaysCountedDepth = 16
 	// breadthGeneration is how many families are remembered at least, and half as many as at most. The largest namespace loses its own.
 	breadthGeneration = 4096
 )
@@ -49,15 +49,15 @@ type breadthCount struct {
 
 var breadthSeed = maphash.MakeSeed()
 
-// Start counts an event that a run at a depth wants to start other runs with, and reports whether it may.
-func (c *breadthCounter) Start(f runFamily, run string, depth int) bool {
+// mayStart counts an event that a run at a depth wants to start other runs with, and reports whether it may.
+func (c *breadthCounter) mayStart(f runFamily, run string, depth int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n, id := c.of(f), uint32(maphash.String(breadthSeed, run))
 	c.clock++
 	n.used = c.clock
 	switch n.top = min(n.top, depth); {
-	case depth == n.top && depth < alwaysCounted, slices.Contains(n.row, id):
+	case depth == n.top && depth < alwaysCountedDepth, slices.Contains(n.row, id):
 	case len(n.row) < breadthRow:
 		n.row = append(n.row, id)
 	default:
@@ -75,7 +75,7 @@ func (c *breadthCounter) of(f runFamily) *breadthCount {
 	} else if len(c.families) >= 2*breadthGeneration {
 		c.forgetOlderHalf(c.usage.Largest())
 	}
-	c.families[f] = &breadthCount{top: alwaysCounted}
+	c.families[f] = &breadthCount{top: alwaysCountedDepth}
 	c.usage.Add(f.Namespace, 1)
 	return c.families[f]
 }

@@ -8,11 +8,11 @@ import (
 // spread has each run start its own workflow so many times, level by level, and returns the number of runs.
 // It stops where they would be too many if nothing held them back.
 func spread(t *testing.T, starts int, counter func() *breadthCounter) (runs int) {
-	for depth, level := 0, 1; level > 0 && depth < alwaysCounted+4; depth++ {
+	for depth, level := 0, 1; level > 0 && depth < alwaysCountedDepth+4; depth++ {
 		c, next := counter(), 0
 		for range level {
 			runs++
-			for n := 0; n < starts && c.Start(runFamily{"ns", "e", "w"}, strconv.Itoa(runs), depth); n++ {
+			for n := 0; n < starts && c.mayStart(runFamily{"ns", "e", "w"}, strconv.Itoa(runs), depth); n++ {
 				next++
 			}
 		}
@@ -29,7 +29,7 @@ func TestAWorkflowThatStartsItselfSeveralTimesComesToAnEnd(t *testing.T) {
 		if runs := spread(t, starts, func() *breadthCounter { return c }); runs < MaxBreadth || runs > 3*MaxBreadth {
 			t.Errorf("with %d starts each there were %d runs", starts, runs)
 		}
-		if !c.Start(runFamily{"ns", "other", "w"}, "r", 3) || !c.Start(runFamily{"ns", "e", "other"}, "r", 3) {
+		if !c.mayStart(runFamily{"ns", "other", "w"}, "r", 3) || !c.mayStart(runFamily{"ns", "e", "other"}, "r", 3) {
 			t.Error("another event or workflow is refused, too")
 		}
 	}
@@ -43,13 +43,13 @@ func TestRowsAndWideLoopsAreNotLimited(t *testing.T) {
 	var c breadthCounter
 	for depth := range breadthRow {
 		for range 200 {
-			if !c.Start(runFamily{"ns", "e", "pages"}, strconv.Itoa(depth), depth) {
+			if !c.mayStart(runFamily{"ns", "e", "pages"}, strconv.Itoa(depth), depth) {
 				t.Fatalf("run %d of a row is refused", depth)
 			}
 		}
 	}
 	for run := range 3 * MaxBreadth {
-		if !c.Start(runFamily{"ns", "e", "item"}, strconv.Itoa(run), 2) {
+		if !c.mayStart(runFamily{"ns", "e", "item"}, strconv.Itoa(run), 2) {
 			t.Fatalf("run %d of a loop is refused", run)
 		}
 	}
@@ -59,7 +59,7 @@ func TestABusyFamilyOutlastsManyOthersWhichAreForgotten(t *testing.T) {
 	var c breadthCounter
 	spread(t, 2, func() *breadthCounter { return &c })
 	for n := range 10 * breadthGeneration {
-		if c.Start(runFamily{"ns", strconv.Itoa(n), "w"}, "r", 1); n%1000 == 0 && c.Start(runFamily{"ns", "e", "w"}, "r", 5) {
+		if c.mayStart(runFamily{"ns", strconv.Itoa(n), "w"}, "r", 1); n%1000 == 0 && c.mayStart(runFamily{"ns", "e", "w"}, "r", 5) {
 			t.Fatalf("it is forgotten after %d others", n)
 		}
 	}
@@ -72,9 +72,9 @@ func TestCounter_ForgetsTheFamiliesOfTheLargestNamespace(t *testing.T) {
 	var c breadthCounter
 	spread(t, 2, func() *breadthCounter { return &c })
 	for n := range 10 * breadthGeneration {
-		c.Start(runFamily{strconv.Itoa(n % 3), strconv.Itoa(n), "w"}, "r", 1)
+		c.mayStart(runFamily{strconv.Itoa(n % 3), strconv.Itoa(n), "w"}, "r", 1)
 	}
-	if forgotten := c.Start(runFamily{"ns", "e", "w"}, "r", 5); forgotten || len(c.families) > 2*breadthGeneration {
+	if forgotten := c.mayStart(runFamily{"ns", "e", "w"}, "r", 5); forgotten || len(c.families) > 2*breadthGeneration {
 		t.Errorf("the quiet family is forgotten: %t; %d are remembered", forgotten, len(c.families))
 	}
 }

@@ -205,7 +205,7 @@ func (w *stint) settle(c *call) {
 		if e.File == nil { // else the answer may be that file
 			c.discard(c.outcome.File)
 		}
-	case errors.Is(res.Err, engine.ErrFinished):
+	case errors.Is(res.Err, engine.ErrCopyFinished):
 		w.isCopy = true
 	case again != nil:
 		w.tryAgain(c, again)

@@ -24,7 +24,7 @@ import (
 // cpuOwner is whose time a turn takes.
 type cpuOwner struct{ Namespace, Workflow string }
 
-// cpuQueue hands out turns. Make it with New. Its methods may be called from any goroutine.
+// cpuQueue hands out turns. Its methods may be called from any goroutine.
 type cpuQueue struct {
 	usual int
 	made  time.Time // times are kept as durations since then, which reads one clock instead of two
@@ -67,13 +67,13 @@ const (
 	leastCrowd = 64
 )
 
-// newCPUQueue makes a Queue in which one workflow has so many turns at once, at most.
+// newCPUQueue makes a cpuQueue in which one workflow has so many turns at once, at most.
 func newCPUQueue(places int) *cpuQueue {
 	return &cpuQueue{usual: places, made: time.Now(), places: make([]cpuSlot, places+spareSlots)}
 }
 
-// Do waits for a turn, and runs f in it. f must not wait for another turn.
-func (q *cpuQueue) Do(o cpuOwner, f func()) {
+// do waits for a turn, and runs f in it. f must not wait for another turn.
+func (q *cpuQueue) do(o cpuOwner, f func()) {
 	defer q.end(q.begin(o, false))
 	f()
 }
@@ -81,13 +81,13 @@ func (q *cpuQueue) Do(o cpuOwner, f func()) {
 // leaveCPU ends a turn, calls meanwhile, which may wait for anything, and waits for another turn.
 type leaveCPU func(meanwhile func())
 
-// Long is Do for work that leaves its turn now and then.
-func (q *cpuQueue) Long(o cpuOwner, f func(leaveCPU)) { q.long(o, false, f) }
+// doLong is do for work that leaves its turn now and then.
+func (q *cpuQueue) doLong(o cpuOwner, f func(leaveCPU)) { q.run(o, false, f) }
 
-// Alone is Long, and there is no other turn while f has one.
-func (q *cpuQueue) Alone(o cpuOwner, f func(leaveCPU)) { q.long(o, true, f) }
+// doAlone is doLong, and there is no other turn while f has one.
+func (q *cpuQueue) doAlone(o cpuOwner, f func(leaveCPU)) { q.run(o, true, f) }
 
-func (q *cpuQueue) long(o cpuOwner, alone bool, f func(leaveCPU)) {
+func (q *cpuQueue) run(o cpuOwner, alone bool, f func(leaveCPU)) {
 	place := q.begin(o, alone)
 	defer func() { q.end(place) }()
 	f(func(meanwhile func()) {
@@ -222,8 +222,8 @@ func (a *cpuAccount) dequeue() *cpuWaiter {
 	return w
 }
 
-// Waiting returns how many wait for a turn, and for how long the first of them has.
-func (q *cpuQueue) Waiting() (n int, longest time.Duration) {
+// waiting returns how many wait for a turn, and for how long the first of them has.
+func (q *cpuQueue) waiting() (n int, longest time.Duration) {
 	now := time.Since(q.made)
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -235,10 +235,10 @@ func (q *cpuQueue) Waiting() (n int, longest time.Duration) {
 	return n, longest
 }
 
-// Stalled returns an error if one turn has lasted for the limit, and somebody has waited as long. Either alone is no
+// stalled returns an error if one turn has lasted for the limit, and somebody has waited as long. Either alone is no
 // reason: a long queue still advances, and a turn that holds up nobody does less harm than a restart.
-func (q *cpuQueue) Stalled(limit time.Duration) error {
-	n, longest := q.Waiting()
+func (q *cpuQueue) stalled(limit time.Duration) error {
+	n, longest := q.waiting()
 	now := time.Since(q.made)
 	q.mu.Lock()
 	defer q.mu.Unlock()

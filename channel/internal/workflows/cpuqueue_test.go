@@ -32,7 +32,7 @@ func (c *crowd) add(o cpuOwner, runs int, turn time.Duration) *atomic.Int64 {
 	for range runs {
 		c.all.Go(func() {
 			for c.ctx.Err() == nil {
-				c.q.Do(o, func() { time.Sleep(turn); had.Add(int64(turn)) })
+				c.q.do(o, func() { time.Sleep(turn); had.Add(int64(turn)) })
 			}
 		})
 	}
@@ -65,7 +65,7 @@ func TestASmallWorkflowDoesNotWaitForTheTurnsOfBusyOnes(t *testing.T) {
 		waits := func(o cpuOwner) {
 			time.Sleep(1500 * time.Millisecond)
 			began := time.Now()
-			if c.q.Do(o, func() {}); time.Since(began) > 0 {
+			if c.q.do(o, func() {}); time.Since(began) > 0 {
 				t.Errorf("%v has waited for %v", o, time.Since(began))
 			}
 			time.Sleep(500 * time.Millisecond)
@@ -87,9 +87,9 @@ func TestTurnsAreBoundedAndSomeAreAlone(t *testing.T) {
 		var all sync.WaitGroup
 		for n := range 4 * leastCrowd {
 			all.Go(func() {
-				do, weight := q.Long, int64(1)
+				do, weight := q.doLong, int64(1)
 				if n%10 == 0 {
-					do, weight = q.Alone, places+spareSlots
+					do, weight = q.doAlone, places+spareSlots
 				}
 				time.Sleep(time.Duration(n) * time.Millisecond)
 				do(cpuOwner{fmt.Sprint(n % 100), fmt.Sprint(n % 3)}, func(leaveCPU) {
@@ -114,7 +114,7 @@ func TestABusyWorkflowDoesNotStarveATurnAlone(t *testing.T) {
 		c.add(cpuOwner{"b", "busy"}, 10, time.Second)
 		time.Sleep(time.Minute)
 		began := time.Now()
-		if c.q.Alone(cpuOwner{"c", "w"}, func(leaveCPU) {}); time.Since(began) > 2*time.Second {
+		if c.q.doAlone(cpuOwner{"c", "w"}, func(leaveCPU) {}); time.Since(began) > 2*time.Second {
 			t.Errorf("it has waited for %v", time.Since(began))
 		}
 	})
@@ -126,7 +126,7 @@ func TestAPanicEndsItsTurn(t *testing.T) {
 		for range 5 {
 			func() {
 				defer func() { _ = recover() }()
-				q.Alone(cpuOwner{}, func(leaveCPU) { panic("bug") })
+				q.doAlone(cpuOwner{}, func(leaveCPU) { panic("bug") })
 			}()
 		}
 	})
@@ -135,7 +135,7 @@ func TestAPanicEndsItsTurn(t *testing.T) {
 func TestIdleAccountsAreForgotten(t *testing.T) {
 	q := newCPUQueue(1)
 	for n := range 10 * leastCrowd {
-		q.Do(cpuOwner{fmt.Sprint(n), "w"}, func() {})
+		q.do(cpuOwner{fmt.Sprint(n), "w"}, func() {})
 	}
 	if n := len(q.all.children); n > leastCrowd {
 		t.Errorf("%d accounts are left", n)
@@ -148,7 +148,7 @@ func TestAQueueIsStalledOnlyWhileAnEndlessTurnHoldsUpOthers(t *testing.T) {
 		after := func(d time.Duration, want string) {
 			t.Helper()
 			time.Sleep(d)
-			if got := fmt.Sprint(c.q.Stalled(time.Minute)); !strings.Contains(got, want) {
+			if got := fmt.Sprint(c.q.stalled(time.Minute)); !strings.Contains(got, want) {
 				t.Errorf("got %s, want %s", got, want)
 			}
 		}
@@ -156,9 +156,9 @@ func TestAQueueIsStalledOnlyWhileAnEndlessTurnHoldsUpOthers(t *testing.T) {
 		after(10*time.Minute, "<nil>") // each waits for minutes, but the queue advances
 		c.stop()
 		hung, end := cpuOwner{"a", "hung"}, make(chan struct{})
-		go c.q.Do(hung, func() { <-end })
+		go c.q.do(hung, func() { <-end })
 		after(time.Hour, "<nil>")
-		go c.q.Do(hung, func() {})
+		go c.q.do(hung, func() {})
 		after(59*time.Second, "<nil>")
 		after(time.Second, "a/hung has been computing for 1h1m0s; runs that wait for their turn: 1")
 		close(end)
@@ -173,7 +173,7 @@ func TestLongWorkInAllPlacesHoldsUpOthersForOneSlice(t *testing.T) {
 		defer c.stop()
 		for n := range 30 {
 			c.all.Go(func() {
-				c.q.Long(cpuOwner{Namespace: fmt.Sprint(n % 4)}, func(leave leaveCPU) {
+				c.q.doLong(cpuOwner{Namespace: fmt.Sprint(n % 4)}, func(leave leaveCPU) {
 					for ; c.ctx.Err() == nil; leave(func() {}) {
 						time.Sleep(slice)
 					}
@@ -182,7 +182,7 @@ func TestLongWorkInAllPlacesHoldsUpOthersForOneSlice(t *testing.T) {
 		}
 		time.Sleep(time.Second + slice/2)
 		began := time.Now()
-		if c.q.Do(cpuOwner{Namespace: "small"}, func() {}); time.Since(began) > slice {
+		if c.q.do(cpuOwner{Namespace: "small"}, func() {}); time.Since(began) > slice {
 			t.Errorf("it has waited for %v", time.Since(began))
 		}
 	})

@@ -15,38 +15,38 @@ type crashSuspect struct {
 	owner cpuOwner
 	name  string
 
-	busy     chan struct{} // has an element during Compute; guards the fields below
+	busy     chan struct{} // has an element during compute; guards the fields below
 	computed int           // times, in this process
-	replays  bool          // see Replays
+	replays  bool          // see setReplaying
 	deaths   int           // while it was alone
 	diedAt   int           // the furthest computing that has left a note; 0: none has, or it is passed
 }
 
-// Deaths returns how many count so far.
-func (s *crashSuspect) Deaths() int {
+// deathCount returns how many count so far.
+func (s *crashSuspect) deathCount() int {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
 	return s.deaths
 }
 
-// Replays says whether the next computings only bring the work back to where it was. They get it past nothing: after each death there
+// setReplaying says whether the next computings only bring the work back to where it was. They get it past nothing: after each death there
 // are more of them.
-func (s *crashSuspect) Replays(is bool) {
+func (s *crashSuspect) setReplaying(is bool) {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
 	s.replays = is
 }
 
-// Compute runs f in a turn, with a note that only a death leaves behind.
-func (s *crashSuspect) Compute(f func()) { s.Long(func(leaveCPU) { f() }) }
+// compute runs f in a turn, with a note that only a death leaves behind.
+func (s *crashSuspect) compute(f func()) { s.computeLong(func(leaveCPU) { f() }) }
 
-// Long is Compute for work that leaves its turn now and then. A death does not count meanwhile, as others compute.
-func (s *crashSuspect) Long(f func(leaveCPU)) {
+// computeLong is compute for work that leaves its turn now and then. A death does not count meanwhile, as others compute.
+func (s *crashSuspect) computeLong(f func(leaveCPU)) {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
 	w, left := s.watch, false
 	defer func() { // a call must not begin while a death would count
-		for backoff := (sleep.Backoff{First: 100 * time.Millisecond, Max: storeAway}); left && backoff.Wait(s.life); {
+		for backoff := (sleep.Backoff{First: 100 * time.Millisecond, Max: crashStorePause}); left && backoff.Wait(s.life); {
 			left = s.takeBack() != nil
 		}
 	}()
@@ -67,10 +67,10 @@ func (s *crashSuspect) Long(f func(leaveCPU)) {
 	if w.isAway() || s.diedAt == 0 && !w.mayBeAlone() {
 		defer end()
 		note(s.deaths)
-		w.turns.Long(s.owner, f)
+		w.cpu.doLong(s.owner, f)
 		return
 	}
-	w.turns.Alone(s.owner, func(leave leaveCPU) {
+	w.cpu.doAlone(s.owner, func(leave leaveCPU) {
 		defer end()
 		note(s.deaths + 1)
 		f(func(meanwhile func()) {

@@ -17,12 +17,12 @@ import (
 // This file finds the event whose computing ends the process, so that it does not end each next one too. A panic
 // can be contained; a lack of memory, an overflow of the stack, or a kill by the liveness probe cannot.
 //
-// Nothing is written for ordinary work. Work that a dead process may have had is a Suspect. Each time that it computes:
+// Nothing is written for ordinary work. Work that a dead process may have had is a suspect. Each time that it computes:
 //
 //	write "one more death" --> compute --> take that back
 //	'------------------ no other run computes ---------'
 //
-// So a note is left only by a death during its own computing, and never by one during a call. Work whose note says Most
+// So a note is left only by a death during its own computing, and never by one during a call. Work whose note says MaxCrashes
 // is refused. Once it gets past the computing at which the process died, its count is forgotten: several kills that
 // happen to hit a healthy run do not add up.
 //
@@ -55,23 +55,23 @@ const (
 	crashNoteFormat = "%d %d" // deaths, and the number of the furthest computing that had one
 	stoppedNote     = crashNotePrefix + "stopped"
 
-	// crashNoteTimeout limits one access to the store, and storeAway is how long it is left alone after a failure.
+	// crashNoteTimeout limits one access to the store, and crashStorePause is how long it is left alone after a failure.
 	crashNoteTimeout = 3 * time.Second
-	storeAway        = 30 * time.Second
+	crashStorePause  = 30 * time.Second
 
-	// A log's suspects are as many records as its window has, and all that come within afterStart: the
+	// A log's suspects are as many records as its window has, and all that come within suspectPeriod: the
 	// acknowledgements of a process's last moments may be lost, too.
-	afterStart = 5 * time.Second
+	suspectPeriod = 5 * time.Second
 	// mostAlone computings of suspects without a note are alone.
 	mostAlone = 64
-	// quiet is the time without suspects after which both are counted anew.
-	quiet = time.Minute
+	// suspectResetAfter is the time without suspects after which both are counted anew.
+	suspectResetAfter = time.Minute
 )
 
-// crashWatch is one process's part. Make it with New. Its methods may be called from any goroutine.
+// crashWatch is one process's part. Its methods may be called from any goroutine.
 type crashWatch struct {
 	notes  crashNotes
-	turns  *cpuQueue
+	cpu    *cpuQueue
 	logger *slog.Logger
 	began  time.Time
 
@@ -80,27 +80,27 @@ type crashWatch struct {
 	orderly bool
 
 	mu        sync.Mutex
-	logs      map[string]*streak
-	alone     streak
+	logs      map[string]*suspectStreak
+	alone     suspectStreak
 	awayUntil time.Time
 }
 
-// streak counts what comes without a quiet time in between.
-type streak struct {
+// suspectStreak counts what comes without a quiet time in between.
+type suspectStreak struct {
 	first, last time.Time
 	n           int
 }
 
-func (s *streak) add(now time.Time) {
-	if now.Sub(s.last) > quiet {
-		*s = streak{first: now}
+func (s *suspectStreak) add(now time.Time) {
+	if now.Sub(s.last) > suspectResetAfter {
+		*s = suspectStreak{first: now}
 	}
 	s.last, s.n = now, s.n+1
 }
 
-// newCrashWatch makes the Watch of a process that begins now.
+// newCrashWatch makes the crashWatch of a process that begins now.
 func newCrashWatch(notes crashNotes, q *cpuQueue, logger *slog.Logger) *crashWatch {
-	return &crashWatch{notes: notes, turns: q, logger: logger, began: time.Now(), told: make(chan struct{}), logs: make(map[string]*streak)}
+	return &crashWatch{notes: notes, cpu: q, logger: logger, began: time.Now(), told: make(chan struct{}), logs: make(map[string]*suspectStreak)}
 }
 
 // suspectOrigin says where work comes from.
@@ -114,9 +114,9 @@ type suspectOrigin struct {
 	Again bool
 }
 
-// Suspects reports whether a process may have died with the work. It is asked once, before the work first computes.
-func (w *crashWatch) Suspects(o suspectOrigin) bool {
-	if w.LastDeathAfter(o.Due).IsZero() && (o.Due.Before(w.began) || !o.Again) {
+// isSuspect reports whether a process may have died with the work. It is asked once, before the work first computes.
+func (w *crashWatch) isSuspect(o suspectOrigin) bool {
+	if w.lastDeath(o.Due).IsZero() && (o.Due.Before(w.began) || !o.Again) {
 		return false
 	}
 	now := time.Now()
@@ -124,17 +124,17 @@ func (w *crashWatch) Suspects(o suspectOrigin) bool {
 	defer w.mu.Unlock()
 	s := w.logs[o.Log]
 	if s == nil {
-		maps.DeleteFunc(w.logs, func(_ string, s *streak) bool { return now.Sub(s.last) > quiet })
-		s = new(streak)
+		maps.DeleteFunc(w.logs, func(_ string, s *suspectStreak) bool { return now.Sub(s.last) > suspectResetAfter })
+		s = new(suspectStreak)
 		w.logs[o.Log] = s
 	}
 	s.add(now)
-	return s.n <= o.Window || now.Sub(s.first) < afterStart
+	return s.n <= o.Window || now.Sub(s.first) < suspectPeriod
 }
 
-// LastDeathAfter returns the latest time at which the process before this one may have died. It is zero if that is before t, or
+// lastDeath returns the latest time at which the process before this one may have died. It is zero if that is before t, or
 // if the process has stopped in order.
-func (w *crashWatch) LastDeathAfter(t time.Time) time.Time {
+func (w *crashWatch) lastDeath(t time.Time) time.Time {
 	if !w.asked.Load() && !w.asked.Swap(true) {
 		go w.askHowTheLastEnded()
 	}
@@ -155,8 +155,8 @@ func (w *crashWatch) askHowTheLastEnded() {
 	w.orderly = err == nil && w.notes.DeleteGlobalNote(ctx, stoppedNote) == nil
 }
 
-// Stop notes that the process has stopped in order. Nothing computes any more.
-func (w *crashWatch) Stop() {
+// stop notes that the process has stopped in order. Nothing computes any more.
+func (w *crashWatch) stop() {
 	if !w.asked.Load() {
 		return // the former note, or its absence, is still true
 	}
@@ -165,9 +165,9 @@ func (w *crashWatch) Stop() {
 	}
 }
 
-// Suspect reads the note of some work that Suspects has named. name is the same in each process, and fit for a note; ctx ends
-// with the work. The Suspect is nil while the store is away. The error wraps flow.ErrEndsProcess.
-func (w *crashWatch) Suspect(ctx context.Context, owner cpuOwner, name string) (*crashSuspect, error) {
+// loadSuspect reads the note of some work that isSuspect has named. name is the same in each process, and fit for a note; ctx ends
+// with the work. The suspect is nil while the store is away. The error wraps flow.ErrEndsProcess.
+func (w *crashWatch) loadSuspect(ctx context.Context, owner cpuOwner, name string) (*crashSuspect, error) {
 	if w.isAway() {
 		return nil, nil
 	}
@@ -218,7 +218,7 @@ func (w *crashWatch) failed(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if now := time.Now(); !now.Before(w.awayUntil) {
-		w.awayUntil = now.Add(storeAway)
+		w.awayUntil = now.Add(crashStorePause)
 		w.logger.Warn("cannot note in the payload store which runs compute: until it is back, a run that ends the process is not found", "error", err)
 	}
 }

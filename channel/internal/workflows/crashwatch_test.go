@@ -81,10 +81,10 @@ func (p *process) next() *process {
 
 // run computes so many times, with a call after each. The process dies in a phase: 1 is the first computing, 2 the call.
 func (p *process) run(name string, computings, dies int) error {
-	if !p.Suspects(longAgo) {
+	if !p.isSuspect(longAgo) {
 		p.t.Errorf("%s is no suspect", name)
 	}
-	s, err := p.Suspect(p.t.Context(), cpuOwner{}, name)
+	s, err := p.loadSuspect(p.t.Context(), cpuOwner{}, name)
 	for phase := 1; err == nil && phase <= 2*computings; phase++ {
 		work := func() {
 			if time.Sleep(rand.N(3 * time.Millisecond)); phase == dies {
@@ -92,7 +92,7 @@ func (p *process) run(name string, computings, dies int) error {
 			}
 		}
 		if phase%2 == 1 {
-			s.Compute(work)
+			s.compute(work)
 		} else {
 			work()
 		}
@@ -174,7 +174,7 @@ func TestNothingElseComputesWhileADeathWouldCount(t *testing.T) {
 		var all sync.WaitGroup
 		all.Go(func() { _ = p.run("a", 20, 0) })
 		for range 500 {
-			p.turns.Do(cpuOwner{Namespace: "other"}, func() {
+			p.cpu.do(cpuOwner{Namespace: "other"}, func() {
 				time.Sleep(time.Millisecond)
 				if text, _ := p.store.GlobalNote(t.Context(), crashNotePrefix+"a"); text != nil {
 					t.Errorf("another run computes beside the note %q", text)
@@ -189,21 +189,21 @@ func TestOrdinaryWorkAndABacklogAfterAnOrderlyStopAreNoSuspects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := start(t, nil)
 		for range 100 {
-			if p.Suspects(suspectOrigin{Due: time.Now()}) {
+			if p.isSuspect(suspectOrigin{Due: time.Now()}) {
 				t.Fatal("new work is a suspect")
 			}
 		}
-		if !p.Suspects(suspectOrigin{Due: time.Now(), Again: true}) {
+		if !p.isSuspect(suspectOrigin{Due: time.Now(), Again: true}) {
 			t.Error("the work of another process is no suspect")
 		}
-		if p.Stop(); p.store.accesses != 2 {
+		if p.stop(); p.store.accesses != 2 {
 			t.Errorf("the store was used %d times, want once at the start and once at the stop", p.store.accesses)
 		}
 		p = p.next().next() // a process that computes nothing changes nothing
-		if p.Suspects(longAgo) {
+		if p.isSuspect(longAgo) {
 			t.Error("a backlog is suspect after an orderly stop")
 		}
-		if !p.next().Suspects(longAgo) {
+		if !p.next().isSuspect(longAgo) {
 			t.Error("a backlog is not suspect after the death that follows")
 		}
 	})
@@ -214,17 +214,17 @@ func TestOnlyTheBeginningOfABacklogIsSuspect(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			p, got := start(t, nil), 0
 			for range 10_000 {
-				if time.Sleep(pause); p.Suspects(longAgo) {
+				if time.Sleep(pause); p.isSuspect(longAgo) {
 					got++
 				}
 			}
 			if got != want {
 				t.Errorf("with a record each %v there are %d suspects, want %d", pause, got, want)
 			}
-			if !p.Suspects(suspectOrigin{Log: "other", Window: 1}) {
+			if !p.isSuspect(suspectOrigin{Log: "other", Window: 1}) {
 				t.Error("another log has no suspects")
 			}
-			if time.Sleep(2 * quiet); !p.Suspects(longAgo) {
+			if time.Sleep(2 * suspectResetAfter); !p.isSuspect(longAgo) {
 				t.Error("the log never has suspects again")
 			}
 		})
@@ -234,12 +234,12 @@ func TestOnlyTheBeginningOfABacklogIsSuspect(t *testing.T) {
 func TestWorkGoesOnWithoutNotesWhileTheStoreIsAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := start(t, nil)
-		s, _ := p.Suspect(t.Context(), cpuOwner{}, "a")
+		s, _ := p.loadSuspect(t.Context(), cpuOwner{}, "a")
 		p.store.away.Store(true)
 		computed := 0
 		for range 100 {
-			s.Compute(func() { computed++ })
-			if other, err := p.Suspect(t.Context(), cpuOwner{}, "b"); other != nil || err != nil {
+			s.compute(func() { computed++ })
+			if other, err := p.loadSuspect(t.Context(), cpuOwner{}, "b"); other != nil || err != nil {
 				t.Fatalf("got %v, %v", other, err)
 			}
 		}
@@ -252,9 +252,9 @@ func TestWorkGoesOnWithoutNotesWhileTheStoreIsAway(t *testing.T) {
 func TestWorkWaitsUntilItsNoteIsTakenBackAndHoldsUpNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := start(t, nil)
-		s, _ := p.Suspect(t.Context(), cpuOwner{}, "a")
-		time.AfterFunc(time.Hour, func() { p.turns.Do(cpuOwner{}, func() { p.store.away.Store(false) }) })
-		if s.Compute(func() { p.store.away.Store(true) }); len(p.store.notes) > 0 {
+		s, _ := p.loadSuspect(t.Context(), cpuOwner{}, "a")
+		time.AfterFunc(time.Hour, func() { p.cpu.do(cpuOwner{}, func() { p.store.away.Store(false) }) })
+		if s.compute(func() { p.store.away.Store(true) }); len(p.store.notes) > 0 {
 			t.Errorf("it goes on beside the notes %q", p.store.notes)
 		}
 	})
@@ -263,13 +263,13 @@ func TestWorkWaitsUntilItsNoteIsTakenBackAndHoldsUpNoOther(t *testing.T) {
 func TestAPanicIsNoDeath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := start(t, nil)
-		s, _ := p.Suspect(t.Context(), cpuOwner{}, "a")
+		s, _ := p.loadSuspect(t.Context(), cpuOwner{}, "a")
 		defer func() {
 			if recover() == nil || len(p.store.notes) > 0 {
 				t.Errorf("the notes %q are left", p.store.notes)
 			}
 		}()
-		s.Compute(func() { panic("bug") })
+		s.compute(func() { panic("bug") })
 	})
 }
 
@@ -280,10 +280,10 @@ func TestADeathDoesNotCountWhileWorkHasLeftItsTurn(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := start(t, nil)
-			s, _ := p.Suspect(t.Context(), cpuOwner{}, "a")
-			s.Long(func(leave leaveCPU) { work(p, leave) })
-			if s, _ = p.next().Suspect(t.Context(), cpuOwner{}, "a"); s.Deaths() != want {
-				t.Errorf("got %d deaths, want %d", s.Deaths(), want)
+			s, _ := p.loadSuspect(t.Context(), cpuOwner{}, "a")
+			s.computeLong(func(leave leaveCPU) { work(p, leave) })
+			if s, _ = p.next().loadSuspect(t.Context(), cpuOwner{}, "a"); s.deathCount() != want {
+				t.Errorf("got %d deaths, want %d", s.deathCount(), want)
 			}
 		})
 	}

@@ -9,10 +9,11 @@
 //	answers.go   calls whose answers come late
 //	files.go     data that it passes on unread, with package runfiles
 //	waits.go     how a run goes to its mailbox, and wakes; events.go: which events are for it
-//	turns.go     its computing; memory.go: its memory; deaths.go: a run that ends the process
+//	compute.go   its computing, in turns from cpuqueue.go; crashwatch.go, crashsuspect.go: a run that ends the process
+//	memory.go    its memory; breadth.go: a bound on runs that start each other
 //	history.go   what is recorded of it
 //	schedule.go  a run that the clock starts
-//	newest.go    a dead run with a corrected definition; overdue.go: the events that it has missed
+//	newest.go    a stored run that an operator inspects or gives a corrected definition; overdue.go: the events that a dead run has missed
 //	migrate.go   which waiting runs get the newest definition; migration.go: how each then takes it
 //
 // A call has a goroutine of its own while the run has something else to wait for. Its stint awaits it.

@@ -60,10 +60,10 @@ func NewDryRun(c *flow.Channel, p *workflow.Program, id string, input workflow.M
 	room.now, room.dry = clock, true
 	room.programs.put("", p.Text, p, 0)
 	step := &flow.Step{Subscription: &subscription, Channel: c}
-	holder := &engine.Holder{Shares: engine.NewShares(memory), Namespace: c.Namespace, Step: step.UID, Beside: new(atomic.Int64)}
+	holder := &engine.MemoryHolder{Shares: engine.NewMemoryShares(memory), Namespace: c.Namespace, Step: step.UID, Beside: new(atomic.Int64)}
 	d.stint = &stint{
 		visit: visit{room: room}, computer: room.computerOf(step), step: step, run: run,
-		memory: &runMemory{Holder: holder, turn: make(chan struct{}, 1)},
+		memory: &runMemory{MemoryHolder: holder, turn: make(chan struct{}, 1)},
 	}
 	return d, nil
 }
@@ -217,7 +217,7 @@ func (s *dryServer) Send(_ context.Context, sent *egress.Request, _ engine.Link)
 	case res.Status >= http.StatusMultipleChoices:
 		res.Refusal, res.Err = response, cmp.Or(res.Err, egress.ErrStatus)
 	case res.Status == http.StatusAccepted && s.effect.AnswersWithin > 0:
-		for _, name := range waits.TermFields {
+		for _, name := range waits.LinkTermHeaders {
 			res.Fields = append(res.Fields, response.Header[name])
 		}
 	case len(response.Body) > 0 || response.Header["ce-type"] != "":

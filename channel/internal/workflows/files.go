@@ -21,7 +21,7 @@ import (
 // This file connects stints and calls to package runfiles, for "sidestep.dev/keep: reference".
 
 func (room *Room) filesAt(s *flow.Step, m *runMemory) runfiles.Store {
-	return runfiles.Store{Claims: room.Claims, Channel: s.Channel, Memory: m.Holder}
+	return runfiles.Store{Claims: room.Claims, Channel: s.Channel, Memory: m.MemoryHolder}
 }
 
 func (w *stint) files() runfiles.Store { return w.room.filesAt(w.step, w.memory) }

@@ -14,10 +14,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// runMemory charges the data of a task's run to the workflow's share of the budget: see package growth. It is the task's
+// runMemory charges the data of a task's run to the workflow's share of the budget: see engine.MemoryShares. It is the task's
 // engine.Workspace, and so outlasts short waits.
 type runMemory struct {
-	*engine.Holder
+	*engine.MemoryHolder
 	loggedTask
 	forRun *computer // nil before the first stint
 	input  takenInput
@@ -42,7 +42,7 @@ func (t visit) memoryAt(s *flow.Step) *runMemory {
 	m, _ := (*t.budget.Workspace()).(*runMemory)
 	if m == nil || m.Step != s.UID {
 		t.Release()
-		m = &runMemory{Holder: t.budget.Holder(s), turn: make(chan struct{}, 1)}
+		m = &runMemory{MemoryHolder: t.budget.Holder(s), turn: make(chan struct{}, 1)}
 		*t.budget.Workspace() = m
 	}
 	return m

@@ -33,8 +33,8 @@ func (w *stint) recover() engine.Outcome {
 	}
 	if w.suspect != nil {
 		w.memory.recovering = true // so that it computes as often after each death
-		w.suspect.Replays(true)
-		defer w.suspect.Replays(false)
+		w.suspect.setReplaying(true)
+		defer w.suspect.setReplaying(false)
 	}
 	if !w.memory.recovering {
 		w.run.Record(true)
@@ -112,7 +112,7 @@ func (r *replay) take(tape []byte) (err error) {
 	return r.replayGathered()
 }
 
-// mostGathered bytes are replayed in one turn: after a crash each turn costs two writes (package deaths).
+// mostGathered bytes are replayed in one turn: after a crash each turn costs two writes (crashwatch.go).
 const mostGathered = 64 << 10
 
 func (r *replay) replayGathered() (err error) {

@@ -30,11 +30,11 @@ type Room struct {
 	now func() time.Time // the clock of the code that a Simulation shares
 	dry bool             // it is that of a DryRun
 
-	turns     *cpuQueue
+	cpu       *cpuQueue
 	gate      workflow.Gate
 	compiling singleflight.Group
 	breadth   breadthCounter
-	deaths    *crashWatch // nil without Claims
+	crashes   *crashWatch // nil without Claims
 	programs  cache[string, workflow.Program]
 	filters   cache[string, workflow.Filter]
 	documents cache[documentName, workflow.Document]
@@ -115,7 +115,7 @@ type Task interface {
 // TaskBudget pays for the memory of a run.
 type TaskBudget interface {
 	Workspace() *engine.Workspace
-	Holder(*flow.Step) *engine.Holder
+	Holder(*flow.Step) *engine.MemoryHolder
 }
 
 // TaskWriter makes the effects of a run durable.
@@ -144,20 +144,20 @@ type visit struct {
 
 // New returns a Room, which has to be stopped.
 func New(deps Deps) *Room {
-	room := &Room{Deps: deps, now: time.Now, turns: newCPUQueue(min(2*runtime.GOMAXPROCS(0), mostComputing))}
+	room := &Room{Deps: deps, now: time.Now, cpu: newCPUQueue(min(2*runtime.GOMAXPROCS(0), mostComputing))}
 	room.programs.most, room.documents.most, room.filters.most, room.tokens.fetches.most = programsKept, documentsKept, filtersKept, tokensKept
 	room.definitions.most = definitionsKept
 	room.gate = make(workflow.Gate, max(deps.Budget.Total()/budgetOfAPlace, 1))
 	if deps.Claims != nil {
-		room.deaths = newCrashWatch(deps.Claims.Room(), room.turns, deps.Logger.Logger)
+		room.crashes = newCrashWatch(deps.Claims.Room(), room.cpu, deps.Logger.Logger)
 	}
 	return room
 }
 
 // Stop is called when nothing computes any more.
 func (room *Room) Stop() {
-	if room.deaths != nil {
-		room.deaths.Stop()
+	if room.crashes != nil {
+		room.crashes.stop()
 	}
 }
 

@@ -25,7 +25,7 @@ type fakeTask struct {
 	*enginetest.Task
 	enginetest.Reporter
 	unused
-	shares    *engine.Shares
+	shares    *engine.MemoryShares
 	workspace engine.Workspace
 	attempts  []int // their numbers
 }
@@ -35,8 +35,8 @@ type unused struct{ TaskWriter }
 
 func (t *fakeTask) Workspace() *engine.Workspace { return &t.workspace }
 
-func (t *fakeTask) Holder(s *flow.Step) *engine.Holder {
-	return &engine.Holder{Shares: t.shares, Step: s.UID, Beside: new(atomic.Int64)}
+func (t *fakeTask) Holder(s *flow.Step) *engine.MemoryHolder {
+	return &engine.MemoryHolder{Shares: t.shares, Step: s.UID, Beside: new(atomic.Int64)}
 }
 
 func (t *fakeTask) Begin(_ *flow.Step, _, _, _ string, number int) engine.Attempt {

@@ -171,7 +171,7 @@ func (w *stint) open() engine.Outcome {
 		w.page.Open(w.run.Bookmark())
 	}
 	if w.run.Began = w.taskBegins; w.At().Event.Type == flow.StoredRunType {
-		w.links = waits.LinkOfRun(w.At().Event)
+		w.links = waits.LinksOfRun(w.At().Event)
 		w.restoreAttempts()
 	}
 	if o := w.recover(); o.Verdict != engine.Undecided || !w.chain.IsEmpty() { // a call under way keeps its body
@@ -407,12 +407,12 @@ func (w *stint) suspend(o engine.Outcome, attributes ...event.Attribute) engine.
 const deliverAtAttribute = "deliverat"
 
 func (w *stint) stored() *event.Event {
-	e := w.At().Event.Without(deliverAtAttribute, waits.RunAttribute, triedAttribute, unsureAttribute, endedAttribute)
+	e := w.At().Event.Without(deliverAtAttribute, waits.RunLinksAttribute, triedAttribute, unsureAttribute, endedAttribute)
 	if e.Type != flow.StoredRunType {
 		e = e.Without(waits.WakesAttribute) // a sender may have set it
 	}
 	if w.links != "" {
-		e = e.With(event.Attribute{Name: waits.RunAttribute, Value: string(w.links)})
+		e = e.With(event.Attribute{Name: waits.RunLinksAttribute, Value: string(w.links)})
 	}
 	return w.save(flow.AtTasks(e, w.tasks...))
 }
@@ -489,5 +489,5 @@ func (w *stint) mayStart(effect *workflow.Effect) bool {
 		return true
 	}
 	family := runFamily{Namespace: w.step.Channel.Namespace, Entry: flow.RunOf(w.At().Event).Entry, Workflow: w.step.UID}
-	return w.room.breadth.Start(family, w.key(""), depth)
+	return w.room.breadth.mayStart(family, w.key(""), depth)
 }

@@ -26,7 +26,7 @@ const (
 	Remember = time.Hour
 	// mostMarks is how many marks stay beyond Linger for that, or for a stuck record.
 	mostMarks = 200_000
-	// sharedMarks is the same for all workflows together, with the reserve of package fair.
+	// sharedMarks is the same for all workflows together, with the reserve of budget.Usage.
 	sharedMarks = 1_000_000
 )
 

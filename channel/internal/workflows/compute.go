@@ -2,13 +2,17 @@ package workflows
 
 import (
 	"context"
+	"strconv"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
+	"github.com/sidestep-dev/sidestep/internal/scope"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// All that works on a run's data is computing, and is done in a turn: see package turns.
+// All that works on a run's data is computing, and is done in a turn: see cpuqueue.go.
 
 // mostComputing bounds the memory that expressions use while they run, which the budget does not count.
 const mostComputing = 8
@@ -21,45 +25,41 @@ const stalledAfter = time.Minute
 
 // Stalled returns an error while a workflow's run has been computing for a minute, and others have waited as long for their
 // turn. Nothing but the end of the process ends that computing.
-func (room *Room) Stalled() error { return room.turns.Stalled(stalledAfter) }
+func (room *Room) Stalled() error { return room.cpu.stalled(stalledAfter) }
 
 // WaitingForCPU returns how many runs wait for their turn to compute.
 func (room *Room) WaitingForCPU() int {
-	n, _ := room.turns.Waiting()
+	n, _ := room.cpu.waiting()
 	return n
 }
 
 // computer computes for one run. Any goroutine may use it.
 type computer struct {
-	turns   *cpuQueue
+	cpu     *cpuQueue
 	owner   cpuOwner
 	entry   string        // of the run; "" outside a task
 	suspect *crashSuspect // nil unless a process may have died with the run
 }
 
 func (room *Room) computerOf(s *flow.Step) computer {
-	return computer{turns: room.turns, owner: ownerOf(s)}
-}
-
-func ownerOf(s *flow.Step) cpuOwner {
-	return cpuOwner{Namespace: s.Channel.Namespace, Workflow: s.Channel.Name}
+	return computer{cpu: room.cpu, owner: cpuOwner{Namespace: s.Channel.Namespace, Workflow: s.Channel.Name}}
 }
 
 // compute runs f, which must wait for nothing, when it is the run's turn.
 func (c *computer) compute(f func()) {
 	if c.suspect != nil {
-		c.suspect.Compute(f)
+		c.suspect.compute(f)
 	} else {
-		c.turns.Do(c.owner, f)
+		c.cpu.do(c.owner, f)
 	}
 }
 
 // computeLong is compute for work that gives way.
 func (c *computer) computeLong(f func(leaveCPU)) {
 	if c.suspect != nil {
-		c.suspect.Long(f)
+		c.suspect.computeLong(f)
 	} else {
-		c.turns.Long(c.owner, f)
+		c.cpu.doLong(c.owner, f)
 	}
 }
 
@@ -125,4 +125,42 @@ func (w *stint) grow(text []byte, f func()) (done bool) {
 		err = w.memory.Grow(patience, 0)
 	}
 	return false
+}
+
+// A purpose is a kind of a task's computing that has its own count of deaths, as each ends in another way.
+const (
+	toRun  = "run"  // a dead letter with the event, or with the run and its mail
+	toWake = "wake" // a dead letter with the run as it was before
+	toHear = "hear" // the event is dropped, like one that is too large: as a dead letter it would start a run
+)
+
+// computerFor returns the computer for work on e at the workflow s. The error wraps flow.ErrEndsProcess.
+func (t visit) computerFor(purpose string, s *flow.Step, e *event.Event) (c computer, err error) {
+	room, in := t.room, t.Input()
+	from := in.Origin()
+	origin := suspectOrigin{Log: in.Log, Window: in.Window, Due: from.Due, Again: from.Again}
+	c = room.computerOf(s)
+	if c.entry = flow.RunOf(e).Entry; room.crashes == nil || in.Ahead || !room.crashes.isSuspect(origin) {
+		return c, nil
+	}
+	names := append(in.Position(), in.Log)
+	if mailbox, _ := waits.FromMailbox(in.Lease); in.Lease != nil { // next time another record, or none, may end the wait
+		names = []string{mailbox.String(), strconv.Itoa(waits.WakesOf(e))}
+	}
+	c.suspect, err = room.crashes.loadSuspect(t.Context(), c.owner, scope.Key(purpose, append(names, s.UID)...))
+	switch about := []any{"subscription", s.FullName(), "event", e.ID, "source", e.Source}; {
+	case err != nil:
+		room.Logger.Error("a run ends the process, and is given up", append(about, "error", err)...)
+	case c.suspect != nil && c.suspect.deathCount() > 0:
+		room.Logger.Warn("a process has died while it computed nothing but this run", append(about, "deaths", c.suspect.deathCount(), "most", MaxCrashes)...)
+	}
+	return c, err
+}
+
+// LastDeathAfter returns when a process last died after a time, or zero.
+func (room *Room) LastDeathAfter(t time.Time) time.Time {
+	if room.crashes == nil {
+		return time.Time{}
+	}
+	return room.crashes.lastDeath(t)
 }

@@ -23,20 +23,20 @@ type Dispatcher struct {
 	Config
 	engine    *engine.Engine
 	links     *waits.Links
-	limits    *limits.Room
-	runs      *runs.Room
-	waits     *waits.Room
-	recording *recording.Room
+	limits    *limits.Limiter
+	runs      *runs.Registry
+	waits     *waits.Coordinator
+	recording *recording.Recorder
 	canceller *runs.Canceller
-	workflows *workflows.Room
+	workflows *workflows.Runtime
 	applied   chan struct{} // capacity 1: the table has changed
 }
 
 // New makes a Dispatcher with an empty table. Close frees it.
-func New(c Config) (*Dispatcher, error) { return assemble(c, (*Dispatcher).rooms) }
+func New(c Config) (*Dispatcher, error) { return assemble(c, (*Dispatcher).hooks) }
 
 // assemble builds the engine and then the subsystems, each from those before it. The engine calls back only through its hooks.
-func assemble(c Config, rooms func(*Dispatcher) engine.Rooms) (*Dispatcher, error) {
+func assemble(c Config, hooks func(*Dispatcher) engine.Hooks) (*Dispatcher, error) {
 	if err := c.Validate(); err != nil {
 		return nil, fmt.Errorf("configure dispatcher: %w", err)
 	}
@@ -69,7 +69,7 @@ func assemble(c Config, rooms func(*Dispatcher) engine.Rooms) (*Dispatcher, erro
 		History: c.RunHistory, OwnerOf: c.OwnerOf, Vanished: d.runs.Vanished,
 		Signer: &eng.Signer, Sender: c.Sender, Engine: eng,
 	})
-	d.canceller = &runs.Canceller{Room: d.runs, HurryOrders: eng.HurryOrders, Withdraw: d.waits.WithdrawCancelled, Record: d.recording.Cancelled}
+	d.canceller = &runs.Canceller{Registry: d.runs, HurryOrders: eng.HurryOrders, Withdraw: d.waits.WithdrawCancelled, Record: d.recording.Cancelled}
 	callLogs := workflows.NewCallLogs(c.Backend, eng.Sides, &eng.Tables, eng.Warner)
 	d.workflows = workflows.New(workflows.Deps{
 		Engine: eng, Tables: &eng.Tables, Budget: c.Budget, Observer: c.Observer, Logger: eng.Warner,
@@ -78,16 +78,16 @@ func assemble(c Config, rooms func(*Dispatcher) engine.Rooms) (*Dispatcher, erro
 		Runs: d.runs, LearnMigrations: d.canceller.LearnMigrations,
 	})
 
-	eng.Start(rooms(d))
+	eng.Start(hooks(d))
 	eng.Loop("cancellations", d.canceller.Load)
 	eng.Loop("call logs", callLogs.Trim)
 	eng.Loop("limits", func(ctx context.Context) { d.waits.PrepareLimits(ctx, d.applied) })
 	return d, nil
 }
 
-// rooms lists where the engine calls a room. Each function passes on only the views of the task that are needed.
-func (d *Dispatcher) rooms() engine.Rooms {
-	return engine.Rooms{
+// hooks lists where the engine calls a subsystem. Each function passes on only the views of the task that are needed.
+func (d *Dispatcher) hooks() engine.Hooks {
+	return engine.Hooks{
 		Kinds: map[flow.Kind]engine.Work{
 			flow.RunsWorkflow: func(t engine.Task, s *flow.Step) engine.Outcome {
 				return d.workflows.Run(t, t.Budget(), t.Writer(), t.Reporter(), s)
@@ -105,7 +105,7 @@ func (d *Dispatcher) rooms() engine.Rooms {
 		Recorder:      d.recording,
 		Notes:         func(t engine.Task, s *flow.Step, e *event.Event) engine.Notes { return d.recording.Notes(t, s, e) },
 		OfferLink:     func(t engine.Task, s *flow.Step) (engine.StepLink, error) { return d.links.OfferLink(t, s) },
-		Admit: func(t engine.Task, s *flow.Step) (engine.Ticket, engine.Outcome) {
+		Admit: func(t engine.Task, s *flow.Step) (engine.Permit, engine.Outcome) {
 			return d.waits.Admit(t, t.Writer(), s)
 		},
 		CountWaiting: d.waits.Count,

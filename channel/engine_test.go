@@ -24,7 +24,7 @@ type world struct {
 	backend backend.Backend
 	d       *channel.Dispatcher
 	pods    channel.Pods        // nil: none
-	rooms   func(*engine.Rooms) // edits those of each process; may be nil
+	hooks   func(*engine.Hooks) // edits those of each process; may be nil
 
 	mu     sync.Mutex
 	steps  map[string]func(*egress.Request) egress.Result // by URL
@@ -60,10 +60,10 @@ func (w *world) start(edit ...func(*channel.Config)) {
 		e(&c)
 	}
 	var err error
-	if w.rooms == nil {
+	if w.hooks == nil {
 		w.d, err = channel.New(c)
 	} else {
-		w.d, err = channel.NewWith(c, w.rooms)
+		w.d, err = channel.NewWith(c, w.hooks)
 	}
 	if err != nil {
 		w.t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 func TestANewKindOfStepKeepsAllPromisesInAnySimulatedHistory(t *testing.T) {
 	simulate(t, payloadSeeds(), func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
-		s.rooms = s.addLocalKind
+		s.hooks = s.addLocalKind
 		for i, c := range s.table {
 			if sub := c.Subscriptions[0]; (i+int(seed/3))%2 == 0 {
 				c.URL = fmt.Sprint("http://s", i) // which its dead letters name

@@ -14,7 +14,7 @@ import (
 // local is the kind of a step that is a function of the world.
 const local flow.Kind = "local"
 
-func (w *world) addLocalKind(rooms *engine.Rooms) { rooms.Kinds[local] = w.runLocal }
+func (w *world) addLocalKind(hooks *engine.Hooks) { hooks.Kinds[local] = w.runLocal }
 
 // runLocal answers by itself, fails, or has the event wait first.
 func (w *world) runLocal(t engine.Task, s *flow.Step) engine.Outcome {

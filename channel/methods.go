@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// The methods of a Dispatcher are those of the engine and the rooms.
+// The methods of a Dispatcher are those of the engine and the subsystems.
 
 // Calls returns the requests that wait for the answers of flows; nil if there is no payload store for answers.
 func (d *Dispatcher) Calls() *callers.Calls { return d.engine.Callers }
@@ -104,11 +104,11 @@ func (d *Dispatcher) Discard(e *event.Event) { d.engine.Discard(e) }
 // Room reports why ingress should take no events for a channel now, or nil.
 func (d *Dispatcher) Room(c *Channel) error {
 	for _, s := range c.Subscriptions {
-		if err := d.engine.RoomForAnswers(c, s.UID); err != nil {
+		if err := d.engine.CapacityForAnswers(c, s.UID); err != nil {
 			return err
 		}
 	}
-	return d.engine.Room(c)
+	return d.engine.Capacity(c)
 }
 
 // Full counts the channels that have no room for more events.
@@ -158,9 +158,9 @@ func (d *Dispatcher) Statuses(ctx context.Context, want func(*Channel, *Subscrip
 	return d.engine.Statuses(ctx, want)
 }
 
-// Windows returns the windows whose used share is at least least. It does not count events that wait for
+// Windows returns the windows whose used share is at least minShare. It does not count events that wait for
 // a sink, for their next attempt, or for their turn at a step that takes few events at a time.
-func (d *Dispatcher) Windows(least float64) (all []Window) { return d.engine.Windows(least) }
+func (d *Dispatcher) Windows(minShare float64) (all []Window) { return d.engine.Windows(minShare) }
 
 // Shadows returns all steps that have a shadow, in no particular order.
 func (d *Dispatcher) Shadows() []Shadowed { return d.engine.Shadows() }
@@ -178,7 +178,7 @@ func (d *Dispatcher) Tune(t Tuning) error { return d.engine.Tune(t) }
 // PayloadRoom reports why ingress should take no payload for a channel now, or nil; length is
 // negative if it is not known. Events already in a flow are not subject to it.
 func (d *Dispatcher) PayloadRoom(c *Channel, length int64) error {
-	return d.engine.PayloadRoom(c, length)
+	return d.engine.PayloadCapacity(c, length)
 }
 
 // Spent returns the quotas that are used up now.
@@ -294,9 +294,9 @@ func (d *Dispatcher) ForgetAnswer(ctx context.Context, c flow.Caller) (*callers.
 	return d.engine.Answers.Forget(ctx, c)
 }
 
-// Inspect returns the data that a workflow's stored run has at a task. Each part is cut at most bytes.
-func (d *Dispatcher) Inspect(ctx context.Context, s *flow.Step, run *event.Event, task string, most int) (workflow.Inspected, error) {
-	return d.workflows.Inspect(ctx, s, run, task, most)
+// Inspect returns the data that a workflow's stored run has at a task. Each part is cut at maxBytes.
+func (d *Dispatcher) Inspect(ctx context.Context, s *flow.Step, run *event.Event, task string, maxBytes int) (workflow.Inspected, error) {
+	return d.workflows.Inspect(ctx, s, run, task, maxBytes)
 }
 
 // Migrate has the waiting runs of a step that is a workflow go on by its present definition, and tells of each. Other processes

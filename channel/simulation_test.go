@@ -68,7 +68,7 @@ func TestNoEventIsLostInAnySimulatedHistory(t *testing.T) {
 	})
 	simulate(t, n, func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
-		s.rooms = func(rooms *engine.Rooms) { *rooms = engine.Rooms{} } // the engine keeps these promises by itself
+		s.hooks = func(hooks *engine.Hooks) { *hooks = engine.Hooks{} } // the engine keeps these promises by itself
 		if seed%8 == 5 {
 			s.shareHost()
 		}

@@ -11,7 +11,7 @@ import (
 // Senders must not skip an approval. A flow of another namespace counts as a sender, although its events do not pass ingress.
 
 var errBehindApproval = fmt.Errorf("%w, which takes no events from other namespaces, as they would skip a step that answers late: "+
-	"send to the flow's own address", errNoRoom)
+	"send to the flow's own address", errNoCapacity)
 
 // withoutSendersAnswer returns a sender's event as c may get it: only an approval may tell a Broker's Triggers of its answer.
 func (eng *Engine) withoutSendersAnswer(c *flow.Channel, e *event.Event) *event.Event {

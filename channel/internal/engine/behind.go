@@ -19,8 +19,8 @@ import (
 const (
 	// shareWait is how long the payload store may hold up an edit or a start.
 	shareWait = 3 * time.Second
-	// behindPauseMost limits the pauses of such an event, and so how long it takes to notice an edit or a release.
-	behindPauseMost = 8 * time.Second
+	// maxBehindPause limits the pauses of such an event, and so how long it takes to notice an edit or a release.
+	maxBehindPause = 8 * time.Second
 	// behindPauseEarly limits them for the first behindEarly. Each pause is only a chance that another process takes the event,
 	// and growing pauses would lead it into new side logs, which the others take some seconds to find.
 	behindPauseEarly = 2 * time.Second
@@ -43,7 +43,7 @@ func (eng *Engine) ShareVersions(ctx context.Context, former, next *flow.Table) 
 	}
 	eng.Logger.Warn("the payload store has not noted all versions of flows yet; trying again", "error", err)
 	eng.Loop("order of versions", func(ctx context.Context) {
-		for pauses := (sleep.Backoff{First: time.Second, Max: behindPauseMost}); pauses.Wait(ctx); {
+		for pauses := (sleep.Backoff{First: time.Second, Max: maxBehindPause}); pauses.Wait(ctx); {
 			if eng.Versions.Flush(ctx) == nil {
 				return
 			}
@@ -99,7 +99,7 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 		eng.Logger.Warn("this process is behind: events of a newer version of a flow wait for a process that has it. "+
 			`Give this one the same files, or run "sidestep release FLOW" if its files are the right ones`, "subscription", s.FullName())
 	}
-	pause := behindPauseMost
+	pause := maxBehindPause
 	if age := time.Since(cmp.Or(e.Stored, t.in.due, t.in.received)); age < behindEarly {
 		pause = min(max(age/2, editPoll), behindPauseEarly)
 	}

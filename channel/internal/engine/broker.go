@@ -58,7 +58,7 @@ func (eng *Engine) deliveries(b *flow.Broker, e *event.Event) []delivery {
 	for _, s := range b.Wanted(e) {
 		switch {
 		case s.Workflow != nil:
-			all = append(all, delivery{channel: s.Channel, headers: eng.rooms.Listeners.HeardHeaders(e), names: s.FullName()})
+			all = append(all, delivery{channel: s.Channel, headers: eng.hooks.Listeners.HeardHeaders(e), names: s.FullName()})
 		case s.Channel.Ordered:
 			all = append(all, delivery{channel: s.Channel, names: s.FullName()})
 		default:
@@ -98,7 +98,7 @@ func namesOf(triggers []*flow.Step) []backend.Header {
 }
 
 // acceptForTriggers stores an event from outside that was sent to a Broker.
-func (eng *Engine) acceptForTriggers(ctx context.Context, left *time.Duration, broker *flow.Channel, e *event.Event, bid *Bid) (*flow.Route, error) {
+func (eng *Engine) acceptForTriggers(ctx context.Context, left *time.Duration, broker *flow.Channel, e *event.Event, reservation *Reservation) (*flow.Route, error) {
 	v := eng.Tables.Hold()
 	defer v.Release()
 	b := v.Broker(broker.LogName())
@@ -119,7 +119,7 @@ func (eng *Engine) acceptForTriggers(ctx context.Context, left *time.Duration, b
 		return &route, nil
 	}
 	for i := range to {
-		to[i].headers = bid.appendTo(to[i].headers)
+		to[i].headers = reservation.appendTo(to[i].headers)
 		// Once one log has the event its payload is needed, even if the other logs refuse it.
 		if err := eng.acceptFor(ctx, left, &to[i], e, replies, i == 0); err != nil {
 			return nil, err
@@ -196,8 +196,8 @@ func (out *writer) publishToTriggers(s *flow.Step, leg flow.Leg, b *flow.Broker,
 		return false, nil
 	}
 	// Once for all: a refusal half way would repeat the event for the other Triggers.
-	noRoom := out.r.eng.roomFor(s, b.Channel)
-	if noRoom == nil && len(to) > 1 && out.r.eng.Claims.IsLarge(e) { // all records refer to one payload
+	full := out.r.eng.capacityFor(s, b.Channel)
+	if full == nil && len(to) > 1 && out.r.eng.Claims.IsLarge(e) { // all records refer to one payload
 		if e, err = out.rehome(to[0].channel, e); err != nil {
 			return true, err
 		}
@@ -205,14 +205,14 @@ func (out *writer) publishToTriggers(s *flow.Step, leg flow.Leg, b *flow.Broker,
 	}
 	for i := range to {
 		headers := append(to[i].headers, repliesLeftHeader(out.chain.RepliesLeft-1)...)
-		if err := out.publishFor(to[i].names, noRoom, s, leg, to[i].channel, e, headers...); err != nil {
+		if err := out.publishFor(to[i].names, full, s, leg, to[i].channel, e, headers...); err != nil {
 			return true, err
 		}
 	}
 	if leg == flow.ToDeadLetter {
 		e = out.forSink(s, e)
 	}
-	out.r.eng.rooms.Recorder.Entered(s, b.Channel, e)
+	out.r.eng.hooks.Recorder.Entered(s, b.Channel, e)
 	return true, nil
 }
 
@@ -354,14 +354,14 @@ type share struct {
 
 // take counts one more record that is held for a Trigger. It returns false if there should be
 // none: the Trigger is slow, and holds more records than there is room for others.
-func (s *shares) take(uid string, room int) bool {
+func (s *shares) take(uid string, capacity int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	one := s.by[uid]
 	if one == nil {
 		one = s.add(uid)
 	}
-	if one.held > room && one.slow() {
+	if one.held > capacity && one.slow() {
 		return false
 	}
 	one.held++
@@ -402,7 +402,7 @@ func (s *share) slow() bool {
 
 // appendFor stores a record in the log of c, or in its inbox if it is for the listens of a workflow.
 func (eng *Engine) appendFor(ctx context.Context, c *flow.Channel, r *backend.Record) error {
-	if !eng.rooms.Listeners.IsHeard(c, r) {
+	if !eng.hooks.Listeners.IsHeard(c, r) {
 		return eng.append(ctx, c.LogName(), r)
 	}
 	s := eng.Tables.Current().Step(c.Subscriptions[0].UID)

@@ -31,7 +31,7 @@ type answerer struct {
 
 	owed  *callers.Owed // to be stored before the record is settled; nil for nearly all
 	tried *callers.Owed // by storeEarly
-	wakes *callers.Owed // for Rooms.WakeCaller, after owed is stored
+	wakes *callers.Owed // for Hooks.WakeCaller, after owed is stored
 }
 
 // answerCaller tells the caller of the answer of s, nil for none, which ends the flow. It returns the answer as
@@ -44,7 +44,7 @@ func (an *answerer) answerCaller(s *flow.Step, reply *event.Event) *event.Event 
 		}
 		switch {
 		case s.PassesOn():
-		case reply.Payload != nil && !an.hasRoom():
+		case reply.Payload != nil && !an.hasCapacity():
 			a.Failure = callers.NoRoom(s.StepName())
 		default:
 			a.Event = reply
@@ -56,8 +56,8 @@ func (an *answerer) answerCaller(s *flow.Step, reply *event.Event) *event.Event 
 	return reply
 }
 
-// hasRoom reports whether the caller's namespace may store another answer.
-func (an *answerer) hasRoom() bool {
+// hasCapacity reports whether the caller's namespace may store another answer.
+func (an *answerer) hasCapacity() bool {
 	claims := an.r.eng.Claims
 	return claims == nil || claims.Room().RoomForAnswers(flow.ContextOf(an.at.Event).Caller.Namespace) == nil
 }
@@ -92,7 +92,7 @@ func (an *answerer) tellCaller(s *flow.Step, a callers.Answer) {
 		an.wakes = &callers.Owed{Caller: caller, Answer: a}
 	}
 	if !handed || caller.Named || a.Event != nil && a.Event.Payload != nil {
-		if a.Event != nil && a.Event.Payload == nil && !an.hasRoom() {
+		if a.Event != nil && a.Event.Payload == nil && !an.hasCapacity() {
 			a = callers.Answer{Failure: callers.NoRoom(s.StepName())}
 		}
 		an.owed = &callers.Owed{Caller: caller, Channel: s.Channel, Answer: a}

@@ -12,7 +12,7 @@ type Check struct {
 	Ask  Work
 }
 
-// The checks are asked in the order firstChecks, Rooms.Checks, lastChecks. The first that decides has the last word.
+// The checks are asked in the order firstChecks, Hooks.Checks, lastChecks. The first that decides has the last word.
 var (
 	firstChecks = []Check{
 		{"is the step still there?", own((*task).checkStep)},

@@ -21,18 +21,18 @@ import (
 //	or outside of any leg             journal may be torn, and so that the record comes again
 //	again and again at one step       the step is paused, so that a bug makes no dead letters of a whole backlog
 const (
-	// mostPanics pause a step. Each is forgotten after panicWeight events that have passed the step. So many fresh
+	// maxPanics pause a step. Each is forgotten after panicWeight events that have passed the step. So many fresh
 	// starts within restartsWithin pause it too, however many events pass: one record may cause all of them.
-	mostPanics     = 10
+	maxPanics      = 10
 	panicWeight    = 10
 	restartsWithin = 10 * time.Minute
 	// afreshPause is how long a subscription rests before it starts afresh.
 	afreshPause = time.Second
 )
 
-// errBuggy is why a step is paused after mostPanics.
+// errBuggy is why a step is paused after maxPanics.
 var errBuggy = fmt.Errorf("paused after the %w came %d times: see the dispatcher's log. Pause and resume the step, or restart the dispatcher, to go on",
-	panics.ErrInternal, mostPanics)
+	panics.ErrInternal, maxPanics)
 
 // panicScores weighs the recent panics of each step.
 type panicScores struct {
@@ -77,7 +77,7 @@ func (p *panicScores) follow(v *flow.View) {
 // countPanic counts a panic at a step, and reports whether the step is paused for its panics.
 func (eng *Engine) countPanic(uid string) bool {
 	score, _ := eng.panics.byUID.LoadOrStore(uid, new(atomic.Int64))
-	if score.(*atomic.Int64).Add(panicWeight) < mostPanics*panicWeight {
+	if score.(*atomic.Int64).Add(panicWeight) < maxPanics*panicWeight {
 		return false
 	}
 	eng.mu.Lock()
@@ -113,7 +113,7 @@ func (eng *Engine) startAfresh(uid string) {
 	}
 	r.suspend()
 	recent := slices.DeleteFunc(eng.panics.restarts[uid], func(at time.Time) bool { return time.Since(at) > restartsWithin })
-	if eng.panics.restarts[uid] = append(recent, time.Now()); len(recent)+1 >= mostPanics {
+	if eng.panics.restarts[uid] = append(recent, time.Now()); len(recent)+1 >= maxPanics {
 		eng.pauseBuggy(uid)
 		return
 	}

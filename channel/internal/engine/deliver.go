@@ -36,12 +36,12 @@ func (t *task) toStep(s *flow.Step) Outcome {
 	if (t.at.Travel == flow.Stored || t.in.trigger == s.UID) && t.isThrottled(s) {
 		return Outcome{Verdict: StoreAway}
 	}
-	return t.r.eng.rooms.Kinds[s.Kind](Task{t}, s)
+	return t.r.eng.hooks.Kinds[s.Kind](Task{t}, s)
 }
 
 // afterStep returns the outcome of an attempt, unless its run was cancelled meanwhile.
 func (t *task) afterStep(s *flow.Step, o Outcome) Outcome {
-	if o.Verdict != Acted && t.r.eng.rooms.Cancellations.IsCancelled(s, t.at.Event) {
+	if o.Verdict != Acted && t.r.eng.hooks.Cancellations.IsCancelled(s, t.at.Event) {
 		return Outcome{Verdict: Cancelled} // the answer goes nowhere
 	}
 	return o
@@ -61,10 +61,10 @@ func (t *task) callURL(s *flow.Step) Outcome {
 	t.sender.local.Enters(t.at.Event.Payload)
 	if s.Subscriber.PerKey.By != "" {
 		var o Outcome
-		if t.sender.ticket, o = t.r.eng.rooms.Admit(Task{t}, s); o.Verdict != Undecided {
+		if t.sender.permit, o = t.r.eng.hooks.Admit(Task{t}, s); o.Verdict != Undecided {
 			return o
 		}
-		defer t.sender.endTicket()
+		defer t.sender.endPermit()
 	}
 	if s.Can(flow.RunInPod) && t.sender.relay.early == nil {
 		if res := t.runInPod(s); res.Outcome != NotRun {
@@ -77,7 +77,7 @@ func (t *task) callURL(s *flow.Step) Outcome {
 	var link StepLink
 	if s.AnswersWithin > 0 {
 		var err error
-		if link, err = t.r.eng.rooms.OfferLink(Task{t}, s); err != nil {
+		if link, err = t.r.eng.hooks.OfferLink(Task{t}, s); err != nil {
 			t.r.eng.Warner.SayStoreAway(s.UID, "to open their links", err)
 			return Outcome{Verdict: StoreAway}
 		}
@@ -225,14 +225,14 @@ type sender struct {
 	replies budget.Replies
 	relay   relay
 	local   payload.Local
-	ticket  Ticket    // of the attempt at hand; nil for nearly all
+	permit  Permit    // of the attempt at hand; nil for nearly all
 	intents []*Intent // of the attempts so far that may have reached their servers
 }
 
-func (snd *sender) endTicket() {
-	if snd.ticket != nil {
-		snd.ticket.End()
-		snd.ticket = nil
+func (snd *sender) endPermit() {
+	if snd.permit != nil {
+		snd.permit.End()
+		snd.permit = nil
 	}
 }
 
@@ -258,8 +258,8 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 		intent = snd.newIntent(s, flow.RunOf(e).Key(s.IdentityFor(flow.WayOf(e))), snd.at.Tried.Attempts)
 	}
 	res, referred := snd.attempt(s, leg, target, h.Event, link, intent)
-	if snd.ticket != nil {
-		snd.ticket.Answered(&res, &s.Policy)
+	if snd.permit != nil {
+		snd.permit.Answered(&res, &s.Policy)
 	}
 	if res.Reply == nil || res.Err != nil {
 		snd.relay.abort(&snd.out.stored)
@@ -277,7 +277,7 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 		o = EndAs(delivered[leg])
 	case snd.r.work.Err() != nil:
 		o = EndAs(flow.GivenBack)
-	case res.Again, errors.Is(res.Err, errPaused), snd.ticket != nil && egress.FoundNoPlace(&res):
+	case res.Again, errors.Is(res.Err, errPaused), snd.permit != nil && egress.FoundNoPlace(&res):
 	case errors.Is(res.Err, ErrCopyFinished):
 		o = EndAs(flow.Repeated)
 	case errors.Is(res.Err, errCopyInFlight):
@@ -314,14 +314,14 @@ func (snd *sender) othersMayBeAtWork() bool {
 	if snd.at.Tried.NotBefore.After(in.Origin().Due.Add(time.Millisecond)) {
 		return false // this task has made the attempt before
 	}
-	return began.Sub(in.OthersUntil(began, snd.r.eng.rooms.LastDeathAfter)) < Patience
+	return began.Sub(in.OthersUntil(began, snd.r.eng.hooks.LastDeathAfter)) < Patience
 }
 
 // attempt sends e, or a reference to its data.
 func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e *event.Event, link Link, intent *Intent) (res egress.Result, referred bool) {
 	eng := snd.r.eng
 	if snd.relay.early != nil {
-		res = snd.relay.finish(&snd.replies, &snd.out.stored, &snd.hops.underWay.called)
+		res = snd.relay.finish(&snd.replies, &snd.out.stored, &snd.hops.inFlight.called)
 		return snd.takeReply(s, res, payload.Handed{Event: e, Owner: s.ReplyOwner()}), false
 	}
 	if target.Reference && eng.Claims.IsLarge(e) {
@@ -334,7 +334,7 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 	req.IdempotencyKey = idempotencyKey(s, snd.at.Steps, leg, target, e)
 	req.Once = s.Unrepeatable && leg != flow.ToDeadLetter
 	if leg == flow.ToStep {
-		req.ReplyMemory, req.Ticket = replyMemory(s, &snd.replies), snd.ticket
+		req.ReplyMemory, req.Ticket = replyMemory(s, &snd.replies), snd.permit
 		if s.UID == snd.r.uid {
 			req.Queue = snd.r.queue
 		}
@@ -351,9 +351,9 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 	return snd.takeReply(s, res, payload.Handed{Event: e, Link: ref, Owner: req.ReplyOwner}), ref != ""
 }
 
-// send makes the request of the attempt that is under way: a step's, or a room's. The Sender chooses the server.
+// send makes the request of the attempt that is under way: a step's, or a subsystem's. The Sender chooses the server.
 func (rep *reporter) send(ctx context.Context, s *flow.Step, req *egress.Request, link Link) egress.Result {
-	req.Namespace, req.Called = s.Namespace, &rep.underWay.called
+	req.Namespace, req.Called = s.Namespace, &rep.inFlight.called
 	if req.Target.NoKey {
 		req.IdempotencyKey = ""
 	}

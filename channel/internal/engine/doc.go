@@ -71,10 +71,10 @@
 //   - a panic: contain.go; a flow that is most likely a mistake, or a payload store that is away: warnings.go
 //   - memory that grows while a task works: memoryshares.go; going back to a release without side logs: rollback.go
 //
-// # Rooms
+// # Subsystems
 //
-// The engine imports no room, and runs without them. rooms.go lists what it asks of them. They get its stores and settings
-// (parts.go), a narrow view of a task (taskforrooms.go), and a side log to read by themselves (inbox.go).
+// The engine imports no subsystem, and runs without them. hooks.go lists what it asks of them. They get some of its stores
+// (engine.go), narrow views of a task (taskviews.go), and a side log to read by themselves (inbox.go).
 //
 // # Goroutines
 //

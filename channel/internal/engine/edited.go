@@ -37,11 +37,11 @@ func (t *task) leaveAfterEdit(s *flow.Step) Outcome {
 	case s.Part.Flow == "":
 		return Outcome{}
 	}
-	way := t.noteWay(s)
+	way := t.noteVersion(s)
 	switch {
 	case !t.recallVersions(s, way):
 		return Outcome{Verdict: OthersAway}
-	case s.Unedited(t.at.Steps, way) && !t.at.answerSeeksWay(s):
+	case s.Unedited(t.at.Steps, way) && !t.at.answerSeeksRoute(s):
 		return Outcome{}
 	case s.StoppedHere() && t.at.legInSideLog() == flow.ToStep:
 		return Outcome{} // it is stored as it is, and looked at when s goes on
@@ -57,11 +57,11 @@ func (t *task) leaveAfterEdit(s *flow.Step) Outcome {
 	case s.Part.Parallel:
 		return t.followBranch(s, way)
 	}
-	return t.followWay(s)
+	return t.followVersion(s)
 }
 
-// noteWay returns the Way of the event at s, and gives it one if it has none yet.
-func (t *task) noteWay(s *flow.Step) flow.Way {
+// noteVersion returns the Way of the event at s, and gives it one if it has none yet.
+func (t *task) noteVersion(s *flow.Step) flow.Way {
 	way := flow.WayOf(t.at.Event)
 	if way.Began == "" && !s.Part.Filter {
 		way.Began = cmp.Or(t.at.Steps, s.Steps())
@@ -105,8 +105,8 @@ func (eng *Engine) writeVersions(view func() *flow.View, edited []*flow.Step) {
 	})
 }
 
-// answerSeeksWay reports whether an answer is still in its Sequence, although the table would let it leave at s.
-func (at *LegState) answerSeeksWay(s *flow.Step) bool {
+// answerSeeksRoute reports whether an answer is still in its Sequence, although the table would let it leave at s.
+func (at *LegState) answerSeeksRoute(s *flow.Step) bool {
 	return at.Leg == flow.ToReply && s.Exit() != "" && !s.Part.Parallel && flow.WayOf(at.Reply).Began != ""
 }
 
@@ -164,8 +164,8 @@ func (t *task) isRemovedSince(s *flow.Step) bool {
 	return err != nil || !turn.Same
 }
 
-// followWay sends the event at s, or the answer to it, to its step in the table that the task holds.
-func (t *task) followWay(s *flow.Step) Outcome {
+// followVersion sends the event at s, or the answer to it, to its step in the table that the task holds.
+func (t *task) followVersion(s *flow.Step) Outcome {
 	if o := t.awaitVersion(s); o.Verdict != Undecided { // a late answer or a returning flow has not passed the checks at s
 		return o
 	}
@@ -196,11 +196,11 @@ func (t *task) followWay(s *flow.Step) Outcome {
 	}
 	e := at.Reply
 	if at.Leg != flow.ToReply {
-		e = t.r.eng.rooms.Links.CloseLink(t.r.work, s, t.at.Event)
+		e = t.r.eng.hooks.Links.CloseLink(t.r.work, s, t.at.Event)
 		e = flow.PassInside(e, e)
 	}
 	t.hops.tellLeftOut(s, turn.LeftOut)
-	next := Place{Event: turn.Way.On(e), Steps: turn.Step.Steps(), Travel: flow.ShortCircuited}
+	next := Position{Event: turn.Way.On(e), Steps: turn.Step.Steps(), Travel: flow.ShortCircuited}
 	if !turn.Ended {
 		return Outcome{Verdict: MustBeStored}.At(turn.Step, next)
 	}
@@ -214,7 +214,7 @@ func (t *task) followWay(s *flow.Step) Outcome {
 	return AnsweredWith(answer).At(turn.Step, next)
 }
 
-// followReply is followWay for an answer without a Way. It reports whether that has left its Sequence: to the flow's
+// followReply is followVersion for an answer without a Way. It reports whether that has left its Sequence: to the flow's
 // reply, or to another flow that its step hands over to.
 func (t *task) followReply(s *flow.Step, way flow.Way) (_ Outcome, left bool) {
 	if to, _ := s.StepFor(t.at.Steps, way); to != nil {
@@ -239,7 +239,7 @@ func (t *task) followReply(s *flow.Step, way flow.Way) (_ Outcome, left bool) {
 	return t.moveOrGo(s, end.Step), true
 }
 
-// followBranch is followWay for a branch of a Parallel, or its filter.
+// followBranch is followVersion for a branch of a Parallel, or its filter.
 func (t *task) followBranch(s *flow.Step, way flow.Way) Outcome {
 	to, err := s.StepFor(t.at.Steps, way)
 	switch answered := t.at.Leg == flow.ToReply && s.IsBranch(); {
@@ -262,7 +262,7 @@ func (t *task) followBranch(s *flow.Step, way flow.Way) Outcome {
 		return t.at.refusedByRemovedStep(s)
 	}
 	t.hops.tellLeftOut(s, 1)
-	return t.r.eng.rooms.Branches.LeftOut(t.r.work, s, t.at.Event)
+	return t.r.eng.hooks.Branches.LeftOut(t.r.work, s, t.at.Event)
 }
 
 // isRefused reports whether the last attempt at the step has failed. A record of an older release tells that only by its status.

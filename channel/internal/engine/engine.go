@@ -84,7 +84,7 @@ type Engine struct {
 	answerBase      atomic.Pointer[string]
 	producers       sync.Map // the time of the last NoteProducer by the UID of a step
 
-	rooms  Rooms
+	hooks  Hooks
 	checks []Check
 
 	shadows  *shadow.Set
@@ -160,9 +160,9 @@ func New(c Config) (*Engine, error) {
 	return eng, nil
 }
 
-// Start gives the Engine its rooms, and starts its background work. It is called once, before Apply. Close frees the Engine.
-func (eng *Engine) Start(rooms Rooms) {
-	eng.rooms, eng.checks = rooms.withDefaults(), slices.Concat(firstChecks, rooms.Checks, lastChecks)
+// Start gives the Engine its hooks, and starts its background work. It is called once, before Apply. Close frees the Engine.
+func (eng *Engine) Start(hooks Hooks) {
+	eng.hooks, eng.checks = hooks.withDefaults(), slices.Concat(firstChecks, hooks.Checks, lastChecks)
 	if eng.Sides.Possible() {
 		eng.Loop("dead letters", func(context.Context) { eng.Letters.Run() })
 		eng.Loop("side logs", func(ctx context.Context) { eng.Sides.Run(ctx, eng.Logger, eng.foundSides) })
@@ -192,14 +192,14 @@ func (eng *Engine) apply(t *flow.Table) (uint64, error) {
 		return 0, fmt.Errorf("apply table: %w", err)
 	}
 	for s := range v.Steps() {
-		if eng.rooms.Kinds[s.Kind] == nil {
+		if eng.hooks.Kinds[s.Kind] == nil {
 			return 0, fmt.Errorf("apply table: subscription %s has a step of the kind %q, which this release cannot run", s.FullName(), s.Kind)
 		}
 	}
 	eng.shadows.Follow(v)
 	eng.panics.follow(v)
 	eng.Warner.traps.follow(v)
-	eng.rooms.Recorder.Follow(v)
+	eng.hooks.Recorder.Follow(v)
 	eng.Tables.Replace(v)
 	eng.noteVersions(former, v)
 	for uid, r := range eng.runners {

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Inbox is a side log that a room reads by itself, and for whose records it starts tasks. Its runner is found, started and
+// Inbox is a side log that a subsystem reads by itself, and for whose records it starts tasks. Its runner is found, started and
 // paused like that of any side log.
 type Inbox struct{ r *runner }
 
@@ -27,7 +27,7 @@ func (r *runner) startInbox() {
 	r.sides[sidelog.JoinInbox] = side
 	r.eng.running.Go(func() {
 		defer side.stop()
-		r.eng.rooms.ReadInbox(Inbox{side})
+		r.eng.hooks.ReadInbox(Inbox{side})
 	})
 }
 
@@ -79,15 +79,15 @@ func (in Inbox) Serve(ctx context.Context, end context.CancelCauseFunc, loops ..
 	in.r.tasks.Wait()
 }
 
-// Job is a task that a room wants to start.
+// Job is a task that a subsystem wants to start.
 type Job struct {
 	Record *backend.Delivery
 	// Detour is where the task begins; nil: at its step. If it is a Lease, Record is in no log, and only gives names to the records that the task stores.
 	Detour Detour
-	// Settle, unless nil, takes the place of the Ack of a Record that the room has read from elsewhere. It is repeated until it succeeds.
+	// Settle, unless nil, takes the place of the Ack of a Record that the subsystem has read from elsewhere. It is repeated until it succeeds.
 	Settle func(context.Context) error
-	// Ticket is nil unless the task is started because a limit allows its call.
-	Ticket Ticket
+	// Permit is nil unless the task is started because a limit allows its call.
+	Permit Permit
 	// Admitted is called just before the task begins, and Done at its end. Both may be nil.
 	Admitted, Done func()
 }

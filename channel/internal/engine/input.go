@@ -34,11 +34,11 @@ type input struct {
 	checkpoint checkpoint // the zero value for nearly all
 
 	lease Lease      // nil for nearly all
-	job   *Job       // nil unless a room has started the task
+	job   *Job       // nil unless a subsystem has started the task
 	ahead *headStart // set while the task has a head start, and rec is provisional; nil for nearly all
 }
 
-// checkpoint is a state that a room has brought the task's event to: see TaskWriter.Checkpoint.
+// checkpoint is a state that a subsystem has brought the task's event to: see TaskWriter.Checkpoint.
 type checkpoint struct {
 	name string
 	mark func() error
@@ -118,18 +118,18 @@ type Input struct {
 	Ahead bool
 	// Lease is nil unless the task holds one.
 	Lease Lease
-	// Ticket is that of the task's Job.
-	Ticket Ticket
+	// Permit is that of the task's Job.
+	Permit Permit
 }
 
 func (in *input) view() Input {
-	var ticket Ticket
+	var permit Permit
 	if in.job != nil {
-		ticket = in.job.Ticket
+		permit = in.job.Permit
 	}
 	return Input{
 		Record: in.rec, Received: in.received, Event: in.head, Steps: in.steps, Progress: in.progress, Ahead: in.ahead != nil, Lease: in.lease,
-		Log: in.r.source, UID: in.r.uid, Namespace: in.r.namespace, SideLog: in.r.sideLog, Window: cap(in.r.slots), Ticket: ticket,
+		Log: in.r.source, UID: in.r.uid, Namespace: in.r.namespace, SideLog: in.r.sideLog, Window: cap(in.r.slots), Permit: permit,
 	}
 }
 
@@ -143,10 +143,10 @@ const nameHeader = "sidestep-record"
 
 // addEntry adds the headers of a record that enters c.
 func (eng *Engine) addEntry(c *flow.Channel, r *backend.Record) {
-	if eng.rooms.Branches.AddEntry(c, r); c.IsWorkflow() && c.Durability != flow.DurableStart {
+	if eng.hooks.Branches.AddEntry(c, r); c.IsWorkflow() && c.Durability != flow.DurableStart {
 		r.Header = append(r.Header, backend.Header{Name: nameHeader, Value: eng.Nonces.Next()})
 	}
-	if c.IsWorkflow() && eng.Versions.InUse() && !eng.rooms.Listeners.IsHeard(c, r) { // so that no older definition begins the run
+	if c.IsWorkflow() && eng.Versions.InUse() && !eng.hooks.Listeners.IsHeard(c, r) { // so that no older definition begins the run
 		r.Header = eng.Versions.OfWorkflow(c.Subscriptions[0]).AppendTo(r.Header)
 	}
 }
@@ -188,7 +188,7 @@ func (in Input) Origin() Origin {
 }
 
 // OthersUntil returns until when another process may have made the calls of a record that was received at some time, or else
-// zero. lastDeathAfter is as in Rooms.
+// zero. lastDeathAfter is as in Hooks.
 func (in Input) OthersUntil(received time.Time, lastDeathAfter func(time.Time) time.Time) time.Time {
 	o := in.Origin()
 	if o.Again || in.Record.Redelivered && received.Sub(o.Due) > ShortWait { // a runner that has only slept would not be so late

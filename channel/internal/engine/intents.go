@@ -24,7 +24,7 @@ type Intent struct {
 
 	sender   *sender
 	note     intentNote
-	patience time.Duration // of other copies of the event
+	timeout  time.Duration // of other copies of the event
 	stored   bool          // by this task
 	err      error         // why the attempt was not sent
 	answered bool
@@ -42,7 +42,7 @@ func (snd *sender) newIntent(s *flow.Step, key string, number int) *Intent {
 	if in.lease != nil {
 		lease = in.lease.ID() // with another lease the event may be a join of more parts
 	}
-	return &Intent{sender: snd, patience: min(eng.Timeout(s), Patience), note: intentNote{
+	return &Intent{sender: snd, timeout: min(eng.Timeout(s), Patience), note: intentNote{
 		intentName: intentName{
 			Namespace: s.Channel.Namespace,
 			Attempt:   scope.Of(run.Entry, key, run.LastWait, strconv.Itoa(run.Redrives), strconv.Itoa(number)),
@@ -72,7 +72,7 @@ func (i *Intent) Guard(ctx context.Context, req *egress.Request, send func() egr
 
 func (i *Intent) store(ctx context.Context) error {
 	if !i.Logged {
-		i.note.Deadline = time.Now().Add(i.patience)
+		i.note.Deadline = time.Now().Add(i.timeout)
 	}
 	i.err = i.sender.r.eng.intents.create(ctx, &i.note)
 	if i.stored = i.err == nil; i.Waits() && !errors.Is(i.err, errCopyInFlight) {

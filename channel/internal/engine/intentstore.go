@@ -74,7 +74,7 @@ func (i *intentNote) encode() []byte {
 
 // intentStore keeps intents in the payload store. Its methods may be called from any goroutine.
 type intentStore struct {
-	room  *claimcheck.Checkroom
+	store *claimcheck.Checkroom
 	added chan struct{} // capacity 1: lingering has grown
 
 	mu        sync.Mutex
@@ -90,8 +90,8 @@ type lingeringIntent struct {
 }
 
 // newIntentStore returns an intentStore that deletes nothing until deleteLoop is called.
-func newIntentStore(room *claimcheck.Checkroom) *intentStore {
-	return &intentStore{room: room, added: make(chan struct{}, 1)}
+func newIntentStore(store *claimcheck.Checkroom) *intentStore {
+	return &intentStore{store: store, added: make(chan struct{}, 1)}
 }
 
 // create returns nil if the caller may make the attempt. Errors other than those above are the payload store's.
@@ -99,7 +99,7 @@ func (s *intentStore) create(ctx context.Context, i *intentNote) error {
 	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
 	i.Token = s.takeToken(i.intentName)
-	text, err := s.room.FirstNote(ctx, i.Namespace, i.note(), i.encode(), intentTTL, func([]byte) bool { return true })
+	text, err := s.store.FirstNote(ctx, i.Namespace, i.note(), i.encode(), intentTTL, func([]byte) bool { return true })
 	if err != nil {
 		s.keepToken(i)
 		return fmt.Errorf("store the intent of a call that is not repeatable: %w", err)
@@ -129,7 +129,7 @@ func (s *intentStore) finish(ctx context.Context, i *intentNote) {
 	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
 	i.Finished = true
-	_ = s.room.PutLastingNote(ctx, i.Namespace, i.note(), i.encode(), intentTTL) // it tries on in the background
+	_ = s.store.PutLastingNote(ctx, i.Namespace, i.note(), i.encode(), intentTTL) // it tries on in the background
 }
 
 func (s *intentStore) takeToken(name intentName) string {
@@ -204,5 +204,5 @@ func (s *intentStore) takeDue() (due []intentName, left int) {
 func (s *intentStore) delete(ctx context.Context, name intentName) error {
 	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
-	return s.room.DeleteNote(ctx, name.Namespace, name.note())
+	return s.store.DeleteNote(ctx, name.Namespace, name.note())
 }

@@ -44,9 +44,9 @@ type keyQueue struct {
 // neverDue is the due time of an event that is under way.
 const neverDue = math.MaxInt64
 
-// missedMost is how often in a row the side log may be read without an event that is due: it may still
+// maxMissed is how often in a row the side log may be read without an event that is due: it may still
 // be being stored, or stand behind the records that were counted.
-const missedMost = 16
+const maxMissed = 16
 
 // newKeyQueues returns empty queues for a term of the leader. label goes on the records that this process stores; known says
 // that the side log is empty.
@@ -256,7 +256,7 @@ func (l *keyQueues) survey(since time.Time) (missing bool) {
 		if at.due <= since.UnixNano() {
 			at.missed++
 			l.keys[k] = at
-			missing = missing || at.missed > missedMost
+			missing = missing || at.missed > maxMissed
 		}
 	}
 	return missing

@@ -159,7 +159,7 @@ func (e lettersEngine) PauseFull(uid string, why *letters.DeadLettersError) erro
 }
 
 func (e lettersEngine) IsCancelled(s *flow.Step, of *event.Event) bool {
-	return e.eng.rooms.Cancellations.IsCancelled(s, of)
+	return e.eng.hooks.Cancellations.IsCancelled(s, of)
 }
 
 // Reopen leaves a workflow alone, which has dealt with the failure of the flow that it called.
@@ -209,5 +209,5 @@ func (out *writer) retain(s *flow.Step, steps flow.Steps, ending flow.Ending) {
 }
 
 func (e lettersEngine) WithNewest(ctx context.Context, s *flow.Step, of *event.Event, renames map[string]string) (*event.Event, error) {
-	return e.eng.rooms.WithNewest(ctx, s, of, renames)
+	return e.eng.hooks.WithNewest(ctx, s, of, renames)
 }

@@ -271,7 +271,7 @@ func (s *MemoryShares) grant() {
 func (s *MemoryShares) admit(w *shareWaiter, free int64) bool {
 	beyond, waits := false, false
 	for _, of := range w.in {
-		if inLine := of.blocked && of == w.in[0]; !inLine && w.fits(of, w.n, free) { // only its own step waits behind a large one
+		if queued := of.blocked && of == w.in[0]; !queued && w.fits(of, w.n, free) { // only its own step waits behind a large one
 			continue
 		}
 		beyond = true

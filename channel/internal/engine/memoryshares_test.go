@@ -98,7 +98,7 @@ func TestAWaiterGoesOnWhenOthersGiveBytesBackToTheBudget(t *testing.T) {
 func TestHoldersThatGrowAgainAndAgainAllEndAndStayNearTheBudget(t *testing.T) {
 	for seed := range uint64(12) {
 		synctest.Test(t, func(t *testing.T) {
-			const rounds, mostGrowth = 4, 5 * mib
+			const rounds, maxGrowth = 4, 5 * mib
 			b := budget.New([]int64{1, 16, 256}[seed%3] * mib)
 			s := NewMemoryShares(b)
 			var computing sync.Mutex // as turns do, it bounds how many grow by unknown amounts at once
@@ -108,7 +108,7 @@ func TestHoldersThatGrowAgainAndAgainAllEndAndStayNearTheBudget(t *testing.T) {
 					random := rand.New(rand.NewPCG(seed, n))
 					h, held := holderOf(s, fmt.Sprint(n%(1+seed/3)), fmt.Sprint(n%2)), int64(0)
 					for range rounds {
-						more := 1 + random.Int64N(mostGrowth)
+						more := 1 + random.Int64N(maxGrowth)
 						announced := random.IntN(2) == 0
 						for grown := announced && h.Grow(t.Context(), more) == nil; !grown; {
 							computing.Lock()
@@ -119,7 +119,7 @@ func TestHoldersThatGrowAgainAndAgainAllEndAndStayNearTheBudget(t *testing.T) {
 								_ = h.Grow(t.Context(), 0)
 							}
 						}
-						if held += more; b.Used() > b.Total()+guaranteedShare+2*rounds*mostGrowth {
+						if held += more; b.Used() > b.Total()+guaranteedShare+2*rounds*maxGrowth {
 							t.Errorf("seed %d: %d of %d MiB are in use", seed, b.Used()/mib, b.Total()/mib)
 						}
 						time.Sleep(time.Duration(random.IntN(100)) * time.Millisecond)

@@ -20,20 +20,20 @@ import (
 // This file decides which of several stored records goes on, where they stand for the same thing: an event that was
 // posted twice, or a nested flow that returns twice.
 //
-//	store the record with a Bid --> First --+-- its own Bid --> the event goes on
-//	                                          '-- another ------> the record is settled
+//	store the record with a Reservation --> First --+-- its own Reservation --> the event goes on
+//	                                                '-- another --------------> the record is settled
 //
 // Only a stored record takes a name, so no crash leaves a name without a run. A record that comes again finds its own
-// bid. The names are notes in the payload store, as no log can be asked by key on every backend.
+// reservation. The names are notes in the payload store, as no log can be asked by key on every backend.
 //
 // intentstore.go decides in the same way which task makes a call that must not be repeated.
 
-// Bid is how a record asks for a name. No text has a semicolon.
-type Bid struct {
+// Reservation is how a record asks for a name. No text has a semicolon.
+type Reservation struct {
 	Namespace, Name string
 	// Entry tells the record from the others of the name.
 	Entry string
-	// At is when the event was accepted. Bids meet if less than Window is between them, however late they are read.
+	// At is when the event was accepted. Reservations meet if less than Window is between them, however late they are read.
 	At     time.Time
 	Window time.Duration
 	// Caller is the id of the event's caller, or "". Proof is a hash that a repeat has to match to get that caller's answer.
@@ -42,10 +42,10 @@ type Bid struct {
 	Optional bool
 }
 
-// bidHeader has the Bid of a record. Older releases ignore it, and let every record go on.
-const bidHeader = "sidestep-once"
+// reservationHeader has the Reservation of a record. Older releases ignore it, and let every record go on.
+const reservationHeader = "sidestep-once"
 
-func (c *Bid) String() string {
+func (c *Reservation) String() string {
 	return strings.Join([]string{
 		c.Namespace, c.Name, c.Entry, strconv.FormatInt(c.At.UnixMilli(), 10), strconv.FormatInt(c.Window.Milliseconds(), 10),
 		c.Caller, c.Proof, strconv.FormatBool(c.Optional),
@@ -53,22 +53,22 @@ func (c *Bid) String() string {
 }
 
 // appendTo adds the header with c, unless c is nil.
-func (c *Bid) appendTo(headers []backend.Header) []backend.Header {
+func (c *Reservation) appendTo(headers []backend.Header) []backend.Header {
 	if c == nil {
 		return headers
 	}
-	return append(headers, backend.Header{Name: bidHeader, Value: c.String()})
+	return append(headers, backend.Header{Name: reservationHeader, Value: c.String()})
 }
 
-// BidOf returns the Bid of a record, or nil.
-func BidOf(r *backend.Record) *Bid {
-	if text := flow.HeaderValue(r, bidHeader); text != "" {
-		return parseBid(text)
+// ReservationOf returns the Reservation of a record, or nil.
+func ReservationOf(r *backend.Record) *Reservation {
+	if text := flow.HeaderValue(r, reservationHeader); text != "" {
+		return parseReservation(text)
 	}
 	return nil
 }
 
-func parseBid(text string) *Bid {
+func parseReservation(text string) *Reservation {
 	f := strings.Split(text, ";")
 	if len(f) < 8 || claimcheck.ValidName(f[0]) != nil {
 		return nil
@@ -78,7 +78,7 @@ func parseBid(text string) *Bid {
 	if badAt != nil || badWindow != nil {
 		return nil
 	}
-	return &Bid{
+	return &Reservation{
 		Namespace: f[0], Name: f[1], Entry: f[2], At: time.UnixMilli(at), Window: time.Duration(window) * time.Millisecond,
 		Caller: f[5], Proof: f[6], Optional: f[7] == "true",
 	}
@@ -99,11 +99,11 @@ type UniqueNames struct {
 
 	asking         singleflight.Group
 	mu             sync.Mutex
-	recent, former map[string]*Bid // by the name and entry that have asked
+	recent, former map[string]*Reservation // by the name and entry that have asked
 }
 
-// First returns the Bid that c repeats, or nil if the record of c is to go on. That record must be stored.
-func (n *UniqueNames) First(ctx context.Context, c *Bid) (*Bid, error) {
+// First returns the Reservation that c repeats, or nil if the record of c is to go on. That record must be stored.
+func (n *UniqueNames) First(ctx context.Context, c *Reservation) (*Reservation, error) {
 	key := c.Name + c.Entry
 	first, err, _ := n.asking.Do(key, func() (_ any, err error) {
 		defer panics.AsError(&err)
@@ -118,34 +118,34 @@ func (n *UniqueNames) First(ctx context.Context, c *Bid) (*Bid, error) {
 	if err != nil && !c.Optional {
 		return nil, fmt.Errorf("ask whether the event is a repeat: %w", err)
 	}
-	repeated, _ := first.(*Bid)
+	repeated, _ := first.(*Reservation)
 	return repeated, nil
 }
 
-// isDecided reports whether the payload store has lately said whether c is a repeat. First lets an Optional bid go on without that.
-func (n *UniqueNames) isDecided(c *Bid) bool {
+// isDecided reports whether the payload store has lately said whether c is a repeat. First lets an Optional reservation go on without that.
+func (n *UniqueNames) isDecided(c *Reservation) bool {
 	_, known := n.recall(c.Name + c.Entry)
 	return known
 }
 
-func (n *UniqueNames) ask(ctx context.Context, c *Bid) (*Bid, error) {
+func (n *UniqueNames) ask(ctx context.Context, c *Reservation) (*Reservation, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteTimeout) // others may wait for this answer
 	defer cancel()
 	text, err := n.store.FirstNote(ctx, c.Namespace, claimcheck.OncePrefix+scope.Key(c.Name), []byte(c.String()), c.Window+nameSlack, func(text []byte) bool {
-		held := parseBid(string(text))
+		held := parseReservation(string(text))
 		return held != nil && c.At.Sub(held.At) < c.Window
 	})
 	if err != nil {
 		return nil, err
 	}
-	held := parseBid(string(text))
+	held := parseReservation(string(text))
 	if held == nil || held.Entry == c.Entry || held.At.Sub(c.At) >= c.Window { // the latter has come after the window of c
 		return nil, nil
 	}
 	return held, nil
 }
 
-func (n *UniqueNames) recall(key string) (first *Bid, known bool) {
+func (n *UniqueNames) recall(key string) (first *Reservation, known bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if first, known = n.recent[key]; !known {
@@ -154,11 +154,11 @@ func (n *UniqueNames) recall(key string) (first *Bid, known bool) {
 	return first, known
 }
 
-func (n *UniqueNames) remember(key string, first *Bid) {
+func (n *UniqueNames) remember(key string, first *Reservation) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.recent == nil || len(n.recent) >= rememberedNames {
-		n.recent, n.former = make(map[string]*Bid), n.recent
+		n.recent, n.former = make(map[string]*Reservation), n.recent
 	}
 	n.recent[key] = first
 }

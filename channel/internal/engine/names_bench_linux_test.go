@@ -61,7 +61,7 @@ func measure(b *testing.B, dir string, store claimcheck.Store) {
 	b.RunParallel(func(pb *testing.PB) {
 		for pb.Next() {
 			id := strconv.FormatInt(next.Add(1), 36)
-			c := &Bid{Namespace: "default", Name: scope.Of(id), Entry: "n0123456789abcdef-" + id, At: time.Now(), Window: 24 * time.Hour, Proof: scope.Of(id)}
+			c := &Reservation{Namespace: "default", Name: scope.Of(id), Entry: "n0123456789abcdef-" + id, At: time.Now(), Window: 24 * time.Hour, Proof: scope.Of(id)}
 			if first, err := names.First(b.Context(), c); err != nil || first != nil {
 				b.Error(first, err)
 			}
@@ -76,16 +76,16 @@ func measure(b *testing.B, dir string, store claimcheck.Store) {
 	must(names.store.Notices(b.Context(), func(string) bool { return false }))
 	b.ReportMetric(float64(time.Since(began).Milliseconds()), "ms/other-list")
 
-	listed, most := 0, 0.0
+	listed, limit := 0, 0.0
 	for _, err := range store.List(context.Background(), "") { // as a sweep does
 		if listed++; err != nil || listed%(b.N/4+1) == 1 {
-			most = max(most, must(liveHeap(), err)-before)
+			limit = max(limit, must(liveHeap(), err)-before)
 		}
 	}
 	if listed != b.N {
 		b.Errorf("%d of %d names were listed", listed, b.N)
 	}
-	b.ReportMetric(most/mib, "MiB-live-in-sweep")
+	b.ReportMetric(limit/mib, "MiB-live-in-sweep")
 
 	var blocks int64
 	must(0, filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {

@@ -21,7 +21,7 @@ var errTooDeep = fmt.Errorf("flows are nested more than %d deep: does one call i
 
 // callFlow stores the event at hand in the flow that s calls.
 func (t *task) callFlow(s *flow.Step) Outcome {
-	inner, run := t.view.ByLog(s.Calls), t.r.eng.rooms.Branches.TakenBy(s, t.at.Event)
+	inner, run := t.view.ByLog(s.Calls), t.r.eng.hooks.Branches.TakenBy(s, t.at.Event)
 	if run.Returns.Depth() >= flow.MaxReturns {
 		return RefusedAt(inner.URL, 0, errTooDeep)
 	}
@@ -53,13 +53,13 @@ func (t *task) returnFrom(s *flow.Step, answer *event.Event) Outcome {
 		return t.withoutOuterStep(s, answer)
 	}
 	if t.r.isForeign(outer) && to.Call != "" {
-		t.chain.returned = &Bid{
+		t.chain.returned = &Reservation{
 			Namespace: outer.Channel.Namespace, Name: to.Call, Entry: scope.Of(t.in.view().Position()...), At: time.Now(), Window: returnWindow,
 		}
 	}
 	// The event that entered the outer step is not stored anywhere: the inner flow's last event stands in.
 	entered := run.On(cmp.Or(answer, t.at.Event).With(to.Carried...))
-	return Outcome{Verdict: Answered, Answer: answer, Earlier: true}.At(outer, Place{Event: entered, Steps: steps, Travel: t.at.Travel})
+	return Outcome{Verdict: Answered, Answer: answer, Earlier: true}.At(outer, Position{Event: entered, Steps: steps, Travel: t.at.Travel})
 }
 
 // ErrCannotReturn says that an inner flow has ended while its outer step is away.

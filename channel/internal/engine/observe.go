@@ -77,20 +77,20 @@ type UnderWay struct {
 type attempts struct {
 	shards [16]struct {
 		mu    sync.Mutex
-		first *attemptUnderWay
+		first *attemptInFlight
 		_     [48]byte // no two shards are in one line of a processor's cache
 	}
 }
 
-type attemptUnderWay struct {
+type attemptInFlight struct {
 	UnderWay
 	called         atomic.Int64 // Unix time in nanoseconds: Called
 	shard          uint32
 	listed         bool
-	previous, next *attemptUnderWay
+	previous, next *attemptInFlight
 }
 
-func (a *attempts) add(one *attemptUnderWay) {
+func (a *attempts) add(one *attemptInFlight) {
 	one.shard, one.listed = rand.Uint32()%uint32(len(a.shards)), true
 	p := &a.shards[one.shard]
 	p.mu.Lock()
@@ -101,7 +101,7 @@ func (a *attempts) add(one *attemptUnderWay) {
 	p.first = one
 }
 
-func (a *attempts) remove(one *attemptUnderWay) {
+func (a *attempts) remove(one *attemptInFlight) {
 	if !one.listed {
 		return
 	}
@@ -144,7 +144,7 @@ type reporter struct {
 	in *input
 
 	hop      flow.Hop         // the hop under way
-	underWay attemptUnderWay  // likewise, for Engine.UnderWay
+	inFlight attemptInFlight  // likewise, for Engine.UnderWay
 	spilled  flow.SpillReason // why the event was given back in mid-chain, until it has gone on
 	began    *flow.Trail      // tasks of a workflow that no hop has told of
 	emitting string           // the task of a workflow whose event is being stored
@@ -172,7 +172,7 @@ func (rep *reporter) write(s *flow.Step, leg flow.Leg, log string, e *event.Even
 
 // begins notes that the attempt h is under way; steps is UnderWay.Steps. The task ends it with ends.
 func (rep *reporter) begins(h *flow.Hop, timeout time.Duration, steps int) {
-	u := &rep.underWay
+	u := &rep.inFlight
 	u.UnderWay = UnderWay{
 		Leg: h.Leg, Travel: h.Travel, Stores: h.Stores, Channel: h.Channel, Subscription: h.Subscription, Event: h.Event,
 		Dest: h.Dest, Task: h.Task, Began: h.Began, Attempt: h.Attempt, Start: h.Start, Timeout: timeout, Steps: steps,
@@ -186,7 +186,7 @@ func (rep *reporter) begins(h *flow.Hop, timeout time.Duration, steps int) {
 }
 
 // ends ends the attempt that begins has noted.
-func (rep *reporter) ends() { rep.r.eng.attempts.remove(&rep.underWay) }
+func (rep *reporter) ends() { rep.r.eng.attempts.remove(&rep.inFlight) }
 
 // taskBegins notes a task for the run's next hop.
 func (rep *reporter) taskBegins(task string) {

@@ -51,10 +51,10 @@ func newOrder(main *runner, purpose string) *order {
 }
 
 const (
-	// lookAgain is how often this process checks whether it is the one to read the side log, and
-	// lookAnew how often it checks whether others have stored something there.
-	lookAgain = 10 * time.Second
-	lookAnew  = 5 * time.Minute
+	// leaderPollInterval is how often this process checks whether it is the one to read the side log, and
+	// rescanInterval how often it checks whether others have stored something there.
+	leaderPollInterval = 10 * time.Second
+	rescanInterval     = 5 * time.Minute
 	// letGoAfter is how long this process may keep another one from getting the records.
 	letGoAfter = 2 * time.Second
 	// readPause is how long the reader waits for a record before it asks the backend whether there are any.
@@ -62,9 +62,9 @@ const (
 	// linger is how long the side log stays open when nothing there is due soon.
 	linger = 5 * time.Second
 	// After a reading, the side log rests readRest times as long as was spent on records that were only stored again.
-	// Each of those counts for readLeast at least.
-	readRest  = 3
-	readLeast = 50 * time.Microsecond
+	// Each of those counts for minReadCost at least.
+	readRest    = 3
+	minReadCost = 50 * time.Microsecond
 )
 
 var (
@@ -207,7 +207,7 @@ func (o *order) learn(ctx context.Context) (*keyQueues, error) {
 	l := o.keyQueues
 	o.mu.Unlock()
 	if l != nil && l.term == term {
-		if n, _ := l.left(); n > 0 || !l.known.Load() || time.Since(l.since) < lookAnew {
+		if n, _ := l.left(); n > 0 || !l.known.Load() || time.Since(l.since) < rescanInterval {
 			return l, nil
 		}
 	}
@@ -377,7 +377,7 @@ type queueEntry struct {
 func (r *runner) isCancelled(e *event.Event) bool {
 	eng := r.eng
 	s := eng.Tables.Current().Step(r.uid)
-	return s != nil && eng.rooms.Cancellations.IsCancelled(s, e)
+	return s != nil && eng.hooks.Cancellations.IsCancelled(s, e)
 }
 
 // enter stores the event behind the others of its key, unless it is the first. It ends the hold on l.

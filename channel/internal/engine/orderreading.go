@@ -15,7 +15,7 @@ import (
 func (o *order) prepare(side *runner) error {
 	side.mayBeDue.Store(false)
 	l, err := o.learn(side.fetch)
-	side.due = time.Now().Add(lookAgain)
+	side.due = time.Now().Add(leaderPollInterval)
 	if errors.Is(err, errReopen) {
 		return err
 	}
@@ -142,7 +142,7 @@ func (o *order) awaitDue(side *runner, last *reading) error {
 	began := time.Now()
 	next := began
 	if moved := l.moved.Load(); last.of > 0 {
-		took := max(next.Sub(last.began), time.Duration(moved)*readLeast)
+		took := max(next.Sub(last.began), time.Duration(moved)*minReadCost)
 		next = next.Add(time.Duration(readRest * float64(took) * float64(moved) / float64(last.of)))
 	}
 	for {
@@ -159,8 +159,8 @@ func (o *order) awaitDue(side *runner, last *reading) error {
 			*last = reading{began: time.Now(), of: events, left: events}
 			l.beginReading()
 			return nil
-		case pause > holdMost && side.inFlight.Load() == 0 && time.Since(began) >= linger:
-			side.due = time.Now().Add(min(pause, lookAgain))
+		case pause > maxHold && side.inFlight.Load() == 0 && time.Since(began) >= linger:
+			side.due = time.Now().Add(min(pause, leaderPollInterval))
 			return errNotDue
 		}
 		wait := time.NewTimer(min(pause, readPause))

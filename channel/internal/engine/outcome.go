@@ -11,9 +11,9 @@ import (
 // Outcome is what the work of a leg reports. route.go makes the next leg of it.
 type Outcome struct {
 	Verdict Verdict
-	// Step and Place say where the event is now, if the work has taken it elsewhere. The verdict is about that step.
-	Step  *flow.Step
-	Place Place
+	// Step and Position say where the event is now, if the work has taken it elsewhere. The verdict is about that step.
+	Step     *flow.Step
+	Position Position
 	// Earlier: the step got the event a while ago, and its flow may have been edited since.
 	Earlier bool
 	// Unrepeatable: a step was called that must not run twice.
@@ -33,7 +33,7 @@ type Verdict uint8
 // The verdicts.
 const (
 	Undecided      Verdict = iota // the leg is still to be done
-	Moved                         // the event has another Place, and the checks are asked again
+	Moved                         // the event has another Position, and the checks are asked again
 	Answered                      // the step is through with the event; Answer may be nil
 	AttemptFailed                 // Retry counts the attempt
 	Failed                        // for good; Answer is set if a redrive is to begin with it
@@ -49,7 +49,7 @@ const (
 	StoreAway                     // the payload store is away, or a channel has no room
 	OthersAway                    // something else has to come first
 	BackendAway
-	MustDetour // a room has work to do first, such as handing a part to its join
+	MustDetour // a subsystem has work to do first, such as handing a part to its join
 	DetourDone // the leg follows now
 	LeaseTaken // Detour is a Lease, which the task holds from now on
 	LeaseLost  // another process has taken over
@@ -83,8 +83,8 @@ func waitFor(a action) Outcome {
 }
 
 // At returns o as the outcome of an event that has come to s.
-func (o Outcome) At(s *flow.Step, p Place) Outcome {
-	o.Step, o.Place = s, p
+func (o Outcome) At(s *flow.Step, p Position) Outcome {
+	o.Step, o.Position = s, p
 	return o
 }
 

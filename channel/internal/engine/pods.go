@@ -231,8 +231,8 @@ func (t *task) backFromPod(s *flow.Step, res *PodResult) Outcome {
 }
 
 // lastInPod returns the place of the event that entered the last step that a pod ran.
-func (at *LegState) lastInPod(c []*flow.Step, res *PodResult, steps flow.Steps) Place {
-	return Place{Event: afterSteps(c[:res.Ran-1], cmp.Or(res.Entered, at.Event)), Steps: steps, Travel: flow.InPod, inputUnknown: res.Entered == nil}
+func (at *LegState) lastInPod(c []*flow.Step, res *PodResult, steps flow.Steps) Position {
+	return Position{Event: afterSteps(c[:res.Ran-1], cmp.Or(res.Entered, at.Event)), Steps: steps, Travel: flow.InPod, inputUnknown: res.Entered == nil}
 }
 
 // afterSteps returns e with the run that it has once a pod has run some steps. The sidecar makes the same scopes.
@@ -249,7 +249,7 @@ func afterSteps(ran []*flow.Step, e *event.Event) *event.Event {
 func (t *task) podSpilled(c []*flow.Step, res *PodResult) Outcome {
 	last, next := c[res.Ran-1], c[res.Ran]
 	res.Event = afterSteps(c[:res.Ran], res.Event)
-	back := Place{Event: res.Event, Steps: next.Channel.Steps(), Travel: flow.InPod}
+	back := Position{Event: res.Event, Steps: next.Channel.Steps(), Travel: flow.InPod}
 	t.chain.passed(c, res.Ran)
 	t.sender.keep(res.Event)
 	t.hops.spilled = res.Reason

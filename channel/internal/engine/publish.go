@@ -40,25 +40,25 @@ const (
 // caller holds. nil: it is durable. Errors are the backend's. The payload of an
 // event that was not stored, for certain, is deleted.
 func (eng *Engine) Publish(ctx context.Context, c *flow.Channel, e *event.Event) error {
-	e, bid := eng.beginRun(c, e, "")
-	route, err := eng.enter(ctx, c, e, bid)
+	e, reservation := eng.beginRun(c, e, "")
+	route, err := eng.enter(ctx, c, e, reservation)
 	if route != nil {
 		eng.routed(route)
 	}
-	if err == nil && bid == nil { // else it may be a repeat
-		eng.rooms.Recorder.Entered(nil, c, e)
+	if err == nil && reservation == nil { // else it may be a repeat
+		eng.hooks.Recorder.Entered(nil, c, e)
 	}
 	return err
 }
 
 // enter stores an event that has its run. The Route is nil unless a Broker has accepted the event.
-func (eng *Engine) enter(ctx context.Context, c *flow.Channel, e *event.Event, bid *Bid) (*flow.Route, error) {
+func (eng *Engine) enter(ctx context.Context, c *flow.Channel, e *event.Event, reservation *Reservation) (*flow.Route, error) {
 	if eng.Tracer == nil {
-		return eng.accept(ctx, c, e, bid)
+		return eng.accept(ctx, c, e, reservation)
 	}
 	h := flow.Hop{Leg: flow.FromOutside, Channel: c, Event: e, Stores: true, Start: time.Now(), Dest: c.LogName(), Attempt: 1}
 	span := eng.BeginHop(&h)
-	route, err := eng.accept(ctx, c, h.Event, bid)
+	route, err := eng.accept(ctx, c, h.Event, reservation)
 	if span != nil {
 		EndPublish(&h, err)
 		span.End(&h)
@@ -74,12 +74,12 @@ func EndPublish(h *flow.Hop, err error) {
 	}
 }
 
-func (eng *Engine) accept(ctx context.Context, c *flow.Channel, e *event.Event, bid *Bid) (route *flow.Route, err error) {
+func (eng *Engine) accept(ctx context.Context, c *flow.Channel, e *event.Event, reservation *Reservation) (route *flow.Route, err error) {
 	left := PublishHorizon
 	if !c.Broker {
-		err = eng.acceptIn(ctx, &left, c, e, true, bid.appendTo(nil)...)
+		err = eng.acceptIn(ctx, &left, c, e, true, reservation.appendTo(nil)...)
 	} else if err = payload.AwaitStored(ctx, e.Payload); err == nil {
-		route, err = eng.acceptForTriggers(ctx, &left, c, e, bid)
+		route, err = eng.acceptForTriggers(ctx, &left, c, e, reservation)
 	}
 	if err == nil && eng.Entered != nil {
 		eng.Entered(c, e)
@@ -116,7 +116,7 @@ func (eng *Engine) acceptIn(
 	r.Dedup = eng.Nonces.Next()
 	eng.addEntry(c, &r)
 	var ahead *headStart
-	if eng.HeadStart != nil && BidOf(&r) == nil && !eng.rooms.Listeners.IsHeard(c, &r) { // only a stored record may take a name
+	if eng.HeadStart != nil && ReservationOf(&r) == nil && !eng.hooks.Listeners.IsHeard(c, &r) { // only a stored record may take a name
 		ahead = eng.headStart(c, e, &r)
 	}
 	if err = payload.AwaitStored(ctx, e.Payload); ahead != nil {
@@ -198,18 +198,18 @@ func (eng *Engine) publishAgain(ctx context.Context, c *flow.Channel, r *backend
 	}
 }
 
-// RefusedError is the error of Room for a channel whose table says that it Refuses events.
+// RefusedError is the error of Capacity for a channel whose table says that it Refuses events.
 type RefusedError struct{ Why string }
 
 func (e *RefusedError) Error() string { return "the channel takes no events now: " + e.Why }
 
-// Room reports why ingress should take no events for a channel now, or nil.
-func (eng *Engine) Room(c *flow.Channel) error {
+// Capacity reports why ingress should take no events for a channel now, or nil.
+func (eng *Engine) Capacity(c *flow.Channel) error {
 	if c.Refuses != "" {
 		return &RefusedError{c.Refuses}
 	}
 	if c.Deduplicates() {
-		if err := eng.roomForNames(c); err != nil {
+		if err := eng.capacityForNames(c); err != nil {
 			return err
 		}
 	}
@@ -226,7 +226,7 @@ func (eng *Engine) Full() (n int) {
 	v := eng.Tables.Hold()
 	defer v.Release()
 	for _, c := range v.Table().Channels {
-		if c.Refuses == "" && eng.Room(c) != nil {
+		if c.Refuses == "" && eng.Capacity(c) != nil {
 			n++
 		}
 	}
@@ -286,7 +286,7 @@ type writer struct {
 
 // publish stores e in a channel of ours.
 func (out *writer) publish(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.Event, extra ...backend.Header) error {
-	return out.publishFor("", out.r.eng.roomFor(s, c), s, leg, c, e, extra...)
+	return out.publishFor("", out.r.eng.capacityFor(s, c), s, leg, c, e, extra...)
 }
 
 // delivered is how a task ends whose event has arrived at the end of a leg. For ToStep that is a nested flow.
@@ -314,36 +314,36 @@ func (t *task) published(c *flow.Channel, err error) Outcome {
 	case errors.Is(err, event.ErrPayloadUnavailable):
 		t.r.eng.Warner.SayStoreAway(t.at.uid, "to read or store their data", err)
 		fallthrough
-	case errors.Is(err, errNoRoom):
+	case errors.Is(err, errNoCapacity):
 		return Outcome{Verdict: StoreAway}
 	}
 	return Outcome{Verdict: BackendAway}
 }
 
-// errNoRoom makes an event wait at its step.
-var errNoRoom = errors.New("it waits for the next channel")
+// errNoCapacity makes an event wait at its step.
+var errNoCapacity = errors.New("it waits for the next channel")
 
-// roomFor reports why c takes no events from s now, or nil. Events from another namespace are held to the limits
+// capacityFor reports why c takes no events from s now, or nil. Events from another namespace are held to the limits
 // of ingress: else one namespace could fill another past its quota.
-func (eng *Engine) roomFor(s *flow.Step, c *flow.Channel) error {
+func (eng *Engine) capacityFor(s *flow.Step, c *flow.Channel) error {
 	if c.Namespace == s.Channel.Namespace && c.Refuses == "" {
 		return nil
 	}
 	if v := eng.Tables.Current(); isOutsider(s, c) && v.BehindApproval(v.ByLog(c.LogName())) {
 		return errBehindApproval
 	}
-	if err := eng.Room(c); err != nil {
-		return fmt.Errorf("%w: %w", errNoRoom, err)
+	if err := eng.Capacity(c); err != nil {
+		return fmt.Errorf("%w: %w", errNoCapacity, err)
 	}
 	return nil
 }
 
-// publishFor is publish for the Triggers that are named, as in Hop.For. If noRoom is set, it only reports that failure.
-func (out *writer) publishFor(triggers string, noRoom error, s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.Event, extra ...backend.Header) error {
+// publishFor is publish for the Triggers that are named, as in Hop.For. If full is set, it only reports that failure.
+func (out *writer) publishFor(triggers string, full error, s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.Event, extra ...backend.Header) error {
 	eng := out.r.eng
 	h := out.hops.write(s, leg, c.LogName(), e)
 	h.For = triggers
-	err := noRoom
+	err := full
 	if err == nil {
 		h.Event, err = out.rehome(c, e)
 	}
@@ -379,8 +379,8 @@ func (out *writer) store(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.E
 	rec.Dedup = out.in.dedup(s, leg, e.Payload)
 	eng.addEntry(c, &rec)
 	out.stored.Publishing(e.Payload)
-	if err = eng.appendFor(out.r.work, c, &rec); err == nil && leg != flow.ToSpill && !c.Broker && !eng.rooms.Listeners.IsHeard(c, &rec) {
-		eng.rooms.Recorder.Entered(s, c, e)
+	if err = eng.appendFor(out.r.work, c, &rec); err == nil && leg != flow.ToSpill && !c.Broker && !eng.hooks.Listeners.IsHeard(c, &rec) {
+		eng.hooks.Recorder.Entered(s, c, e)
 	}
 	return err
 }
@@ -411,8 +411,8 @@ func (out *writer) rehome(c *flow.Channel, e *event.Event) (*event.Event, error)
 	return out.stored.Rehome(out.r.work, out.r.eng.Claims, c, e, out.in.head.Payload)
 }
 
-// makeAnewLimit bounds one attempt to make a lost log anew.
-const makeAnewLimit = 30 * time.Second
+// recreateTimeout bounds one attempt to make a lost log anew.
+const recreateTimeout = 30 * time.Second
 
 // append stores r in the log of a channel. If the broker has lost the log, it is made anew first.
 func (eng *Engine) append(ctx context.Context, log string, r *backend.Record) error {
@@ -420,15 +420,15 @@ func (eng *Engine) append(ctx context.Context, log string, r *backend.Record) er
 	if !errors.Is(err, backend.ErrLost) {
 		return err
 	}
-	if err := eng.makeAnew(ctx, log); err != nil {
+	if err := eng.recreate(ctx, log); err != nil {
 		return err
 	}
 	return eng.Backend.Publish(ctx, log, r)
 }
 
-// makeAnew makes a log that the broker has lost, with the groups that the current table wants. Many may
+// recreate makes a log that the broker has lost, with the groups that the current table wants. Many may
 // call it at once for one log. Its errors wrap ErrUnavailable.
-func (eng *Engine) makeAnew(ctx context.Context, log string) error {
+func (eng *Engine) recreate(ctx context.Context, log string) error {
 	made := eng.making.DoChan(log, func() (_ any, err error) {
 		defer panics.AsError(&err) // this is a goroutine of its own
 		c := eng.Tables.Current().ByLog(log)
@@ -441,7 +441,7 @@ func (eng *Engine) makeAnew(ctx context.Context, log string) error {
 		}
 		l := c.Log()
 		l.Groups = &groups
-		ctx, cancel := context.WithTimeout(eng.working, makeAnewLimit)
+		ctx, cancel := context.WithTimeout(eng.working, recreateTimeout)
 		defer cancel()
 		_, err = eng.Backend.EnsureLog(ctx, l)
 		return nil, err

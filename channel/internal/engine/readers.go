@@ -18,16 +18,16 @@ import (
 //
 // Events without an order wait in the side logs that all partitions share, as they always do.
 
-// mostShares limits into how many shares the window of an ordered channel is divided, one for each
+// maxWindowShares limits into how many shares the window of an ordered channel is divided, one for each
 // partition. With more partitions, other processes lead most of them.
-const mostShares = 4
+const maxWindowShares = 4
 
 // newReader makes a runner for a partition of a subscription's channel. It is called with eng.mu held.
 func (eng *Engine) newReader(s *flow.Step, partition int) *runner {
 	c := s.Channel
 	shares := max(c.Partitions, 1)
 	if c.Ordered {
-		shares = min(shares, mostShares)
+		shares = min(shares, maxWindowShares)
 	}
 	r := eng.newRunner(s.UID, c.LogName(), c.Namespace, max(eng.Window/shares, 1))
 	r.source, r.broker, r.removed = backend.Partition(c.LogName(), partition), c.Broker, s.Removed()
@@ -64,7 +64,7 @@ func (r *runner) orderOf(purpose string) *order {
 // foundSides is told of the side logs that there are: all of them, or the ones on the brokers that answer.
 func (eng *Engine) foundSides(names []string, all bool) {
 	eng.ReadSides(names...)
-	eng.rooms.Recorder.Found(names)
+	eng.hooks.Recorder.Found(names)
 	if !all {
 		return
 	}
@@ -107,7 +107,7 @@ func (r *runner) startSide(purpose string) {
 		}
 	}
 	side := r.eng.newRunner(r.uid, r.log, r.namespace, r.eng.Window)
-	side.source, side.sideLog, side.most, side.removed = backend.SideLog(r.log, r.uid, purpose), true, longest, r.removed
+	side.source, side.sideLog, side.maxWait, side.removed = backend.SideLog(r.log, r.uid, purpose), true, longest, r.removed
 	side.broker = r.broker // a move carries the records of a paused Broker into a side log
 	if order != nil {
 		side.keyTasks, side.order = new(keyTasks), order

@@ -33,13 +33,13 @@ type Notes interface {
 }
 
 func (t *task) notesFor(s *flow.Step, e *event.Event) Notes {
-	if t.hops.notes == nil && t.r.eng.rooms.Notes != nil {
-		t.hops.notes = t.r.eng.rooms.Notes(Task{t}, s, e)
+	if t.hops.notes == nil && t.r.eng.hooks.Notes != nil {
+		t.hops.notes = t.r.eng.hooks.Notes(Task{t}, s, e)
 	}
 	return t.hops.notes
 }
 
-// noteAt tells the Notes that e is at s. The event of a task on a detour may be mail, which is no run of that flow.
+// noteAt tells the Notes that e is at s. The event of a task on a detour may be a signal, which is no run of that flow.
 func (t *task) noteAt(s *flow.Step, e *event.Event) {
 	if s != nil && t.at.Detour == nil && t.notesFor(s, e) != nil {
 		t.hops.notes.At(s, e)
@@ -47,7 +47,7 @@ func (t *task) noteAt(s *flow.Step, e *event.Event) {
 }
 
 func (t *task) noteOutcome(s *flow.Step, o *Outcome) {
-	if o.Place.Event != nil {
+	if o.Position.Event != nil {
 		t.noteAt(s, t.at.Event)
 	}
 	if t.hops.notes != nil {
@@ -70,5 +70,5 @@ func (t *task) endNotes(ending flow.Ending) flow.Ending {
 }
 
 func (e lettersEngine) LetterLeft(s *flow.Step, of *event.Event, kept time.Time, how flow.Ending, at time.Time) {
-	e.eng.rooms.Recorder.LetterLeft(s, of, kept, how, at)
+	e.eng.hooks.Recorder.LetterLeft(s, of, kept, how, at)
 }

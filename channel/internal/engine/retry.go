@@ -25,12 +25,12 @@ import (
 // The delivery spec is read here, and in egress/backoff.go: how long pauses are, and which answers
 // are worth another attempt.
 //
-// An attempt that a busy target refuses does not count, for up to uncountedMost. After that it does:
+// An attempt that a busy target refuses does not count, for up to maxUncounted. After that it does:
 // the target may answer others and never take this event, which then reaches the dead letter sink.
 // A target that answers nobody is gone rather than busy, and each attempt counts: egress tells
 // them apart by busyNotGone in limiter.go. A wait for a place in our own queue never counts.
 const (
-	uncountedMost     = 10 * time.Minute
+	maxUncounted      = 10 * time.Minute
 	uncountedPause    = 100 * time.Millisecond
 	uncountedPauseMax = 10 * time.Second
 )
@@ -78,7 +78,7 @@ func (at LegState) AfterAttempt(s *flow.Step, res egress.Result) Outcome {
 	if uncounted && tried.UncountedSince.IsZero() {
 		tried.UncountedSince = time.Now()
 	}
-	if uncounted = uncounted && (time.Since(tried.UncountedSince) < uncountedMost || egress.FoundNoPlace(&res)); !uncounted {
+	if uncounted = uncounted && (time.Since(tried.UncountedSince) < maxUncounted || egress.FoundNoPlace(&res)); !uncounted {
 		tried.Attempts++
 		tried.Last = res
 		tried.Last.Attempts = tried.Attempts
@@ -99,7 +99,7 @@ func (at LegState) AfterAttempt(s *flow.Step, res egress.Result) Outcome {
 	return Outcome{Verdict: AttemptFailed, Retry: r}
 }
 
-// AfterCall is AfterAttempt for a call that a room makes by a policy of its own.
+// AfterCall is AfterAttempt for a call that a subsystem makes by a policy of its own.
 func AfterCall(p egress.Policy, tried flow.Tried, res egress.Result) *Retry {
 	return LegState{Leg: flow.ToStep, Tried: tried}.AfterAttempt(&flow.Step{Subscription: &flow.Subscription{Policy: p}}, res).Retry
 }

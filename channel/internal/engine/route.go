@@ -17,19 +17,19 @@ import (
 type LegState struct {
 	Leg flow.Leg
 	uid string // the step concerned
-	Place
+	Position
 	Reply  *event.Event // the step's answer; ToReply
 	failed *Failure     // ToDeadLetter
 	Tried  flow.Tried   // on this leg
 	Pauses int          // made while waiting for the backend or a sink
 
-	Detour Detour // a room has work to do before the leg; nil for nearly all
+	Detour Detour // a subsystem has work to do before the leg; nil for nearly all
 
 	unrepeatable bool // a step that must not run twice was called: a stop must not forget that
 }
 
-// Place is an event before its step.
-type Place struct {
+// Position is an event before its step.
+type Position struct {
 	Event  *event.Event
 	Steps  flow.Steps // the flow's steps when the event set out; "": it is for the step, whichever that is now
 	pod    string     // that gave the event back since it is busy
@@ -99,7 +99,7 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 		t.sender.forgetAnswers()
 		*at, t.in.checkpoint = *t.beforeLease, checkpoint{}
 	case Cancelled:
-		if t.r.eng.rooms.Cancellations.Ended(t.r.work, s, at.Event); hasCaller(at.Event) {
+		if t.r.eng.hooks.Cancellations.Ended(t.r.work, s, at.Event); hasCaller(at.Event) {
 			t.caller.tellCaller(s, CancelledAt(s.StepName()))
 		}
 		return EndAs(flow.Cancelled).action
@@ -116,8 +116,8 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 // the outcome as it is for that step.
 func (t *task) arrive(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	at := &t.at
-	if o.Place.Event != nil {
-		s, *at = o.Step, LegState{Leg: flow.ToStep, uid: o.Step.UID, Place: o.Place}
+	if o.Position.Event != nil {
+		s, *at = o.Step, LegState{Leg: flow.ToStep, uid: o.Step.UID, Position: o.Position}
 	}
 	if o.Earlier {
 		s, o = t.followEdit(s, o)
@@ -137,7 +137,7 @@ func (t *task) begin() {
 	in.checkpoint = checkpoint{}
 	t.sender.forgetAnswers()
 	t.chain.Ran, t.chain.RepliesLeft, t.chain.returned, t.hops.spilled = t.chain.ranFirst[:0], in.repliesAtHead, nil, flow.NoSpill
-	*at = LegState{Leg: flow.ToStep, uid: in.first(), Place: Place{Event: in.head, Steps: in.steps, Travel: flow.Stored}}
+	*at = LegState{Leg: flow.ToStep, uid: in.first(), Position: Position{Event: in.head, Steps: in.steps, Travel: flow.Stored}}
 	if in.job != nil {
 		at.Detour = in.job.Detour
 	}
@@ -163,7 +163,7 @@ func (t *task) begin() {
 
 // followEdit returns the step that an earlier outcome at s belongs to now, and the outcome there.
 func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
-	way := t.noteWay(s)
+	way := t.noteVersion(s)
 	t.recallVersions(s, way) // if the payload store is away, an answer waits for it on its next leg; a failure need not
 	if o.Verdict == Answered && o.Answer != nil && t.meetsEdit(s, true) {
 		return s, o // afterAnswer sends it on by the event's way
@@ -191,7 +191,7 @@ func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	case next == nil: // the table no longer has the flow's reply, and the inner flow must not get its own answer
 		o.Answer = nil
 	default: // the step waited for its flow when the event set out, so the answer goes on
-		t.at = LegState{Leg: flow.ToStep, uid: next.UID, Place: Place{Event: Inherit(now, t.at.Event, o.Answer), Steps: next.Steps(), Travel: flow.ShortCircuited}}
+		t.at = LegState{Leg: flow.ToStep, uid: next.UID, Position: Position{Event: Inherit(now, t.at.Event, o.Answer), Steps: next.Steps(), Travel: flow.ShortCircuited}}
 		return next, Outcome{Verdict: MustBeStored}
 	}
 	return now, o
@@ -201,11 +201,11 @@ func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 // earlier is as in outcome.
 func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) action {
 	at := &t.at
-	if t.chain.Ran, at.Event = append(t.chain.Ran, s.UID), t.r.eng.rooms.Links.CloseLink(t.r.work, s, t.at.Event); !earlier {
+	if t.chain.Ran, at.Event = append(t.chain.Ran, s.UID), t.r.eng.hooks.Links.CloseLink(t.r.work, s, t.at.Event); !earlier {
 		at.Steps = s.Steps()
 	}
 	if answer != nil && t.meetsEdit(s, earlier) {
-		return t.seekWay(s, answer)
+		return t.seekRoute(s, answer)
 	}
 	if answer != nil {
 		answer = Inherit(s, at.Event, answer)
@@ -213,7 +213,7 @@ func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) acti
 	if s.Kind != flow.CallsURL || s.AnswersWithin > 0 {
 		t.r.eng.trapsOfAnswer(s, answer)
 	}
-	if o := t.r.eng.rooms.Branches.Answered(s, at.Event, answer); o.Verdict != Undecided {
+	if o := t.r.eng.hooks.Branches.Answered(s, at.Event, answer); o.Verdict != Undecided {
 		return t.route(s, o)
 	}
 	switch endsFlow := answer == nil || s.Last(); {
@@ -231,10 +231,10 @@ func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) acti
 	return t.handOn(s, answer)
 }
 
-// seekWay sends the answer of s on by the event's way, in the newest table.
-func (t *task) seekWay(s *flow.Step, answer *event.Event) action {
+// seekRoute sends the answer of s on by the event's way, in the newest table.
+func (t *task) seekRoute(s *flow.Step, answer *event.Event) action {
 	at := &t.at
-	t.noteWay(s)
+	t.noteVersion(s)
 	if s.Channel.Carry != "" {
 		answer = answer.Inherit(at.Event, s.Channel.Carry)
 	}
@@ -246,7 +246,7 @@ func (t *task) seekWay(s *flow.Step, answer *event.Event) action {
 	if t.hold(); t.in.ahead != nil || t.sender.relay.early != nil || !t.recallVersions(s, flow.WayOf(at.Event)) {
 		return action{} // the checks of the next leg deal with these cases
 	}
-	return t.route(s, t.followWay(s))
+	return t.route(s, t.followVersion(s))
 }
 
 // handOn sends an answer to the next step if it may skip the store, else to the reply.
@@ -275,7 +275,7 @@ func (t *task) handOn(s *flow.Step, answer *event.Event) action {
 	if s.ReplyBroker != nil {
 		t.chain.RepliesLeft--
 	}
-	t.at = LegState{Leg: flow.ToStep, uid: n.UID, Place: Place{
+	t.at = LegState{Leg: flow.ToStep, uid: n.UID, Position: Position{
 		Event: answer, Steps: n.Channel.Steps(), Travel: flow.ShortCircuited, inputUnknown: egress.Passed(answer),
 	}}
 	return action{}
@@ -306,8 +306,8 @@ func (t *task) afterFailure(s *flow.Step, f *Failure) action {
 		return t.route(s, Outcome{Verdict: InputNotKept})
 	}
 	eng.trapsOfFailure(s, at.Event, f.Result)
-	failing := Failing{Event: eng.rooms.Links.CloseFailedLink(t.r.work, s, at.Event), Reply: at.Reply}
-	noted := eng.rooms.Branches.Failed(t.view, s, failing, f.Result)
+	failing := Failing{Event: eng.hooks.Links.CloseFailedLink(t.r.work, s, at.Event), Reply: at.Reply}
+	noted := eng.hooks.Branches.Failed(t.view, s, failing, f.Result)
 	if at.Event, at.Reply, at.Detour = noted.Event, noted.Reply, noted.Detour; !noted.InBranch {
 		t.caller.failCaller(s, f.Result)
 	}
@@ -331,7 +331,7 @@ func (t *task) keepBranchNumber(s *flow.Step) {
 // pause waits for as long as it takes. stays is as in action.
 func (at *LegState) pause(stays bool) action {
 	at.Pauses++
-	return action{do: wait, wait: StuckPause(at.Pauses, stuckPauseMost), stuck: true, stays: stays}
+	return action{do: wait, wait: StuckPause(at.Pauses, maxStuckPause), stuck: true, stays: stays}
 }
 
 // legInSideLog returns the leg with which the event goes on if it waits in a side log: it is stored then.

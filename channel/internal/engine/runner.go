@@ -32,9 +32,9 @@ const recordOverhead = 4 << 10
 // sideBuffer is the fetch buffer of a side log, most of whose records are not due yet.
 const sideBuffer = 64 << 10
 
-// holdMost is how long a runner holds a record that is not due. A held record costs memory, and on
+// maxHold is how long a runner holds a record that is not due. A held record costs memory, and on
 // some backends a heartbeat now and then.
-const holdMost = time.Minute
+const maxHold = time.Minute
 
 // runner runs one subscription, or one of its side logs: it takes records from the group,
 // as many at a time as the window and the budget allow, and starts a task for each.
@@ -45,10 +45,10 @@ type runner struct {
 	namespace string
 
 	// source is the log that is read: the channel's, a partition of it, or a side log, whose
-	// records wait for most at most; 0: for any time.
+	// records wait no longer than maxWait; 0: for any time.
 	source     string
 	sideLog    bool // it is a side log
-	most       time.Duration
+	maxWait    time.Duration
 	sides      map[string]*runner // of the side logs, by purpose; guarded by eng.mu
 	sidesFound bool               // the side logs were listed since the runner was made; guarded by eng.mu
 	partitions []*runner          // of the channel's log but the first; guarded by eng.mu
@@ -89,7 +89,7 @@ type runner struct {
 	keyQueues      *keyQueues  // of the side log that order has
 	mayBeDue       atomic.Bool // there may be something in it to be read
 	broker         bool        // the channel is a Broker's
-	inbox          bool        // a room reads it: see inbox.go
+	inbox          bool        // a subsystem reads it: see inbox.go
 	starts         headStarts
 	shares         shares
 	tasks          sync.WaitGroup
@@ -149,7 +149,7 @@ func (r *runner) run() {
 			sleep.For(r.fetch, subscribePause)
 		case r.sideLog && errors.Is(err, backend.ErrNotFound):
 			r.leave()
-		case errors.Is(err, backend.ErrLost) && r.eng.makeAnew(r.fetch, r.log) == nil:
+		case errors.Is(err, backend.ErrLost) && r.eng.recreate(r.fetch, r.log) == nil:
 			sleep.For(r.fetch, subscribePause)
 		case errors.Is(err, errNotDue):
 			if r.sleep(); r.mayBeDue.Load() || r.hurry.Left() {
@@ -326,7 +326,7 @@ func (r *runner) awaitDue(rec *backend.Delivery) error {
 		due = r.eng.answerWrites.due(rec)
 	}
 	r.eng.overdue.Read(r.uid, rec)
-	if last := rec.Stored.Add(r.most + r.most/4); r.most > 0 && due.After(last) {
+	if last := rec.Stored.Add(r.maxWait + r.maxWait/4); r.maxWait > 0 && due.After(last) {
 		due = last // even if the record says so, no other record waits behind it for longer
 	}
 	for {
@@ -337,10 +337,10 @@ func (r *runner) awaitDue(rec *backend.Delivery) error {
 		case r.hurry.Takes(rec):
 			r.early = true
 			return nil
-		case pause > holdMost && r.inFlight.Load() == 0:
+		case pause > maxHold && r.inFlight.Load() == 0:
 			r.due = due
 			return errNotDue
-		case !r.hurry.Pause(r.fetch, min(pause, holdMost)):
+		case !r.hurry.Pause(r.fetch, min(pause, maxHold)):
 			return context.Cause(r.fetch)
 		}
 	}

@@ -120,7 +120,7 @@ func (eng *Engine) Statuses(ctx context.Context, want func(*flow.Channel, *flow.
 			continue
 		}
 		s.State, _ = eng.State(s.Subscription.UID)
-		s.Unanswered, s.Unjoined, s.Limited = eng.rooms.CountWaiting(s.Subscription.UID)
+		s.Unanswered, s.Unjoined, s.Limited = eng.hooks.CountWaiting(s.Subscription.UID)
 		if s.Unknown = err; err != nil {
 			continue
 		}
@@ -250,14 +250,14 @@ type Window struct {
 	Used         float64
 }
 
-// Windows returns the windows whose used share is at least least. It does not count events that wait for
+// Windows returns the windows whose used share is at least minShare. It does not count events that wait for
 // a sink, for their next attempt, or for their turn at a step that takes few events at a time.
-func (eng *Engine) Windows(least float64) (all []Window) {
+func (eng *Engine) Windows(minShare float64) (all []Window) {
 	used := make(map[string]float64)
 	eng.mu.Lock()
 	for uid, r := range eng.runners {
 		n := r.inFlight.Load() - r.stuck.Load() - r.waiting.Load()
-		if share := float64(n) / float64(cap(r.slots)); share >= least {
+		if share := float64(n) / float64(cap(r.slots)); share >= minShare {
 			used[uid] = share
 		}
 	}

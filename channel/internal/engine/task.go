@@ -53,7 +53,7 @@ type task struct {
 	sender sender
 	queue  queueEntry
 
-	workspace   Workspace // nil unless a room keeps something between two legs
+	workspace   Workspace // nil unless a subsystem keeps something between two legs
 	beforeLease *LegState // where the task stood when it took its lease
 
 	stepsAtHead flow.Steps // the flow's steps when the first step was called
@@ -80,9 +80,9 @@ func (r *runner) newTask(in input) *task {
 type chainState struct {
 	Chain
 	r         *runner
-	ranFirst  [8]string // the first backing array of Ran
-	returned  *Bid      // of a flow that has returned to another namespace, for the next record; nil for nearly all
-	mayRepeat bool      // some step may have run more than once
+	ranFirst  [8]string    // the first backing array of Ran
+	returned  *Reservation // of a flow that has returned to another namespace, for the next record; nil for nearly all
+	mayRepeat bool         // some step may have run more than once
 	// stepwise: each step is called by its address, and gets its event only when that is whole. A pod was lost with
 	// this record, an event was needed that had not been kept, or the event is replayed.
 	stepwise bool
@@ -132,7 +132,7 @@ func (t *task) finishCaller(ending flow.Ending) flow.Ending {
 		ending = t.insist(ending, t.caller.storeAnswer)
 	}
 	if t.caller.wakes != nil {
-		ending = t.insist(ending, func() error { return t.r.eng.rooms.WakeCaller(Task{t}, t.caller.wakes) })
+		ending = t.insist(ending, func() error { return t.r.eng.hooks.WakeCaller(Task{t}, t.caller.wakes) })
 	}
 	return ending
 }
@@ -337,7 +337,7 @@ func growStack(n int) byte {
 	if n == 0 {
 		return 0
 	}
-	var room [taskStack]byte
-	room[n%taskStack]++
-	return room[n/2%taskStack]
+	var space [taskStack]byte
+	space[n%taskStack]++
+	return space[n/2%taskStack]
 }

@@ -15,9 +15,9 @@ import (
 const (
 	// throttleQuotas is how many times its payload quota a namespace may have before those events wait.
 	throttleQuotas = 2
-	// quotaPatience is the longest that an accepted event waits for the quota. The payloads that fill it may stay for days, or
+	// quotaTimeout is the longest that an accepted event waits for the quota. The payloads that fill it may stay for days, or
 	// belong to runs and joins that wait for this event.
-	quotaPatience = time.Hour
+	quotaTimeout = time.Hour
 	// producerMemory is how long a step counts as a producer after its last payload.
 	producerMemory = time.Hour
 )
@@ -33,8 +33,8 @@ func (eng *Engine) NoteProducer(uid string) {
 	}
 }
 
-// RoomForAnswers reports why a step of c should get no new events now, or nil.
-func (eng *Engine) RoomForAnswers(c *flow.Channel, uid string) error {
+// CapacityForAnswers reports why a step of c should get no new events now, or nil.
+func (eng *Engine) CapacityForAnswers(c *flow.Channel, uid string) error {
 	if noted, known := eng.producers.Load(uid); !known || time.Since(noted.(time.Time)) > producerMemory {
 		return nil
 	}
@@ -45,14 +45,14 @@ func (eng *Engine) RoomForAnswers(c *flow.Channel, uid string) error {
 	return nil
 }
 
-// MayWaitForQuota reports whether the event has been due for less than quotaPatience.
+// MayWaitForQuota reports whether the event has been due for less than quotaTimeout.
 func (in Input) MayWaitForQuota() bool {
-	return in.Ahead || time.Since(sidelog.Since(in.Record, in.Event)) < quotaPatience
+	return in.Ahead || time.Since(sidelog.Since(in.Record, in.Event)) < quotaTimeout
 }
 
 // isThrottled reports whether the event has to wait before s until its namespace has fewer payloads.
 func (t *task) isThrottled(s *flow.Step) bool {
-	err := t.r.eng.RoomForAnswers(s.Channel, s.UID)
+	err := t.r.eng.CapacityForAnswers(s.Channel, s.UID)
 	if err == nil || t.mayHoldPayloads(s) || !t.in.view().MayWaitForQuota() {
 		return false
 	}
@@ -66,5 +66,5 @@ func (t *task) mayHoldPayloads(s *flow.Step) bool {
 	if e.Payload != nil || in.Lease != nil || IsNested(e) || flow.ContextIn(e).Caller.Workflow {
 		return true
 	}
-	return s.Workflow != nil && (e.Type == flow.StoredRunType || !in.OthersUntil(t.in.received, t.r.eng.rooms.LastDeathAfter).IsZero())
+	return s.Workflow != nil && (e.Type == flow.StoredRunType || !in.OthersUntil(t.in.received, t.r.eng.hooks.LastDeathAfter).IsZero())
 }

@@ -63,9 +63,9 @@ func (eng *Engine) Tune(t Tuning) error {
 
 // Fits reports whether a record may hold as much data as is not stored elsewhere.
 func Fits(threshold, record int) error {
-	if most := record - MaxAttributeBytes; threshold > most {
+	if limit := record - MaxAttributeBytes; threshold > limit {
 		return fmt.Errorf("claim check: the threshold is %d bytes, but the backend takes %d at most beside an event's attributes",
-			threshold, most)
+			threshold, limit)
 	}
 	return nil
 }
@@ -94,9 +94,9 @@ func (eng *Engine) oneNamespace() bool {
 	return !slices.ContainsFunc(all, func(c *flow.Channel) bool { return c.Namespace != all[0].Namespace })
 }
 
-// PayloadRoom reports why ingress should take no payload for a channel now, or nil; length is
+// PayloadCapacity reports why ingress should take no payload for a channel now, or nil; length is
 // negative if it is not known. Events already in a flow are not subject to it.
-func (eng *Engine) PayloadRoom(c *flow.Channel, length int64) error {
+func (eng *Engine) PayloadCapacity(c *flow.Channel, length int64) error {
 	return eng.Claims.Admit(c.Namespace, length)
 }
 

@@ -36,9 +36,9 @@ const (
 // attempts of its policy. They grow up to a maximum, and the task never gives up. Pauses for a sink
 // may be longer, as many tasks may wait for the same one.
 const (
-	stuckPauseLeast = 200 * time.Millisecond
-	stuckPauseMost  = 30 * time.Second
-	sinkPauseMax    = 4 * time.Minute
+	minStuckPause = 200 * time.Millisecond
+	maxStuckPause = 30 * time.Second
+	sinkPauseMax  = 4 * time.Minute
 )
 
 // leaveWindow has a task that has to wait do so in a side log, if it can: its slot of the window is then free.
@@ -203,7 +203,7 @@ func (t *task) leave(a action) flow.Ending {
 }
 
 // StuckPause returns the nth pause of an event that waits for as long as it takes, with jitter.
-func StuckPause(n int, most time.Duration) time.Duration {
-	d := sleep.Doubled(stuckPauseLeast, n-1, most)
+func StuckPause(n int, maxPause time.Duration) time.Duration {
+	d := sleep.Doubled(minStuckPause, n-1, maxPause)
 	return d/2 + rand.N(d/2)
 }

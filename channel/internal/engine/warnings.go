@@ -44,7 +44,7 @@ type storeNeed struct {
 }
 
 // storeNeedLasts is longer than the pauses of a task that waits for the payload store.
-const storeNeedLasts = stuckPauseMost * 3 / 2
+const storeNeedLasts = maxStuckPause * 3 / 2
 
 // StoreNeed returns for what events of a subscription have just waited for the payload store in this process, or "".
 func (w *Warner) StoreNeed(uid string) string {

@@ -1,4 +1,4 @@
-// Package enginetest lets a room be tested without a running engine.
+// Package enginetest lets a subsystem be tested without a running engine.
 package enginetest
 
 import (
@@ -60,7 +60,7 @@ type deaf struct{}
 func (deaf) Hop(*flow.Hop) {}
 func (deaf) End(*flow.End) {}
 
-// Task is a fake of the methods that say where a task stands. The test of a room adds those that do something.
+// Task is a fake of the methods that say where a task stands. The test of a subsystem adds those that do something.
 type Task struct {
 	// State is for the test to change, as the engine would after an outcome.
 	State engine.LegState
@@ -86,7 +86,7 @@ func NewTask(t *testing.T, eng *engine.Engine, s *flow.Step, id string) *Task {
 		t.Fatal(err)
 	}
 	return &Task{
-		State: engine.LegState{Leg: flow.ToStep, Place: engine.Place{Event: e, Travel: flow.Stored}},
+		State: engine.LegState{Leg: flow.ToStep, Position: engine.Position{Event: e, Travel: flow.Stored}},
 		t:     t, view: eng.Tables.Current(), chain: engine.Chain{RepliesLeft: engine.MaxReplies},
 		in: engine.Input{Record: &backend.Delivery{Record: rec, Stored: time.Now()}, Received: time.Now(), Event: e, Log: s.Channel.LogName(), UID: s.UID, Namespace: s.Namespace},
 	}

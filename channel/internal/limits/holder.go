@@ -6,77 +6,77 @@ import (
 	"time"
 )
 
-// Holder gets tickets for the calls of one task, and lets them wait in memory. It belongs to one goroutine.
+// Holder gets permits for the calls of one task, and lets them wait in memory. It belongs to one goroutine.
 type Holder struct {
-	room    *Room
+	lim     *Limiter
 	granted chan struct{}
 
-	// The Room's lock guards these.
-	spare  []*Ticket
-	queued map[Ref]Line
+	// The Limiter's lock guards these.
+	spare  []*Permit
+	queued map[Ref]Queue
 	last   Ref
 }
 
-// Holder returns a Holder, which has to be closed. woken is the ticket for which the task was started, or nil.
-func (room *Room) Holder(woken *Ticket) *Holder {
-	h := &Holder{room: room, granted: make(chan struct{}, 1), queued: map[Ref]Line{}}
+// Holder returns a Holder, which has to be closed. woken is the permit for which the task was started, or nil.
+func (lim *Limiter) Holder(woken *Permit) *Holder {
+	h := &Holder{lim: lim, granted: make(chan struct{}, 1), queued: map[Ref]Queue{}}
 	if woken != nil {
-		h.spare = []*Ticket{woken}
+		h.spare = []*Permit{woken}
 	}
 	return h
 }
 
-// Take returns a ticket that the Holder was granted, or else is Room.Try.
-func (h *Holder) Take(line Line) *Ticket {
-	if t := h.takeSpare(line); t != nil {
+// Take returns a permit that the Holder was granted, or else is Limiter.Try.
+func (h *Holder) Take(queue Queue) *Permit {
+	if t := h.takeSpare(queue); t != nil {
 		return t
 	}
-	return h.room.Try(line)
+	return h.lim.Try(queue)
 }
 
-func (h *Holder) takeSpare(line Line) (t *Ticket) {
-	h.room.mu.Lock()
-	defer h.room.mu.Unlock()
-	if i := slices.IndexFunc(h.spare, func(t *Ticket) bool { return t.isFor(line) }); i >= 0 {
+func (h *Holder) takeSpare(queue Queue) (t *Permit) {
+	h.lim.mu.Lock()
+	defer h.lim.mu.Unlock()
+	if i := slices.IndexFunc(h.spare, func(t *Permit) bool { return t.isFor(queue) }); i >= 0 {
 		t = h.spare[i]
 		h.spare = slices.Delete(h.spare, i, i+1)
 	}
 	return t
 }
 
-// WaitIn has the Holder wait in these lines, and in no others.
-func (h *Holder) WaitIn(lines ...Line) {
-	unwanted, added := h.replace(lines)
+// WaitIn has the Holder wait in these queues, and in no others.
+func (h *Holder) WaitIn(queues ...Queue) {
+	unwanted, added := h.replace(queues)
 	for _, t := range unwanted {
 		t.End()
 	}
-	for ref, line := range added {
-		h.room.Queue(line, h, ref, time.Now(), false)
+	for ref, queue := range added {
+		h.lim.Enqueue(queue, h, ref, time.Now(), false)
 	}
 }
 
-func (h *Holder) replace(lines []Line) (unwanted []*Ticket, added map[Ref]Line) {
-	h.room.mu.Lock()
-	defer h.room.mu.Unlock()
-	h.spare = slices.DeleteFunc(h.spare, func(t *Ticket) bool {
-		wanted := slices.ContainsFunc(lines, t.isFor)
+func (h *Holder) replace(queues []Queue) (unwanted []*Permit, added map[Ref]Queue) {
+	h.lim.mu.Lock()
+	defer h.lim.mu.Unlock()
+	h.spare = slices.DeleteFunc(h.spare, func(t *Permit) bool {
+		wanted := slices.ContainsFunc(queues, t.isFor)
 		if !wanted {
 			unwanted = append(unwanted, t)
 		}
 		return !wanted
 	})
-	maps.DeleteFunc(h.queued, func(_ Ref, l Line) bool { return !slices.Contains(lines, l) })
-	queued, added := slices.Collect(maps.Values(h.queued)), map[Ref]Line{}
-	for _, line := range lines {
-		if !slices.Contains(queued, line) {
+	maps.DeleteFunc(h.queued, func(_ Ref, l Queue) bool { return !slices.Contains(queues, l) })
+	queued, added := slices.Collect(maps.Values(h.queued)), map[Ref]Queue{}
+	for _, queue := range queues {
+		if !slices.Contains(queued, queue) {
 			h.last.ID++
-			h.queued[h.last], added[h.last] = line, line
+			h.queued[h.last], added[h.last] = queue, queue
 		}
 	}
 	return unwanted, added
 }
 
-// Granted yields a value when Take may have a ticket. h may be nil.
+// Granted yields a value when Take may have a permit. h may be nil.
 func (h *Holder) Granted() <-chan struct{} {
 	if h == nil {
 		return nil
@@ -84,7 +84,7 @@ func (h *Holder) Granted() <-chan struct{} {
 	return h.granted
 }
 
-// Close leaves all lines, and ends the tickets that were not taken.
+// Close leaves all queues, and ends the permits that were not taken.
 func (h *Holder) Close() { h.WaitIn() }
 
 // Waits implements Owner.
@@ -94,7 +94,7 @@ func (h *Holder) Waits(r Ref) bool {
 }
 
 // Grant implements Owner.
-func (h *Holder) Grant(r Ref, t *Ticket) {
+func (h *Holder) Grant(r Ref, t *Permit) {
 	delete(h.queued, r)
 	h.spare = append(h.spare, t)
 	select {

@@ -10,35 +10,35 @@ import (
 )
 
 const (
-	// ahead is how long before its turn a call may get its ticket, and mostUnsent how many calls of a key may have one by then.
-	ahead      = 100 * time.Millisecond
-	mostUnsent = 16
+	// ahead is how long before its turn a call may get its permit, and maxUnsent how many calls of a key may have one by then.
+	ahead     = 100 * time.Millisecond
+	maxUnsent = 16
 	// margin stretches the time between calls. They take unequal times to arrive, and a server refuses the one too many in its second.
 	margin = 1.04
 	// catchUp is how late a call may be without delaying the next. It must be less than the margin of a second.
 	catchUp = 15 * time.Millisecond
-	// mostPassed is how many younger calls a call may pass as it joins a line. Calls are stored side by side, and so join out of order.
-	mostPassed = 1024
+	// maxOvertaken is how many younger calls a call may pass as it joins a queue. Calls are stored side by side, and so join out of order.
+	maxOvertaken = 1024
 
 	// maxKeys of all limits are counted apart, and shared among namespaces by budget.Usage. Further keys of a limit share
-	// overflowKeys lines, which is stricter than they need. Beyond maxOverflowKeys of those, they share the one lastKey.
+	// overflowKeys queues, which is stricter than they need. Beyond maxOverflowKeys of those, they share the one lastKey.
 	maxKeys         = 1 << 20
 	overflowKeys    = 1 << 12
 	maxOverflowKeys = 16 * overflowKeys
 	lastKey         = overflowKeys
 )
 
-// limit has the keys of which something has to be remembered: a call, a ticket, a pause, or a turn that is yet to come.
+// limit has the keys of which something has to be remembered: a call, a permit, a pause, or a turn that is yet to come.
 type limit struct {
-	room         *Room
+	lim          *Limiter
 	name         Name
-	rule, former Rule // see Line.Rule
+	rule, former Rule // see Queue.Rule
 
 	keys    map[uint64]*key
 	peak    int // the most keys that the map has had
 	agenda  agenda
 	turns   uint64 // numbers the entries of the agenda
-	tickets int
+	permits int
 	timer   *time.Timer
 }
 
@@ -47,8 +47,8 @@ type key struct {
 	caller          unique.Handle[string] // the namespace that it counts for
 	waiters         []waiter
 	sent, paused    moment // when its last call was sent, and until when it is paused; 0: never
-	tickets, unsent int32
-	// gate is held by the one call that waits for its exact turn, or for a place at the server. So keys take turns there, too.
+	permits, unsent int32
+	// gate is held by the one call that waits for its exact turn, or for a slot at the server. So keys take turns there, too.
 	gate chan struct{}
 
 	due  moment
@@ -64,7 +64,7 @@ type waiter struct {
 
 func (w waiter) isGone() bool { return !w.owner.Waits(w.ref) }
 
-// push adds a waiter behind the older waiters. Waiters that are gone are dropped whenever the line has to grow, which keeps
+// push adds a waiter behind the older waiters. Waiters that are gone are dropped whenever the queue has to grow, which keeps
 // the average cost constant.
 func (k *key) push(w waiter) {
 	if len(k.waiters) == cap(k.waiters) {
@@ -72,7 +72,7 @@ func (k *key) push(w waiter) {
 		k.waiters = slices.Grow(k.waiters, len(k.waiters)/4)
 	}
 	at := len(k.waiters)
-	for first := max(0, at-mostPassed); at > first && k.waiters[at-1].since > w.since; {
+	for first := max(0, at-maxOvertaken); at > first && k.waiters[at-1].since > w.since; {
 		at--
 	}
 	k.waiters = slices.Insert(k.waiters, at, w)
@@ -85,7 +85,7 @@ func (k *key) pop() (w waiter) {
 }
 
 func (l *limit) currentRule() Rule {
-	if rule, has := l.room.rules[l.name]; has {
+	if rule, has := l.lim.rules[l.name]; has {
 		return rule
 	}
 	return l.former
@@ -93,8 +93,8 @@ func (l *limit) currentRule() Rule {
 
 // key returns the key with a hash, or a shared one if the caller's namespace has no room for it.
 func (l *limit) key(hash uint64, caller string) *key {
-	if l.keys[hash] == nil && !l.room.keys.Admits(caller, maxKeys) {
-		if hash %= overflowKeys; l.keys[hash] == nil && !l.room.overflow.Admits(caller, maxOverflowKeys) {
+	if l.keys[hash] == nil && !l.lim.keys.Admits(caller, maxKeys) {
+		if hash %= overflowKeys; l.keys[hash] == nil && !l.lim.overflow.Admits(caller, maxOverflowKeys) {
 			hash = lastKey
 		}
 	}
@@ -104,17 +104,17 @@ func (l *limit) key(hash uint64, caller string) *key {
 			k.sent, k.paused = shared.sent, shared.paused
 		}
 		l.keys[hash] = k
-		l.room.count(k, 1)
+		l.lim.count(k, 1)
 	}
 	return l.keys[hash]
 }
 
 // count notes a key that is remembered (1) or forgotten (-1).
-func (room *Room) count(k *key, change int64) {
+func (lim *Limiter) count(k *key, change int64) {
 	if k.hash <= lastKey {
-		room.overflow.Add(k.caller.Value(), change)
+		lim.overflow.Add(k.caller.Value(), change)
 	} else {
-		room.keys.Add(k.caller.Value(), change)
+		lim.keys.Add(k.caller.Value(), change)
 	}
 }
 
@@ -126,7 +126,7 @@ func (l *limit) forget(k *key) {
 	}
 	l.peak = max(l.peak, len(l.keys))
 	delete(l.keys, k.hash)
-	l.room.count(k, -1)
+	l.lim.count(k, -1)
 	if l.peak > 64 && len(l.keys) < l.peak/4 {
 		l.keys, l.agenda, l.peak = maps.Collect(maps.All(l.keys)), slices.Clone(l.agenda), 0
 	}
@@ -148,25 +148,25 @@ func (l *limit) next(k *key) moment {
 	return max(k.sent+l.interval(), k.paused)
 }
 
-// free returns how many more tickets all keys may have. A call with a ticket holds a place in a window.
-func (l *limit) free() int { return max(l.room.window, 2*l.rule.MaxInFlight) - l.tickets }
+// free returns how many more permits all keys may have. A call with a permit holds a slot in a window.
+func (l *limit) free() int { return max(l.lim.window, 2*l.rule.MaxInFlight) - l.permits }
 
-// opens returns when a key may have one more ticket. It is not open if one of its calls has to be sent or answered first. A key may
-// have as many tickets as it leaves free, so there are some for a new key however slow the calls of the others are.
+// opens returns when a key may have one more permit. It is not open if one of its calls has to be sent or answered first. A key may
+// have as many permits as it leaves free, so there are some for a new key however slow the calls of the others are.
 func (l *limit) opens(k *key) (at moment, open bool) {
-	booked, tickets := time.Duration(k.unsent)*l.interval(), int(k.tickets)
-	full := l.rule.MaxInFlight > 0 && tickets >= l.rule.MaxInFlight || tickets > 0 && tickets >= l.free()
-	return l.next(k) + booked - ahead, !full && booked <= ahead && k.unsent < mostUnsent
+	booked, permits := time.Duration(k.unsent)*l.interval(), int(k.permits)
+	full := l.rule.MaxInFlight > 0 && permits >= l.rule.MaxInFlight || permits > 0 && permits >= l.free()
+	return l.next(k) + booked - ahead, !full && booked <= ahead && k.unsent < maxUnsent
 }
 
-func (l *limit) issue(k *key) *Ticket {
+func (l *limit) issue(k *key) *Permit {
 	if k.gate == nil {
 		k.gate = make(chan struct{}, 1)
 	}
-	l.tickets++
-	k.tickets++
+	l.permits++
+	k.permits++
 	k.unsent++
-	return &Ticket{limit: l, key: k, gate: k.gate}
+	return &Permit{limit: l, key: k, gate: k.gate}
 }
 
 // changed is called after each change of a key.
@@ -177,13 +177,13 @@ func (l *limit) changed(k *key) {
 
 // schedule puts a key on the agenda for when it is to be served or forgotten.
 func (l *limit) schedule(k *key) {
-	now := l.room.now()
+	now := l.lim.now()
 	at, listed := l.opens(k)
-	if k.tickets == 0 {
+	if k.permits == 0 {
 		k.gate = nil
 	}
 	if len(k.waiters) == 0 {
-		k.waiters, at, listed = nil, l.next(k), k.tickets == 0
+		k.waiters, at, listed = nil, l.next(k), k.permits == 0
 		if listed && at <= now {
 			l.forget(k)
 			listed = false
@@ -202,11 +202,11 @@ func (l *limit) schedule(k *key) {
 	}
 }
 
-// serve gives a ticket to each key that is due, in turn, and sets the timer for the next.
+// serve gives a permit to each key that is due, in turn, and sets the timer for the next.
 func (l *limit) serve() {
 	for len(l.agenda) > 0 && l.free() > 0 {
 		k := l.agenda[0]
-		if wait := k.due - l.room.now(); wait > 0 {
+		if wait := k.due - l.lim.now(); wait > 0 {
 			l.serveAfter(wait)
 			return
 		}
@@ -222,8 +222,8 @@ func (l *limit) serve() {
 	if l.timer != nil {
 		l.timer.Stop()
 	}
-	if len(l.keys) == 0 && l.room.limits[l.name] == l {
-		delete(l.room.limits, l.name)
+	if len(l.keys) == 0 && l.lim.limits[l.name] == l {
+		delete(l.lim.limits, l.name)
 	}
 }
 
@@ -233,8 +233,8 @@ func (l *limit) serveAfter(wait time.Duration) {
 		return
 	}
 	l.timer = time.AfterFunc(wait, func() {
-		l.room.mu.Lock()
-		defer l.room.mu.Unlock()
+		l.lim.mu.Lock()
+		defer l.lim.mu.Unlock()
 		l.serve()
 	})
 }

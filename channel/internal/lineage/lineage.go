@@ -26,8 +26,8 @@ const (
 	kept = 366 * 24 * time.Hour
 	// readAgain is how soon a note is read again for an event whose version it lacked.
 	readAgain = time.Second
-	// patience limits each call of the store.
-	patience = 8 * time.Second
+	// storeTimeout limits each call of the store.
+	storeTimeout = 8 * time.Second
 )
 
 // Notes is the part of a claimcheck.Checkroom that is used here.
@@ -38,7 +38,7 @@ type Notes interface {
 
 // Write notes the versions that v knows of the flow of s, unless the note has them already.
 func Write(ctx context.Context, notes Notes, v *flow.View, s *flow.Step) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	noted, err := read(ctx, notes, s)
 	if err != nil {
@@ -67,7 +67,7 @@ func Recall(ctx context.Context, notes Notes, v *flow.View, s *flow.Step, named 
 	if last := v.Recalled(s); !last.IsZero() && (!unknown || time.Since(last) < readAgain) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	noted, err := read(ctx, notes, s)
 	if err != nil && unknown {

@@ -23,7 +23,7 @@ import (
 // An edit back to an earlier version gives that version a new time. A start does not, since its files may be late.
 
 const (
-	mostNoted   = 64 // versions of a flow
+	maxNoted    = 64 // versions of a flow
 	notesAtOnce = 32
 	// reportedFor is how long a flow is reported as behind after an event has waited. It is longer than that event's pauses.
 	reportedFor = time.Minute
@@ -184,7 +184,7 @@ func (f *orderedFlow) inTurn(ctx context.Context, do func() error) error {
 
 // sync merges the flow's note with what this process knows, and writes it if it lacked anything.
 func (f *orderedFlow) sync(ctx context.Context, notes Notes) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	name, edits, noted := "order-"+f.key.hash(), f.edits(), make(appliedAt)
 	f.read = time.Now()
@@ -204,8 +204,8 @@ func (f *orderedFlow) sync(ctx context.Context, notes Notes) (err error) {
 	for _, e := range edits {
 		f.times.add(e)
 	}
-	if times := slices.Sorted(maps.Values(f.times)); len(times) > mostNoted {
-		maps.DeleteFunc(f.times, func(_ flow.Steps, at int64) bool { return at < times[len(times)-mostNoted] })
+	if times := slices.Sorted(maps.Values(f.times)); len(times) > maxNoted {
+		maps.DeleteFunc(f.times, func(_ flow.Steps, at int64) bool { return at < times[len(times)-maxNoted] })
 	}
 	if !maps.Equal(noted, f.times) {
 		if text, err = json.Marshal(f.times); err == nil {
@@ -232,7 +232,7 @@ func (a appliedAt) add(e edit) {
 		a[v] = cmp.Or(a[v], last+1)
 		last = max(last, a[v])
 	}
-	if len(earlier) == 0 && time.Since(e.at) > patience {
+	if len(earlier) == 0 && time.Since(e.at) > storeTimeout {
 		a[own] = e.at.UnixNano() // the store was away at the start, and others may have made edits since
 		return
 	}
@@ -256,7 +256,7 @@ func (o *Order) IsNewer(ctx context.Context, v *flow.View, s *flow.Step, e Event
 	f, newer := o.flow(keyOf(s.Subscription)), true
 	_ = f.inTurn(ctx, func() error { // after an error the process is stopping
 		// An edit may have made an old version the newest since the last read.
-		if age := time.Since(f.read); age >= patience || f.err == nil && (age >= readAgain || f.read.Before(e.Received)) {
+		if age := time.Since(f.read); age >= storeTimeout || f.err == nil && (age >= readAgain || f.read.Before(e.Received)) {
 			_ = f.sync(ctx, o.notes.Load()) // the next call tries again
 		}
 		newer = f.isNewer(own, e, s.Workflow == nil && v.Knows(s, e.Steps))

@@ -10,12 +10,12 @@ import (
 )
 
 // A run is in history from its acceptance on, also behind a backlog, at a paused step, or during a long call. But most runs end
-// within a moment, and a second entry for each would double the cost. So that entry waits in memory, and the run's first stint
-// takes it back. A crash loses it, but not the run, which appears with its first stint.
+// within a moment, and a second entry for each would double the cost. So that entry waits in memory, and the run's first activation
+// takes it back. A crash loses it, but not the run, which appears with its first activation.
 
 const (
-	arrivalWait  = 400 * time.Millisecond
-	mostArrivals = 2048
+	arrivalWait = 400 * time.Millisecond
+	maxArrivals = 2048
 )
 
 type arrivals struct {
@@ -27,7 +27,7 @@ type arrivals struct {
 func (a *arrivals) put(p *Page) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if len(a.pages) >= mostArrivals {
+	if len(a.pages) >= maxArrivals {
 		return false
 	}
 	if a.pages == nil {
@@ -47,30 +47,30 @@ func (a *arrivals) take(run runName) *Page {
 }
 
 // writeArrivals writes the entries of the runs that were accepted up to a time.
-func (room *Room) writeArrivals(until time.Time) {
+func (recorder *Recorder) writeArrivals(until time.Time) {
 	var due []*Page
-	room.arrivals.mu.Lock()
-	for _, p := range room.arrivals.pages {
+	recorder.arrivals.mu.Lock()
+	for _, p := range recorder.arrivals.pages {
 		if !p.entry.Began.After(until) {
 			due = append(due, p)
 		}
 	}
-	room.arrivals.mu.Unlock()
+	recorder.arrivals.mu.Unlock()
 	for _, p := range due {
 		p.write()
 	}
 }
 
 // Entered notes an event that was stored in a channel, or for the Triggers of a Broker. from is nil for an event from outside.
-func (room *Room) Entered(from *flow.Step, c *flow.Channel, e *event.Event) {
+func (recorder *Recorder) Entered(from *flow.Step, c *flow.Channel, e *event.Event) {
 	if len(c.Subscriptions) == 0 {
 		return
 	}
-	f := room.flowOf(c.Subscriptions[0])
-	if !room.keeps(f) || c.LogName() != f.first.Channel.LogName() {
+	f := recorder.flowOf(c.Subscriptions[0])
+	if !recorder.keeps(f) || c.LogName() != f.first.Channel.LogName() {
 		return
 	}
-	p, inside := room.newPage(f, f.first, e), from != nil && room.flowOf(from.Subscription) == f
+	p, inside := recorder.newPage(f, f.first, e), from != nil && recorder.flowOf(from.Subscription) == f
 	if p == nil {
 		return
 	}
@@ -78,7 +78,7 @@ func (room *Room) Entered(from *flow.Step, c *flow.Channel, e *event.Event) {
 		p.enter(e)
 	}
 	if f.kind != kindWorkflow && f.kind != kindSequence {
-		for _, s := range room.takers(c, e) {
+		for _, s := range recorder.takers(c, e) {
 			p.entry.Opens = append(p.entry.Opens, f.branchOf(s, e))
 		}
 		if p.identify(p.entry.Opens...); len(p.entry.Opens) == 0 {
@@ -86,19 +86,19 @@ func (room *Room) Entered(from *flow.Step, c *flow.Channel, e *event.Event) {
 		}
 	}
 	// Several branches have to be known before the first ends. Only here is it known which event begins a Broker's run.
-	if len(p.entry.Opens) > 1 || p.entry.Status != "" || c.Broker && from != nil || !room.arrivals.put(p) {
+	if len(p.entry.Opens) > 1 || p.entry.Status != "" || c.Broker && from != nil || !recorder.arrivals.put(p) {
 		p.write()
 	}
 }
 
 // takers returns the steps of a channel's flow that get an event. A workflow that listens to a Broker has a run of its own.
-func (room *Room) takers(c *flow.Channel, e *event.Event) (steps []*flow.Step) {
-	v := room.Tables.Current()
+func (recorder *Recorder) takers(c *flow.Channel, e *event.Event) (steps []*flow.Step) {
+	v := recorder.Tables.Current()
 	if b := v.Broker(c.LogName()); b != nil {
 		return slices.DeleteFunc(b.Wanted(e), func(s *flow.Step) bool { return s.Workflow != nil })
 	}
 	for _, sub := range c.Subscriptions {
-		if s := v.Step(sub.UID); s != nil && !s.Removed() && room.flowOf(sub) == room.flowOf(c.Subscriptions[0]) {
+		if s := v.Step(sub.UID); s != nil && !s.Removed() && recorder.flowOf(sub) == recorder.flowOf(c.Subscriptions[0]) {
 			steps = append(steps, s)
 		}
 	}

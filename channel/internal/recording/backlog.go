@@ -14,8 +14,8 @@ import (
 const (
 	// recordBytes is the size from which a record takes no more entries.
 	recordBytes = 256 << 10
-	// mostQueued bounds the memory of entries that wait for a slow backend.
-	mostQueued = 32 << 20
+	// maxQueued bounds the memory of entries that wait for a slow backend.
+	maxQueued = 32 << 20
 )
 
 var errBackendSlow = errors.New("the backend is too slow")
@@ -39,12 +39,12 @@ type bundle struct {
 }
 
 // queue has an entry written. The channel, unless nil, is closed when the entry's task need wait no longer.
-func (room *Room) queue(f *recordedFlow, e *history.Entry, definition string) <-chan struct{} {
-	if !room.queued.Admits(f.namespace, mostQueued) {
-		room.lose(f, 1, e.Began, errBackendSlow)
+func (recorder *Recorder) queue(f *recordedFlow, e *history.Entry, definition string) <-chan struct{} {
+	if !recorder.queued.Admits(f.namespace, maxQueued) {
+		recorder.lose(f, 1, e.Began, errBackendSlow)
 		return nil
 	}
-	o := room.outbox(f.backlog)
+	o := recorder.outbox(f.backlog)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.definitions == nil || e.Ended.Sub(o.definitionsSince) > definitionAgain {
@@ -59,7 +59,7 @@ func (room *Room) queue(f *recordedFlow, e *history.Entry, definition string) <-
 	b := o.add(f, func(c *coder) { c.putEntry(e) })
 	if b.entries++; !o.writing {
 		o.writing = true
-		room.spawn("writer of history", o.writeAll)
+		recorder.spawn("writer of history", o.writeAll)
 	}
 	if o.refused.Load() {
 		return nil
@@ -72,20 +72,20 @@ const definitionAgain = time.Minute
 
 // add is called with o.mu held.
 func (o *outbox) add(f *recordedFlow, put func(*coder)) *bundle {
-	if n := len(o.bundles); n == 0 || len(o.bundles[n-1].data) >= min(recordBytes, o.room.Backend.Limits().MaxRecordBytes/4) {
+	if n := len(o.bundles); n == 0 || len(o.bundles[n-1].data) >= min(recordBytes, o.recorder.Backend.Limits().MaxRecordBytes/4) {
 		o.bundles = append(o.bundles, &bundle{flow: f, coder: coder{data: make([]byte, 0, 2<<10)}, since: time.Now(), stored: make(chan struct{})})
 	}
 	b := o.bundles[len(o.bundles)-1]
 	before := len(b.data)
 	put(&b.coder)
-	o.room.queued.Add(o.namespace, int64(len(b.data)-before))
+	o.recorder.queued.Add(o.namespace, int64(len(b.data)-before))
 	return b
 }
 
 func (o *outbox) writeAll(ctx context.Context) {
 	for b := o.next(); b != nil; b = o.next() {
 		if err := o.write(ctx, b); err != nil {
-			o.room.lose(b.flow, b.entries, b.since, err)
+			o.recorder.lose(b.flow, b.entries, b.since, err)
 			o.mu.Lock()
 			o.definitions = nil
 			o.mu.Unlock()
@@ -106,7 +106,7 @@ func (o *outbox) next() (b *bundle) {
 
 // write stores a bundle in the backend. If that refuses, the bundle goes straight to the database, for which no task waits.
 func (o *outbox) write(ctx context.Context, b *bundle) error {
-	defer o.room.queued.Add(o.namespace, -int64(len(b.data)))
+	defer o.recorder.queued.Add(o.namespace, -int64(len(b.data)))
 	defer o.release(b)
 	err := o.admit()
 	if err == nil {
@@ -118,7 +118,7 @@ func (o *outbox) write(ctx context.Context, b *bundle) error {
 	o.refused.Store(true)
 	o.release(b)
 	var batch history.Batch
-	if decode(b.data, o.namespace, &batch) == nil && o.room.writeBatch(ctx, o.namespace, &batch) == nil {
+	if decode(b.data, o.namespace, &batch) == nil && o.recorder.writeBatch(ctx, o.namespace, &batch) == nil {
 		return nil
 	}
 	return err
@@ -155,48 +155,48 @@ type gap struct {
 }
 
 // lose counts entries that will never be in history.
-func (room *Room) lose(f *recordedFlow, entries int64, since time.Time, why error) {
-	room.entries.lost.Add(uint64(entries))
-	room.gaps.mu.Lock()
-	defer room.gaps.mu.Unlock()
-	g := room.gaps.open[f.flowName]
+func (recorder *Recorder) lose(f *recordedFlow, entries int64, since time.Time, why error) {
+	recorder.entries.lost.Add(uint64(entries))
+	recorder.gaps.mu.Lock()
+	defer recorder.gaps.mu.Unlock()
+	g := recorder.gaps.open[f.flowName]
 	if g == nil {
-		room.Logger.Warn("history has a gap from now on; the runs go on", "flow", f.namespace+"/"+f.name, "error", why)
+		recorder.Logger.Warn("history has a gap from now on; the runs go on", "flow", f.namespace+"/"+f.name, "error", why)
 		g = &gap{flow: f, Gap: history.Gap{Namespace: f.namespace, Flow: f.name, From: since, Reason: "neither the backend nor the database took them"}}
 		if errors.Is(why, errBacklogFull) {
 			g.Reason = "the database was away or slow, and the backlog was full"
 		} else if errors.Is(why, errRemoved) {
 			g.Reason = why.Error()
 		}
-		if room.gaps.open == nil {
-			room.gaps.open = map[flowName]*gap{}
+		if recorder.gaps.open == nil {
+			recorder.gaps.open = map[flowName]*gap{}
 		}
-		room.gaps.open[f.flowName] = g
+		recorder.gaps.open[f.flowName] = g
 	}
 	g.Entries, g.Until = g.Entries+entries, time.Now()
 }
 
 // writeGaps tells of the gaps that have grown, and forgets the others. A gap may pass the limit of the backlog, so that it
 // outlasts this process.
-func (room *Room) writeGaps(ctx context.Context) {
+func (recorder *Recorder) writeGaps(ctx context.Context) {
 	grown := map[*gap]history.Gap{}
-	room.gaps.mu.Lock()
-	for name, g := range room.gaps.open {
+	recorder.gaps.mu.Lock()
+	for name, g := range recorder.gaps.open {
 		if g.Entries == g.written {
-			delete(room.gaps.open, name)
+			delete(recorder.gaps.open, name)
 		} else {
 			grown[g] = g.Gap
 		}
 	}
-	room.gaps.mu.Unlock()
+	recorder.gaps.mu.Unlock()
 	for g, now := range grown {
 		var c coder
 		c.putGap(&now)
-		if g.flow.first != nil && room.outbox(g.flow.backlog).publish(ctx, g.flow.first, &backend.Record{Data: c.data}) == nil ||
-			room.writeBatch(ctx, now.Namespace, &history.Batch{Gaps: []history.Gap{now}}) == nil {
-			room.gaps.mu.Lock()
+		if g.flow.first != nil && recorder.outbox(g.flow.backlog).publish(ctx, g.flow.first, &backend.Record{Data: c.data}) == nil ||
+			recorder.writeBatch(ctx, now.Namespace, &history.Batch{Gaps: []history.Gap{now}}) == nil {
+			recorder.gaps.mu.Lock()
 			g.written = now.Entries
-			room.gaps.mu.Unlock()
+			recorder.gaps.mu.Unlock()
 		}
 	}
 }

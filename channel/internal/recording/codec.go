@@ -80,8 +80,8 @@ func (c *coder) entry(e *history.Entry) {
 	for i := range list(c, &e.Opens, 1) {
 		c.texts(&e.Opens[i])
 	}
-	const leastStepBytes = 16
-	for i := range list(c, &e.Steps, leastStepBytes) {
+	const minStepBytes = 16
+	for i := range list(c, &e.Steps, minStepBytes) {
 		c.step(&e.Steps[i])
 	}
 	c.outcome(&e.Error, &e.Input, &e.Output)
@@ -159,8 +159,8 @@ func number[N ~int | ~int64](c *coder, fields ...*N) {
 }
 
 // length codes how many things follow. Each takes some bytes at least, which bounds what a damaged record can allocate.
-func (c *coder) length(n, leastBytes int) int {
-	if number(c, &n); c.reading && (n < 0 || n > len(c.text)/leastBytes) {
+func (c *coder) length(n, minBytes int) int {
+	if number(c, &n); c.reading && (n < 0 || n > len(c.text)/minBytes) {
 		c.damaged = true
 		return 0
 	}
@@ -215,8 +215,8 @@ func (c *coder) pairs(all *map[string]string) {
 	}
 }
 
-func list[T any](c *coder, items *[]T, leastBytes int) int {
-	if n := c.length(len(*items), leastBytes); c.reading && n > 0 {
+func list[T any](c *coder, items *[]T, minBytes int) int {
+	if n := c.length(len(*items), minBytes); c.reading && n > 0 {
 		*items = make([]T, n)
 	}
 	return len(*items)

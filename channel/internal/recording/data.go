@@ -19,15 +19,15 @@ import (
 
 // Limits of texts from outside, in bytes.
 const (
-	longestLabel       = 256
-	longestText        = 512
-	mostAttributeBytes = 4 << 10
+	longestLabel      = 256
+	longestText       = 512
+	maxAttributeBytes = 4 << 10
 )
 
 // cut makes a copy of a long text, so that the rest can be freed.
-func cut(text string, most int) string {
-	if len(text) > most {
-		text = strings.Clone(text[:most])
+func cut(text string, maxBytes int) string {
+	if len(text) > maxBytes {
+		text = strings.Clone(text[:maxBytes])
 	}
 	return strings.ToValidUTF8(text, "")
 }
@@ -54,7 +54,7 @@ func (p *Page) Data(contentType string, body []byte, attributes map[string]strin
 		if name == "knativeerrordest" { // this flow is a dead letter sink
 			value = egress.Display(value)
 		}
-		if isPrivate(name) || size+len(name)+len(value) > mostAttributeBytes {
+		if isPrivate(name) || size+len(name)+len(value) > maxAttributeBytes {
 			continue
 		}
 		if size += len(name) + len(value); d.Attributes == nil {

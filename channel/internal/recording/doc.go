@@ -3,14 +3,14 @@
 //	task --Notes--> Page --Entry--> side log of the flow --Batch--> history.Store
 //	                  '--lifecycle event--> another side log --> the workflow's sink
 //
-//	room.go       what the room needs, and its background work
+//	recorder.go   what the Recorder needs, and its background work
 //	flows.go      which flows are recorded, and how their runs and branches are named
 //	notes.go      follows a task from leg to leg, and decides how its runs stand at its end
-//	page.go       one stint of one run; data.go: its data and errors; replay.go: a workflow's stint after a crash
-//	arrivals.go   runs that are accepted, and have no stint yet
+//	page.go       one activation of one run; data.go: its data and errors; replay.go: a workflow's activation after a crash
+//	arrivals.go   runs that are accepted, and have no activation yet
 //	operators.go  runs that are cancelled, redriven, dropped or have expired; removed.go: those of a flow that is gone
 //	vanished.go   runs whose end nothing has recorded
-//	outbox.go     a side log that the room fills and empties, and its limit
+//	outbox.go     a side log that the Recorder fills and empties, and its limit
 //	backlog.go    entries on their way into that log; codec.go: their stored form; feed.go: their way out of it
 //	lifecycle.go  lifecycle events
 //

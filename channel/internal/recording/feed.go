@@ -28,7 +28,7 @@ func (o *outbox) feed(ctx context.Context, sub backend.Subscription) error {
 		began, pauses := time.Now(), sleep.Backoff{First: 100 * time.Millisecond, Max: 2 * time.Second}
 		o.stuckSince = time.Time{}
 		for o.feedOnce(ctx, records) != nil {
-			if o.stuckSince = records[0].Stored; !pauses.Wait(ctx) || time.Since(began) > holdMost {
+			if o.stuckSince = records[0].Stored; !pauses.Wait(ctx) || time.Since(began) > maxHold {
 				return errHeldTooLong
 			}
 		}
@@ -57,35 +57,35 @@ func (o *outbox) gather(ctx context.Context, sub backend.Subscription) ([]*backe
 }
 
 func (o *outbox) feedOnce(ctx context.Context, records []*backend.Delivery) error {
-	room := o.room
+	recorder := o.recorder
 	if ctx.Err() != nil { // the process stops, and its backend may be in memory
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), lastWrites)
 		defer cancel()
 	}
-	if err := room.feeding.Acquire(ctx, o.namespace, batchBytes); err != nil {
+	if err := recorder.feeding.Acquire(ctx, o.namespace, batchBytes); err != nil {
 		return err
 	}
-	defer room.feeding.Release(batchBytes)
+	defer recorder.feeding.Release(batchBytes)
 	var batch history.Batch
 	for _, rec := range records {
 		if err := decode(rec.Data, o.namespace, &batch); err != nil {
 			batch.Gaps = append(batch.Gaps, history.Gap{Namespace: o.namespace, From: rec.Stored, Until: rec.Stored, Reason: err.Error()})
 		}
 	}
-	return room.writeBatch(ctx, o.namespace, &batch)
+	return recorder.writeBatch(ctx, o.namespace, &batch)
 }
 
-func (room *Room) writeBatch(ctx context.Context, namespace string, batch *history.Batch) error {
-	store, err := room.store(namespace)
+func (recorder *Recorder) writeBatch(ctx context.Context, namespace string, batch *history.Batch) error {
+	store, err := recorder.store(namespace)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, writeTime)
 	defer cancel()
-	if err = store.Write(ctx, batch); err != nil && room.life.Err() == nil {
-		if room.writeErrors.Add(1); room.Logger.MayWarn("history") {
-			room.Logger.Warn("history's database takes no entries; they wait in the backend, and the runs go on", "error", err)
+	if err = store.Write(ctx, batch); err != nil && recorder.life.Err() == nil {
+		if recorder.writeErrors.Add(1); recorder.Logger.MayWarn("history") {
+			recorder.Logger.Warn("history's database takes no entries; they wait in the backend, and the runs go on", "error", err)
 		}
 	}
 	return err

@@ -43,54 +43,54 @@ type recordedFlow struct {
 }
 
 // nameOf returns the flow that a step belongs to.
-func (room *Room) nameOf(s *flow.Step) flowName {
+func (recorder *Recorder) nameOf(s *flow.Step) flowName {
 	switch c := s.Channel; {
 	case s.Workflow != nil:
 		return flowName{c.Namespace, cmp.Or(s.Name, c.Name), kindWorkflow}
 	case c.Trigger != nil:
 		namespace, name, _ := strings.Cut(c.Trigger.Broker, "/")
-		return flowName{namespace, room.owner(name), kindBroker}
+		return flowName{namespace, recorder.owner(name), kindBroker}
 	case c.Broker:
-		return flowName{c.Namespace, room.owner(c.Name), kindBroker}
+		return flowName{c.Namespace, recorder.owner(c.Name), kindBroker}
 	case s.Part.Parallel:
-		return flowName{c.Namespace, room.owner(s.Part.Flow), kindParallel}
+		return flowName{c.Namespace, recorder.owner(s.Part.Flow), kindParallel}
 	case s.Part.Flow != "":
-		return flowName{c.Namespace, room.owner(s.Part.Flow + "-0"), kindSequence}
+		return flowName{c.Namespace, recorder.owner(s.Part.Flow + "-0"), kindSequence}
 	}
 	return flowName{s.Channel.Namespace, s.Channel.Name, kindChannel}
 }
 
 // owner returns the name of the flow that events enter by a channel.
-func (room *Room) owner(channel string) (name string) {
-	if room.OwnerOf != nil {
-		name, _ = room.OwnerOf(channel)
+func (recorder *Recorder) owner(channel string) (name string) {
+	if recorder.OwnerOf != nil {
+		name, _ = recorder.OwnerOf(channel)
 	}
 	return cmp.Or(name, channel)
 }
 
 // Follow finds the recorded flows of a new table.
-func (room *Room) Follow(v *flow.View) {
+func (recorder *Recorder) Follow(v *flow.View) {
 	steps := map[flowName][]*flow.Step{}
 	for s := range stepsOf(v) {
 		if s.Workflow != nil || s.Channel.History.Keep > 0 {
-			steps[room.nameOf(s)] = nil
+			steps[recorder.nameOf(s)] = nil
 		}
 	}
 	for s := range stepsOf(v) {
-		if others, wanted := steps[room.nameOf(s)]; wanted {
-			steps[room.nameOf(s)] = append(others, s)
+		if others, wanted := steps[recorder.nameOf(s)]; wanted {
+			steps[recorder.nameOf(s)] = append(others, s)
 		}
 	}
 	byStep := map[string]*recordedFlow{}
 	for name, all := range steps {
-		if f := newFlow(name, all); f.hasSink || f.keep > 0 && room.History != nil {
+		if f := newFlow(name, all); f.hasSink || f.keep > 0 && recorder.History != nil {
 			for _, s := range all {
 				byStep[s.UID] = f
 			}
-			room.tend()
+			recorder.tend()
 		}
 	}
-	room.removed.note(*room.flows.Swap(&byStep), steps)
+	recorder.removed.note(*recorder.flows.Swap(&byStep), steps)
 }
 
 func newFlow(name flowName, steps []*flow.Step) *recordedFlow {
@@ -142,20 +142,22 @@ func isEntrance(s *flow.Step) bool {
 }
 
 // flowOf returns nil unless the flow of a subscription is recorded.
-func (room *Room) flowOf(s *flow.Subscription) *recordedFlow { return (*room.flows.Load())[s.UID] }
+func (recorder *Recorder) flowOf(s *flow.Subscription) *recordedFlow {
+	return (*recorder.flows.Load())[s.UID]
+}
 
 // keeps reports whether the runs of a flow, which may be nil, go into history now.
-func (room *Room) keeps(f *recordedFlow) bool {
+func (recorder *Recorder) keeps(f *recordedFlow) bool {
 	if f == nil || f.keep <= 0 {
 		return false
 	}
-	_, err := room.store(f.namespace)
+	_, err := recorder.store(f.namespace)
 	return err == nil
 }
 
 // HasHistory reports whether the runs that pass a channel go into history now.
-func (room *Room) HasHistory(c *flow.Channel) bool {
-	return slices.ContainsFunc(c.Subscriptions, func(s *flow.Subscription) bool { return room.keeps(room.flowOf(s)) })
+func (recorder *Recorder) HasHistory(c *flow.Channel) bool {
+	return slices.ContainsFunc(c.Subscriptions, func(s *flow.Subscription) bool { return recorder.keeps(recorder.flowOf(s)) })
 }
 
 // runName tells a run of a flow from all others. An event keeps its scope while it stays in a flow, and has another one each time

@@ -29,8 +29,8 @@ const (
 	lifecycleLife = 24 * time.Hour
 	// lanes is how many events a process sends to one sink at once. Those of one run share a lane.
 	lanes = 16
-	// mostSending bounds the memory of events that wait for their sinks. Each takes sendOverhead for its goroutine.
-	mostSending  = 32 << 20
+	// maxSending bounds the memory of events that wait for their sinks. Each takes sendOverhead for its goroutine.
+	maxSending   = 32 << 20
 	sendOverhead = 4 << 10
 )
 
@@ -72,11 +72,11 @@ func (p *Page) tell(what string, data map[string]any) {
 		Attributes: []event.Attribute{{Name: "subject", Value: p.of.ID}, {Name: "time", Value: now}},
 	}
 	e.Data, _ = json.Marshal(data) // of texts, numbers and valid JSON
-	o, rec := p.room.outbox(sidelog.Name(s, sidelog.Lifecycle)), event.ToRecord(e)
+	o, rec := p.recorder.outbox(sidelog.Name(s, sidelog.Lifecycle)), event.ToRecord(e)
 	earlier, stored := p.told, make(chan struct{})
 	p.told, p.stored = stored, append(p.stored, stored)
 	done := sync.OnceFunc(func() { close(stored) })
-	p.room.spawn("writer of a lifecycle event", func(ctx context.Context) {
+	p.recorder.spawn("writer of a lifecycle event", func(ctx context.Context) {
 		defer done()
 		if earlier != nil {
 			<-earlier
@@ -94,8 +94,8 @@ func (o *outbox) loseEvent(why error) {
 	if why == nil {
 		return
 	}
-	if o.usage.lost.Add(1); o.room.Logger.MayWarn(o.name) {
-		o.room.Logger.Warn("lifecycle events are lost; the runs go on", "workflow", backend.MainLog(o.name), "error", why)
+	if o.usage.lost.Add(1); o.recorder.Logger.MayWarn(o.name) {
+		o.recorder.Logger.Warn("lifecycle events are lost; the runs go on", "workflow", backend.MainLog(o.name), "error", why)
 	}
 }
 
@@ -107,7 +107,7 @@ func (o *outbox) sendEvents(ctx context.Context, sub backend.Subscription) error
 	defer cancel()
 	var last [lanes]chan struct{}
 	for {
-		if !o.room.sending.Admits(o.namespace, mostSending) {
+		if !o.recorder.sending.Admits(o.namespace, maxSending) {
 			sending.Wait() // The workflow goes on with one event at a time.
 		}
 		rec, err := sub.Receive(ctx)
@@ -125,14 +125,14 @@ func (o *outbox) sendEvents(ctx context.Context, sub backend.Subscription) error
 		earlier, sent := *lane, make(chan struct{})
 		*lane = sent
 		memory := int64(rec.Size() + sendOverhead)
-		o.room.sending.Add(o.namespace, memory)
+		o.recorder.sending.Add(o.namespace, memory)
 		sending.Go(func() {
-			defer o.room.sending.Add(o.namespace, -memory)
+			defer o.recorder.sending.Add(o.namespace, -memory)
 			defer close(sent)
 			if earlier != nil {
 				<-earlier
 			}
-			err := panics.Contain(o.room.Logger.Logger, func() error { return o.insist(ctx, e, rec.Stored) })
+			err := panics.Contain(o.recorder.Logger.Logger, func() error { return o.insist(ctx, e, rec.Stored) })
 			if errors.Is(err, errHeldTooLong) {
 				cancel()
 			}
@@ -146,14 +146,14 @@ func (o *outbox) sendEvents(ctx context.Context, sub backend.Subscription) error
 
 // insist sends an event until the sink takes it, refuses it, or its time is over.
 func (o *outbox) insist(ctx context.Context, e *event.Event, stored time.Time) error {
-	began, pauses := time.Now(), sleep.Backoff{First: 200 * time.Millisecond, Max: holdMost}
+	began, pauses := time.Now(), sleep.Backoff{First: 200 * time.Millisecond, Max: maxHold}
 	for ; ctx.Err() == nil; pauses.Wait(ctx) {
 		switch again, err := o.send(ctx, e); {
 		case err == nil, !again, time.Since(stored) > lifecycleLife:
 			return err
-		case time.Since(began) > holdMost:
-			if o.room.Logger.MayWarn(o.name + " waits") {
-				o.room.Logger.Warn("the sink of lifecycle events takes none; they wait for a day", "workflow", backend.MainLog(o.name), "error", err)
+		case time.Since(began) > maxHold:
+			if o.recorder.Logger.MayWarn(o.name + " waits") {
+				o.recorder.Logger.Warn("the sink of lifecycle events takes none; they wait for a day", "workflow", backend.MainLog(o.name), "error", err)
 			}
 			return errHeldTooLong
 		}
@@ -163,35 +163,35 @@ func (o *outbox) insist(ctx context.Context, e *event.Event, stored time.Time) e
 
 // send makes one attempt, and reports whether another may help.
 func (o *outbox) send(ctx context.Context, e *event.Event) (again bool, _ error) {
-	room := o.room
-	s := room.Tables.Current().Step(o.uid)
+	recorder := o.recorder
+	s := recorder.Tables.Current().Step(o.uid)
 	if s == nil || s.Workflow == nil {
 		return true, errors.New("the workflow was removed")
 	}
-	e = room.Signer.SignLifecycle(e) // only now, as the key may change while an event waits
+	e = recorder.Signer.SignLifecycle(e) // only now, as the key may change while an event waits
 	switch to, wanted := s.Workflow.Targets[flow.LifecycleTarget]; {
 	case !wanted:
 		return false, nil
 	case s.Workflow.Refusals[to.Channel] != "":
 		return true, errors.New(s.Workflow.Refusals[to.Channel])
 	case to.Channel != "":
-		return true, room.publishIn(ctx, to.Channel, e)
+		return true, recorder.publishIn(ctx, to.Channel, e)
 	default:
 		req := egress.Request{Target: &to.Target, Event: e, Namespace: s.Namespace}
-		res := room.Sender.Send(ctx, &req, s.Policy.Format, min(room.Engine.Timeout(s), holdMost))
+		res := recorder.Sender.Send(ctx, &req, s.Policy.Format, min(recorder.Engine.Timeout(s), maxHold))
 		return egress.Retryable(res), res.Err
 	}
 }
 
-func (room *Room) publishIn(ctx context.Context, log string, e *event.Event) error {
-	v := room.Tables.Hold()
+func (recorder *Recorder) publishIn(ctx context.Context, log string, e *event.Event) error {
+	v := recorder.Tables.Hold()
 	defer v.Release()
 	c := v.ByLog(log)
 	if c == nil {
 		return fmt.Errorf("there is no channel %s", log)
 	}
-	if err := room.Engine.Room(c); err != nil {
+	if err := recorder.Engine.Capacity(c); err != nil {
 		return err
 	}
-	return room.Engine.Publish(ctx, c, e)
+	return recorder.Engine.Publish(ctx, c, e)
 }

@@ -15,9 +15,9 @@ import (
 // notes follow one task. They have a Page for each run and branch that its event comes to: it may pass from one flow to the next
 // without being stored. They implement engine.Notes.
 type notes struct {
-	room  *Room
-	task  Task
-	pages []*Page
+	recorder *Recorder
+	task     Task
+	pages    []*Page
 	// step and event are where the task stands. page is nil if that flow is not recorded.
 	step  *flow.Step
 	event *event.Event
@@ -30,11 +30,11 @@ type notes struct {
 }
 
 // Notes returns nil unless something is recorded of an event at s. An outer flow may be, whatever the inner one asks for.
-func (room *Room) Notes(t Task, s *flow.Step, e *event.Event) engine.Notes {
-	if len(*room.flows.Load()) == 0 || room.flowOf(s.Subscription) == nil && !engine.IsNested(e) {
+func (recorder *Recorder) Notes(t Task, s *flow.Step, e *event.Event) engine.Notes {
+	if len(*recorder.flows.Load()) == 0 || recorder.flowOf(s.Subscription) == nil && !engine.IsNested(e) {
 		return nil
 	}
-	return &notes{room: room, task: t}
+	return &notes{recorder: recorder, task: t}
 }
 
 // PageOf returns the Page of the run that a task works on, or nil.
@@ -57,7 +57,7 @@ func (n *notes) At(s *flow.Step, e *event.Event) {
 }
 
 func (n *notes) pageAt(s *flow.Step, e *event.Event) *Page {
-	f := n.room.flowOf(s.Subscription)
+	f := n.recorder.flowOf(s.Subscription)
 	if f == nil {
 		return nil
 	}
@@ -65,7 +65,7 @@ func (n *notes) pageAt(s *flow.Step, e *event.Event) *Page {
 	if i := slices.IndexFunc(n.pages, func(p *Page) bool { return p.run == run && p.entry.Branch == branch }); i >= 0 {
 		return n.pages[i]
 	}
-	p := n.room.newPage(f, s, e)
+	p := n.recorder.newPage(f, s, e)
 	if p == nil {
 		return nil
 	}
@@ -200,7 +200,7 @@ func (n *notes) conclude(ending flow.Ending) {
 	case n.failure != nil:
 		end = func(p *Page) { p.die(n.failure, n.failedAt, sinkOf(n.step, ending)) }
 	default: // an earlier task has told of the failure, and this one has tried the sink again
-		end = func(p *Page) { p.stand(history.Unfinished, seqUnderWay) }
+		end = func(p *Page) { p.stand(history.Unfinished, seqInFlight) }
 	}
 	for s, e := range outwards(n.task.View(), n.step, n.event) {
 		if p := n.pageAt(s, e); p != nil {
@@ -242,7 +242,7 @@ func (n *notes) goOn(p *Page, ending flow.Ending, at *engine.LegState) {
 		p.finish()
 		return
 	}
-	p.stand(history.Unfinished, seqUnderWay)
+	p.stand(history.Unfinished, seqInFlight)
 }
 
 // sinkOf returns where a dead letter has gone, or "" if it is in the store.

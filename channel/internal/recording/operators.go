@@ -23,13 +23,13 @@ func outwards(v *flow.View, s *flow.Step, e *event.Event) iter.Seq2[*flow.Step, 
 }
 
 // change writes what has happened to a stored event without a task, for its run and those of its outer flows.
-func (room *Room) change(s *flow.Step, e *event.Event, happen func(*Page)) (pages []*Page) {
-	for s, e := range outwards(room.Tables.Current(), s, e) {
-		f := room.flowOf(s.Subscription)
+func (recorder *Recorder) change(s *flow.Step, e *event.Event, happen func(*Page)) (pages []*Page) {
+	for s, e := range outwards(recorder.Tables.Current(), s, e) {
+		f := recorder.flowOf(s.Subscription)
 		if f == nil || flow.RunOf(e).Entry == "" {
 			continue
 		}
-		if p := room.newPage(f, s, e); p != nil {
+		if p := recorder.newPage(f, s, e); p != nil {
 			happen(p)
 			p.close()
 			pages = append(pages, p)
@@ -39,8 +39,8 @@ func (room *Room) change(s *flow.Step, e *event.Event, happen func(*Page)) (page
 }
 
 // Cancelled notes that an operator has cancelled the run of an event at s, which may stay in its log for days.
-func (room *Room) Cancelled(ctx context.Context, s *flow.Step, e *event.Event) error {
-	pages := room.change(s, e, func(p *Page) {
+func (recorder *Recorder) Cancelled(ctx context.Context, s *flow.Step, e *event.Event) error {
+	pages := recorder.change(s, e, func(p *Page) {
 		p.Add("", history.Step{Kind: history.Cancel, At: time.Now()})
 		p.stand(history.Cancelled, seqCancelled)
 	})
@@ -53,8 +53,8 @@ func (room *Room) Cancelled(ctx context.Context, s *flow.Step, e *event.Event) e
 }
 
 // LetterLeft notes that a dead letter, which was kept at some time, is Redriven, Discarded or Forgotten.
-func (room *Room) LetterLeft(s *flow.Step, e *event.Event, kept time.Time, how flow.Ending, at time.Time) {
-	pages := room.change(s, e, func(p *Page) {
+func (recorder *Recorder) LetterLeft(s *flow.Step, e *event.Event, kept time.Time, how flow.Ending, at time.Time) {
+	pages := recorder.change(s, e, func(p *Page) {
 		p.entry.Began = at
 		switch p.identify(strconv.FormatInt(kept.UnixMilli(), 10)); how {
 		case flow.Redriven:
@@ -70,6 +70,6 @@ func (room *Room) LetterLeft(s *flow.Step, e *event.Event, kept time.Time, how f
 		return // letters expire one after the other, and would each wait for a write
 	}
 	for _, p := range pages {
-		_ = p.await(room.life) // the letter has left in any case
+		_ = p.await(recorder.life) // the letter has left in any case
 	}
 }

@@ -23,15 +23,15 @@ const (
 	// one part in storeShare of a store whose size is known. budget.Usage adds a reserve for the namespaces that have little.
 	MaxBacklog = 256 << 20
 	storeShare = 8
-	// ownRoom is what an outbox may have beyond that limit: a sink that is down must not cost the other workflows of its
+	// guaranteedBytes is what an outbox may have beyond that limit: a sink that is down must not cost the other workflows of its
 	// namespace their events.
-	ownRoom = 64 << 10
-	// measureEvery is how often the backend is asked how much the outboxes have.
-	measureEvery = 5 * time.Second
+	guaranteedBytes = 64 << 10
+	// measureInterval is how often the backend is asked how much the outboxes have.
+	measureInterval = 5 * time.Second
 	// readWindow is how many records of an outbox a process holds at once.
 	readWindow = 256
-	// holdMost is how long it holds records that it cannot pass on. A move to another backend has to wait for them.
-	holdMost = 30 * time.Second
+	// maxHold is how long it holds records that it cannot pass on. A move to another backend has to wait for them.
+	maxHold = 30 * time.Second
 )
 
 var (
@@ -49,7 +49,7 @@ type usage struct {
 
 // outbox is a side log that every process fills and empties.
 type outbox struct {
-	room                          *Room
+	recorder                      *Recorder
 	name, namespace, uid, purpose string
 	usage                         *usage
 	reading                       atomic.Bool
@@ -66,46 +66,46 @@ type outbox struct {
 	unwritten
 }
 
-func (room *Room) outbox(name string) *outbox {
-	room.mu.Lock()
-	defer room.mu.Unlock()
-	o := room.outboxes[name]
+func (recorder *Recorder) outbox(name string) *outbox {
+	recorder.mu.Lock()
+	defer recorder.mu.Unlock()
+	o := recorder.outboxes[name]
 	if o == nil {
-		o = &outbox{room: room, name: name, usage: &room.entries}
+		o = &outbox{recorder: recorder, name: name, usage: &recorder.entries}
 		o.namespace, _, _ = strings.Cut(name, "/")
 		if _, o.uid, o.purpose, _ = backend.ParseSideLog(name); o.purpose == sidelog.Lifecycle {
-			o.usage = &room.events
+			o.usage = &recorder.events
 		}
-		room.outboxes[name] = o
+		recorder.outboxes[name] = o
 	}
 	return o
 }
 
 // Found starts to read those of some side logs that are outboxes of the table's steps.
-func (room *Room) Found(names []string) {
+func (recorder *Recorder) Found(names []string) {
 	for _, name := range names {
 		_, uid, purpose, _ := backend.ParseSideLog(name)
-		if (purpose == sidelog.Lifecycle || purpose == sidelog.History && room.History != nil) && room.Tables.Current().Step(uid) != nil {
-			room.tend()
-			room.outbox(name).startReading()
+		if (purpose == sidelog.Lifecycle || purpose == sidelog.History && recorder.History != nil) && recorder.Tables.Current().Step(uid) != nil {
+			recorder.tend()
+			recorder.outbox(name).startReading()
 		}
 	}
 }
 
-// hasRoom reports whether the outbox is within the share of its namespace, or within its ownRoom.
-func (o *outbox) hasRoom() bool {
+// hasCapacity reports whether the outbox is within the share of its namespace, or within its guaranteedBytes.
+func (o *outbox) hasCapacity() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	limit := o.usage.limit.Load()
-	return o.usage.bytes.Admits(o.namespace, limit) || o.bytes <= ownRoom && o.usage.bytes.Total() < limit+limit/2
+	return o.usage.bytes.Admits(o.namespace, limit) || o.bytes <= guaranteedBytes && o.usage.bytes.Total() < limit+limit/2
 }
 
 // admit returns why the outbox takes no record now, or nil. It leaves the last room of a backend to events.
 func (o *outbox) admit() error {
-	if !o.hasRoom() {
+	if !o.hasCapacity() {
 		return errBacklogFull
 	}
-	err := o.room.Backend.Room(backend.MainLog(o.name))
+	err := o.recorder.Backend.Room(backend.MainLog(o.name))
 	if _, isQuota := errors.AsType[*backend.QuotaError](err); isQuota {
 		return nil
 	}
@@ -116,10 +116,10 @@ func (o *outbox) admit() error {
 func (o *outbox) publish(ctx context.Context, s *flow.Step, rec *backend.Record) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
-	rec.Dedup = o.room.Nonces.Next()
-	err := o.room.Sides.Publish(ctx, s, o.purpose, rec)
+	rec.Dedup = o.recorder.Nonces.Next()
+	err := o.recorder.Sides.Publish(ctx, s, o.purpose, rec)
 	for pauses := (sleep.Backoff{First: 20 * time.Millisecond, Max: engine.PublishMaxPause}); backend.Transient(err) && pauses.Wait(ctx); {
-		err = o.room.Sides.Publish(ctx, s, o.purpose, rec)
+		err = o.recorder.Sides.Publish(ctx, s, o.purpose, rec)
 	}
 	if o.refused.Store(err != nil); err == nil {
 		o.count(1, rec)
@@ -147,29 +147,29 @@ func (o *outbox) resize(records, bytes int64) {
 }
 
 // measure corrects the sizes of the outboxes, which other processes change too, and their limit.
-func (room *Room) measure(ctx context.Context) {
+func (recorder *Recorder) measure(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	room.mu.Lock()
-	all := slices.Collect(maps.Values(room.outboxes))
-	room.mu.Unlock()
-	largest, most := "", int64(0)
+	recorder.mu.Lock()
+	all := slices.Collect(maps.Values(recorder.outboxes))
+	recorder.mu.Unlock()
+	largest, largestSize := "", int64(0)
 	for _, o := range all {
-		if size := o.measure(ctx); size > most {
-			largest, most = o.name, size
+		if size := o.measure(ctx); size > largestSize {
+			largest, largestSize = o.name, size
 		}
 	}
-	if most > 0 {
-		room.fitLimits(ctx, largest)
+	if largestSize > 0 {
+		recorder.fitLimits(ctx, largest)
 	}
 }
 
 // fitLimits sets the limits by the size of the store that has an outbox.
-func (room *Room) fitLimits(ctx context.Context, outbox string) {
-	if sizer, knows := room.Backend.(backend.StoreSizer); knows {
+func (recorder *Recorder) fitLimits(ctx context.Context, outbox string) {
+	if sizer, knows := recorder.Backend.(backend.StoreSizer); knows {
 		if size, err := sizer.StoreSize(ctx, backend.MainLog(outbox)); err == nil && size > 0 {
-			room.entries.limit.Store(min(MaxBacklog, size/storeShare))
-			room.events.limit.Store(min(MaxBacklog, size/storeShare))
+			recorder.entries.limit.Store(min(MaxBacklog, size/storeShare))
+			recorder.events.limit.Store(min(MaxBacklog, size/storeShare))
 		}
 	}
 }
@@ -182,7 +182,7 @@ func (o *outbox) measure(ctx context.Context) (bytes int64) {
 	if idle {
 		return 0
 	}
-	lag, err := o.room.Backend.Lag(ctx, o.name, o.uid)
+	lag, err := o.recorder.Backend.Lag(ctx, o.name, o.uid)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	switch {
@@ -197,16 +197,16 @@ func (o *outbox) measure(ctx context.Context) (bytes int64) {
 
 func (o *outbox) startReading() {
 	if !o.reading.Swap(true) {
-		o.room.firstFit.Do(func() { // A burst could fill a small store before the first measure.
-			o.room.spawn("size of the store", func(ctx context.Context) { o.room.fitLimits(ctx, o.name) })
+		o.recorder.firstFit.Do(func() { // A burst could fill a small store before the first measure.
+			o.recorder.spawn("size of the store", func(ctx context.Context) { o.recorder.fitLimits(ctx, o.name) })
 		})
-		o.room.spawn("reader of "+o.purpose, o.read)
+		o.recorder.spawn("reader of "+o.purpose, o.read)
 	}
 }
 
 // read empties the outbox until its log is gone.
 func (o *outbox) read(ctx context.Context) {
-	pauses := sleep.Backoff{First: 100 * time.Millisecond, Max: measureEvery}
+	pauses := sleep.Backoff{First: 100 * time.Millisecond, Max: measureInterval}
 	for !errors.Is(o.session(ctx), backend.ErrNotFound) {
 		if !pauses.Wait(ctx) {
 			return
@@ -217,17 +217,17 @@ func (o *outbox) read(ctx context.Context) {
 	o.resize(0, 0)
 	o.mu.Unlock()
 	if left > 0 && !o.stuckSince.IsZero() {
-		o.room.lose(&recordedFlow{flowName: flowName{namespace: o.namespace}}, left, o.stuckSince, errRemoved) // each has an entry at least
+		o.recorder.lose(&recordedFlow{flowName: flowName{namespace: o.namespace}}, left, o.stuckSince, errRemoved) // each has an entry at least
 	}
-	o.room.mu.Lock()
-	defer o.room.mu.Unlock()
-	if o.reading.Store(false); o.room.Tables.Current().Step(o.uid) == nil {
-		delete(o.room.outboxes, o.name)
+	o.recorder.mu.Lock()
+	defer o.recorder.mu.Unlock()
+	if o.reading.Store(false); o.recorder.Tables.Current().Step(o.uid) == nil {
+		delete(o.recorder.outboxes, o.name)
 	}
 }
 
 func (o *outbox) session(ctx context.Context) error {
-	sub, err := o.room.Backend.Subscribe(ctx, o.name, o.uid, backend.Options{Window: readWindow, Buffer: recordBytes})
+	sub, err := o.recorder.Backend.Subscribe(ctx, o.name, o.uid, backend.Options{Window: readWindow, Buffer: recordBytes})
 	if err != nil {
 		return err
 	}

@@ -11,11 +11,11 @@ import (
 func TestOutbox_AFullNamespaceLeavesRoomForAnother(t *testing.T) {
 	record := &backend.Record{Data: make([]byte, 100<<10)}
 	for _, purpose := range []string{sidelog.History, sidelog.Lifecycle} {
-		room := New(Deps{})
+		recorder := New(Deps{})
 		fill := func(namespace string, flows int) (bytes int64) {
 			for i := range flows {
-				o := room.outbox(backend.SideLog(namespace+"/flow", fmt.Sprint(i), purpose))
-				for o.hasRoom() {
+				o := recorder.outbox(backend.SideLog(namespace+"/flow", fmt.Sprint(i), purpose))
+				for o.hasCapacity() {
 					o.count(1, record)
 				}
 				bytes += o.bytes

@@ -18,10 +18,10 @@ import (
 )
 
 // The values of history.Entry.Seq. Neither clocks nor the order of writes can say which status is the last: a stored event may
-// end in one process before the other has said that it waits, and a crash has old stints told again. So an end beats a wait,
+// end in one process before the other has said that it waits, and a crash has old activations told again. So an end beats a wait,
 // whenever that was. A death and its redrive lie between, by seqOfDeath.
 const (
-	seqUnderWay = 0
+	seqInFlight = 0
 	seqDropped  = 1<<50 + iota
 	seqCancelled
 	seqEnded
@@ -33,46 +33,46 @@ func seqOfDeath(at time.Time) int64 { return 2 * at.UnixMilli() }
 // WorkflowFaulted is the type of the answer of a workflow that has raised an error.
 const WorkflowFaulted = "dev.sidestep.workflow.faulted"
 
-// A stint with more steps or more data than this is told in several entries.
+// An activation with more steps or more data than this is told in several entries.
 const (
-	mostSteps     = 200
-	mostDataBytes = 128 << 10
+	maxSteps     = 200
+	maxDataBytes = 128 << 10
 )
 
-// Page is one stint of one run, while it is being written. It belongs to the goroutine of its task.
+// Page is one activation of one run, while it is being written. It belongs to the goroutine of its task.
 type Page struct {
-	room *Room
-	flow *recordedFlow
-	task Task // nil if an operator has caused it
-	run  runName
-	of   flow.Run
-	kept bool // false: it is only there for lifecycle events
+	recorder *Recorder
+	flow     *recordedFlow
+	task     Task // nil if an operator has caused it
+	run      runName
+	of       flow.Run
+	kept     bool // false: it is only there for lifecycle events
 
 	entry      history.Entry
 	definition string
 	dataBytes  int
-	// identity is a hash of what has happened, without times. A stint that is told again after a crash has the same.
+	// identity is a hash of what has happened, without times. An activation that is told again after a crash has the same.
 	identity uint64
 	answer   *event.Event // the latest
 	raisedAt string
-	endedAt  time.Time // zero unless the stint was replayed
+	endedAt  time.Time // zero unless the activation was replayed
 
-	// stint, unless "", takes the place of identity, and part counts its entries: see replay.go.
-	stint string
-	part  int
-	taped []byte
+	// activation, unless "", takes the place of identity, and part counts its entries: see replay.go.
+	activation string
+	part       int
+	taped      []byte
 
 	stored []<-chan struct{} // each is closed when something of the page is safe, or lost
 	told   chan struct{}     // the last of them that is a lifecycle event
 }
 
 // newPage returns nil if nothing is recorded of the flow just now.
-func (room *Room) newPage(f *recordedFlow, s *flow.Step, e *event.Event) *Page {
-	kept := room.keeps(f)
+func (recorder *Recorder) newPage(f *recordedFlow, s *flow.Step, e *event.Event) *Page {
+	kept := recorder.keeps(f)
 	if !kept && !f.hasSink {
 		return nil
 	}
-	p := &Page{room: room, flow: f, run: f.runOf(e), of: flow.RunOf(e), kept: kept, definition: f.definition, identity: math.MaxUint32}
+	p := &Page{recorder: recorder, flow: f, run: f.runOf(e), of: flow.RunOf(e), kept: kept, definition: f.definition, identity: math.MaxUint32}
 	p.entry = history.Entry{
 		Key: p.run.key(), Branch: f.branchOf(s, e), ID: p.of.ID, Source: p.of.Source, Kind: f.kind, Definition: f.digest, Keep: f.keep, Began: time.Now(),
 	}
@@ -138,13 +138,13 @@ func (p *Page) Wait(task, what string, until time.Time) {
 	p.Add("", history.Step{Kind: history.Wait, Task: task, At: p.now(), For: what, Until: until})
 }
 
-// SetFiles notes the files that a workflow's run has at the end of the stint.
+// SetFiles notes the files that a workflow's run has at the end of the activation.
 func (p *Page) SetFiles(files *history.Files) { p.entry.Files = files }
 
 // Raised notes the task that has ended a workflow's run with an error.
 func (p *Page) Raised(task string) { p.raisedAt = task }
 
-// now returns the time at which the last step has ended. The clock may be past the next stint by the time that a wait is stored.
+// now returns the time at which the last step has ended. The clock may be past the next activation by the time that a wait is stored.
 func (p *Page) now() time.Time {
 	if n := len(p.entry.Steps); n > 0 {
 		return p.entry.Steps[n-1].At.Add(p.entry.Steps[n-1].Took)
@@ -157,7 +157,7 @@ func (p *Page) Add(key string, step history.Step) {
 	if !p.kept {
 		return
 	}
-	if (len(p.entry.Steps) >= mostSteps || p.dataBytes >= mostDataBytes) && !p.task.Input().Ahead {
+	if (len(p.entry.Steps) >= maxSteps || p.dataBytes >= maxDataBytes) && !p.task.Input().Ahead {
 		p.turn()
 	}
 	if p.entry.Steps == nil {
@@ -235,16 +235,16 @@ func (p *Page) close() {
 
 func (p *Page) write() {
 	e := &p.entry
-	if p.stint != "" {
+	if p.activation != "" {
 		p.identity = uint64(p.part)
 	}
 	p.identify(e.Branch, string(e.Status))
 	p.identify(p.origin()...)
 	e.Activation, e.Ended, e.Error = strconv.FormatUint(p.identity, 36), cmp.Or(e.Ended, time.Now()), p.shown(e.Error)
-	if accepted := p.room.arrivals.take(p.run); accepted != nil && e.Accepted.IsZero() {
+	if accepted := p.recorder.arrivals.take(p.run); accepted != nil && e.Accepted.IsZero() {
 		e.Accepted = accepted.entry.Began
 	}
-	if stored := p.room.queue(p.flow, e, p.definition); stored != nil && !slices.Contains(p.stored, stored) {
+	if stored := p.recorder.queue(p.flow, e, p.definition); stored != nil && !slices.Contains(p.stored, stored) {
 		p.stored = append(p.stored, stored)
 	}
 }
@@ -254,8 +254,8 @@ func (p *Page) origin() []string {
 	switch {
 	case p.task == nil:
 		return nil
-	case p.stint != "":
-		return []string{p.stint}
+	case p.activation != "":
+		return []string{p.activation}
 	case p.task.Input().Lease != nil: // after a crash another record, or none, may end the same wait
 		return []string{p.task.At().Event.Get(waits.WakesAttribute), p.of.LastWait, strconv.Itoa(p.of.Round)}
 	}
@@ -269,7 +269,7 @@ func (p *Page) await(ctx context.Context) error {
 		case <-stored:
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-p.room.life.Done():
+		case <-p.recorder.life.Done():
 			return engine.ErrStopped
 		}
 	}

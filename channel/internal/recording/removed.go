@@ -51,30 +51,30 @@ func (r *removedFlows) note(former map[string]*recordedFlow, now map[flowName][]
 	}
 }
 
-func (room *Room) dropRemoved(ctx context.Context) {
-	room.removed.mu.Lock()
-	all := maps.Clone(room.removed.since)
-	room.removed.mu.Unlock()
+func (recorder *Recorder) dropRemoved(ctx context.Context) {
+	recorder.removed.mu.Lock()
+	all := maps.Clone(recorder.removed.since)
+	recorder.removed.mu.Unlock()
 	for f, since := range all {
 		if time.Since(since) < goneAfter {
 			continue
 		}
-		there, mayBeHeld := !room.keeps(f), false
-		for s := range stepsOf(room.Tables.Current()) {
-			there = there || room.nameOf(s) == f.flowName
+		there, mayBeHeld := !recorder.keeps(f), false
+		for s := range stepsOf(recorder.Tables.Current()) {
+			there = there || recorder.nameOf(s) == f.flowName
 			// On a cluster only a workflow keeps its name while it is held.
 			mayBeHeld = mayBeHeld || f.kind != kindWorkflow && s.Channel.Closed && s.Channel.Namespace == f.namespace
 		}
-		if there || !mayBeHeld && room.dropUnfinished(ctx, f, since) == nil {
-			room.removed.mu.Lock()
-			delete(room.removed.since, f)
-			room.removed.mu.Unlock()
+		if there || !mayBeHeld && recorder.dropUnfinished(ctx, f, since) == nil {
+			recorder.removed.mu.Lock()
+			delete(recorder.removed.since, f)
+			recorder.removed.mu.Unlock()
 		}
 	}
 }
 
-func (room *Room) dropUnfinished(ctx context.Context, f *recordedFlow, at time.Time) error {
-	store, err := room.store(f.namespace)
+func (recorder *Recorder) dropUnfinished(ctx context.Context, f *recordedFlow, at time.Time) error {
+	store, err := recorder.store(f.namespace)
 	if err != nil {
 		return err
 	}

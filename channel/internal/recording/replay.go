@@ -7,18 +7,18 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// After a crash a workflow's stint is replayed from its call log, perhaps by the task of another record. Its steps are on the run's
-// tape, and its entries are named after the stint, so history has each call once, with the time at which it was made.
+// After a crash a workflow's activation is replayed from its call log, perhaps by the task of another record. Its steps are on the run's
+// tape, and its entries are named after the activation, so history has each call once, with the time at which it was made.
 
-// Open begins a stint that has a name in the call log, or begins it again. With "" the run has no such log.
-func (p *Page) Open(stint string) {
-	if p.stint, p.part = stint, 0; stint != "" {
+// Open begins an activation that has a name in the call log, or begins it again. With "" the run has no such log.
+func (p *Page) Open(activation string) {
+	if p.activation, p.part = activation, 0; activation != "" {
 		p.entry.Steps, p.dataBytes = p.entry.Steps[:0], 0
 	}
 }
 
-// MustFlush reports whether the stint has to be safe before its run is stored: once a later stint has ended, nobody replays it.
-func (p *Page) MustFlush() bool { return p.stint != "" }
+// MustFlush reports whether the activation has to be safe before its run is stored: once a later activation has ended, nobody replays it.
+func (p *Page) MustFlush() bool { return p.activation != "" }
 
 // Flush returns when the steps so far are safe.
 func (p *Page) Flush(ctx context.Context) error {
@@ -30,7 +30,7 @@ func (p *Page) Flush(ctx context.Context) error {
 
 // Tape returns the last step as Retell takes it, or nil. It is valid until the next call.
 func (p *Page) Tape() []byte {
-	if p.stint == "" || len(p.entry.Steps) == 0 {
+	if p.activation == "" || len(p.entry.Steps) == 0 {
 		return nil
 	}
 	c := coder{data: p.taped[:0]}

@@ -15,18 +15,18 @@ import (
 // compared with the logs now and then. That reads all that waits, so it is rare, and takes one page of runs at a time.
 const (
 	// silentFor is how long a run has had no entry before it is searched for, and also the time until the first search.
-	silentFor    = 5 * time.Minute
-	compareEvery = time.Hour
+	silentFor       = 5 * time.Minute
+	compareInterval = time.Hour
 	// searchAgain is the pause before a second search. The first misses a run that moves to a log which was read already.
 	searchAgain = time.Minute
 )
 
-func (room *Room) watchUnfinished(ctx context.Context) {
+func (recorder *Recorder) watchUnfinished(ctx context.Context) {
 	after := ""
 	for pause := silentFor; sleep.For(ctx, pause); {
-		next, ended, err := room.endVanished(ctx, after)
-		if pause = compareEvery; err != nil {
-			room.Logger.Debug("history's unfinished runs cannot be compared with the logs", "error", err)
+		next, ended, err := recorder.endVanished(ctx, after)
+		if pause = compareInterval; err != nil {
+			recorder.Logger.Debug("history's unfinished runs cannot be compared with the logs", "error", err)
 		} else if after = next; next != "" && ended > 0 {
 			pause = searchAgain
 		}
@@ -34,16 +34,16 @@ func (room *Room) watchUnfinished(ctx context.Context) {
 }
 
 // endVanished gives the status Unknown to the vanished runs of the page after a cursor. next is "" after the last page.
-func (room *Room) endVanished(ctx context.Context, after string) (next string, ended int, _ error) {
+func (recorder *Recorder) endVanished(ctx context.Context, after string) (next string, ended int, _ error) {
 	namespaces := map[string]bool{}
-	for s := range stepsOf(room.Tables.Current()) {
+	for s := range stepsOf(recorder.Tables.Current()) {
 		namespaces[s.Channel.Namespace] = true
 	}
-	store, err := room.store("")
+	store, err := recorder.store("")
 	if err != nil || len(namespaces) == 0 {
 		return "", 0, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, compareEvery)
+	ctx, cancel := context.WithTimeout(ctx, compareInterval)
 	defer cancel()
 	silentSince := time.Now().Add(-silentFor)
 	runs, err := store.List(ctx, history.Query{
@@ -57,7 +57,7 @@ func (room *Room) endVanished(ctx context.Context, after string) (next string, e
 		next = runs[len(runs)-1].Cursor
 	}
 	runs = slices.DeleteFunc(runs, func(r history.Summary) bool { return r.Updated.After(silentSince) })
-	if runs, err = room.vanished(ctx, runs); err != nil {
+	if runs, err = recorder.vanished(ctx, runs); err != nil {
 		return "", 0, err
 	}
 	for some := range slices.Chunk(runs, history.DefaultLimit) {
@@ -76,7 +76,7 @@ func (room *Room) endVanished(ctx context.Context, after string) (next string, e
 }
 
 // vanished returns the runs that two searches have not found.
-func (room *Room) vanished(ctx context.Context, runs []history.Summary) (_ []history.Summary, err error) {
+func (recorder *Recorder) vanished(ctx context.Context, runs []history.Summary) (_ []history.Summary, err error) {
 	missing := map[string]bool{}
 	for i := range runs {
 		missing[runs[i].Entry()] = true
@@ -85,7 +85,7 @@ func (room *Room) vanished(ctx context.Context, runs []history.Summary) (_ []his
 		if len(missing) == 0 || !sleep.For(ctx, pause) {
 			return nil, ctx.Err()
 		}
-		if missing, err = room.Vanished(ctx, missing); err != nil {
+		if missing, err = recorder.Vanished(ctx, missing); err != nil {
 			return nil, err
 		}
 	}

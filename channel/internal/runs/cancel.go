@@ -41,8 +41,8 @@ type SeveralRunsError struct{ Runs []StoredRun }
 
 func (e *SeveralRunsError) Error() string { return fmt.Sprintf("%d runs have this id", len(e.Runs)) }
 
-// mostCancelledWaits limits Cancellation.Waits. Further waits stay until their time is up, and go on no more.
-const mostCancelledWaits = 64
+// maxCancelledWaits limits Cancellation.Waits. Further waits stay until their time is up, and go on no more.
+const maxCancelledWaits = 64
 
 // Cancel cancels the one run that has the Namespace, ID, Source and Entry of c. From then on this process begins no
 // step for it; other processes learn of that by LearnCancellation or WatchCancellations. If the run is cancelled
@@ -54,7 +54,7 @@ func (cn *Canceller) Cancel(ctx context.Context, c RunChoice) (Cancellation, err
 	if c.ID == "" && c.Entry == "" {
 		return Cancellation{}, errors.New("cancel a run: want its id or its entry")
 	}
-	q := &runSearch{room: cn.Room, RunChoice: RunChoice{Namespace: c.Namespace, ID: c.ID, Source: c.Source, Entry: c.Entry, Limit: journalBatch}}
+	q := &runSearch{reg: cn.Registry, RunChoice: RunChoice{Namespace: c.Namespace, ID: c.ID, Source: c.Source, Entry: c.Entry, Limit: journalBatch}}
 	var asleep atomic.Pointer[StoredRun] // with its data, which the search lets go of
 	q.Fits = func(r *StoredRun) bool {
 		if r.Waits == ForDelay && engine.UntilDue(r.Event) > time.Minute {
@@ -62,41 +62,41 @@ func (cn *Canceller) Cancel(ctx context.Context, c RunChoice) (Cancellation, err
 		}
 		return true
 	}
-	places, err := q.find(ctx)
+	stored, err := q.find(ctx)
 	if err != nil {
 		return Cancellation{}, err
 	}
-	if places, err = cn.oneRun(places); err != nil {
+	if stored, err = cn.oneRun(stored); err != nil {
 		return cn.cancelledBefore(&c, err)
 	}
-	cancelled, err := cn.putCancellation(ctx, c.Namespace, places)
+	cancelled, err := cn.putCancellation(ctx, c.Namespace, stored)
 	if err != nil {
 		return Cancellation{}, err
 	}
 	// The run may have gone on to another wait before the cancellation was there.
 	q.ID, q.Source, q.Entry = "", "", cancelled.Entry
-	if run := places[0].Run; c.ID != "" && c.ID != run.ID || c.Source != "" && c.Source != run.Source { // only one of its events has that name
+	if run := stored[0].Run; c.ID != "" && c.ID != run.ID || c.Source != "" && c.Source != run.Source { // only one of its events has that name
 		q.logs = nil
 	}
 	later, err := q.round(ctx)
-	places = append(places, later...)
-	if r := asleep.Load(); r != nil && err == nil && !slices.ContainsFunc(places, func(o StoredRun) bool { return o.Cursor != r.Cursor }) {
+	stored = append(stored, later...)
+	if r := asleep.Load(); r != nil && err == nil && !slices.ContainsFunc(stored, func(o StoredRun) bool { return o.Cursor != r.Cursor }) {
 		cn.DiscardFiles(ctx, r.Step.Channel, r.Event) // its only record may not be read for days
 	}
-	for i := range places {
-		if r := &places[i]; !slices.ContainsFunc(places[:i], func(o StoredRun) bool { return o.Step == r.Step && o.Run == r.Run }) {
+	for i := range stored {
+		if r := &stored[i]; !slices.ContainsFunc(stored[:i], func(o StoredRun) bool { return o.Step == r.Step && o.Run == r.Run }) {
 			err = errors.Join(err, cn.Record(ctx, r.Step, r.context.On(r.Event)))
 		}
 	}
-	if err = errors.Join(err, cn.endWaits(ctx, waitsOf(places)), cn.tellCancelled(ctx, places)); err != nil {
+	if err = errors.Join(err, cn.endWaits(ctx, waitsOf(stored)), cn.tellCancelled(ctx, stored)); err != nil {
 		err = fmt.Errorf("the run is cancelled, but its links or its caller may not say so: cancel it again: %w", err)
 	}
 	return *cancelled, err
 }
 
-// oneRun returns the places of the only run among some places. A cancelled run counts only if there is no other.
-func (room *Room) oneRun(places []StoredRun) ([]StoredRun, error) {
-	open := slices.DeleteFunc(slices.Clone(places), func(r StoredRun) bool { return room.known.of(r.Run.Entry, r.Step, r.context) != nil })
+// oneRun returns the records of the only run in stored. A cancelled run counts only if there is no other.
+func (reg *Registry) oneRun(stored []StoredRun) ([]StoredRun, error) {
+	open := slices.DeleteFunc(slices.Clone(stored), func(r StoredRun) bool { return reg.known.of(r.Run.Entry, r.Step, r.context) != nil })
 	var runs []StoredRun
 	seen := make(map[string]bool)
 	for _, r := range open {
@@ -105,18 +105,18 @@ func (room *Room) oneRun(places []StoredRun) ([]StoredRun, error) {
 		}
 	}
 	switch {
-	case len(places) == 0:
+	case len(stored) == 0:
 		return nil, ErrNoRun
 	case len(runs) > 1:
 		return nil, &SeveralRunsError{Runs: runs}
 	}
-	entry := append(runs, places[0])[0].Run.Entry
-	return slices.DeleteFunc(places, func(r StoredRun) bool { return r.Run.Entry != entry }), nil
+	entry := append(runs, stored[0])[0].Run.Entry
+	return slices.DeleteFunc(stored, func(r StoredRun) bool { return r.Run.Entry != entry }), nil
 }
 
 // cancelledBefore returns the last cancellation that fits c if no such run is stored any more, and else err.
-func (room *Room) cancelledBefore(c *RunChoice, err error) (Cancellation, error) {
-	for _, cancelled := range slices.Backward(room.Cancellations()) {
+func (reg *Registry) cancelledBefore(c *RunChoice, err error) (Cancellation, error) {
+	for _, cancelled := range slices.Backward(reg.Cancellations()) {
 		if errors.Is(err, ErrNoRun) && cancelled.Fits(c) {
 			return cancelled, nil
 		}
@@ -131,9 +131,9 @@ func (c *Cancellation) Fits(choice *RunChoice) bool {
 		is(choice.Source, c.Source) && is(choice.Entry, c.Entry)
 }
 
-// putCancellation stores the cancellation of the run that has some places, unless it has one.
-func (cn *Canceller) putCancellation(ctx context.Context, namespace string, places []StoredRun) (*Cancellation, error) {
-	first := &places[0]
+// putCancellation stores the cancellation of the run that has some records, unless it has one.
+func (cn *Canceller) putCancellation(ctx context.Context, namespace string, stored []StoredRun) (*Cancellation, error) {
+	first := &stored[0]
 	if c := cn.known.of(first.Run.Entry, first.Step, first.context); c != nil {
 		return c, nil
 	}
@@ -147,12 +147,12 @@ func (cn *Canceller) putCancellation(ctx context.Context, namespace string, plac
 	if others >= MaxCancellations || !all.Admits(namespace, sharedCancellations) {
 		return nil, ErrTooManyCancellations
 	}
-	waits := waitsOf(places)
+	waits := waitsOf(stored)
 	c := &Cancellation{
 		Namespace: namespace, Entry: strings.Clone(first.Run.Entry), Time: time.Now(),
 		Source: strings.Clone(join.Short(first.Run.Source)), ID: strings.Clone(join.Short(first.Run.ID)),
 		Channel: first.Step.Channel.LogName(), Subscription: first.Step.FullName(), Step: first.stepName(),
-		Waits: waits[:min(len(waits), mostCancelledWaits)], WorkflowID: first.Step.WorkflowID(first.Run),
+		Waits: waits[:min(len(waits), maxCancelledWaits)], WorkflowID: first.Step.WorkflowID(first.Run),
 	}
 	if len(first.Tasks) > 0 {
 		c.Tasks = []string{strings.Clone(join.Short(first.Tasks[0]))}
@@ -160,9 +160,9 @@ func (cn *Canceller) putCancellation(ctx context.Context, namespace string, plac
 	if trigger := first.Step.Channel.Trigger; trigger != nil {
 		c.Broker = trigger.Broker
 	}
-	for i := range places {
-		if i == 0 || places[i].Step != places[i-1].Step {
-			cn.raiseFlag(ctx, places[i].Step)
+	for i := range stored {
+		if i == 0 || stored[i].Step != stored[i-1].Step {
+			cn.raiseFlag(ctx, stored[i].Step)
 		}
 	}
 	text, err := json.Marshal(c)
@@ -178,9 +178,9 @@ func (cn *Canceller) putCancellation(ctx context.Context, namespace string, plac
 	return c, nil
 }
 
-func waitsOf(places []StoredRun) (all []CancelledWait) {
-	for i := range places {
-		if w := (CancelledWait{Host: places[i].Step.UID, Key: places[i].Key}); w.Key != "" && !slices.Contains(all, w) {
+func waitsOf(stored []StoredRun) (all []CancelledWait) {
+	for i := range stored {
+		if w := (CancelledWait{Host: stored[i].Step.UID, Key: stored[i].Key}); w.Key != "" && !slices.Contains(all, w) {
 			all = append(all, w)
 		}
 	}
@@ -188,15 +188,15 @@ func waitsOf(places []StoredRun) (all []CancelledWait) {
 }
 
 // tellCancelled has the links and the caller of a run say that it is cancelled.
-func (room *Room) tellCancelled(ctx context.Context, places []StoredRun) (err error) {
+func (reg *Registry) tellCancelled(ctx context.Context, stored []StoredRun) (err error) {
 	told := make(map[flow.Caller]bool)
-	for i := range places {
-		r := &places[i]
-		err = errors.Join(err, room.Links.Cancel(ctx, r.Step, r.context.Late.Key))
-		room.Links.Close(ctx, r.Step, r.links, waits.LinkCancelled)
+	for i := range stored {
+		r := &stored[i]
+		err = errors.Join(err, reg.Links.Cancel(ctx, r.Step, r.context.Late.Key))
+		reg.Links.Close(ctx, r.Step, r.links, waits.LinkCancelled)
 		if caller := r.context.Caller; caller.ID != "" && !told[caller] {
 			told[caller] = true
-			_, failed := room.Answers.Put(ctx, &callers.Owed{Caller: caller, Channel: r.Step.Channel, Answer: engine.CancelledAt(cmp.Or(r.stepName(), waits.RemovedBranch))})
+			_, failed := reg.Answers.Put(ctx, &callers.Owed{Caller: caller, Channel: r.Step.Channel, Answer: engine.CancelledAt(cmp.Or(r.stepName(), waits.RemovedBranch))})
 			err = errors.Join(err, failed)
 		}
 	}
@@ -220,67 +220,67 @@ func (cn *Canceller) endWaits(ctx context.Context, all []CancelledWait) (err err
 }
 
 // TellCancelled tells the links and callers of those parts of a wait that are of cancelled runs, and deletes their files.
-func (room *Room) TellCancelled(ctx context.Context, host *flow.Step, parts []*backend.Record) error {
-	var places []StoredRun
+func (reg *Registry) TellCancelled(ctx context.Context, host *flow.Step, parts []*backend.Record) error {
+	var stored []StoredRun
 	for _, part := range parts {
-		if r, ok := room.storedRun(&runLog{step: host}, &backend.Delivery{Record: *part}); ok && room.IsCancelled(host, r.Event) {
-			places = append(places, r)
-			room.DiscardFiles(ctx, host.Channel, r.Event)
+		if r, ok := reg.storedRun(&runLog{step: host}, &backend.Delivery{Record: *part}); ok && reg.IsCancelled(host, r.Event) {
+			stored = append(stored, r)
+			reg.DiscardFiles(ctx, host.Channel, r.Event)
 		}
 	}
-	return room.tellCancelled(ctx, places)
+	return reg.tellCancelled(ctx, stored)
 }
 
 // IsCancelled reports whether the run of an event at s is cancelled.
-func (room *Room) IsCancelled(s *flow.Step, e *event.Event) bool {
-	if room.known.now.Load() == nil {
+func (reg *Registry) IsCancelled(s *flow.Step, e *event.Event) bool {
+	if reg.known.now.Load() == nil {
 		return false
 	}
 	run := flow.ContextOf(e)
-	return room.known.of(run.Run.Entry, s, run) != nil
+	return reg.known.of(run.Run.Entry, s, run) != nil
 }
 
 // Check is Undecided unless the task's run is cancelled.
-func (room *Room) Check(t Task, s *flow.Step) engine.Outcome {
-	m := &room.known
+func (reg *Registry) Check(t Task, s *flow.Step) engine.Outcome {
+	m := &reg.known
 	if m.now.Load() == nil {
 		return engine.Outcome{}
 	}
-	if !m.isRead() && room.awaitsStore(t, s) {
-		room.Logger.SayStoreAway(s.UID, "to learn which runs of their namespace are cancelled", nil)
+	if !m.isRead() && reg.awaitsStore(t, s) {
+		reg.Logger.SayStoreAway(s.UID, "to learn which runs of their namespace are cancelled", nil)
 		return engine.Outcome{Verdict: engine.BackendAway} // it stays in its log
 	}
 	// The parts of a lease may be of several runs, so package waits asks for each.
-	if _, joining := t.At().Detour.(engine.Lease); joining || !room.IsCancelled(s, t.At().Event) {
+	if _, joining := t.At().Detour.(engine.Lease); joining || !reg.IsCancelled(s, t.At().Event) {
 		return engine.Outcome{}
 	}
 	cancelled := engine.Outcome{Verdict: engine.Cancelled}
 	// Cancel misses a run that is on its way into a wait, so history has to hear of it from this task.
 	if p, ok := join.PartOf(&t.Input().Record.Record); ok && t.At().Detour != nil && t.At().Event == t.Input().Event && p.AwaitsAnswer() {
-		return cancelled.At(s, engine.Place{Event: t.At().Event})
+		return cancelled.At(s, engine.Position{Event: t.At().Event})
 	}
 	return cancelled
 }
 
 // awaitsStore reports whether the task cannot go on before the cancellations are read.
-func (room *Room) awaitsStore(t Task, s *flow.Step) bool {
+func (reg *Registry) awaitsStore(t Task, s *flow.Step) bool {
 	at := t.At()
-	if at.Detour == nil && room.Nonces.Made(flow.RunOf(at.Event).Entry) {
+	if at.Detour == nil && reg.Nonces.Made(flow.RunOf(at.Event).Entry) {
 		return false // this process has accepted the run, after all cancellations that it has missed
 	}
 	select {
-	case <-room.known.read:
+	case <-reg.known.read:
 		return false
-	case <-time.After(time.Until(room.known.began.Add(storeAwaited))):
-		return room.mayBeCancelled(t.Fetching(), s, at.Event)
+	case <-time.After(time.Until(reg.known.began.Add(storeAwaited))):
+		return reg.mayBeCancelled(t.Fetching(), s, at.Event)
 	}
 }
 
 // Ended tells the links of an event that its run is cancelled, and deletes its files.
-func (room *Room) Ended(ctx context.Context, s *flow.Step, e *event.Event) {
-	_ = room.Links.Cancel(ctx, s, flow.ContextOf(e).Late.Key) // its verdict is tried again in the background
-	if keys := waits.LinksOfRun(e); keys != "" && room.Signer.IsStoredRun(s.Channel, e) {
-		room.Links.Close(ctx, s, keys, waits.LinkCancelled)
+func (reg *Registry) Ended(ctx context.Context, s *flow.Step, e *event.Event) {
+	_ = reg.Links.Cancel(ctx, s, flow.ContextOf(e).Late.Key) // its verdict is tried again in the background
+	if keys := waits.LinksOfRun(e); keys != "" && reg.Signer.IsStoredRun(s.Channel, e) {
+		reg.Links.Close(ctx, s, keys, waits.LinkCancelled)
 	}
-	room.DiscardFiles(ctx, s.Channel, e)
+	reg.DiscardFiles(ctx, s.Channel, e)
 }

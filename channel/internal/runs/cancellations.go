@@ -32,9 +32,9 @@ const (
 	KeepCancellations = 30 * 24 * time.Hour
 
 	// storeAwaited is how long tasks wait for the first reading before they ask for the flags.
-	storeAwaited = time.Second
-	readTimeout  = 5 * time.Minute
-	pruneEvery   = time.Hour
+	storeAwaited  = time.Second
+	readTimeout   = 5 * time.Minute
+	pruneInterval = time.Hour
 )
 
 // Cancellation says that a run goes on no further. It is a stored format.
@@ -84,8 +84,8 @@ func (c *Cancellation) holdsFor(s *flow.Step, run flow.Context) bool {
 	return true
 }
 
-// registry has the cancellations that this process knows.
-type registry struct {
+// cancellations has the cancellations that this process knows.
+type cancellations struct {
 	// now is nil while there are none, so that a hop pays one load.
 	now atomic.Pointer[snapshot]
 
@@ -106,7 +106,7 @@ type snapshot struct {
 }
 
 // of returns the cancellation of the run with an entry, for an event with a Context at s, or nil.
-func (m *registry) of(entry string, s *flow.Step, run flow.Context) *Cancellation {
+func (m *cancellations) of(entry string, s *flow.Step, run flow.Context) *Cancellation {
 	if set := m.now.Load(); set != nil {
 		for _, c := range set.byEntry[entry] {
 			if c.holdsFor(s, run) {
@@ -118,14 +118,14 @@ func (m *registry) of(entry string, s *flow.Step, run flow.Context) *Cancellatio
 }
 
 // CancelledWaits returns the keys of the waits that cancellations name. Nobody may change the result.
-func (room *Room) CancelledWaits() map[string]bool {
-	if set := room.known.now.Load(); set != nil {
+func (reg *Registry) CancelledWaits() map[string]bool {
+	if set := reg.known.now.Load(); set != nil {
 		return set.waits
 	}
 	return nil
 }
 
-func (m *registry) byName() map[string]*Cancellation {
+func (m *cancellations) byName() map[string]*Cancellation {
 	if set := m.now.Load(); set != nil {
 		return set.byName
 	}
@@ -133,7 +133,7 @@ func (m *registry) byName() map[string]*Cancellation {
 }
 
 // change has edit change a copy of the cancellations by their names.
-func (m *registry) change(edit func(map[string]*Cancellation)) {
+func (m *cancellations) change(edit func(map[string]*Cancellation)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	set := &snapshot{byName: make(map[string]*Cancellation), byEntry: make(map[string][]*Cancellation), waits: make(map[string]bool)}
@@ -151,7 +151,7 @@ func (m *registry) change(edit func(map[string]*Cancellation)) {
 	m.now.Store(set)
 }
 
-func (m *registry) isRead() bool {
+func (m *cancellations) isRead() bool {
 	select {
 	case <-m.read:
 		return true
@@ -161,7 +161,7 @@ func (m *registry) isRead() bool {
 }
 
 // open lets the tasks go on that wait for the first reading.
-func (m *registry) open() {
+func (m *cancellations) open() {
 	m.opening.Do(func() {
 		close(m.read)
 		m.change(func(map[string]*Cancellation) {})
@@ -245,8 +245,8 @@ func (cn *Canceller) LearnCancellation(ctx context.Context, namespace, entry str
 }
 
 // Cancellations returns the cancellations that this process knows, the oldest first.
-func (room *Room) Cancellations() (all []Cancellation) {
-	for _, c := range room.known.byName() {
+func (reg *Registry) Cancellations() (all []Cancellation) {
+	for _, c := range reg.known.byName() {
 		all = append(all, *c)
 	}
 	slices.SortFunc(all, func(a, b Cancellation) int { return a.Time.Compare(b.Time) })
@@ -265,11 +265,11 @@ func (cn *Canceller) WatchCancellations(ctx context.Context) {
 		if err != nil && !failed && ctx.Err() == nil {
 			cn.Logger.Warn("cannot read from the payload store which runs are cancelled; trying again", "error", err)
 		}
-		if failed = err != nil; time.Since(pruned) >= pruneEvery {
+		if failed = err != nil; time.Since(pruned) >= pruneInterval {
 			unused, pruned = cn.prune(ctx, unused), time.Now()
 			cn.pruneMigrations(ctx)
 			cn.keepFlags(ctx, !failed)
-		} else if time.Since(flagged) >= flagsEvery {
+		} else if time.Since(flagged) >= flagsInterval {
 			cn.keepFlags(ctx, false)
 			flagged = time.Now()
 		}
@@ -278,9 +278,9 @@ func (cn *Canceller) WatchCancellations(ctx context.Context) {
 
 // prune returns the entries of the old cancellations whose runs have no record. It removes those that were unused
 // the last time as well: one search may miss a record that moves.
-func (room *Room) prune(ctx context.Context, before map[string]bool) (unused map[string]bool) {
+func (reg *Registry) prune(ctx context.Context, before map[string]bool) (unused map[string]bool) {
 	unused = make(map[string]bool)
-	for _, c := range room.known.byName() {
+	for _, c := range reg.known.byName() {
 		if time.Since(c.Time) > KeepCancellations {
 			unused[c.Entry] = true
 		}
@@ -290,7 +290,7 @@ func (room *Room) prune(ctx context.Context, before map[string]bool) (unused map
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	stored, err := (&runSearch{room: room, RunChoice: RunChoice{entries: unused}}).find(ctx)
+	stored, err := (&runSearch{reg: reg, RunChoice: RunChoice{entries: unused}}).find(ctx)
 	if err != nil {
 		return nil // they stay until the next time
 	}
@@ -298,12 +298,12 @@ func (room *Room) prune(ctx context.Context, before map[string]bool) (unused map
 		delete(unused, stored[i].Run.Entry)
 	}
 	var removed []string
-	for name, c := range room.known.byName() {
-		if unused[c.Entry] && before[c.Entry] && room.Claims.Room().RemoveNotice(ctx, name) == nil {
+	for name, c := range reg.known.byName() {
+		if unused[c.Entry] && before[c.Entry] && reg.Claims.Room().RemoveNotice(ctx, name) == nil {
 			removed = append(removed, name)
 		}
 	}
-	room.known.change(func(all map[string]*Cancellation) {
+	reg.known.change(func(all map[string]*Cancellation) {
 		for _, name := range removed {
 			delete(all, name)
 		}

@@ -22,16 +22,16 @@ import (
 // cancelledFlag is the purpose of these side logs.
 const cancelledFlag = backend.FlagPrefix + "cancelled"
 
-// flagsEvery is how often a process that knows cancellations looks for missing flags.
-const flagsEvery = 30 * time.Second
+// flagsInterval is how often a process that knows cancellations looks for missing flags.
+const flagsInterval = 30 * time.Second
 
 // flags are the side logs of that purpose, by namespace.
 type flags map[string][]string
 
-func (room *Room) listFlags(ctx context.Context) (flags, error) {
+func (reg *Registry) listFlags(ctx context.Context) (flags, error) {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
-	names, err := room.Sides.List(ctx)
+	names, err := reg.Sides.List(ctx)
 	all := make(flags)
 	for _, name := range names {
 		if log, _, purpose, _ := backend.ParseSideLog(name); purpose == cancelledFlag {
@@ -48,51 +48,51 @@ func namespaceOf(log string) string {
 
 // raiseFlag flags the namespace of s, for as long as s has its log. A backend that refuses is asked again by keepFlags: it must
 // not keep a run from being cancelled.
-func (room *Room) raiseFlag(ctx context.Context, s *flow.Step) {
-	if !room.Sides.Possible() {
+func (reg *Registry) raiseFlag(ctx context.Context, s *flow.Step) {
+	if !reg.Sides.Possible() {
 		return
 	}
-	if err := backend.EnsureSideLog(ctx, room.Backend, sidelog.Name(s, cancelledFlag)); err != nil && ctx.Err() == nil && room.Logger.MayWarn(cancelledFlag) {
-		room.Logger.Warn("the backend cannot note that a namespace has cancellations; trying again. "+
+	if err := backend.EnsureSideLog(ctx, reg.Backend, sidelog.Name(s, cancelledFlag)); err != nil && ctx.Err() == nil && reg.Logger.MayWarn(cancelledFlag) {
+		reg.Logger.Warn("the backend cannot note that a namespace has cancellations; trying again. "+
 			"Until then a dispatcher that starts without its payload store would not heed them", "namespace", s.Channel.Namespace, "error", err)
 	}
 }
 
 // keepFlags raises the flags that are missing: an older release has made the cancellation, or the flag has gone with its step.
 // With lower it also deletes those of namespaces without cancellations.
-func (room *Room) keepFlags(ctx context.Context, lower bool) {
+func (reg *Registry) keepFlags(ctx context.Context, lower bool) {
 	wanted := make(map[string]bool)
-	for _, c := range room.known.byName() {
+	for _, c := range reg.known.byName() {
 		wanted[namespaceOf(c.Channel)] = true
 	}
-	for _, m := range room.migrations.all() {
+	for _, m := range reg.migrations.all() {
 		wanted[namespaceOf(m.Workflow)] = true
 	}
 	if len(wanted) == 0 && !lower {
 		return
 	}
-	raised, err := room.listFlags(ctx)
+	raised, err := reg.listFlags(ctx)
 	if err != nil {
 		return // until the next time
 	}
 	for namespace, names := range raised {
-		if lower && !wanted[namespace] && !room.known.holdsEverywhere() {
+		if lower && !wanted[namespace] && !reg.known.holdsEverywhere() {
 			for _, name := range names {
-				_ = room.Backend.DeleteLog(ctx, name) // likewise
+				_ = reg.Backend.DeleteLog(ctx, name) // likewise
 			}
 		}
 		delete(wanted, namespace)
 	}
-	for s := range room.Tables.Current().Steps() {
+	for s := range reg.Tables.Current().Steps() {
 		if wanted[s.Channel.Namespace] && !s.Channel.Draining {
-			room.raiseFlag(ctx, s)
+			reg.raiseFlag(ctx, s)
 			delete(wanted, s.Channel.Namespace)
 		}
 	}
 }
 
 // holdsEverywhere reports whether some cancellation is for all namespaces, and so may have flags in any.
-func (m *registry) holdsEverywhere() bool {
+func (m *cancellations) holdsEverywhere() bool {
 	for _, c := range m.byName() {
 		if c.Namespace == "" {
 			return true
@@ -115,15 +115,15 @@ type listedFlags struct {
 }
 
 // mayBeCancelled reports whether a namespace that could cancel an event at s has a flag, or the backend does not say.
-func (room *Room) mayBeCancelled(ctx context.Context, s *flow.Step, e *event.Event) bool {
-	list, epoch := room.flags.last.Load(), room.Tables.Current().Epoch()
+func (reg *Registry) mayBeCancelled(ctx context.Context, s *flow.Step, e *event.Event) bool {
+	list, epoch := reg.flags.last.Load(), reg.Tables.Current().Epoch()
 	if list == nil || list.epoch != epoch || time.Since(list.at) > CancellationsPoll {
-		listed, _, _ := room.flags.listing.Do(strconv.FormatUint(epoch, 10), func() (any, error) {
-			all, err := room.listFlags(ctx)
+		listed, _, _ := reg.flags.listing.Do(strconv.FormatUint(epoch, 10), func() (any, error) {
+			all, err := reg.listFlags(ctx)
 			return &listedFlags{all, err, time.Now(), epoch}, nil
 		})
 		list = listed.(*listedFlags)
-		room.flags.last.Store(list)
+		reg.flags.last.Store(list)
 	}
 	for namespace := range list.flags {
 		if (&Cancellation{Namespace: namespace}).holdsFor(s, flow.ContextOf(e)) {

@@ -96,16 +96,16 @@ func (ms *migrations) change(notices map[string][]byte, gone ...*Migration) {
 }
 
 // Migrations returns those of the workflow s, the oldest first. Nobody may change the result.
-func (room *Room) Migrations(s *flow.Step) []*Migration {
-	if all := room.migrations.byWorkflow.Load(); all != nil && len(*all) > 0 {
+func (reg *Registry) Migrations(s *flow.Step) []*Migration {
+	if all := reg.migrations.byWorkflow.Load(); all != nil && len(*all) > 0 {
 		return (*all)[s.FullName()]
 	}
 	return nil
 }
 
 // MigrationsOf returns the Migrations that name a run.
-func (room *Room) MigrationsOf(s *flow.Step, run flow.Run) (its []*Migration) {
-	all := room.Migrations(s)
+func (reg *Registry) MigrationsOf(s *flow.Step, run flow.Run) (its []*Migration) {
+	all := reg.Migrations(s)
 	if len(all) == 0 {
 		return nil
 	}
@@ -119,8 +119,8 @@ func (room *Room) MigrationsOf(s *flow.Step, run flow.Run) (its []*Migration) {
 }
 
 // renameTasks gives a run that has not woken since a migration the paths at which it will wake.
-func (room *Room) renameTasks(r *StoredRun) {
-	for _, m := range room.MigrationsOf(r.Step, r.Run) {
+func (reg *Registry) renameTasks(r *StoredRun) {
+	for _, m := range reg.MigrationsOf(r.Step, r.Run) {
 		for i, task := range r.Tasks {
 			if r.Since.Before(m.Time) {
 				r.Tasks[i] = cmp.Or(m.Paths[task], task)
@@ -130,10 +130,10 @@ func (room *Room) renameTasks(r *StoredRun) {
 }
 
 // PutMigration stores m for the runs of s that have these values of $workflow.id.
-func (room *Room) PutMigration(ctx context.Context, s *flow.Step, m Migration, ids []string) error {
+func (reg *Registry) PutMigration(ctx context.Context, s *flow.Step, m Migration, ids []string) error {
 	m.Workflow = s.FullName()
 	var all budget.Usage
-	for _, other := range room.migrations.all() {
+	for _, other := range reg.migrations.all() {
 		all.Add(namespaceOf(other.Workflow), 1)
 	}
 	if !all.Admits(s.Channel.Namespace, maxMigrations) {
@@ -144,7 +144,7 @@ func (room *Room) PutMigration(ctx context.Context, s *flow.Step, m Migration, i
 	if fitting < 1 {
 		return errors.New("too many tasks are renamed at once: rename them in several edits")
 	}
-	room.raiseFlag(ctx, s)
+	reg.raiseFlag(ctx, s)
 	for some := range slices.Chunk(ids, fitting) {
 		hashes := make([][]byte, len(some))
 		for i, id := range some {
@@ -154,22 +154,22 @@ func (room *Room) PutMigration(ctx context.Context, s *flow.Step, m Migration, i
 		m.Runs = slices.Concat(hashes...)
 		text, _ := json.Marshal(m)
 		name := migrationPrefix + join.KeyOf(m.Workflow, string(text)).String()
-		if err := room.Claims.Room().PutNotice(ctx, name, text); err != nil {
+		if err := reg.Claims.Room().PutNotice(ctx, name, text); err != nil {
 			return fmt.Errorf("the payload store does not confirm the migration, so some runs may not move: migrate again: %w", err)
 		}
-		room.migrations.change(map[string][]byte{name: text})
+		reg.migrations.change(map[string][]byte{name: text})
 	}
 	return nil
 }
 
 // RemoveMigrations removes some that no run needs any more. One that the payload store keeps does no harm.
-func (room *Room) RemoveMigrations(ctx context.Context, done []*Migration) {
-	room.migrations.change(nil, slices.DeleteFunc(done, func(m *Migration) bool { return room.Claims.Room().RemoveNotice(ctx, m.name) != nil })...)
+func (reg *Registry) RemoveMigrations(ctx context.Context, done []*Migration) {
+	reg.migrations.change(nil, slices.DeleteFunc(done, func(m *Migration) bool { return reg.Claims.Room().RemoveNotice(ctx, m.name) != nil })...)
 }
 
-func (room *Room) pruneMigrations(ctx context.Context) {
-	all := slices.Collect(maps.Values(room.migrations.all()))
-	room.RemoveMigrations(ctx, slices.DeleteFunc(all, func(m *Migration) bool { return time.Now().Before(m.Until) }))
+func (reg *Registry) pruneMigrations(ctx context.Context) {
+	all := slices.Collect(maps.Values(reg.migrations.all()))
+	reg.RemoveMigrations(ctx, slices.DeleteFunc(all, func(m *Migration) bool { return time.Now().Before(m.Until) }))
 }
 
 // LearnMigrations has this process know at once of the migrations that others have stored.

@@ -15,7 +15,7 @@ import (
 // start returns the Canceller of a process that has just read the cancellations.
 func start(t *testing.T, eng *engine.Engine) *Canceller {
 	cn := &Canceller{
-		Room: New(Deps{
+		Registry: New(Deps{
 			Backend: eng.Backend, Tables: &eng.Tables, Sides: eng.Sides, Codec: &eng.Codec, Signer: &eng.Signer, Versions: &eng.Versions,
 			Logger: eng.Warner, Claims: eng.Claims, Links: &waits.Links{Claims: eng.Claims},
 		}),

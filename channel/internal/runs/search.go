@@ -85,24 +85,24 @@ func parseRunCursor(text string) (c runCursor, _ error) {
 
 // Runs returns the places at which the chosen runs are stored, step by step, the oldest of each log first. A run that
 // is in several branches has several. Of a cancelled run only dead letters are returned.
-func (room *Room) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error) {
+func (reg *Registry) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error) {
 	fits := c.Fits
 	c.Fits = func(r *StoredRun) bool {
-		return (r.Waits == AsDeadLetter || room.known.of(r.Run.Entry, r.Step, r.context) == nil) && (fits == nil || fits(r))
+		return (r.Waits == AsDeadLetter || reg.known.of(r.Run.Entry, r.Step, r.context) == nil) && (fits == nil || fits(r))
 	}
-	all, err := (&runSearch{room: room, RunChoice: c}).find(ctx)
-	room.addLatestDeadlines(ctx, all)
+	all, err := (&runSearch{reg: reg, RunChoice: c}).find(ctx)
+	reg.addLatestDeadlines(ctx, all)
 	return all, err
 }
 
 // IsStored reports whether a log of a namespace has a record of a run.
-func (room *Room) IsStored(ctx context.Context, namespace, entry string) (bool, error) {
-	all, err := (&runSearch{room: room, RunChoice: RunChoice{Namespace: namespace, Entry: entry, Limit: 1}}).find(ctx)
+func (reg *Registry) IsStored(ctx context.Context, namespace, entry string) (bool, error) {
+	all, err := (&runSearch{reg: reg, RunChoice: RunChoice{Namespace: namespace, Entry: entry, Limit: 1}}).find(ctx)
 	return len(all) > 0, err
 }
 
 // Vanished returns the entries whose runs have no records in the logs, or only dead letters.
-func (room *Room) Vanished(ctx context.Context, entries map[string]bool) (map[string]bool, error) {
+func (reg *Registry) Vanished(ctx context.Context, entries map[string]bool) (map[string]bool, error) {
 	var mu sync.Mutex
 	missing := maps.Clone(entries)
 	// Records are not collected, as they may be large. But only the end of a journal tells whether a part still waits.
@@ -114,7 +114,7 @@ func (room *Room) Vanished(ctx context.Context, entries map[string]bool) (map[st
 		}
 		return r.Key != ""
 	}
-	parts, err := (&runSearch{room: room, RunChoice: RunChoice{entries: entries, Fits: fits}}).round(ctx)
+	parts, err := (&runSearch{reg: reg, RunChoice: RunChoice{entries: entries, Fits: fits}}).round(ctx)
 	for i := range parts {
 		delete(missing, parts[i].Run.Entry)
 	}
@@ -123,14 +123,14 @@ func (room *Room) Vanished(ctx context.Context, entries map[string]bool) (map[st
 
 // addLatestDeadlines gives the waits for late answers the times that their links were given. Without the payload store
 // they keep their first deadlines.
-func (room *Room) addLatestDeadlines(ctx context.Context, all []StoredRun) {
+func (reg *Registry) addLatestDeadlines(ctx context.Context, all []StoredRun) {
 	reading, ctx := errgroup.WithContext(ctx)
 	reading.SetLimit(logsAtOnce)
 	for i := range all {
 		r := &all[i]
-		if key, ok := join.ParseKey(r.Key); ok && r.Waits == ForAnswer && room.Claims != nil && ctx.Err() == nil {
+		if key, ok := join.ParseKey(r.Key); ok && r.Waits == ForAnswer && reg.Claims != nil && ctx.Err() == nil {
 			reading.Go(func() error {
-				n, err := room.Links.Wait(ctx, key)
+				n, err := reg.Links.Wait(ctx, key)
 				if err == nil && n != nil && n.Until.Sub(r.Until) > time.Second {
 					r.Until = n.Until
 				}
@@ -143,7 +143,7 @@ func (room *Room) addLatestDeadlines(ctx context.Context, all []StoredRun) {
 
 // runSearch is one search. Each round reads the records that the logs have got since the last one.
 type runSearch struct {
-	room *Room
+	reg *Registry
 	RunChoice
 	logs      map[string]*runLog // by key
 	storeAway atomic.Bool        // see isRepeat
@@ -196,7 +196,7 @@ func (q *runSearch) round(ctx context.Context) (all []StoredRun, _ error) {
 
 // checkUnmoved returns ErrLogMoved if a search may have missed runs because of a move that the table does not show yet.
 func (q *runSearch) checkUnmoved(ctx context.Context, logs []*runLog) error {
-	b, moves := q.room.Backend.(interface {
+	b, moves := q.reg.Backend.(interface {
 		IsBehind(ctx context.Context, log string) (bool, error)
 	})
 	asked := make(map[string]bool) // a namespace moves as a whole
@@ -222,7 +222,7 @@ func (q *runSearch) listLogs(ctx context.Context) (logs []*runLog, _ error) {
 	}
 	var groups []records.Group
 	steps := make(map[sidelog.Group]runLog)
-	q.view = q.room.Tables.Current()
+	q.view = q.reg.Tables.Current()
 	q.inner = q.view.InnerSteps(q.chooses)
 	partly := q.view.PartlyChosen(q.chooses)
 	add := func(s *flow.Step, held bool) {
@@ -245,7 +245,7 @@ func (q *runSearch) listLogs(ctx context.Context) (logs []*runLog, _ error) {
 			return nil, fmt.Errorf("channel %s: %w", g.Log, flow.ErrLogMoved)
 		}
 	}
-	sources, err := q.room.Sides.Sources(ctx, groups)
+	sources, err := q.reg.Sides.Sources(ctx, groups)
 	if err != nil {
 		return nil, err
 	}
@@ -268,20 +268,20 @@ func (q *runSearch) listLogs(ctx context.Context) (logs []*runLog, _ error) {
 func (q *runSearch) chooses(s *flow.Step) bool { return q.Of == nil || q.Of(s.Channel, s.Subscription) }
 
 func (q *runSearch) readLog(ctx context.Context, l *runLog) (all []StoredRun, _ error) {
-	if err := q.room.readAnswered(ctx, l); err != nil {
+	if err := q.reg.readAnswered(ctx, l); err != nil {
 		return nil, err
 	}
 	if l.Purpose == sidelog.JoinJournal {
 		return q.readJournal(ctx, l)
 	}
-	for rec, err := range q.room.Sides.Unsettled(ctx, l.Source, l.read) {
+	for rec, err := range q.reg.Sides.Unsettled(ctx, l.Source, l.read) {
 		if err != nil {
 			return nil, err
 		}
 		if l.read = rec.Position(); !q.names(l.step, rec) {
 			continue
 		}
-		if r, ok := q.room.storedRun(l, rec); ok && q.takes(&r) && !q.isRepeat(ctx, rec) {
+		if r, ok := q.reg.storedRun(l, rec); ok && q.takes(&r) && !q.isRepeat(ctx, rec) {
 			if all = append(all, r); len(all) == q.Limit {
 				break
 			}
@@ -292,12 +292,12 @@ func (q *runSearch) readLog(ctx context.Context, l *runLog) (all []StoredRun, _ 
 
 // isRepeat reports whether a record will be settled unseen when its turn comes. Without the payload store it is taken for a run.
 func (q *runSearch) isRepeat(ctx context.Context, rec *backend.Delivery) bool {
-	bid := engine.BidOf(&rec.Record)
-	if bid == nil || q.room.Claims == nil || q.storeAway.Load() {
+	reservation := engine.ReservationOf(&rec.Record)
+	if reservation == nil || q.reg.Claims == nil || q.storeAway.Load() {
 		return false
 	}
-	bid.Optional = false // so that an outage is told
-	first, err := q.room.Names.First(ctx, bid)
+	reservation.Optional = false // so that an outage is told
+	first, err := q.reg.Names.First(ctx, reservation)
 	if err != nil {
 		q.storeAway.Store(true)
 	}
@@ -326,7 +326,7 @@ func (q *RunChoice) names(s *flow.Step, rec *backend.Delivery) bool {
 }
 
 // HasID reports whether a record of s is of a run that RunChoice.ID would choose.
-func (*Room) HasID(s *flow.Step, r *backend.Record, id string) bool {
+func (*Registry) HasID(s *flow.Step, r *backend.Record, id string) bool {
 	return (&RunChoice{ID: id}).names(s, &backend.Delivery{Record: *r})
 }
 

@@ -16,9 +16,9 @@ import (
 )
 
 // storedRun tells why a record of a log waits. It returns false if the record is no run's, or is for no step.
-func (room *Room) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) {
+func (reg *Registry) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) {
 	entered, _, _ := flow.Disclose(&rec.Record)
-	e, err := room.Codec.Decode(&entered, l.step.Channel.LogName())
+	e, err := reg.Codec.Decode(&entered, l.step.Channel.LogName())
 	if err != nil {
 		return StoredRun{}, false
 	}
@@ -39,12 +39,12 @@ func (room *Room) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) 
 	} else if r.For, err = l.step.StepFor(steps, r.context.Run.Way); r.For == nil && err == nil && l.Purpose != sidelog.DeadLetters {
 		return r, false // the branch is newer than the event
 	}
-	if p, _ := room.Signer.Progress(&entered, e, l.step.UID); p != nil && !p.Tried.None() { // the task ignores a forged one, too
+	if p, _ := reg.Signer.Progress(&entered, e, l.step.UID); p != nil && !p.Tried.None() { // the task ignores a forged one, too
 		r.Progress = p
 	}
 	// Any sender can write the attribute. A run in its mailbox may be read without its data, and so without a seal that fits.
 	if l.step.Workflow != nil && (l.Purpose == sidelog.DeadLetters || part.Role == join.RunRole || r.Progress != nil && r.Progress.Leg == flow.ToDeadLetter ||
-		e.Type == flow.StoredRunType && room.Signer.IsStoredRun(l.step.Channel, e)) {
+		e.Type == flow.StoredRunType && reg.Signer.IsStoredRun(l.step.Channel, e)) {
 		r.Tasks = flow.TasksOf(e)
 	}
 	switch {
@@ -68,39 +68,39 @@ func (room *Room) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) 
 			r.Waits = ForAnswer
 		}
 	case l.Purpose == sidelog.DeadLetters:
-		r.Letter = room.Letters.LetterOf(l.step, rec)
+		r.Letter = reg.Letters.LetterOf(l.step, rec)
 		r.Waits, r.Since = AsDeadLetter, r.Letter.Time
 	case engine.UntilDue(e) > 0:
 		r.Waits, r.Until = ForDelay, e.DeliverAt()
 	case l.step.Paused || l.step.Full() != nil:
 		r.Waits = ForResume
-	case room.Versions.Awaits(l.step, cmp.Or(steps, r.context.Run.Way.Order())):
+	case reg.Versions.Awaits(l.step, cmp.Or(steps, r.context.Run.Way.Order())):
 		r.NewerVersion = true
 	case r.Progress != nil:
 		r.Waits, r.Until = ForRetry, r.Progress.Tried.NotBefore
 	default:
-		r.StoreNeed = room.Logger.StoreNeed(l.step.UID)
+		r.StoreNeed = reg.Logger.StoreNeed(l.step.UID)
 	}
 	if r.Waits != AsDeadLetter {
-		room.renameTasks(&r)
+		reg.renameTasks(&r)
 	}
 	return r, true
 }
 
-// limitOf names the first of the lines that a part waits in.
+// limitOf names the first of the queues that a part waits in.
 func limitOf(p *join.Part) (limit, key string) {
-	line := append(limits.Decode(p.Lines), limits.Line{})[0]
-	return cmp.Or(line.Declared, line.By, line.Service, line.Server), line.Key
+	queue := append(limits.Decode(p.Lines), limits.Queue{})[0]
+	return cmp.Or(queue.Declared, queue.By, queue.Service, queue.Server), queue.Key
 }
 
 // readAnswered sets l.answered. Nobody takes the answers out of the inbox of a paused step.
-func (room *Room) readAnswered(ctx context.Context, l *runLog) error {
+func (reg *Registry) readAnswered(ctx context.Context, l *runLog) error {
 	l.answered = nil
 	if l.held || l.Purpose != sidelog.JoinJournal && l.Purpose != sidelog.JoinInbox || !l.step.Paused && l.step.Full() == nil {
 		return nil
 	}
 	l.answered = make(map[join.Key]bool)
-	for rec, err := range records.All(ctx, room.Backend, sidelog.Name(l.step, sidelog.JoinInbox), backend.Position{}) {
+	for rec, err := range records.All(ctx, reg.Backend, sidelog.Name(l.step, sidelog.JoinInbox), backend.Position{}) {
 		if err != nil {
 			return backend.IgnoreNotFound(err)
 		}
@@ -132,7 +132,7 @@ func (q *runSearch) readJournal(ctx context.Context, l *runLog) (all []StoredRun
 
 // namedBehind reports whether a journal may have got a record of the chosen run since it was read.
 func (q *runSearch) namedBehind(ctx context.Context, l *runLog) bool {
-	for rec, err := range records.All(ctx, q.room.Backend, l.Name, l.read) {
+	for rec, err := range records.All(ctx, q.reg.Backend, l.Name, l.read) {
 		if err != nil || q.names(l.step, rec) {
 			return true
 		}
@@ -146,7 +146,7 @@ func (q *runSearch) surveyJournal(ctx context.Context, l *runLog) (all []StoredR
 	var parts []join.Part
 	branches := make(map[join.Key]flow.Steps) // that the Parallel had, by the first part of a chosen wait that knows them
 	after := l.read
-	for rec, err := range records.All(ctx, q.room.Backend, l.Name, backend.Position{}) {
+	for rec, err := range records.All(ctx, q.reg.Backend, l.Name, backend.Position{}) {
 		if err != nil {
 			return nil, false, err
 		}
@@ -169,7 +169,7 @@ func (q *runSearch) surveyJournal(ctx context.Context, l *runLog) (all []StoredR
 			if !q.Events {
 				rec.Record = *join.WithoutData(&rec.Record)
 			}
-			if r, ok := q.room.storedRun(l, rec); ok && q.takes(&r) {
+			if r, ok := q.reg.storedRun(l, rec); ok && q.takes(&r) {
 				all, parts, branches[p.Key] = append(all, r), append(parts, p), flow.RecordedSteps(&rec.Record)
 			}
 		}

@@ -45,17 +45,17 @@ type Link struct {
 }
 
 // OpenLink returns the Link of a path that begins with LateAnswerPath.
-func (room *Room) OpenLink(ctx context.Context, path string) (*Link, error) {
-	if room.Claims == nil {
+func (co *Coordinator) OpenLink(ctx context.Context, path string) (*Link, error) {
+	if co.Claims == nil {
 		return nil, ErrNoLink
 	}
-	token, err := room.Claims.Room().ParseToken(strings.TrimPrefix(path, LateAnswerPath))
+	token, err := co.Claims.Room().ParseToken(strings.TrimPrefix(path, LateAnswerPath))
 	if err != nil || len(token) < keyLength {
 		return nil, ErrNoLink
 	}
-	l, err := room.linkOf(ctx, token)
+	l, err := co.linkOf(ctx, token)
 	if err == nil && l.State == LinkOpen {
-		err = room.checkRun(ctx, l)
+		err = co.checkRun(ctx, l)
 	}
 	if err != nil {
 		return nil, err
@@ -66,14 +66,14 @@ func (room *Room) OpenLink(ctx context.Context, path string) (*Link, error) {
 // keyLength is the length of the key with which a link's token begins. The UID of a subscription follows.
 const keyLength = 2 * len(join.Key{})
 
-func (room *Room) linkOf(ctx context.Context, token string) (l *Link, err error) {
+func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err error) {
 	l = &Link{token: token}
 	l.key, _ = join.ParseKey(token[:keyLength]) // it is signed
 	// The wait note is read first, as it is closed after the verdict was stored.
-	if l.wait, err = room.Links.Wait(ctx, l.key); err != nil {
+	if l.wait, err = co.Links.Wait(ctx, l.key); err != nil {
 		return nil, err
 	}
-	v, over := room.Tables.Current(), l.wait.isOver() || l.wait == nil && needsWaitNote(token[:keyLength])
+	v, over := co.Tables.Current(), l.wait.isOver() || l.wait == nil && needsWaitNote(token[:keyLength])
 	if l.host = l.wait.host(v); l.host == nil && (over || l.wait == nil) {
 		l.host = v.Step(token[keyLength:])
 	}
@@ -81,21 +81,21 @@ func (room *Room) linkOf(ctx context.Context, token string) (l *Link, err error)
 	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // a note without a log is that of a dropped event
 		return nil, ErrLinkGone
 	case l.host == nil && over: // this process may lack the host for a moment, and a second answer must hear of the first
-		verdict, err := room.Links.verdictIn(ctx, l.wait.namespace(), l.key)
+		verdict, err := co.Links.verdictIn(ctx, l.wait.namespace(), l.key)
 		if err == nil && verdict.State == LinkAnswered {
 			return nil, ErrLinkAnswered
 		}
 		return nil, cmp.Or(err, ErrLinkGone)
 	case l.host != nil && l.host.Channel.Moved:
 		return nil, flow.ErrLogMoved
-	case l.host == nil, !over && room.isUnowned(ctx, v, l.wait):
+	case l.host == nil, !over && co.isUnowned(ctx, v, l.wait):
 		return nil, ErrLinkAway
 	}
-	verdict, err := room.Links.verdict(ctx, l.host, l.key)
+	verdict, err := co.Links.verdict(ctx, l.host, l.key)
 	if err != nil {
 		return nil, err
 	}
-	if room.Runs.CancelledWaits()[l.key.String()] { // a cancellation is remembered for longer than a verdict
+	if co.Runs.CancelledWaits()[l.key.String()] { // a cancellation is remembered for longer than a verdict
 		verdict.State = LinkCancelled
 	}
 	if l.State = verdict.State; l.State == linkUnused || l.State == LinkOpen && over {
@@ -118,11 +118,11 @@ func (room *Room) linkOf(ctx context.Context, token string) (l *Link, err error)
 
 // isUnowned reports whether a wait is in a group that no subscription reads. A new subscription of the same name would take its
 // answer in vain. wait may be nil.
-func (room *Room) isUnowned(ctx context.Context, v *flow.View, wait *LinkWait) bool {
+func (co *Coordinator) isUnowned(ctx context.Context, v *flow.View, wait *LinkWait) bool {
 	if wait == nil || v.Step(wait.UID) != nil {
 		return false
 	}
-	_, err := room.Backend.Lag(ctx, wait.Log, wait.UID)
+	_, err := co.Backend.Lag(ctx, wait.Log, wait.UID)
 	return err == nil
 }
 
@@ -164,8 +164,8 @@ func (l *Link) Plain(contentType string, data []byte) *event.Event {
 }
 
 // Answer is TryAnswer, but it returns nil for an answer that comes too late, too.
-func (room *Room) Answer(ctx context.Context, l *Link, e *event.Event) error {
-	if err := room.TryAnswer(ctx, l, e); !errors.Is(err, ErrLinkAnswered) && !errors.Is(err, ErrLinkOver) {
+func (co *Coordinator) Answer(ctx context.Context, l *Link, e *event.Event) error {
+	if err := co.TryAnswer(ctx, l, e); !errors.Is(err, ErrLinkAnswered) && !errors.Is(err, ErrLinkOver) {
 		return err
 	}
 	return nil
@@ -173,51 +173,51 @@ func (room *Room) Answer(ctx context.Context, l *Link, e *event.Event) error {
 
 // TryAnswer stores e as the late answer that a link stands for. nil: e is durable, and is the answer that counts. After
 // ErrLinkUnknown, or one of the errors of Publish, it may or may not count.
-func (room *Room) TryAnswer(ctx context.Context, l *Link, e *event.Event) error {
-	return room.postToLink(ctx, l, e, func(*join.Part) {})
+func (co *Coordinator) TryAnswer(ctx context.Context, l *Link, e *event.Event) error {
+	return co.postToLink(ctx, l, e, func(*join.Part) {})
 }
 
 // ReportFailure is TryAnswer for a step whose work has failed: its event becomes a dead letter with that reason.
-func (room *Room) ReportFailure(ctx context.Context, l *Link, reason string) error {
-	return room.postToLink(ctx, l, l.Choice(""), func(p *join.Part) { p.AsFailure(reason) })
+func (co *Coordinator) ReportFailure(ctx context.Context, l *Link, reason string) error {
+	return co.postToLink(ctx, l, l.Choice(""), func(p *join.Part) { p.AsFailure(reason) })
 }
 
-func (room *Room) postToLink(ctx context.Context, l *Link, e *event.Event, edit func(*join.Part)) error {
+func (co *Coordinator) postToLink(ctx context.Context, l *Link, e *event.Event, edit func(*join.Part)) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
-	l, err := room.linkOf(ctx, l.token) // a large answer may have taken long to come
+	l, err := co.linkOf(ctx, l.token) // a large answer may have taken long to come
 	if err == nil {
 		err = l.Err()
 	}
 	if err != nil {
-		room.Discards.Add(e.Payload, payload.Settled{})
+		co.Discards.Add(e.Payload, payload.Settled{})
 		return err
 	}
 	// The step may have lost its annotation since it gave the link away.
-	part := join.AnswerPart(l.key, room.Nonces.Next(), time.Now(), max(l.within, time.Hour))
+	part := join.AnswerPart(l.key, co.Nonces.Next(), time.Now(), max(l.within, time.Hour))
 	if edit(&part); l.wait != nil {
 		part.Keys = join.Keys(l.wait.Mailbox)
 	}
 	if part.Keys != "" && !l.Early() {
-		part.Deadline = part.Since.Add(mailWait)
+		part.Deadline = part.Since.Add(signalTTL)
 	}
-	rec, err := room.Codec.Encode(ctx, l.Channel, e, part.Header())
+	rec, err := co.Codec.Encode(ctx, l.Channel, e, part.Header())
 	if err != nil {
-		room.Discards.Add(e.Payload, payload.Settled{})
+		co.Discards.Add(e.Payload, payload.Settled{})
 		return err
 	}
 	rec.Key, rec.Dedup = "", part.Subject
-	err = room.Sides.Publish(ctx, l.host, sidelog.JoinInbox, &rec)
+	err = co.Sides.Publish(ctx, l.host, sidelog.JoinInbox, &rec)
 	if engine.Refused(err) {
-		room.Discards.Add(e.Payload, payload.Settled{})
+		co.Discards.Add(e.Payload, payload.Settled{})
 	}
 	for backend.Transient(err) && sleep.For(ctx, engine.PublishMaxPause) {
-		err = room.Sides.Publish(ctx, l.host, sidelog.JoinInbox, &rec)
+		err = co.Sides.Publish(ctx, l.host, sidelog.JoinInbox, &rec)
 	}
 	if err != nil {
 		return err
 	}
-	switch v, err := room.awaitVerdict(ctx, l, part.Subject); {
+	switch v, err := co.awaitVerdict(ctx, l, part.Subject); {
 	case err != nil:
 		return err
 	case v.State != LinkAnswered:
@@ -229,16 +229,16 @@ func (room *Room) postToLink(ctx context.Context, l *Link, e *event.Event, edit 
 }
 
 // awaitVerdict returns the verdict on a link for which an answer was just stored.
-func (room *Room) awaitVerdict(ctx context.Context, l *Link, answer string) (linkVerdict, error) {
-	notes, backoff := room.Links, sleep.Backoff{First: 2 * time.Millisecond, Max: verdictWait / 8}
-	j := room.terms.led(l.host.UID)
+func (co *Coordinator) awaitVerdict(ctx context.Context, l *Link, answer string) (linkVerdict, error) {
+	notes, backoff := co.Links, sleep.Backoff{First: 2 * time.Millisecond, Max: verdictWait / 8}
+	j := co.terms.led(l.host.UID)
 	inVain := l.host.Paused || j != nil && j.inbox.IsFull()
 	for end := time.Now().Add(verdictWait); !inVain && time.Now().Before(end) && backoff.Wait(ctx); {
 		if v, err := notes.verdict(ctx, l.host, l.key); err != nil || v.State != LinkOpen {
 			return v, err
 		}
 	}
-	subject, err := room.inboxes.firstAnswer(ctx, room.Backend, sidelog.Name(l.host, sidelog.JoinInbox), l.key, answer)
+	subject, err := co.inboxes.firstAnswer(ctx, co.Backend, sidelog.Name(l.host, sidelog.JoinInbox), l.key, answer)
 	if err != nil {
 		return linkVerdict{}, fmt.Errorf("look for an earlier answer: %w", err)
 	}
@@ -251,14 +251,14 @@ func (room *Room) awaitVerdict(ctx context.Context, l *Link, answer string) (lin
 
 // GiveTime has the wait of a link last for a time from now, at most the step's AnswersWithin, and returns its end. It
 // never shortens a wait.
-func (room *Room) GiveTime(ctx context.Context, l *Link, within time.Duration) (until time.Time, err error) {
+func (co *Coordinator) GiveTime(ctx context.Context, l *Link, within time.Duration) (until time.Time, err error) {
 	if err := l.Err(); err != nil {
 		return until, err
 	}
 	if l.wait == nil || l.wait.Until.IsZero() {
 		return until, ErrNoDeadline
 	}
-	notes, longer := room.Links, *l.wait
+	notes, longer := co.Links, *l.wait
 	if longer.Until = time.Now().Add(min(within, l.within)); !longer.Until.After(l.wait.Until) {
 		return l.wait.Until, nil
 	}

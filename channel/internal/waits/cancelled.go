@@ -12,9 +12,9 @@ import (
 )
 
 // withoutCancelled is undecided unless the task's wait has parts of cancelled runs. Other parts wait on.
-func (t visit) withoutCancelled(host *flow.Step, w *join.Whole) engine.Outcome {
-	room, c := t.room, t.lease()
-	gone, staying := room.cancelledParts(host, w)
+func (t joinTask) withoutCancelled(host *flow.Step, w *join.Whole) engine.Outcome {
+	co, c := t.co, t.lease()
+	gone, staying := co.cancelledParts(host, w)
 	switch {
 	case len(gone) == 0:
 		return engine.Outcome{}
@@ -22,8 +22,8 @@ func (t visit) withoutCancelled(host *flow.Step, w *join.Whole) engine.Outcome {
 		if c.Reason != join.Full {
 			c.Reason = join.Dropped
 		}
-		i := slices.IndexFunc(w.Pieces, func(p join.Piece) bool { return p.Event != nil && room.Runs.IsCancelled(host, p.Event) })
-		return engine.Outcome{Verdict: engine.Cancelled}.At(host, engine.Place{Event: w.Pieces[i].Event})
+		i := slices.IndexFunc(w.Pieces, func(p join.Piece) bool { return p.Event != nil && co.Runs.IsCancelled(host, p.Event) })
+		return engine.Outcome{Verdict: engine.Cancelled}.At(host, engine.Position{Event: w.Pieces[i].Event})
 	case c.term.Withdraw(t.Context(), gone, staying) != nil:
 		return engine.Outcome{Verdict: engine.BackendAway}
 	case c.due:
@@ -34,11 +34,11 @@ func (t visit) withoutCancelled(host *flow.Step, w *join.Whole) engine.Outcome {
 }
 
 // cancelledParts divides the parts of a wait at a host. Only at a Trigger can some be of other runs, and stay.
-func (room *Room) cancelledParts(host *flow.Step, w *join.Whole) (gone, staying []join.Part) {
+func (co *Coordinator) cancelledParts(host *flow.Step, w *join.Whole) (gone, staying []join.Part) {
 	for i := range w.Pieces {
 		switch p := &w.Pieces[i]; {
 		case p.Event == nil:
-		case room.Runs.IsCancelled(host, p.Event):
+		case co.Runs.IsCancelled(host, p.Event):
 			gone = append(gone, p.Part)
 		default:
 			staying = append(staying, p.Part)
@@ -58,8 +58,8 @@ func (j *term) endCancelledWaits() error {
 		if keys, _ := j.Waiting(); keys == 0 {
 			continue
 		}
-		for key := range j.room.Runs.CancelledWaits() {
-			if j.room.WithdrawCancelled(j.ctx, j.uid, key) != nil {
+		for key := range j.co.Runs.CancelledWaits() {
+			if j.co.WithdrawCancelled(j.ctx, j.uid, key) != nil {
 				break // the backend or the payload store is away
 			}
 		}
@@ -68,8 +68,8 @@ func (j *term) endCancelledWaits() error {
 }
 
 // WithdrawCancelled takes the parts of cancelled runs out of one wait, if this process leads the join of its host.
-func (room *Room) WithdrawCancelled(ctx context.Context, uid, wait string) error {
-	j, host := room.terms.led(uid), room.Tables.Current().Step(uid)
+func (co *Coordinator) WithdrawCancelled(ctx context.Context, uid, wait string) error {
+	j, host := co.terms.led(uid), co.Tables.Current().Step(uid)
 	key, ok := join.ParseKey(wait)
 	if !ok || j == nil || host == nil {
 		return nil
@@ -78,12 +78,12 @@ func (room *Room) WithdrawCancelled(ctx context.Context, uid, wait string) error
 	if err != nil || len(recs) == 0 {
 		return err
 	}
-	gone, staying := room.cancelledParts(host, room.assemble(host, recs))
+	gone, staying := co.cancelledParts(host, co.assemble(host, recs))
 	if len(gone) == 0 {
 		return nil
 	}
 	// Links and callers are told first. The parts are the last record of the run, so nobody could tell them afterwards.
-	if err = room.Runs.TellCancelled(ctx, host, recs); err == nil {
+	if err = co.Runs.TellCancelled(ctx, host, recs); err == nil {
 		err = j.Withdraw(ctx, gone, staying)
 	}
 	if err == nil && len(staying) == 0 {

@@ -3,7 +3,7 @@
 //
 //	a Parallel or Trigger  the answers of the branches, or events of several types
 //	a late answer          the event that a step has said 202 to, and what is posted to its link
-//	a mailbox              a workflow's run, and its mail
+//	a mailbox              a workflow's run, and its signals
 //
 // # Where a late answer meets its event or run
 //
@@ -16,17 +16,17 @@
 //
 // # The other files
 //
-//	room.go        what the room needs, and where the engine enters it
-//	links.go       how a link is made and handed out; linknotes.go: its state in the payload store
-//	keys.go        the keys of waits; tickets.go: how a branch knows its key
-//	parts.go       the memory and the data of a joined event
-//	events.go      a Broker's events for the runs that listen; overdue.go: for those that are dead letters
-//	inboxindex.go  the first answer of a link, while no leader says so
-//	lostruns.go    links whose runs the backend has lost
-//	edits.go       parts that an edit moves; unjoined.go: those of a removed join; dropnotice.go: those of a dropped flow
-//	cancelled.go   parts of cancelled runs
-//	limited.go     events that wait for a limit by key; grants.go: how they, and runs, wake in their turn
-//	status.go      waits as operators see and end them
+//	coordinator.go  what the Coordinator needs, and where the engine enters it
+//	links.go        how a link is made and handed out; linknotes.go: its state in the payload store
+//	keys.go         the keys of waits; tickets.go: how a branch knows its key
+//	parts.go        the memory and the data of a joined event
+//	events.go       a Broker's events for the runs that listen; overdue.go: for those that are dead letters
+//	inboxindex.go   the first answer of a link, while no leader says so
+//	lostruns.go     links whose runs the backend has lost
+//	edits.go        parts that an edit moves; unjoined.go: those of a removed join; dropnotice.go: those of a dropped flow
+//	cancelled.go    parts of cancelled runs
+//	limited.go      events that wait for a limit by key; grants.go: how they, and runs, wake in their turn
+//	status.go       waits as operators see and end them
 //
 // # Goroutines
 //

@@ -50,14 +50,14 @@ func (j *term) followEdits() error {
 			if searched, err = host.Join.Spec, j.moveEach(host, j.hasFormerKey, j.rekey); err != nil {
 				searched = nil
 			}
-		case host.Removed() && j.room.Claims != nil:
+		case host.Removed() && j.co.Claims != nil:
 			err = j.moveEach(host, func(_ *flow.Step, p *join.Part, _ *backend.Record) bool { return p.IsLate() }, j.moveLateWait)
 			pause = time.Second
 		default:
 			continue
 		}
 		if err != nil && !failed && j.ctx.Err() == nil {
-			j.room.Logger.Warn("cannot move waiting parts after an edit; trying again", "log", j.Log, "error", err)
+			j.co.Logger.Warn("cannot move waiting parts after an edit; trying again", "log", j.Log, "error", err)
 		}
 		if failed = err != nil; failed {
 			pause = joinTrim
@@ -92,17 +92,17 @@ func (j *term) moveKey(host *flow.Step, k join.Key, move func(*flow.Step, []join
 	}
 	defer j.Release(c)
 	_, size, _ := c.Size()
-	if err := j.room.Budget.Grow(j.ctx, 0, size); err != nil {
+	if err := j.co.Budget.Grow(j.ctx, 0, size); err != nil {
 		return err
 	}
-	defer j.room.Budget.Release(size)
+	defer j.co.Budget.Release(size)
 	recs, err := j.Read(j.ctx, c)
 	if err != nil {
 		return err
 	}
 	pieces := make([]join.Piece, len(recs))
 	for i, r := range recs {
-		pieces[i] = j.room.pieceFor(host, r)
+		pieces[i] = j.co.pieceFor(host, r)
 	}
 	moved, err := move(host, pieces)
 	if err == nil && len(moved) > 0 {
@@ -114,14 +114,14 @@ func (j *term) moveKey(host *flow.Step, k join.Key, move func(*flow.Step, []join
 	return err
 }
 
-// handInAnew stores a part in the inbox of a host.
-func (j *term) handInAnew(host *flow.Step, p *join.Piece) error {
-	rec, err := j.room.Codec.Encode(j.ctx, host.Channel, p.Event, p.Header())
+// handInAgain stores a part in the inbox of a host.
+func (j *term) handInAgain(host *flow.Step, p *join.Piece) error {
+	rec, err := j.co.Codec.Encode(j.ctx, host.Channel, p.Event, p.Header())
 	if err != nil {
 		return err
 	}
 	rec.Key = ""
-	return j.room.Sides.Publish(j.ctx, host, sidelog.JoinInbox, &rec)
+	return j.co.Sides.Publish(j.ctx, host, sidelog.JoinInbox, &rec)
 }
 
 // hasFormerKey reports whether a part of a Trigger would get another key now.
@@ -129,7 +129,7 @@ func (j *term) hasFormerKey(host *flow.Step, p *join.Part, r *backend.Record) bo
 	if p.IsLate() || p.IsLimited() || p.Key == triggerKey(host.Join.Spec, p.Subject, "") { // which saves decoding nearly all
 		return false
 	}
-	e := j.room.pieceFor(host, r).Event
+	e := j.co.pieceFor(host, r).Event
 	return p.Key != triggerKey(host.Join.Spec, host.Join.KeyOf(e), e.Get(letters.ReplayAttribute))
 }
 
@@ -142,7 +142,7 @@ func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ e
 		}
 		p.ID = join.MovedID(slot, len(host.Join.Types), &p.Part)
 		p.Key, p.Subject = triggerKey(host.Join.Spec, value, p.Event.Get(letters.ReplayAttribute)), value
-		if err := j.handInAnew(host, &p); err != nil {
+		if err := j.handInAgain(host, &p); err != nil {
 			return nil, err
 		}
 		moved = append(moved, former)
@@ -154,7 +154,7 @@ func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ e
 // writes that into the wait note, and the other follows the note. Hosts are removed from the end of a flow, so a wait
 // never returns to a journal that has marked it.
 func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, error) {
-	p, notes := &pieces[0], j.room.Links
+	p, notes := &pieces[0], j.co.Links
 	if len(pieces) > 1 {
 		return nil, nil // it is complete
 	}
@@ -167,7 +167,7 @@ func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, er
 	if err != nil {
 		return nil, err
 	}
-	switch noted := n.host(j.room.Tables.Current()); {
+	switch noted := n.host(j.co.Tables.Current()); {
 	case noted != nil && noted.UID != host.UID && (p.IsAnswer() || !noted.Removed()):
 		to = noted
 	case p.IsAnswer() && noted == nil:
@@ -193,5 +193,5 @@ func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, er
 	if err != nil {
 		return nil, err
 	}
-	return []join.ID{p.ID}, j.handInAnew(to, p)
+	return []join.ID{p.ID}, j.handInAgain(to, p)
 }

@@ -42,8 +42,8 @@ func (Listeners) IsHeard(c *flow.Channel, r *backend.Record) bool {
 }
 
 // hear puts an event of the inbox into the journal.
-func (t visit) hear(s *flow.Step, heard *pendingPart) engine.Outcome {
-	j := t.room.terms.led(s.UID)
+func (t joinTask) hear(s *flow.Step, heard *pendingPart) engine.Outcome {
+	j := t.co.terms.led(s.UID)
 	if j == nil {
 		return engine.EndAs(flow.GivenBack)
 	}
@@ -71,7 +71,7 @@ func (t visit) hear(s *flow.Step, heard *pendingPart) engine.Outcome {
 
 // deliver sends an event to the runs that listen, or has it wait for one. An event that comes again goes to nobody: by now
 // the next run may listen with the same key.
-func (t visit) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Event) error {
+func (t joinTask) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Event) error {
 	var sent, early []join.Piece
 	for _, p := range parts {
 		piece := join.Piece{Part: p, Event: e}
@@ -80,7 +80,7 @@ func (t visit) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Event)
 		case len(mailboxes) == 0:
 			early = append(early, piece)
 		default:
-			if err := t.sendMail(s, j, mailboxes, []join.Piece{piece}); err != nil {
+			if err := t.sendSignals(s, j, mailboxes, []join.Piece{piece}); err != nil {
 				return err
 			}
 			sent = append(sent, piece)
@@ -99,7 +99,7 @@ func (t visit) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Event)
 }
 
 // forwardEvents sends the events of the task's wait to the runs that listen. Without any, their time is up.
-func (t visit) forwardEvents(s *flow.Step, whole *join.Whole) engine.Outcome {
+func (t joinTask) forwardEvents(s *flow.Step, whole *join.Whole) engine.Outcome {
 	c := t.lease()
 	events := slices.DeleteFunc(slices.Clone(whole.Pieces), func(p join.Piece) bool { return p.Outcome == join.Missing })
 	mailboxes := c.term.Listeners(c.Key)
@@ -107,15 +107,15 @@ func (t visit) forwardEvents(s *flow.Step, whole *join.Whole) engine.Outcome {
 		return t.expireEvents(s, events)
 	}
 	events = slices.DeleteFunc(events, c.term.WasDelivered)
-	if t.sendMail(s, c.term, mailboxes, events) != nil || c.term.NoteDelivered(t.Context(), events) != nil {
+	if t.sendSignals(s, c.term, mailboxes, events) != nil || c.term.NoteDelivered(t.Context(), events) != nil {
 		t.releaseParts(c.charged) // the task may wait for long
 		return engine.Outcome{Verdict: engine.BackendAway}
 	}
 	return engine.EndAs(flow.Completed)
 }
 
-// sendMail puts events into mailboxes.
-func (t visit) sendMail(s *flow.Step, j *term, mailboxes []join.Key, events []join.Piece) error {
+// sendSignals puts events into mailboxes.
+func (t joinTask) sendSignals(s *flow.Step, j *term, mailboxes []join.Key, events []join.Piece) error {
 	var all errgroup.Group
 	all.SetLimit(movesAtOnce)
 	for _, mailbox := range mailboxes {
@@ -123,9 +123,9 @@ func (t visit) sendMail(s *flow.Step, j *term, mailboxes []join.Key, events []jo
 			all.Go(func() (err error) {
 				defer panics.AsError(&err)
 				name, _ := p.Names()
-				mail := join.PartFor(mailbox, join.LetterRole, name, p.Event.Source, p.Event.ID, p.Since, time.Now().Add(mailWait))
-				mail.Late = p.Late
-				return t.postToJournal(s, j, &mail, p.Event)
+				signal := join.PartFor(mailbox, join.LetterRole, name, p.Event.Source, p.Event.ID, p.Since, time.Now().Add(signalTTL))
+				signal.Late = p.Late
+				return t.postToJournal(s, j, &signal, p.Event)
 			})
 		}
 	}
@@ -133,8 +133,8 @@ func (t visit) sendMail(s *flow.Step, j *term, mailboxes []join.Key, events []jo
 }
 
 // postToJournal stores an event for a run, unless it never can. Several goroutines may call it.
-func (t visit) postToJournal(s *flow.Step, j *term, p *join.Part, e *event.Event) error {
-	rec, err := t.room.Codec.Encode(t.Context(), s.Channel, e, p.Header())
+func (t joinTask) postToJournal(s *flow.Step, j *term, p *join.Part, e *event.Event) error {
+	rec, err := t.co.Codec.Encode(t.Context(), s.Channel, e, p.Header())
 	taken := false
 	if rec.Key = ""; err == nil {
 		taken, err = j.Post(t.Context(), p, &rec)
@@ -150,12 +150,12 @@ func (t visit) postToJournal(s *flow.Step, j *term, p *join.Part, e *event.Event
 	return nil
 }
 
-// sortingWait limits how long a run that is to wake waits for mail that was sent earlier.
+// sortingWait limits how long a run that is to wake waits for signals that were sent earlier.
 const sortingWait = 5 * time.Second
 
-// awaitEarlierMail has the task's wait include all mail that the inbox had before. Its tasks run side by side, so
+// awaitEarlierSignals has the task's wait include all signals that the inbox had before. Its tasks run side by side, so
 // a later answer could overtake an earlier event.
-func (t visit) awaitEarlierMail() {
+func (t joinTask) awaitEarlierSignals() {
 	c, began := t.lease(), time.Now()
 	c.term.unsorted.Delete(t.Input().Record) // it must not wait for itself
 	for backoff := (sleep.Backoff{First: time.Millisecond, Max: joinTick}); time.Since(began) < sortingWait; {
@@ -171,7 +171,7 @@ func (t visit) awaitEarlierMail() {
 }
 
 // expireEvents ends the wait of the events for which no run has begun to listen in time. Later events wait on.
-func (t visit) expireEvents(s *flow.Step, events []join.Piece) engine.Outcome {
+func (t joinTask) expireEvents(s *flow.Step, events []join.Piece) engine.Outcome {
 	c := t.lease()
 	var gone, staying []join.Part
 	var overdue []join.Piece
@@ -194,8 +194,8 @@ func (t visit) expireEvents(s *flow.Step, events []join.Piece) engine.Outcome {
 	return engine.EndAs(flow.Completed)
 }
 
-func (t visit) warnOfUnheard(s *flow.Step, e *event.Event, why string) {
-	if t.room.Logger.MayWarn(s.UID) {
-		t.room.Logger.Warn("events for the listens of a workflow are dropped", "subscription", s.FullName(), "event", e.ID, "source", e.Source, "reason", why)
+func (t joinTask) warnOfUnheard(s *flow.Step, e *event.Event, why string) {
+	if t.co.Logger.MayWarn(s.UID) {
+		t.co.Logger.Warn("events for the listens of a workflow are dropped", "subscription", s.FullName(), "event", e.ID, "source", e.Source, "reason", why)
 	}
 }

@@ -24,9 +24,9 @@ func (j *term) queueAnswer(rec *backend.Delivery) {
 }
 
 // storeAnswer is storePart for an answer in the inbox. An answer that does not count is stored nowhere.
-func (t visit) storeAnswer(host *flow.Step, p *pendingPart) (ended *lease, err error) {
-	room := t.room
-	j := room.terms.led(host.UID)
+func (t joinTask) storeAnswer(host *flow.Step, p *pendingPart) (ended *lease, err error) {
+	co := t.co
+	j := co.terms.led(host.UID)
 	if j == nil {
 		return nil, engine.ErrNotOurs
 	}
@@ -58,7 +58,7 @@ func (t visit) storeAnswer(host *flow.Step, p *pendingPart) (ended *lease, err e
 	case !j.holds():
 		return nil, engine.ErrNotOurs
 	case first:
-		return nil, room.Links.putVerdict(t.Context(), host, p.Key, linkVerdict{State: LinkAnswered, Answer: p.Subject})
+		return nil, co.Links.putVerdict(t.Context(), host, p.Key, linkVerdict{State: LinkAnswered, Answer: p.Subject})
 	}
 	if moved, err := t.followMovedWait(host, p); moved || err != nil { // it may have left just now
 		return nil, err
@@ -71,19 +71,19 @@ func (t visit) storeAnswer(host *flow.Step, p *pendingPart) (ended *lease, err e
 }
 
 // followMovedWait hands an answer on if an edit has moved its wait away from host, and reports whether it has.
-func (t visit) followMovedWait(host *flow.Step, p *pendingPart) (moved bool, _ error) {
-	room := t.room
-	n, err := room.Links.Wait(t.Context(), p.Key)
-	to := n.host(room.Tables.Current())
+func (t joinTask) followMovedWait(host *flow.Step, p *pendingPart) (moved bool, _ error) {
+	co := t.co
+	n, err := co.Links.Wait(t.Context(), p.Key)
+	to := n.host(co.Tables.Current())
 	if err != nil || to == nil || to.UID == host.UID {
 		return false, err
 	}
-	return true, room.sendToInbox(t.Context(), t.writer, to, p)
+	return true, co.sendToInbox(t.Context(), t.writer, to, p)
 }
 
 // verdict returns the verdict on a link that takes no more answers. It notes one if a former leader has not got that far.
 func (j *term) verdict(host *flow.Step, key join.Key) (linkVerdict, error) {
-	notes := j.room.Links
+	notes := j.co.Links
 	leased := j.Claimed(key)
 	v, err := notes.verdict(j.ctx, host, key)
 	switch {

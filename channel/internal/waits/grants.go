@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// The leader puts the parts that wait for a limit into their lines, and starts a task for each that is granted a ticket. A part that wakes
+// The leader puts the parts that wait for a limit into their queues, and starts a task for each that is granted a permit. A part that wakes
 // without one asks again, so waking too early does no harm.
 const (
 	// wakesAtOnce is how many records are read from the journal at a time.
@@ -31,27 +31,27 @@ type grants struct {
 	journal *join.Journal
 	more    chan struct{}
 
-	mu    sync.Mutex
-	queue []grant
+	mu      sync.Mutex
+	pending []grant
 
-	// lining is held for reading while a part joins its lines, and guards the next two fields.
-	lining sync.RWMutex
-	limit  limits.Name // of the host, if that calls a URL
-	closed bool
-	used   atomic.Bool // some part has joined a line
+	// enqueuing is held for reading while a part joins its queues, and guards the next two fields.
+	enqueuing sync.RWMutex
+	limit     limits.Name // of the host, if that calls a URL
+	closed    bool
+	used      atomic.Bool // some part has joined a queue
 }
 
 type grant struct {
 	limits.Ref
-	ticket *limits.Ticket // may be nil
+	permit *limits.Permit // may be nil
 }
 
 func (g *grants) Waits(r limits.Ref) bool { return g.journal.Has(r.Key, r.ID) }
 
-func (g *grants) Grant(r limits.Ref, t *limits.Ticket) {
+func (g *grants) Grant(r limits.Ref, t *limits.Permit) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.queue = append(g.queue, grant{r, t})
+	g.pending = append(g.pending, grant{r, t})
 	select {
 	case g.more <- struct{}{}:
 	default:
@@ -61,42 +61,42 @@ func (g *grants) Grant(r limits.Ref, t *limits.Ticket) {
 func (g *grants) takeAll() (all []grant) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	all, g.queue = g.queue, nil
+	all, g.pending = g.pending, nil
 	return all
 }
 
-// lineUp has a part of the journal wait in its lines, if it waits for a limit. inherited: another leader has stored it.
-func (j *term) lineUp(p *join.Part, inherited bool) {
+// enqueue has a part of the journal wait in its queues, if it waits for a limit. inherited: another leader has stored it.
+func (j *term) enqueue(p *join.Part, inherited bool) {
 	if !p.IsLimited() {
 		return
 	}
-	j.grants.lining.RLock()
-	defer j.grants.lining.RUnlock()
+	j.grants.enqueuing.RLock()
+	defer j.grants.enqueuing.RUnlock()
 	host, err := j.host()
 	if err != nil || j.grants.closed {
 		return
 	}
 	j.grants.used.Store(true)
-	ref, lines := limits.Ref{Key: p.Key, ID: p.ID}, limits.Decode(p.Lines)
+	ref, queues := limits.Ref{Key: p.Key, ID: p.ID}, limits.Decode(p.Lines)
 	// After an edit the event may be for another step, which it has to reach while its host drains.
-	if len(lines) == 0 || p.Role == join.LimitedRole && (lines[0].Name != j.grants.limit || inherited && host.Removed()) {
+	if len(queues) == 0 || p.Role == join.LimitedRole && (queues[0].Name != j.grants.limit || inherited && host.Removed()) {
 		j.grants.Grant(ref, nil)
 		return
 	}
-	for _, line := range lines {
-		line.Caller = host.Channel.Namespace
-		j.room.Limits.Queue(line, &j.grants, ref, p.Since, inherited)
+	for _, queue := range queues {
+		queue.Caller = host.Channel.Namespace
+		j.co.Limits.Enqueue(queue, &j.grants, ref, p.Since, inherited)
 	}
 }
 
-// openLines lines up the parts of a journal that was just opened.
-func (j *term) openLines(ctx context.Context) error {
+// openQueues enqueues the parts of a journal that was just opened.
+func (j *term) openQueues(ctx context.Context) error {
 	j.grants.journal, j.grants.more, j.grants.limit = j.Journal, make(chan struct{}, 1), j.limitOfHost()
 	if _, parts := j.Limited(); parts == 0 {
 		return nil
 	}
 	return j.Each(ctx, func(p *join.Part, _ *backend.Record) bool {
-		j.lineUp(p, true)
+		j.enqueue(p, true)
 		return false
 	}, nil)
 }
@@ -110,32 +110,32 @@ func (j *term) limitOfHost() (name limits.Name) {
 
 // followLimit wakes all events if their step has another limit now, or none.
 func (j *term) followLimit() {
-	j.room.Limits.Follow()
+	j.co.Limits.Follow()
 	if now := j.limitOfHost(); now != j.grants.limit {
-		j.grants.lining.Lock()
-		defer j.grants.lining.Unlock()
+		j.grants.enqueuing.Lock()
+		defer j.grants.enqueuing.Unlock()
 		j.grants.limit = now
-		for _, ref := range j.room.Limits.Withdraw(&j.grants) {
+		for _, ref := range j.co.Limits.Withdraw(&j.grants) {
 			j.grants.Grant(ref, nil)
 		}
 	}
 }
 
-// closeLines leaves the lines to the other steps that share them. It may be called again.
-func (j *term) closeLines() {
-	j.grants.lining.Lock()
-	defer j.grants.lining.Unlock()
+// closeQueues leaves the queues to the other steps that share them. It may be called again.
+func (j *term) closeQueues() {
+	j.grants.enqueuing.Lock()
+	defer j.grants.enqueuing.Unlock()
 	if j.grants.closed = true; j.grants.used.Swap(false) {
-		j.room.Limits.Withdraw(&j.grants)
+		j.co.Limits.Withdraw(&j.grants)
 	}
 	for _, g := range j.grants.takeAll() {
-		g.ticket.End()
+		g.permit.End()
 	}
 }
 
 // wakeGranted starts tasks until the term is over.
 func (j *term) wakeGranted() error {
-	defer j.closeLines()
+	defer j.closeQueues()
 	waking, ctx := errgroup.WithContext(j.ctx)
 	waking.SetLimit(wakesAtOnce)
 	for ctx.Err() == nil {
@@ -155,7 +155,7 @@ func (j *term) wakeGranted() error {
 
 func (j *term) wake(g grant) error {
 	if !j.holds() {
-		g.ticket.End()
+		g.permit.End()
 		return engine.ErrNotOurs
 	}
 	switch c, later := j.Wake(g.Key, g.ID); {
@@ -163,30 +163,30 @@ func (j *term) wake(g grant) error {
 		return j.startLimited(c, g)
 	case later: // the task that has parked the run is about to end
 		sleep.For(j.ctx, 2*time.Millisecond)
-		j.grants.Grant(g.Ref, g.ticket)
+		j.grants.Grant(g.Ref, g.permit)
 	default:
-		g.ticket.End()
+		g.permit.End()
 	}
 	return nil
 }
 
-// startLimited starts the task of a part that has left its line. An error ends the term.
+// startLimited starts the task of a part that has left its queue. An error ends the term.
 func (j *term) startLimited(c *join.Claim, g grant) (err error) {
 	done := func() {
-		g.ticket.End()
+		g.permit.End()
 		j.Release(c)
-		j.Reschedule(g.Key, g.ID, time.Now().Add(engine.ShortWait)) // if it has not gone on, as it is in no line
+		j.Reschedule(g.Key, g.ID, time.Now().Add(engine.ShortWait)) // if it has not gone on, as it is in no queue
 	}
 	var job *engine.Job
 	if _, isEvent := c.LimitedEvent(); !isEvent {
 		job = j.jobFor(&lease{Claim: c, term: j, due: true, granted: true}, time.Now())
 	} else if job, err = j.jobForEvent(c); err != nil {
-		sleep.For(j.ctx, joinTick) // with its ticket, or the whole line would be tried while the backend is away
+		sleep.For(j.ctx, joinTick) // with its permit, or the whole queue would be tried while the backend is away
 		done()
 		return nil
 	}
-	if job.Done = done; g.ticket != nil {
-		job.Ticket = g.ticket
+	if job.Done = done; g.permit != nil {
+		job.Permit = g.permit
 	}
 	if err = j.inbox.Start(job); err != nil {
 		done()

@@ -34,11 +34,11 @@ type inboxIndex struct {
 	log  string
 	idle *time.Timer
 
-	turn    chan struct{} // locks the fields below; unlike a mutex it lets a request give up
-	first   map[join.Key]indexedAnswer
-	read    backend.Position
-	records int // that were read
-	most    int // of records, before it begins anew to forget the settled answers; 0 until it has reached the inbox's end
+	turn       chan struct{} // locks the fields below; unlike a mutex it lets a request give up
+	first      map[join.Key]indexedAnswer
+	read       backend.Position
+	records    int // that were read
+	maxRecords int // of records, before it begins anew to forget the settled answers; 0 until it has reached the inbox's end
 }
 
 type indexedAnswer struct {
@@ -101,8 +101,8 @@ func (x *inboxIndex) find(ctx context.Context, b backend.Backend, link join.Key)
 
 // catchUp reads to the inbox's end. After an error the next call goes on where this one has stopped.
 func (x *inboxIndex) catchUp(ctx context.Context, b backend.Backend) error {
-	if x.most > 0 && x.records > x.most {
-		x.first, x.read, x.records, x.most = make(map[join.Key]indexedAnswer), backend.Position{}, 0, 0
+	if x.maxRecords > 0 && x.records > x.maxRecords {
+		x.first, x.read, x.records, x.maxRecords = make(map[join.Key]indexedAnswer), backend.Position{}, 0, 0
 	}
 	for rec, err := range records.All(ctx, b, x.log, x.read) {
 		if err != nil {
@@ -116,8 +116,8 @@ func (x *inboxIndex) catchUp(ctx context.Context, b backend.Backend) error {
 		x.read = rec.Position()
 		x.records++
 	}
-	if x.most == 0 {
-		x.most = 2*x.records + inboxIndexSlack
+	if x.maxRecords == 0 {
+		x.maxRecords = 2*x.records + inboxIndexSlack
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ import (
 type lease struct {
 	*join.Claim
 	term   *term
-	holder visit
+	holder joinTask
 	// over: it is settled, given back or postponed.
 	over bool
 	// due: the task was started for the wait, and has no record.
@@ -45,14 +45,14 @@ type lease struct {
 	last     *pendingPart
 	payloads []event.Payload
 	late     bool // it is the wait for a late answer
-	// woken is the run of a workflow with its mail, if both are stored.
+	// woken is the run of a workflow with its signals, if both are stored.
 	woken *event.Event
-	// mail is what the run has been woken with.
-	mail []join.Piece
+	// signals are what the run has been woken with.
+	signals []join.Piece
 }
 
 // lease returns the wait that the task holds, or nil.
-func (t visit) lease() *lease {
+func (t joinTask) lease() *lease {
 	c, _ := t.Input().Lease.(*lease)
 	return c
 }
@@ -87,11 +87,11 @@ type JoinObserver interface {
 }
 
 // makeJoined makes the joined event of the task's wait. s is the host.
-func (t visit) makeJoined(s *flow.Step) engine.Outcome {
+func (t joinTask) makeJoined(s *flow.Step) engine.Outcome {
 	c := t.lease()
 	if s.Workflow != nil {
 		t.recipient.Release() // the run is one of the parts now
-		t.awaitEarlierMail()
+		t.awaitEarlierSignals()
 	}
 	whole, err := t.readWhole(s)
 	if err == nil {
@@ -108,7 +108,7 @@ func (t visit) makeJoined(s *flow.Step) engine.Outcome {
 	if err == nil && c.late {
 		var ended bool
 		if ended, err = t.endLink(s, whole); err != nil {
-			t.room.Logger.SayStoreAway(s.UID, "to close their links", err)
+			t.co.Logger.SayStoreAway(s.UID, "to close their links", err)
 			t.releaseParts(c.charged) // the task may wait for long
 		} else if !ended {
 			return engine.EndAs(flow.Completed)
@@ -120,7 +120,7 @@ func (t visit) makeJoined(s *flow.Step) engine.Outcome {
 		}
 	}
 	if err == nil && c.Reason == join.Dropped {
-		return engine.Outcome{Verdict: engine.Dropped}.At(s, engine.Place{Event: whole.First.Event})
+		return engine.Outcome{Verdict: engine.Dropped}.At(s, engine.Position{Event: whole.First.Event})
 	}
 	if err == nil && c.late {
 		return t.endLateWait(s, whole)
@@ -170,17 +170,17 @@ func (t visit) makeJoined(s *flow.Step) engine.Outcome {
 			o.Answer = flow.WithoutCaller(answer) // so that a redrive sends it to the reply
 		}
 	}
-	return o.At(s, engine.Place{Event: e, Travel: flow.Stored})
+	return o.At(s, engine.Position{Event: e, Travel: flow.Stored})
 }
 
 // checkKey returns the outcome of a wait, or a failure if its event has an unverified Context: nothing says then where the event
 // belongs. The dead letter keeps the late answer or the joined event, so that a redrive sends it on.
-func (t visit) checkKey(s *flow.Step, o engine.Outcome) engine.Outcome {
-	e := o.Place.Event
+func (t joinTask) checkKey(s *flow.Step, o engine.Outcome) engine.Outcome {
+	e := o.Position.Event
 	if e == nil || flow.ContextIn(e).Unverified == nil || o.Verdict == engine.Dropped || o.Verdict == engine.Cancelled {
 		return o
 	}
-	failure := engine.RefusedAt("", 0, flow.ErrOtherKey).At(s, o.Place)
+	failure := engine.RefusedAt("", 0, flow.ErrOtherKey).At(s, o.Position)
 	switch {
 	case !t.lease().late:
 		failure.Answer = e
@@ -191,7 +191,7 @@ func (t visit) checkKey(s *flow.Step, o engine.Outcome) engine.Outcome {
 }
 
 // tellJoined tells the observer that the joined event is the answer to each part, so that a history can follow it.
-func (t visit) tellJoined(s *flow.Step, w *join.Whole, e *event.Event) {
+func (t joinTask) tellJoined(s *flow.Step, w *join.Whole, e *event.Event) {
 	dest, now := sidelog.Name(s, sidelog.JoinJournal), time.Now()
 	for i := range w.Pieces {
 		if i > 0 && w.IsLateAnswer() && !w.Pieces[i].Since.Before(w.Pieces[0].Since) {
@@ -209,7 +209,7 @@ func (t visit) tellJoined(s *flow.Step, w *join.Whole, e *event.Event) {
 
 // joinedEvent returns the event that has all parts. Its data goes to the payload store if a part's
 // data is there, or if the parts have no room in memory: see parts.go.
-func (t visit) joinedEvent(s *flow.Step, w *join.Whole) (*event.Event, error) {
+func (t joinTask) joinedEvent(s *flow.Step, w *join.Whole) (*event.Event, error) {
 	by := ""
 	if s.Join != nil {
 		by = s.Join.By
@@ -259,7 +259,7 @@ func (c *lease) note(w *join.Whole) {
 
 // releasePayloads has the payloads of the parts deleted, which have gone on. A joined event has copies. But a late answer
 // and its event go on as they are, so that an earlier task of the same wait may have stored them.
-func (t visit) releasePayloads(ending flow.Ending) {
+func (t joinTask) releasePayloads(ending flow.Ending) {
 	c := t.lease()
 	if _, is := c.term.unstored.LoadAndDelete(c.Key); is {
 		return // that part has gone on from memory, and its own record may still come again
@@ -272,7 +272,7 @@ func (t visit) releasePayloads(ending flow.Ending) {
 		t.writer.Payloads().Withdraw(c.last.event.Payload)
 	}
 	for _, p := range c.payloads {
-		t.writer.Payloads().ReleasePart(t.room.Discards, p, t.Input().Event.Payload)
+		t.writer.Payloads().ReleasePart(t.co.Discards, p, t.Input().Event.Payload)
 	}
 }
 
@@ -286,7 +286,7 @@ func (c *lease) Release() {
 
 // tellEnded tells the Observer that a wait has ended.
 func (j *term) tellEnded(why join.Reason) {
-	o, ok := j.room.Observer.(JoinObserver)
+	o, ok := j.co.Observer.(JoinObserver)
 	if s, err := j.host(); ok && err == nil {
 		o.Joined(s.Channel, s.Subscription, why)
 	}

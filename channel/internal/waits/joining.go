@@ -229,15 +229,15 @@ func (r inboxRecord) Host() string { return string(r) }
 
 // handIn hands the task's part to its join. The task waits in memory if it cannot: a side log for retries would
 // forget that the event is a part.
-func (t visit) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
-	room := t.room
+func (t joinTask) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
+	co := t.co
 	host := t.View().Step(p.host)
 	if host == nil && p.goesOn && p.Outcome == join.Failed {
 		host = t.View().Held().Step(p.host)
 	}
 	switch {
 	case p.inInbox && p.ID.Slots() == 0:
-		room.Logger.Error("record is not a part of a join; dropped", "log", t.Input().Log, "offset", t.Input().Record.Offset)
+		co.Logger.Error("record is not a part of a join; dropped", "log", t.Input().Log, "offset", t.Input().Record.Offset)
 		return engine.EndAs(flow.Poisoned)
 	case host == nil:
 		return engine.Outcome{Verdict: engine.StepGone}
@@ -248,14 +248,14 @@ func (t visit) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
 	h.Stores, h.Attempt, h.For, h.Late = true, t.At().Pauses+1, p.Key.String(), p.AwaitsAnswer()
 	var span engine.Span
 	if !p.inInbox { // else the process that stored the part has told of it
-		span = room.Engine.BeginHop(h)
+		span = co.Engine.BeginHop(h)
 	}
 	ended, err := t.storePart(host, p)
 	if engine.EndPublish(h, err); ended != nil {
 		h.Result.Status = http.StatusOK // not 202, as nothing was stored
 	}
 	if !p.inInbox {
-		room.Engine.EndHop(h, span)
+		co.Engine.EndHop(h, span)
 	}
 	switch {
 	case ended != nil:
@@ -279,16 +279,16 @@ func (t visit) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
 }
 
 // storePart makes a part durable, unless it is the last part: then it returns the wait that the part ends.
-func (t visit) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
-	room := t.room
-	if p.inInbox && p.IsAnswer() && room.Claims != nil {
+func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
+	co := t.co
+	if p.inInbox && p.IsAnswer() && co.Claims != nil {
 		return t.storeAnswer(host, p)
 	}
 	rec, err := p.record(t.writer, host)
 	if err != nil {
 		return nil, err
 	}
-	if j := room.terms.led(host.UID); j != nil && t.mayAdd(host, p) {
+	if j := co.terms.led(host.UID); j != nil && t.mayAdd(host, p) {
 		t.endCopies(j, host, p)
 		c, err := j.Add(t.Context(), &p.Part, &rec)
 		if err != nil && p.event.Payload != nil {
@@ -296,12 +296,12 @@ func (t visit) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 		}
 		if c != nil && t.lease() != nil { // its lease has ended with a former term
 			j.Release(c)
-			return nil, room.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
+			return nil, co.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
 		}
 		if c != nil {
 			return &lease{Claim: c, term: j, holder: t, last: p}, nil
 		}
-		j.lineUp(&p.Part, false)
+		j.enqueue(&p.Part, false)
 		if now, _ := j.host(); now != nil && isJoiningTrigger(now) && (p.inInbox || now != host) && j.hasFormerKey(now, &p.Part, &rec) {
 			j.misplaced.Store(true) // it was made from an older table
 		}
@@ -313,12 +313,12 @@ func (t visit) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 	if p.inInbox {
 		return nil, engine.ErrNotOurs
 	}
-	return nil, room.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
+	return nil, co.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
 }
 
 // mayAdd reports whether the leader's task may add its part to the journal, and go on with the wait if that ends. A run that
-// returns to the mailbox that it holds must be there before the mark is: else a crash could leave two copies with different mail.
-func (t visit) mayAdd(host *flow.Step, p *pendingPart) bool {
+// returns to the mailbox that it holds must be there before the mark is: else a crash could leave two copies with different signals.
+func (t joinTask) mayAdd(host *flow.Step, p *pendingPart) bool {
 	if c := t.lease(); c != nil {
 		return p.Role == join.RunRole && c.Key == p.Key
 	}
@@ -333,22 +333,22 @@ func (p *pendingPart) record(writer TaskWriter, host *flow.Step) (rec backend.Re
 }
 
 // sendToInbox stores a part in the inbox of host, for its leader to take.
-func (room *Room) sendToInbox(ctx context.Context, writer TaskWriter, host *flow.Step, p *pendingPart) error {
+func (co *Coordinator) sendToInbox(ctx context.Context, writer TaskWriter, host *flow.Step, p *pendingPart) error {
 	rec, err := p.record(writer, host)
 	if err != nil {
 		return err
 	}
-	return room.Sides.Publish(ctx, host, sidelog.JoinInbox, &rec)
+	return co.Sides.Publish(ctx, host, sidelog.JoinInbox, &rec)
 }
 
 // pieceOf decodes the record of a part.
-func (room *Room) pieceOf(r *backend.Record, log string) (p join.Piece, err error) {
+func (co *Coordinator) pieceOf(r *backend.Record, log string) (p join.Piece, err error) {
 	p.Part, _ = join.PartOf(r) // the index has no other records
 	p.Branches = string(flow.RecordedSteps(r))
 	if p.Event, err = event.FromRecord(r); err != nil {
 		return p, err
 	}
-	room.Codec.Attach(r, log, p.Event)
+	co.Codec.Attach(r, log, p.Event)
 	if run := flow.RunOf(p.Event); run.Entry == "" { // an older release has stored the part
 		run.Entry = p.Key.String()
 		p.Event = run.On(p.Event)
@@ -358,7 +358,7 @@ func (room *Room) pieceOf(r *backend.Record, log string) (p join.Piece, err erro
 
 // endCopies is called before a part is added to the join of a Trigger. An event that is posted twice is two runs, and one part. Only
 // one of its records will be joined, and nothing says which: so history hears now that both have arrived.
-func (t visit) endCopies(j *term, host *flow.Step, p *pendingPart) {
+func (t joinTask) endCopies(j *term, host *flow.Step, p *pendingPart) {
 	if host.Channel.Trigger == nil || p.IsLate() || !j.Knows(&p.Part) {
 		return
 	}
@@ -367,7 +367,7 @@ func (t visit) endCopies(j *term, host *flow.Step, p *pendingPart) {
 	if err != nil || len(recs) == 0 {
 		return // history holds up no join
 	}
-	for _, other := range t.room.assemble(host, recs).Pieces {
+	for _, other := range t.co.assemble(host, recs).Pieces {
 		if other.ID == p.ID && other.Event != nil {
 			t.reporter.Joined(host, other.Event)
 		}

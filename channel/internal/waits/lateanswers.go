@@ -56,7 +56,7 @@ func (links *Links) OfferLink(t Task, s *flow.Step) (engine.StepLink, error) {
 		l.Key = linkKey(t, s, t.At().Event)
 	}
 	l.Wait.Task, l.Wait.Within = s.StepName(), s.AnswersWithin
-	l.Wait.PlaceAt(s)
+	l.Wait.HostAt(s)
 	if err := links.Offer(t.Context(), t.View(), s, &l.LinkOffer, s.AnswersWithin); err != nil {
 		return nil, err
 	}
@@ -125,7 +125,7 @@ func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
 	host := l.Wait.host(t.View())
 	if host == nil {
 		host = s
-		l.Wait.PlaceAt(s)
+		l.Wait.HostAt(s)
 	}
 	part := join.AcceptedPart(l.Key, t.At().Event.ID, time.Now(), within)
 	// The part has the choices too: an answer may come before the note, or to an older release.
@@ -142,12 +142,12 @@ func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
 
 // endLink closes the link of the task's wait, before the event goes on. It reports false if the link was given more time: then
 // the wait goes on, and is no longer the task's.
-func (t visit) endLink(s *flow.Step, w *join.Whole) (ended bool, _ error) {
+func (t joinTask) endLink(s *flow.Step, w *join.Whole) (ended bool, _ error) {
 	c, accepted, posted := t.lease(), &w.Pieces[0], &w.Pieces[1]
-	if accepted.Outcome == join.Missing || t.room.Claims == nil {
+	if accepted.Outcome == join.Missing || t.co.Claims == nil {
 		return true, nil
 	}
-	notes, v := t.room.Links, linkVerdict{State: LinkAnswered, Answer: posted.Subject}
+	notes, v := t.co.Links, linkVerdict{State: LinkAnswered, Answer: posted.Subject}
 	if posted.Outcome == join.Missing {
 		v = linkVerdict{State: LinkOver}
 	}
@@ -169,7 +169,7 @@ func (t visit) endLink(s *flow.Step, w *join.Whole) (ended bool, _ error) {
 }
 
 // endLateWait returns the outcome of the event that has waited for a late answer at s.
-func (t visit) endLateWait(s *flow.Step, w *join.Whole) engine.Outcome {
+func (t joinTask) endLateWait(s *flow.Step, w *join.Whole) engine.Outcome {
 	accepted, posted := &w.Pieces[0], &w.Pieces[1]
 	if accepted.Outcome == join.Missing {
 		t.lease().Reason = join.Late
@@ -192,7 +192,7 @@ func (t visit) endLateWait(s *flow.Step, w *join.Whole) engine.Outcome {
 		run.ChosenAt += " " + s.UID
 		e = run.On(e)
 	}
-	return o.At(s, engine.Place{Event: e, Steps: flow.Steps(late.Steps), Travel: flow.Stored})
+	return o.At(s, engine.Position{Event: e, Steps: flow.Steps(late.Steps), Travel: flow.Stored})
 }
 
 // lateOutcome returns the answer of s to e, or its failure, as the two parts of a wait give it.

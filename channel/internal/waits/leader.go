@@ -43,7 +43,7 @@ const (
 // term is the time in which this process leads a join.
 type term struct {
 	*join.Journal
-	room     *Room
+	co       *Coordinator
 	inbox    Inbox
 	log, uid string // of the host
 	sub      backend.Subscription
@@ -53,7 +53,7 @@ type term struct {
 
 	reached      atomic.Pointer[inboxPosition]
 	firstAnswers sync.Map // see queueAnswer
-	unsorted     sync.Map // see awaitEarlierMail
+	unsorted     sync.Map // see awaitEarlierSignals
 	unstored     sync.Map // keys with a part whose write has failed: see releasePayloads
 	deadRuns     deadRuns
 	grants       grants
@@ -82,9 +82,9 @@ func (j *term) holds() bool {
 
 // terms holds the terms of the joins that this process leads.
 type terms struct {
-	open  sync.Map // *term, by the UID of the host
-	ended sync.Map // when the last term ended, a time.Time by the UID of the host
-	room  join.Room
+	open     sync.Map // *term, by the UID of the host
+	ended    sync.Map // when the last term ended, a time.Time by the UID of the host
+	capacity join.Room
 }
 
 // led returns the term of a join, nil unless this process leads it.
@@ -117,11 +117,11 @@ type Inbox interface {
 }
 
 // Lead leads the join of an inbox whenever the backend lets this process, until its runner is stopped.
-func (room *Room) Lead(inbox Inbox) {
+func (co *Coordinator) Lead(inbox Inbox) {
 	log, uid, _, _ := backend.ParseSideLog(inbox.Name())
-	defer room.terms.ended.Delete(uid)
+	defer co.terms.ended.Delete(uid)
 	inbox.Read(func(ctx context.Context, sub backend.Subscription) error {
-		err := (&term{room: room, inbox: inbox, log: log, uid: uid, sub: sub}).lead(ctx)
+		err := (&term{co: co, inbox: inbox, log: log, uid: uid, sub: sub}).lead(ctx)
 		if errors.Is(err, join.ErrMoved) {
 			return engine.ErrNotOurs
 		}
@@ -139,9 +139,9 @@ func (j *term) lead(ctx context.Context) error {
 	first, err := j.await(ctx)
 	if err == nil {
 		j.Journal, err = join.Open(ctx, join.Config{
-			Backend: j.room.Backend, Log: backend.SideLog(j.log, j.uid, sidelog.JoinJournal), Append: j.append, Renew: j.renew,
-			Room: &j.room.terms.room, Namespace: namespace, Budget: j.room.Budget.Total, Memo: j.memo(namespace),
-			Found: func(p *join.Part) { j.lineUp(p, true) },
+			Backend: j.co.Backend, Log: backend.SideLog(j.log, j.uid, sidelog.JoinJournal), Append: j.append, Renew: j.renew,
+			Room: &j.co.terms.capacity, Namespace: namespace, Budget: j.co.Budget.Total, Memo: j.memo(namespace),
+			Found: func(p *join.Part) { j.enqueue(p, true) },
 		})
 	}
 	if errors.Is(err, engine.ErrNotOurs) || errors.Is(err, join.ErrMoved) {
@@ -151,14 +151,14 @@ func (j *term) lead(ctx context.Context) error {
 		return err
 	}
 	defer j.Close()
-	defer j.closeLines()
-	if err := j.openLines(ctx); err != nil {
+	defer j.closeQueues()
+	if err := j.openQueues(ctx); err != nil {
 		return err
 	}
 	j.reached.Store(&inboxPosition{begun: time.Now()})
 	var end context.CancelCauseFunc
 	j.ctx, end = context.WithCancelCause(ctx)
-	j.room.terms.open.Store(j.uid, j)
+	j.co.terms.open.Store(j.uid, j)
 	j.inbox.Serve(j.ctx, end, func() error { return j.receive(first) }, j.watch, j.trim, j.followEdits, j.endCancelledWaits, j.endUnjoined, j.wakeGranted, j.resign)
 	return context.Cause(j.ctx)
 }
@@ -166,8 +166,8 @@ func (j *term) lead(ctx context.Context) error {
 // resign notes the end of the term as soon as it comes: its tasks may take much longer.
 func (j *term) resign() error {
 	<-j.ctx.Done()
-	j.room.terms.ended.Store(j.uid, time.Now())
-	j.room.terms.open.CompareAndDelete(j.uid, j)
+	j.co.terms.ended.Store(j.uid, time.Now())
+	j.co.terms.open.CompareAndDelete(j.uid, j)
 	return engine.ErrNotOurs
 }
 
@@ -194,7 +194,7 @@ func (j *term) await(fetching context.Context) (rec *backend.Delivery, err error
 func (j *term) receive(rec *backend.Delivery) (err error) {
 	for ; ; rec = nil {
 		if rec == nil {
-			// It takes no place in the window while it waits: the deadlines need places, too.
+			// It takes no slot in the window while it waits: the deadlines need slots, too.
 			if rec, err = j.sub.Receive(j.ctx); err != nil {
 				return err
 			}
@@ -278,7 +278,7 @@ func (j *term) endDue(by time.Time) error {
 // jobFor returns the task that ends a wait. A wait has no record of its own. One stands in, for the names that records made from it get.
 func (j *term) jobFor(l *lease, due time.Time) *engine.Job {
 	stand := &event.Event{SpecVersion: "1.0", ID: l.Key.String(), Source: j.inbox.Name(), Type: join.Type}
-	rec := &backend.Delivery{Record: event.ToRecord(stand), Incarnation: backend.Incarnation(j.room.Nonces.Next()), Stored: due}
+	rec := &backend.Delivery{Record: event.ToRecord(stand), Incarnation: backend.Incarnation(j.co.Nonces.Next()), Stored: due}
 	return &engine.Job{Record: rec, Detour: l}
 }
 
@@ -286,12 +286,12 @@ func (j *term) jobFor(l *lease, due time.Time) *engine.Job {
 func (j *term) trim() error {
 	for failed := false; sleep.For(j.ctx, joinTrim); {
 		linger := join.Linger
-		if s := j.room.Tables.Current().Step(j.uid); s != nil && s.Channel.Draining {
+		if s := j.co.Tables.Current().Step(j.uid); s != nil && s.Channel.Draining {
 			linger = 0 // it is removed once its side logs are empty
 		}
 		err := j.Trim(j.ctx, linger)
 		if err != nil && !failed && j.ctx.Err() == nil {
-			j.room.Logger.Warn("cannot remove parts of a join that have gone on; trying again", "log", j.Log, "error", err)
+			j.co.Logger.Warn("cannot remove parts of a join that have gone on; trying again", "log", j.Log, "error", err)
 		}
 		failed = err != nil
 	}
@@ -300,7 +300,7 @@ func (j *term) trim() error {
 
 // host returns the step that has the side logs.
 func (j *term) host() (*flow.Step, error) {
-	if s := j.room.Tables.Current().Step(j.uid); s != nil {
+	if s := j.co.Tables.Current().Step(j.uid); s != nil {
 		return s, nil
 	}
 	return nil, backend.ErrNotFound
@@ -310,9 +310,9 @@ func (j *term) append(ctx context.Context, r *backend.Record) error {
 	s, err := j.host()
 	if err != nil {
 		// The journal may be held until its flow returns, and parts without their mark would wait again then.
-		return j.room.Backend.Publish(ctx, backend.SideLog(j.log, j.uid, sidelog.JoinJournal), r)
+		return j.co.Backend.Publish(ctx, backend.SideLog(j.log, j.uid, sidelog.JoinJournal), r)
 	}
-	return j.room.Sides.Publish(ctx, s, sidelog.JoinJournal, r)
+	return j.co.Sides.Publish(ctx, s, sidelog.JoinJournal, r)
 }
 
 // renew returns the record of a waiting part with its payloads renewed: the sweeper goes by the age of records.
@@ -323,11 +323,11 @@ func (j *term) renew(ctx context.Context, r *backend.Record) (*backend.Record, e
 	}
 	again := *r
 	again.Dedup = ""
-	piece, err := j.room.pieceOf(r, j.log)
+	piece, err := j.co.pieceOf(r, j.log)
 	if err != nil {
 		return &again, nil // it has no payload
 	}
-	renewed, err := j.room.Codec.Encode(ctx, s.Channel, piece.Event, flow.Steps(piece.Branches).AppendTo(piece.Headers())...)
+	renewed, err := j.co.Codec.Encode(ctx, s.Channel, piece.Event, flow.Steps(piece.Branches).AppendTo(piece.Headers())...)
 	if errors.Is(err, event.ErrPayloadGone) {
 		return &again, nil // the joined event says so
 	}
@@ -343,22 +343,22 @@ func (j *term) renew(ctx context.Context, r *backend.Record) (*backend.Record, e
 
 // memo returns the memo of the join; nil if there is no payload store.
 func (j *term) memo(namespace string) join.Memo {
-	if j.room.Claims == nil {
+	if j.co.Claims == nil {
 		return nil
 	}
-	return noteMemo{j.room.Claims.Room(), namespace, "joined-" + join.KeyOf(j.inbox.Name()).String()}
+	return noteMemo{j.co.Claims.Room(), namespace, "joined-" + join.KeyOf(j.inbox.Name()).String()}
 }
 
 // noteMemo is a join.Memo in a note of the payload store.
 type noteMemo struct {
-	room            *claimcheck.Checkroom
+	store           *claimcheck.Checkroom
 	namespace, name string
 }
 
 func (m noteMemo) Put(ctx context.Context, text []byte) error {
-	return m.room.PutNote(ctx, m.namespace, m.name, text)
+	return m.store.PutNote(ctx, m.namespace, m.name, text)
 }
 
 func (m noteMemo) Get(ctx context.Context) ([]byte, error) {
-	return m.room.Note(ctx, m.namespace, m.name)
+	return m.store.Note(ctx, m.namespace, m.name)
 }

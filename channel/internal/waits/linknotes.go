@@ -53,8 +53,8 @@ type LinkWait struct {
 	Within time.Duration `json:"within,omitempty"`
 }
 
-// PlaceAt makes s the host of the wait.
-func (n *LinkWait) PlaceAt(s *flow.Step) {
+// HostAt makes s the host of the wait.
+func (n *LinkWait) HostAt(s *flow.Step) {
 	n.moveTo(s, s.Steps())
 }
 
@@ -175,7 +175,7 @@ func (links *Links) end(ctx context.Context, host *flow.Step, key join.Key, late
 		return err
 	}
 	var n LinkWait
-	n.PlaceAt(host) // it leads to the verdict if the link's own subscription is gone
+	n.HostAt(host) // it leads to the verdict if the link's own subscription is gone
 	// After a crash the event may come again, and has to find the same step from this host.
 	n.Steps = cmp.Or(flow.Steps(late.Steps), n.Steps)
 	return links.putOver(ctx, key, late.Key, &n)
@@ -205,13 +205,13 @@ func (links *Links) LatestDeadline(ctx context.Context, s *flow.Step, name strin
 	}
 	v, err := links.verdict(ctx, s, key)
 	if v.State == LinkAnswered {
-		return n.Until.Add(answerOnItsWay), err
+		return n.Until.Add(answerGrace), err
 	}
 	return n.Until, err
 }
 
-// answerOnItsWay is how long a run waits past its deadline for an answer that has come in time.
-const answerOnItsWay = time.Minute
+// answerGrace is how long a run waits past its deadline for an answer that has come in time.
+const answerGrace = time.Minute
 
 // Close closes the links of a workflow's run. A verdict that cannot be stored now is stored in the background.
 func (links *Links) Close(ctx context.Context, s *flow.Step, keys join.Keys, why LinkState) {

@@ -169,10 +169,10 @@ var LinkTermHeaders = []string{"sidestep-answer-within", "sidestep-answer-choice
 
 // ReadTerms reads the terms that the step s has set in its 202, and returns how long the wait lasts. Choices that cannot be read
 // are an error, as the link would take any answer.
-func (links *Links) ReadTerms(s *flow.Step, most time.Duration, res *egress.Result, n *LinkWait) (within time.Duration, err error) {
+func (links *Links) ReadTerms(s *flow.Step, maxWithin time.Duration, res *egress.Result, n *LinkWait) (within time.Duration, err error) {
 	var fields [3]string
 	copy(fields[:], res.Fields)
-	if within = most; fields[0] != "" {
+	if within = maxWithin; fields[0] != "" {
 		if promised, err := notation.ParseDuration(fields[0]); err == nil && promised > 0 {
 			within = min(within, promised)
 		} else if links.Logger.MayWarn(s.UID) {

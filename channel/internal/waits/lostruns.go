@@ -68,19 +68,19 @@ func (all *journalAges) of(log string) *journalAge {
 }
 
 // checkRun returns errLinkLost if the run of an open link is in no log, and ErrUnavailable if that is likely but unknown.
-func (room *Room) checkRun(ctx context.Context, l *Link) error {
-	browser, can := room.Backend.(backend.Browser)
+func (co *Coordinator) checkRun(ctx context.Context, l *Link) error {
+	browser, can := co.Backend.(backend.Browser)
 	if !can || l.wait == nil || l.wait.Entry == "" || time.Since(l.wait.Promised) < promiseGrace {
 		return nil
 	}
 	mailbox, _ := join.ParseKey(l.wait.Mailbox)
-	if j := room.terms.led(l.host.UID); j != nil && (j.Waits(l.key) || j.Waits(mailbox)) {
+	if j := co.terms.led(l.host.UID); j != nil && (j.Waits(l.key) || j.Waits(mailbox)) {
 		return nil
 	}
 	limited, cancel := context.WithTimeout(ctx, lossCheckLimit)
 	defer cancel()
 	log := sidelog.Name(l.host, sidelog.JoinJournal)
-	age := room.ages.of(log)
+	age := co.ages.of(log)
 	if age.refresh(limited, browser, log) != nil || !age.needsSearch(l.wait.Promised) {
 		return nil
 	}
@@ -91,11 +91,11 @@ func (room *Room) checkRun(ctx context.Context, l *Link) error {
 		if !age.needsSearch(l.wait.Promised) {
 			return nil
 		}
-		found, err = room.Runs.IsStored(limited, l.Channel.Namespace, l.wait.Entry)
+		found, err = co.Runs.IsStored(limited, l.Channel.Namespace, l.wait.Entry)
 	case <-limited.Done():
 	}
 	if err == nil && !found { // another answer may have ended the run meanwhile
-		if now, err := room.linkOf(ctx, l.token); err != nil || now.State != LinkOpen {
+		if now, err := co.linkOf(ctx, l.token); err != nil || now.State != LinkOpen {
 			return err
 		}
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 // A run of a workflow that waits for an answer or an event is stored in its mailbox, a key in the journal of the workflow's
-// join: see join/runs.go. Its mail are the other parts of that key:
+// join: see join/runs.go. Its signals are the other parts of that key:
 //
 //	POST to a link --> the inbox --> the verdict --+--> the mailbox --> Recipient.Wake --> the run goes on
 //	a flow ends, and finds the note of its caller -+
@@ -30,8 +30,8 @@ type Recipient interface {
 	Sort(s *flow.Step, e *event.Event, heard time.Time) ([]join.Part, error)
 	// EarlyEvent returns how long an event with a correlation waits for a run that listens.
 	EarlyEvent() time.Duration
-	// Wake returns an outcome whose Place has the stored run with its mail, or why there is none: Failed, or BackendAway.
-	Wake(s *flow.Step, run *event.Event, mail []join.Piece) engine.Outcome
+	// Wake returns an outcome whose Position has the stored run with its signals, or why there is none: Failed, or BackendAway.
+	Wake(s *flow.Step, run *event.Event, signals []join.Piece) engine.Outcome
 	// Release gives back the memory of the task's run.
 	Release()
 }
@@ -39,7 +39,7 @@ type Recipient interface {
 // WakesAttribute counts how often a stored run has left its mailbox. Copies of a run have the same count, and only one copy waits.
 const WakesAttribute = "sidestepwakes"
 
-// ToMailbox returns the detour that stores a run of the workflow s as the part p. If its mail is there already, the run goes on
+// ToMailbox returns the detour that stores a run of the workflow s as the part p. If its signals are there already, the run goes on
 // from memory, unless mustStore is set.
 func ToMailbox(s *flow.Step, p join.Part, run *event.Event, mustStore bool) engine.Detour {
 	return &pendingPart{Part: p, event: run, host: s.UID, stored: mustStore}
@@ -53,16 +53,16 @@ func FromMailbox(l engine.Lease) (mailbox join.Key, run *event.Event) {
 	return mailbox, nil
 }
 
-// ReturnMail puts the mail of a lease, which may be nil, back into its mailbox at the workflow s. After an error it may be called again.
-func ReturnMail(l engine.Lease, s *flow.Step) error {
-	for c, is := l.(*lease); is && len(c.mail) > 0; c.mail = c.mail[1:] {
-		p := &pendingPart{Part: c.mail[0].Part, event: c.mail[0].Event, stored: true}
+// ReturnSignals puts the signals of a lease, which may be nil, back into their mailbox at the workflow s. After an error it may be called again.
+func ReturnSignals(l engine.Lease, s *flow.Step) error {
+	for c, is := l.(*lease); is && len(c.signals) > 0; c.signals = c.signals[1:] {
+		p := &pendingPart{Part: c.signals[0].Part, event: c.signals[0].Event, stored: true}
 		if p.Role == join.RunRole || p.Outcome == join.Missing {
 			continue
 		}
 		p.ID = join.MovedID(1, 2, &p.Part) // the mark of the lease ends the former ID
-		if least := time.Now().Add(mailWait); p.Deadline.Before(least) {
-			p.Deadline = least
+		if earliest := time.Now().Add(signalTTL); p.Deadline.Before(earliest) {
+			p.Deadline = earliest
 		}
 		if _, err := c.holder.storePart(s, p); err != nil && !engine.RefusedForGood(err) {
 			return err
@@ -71,8 +71,8 @@ func ReturnMail(l engine.Lease, s *flow.Step) error {
 	return nil
 }
 
-// mailWait is how long mail waits at least for its run, which is out of its mailbox only while it works.
-const mailWait = time.Hour
+// signalTTL is how long a signal waits at least for its run, which is out of its mailbox only while it works.
+const signalTTL = time.Hour
 
 // WakesOf returns the WakesAttribute of a stored run.
 func WakesOf(e *event.Event) int {
@@ -81,7 +81,7 @@ func WakesOf(e *event.Event) int {
 }
 
 // endWorkflowWait returns the outcome of a wait at the workflow s whose parts have a Role.
-func (t visit) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcome {
+func (t joinTask) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcome {
 	c := t.lease()
 	if whole.First.Role == join.EventRole {
 		return t.forwardEvents(s, whole)
@@ -96,7 +96,7 @@ func (t visit) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcome {
 		if t.keepOverdue(s, whole.Pieces) != nil {
 			return engine.Outcome{Verdict: engine.BackendAway}
 		}
-		return engine.EndAs(flow.Completed) // the run has ended without this mail
+		return engine.EndAs(flow.Completed) // the run has ended without these signals
 	}
 	e := run.Event.With(event.Attribute{Name: WakesAttribute, Value: strconv.Itoa(WakesOf(run.Event) + 1)})
 	c.id, c.dueSince, t.Chain().Started = e.ID, dueSince(c.Reason, run, whole), time.Now()
@@ -104,7 +104,7 @@ func (t visit) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcome {
 	var o engine.Outcome
 	switch c.Reason {
 	case join.Dropped:
-		t.room.Links.Close(t.Context(), s, LinksOfRun(e), LinkOver)
+		t.co.Links.Close(t.Context(), s, LinksOfRun(e), LinkOver)
 		o = engine.Outcome{Verdict: engine.Dropped}
 	case join.Full:
 		o = engine.RefusedAt("", 0, &join.IncompleteError{Reason: c.Reason, Whole: whole})
@@ -114,15 +114,15 @@ func (t visit) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcome {
 			t.releaseParts(c.charged) // the task may wait for long
 			return o
 		case engine.Undecided:
-			c.mail = whole.Pieces
-			if e = o.Place.Event; c.last == nil || c.last.Role != join.RunRole || c.last.inInbox {
-				c.woken = e // else the run has found mail before it was stored
+			c.signals = whole.Pieces
+			if e = o.Position.Event; c.last == nil || c.last.Role != join.RunRole || c.last.inInbox {
+				c.woken = e // else the run has found signals before it was stored
 			}
 			t.tellJoined(s, &join.Whole{First: *run, Pieces: []join.Piece{*run}}, e)
 		}
 	}
 	c.late = o.Verdict == engine.Failed // the dead letter has the run's payload
-	return o.At(s, engine.Place{Event: e, Travel: flow.Stored})
+	return o.At(s, engine.Position{Event: e, Travel: flow.Stored})
 }
 
 // dueSince returns when the wait of a run was over.
@@ -139,32 +139,32 @@ func dueSince(why join.Reason, run *join.Piece, whole *join.Whole) (due time.Tim
 }
 
 // WakeCaller sends the answer of a flow to the workflow's run that has called it, if that has stopped waiting in memory.
-func (room *Room) WakeCaller(ctx context.Context, writer TaskWriter, owed *callers.Owed) error {
+func (co *Coordinator) WakeCaller(ctx context.Context, writer TaskWriter, owed *callers.Owed) error {
 	key := LinkKey(owed.Caller)
-	n, err := room.Links.Wait(ctx, key)
+	n, err := co.Links.Wait(ctx, key)
 	if err != nil || n == nil || n.isOver() {
 		return err
 	}
-	host := n.host(room.Tables.Current())
+	host := n.host(co.Tables.Current())
 	if host == nil {
-		return sendToRemoved(ctx, room.Backend, n, key, owed.Answer)
+		return sendToRemoved(ctx, co.Backend, n, key, owed.Answer)
 	}
-	p := answerMail(n, key, owed.Answer)
-	err = room.sendToInbox(ctx, writer, host, p)
+	p := answerSignal(n, key, owed.Answer)
+	err = co.sendToInbox(ctx, writer, host, p)
 	if engine.RefusedForGood(err) {
 		p.event, p.Outcome, p.Reason = noAnswer(key), join.Lost, err.Error()
-		err = room.sendToInbox(ctx, writer, host, p)
+		err = co.sendToInbox(ctx, writer, host, p)
 	}
 	return err
 }
 
-// answerMail returns the answer of a flow as a part for the mailbox that a note names.
-func answerMail(n *LinkWait, key join.Key, a callers.Answer) *pendingPart {
+// answerSignal returns the answer of a flow as a part for the mailbox that a note names.
+func answerSignal(n *LinkWait, key join.Key, a callers.Answer) *pendingPart {
 	mailbox, _ := join.ParseKey(n.Mailbox)
 	now := time.Now()
 	p := &pendingPart{event: noAnswer(key)}
 	// A redrive of the flow answers a second time.
-	p.Part = join.PartFor(mailbox, join.AnswerRole, key, "", fmt.Sprint(a.Failure == nil, now.UnixNano()), now, now.Add(mailWait))
+	p.Part = join.PartFor(mailbox, join.AnswerRole, key, "", fmt.Sprint(a.Failure == nil, now.UnixNano()), now, now.Add(signalTTL))
 	switch {
 	case a.Failure != nil:
 		p.Outcome = join.Failed
@@ -177,14 +177,14 @@ func answerMail(n *LinkWait, key join.Key, a callers.Answer) *pendingPart {
 	return p
 }
 
-// noAnswer returns the event of mail that has no answer in it.
+// noAnswer returns the event of a signal that has no answer in it.
 func noAnswer(key join.Key) *event.Event {
 	return &event.Event{SpecVersion: "1.0", ID: key.String(), Source: LateAnswerPath, Type: PlainAnswerType}
 }
 
 // sendToRemoved stores an answer in the inbox of a workflow without its step. A removed workflow finds it if it comes back.
 func sendToRemoved(ctx context.Context, b backend.Backend, n *LinkWait, key join.Key, a callers.Answer) error {
-	p := answerMail(n, key, a)
+	p := answerSignal(n, key, a)
 	publish := func() error {
 		rec := event.ToRecord(p.event)
 		rec.Header = append(rec.Header, p.Header())
@@ -205,8 +205,8 @@ func sendToRemoved(ctx context.Context, b backend.Backend, n *LinkWait, key join
 }
 
 // storeAnswerForRun is storeAnswer for the link of a workflow's call. The verdict alone says which answer is the first.
-func (t visit) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, error) {
-	notes, first := t.room.Links, linkVerdict{State: LinkAnswered, Answer: p.Subject}
+func (t joinTask) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, error) {
+	notes, first := t.co.Links, linkVerdict{State: LinkAnswered, Answer: p.Subject}
 	v, err := notes.verdict(t.Context(), host, p.Key)
 	if err == nil && v.State == LinkOpen {
 		v, err = first, notes.putVerdict(t.Context(), host, p.Key, first)
@@ -215,23 +215,23 @@ func (t visit) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, error
 		return nil, err
 	}
 	mailbox, _ := join.ParseKey(string(p.Keys))
-	mail := *p
-	mail.Part = join.PartFor(mailbox, join.AnswerRole, p.Key, "", p.Subject, p.Since, p.Deadline)
-	mail.Outcome, mail.Reason = p.Outcome, p.Reason
-	return t.storePart(host, &mail)
+	signal := *p
+	signal.Part = join.PartFor(mailbox, join.AnswerRole, p.Key, "", p.Subject, p.Since, p.Deadline)
+	signal.Outcome, signal.Reason = p.Outcome, p.Reason
+	return t.storePart(host, &signal)
 }
 
 // wakeUpName is the name of no wait. So a release that knows no wake-up takes it for an answer that nothing asks for.
 var wakeUpName = join.KeyOf("", "wake up")
 
-// WakeUp sends mail that ends no wait to a mailbox of the workflow s. Its event has the id.
-func (room *Room) WakeUp(ctx context.Context, s *flow.Step, mailbox join.Key, id string) error {
+// WakeUp sends a signal that ends no wait to a mailbox of the workflow s. Its event has the id.
+func (co *Coordinator) WakeUp(ctx context.Context, s *flow.Step, mailbox join.Key, id string) error {
 	now, e := time.Now(), noAnswer(wakeUpName)
 	p := join.PartFor(mailbox, join.AnswerRole, wakeUpName, "", id, now, now.Add(time.Minute))
 	e.ID, p.Outcome = id, join.Empty
 	rec := event.ToRecord(e)
 	rec.Header = append(rec.Header, p.Header())
-	return room.Sides.Publish(ctx, s, sidelog.JoinInbox, &rec)
+	return co.Sides.Publish(ctx, s, sidelog.JoinInbox, &rec)
 }
 
 // InterruptedWait returns since when the run of a lease had waited, if nothing but WakeUp has woken it.
@@ -240,8 +240,8 @@ func InterruptedWait(l engine.Lease) (since time.Time, is bool) {
 	if !has {
 		return since, false
 	}
-	for i := range c.mail {
-		switch p := &c.mail[i]; {
+	for i := range c.signals {
+		switch p := &c.signals[i]; {
 		case p.Role == join.RunRole:
 			since = p.Since
 		case IsWakeUp(p):
@@ -253,5 +253,5 @@ func InterruptedWait(l engine.Lease) (since time.Time, is bool) {
 	return since, is
 }
 
-// IsWakeUp reports whether a piece of mail is from WakeUp.
+// IsWakeUp reports whether a signal is from WakeUp.
 func IsWakeUp(p *join.Piece) bool { return p.Role == join.AnswerRole && p.Keys.Has(wakeUpName) }

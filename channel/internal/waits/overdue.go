@@ -22,13 +22,13 @@ type deadRuns struct {
 }
 
 // deadRunsSeen returns when the workflow s was last seen to have dead letters. If the backend does not say, it may have some.
-func (t visit) deadRunsSeen(s *flow.Step, j *term) time.Time {
-	const askEvery = 5 * time.Second
+func (t joinTask) deadRunsSeen(s *flow.Step, j *term) time.Time {
+	const pollInterval = 5 * time.Second
 	d := &j.deadRuns
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if time.Since(d.asked) >= askEvery {
-		lag, err := t.room.Backend.Lag(t.Context(), sidelog.Name(s, sidelog.DeadLetters), s.UID)
+	if time.Since(d.asked) >= pollInterval {
+		lag, err := t.co.Backend.Lag(t.Context(), sidelog.Name(s, sidelog.DeadLetters), s.UID)
 		if d.asked = time.Now(); lag.Records > 0 || err != nil && !errors.Is(err, backend.ErrNotFound) {
 			d.seen = d.asked
 		}
@@ -37,12 +37,12 @@ func (t visit) deadRunsSeen(s *flow.Step, j *term) time.Time {
 }
 
 // keepOverdue keeps those of some pieces whose time is up that a dead run may want.
-func (t visit) keepOverdue(s *flow.Step, pieces []join.Piece) error {
+func (t joinTask) keepOverdue(s *flow.Step, pieces []join.Piece) error {
 	c, early := t.lease(), t.recipient.EarlyEvent()
 	for _, p := range pieces {
 		// An event without a correlation is for no run in particular, and has not waited at all.
 		isEarly := p.Role == join.EventRole && !p.Late && p.Deadline.Sub(p.Since) > early/2 && !c.term.WasDelivered(p)
-		until := p.Since.Add(mailWait + t.room.LettersKeptFor(s.Channel)) // the run may have failed after the event
+		until := p.Since.Add(signalTTL + t.co.LettersKeptFor(s.Channel)) // the run may have failed after the event
 		switch {
 		case c.Reason != join.TimedOut, !isEarly && p.Role != join.LetterRole, time.Until(until) < time.Second:
 		case t.deadRunsSeen(s, c.term).Before(p.Since.Add(-early)):

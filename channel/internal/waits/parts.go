@@ -24,12 +24,12 @@ import (
 const partCopies = 2
 
 // readWhole reads the parts of the task's wait.
-func (t visit) readWhole(s *flow.Step) (w *join.Whole, err error) {
+func (t joinTask) readWhole(s *flow.Step) (w *join.Whole, err error) {
 	t.releaseParts(t.lease().charged) // of an attempt that has failed
 	parts, size, largest := t.lease().Size()
 	need := partCopies * size
-	spare := budget.Replies{Budget: t.room.Budget}
-	switch claims := t.room.Claims; {
+	spare := budget.Replies{Budget: t.co.Budget}
+	switch claims := t.co.Claims; {
 	// One at a time saves nothing with two parts, and a late answer needs the data of both, as a workflow does of all.
 	// So do parts that go on one by one.
 	case claims == nil, parts <= 2, s.Workflow != nil, isUnjoined(s), size <= int64(claims.Threshold()):
@@ -46,11 +46,11 @@ func (t visit) readWhole(s *flow.Step) (w *join.Whole, err error) {
 		t.releaseParts(need)
 		return nil, err
 	}
-	return t.room.assemble(s, recs), nil
+	return t.co.assemble(s, recs), nil
 }
 
 // readAttributes is readWhole for parts whose data stays in the journal until the joined event is stored.
-func (t visit) readAttributes(s *flow.Step, parts int, largest int64) (*join.Whole, error) {
+func (t joinTask) readAttributes(s *flow.Step, parts int, largest int64) (*join.Whole, error) {
 	if err := t.chargeParts(partCopies * largest); err != nil {
 		return nil, err
 	}
@@ -63,12 +63,12 @@ func (t visit) readAttributes(s *flow.Step, parts int, largest int64) (*join.Who
 			return nil, err
 		}
 		headers := join.WithoutData(r)
-		t.room.Budget.Force(int64(headers.Size()))
+		t.co.Budget.Force(int64(headers.Size()))
 		t.countParts(int64(headers.Size()))
 		p := &pieces[i]
-		if *p = t.room.pieceFor(s, r); p.Outcome == join.Arrived && p.Event.Payload == nil {
+		if *p = t.co.pieceFor(s, r); p.Outcome == join.Arrived && p.Event.Payload == nil {
 			text = event.AppendStructured(text[:0], p.Event)
-			*p = t.room.pieceFor(s, headers)
+			*p = t.co.pieceFor(s, headers)
 			p.Event.Payload = nil // a claim that is ignored beside data would count as lost without it
 			p.Structured, p.StructuredSize = t.structuredPart(s, i), int64(len(text))
 		}
@@ -77,14 +77,14 @@ func (t visit) readAttributes(s *flow.Step, parts int, largest int64) (*join.Who
 }
 
 // structuredPart returns the event of one part of the task's wait in structured mode. It is read with the first Read.
-func (t visit) structuredPart(s *flow.Step, i int) *journalPart {
+func (t joinTask) structuredPart(s *flow.Step, i int) *journalPart {
 	c := t.lease()
 	return &journalPart{read: func() ([]byte, error) {
 		rec, err := c.term.ReadPart(t.Context(), c.Claim, i)
 		if err != nil {
 			return nil, err
 		}
-		return event.AppendStructured(nil, t.room.pieceFor(s, rec).Event), nil
+		return event.AppendStructured(nil, t.co.pieceFor(s, rec).Event), nil
 	}}
 }
 
@@ -110,7 +110,7 @@ func (p *journalPart) Read(b []byte) (int, error) {
 }
 
 // chargeParts waits for n more bytes of the budget.
-func (t visit) chargeParts(n int64) error {
+func (t joinTask) chargeParts(n int64) error {
 	err := t.budget.Grow(n)
 	if err == nil {
 		t.countParts(n)
@@ -118,20 +118,20 @@ func (t visit) chargeParts(n int64) error {
 	return err
 }
 
-func (t visit) releaseParts(n int64) {
+func (t joinTask) releaseParts(n int64) {
 	if n > 0 {
-		t.room.Budget.Release(n)
+		t.co.Budget.Release(n)
 		t.countParts(-n)
 	}
 }
 
-func (t visit) countParts(n int64) {
+func (t joinTask) countParts(n int64) {
 	t.budget.Charge(n)
 	t.lease().charged += n
 }
 
 // fill sets the data of a joined event. It reports true if a part has turned out to be lost, and has that Outcome now.
-func (t visit) fill(s *flow.Step, e *event.Event, w *join.Whole) (again bool, err error) {
+func (t joinTask) fill(s *flow.Step, e *event.Event, w *join.Whole) (again bool, err error) {
 	var sources []*partData
 	var inJournal bool
 	for i := range w.Pieces {
@@ -145,7 +145,7 @@ func (t visit) fill(s *flow.Step, e *event.Event, w *join.Whole) (again bool, er
 		}
 	}
 	data, length := w.Data()
-	if len(sources) == 0 && !inJournal || t.room.Claims == nil {
+	if len(sources) == 0 && !inJournal || t.co.Claims == nil {
 		e.Data = make([]byte, length)
 		_, err = io.ReadFull(data, e.Data)
 	} else {
@@ -162,14 +162,14 @@ func (t visit) fill(s *flow.Step, e *event.Event, w *join.Whole) (again bool, er
 }
 
 // storeJoined puts the data of a joined event into the payload store.
-func (t visit) storeJoined(data event.Incoming) (event.Payload, error) {
+func (t joinTask) storeJoined(data event.Incoming) (event.Payload, error) {
 	_, _, largest := t.lease().Size()
-	need := partCopies*largest + t.room.Claims.Memory(data.Length)
+	need := partCopies*largest + t.co.Claims.Memory(data.Length)
 	if err := t.chargeParts(need); err != nil {
 		return nil, err
 	}
 	defer t.releaseParts(need)
-	p, err := t.room.Claims.StoreAccepted(t.Context(), data)
+	p, err := t.co.Claims.StoreAccepted(t.Context(), data)
 	if err == nil {
 		t.writer.Payloads().Answered(nil, p)
 	}
@@ -210,17 +210,17 @@ func (d *partData) close() {
 }
 
 // assemble returns the whole of the records of some parts, for the host s.
-func (room *Room) assemble(s *flow.Step, recs []*backend.Record) *join.Whole {
+func (co *Coordinator) assemble(s *flow.Step, recs []*backend.Record) *join.Whole {
 	pieces := make([]join.Piece, len(recs))
 	for i, r := range recs {
-		pieces[i] = room.pieceFor(s, r)
+		pieces[i] = co.pieceFor(s, r)
 	}
 	return wholeFor(s, pieces)
 }
 
 // pieceFor is pieceOf for the host s. A record that is no event is a lost part.
-func (room *Room) pieceFor(s *flow.Step, r *backend.Record) join.Piece {
-	p, err := room.pieceOf(r, s.Channel.LogName())
+func (co *Coordinator) pieceFor(s *flow.Step, r *backend.Record) join.Piece {
+	p, err := co.pieceOf(r, s.Channel.LogName())
 	if err != nil {
 		p.Event, p.Outcome, p.Reason = new(event.Event), join.Lost, err.Error()
 	}

@@ -41,7 +41,7 @@ func TestAPromisedEventAndItsFirstAnswerMeetInTheInboxUnderOneKey(t *testing.T) 
 	synctest.Test(t, func(t *testing.T) {
 		eng, s := enginetest.Idle(t, &flow.Subscription{Subscriber: &egress.Target{URL: "http://s"}, AnswersWithin: time.Hour})
 		links := &Links{Claims: eng.Claims, Tables: &eng.Tables, Logger: eng.Warner, AnswerBase: eng.AnswerBase}
-		room := New(Deps{
+		co := New(Deps{
 			Backend: eng.Backend, Tables: &eng.Tables, Sides: eng.Sides, Codec: &eng.Codec, Claims: eng.Claims, Nonces: &eng.Nonces,
 			Engine: eng, Links: links, Runs: noCancellations{},
 		})
@@ -53,16 +53,16 @@ func TestAPromisedEventAndItsFirstAnswerMeetInTheInboxUnderOneKey(t *testing.T) 
 		req := &egress.Request{Target: s.Subscriber, Event: task.State.Event}
 		offered.Attach(req)
 		task.State.Detour = offered.Promised(&egress.Result{Status: http.StatusAccepted, Fields: []string{"", "yes, no"}}).Detour
-		if o := room.Detour(task, nil, fakeWriter{codec: &eng.Codec}, enginetest.Reporter{}, nil, s); o != engine.EndAs(flow.Replied) {
+		if o := co.Detour(task, nil, fakeWriter{codec: &eng.Codec}, enginetest.Reporter{}, nil, s); o != engine.EndAs(flow.Replied) {
 			t.Fatalf("the task goes on with %+v", o)
 		}
 
-		link, err := room.OpenLink(t.Context(), strings.TrimPrefix(req.Event.Get(LinkAttribute), "http://dispatcher"))
+		link, err := co.OpenLink(t.Context(), strings.TrimPrefix(req.Event.Get(LinkAttribute), "http://dispatcher"))
 		if err != nil || !slices.Equal(link.Choices(), []string{"yes", "no"}) {
 			t.Fatalf("the link is %+v, %v", link, err)
 		}
 		for _, want := range []error{nil, ErrLinkAnswered} {
-			if err := room.TryAnswer(t.Context(), link, link.Choice("yes")); !errors.Is(err, want) {
+			if err := co.TryAnswer(t.Context(), link, link.Choice("yes")); !errors.Is(err, want) {
 				t.Errorf("an answer gets %v, want %v", err, want)
 			}
 		}

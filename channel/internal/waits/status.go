@@ -25,7 +25,7 @@ type JoinStatus struct {
 	Keys int
 	Next time.Time
 
-	room *Room
+	co   *Coordinator
 	term *term
 	// unread: this process has not seen side logs of the join, and would read them.
 	unread bool
@@ -45,19 +45,19 @@ func (s *JoinStatus) Refresh(ctx context.Context) {
 			return
 		}
 	case !s.unread: // after a move this process leads again within moments
-		if end = s.room.terms.lastLed(s.Host.UID).Add(openWait); time.Now().After(end) {
+		if end = s.co.terms.lastLed(s.Host.UID).Add(openWait); time.Now().After(end) {
 			return
 		}
 	default:
 		journal := sidelog.Name(s.Host, sidelog.JoinJournal)
-		if lag, err := s.room.Backend.Lag(ctx, journal, s.Host.UID); lag.Records == 0 {
+		if lag, err := s.co.Backend.Lag(ctx, journal, s.Host.UID); lag.Records == 0 {
 			s.Unknown = backend.IgnoreNotFound(err) != nil
 			return
 		}
-		s.room.Engine.ReadSides(journal)
+		s.co.Engine.ReadSides(journal)
 	}
 	for (s.term == nil || s.term == former) && time.Now().Before(end) && sleep.For(ctx, joinTick/5) {
-		s.term = s.room.terms.led(s.Host.UID)
+		s.term = s.co.terms.led(s.Host.UID)
 	}
 	if s.term == nil || s.term == former {
 		*s = JoinStatus{Host: s.Host, Unknown: true}
@@ -90,11 +90,11 @@ func (s *JoinStatus) StepOf(w *join.Whole) *flow.Step {
 
 // withLatestDeadline gives the wait for a late answer the time that its link was given. Without the payload store it
 // keeps its first deadline.
-func (room *Room) withLatestDeadline(ctx context.Context, w *join.Whole) error {
-	if !w.IsLateAnswer() || room.Claims == nil {
+func (co *Coordinator) withLatestDeadline(ctx context.Context, w *join.Whole) error {
+	if !w.IsLateAnswer() || co.Claims == nil {
 		return nil
 	}
-	n, err := room.Links.Wait(ctx, w.First.Key)
+	n, err := co.Links.Wait(ctx, w.First.Key)
 	if err == nil && n != nil && n.Until.Sub(w.First.Deadline) > time.Second {
 		w.First.Deadline = n.Until
 	}
@@ -102,13 +102,13 @@ func (room *Room) withLatestDeadline(ctx context.Context, w *join.Whole) error {
 }
 
 // Joins returns the joins whose hosts are wanted, in no particular order. It asks the backend nothing.
-func (room *Room) Joins(want func(*flow.Channel, *flow.Subscription) bool) (all []JoinStatus) {
-	for s := range room.Tables.Current().Steps() {
-		used, unlisted := room.Engine.HasInbox(s.UID)
+func (co *Coordinator) Joins(want func(*flow.Channel, *flow.Subscription) bool) (all []JoinStatus) {
+	for s := range co.Tables.Current().Steps() {
+		used, unlisted := co.Engine.HasInbox(s.UID)
 		if !used && s.AnswersWithin == 0 && (s.Join == nil || s.Join.Host != s) || !want(s.Channel, s.Subscription) {
 			continue
 		}
-		one := JoinStatus{Host: s, room: room, term: room.terms.led(s.UID)}
+		one := JoinStatus{Host: s, co: co, term: co.terms.led(s.UID)}
 		if one.Leads = one.term != nil; one.Leads {
 			one.Keys, one.Next = one.term.joining()
 		}
@@ -153,7 +153,7 @@ func (c *WaitChoice) each(ctx context.Context, host *flow.Step, j *term, show fu
 		if c.ID == "" || p.Subject == join.Short(c.ID) {
 			return true
 		}
-		return j.room.Runs.HasID(host, r, c.ID)
+		return j.co.Runs.HasID(host, r, c.ID)
 	}, show)
 	if err != nil {
 		return fmt.Errorf("read the parts that wait: %w", err)
@@ -170,7 +170,7 @@ func (s *JoinStatus) Waits(ctx context.Context, c WaitChoice) (all []*join.Whole
 	failed := c.each(ctx, s.Host, s.term, func(k join.Key) bool {
 		var recs []*backend.Record
 		if recs, err = s.term.PartHeaders(ctx, k); len(recs) > 0 && !isLimited(recs[0]) {
-			all = append(all, s.room.assemble(s.Host, recs))
+			all = append(all, s.co.assemble(s.Host, recs))
 		}
 		return err == nil && (c.Limit == 0 || len(all) < c.Limit)
 	})
@@ -178,7 +178,7 @@ func (s *JoinStatus) Waits(ctx context.Context, c WaitChoice) (all []*join.Whole
 		err = failed
 	}
 	for _, w := range all {
-		if s.room.withLatestDeadline(ctx, w) != nil {
+		if s.co.withLatestDeadline(ctx, w) != nil {
 			break
 		}
 	}
@@ -213,8 +213,8 @@ func WaitingParts(ctx context.Context, b backend.Backend, g sidelog.Group) (int6
 
 // Count counts the keys that wait at a step. The first branch of a Parallel that also answers late has both kinds in
 // one journal, and they all count as unjoined.
-func (room *Room) Count(uid string) (unanswered, unjoined, limited int64) {
-	j, s := room.terms.led(uid), room.Tables.Current().Step(uid)
+func (co *Coordinator) Count(uid string) (unanswered, unjoined, limited int64) {
+	j, s := co.terms.led(uid), co.Tables.Current().Step(uid)
 	if j == nil {
 		return 0, 0, 0
 	}

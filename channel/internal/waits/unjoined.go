@@ -47,7 +47,7 @@ func (j *term) endUnjoined() error {
 
 // sendOneByOne stores each answer among the parts of the task's wait as one that is on its way to the reply of the host s.
 // The caller and an outer flow hear from the branches that are still to come.
-func (t visit) sendOneByOne(s *flow.Step, w *join.Whole) engine.Outcome {
+func (t joinTask) sendOneByOne(s *flow.Step, w *join.Whole) engine.Outcome {
 	for i, p := range w.Pieces {
 		if p.Outcome != join.Arrived || s.Reply == nil {
 			continue

@@ -31,7 +31,7 @@ type promise struct {
 }
 
 // linkKey returns the key under which the run waits for the late answer to an effect.
-func (w *stint) linkKey(e *workflow.Effect) join.Key {
+func (w *activation) linkKey(e *workflow.Effect) join.Key {
 	return waits.LinkKey(callerOf(w.step.Workflow.Targets[e.Target].Channel, flow.RunOf(w.At().Event), w.key(e.Key)))
 }
 
@@ -47,22 +47,22 @@ func callerOf(log string, run flow.Run, key string) flow.Caller {
 // waitNote returns the note that leads the call's late answer to its run.
 func (c *call) waitNote() *waits.LinkWait {
 	n := &waits.LinkWait{Mailbox: c.mailbox.String(), Task: c.effect.Task, Within: c.effect.AnswersWithin}
-	n.PlaceAt(c.step)
+	n.HostAt(c.step)
 	return n
 }
 
 // makeWithLink makes an attempt that may end with a promise.
 func (c *call) makeWithLink(ctx context.Context) {
-	if c.room.Claims == nil {
+	if c.rt.Claims == nil {
 		c.refuse(workflow.ConfigurationError("late answers need a payload store"))
 		return
 	}
 	l := &waits.LinkOffer{Key: c.linkKey, Wait: *c.waitNote()}
-	if err := c.room.Links.Offer(ctx, c.room.Tables.Current(), c.step, l, c.effect.AnswersWithin); err != nil {
+	if err := c.rt.Links.Offer(ctx, c.rt.Tables.Current(), c.step, l, c.effect.AnswersWithin); err != nil {
 		c.putOff(err) // without its note a link leads nowhere
 		return
 	}
-	c.link = c.room.Links.URL(c.step, strings.ToUpper(l.Key.String()))
+	c.link = c.rt.Links.URL(c.step, strings.ToUpper(l.Key.String()))
 	c.dispatch(ctx)
 	c.outcome.ContentType = c.withoutLink(c.outcome.ContentType)
 	for _, fields := range []map[string]string{c.outcome.Header, c.outcome.Attributes} {
@@ -82,7 +82,7 @@ func (c *call) makeWithLink(ctx context.Context) {
 	}
 	if !l.Settled {
 		l.Wait.Entry, l.Wait.Promised = c.entry, time.Now()
-		_ = c.room.Links.PutWait(ctx, l.Key, &l.Wait, within) // without the note the run still checks the answer, only later
+		_ = c.rt.Links.PutWait(ctx, l.Key, &l.Wait, within) // without the note the run still checks the answer, only later
 	}
 	c.promise = &promise{l.Wait.Until, l.Wait.Choices}
 }
@@ -100,7 +100,7 @@ func (c *call) readPromise(terms *waits.LinkWait) (within time.Duration, promise
 			c.result.Fields = append(c.result.Fields, c.outcome.Header[name])
 		}
 	}
-	within, err := c.room.Links.ReadTerms(c.step, c.effect.AnswersWithin, &c.result, terms)
+	within, err := c.rt.Links.ReadTerms(c.step, c.effect.AnswersWithin, &c.result, terms)
 	if err != nil {
 		c.outcome = workflow.Outcome{Err: workflow.AnswerError(http.StatusBadGateway, "Invalid terms", err.Error())}
 		return 0, false
@@ -140,7 +140,7 @@ func (c *call) awaitLater(ctx context.Context, waiting *callers.Call) (_ callers
 
 // noteWait stores the note by which a flow finds the run's mailbox, or puts the call off.
 func (c *call) noteWait(ctx context.Context) bool {
-	if err := c.room.Links.PutWait(ctx, c.linkKey, c.waitNote(), workflow.MaxLife); err != nil {
+	if err := c.rt.Links.PutWait(ctx, c.linkKey, c.waitNote(), workflow.MaxLife); err != nil {
 		c.putOff(err)
 		return false
 	}

@@ -23,7 +23,7 @@ import (
 // of a waiting run's record only repeats those of the call that is due next, for the timer and for operators.
 
 // tried returns the attempts at an effect so far.
-func (w *stint) tried(e *workflow.Effect) flow.Tried {
+func (w *activation) tried(e *workflow.Effect) flow.Tried {
 	a := w.run.Attempts(e)
 	return flow.Tried{Tried: egress.Tried{Attempts: a.Counted, NotBefore: a.Due}, UncountedSince: a.UncountedSince}
 }
@@ -38,7 +38,7 @@ func intentNumber(e *workflow.Effect, tried flow.Tried) int {
 }
 
 // nextAttempt returns when a call that has ended is made again; nil: it is not, and the workflow gets its outcome.
-func (w *stint) nextAttempt(c *call) *engine.Retry {
+func (w *activation) nextAttempt(c *call) *engine.Retry {
 	if c.result.Err == nil {
 		return nil
 	}
@@ -49,13 +49,13 @@ func (w *stint) nextAttempt(c *call) *engine.Retry {
 		if c.intent.Waits() {
 			need = engine.IntentNeed
 		}
-		w.room.Logger.SayStoreAway(w.step.UID, need, c.result.Err)
+		w.rt.Logger.SayStoreAway(w.step.UID, need, c.result.Err)
 		r.Tried.UncountedSince = cmp.Or(r.Tried.UncountedSince, time.Now())
-		r.Pause = min(max(time.Since(r.Tried.UncountedSince)/2, engine.ShortWait), storePauseMost)
+		r.Pause = min(max(time.Since(r.Tried.UncountedSince)/2, engine.ShortWait), maxStorePause)
 		r.Tried.NotBefore = time.Now().Add(r.Pause)
 		return r
 	case atWork:
-		return engine.WhileAtWork(w.step, r, since, w.room.now()).Retry
+		return engine.WhileAtWork(w.step, r, since, w.rt.now()).Retry
 	case !w.mayTryAgain(c):
 		return nil
 	}
@@ -69,8 +69,8 @@ func (w *stint) nextAttempt(c *call) *engine.Retry {
 	return r
 }
 
-// storePauseMost is the longest pause of a call that waits for the payload store.
-const storePauseMost = 30 * time.Second
+// maxStorePause is the longest pause of a call that waits for the payload store.
+const maxStorePause = 30 * time.Second
 
 func isStoreAway(err error) bool {
 	return errors.Is(err, event.ErrPayloadUnavailable) || errors.Is(err, waits.ErrLinkUnknown)
@@ -78,7 +78,7 @@ func isStoreAway(err error) bool {
 
 // mayTryAgain reports whether the call has failed in a way that its Retries are for. Without these it must be a way that a rollout
 // causes, and that the workflow does not deal with.
-func (w *stint) mayTryAgain(c *call) bool {
+func (w *activation) mayTryAgain(c *call) bool {
 	e, res := c.effect, c.result
 	untouched := engine.NotSent(res) || res.Status == http.StatusTooManyRequests // else the work may be done, also if a proxy answers 503
 	switch {
@@ -91,7 +91,7 @@ func (w *stint) mayTryAgain(c *call) bool {
 	case untouched, !e.Once && (egress.ServerGone(res) || res.Status == http.StatusServiceUnavailable):
 		dealsWith := e.Guarded
 		if e.Guarded {
-			w.withRun(func() { dealsWith = w.run.DealsWith(e, c.outcome, w.room.now) })
+			w.withRun(func() { dealsWith = w.run.DealsWith(e, c.outcome, w.rt.now) })
 		}
 		return !dealsWith
 	}
@@ -116,13 +116,13 @@ func (c *call) policy() egress.Policy {
 	if own.BackoffMax != nil {
 		p.MaxDelay = *own.BackoffMax
 	}
-	p.RetryAfterMax = cmp.Or(own.RetryAfterMax, p.RetryAfterMax, new(limits.RetryAfterMost))
+	p.RetryAfterMax = cmp.Or(own.RetryAfterMax, p.RetryAfterMax, new(limits.MaxRetryAfter))
 	return p
 }
 
 // isStillAtWork notes a call with an unknown outcome. It reports whether, and since when, the server says that it still works on such a
 // call. The workflow must not hear of that, whatever it deals with itself: a retry of its own would have a new key.
-func (w *stint) isStillAtWork(c *call) (since time.Time, is bool) {
+func (w *activation) isStillAtWork(c *call) (since time.Time, is bool) {
 	if c.flow() != "" || c.step.Workflow.Targets[c.effect.Target].Target.NoKey {
 		return since, false
 	}
@@ -132,11 +132,11 @@ func (w *stint) isStillAtWork(c *call) (since time.Time, is bool) {
 	if c.result.Status != http.StatusConflict {
 		return since, false
 	}
-	return w.run.Conflict(c.effect, w.room.now())
+	return w.run.Conflict(c.effect, w.rt.now())
 }
 
 // tryAgain notes in the run that a call has failed, and when it is due.
-func (w *stint) tryAgain(c *call, r *engine.Retry) {
+func (w *activation) tryAgain(c *call, r *engine.Retry) {
 	a := w.run.Attempts(c.effect)
 	if r.Tried.Attempts == a.Counted && !egress.FoundNoPlace(&c.result) {
 		a.Uncounted++
@@ -148,7 +148,7 @@ func (w *stint) tryAgain(c *call, r *engine.Retry) {
 
 // nextDue returns the first of the calls that are due next, and when the run is to wake for them. Calls that are due within a moment
 // of each other share one waking.
-func (w *stint) nextDue() (first *workflow.Effect, wake time.Time) {
+func (w *activation) nextDue() (first *workflow.Effect, wake time.Time) {
 	due := func(e *workflow.Effect) time.Time { return w.run.Attempts(e).Due }
 	soonest := due(slices.MinFunc(w.notDue, func(a, b *workflow.Effect) int { return due(a).Compare(due(b)) }))
 	for _, e := range w.notDue {
@@ -162,7 +162,7 @@ func (w *stint) nextDue() (first *workflow.Effect, wake time.Time) {
 }
 
 // wakeTime returns when the run is to be advanced again, for its own sake or for another attempt; zero: there is no such time.
-func (w *stint) wakeTime(step workflow.Step) time.Time {
+func (w *activation) wakeTime(step workflow.Step) time.Time {
 	if len(w.notDue) == 0 {
 		return step.Wake
 	}
@@ -171,7 +171,7 @@ func (w *stint) wakeTime(step workflow.Step) time.Time {
 }
 
 // tryLater has the run wait until one of its effects can be tried again, or until it is to wake.
-func (w *stint) tryLater(step workflow.Step) engine.Outcome {
+func (w *activation) tryLater(step workflow.Step) engine.Outcome {
 	for _, e := range step.Effects {
 		if o, is := w.unstored[e]; is {
 			w.tasks, o.Retry = []string{e.Task}, &engine.Retry{Pauses: w.pauses}
@@ -188,7 +188,7 @@ func (w *stint) tryLater(step workflow.Step) engine.Outcome {
 const triedAttribute = "sidesteptried"
 
 // restoreAttempts completes the attempts of a run that was just restored.
-func (w *stint) restoreAttempts() {
+func (w *activation) restoreAttempts() {
 	at := w.At()
 	shared := workflow.Attempts{Counted: at.Tried.Attempts, UncountedSince: at.Tried.UncountedSince}
 	if count, since, has := strings.Cut(at.Event.Get(triedAttribute), " "); has {

@@ -19,7 +19,7 @@ const (
 // cache lets go of all entries of the largest namespace when it is full. It still finds an entry that something else holds, so
 // that runs share one Program however often that happens.
 type cache[K comparable, V any] struct {
-	most int // bytes
+	maxBytes int // bytes
 
 	mu      sync.Mutex
 	entries map[K]weak.Pointer[V]
@@ -44,13 +44,13 @@ func (c *cache[K, V]) put(namespace string, key K, v *V, bytes int) {
 	if c.entries == nil {
 		c.entries, c.kept, c.bytesOf = map[K]weak.Pointer[V]{}, map[string][]*V{}, map[string]int{}
 	}
-	if bytes += cacheEntry; c.bytes+bytes > c.most {
+	if bytes += cacheEntry; c.bytes+bytes > c.maxBytes {
 		maps.DeleteFunc(c.entries, func(_ K, v weak.Pointer[V]) bool { return v.Value() == nil })
 	}
-	if c.entries[key] = weak.Make(v); bytes > c.most {
+	if c.entries[key] = weak.Make(v); bytes > c.maxBytes {
 		return
 	}
-	for c.bytes+bytes > c.most {
+	for c.bytes+bytes > c.maxBytes {
 		largest, size := "", 0
 		for name, n := range c.bytesOf {
 			if name == namespace {
@@ -60,7 +60,7 @@ func (c *cache[K, V]) put(namespace string, key K, v *V, bytes int) {
 				largest, size = name, n
 			}
 		}
-		if bytes > max(size, c.most/4) {
+		if bytes > max(size, c.maxBytes/4) {
 			return // One huge entry must not push out many small namespaces.
 		}
 		c.bytes -= c.bytesOf[largest]

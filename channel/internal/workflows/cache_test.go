@@ -8,7 +8,7 @@ import (
 func TestACacheKeepsItsSizeAndFindsWhatIsInUse(t *testing.T) {
 	t.Parallel()
 	type entry [64]byte
-	c, inUse := cache[int, entry]{most: 10 << 20}, new(entry)
+	c, inUse := cache[int, entry]{maxBytes: 10 << 20}, new(entry)
 	c.put("quiet", -1, new(entry), 1<<20)
 	c.put("ns", 0, inUse, 1<<20)
 	for key := 1; key <= 30; key++ {

@@ -43,8 +43,8 @@ func (cl *CallLogs) Counts() (recovered, unlogged uint64) {
 
 type callLog struct {
 	*calllog.Log
-	stints     atomic.Int64           // that have begun in this process
-	definition atomic.Pointer[digest] // the last that a run has begun with
+	activations atomic.Int64           // that have begun in this process
+	definition  atomic.Pointer[digest] // the last that a run has begun with
 	// refusedSince is nil unless the backend refuses to make the side log.
 	refusedSince atomic.Pointer[time.Time]
 }
@@ -83,8 +83,8 @@ func (cl *CallLogs) of(s *flow.Step) *callLog {
 	return first.(*callLog)
 }
 
-// refusalPatience is for how long runs wait for a call log that a backend refuses to make, although it answers.
-const refusalPatience = 3 * time.Second
+// refusalTimeout is for how long runs wait for a call log that a backend refuses to make, although it answers.
+const refusalTimeout = 3 * time.Second
 
 // appendTo stores a record. errors.ErrUnsupported: there will be no call log for now.
 func (cl *CallLogs) appendTo(ctx context.Context, l *callLog, s *flow.Step, r *backend.Record) error {
@@ -96,7 +96,7 @@ func (cl *CallLogs) appendTo(ctx context.Context, l *callLog, s *flow.Step, r *b
 		if _, away := cl.backend.Lag(ctx, s.Channel.LogName(), s.UID); away == nil {
 			l.refusedSince.Store(new(time.Now()))
 		}
-	case time.Since(*since) > refusalPatience:
+	case time.Since(*since) > refusalTimeout:
 		return errors.Join(err, errors.ErrUnsupported)
 	}
 	return err
@@ -126,7 +126,7 @@ func (cl *CallLogs) oldestDue(ctx context.Context, g sidelog.Group) (oldest time
 // Trim keeps the call logs small until ctx ends.
 func (cl *CallLogs) Trim(ctx context.Context) {
 	const atOnce = 16
-	for sleep.For(ctx, calllog.TrimEvery) {
+	for sleep.For(ctx, calllog.TrimInterval) {
 		view := cl.tables.Current()
 		var logs []*calllog.Log
 		for key, l := range cl.all.Range {

@@ -21,17 +21,17 @@ import (
 )
 
 // call is one attempt at an effect of a workflow. Beside other calls it has a goroutine, which touches nothing of
-// the stint but its step, its computer and its memory.
+// the activation but its step, its computer and its memory.
 type call struct {
 	*computer
-	room    *Room
+	rt      *Runtime
 	step    *flow.Step
 	effect  *workflow.Effect
 	key     string
 	hosts   []string     // that a request may go to
 	event   *event.Event // for a target
 	replies int          // see engine.Chain.RepliesLeft
-	memory  reservation
+	memory  memoryReservation
 
 	// These are for a call whose answer may come late: see answers.go.
 	mailbox, linkKey join.Key
@@ -41,7 +41,7 @@ type call struct {
 	putOffSince      time.Time // zero for the first attempt
 
 	// These are for a call with a limit: see limits.go.
-	ticket   *limits.Ticket
+	permit   *limits.Permit
 	fetching context.Context
 
 	attempt   engine.Attempt
@@ -57,7 +57,7 @@ type call struct {
 }
 
 // perform starts effects, and returns when one has ended or the run is to wake.
-func (w *stint) perform(ready []*workflow.Effect, wake time.Time) engine.Outcome {
+func (w *activation) perform(ready []*workflow.Effect, wake time.Time) engine.Outcome {
 	for _, e := range ready {
 		emits := e.Request == nil && e.Target == ""
 		if (emits || e.Once) && !w.writer.AwaitRecord() {
@@ -78,7 +78,7 @@ func (w *stint) perform(ready []*workflow.Effect, wake time.Time) engine.Outcome
 		case w.run.IsStopped(e):
 			c.queued = new(egress.QueueTime)
 			wake = sidelog.Older(wake, w.run.StartClock(e, time.Now(), c.queued.Take))
-		case len(ready) == 1 && len(w.calls) == 0 && wake.IsZero() && len(w.limited.lines) == 0: // as most calls: there is nothing else to wait for
+		case len(ready) == 1 && len(w.calls) == 0 && wake.IsZero() && len(w.limited.queues) == 0: // as most calls: there is nothing else to wait for
 			defer c.attempt.End(nil) // after a panic
 			c.make(w.Context())
 			w.settle(c)
@@ -99,7 +99,7 @@ func (w *stint) perform(ready []*workflow.Effect, wake time.Time) engine.Outcome
 	return engine.Outcome{}
 }
 
-func (w *stint) startBeside(c *call) {
+func (w *activation) startBeside(c *call) {
 	if w.calls == nil {
 		w.calls, w.results = map[*workflow.Effect]*call{}, make(chan *call, workflow.MaxCalls)
 	}
@@ -122,7 +122,7 @@ func (c *call) abandon() {
 }
 
 // endCalls cancels and awaits the calls that are still under way.
-func (w *stint) endCalls() {
+func (w *activation) endCalls() {
 	for _, c := range w.calls {
 		c.abandon()
 	}
@@ -132,12 +132,12 @@ func (w *stint) endCalls() {
 }
 
 // newCall checks that an effect is allowed, and begins its hop.
-func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
+func (w *activation) newCall(e *workflow.Effect) (c *call, err error) {
 	c = &call{
-		computer: &w.computer, room: w.room, step: w.step, effect: e, key: w.key(e.Key), replies: w.Chain().RepliesLeft, memory: reservation{of: w.memory},
+		computer: &w.computer, rt: w.rt, step: w.step, effect: e, key: w.key(e.Key), replies: w.Chain().RepliesLeft, memory: memoryReservation{of: w.memory},
 	}
 	if e.Keeps {
-		w.room.Engine.NoteProducer(w.step.UID)
+		w.rt.Engine.NoteProducer(w.step.UID)
 		if err = w.files().Admit(len(w.run.Files())); err != nil {
 			return nil, err
 		}
@@ -163,7 +163,7 @@ func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
 	}
 	if e.AnswersWithin > 0 || c.flow() != "" {
 		c.putOffSince = w.tried(e).UncountedSince
-		c.mailbox, c.linkKey, c.noted = w.mailbox(), w.linkKey(e), c.flow() == "" && c.room.Claims != nil
+		c.mailbox, c.linkKey, c.noted = w.mailbox(), w.linkKey(e), c.flow() == "" && c.rt.Claims != nil
 	}
 	c.again, c.retried = w.run.Attempts(e) != workflow.Attempts{}, e.Retried()+w.run.Attempts(e).Uncounted
 	c.attempt = w.reporter.Begin(w.step, dest, e.Task, method, w.tried(e).Attempts+1)
@@ -172,12 +172,12 @@ func (w *stint) newCall(e *workflow.Effect) (c *call, err error) {
 			c.intent.Logged = w.log != nil
 		}
 	}
-	w.giveTicket(c)
+	w.givePermit(c)
 	return c, nil
 }
 
 // settle reports a call that has ended, and gives the run its outcome unless it is to be tried again.
-func (w *stint) settle(c *call) {
+func (w *activation) settle(c *call) {
 	e, h, res := c.effect, c.attempt.Hop(), &c.result
 	delete(w.calls, e)
 	w.hasCalled = true
@@ -222,17 +222,17 @@ func (w *stint) settle(c *call) {
 	c.attempt.End(res)
 }
 
-func (w *stint) deliver(e *workflow.Effect, o workflow.Outcome) {
+func (w *activation) deliver(e *workflow.Effect, o workflow.Outcome) {
 	w.grow(o.Data, func() { w.run.Deliver(e, o) }) // else the next turn gives the record back
 	w.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
 }
 
-func (w *stint) effectEnded(succeeded bool) {
+func (w *activation) effectEnded(succeeded bool) {
 	w.pauses, w.unsaved, w.succeeded = 0, true, w.succeeded || succeeded
 }
 
 // emit stores the event of an effect for the Triggers that want it.
-func (w *stint) emit(effect *workflow.Effect) {
+func (w *activation) emit(effect *workflow.Effect) {
 	e, err := w.eventOf(effect)
 	if why := w.step.Workflow.Refusals[w.step.Workflow.Broker]; why != "" {
 		err = workflow.ConfigurationError("%s", why)
@@ -256,7 +256,7 @@ func (w *stint) emit(effect *workflow.Effect) {
 
 // make makes the attempt, and sets result and outcome.
 func (c *call) make(ctx context.Context) {
-	defer c.endTicket()
+	defer c.endPermit()
 	if c.effect.AnswersWithin > 0 && c.flow() == "" {
 		c.makeWithLink(ctx)
 	} else {
@@ -307,7 +307,7 @@ func (c *call) callStep(ctx context.Context, target egress.Target) {
 	req := egress.Request{
 		Target: &target, Event: c.event, IdempotencyKey: c.key, PreferReply: true, Once: c.effect.Once, ReplyOwner: c.step.Channel.LogName(),
 	}
-	defer c.queueFor(ctx, &req)()
+	defer c.boundSlotWait(ctx, &req)()
 	if c.effect.Guarded {
 		req.MaxRefusal = workflow.MaxRefusal
 	}
@@ -341,7 +341,7 @@ func (c *call) takeAnswer(ctx context.Context, e *event.Event) {
 
 // callFlow is a caller of a flow, as a request with a token is. A later call with the same key gets the same answer.
 func (c *call) callFlow(ctx context.Context, log string) {
-	view := c.room.Tables.Hold()
+	view := c.rt.Tables.Hold()
 	defer view.Release()
 	inner, run := view.ByLog(log), flow.ContextOf(c.event)
 	caller := callerOf(log, run.Run, c.key)
@@ -356,14 +356,14 @@ func (c *call) callFlow(ctx context.Context, log string) {
 			c.putOff(err)
 		}
 		return
-	case !inner.Answers() || inner.NoAnswers || c.room.Callers == nil:
+	case !inner.Answers() || inner.NoAnswers || c.rt.Callers == nil:
 		c.refuse(workflow.ConfigurationError("the flow %s gives no answer", log))
 		return
 	}
 	if !c.putOffSince.IsZero() && !c.noteWait(ctx) { // else each attempt during an outage would store the event again
 		return
 	}
-	waiting := c.room.Callers.Expect(caller)
+	waiting := c.rt.Callers.Expect(caller)
 	defer waiting.Close()
 	run.Caller = caller
 	if err := c.enter(ctx, inner, run.On(c.event), caller); err != nil {
@@ -389,9 +389,9 @@ func (c *call) callFlow(ctx context.Context, log string) {
 
 // enter stores the event in the first channel of a flow, where it is one run for each caller.
 func (c *call) enter(ctx context.Context, inner *flow.Channel, e *event.Event, caller flow.Caller) error {
-	bid := &engine.Bid{
-		Namespace: inner.Namespace, Name: caller.ID, Entry: c.room.Nonces.Next(),
+	reservation := &engine.Reservation{
+		Namespace: inner.Namespace, Name: caller.ID, Entry: c.rt.Nonces.Next(),
 		At: cmp.Or(c.putOffSince, time.Now()).Truncate(time.Millisecond), Window: claimcheck.NoteTTL,
 	}
-	return c.room.Engine.Forward(ctx, c.step, inner, e, bid, c.replies-1)
+	return c.rt.Engine.Forward(ctx, c.step, inner, e, reservation, c.replies-1)
 }

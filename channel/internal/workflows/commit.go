@@ -19,114 +19,114 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// No effect begins, and nothing leaves a stint, before the run's tape is in the call log:
+// No effect begins, and nothing leaves an activation, before the run's tape is in the call log:
 //
 //	advance --> commit --> call --> advance --> commit --> the answer, or the stored run --> mark --> the record is settled
 //
 // recovery.go reads it again.
 
-// logged is what a stint knows of its call log.
+// logged is what an activation knows of its call log.
 type logged struct {
 	log   *callLog // nil: the run is only stored at its checkpoints
 	chain calllog.Chain
-	// committed: the stint has written, and overtaken: another has then gone on in its place.
+	// committed: the activation has written, and overtaken: another has then gone on in its place.
 	committed, overtaken bool
 }
 
-// loggedTask is what a task keeps from one stint to the next.
+// loggedTask is what a task keeps from one activation to the next.
 type loggedTask struct {
-	bytes      int       // in the call log since the run was stored
-	recovering bool      // the run has been at work before
-	firstStint int64     // callLog.stints when the task began
-	losses     int       // how often a rival has taken the run from this task
-	twinsUntil time.Time // a second copy of the run may wake until then
+	bytes           int       // in the call log since the run was stored
+	recovering      bool      // the run has been at work before
+	firstActivation int64     // callLog.activations when the task began
+	losses          int       // how often a rival has taken the run from this task
+	twinsUntil      time.Time // a second copy of the run may wake until then
 }
 
 // The kinds of notes on a tape. They are a stored format.
 const (
 	noteLink   = iota + 1 // the key of a link
-	noteLeft              // the stint has ended with the stored run
+	noteLeft              // the activation has ended with the stored run
 	noteParked            // the same, and the run has gone to its mailbox
 	noteMoved             // a tapedMove
 	noteStep              // of the run's page
 )
 
-// endedAttribute is on a stored run whose stint has ended the run. If that event comes again, as a dead letter that is redriven,
+// endedAttribute is on a stored run whose activation has ended the run. If that event comes again, as a dead letter that is redriven,
 // it is no stale copy.
 const endedAttribute = "sidestepended"
 
-func bookmarkOf(s calllog.Stint) string {
+func bookmarkOf(s calllog.Activation) string {
 	return hex.EncodeToString(s.Run[:]) + "." + strconv.FormatUint(uint64(s.Number), 10)
 }
 
-// stintOf names the stint that goes on from e. A run without a bookmark is named after its record.
-func (w *stint) stintOf(e *event.Event, record string) calllog.Stint {
+// activationOf names the activation that goes on from e. A run without a bookmark is named after its record.
+func (w *activation) activationOf(e *event.Event, record string) calllog.Activation {
 	run, number, _ := strings.Cut(w.run.Bookmark(), ".")
 	key, _ := hex.DecodeString(run)
 	n, _ := strconv.ParseUint(number, 10, 32)
 	if len(key) != len(calllog.Key{}) || e.Get(endedAttribute) != "" {
-		return calllog.Stint{Run: calllog.KeyOf(record, flow.SealOf(e))}
+		return calllog.Activation{Run: calllog.KeyOf(record, flow.SealOf(e))}
 	}
-	return calllog.Stint{Run: calllog.Key(key), Number: uint32(n)}
+	return calllog.Activation{Run: calllog.Key(key), Number: uint32(n)}
 }
 
 // openChain prepares the call log for a run that was just loaded.
-func (w *stint) openChain() {
+func (w *activation) openChain() {
 	if w.step.Channel.Durability == flow.DurableStart {
 		w.run.SetBookmark("")
 		return
 	}
-	if w.log = w.room.CallLogs.of(w.step); w.log == nil {
+	if w.log = w.rt.CallLogs.of(w.step); w.log == nil {
 		w.withoutLog(errors.ErrUnsupported)
 		return
 	}
-	w.memory.firstStint = cmp.Or(w.memory.firstStint, w.log.stints.Add(1))
+	w.memory.firstActivation = cmp.Or(w.memory.firstActivation, w.log.activations.Add(1))
 	in, e := w.Input(), w.At().Event
 	record := in.Name()
-	this := w.stintOf(e, record)
-	w.run.SetBookmark(bookmarkOf(calllog.Stint{Run: this.Run, Number: this.Number + 1}))
+	this := w.activationOf(e, record)
+	w.run.SetBookmark(bookmarkOf(calllog.Activation{Run: this.Run, Number: this.Number + 1}))
 	if replay := e.Get(letters.ReplayAttribute); replay != "" { // an operator wants it to run once more
 		this.Run = calllog.KeyOf(string(this.Run[:]), replay)
 	}
-	if w.chain = (calllog.Chain{Log: w.log.Log, Stint: this, Retry: w.retryLog}); in.Lease == nil { // a mailbox has one holder
+	if w.chain = (calllog.Chain{Log: w.log.Log, Activation: this, Retry: w.retryLog}); in.Lease == nil { // a mailbox has one holder
 		holder := calllog.KeyOf(record)
 		w.chain.Holder = binary.LittleEndian.Uint64(holder[:])
 	}
 }
 
 // withoutLog has the run go on as with flow.DurableStart.
-func (w *stint) withoutLog(why error) {
+func (w *activation) withoutLog(why error) {
 	w.log = nil
-	w.room.CallLogs.unlogged.Add(1)
+	w.rt.CallLogs.unlogged.Add(1)
 	w.run.Record(false)
 	w.run.SetBookmark("")
-	if w.room.Logger.MayWarn(w.step.UID + backend.CallLog) {
-		w.room.Logger.Warn("the backend gives a workflow no call log, so it runs as with durability: start, and a crash repeats finished calls",
+	if w.rt.Logger.MayWarn(w.step.UID + backend.CallLog) {
+		w.rt.Logger.Warn("the backend gives a workflow no call log, so it runs as with durability: start, and a crash repeats finished calls",
 			"subscription", w.step.FullName(), "error", why)
 	}
 }
 
 // retryLog is calllog.Chain.Retry. A run waits for its call log for as long as it takes.
-func (w *stint) retryLog(err error, attempt int) error {
+func (w *activation) retryLog(err error, attempt int) error {
 	const firstPause, longestPause, quietAttempts = 5 * time.Millisecond, 2 * time.Second, 10
 	if errors.Is(err, errors.ErrUnsupported) && w.chain.IsEmpty() {
 		return err
 	}
-	if attempt > quietAttempts && w.room.Logger.MayWarn(w.log.Name) {
-		w.room.Logger.Warn("runs wait for the backend, to store the results of their calls", "subscription", w.step.FullName(), "error", err)
+	if attempt > quietAttempts && w.rt.Logger.MayWarn(w.log.Name) {
+		w.rt.Logger.Warn("runs wait for the backend, to store the results of their calls", "subscription", w.step.FullName(), "error", err)
 	}
-	patience := w.Fetching()
+	ctx := w.Fetching()
 	if w.ranOnce || attempt <= quietAttempts/2 {
-		patience = w.Context()
+		ctx = w.Context()
 	}
-	if !sleep.For(patience, sleep.Doubled(firstPause, attempt-1, longestPause)) {
+	if !sleep.For(ctx, sleep.Doubled(firstPause, attempt-1, longestPause)) {
 		return engine.ErrStopped
 	}
 	return nil
 }
 
 // commit is Undecided once all that the run has been told is stored, and the run is still this task's.
-func (w *stint) commit() engine.Outcome {
+func (w *activation) commit() engine.Outcome {
 	tape := w.run.TakeTape()
 	if len(tape) == 0 {
 		return engine.Outcome{}
@@ -136,7 +136,7 @@ func (w *stint) commit() engine.Outcome {
 	}
 	if w.chain.IsEmpty() && w.At().Event.Type != flow.StoredRunType {
 		sum := w.log.digestOf(w.definition)
-		shared, err := w.chain.Share(w.Context(), string(sum[:]), func() []byte { return w.room.Signer.SealDefinition(w.step, w.definition) })
+		shared, err := w.chain.Share(w.Context(), string(sum[:]), func() []byte { return w.rt.Signer.SealDefinition(w.step, w.definition) })
 		if err != nil {
 			return w.afterLogError(err)
 		}
@@ -152,7 +152,7 @@ func (w *stint) commit() engine.Outcome {
 	return w.checkHold()
 }
 
-func (w *stint) afterLogError(err error) engine.Outcome {
+func (w *activation) afterLogError(err error) engine.Outcome {
 	switch {
 	case errors.Is(err, errors.ErrUnsupported):
 		w.withoutLog(err)
@@ -167,8 +167,8 @@ func (w *stint) afterLogError(err error) engine.Outcome {
 	return engine.EndAs(flow.GivenBack)
 }
 
-// commitLeave ends the tape of a stint that stores its run with a verdict.
-func (w *stint) commitLeave(v engine.Verdict) engine.Outcome {
+// commitLeave ends the tape of an activation that stores its run with a verdict.
+func (w *activation) commitLeave(v engine.Verdict) engine.Outcome {
 	if v == engine.MustDetour {
 		w.run.Note(noteParked, nil)
 	} else {
@@ -177,22 +177,22 @@ func (w *stint) commitLeave(v engine.Verdict) engine.Outcome {
 	return w.commit()
 }
 
-// markWhenSafe has the task end the stint's entries, once what the stint has returned is stored.
-func (w *stint) markWhenSafe(o *engine.Outcome) {
+// markWhenSafe has the task end the activation's entries, once what the activation has returned is stored.
+func (w *activation) markWhenSafe(o *engine.Outcome) {
 	ends := o.Verdict == engine.Answered || o.Verdict == engine.Failed || o.Verdict == engine.Cancelled
 	releaseFiles := w.releaseFiles(o)
 	if w.log == nil && releaseFiles != nil {
 		w.writer.Checkpoint("", releaseFiles)
 	}
-	if w.log == nil || !ends && o.Place.Event == nil {
+	if w.log == nil || !ends && o.Position.Event == nil {
 		return
 	}
-	if e := w.At().Event; o.Place.Event == nil && e.Type == flow.StoredRunType {
+	if e := w.At().Event; o.Position.Event == nil && e.Type == flow.StoredRunType {
 		w.SetEvent(e.With(event.Attribute{Name: endedAttribute, Value: "true"}))
 	}
-	task, log, stint, twinsUntil := w.Task, w.log, w.chain.Stint, w.memory.twinsUntil
+	task, log, name, twinsUntil := w.Task, w.log, w.chain.Activation, w.memory.twinsUntil
 	w.writer.Checkpoint(w.run.Bookmark(), func() error {
-		err := log.Finish(task.Context(), stint, later(task.Input().Origin().Due, twinsUntil))
+		err := log.Finish(task.Context(), name, later(task.Input().Origin().Due, twinsUntil))
 		if backend.IgnoreNotFound(err) != nil && !errors.Is(err, errors.ErrUnsupported) {
 			return err
 		}
@@ -213,19 +213,19 @@ func later(a, b time.Time) time.Time {
 const (
 	// staleFor is how many times checkpointAfter a large run may work by a table that is no longer the current one.
 	staleFor = 30
-	// mostPassing is how many stints may pass it meanwhile: on Kafka a record that stays unsettled holds up later ones in the end.
-	mostPassing = 2000
-	// mostLogged is how many bytes a run may add to the call log before it is stored, however quickly.
-	mostLogged = 16 << 20
+	// maxPassing is how many activations may pass it meanwhile: on Kafka a record that stays unsettled holds up later ones in the end.
+	maxPassing = 2000
+	// maxLogged is how many bytes a run may add to the call log before it is stored, however quickly.
+	maxLogged = 16 << 20
 )
 
 // checkpointIsDue reports whether the run has worked for so many times checkpointAfter. With a call log a checkpoint only shortens
 // the replay, so it waits until the entries outweigh the run: else a loop would write all its items again and again.
-func (w *stint) checkpointIsDue(times int64) bool {
-	worked, after := time.Since(w.Chain().Started), w.room.Engine.CheckpointAfter()
+func (w *activation) checkpointIsDue(times int64) bool {
+	worked, after := time.Since(w.Chain().Started), w.rt.Engine.CheckpointAfter()
 	if worked < time.Duration(times)*after {
-		return w.memory.bytes > mostLogged
+		return w.memory.bytes > maxLogged
 	}
 	return w.log == nil || w.run.Size() <= max(w.memory.bytes, largeRun) ||
-		worked >= staleFor*after && w.View() != w.room.Tables.Current() || w.log.stints.Load()-w.memory.firstStint > mostPassing
+		worked >= staleFor*after && w.View() != w.rt.Tables.Current() || w.log.activations.Load()-w.memory.firstActivation > maxPassing
 }

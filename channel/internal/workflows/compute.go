@@ -14,22 +14,22 @@ import (
 
 // All that works on a run's data is computing, and is done in a turn: see cpuqueue.go.
 
-// mostComputing bounds the memory that expressions use while they run, which the budget does not count.
-const mostComputing = 8
+// maxComputing bounds the memory that expressions use while they run, which the budget does not count.
+const maxComputing = 8
 
-// budgetOfAPlace is how much of the budget gives the workflow.Gate one more place.
-const budgetOfAPlace = 256 << 20
+// budgetPerSlot is how much of the budget gives the workflow.Gate one more slot.
+const budgetPerSlot = 256 << 20
 
 // stalledAfter is how long computing may stand still. A run computes for 50 ms at a time, unless a library does not return.
 const stalledAfter = time.Minute
 
 // Stalled returns an error while a workflow's run has been computing for a minute, and others have waited as long for their
 // turn. Nothing but the end of the process ends that computing.
-func (room *Room) Stalled() error { return room.cpu.stalled(stalledAfter) }
+func (rt *Runtime) Stalled() error { return rt.cpu.stalled(stalledAfter) }
 
 // WaitingForCPU returns how many runs wait for their turn to compute.
-func (room *Room) WaitingForCPU() int {
-	n, _ := room.cpu.waiting()
+func (rt *Runtime) WaitingForCPU() int {
+	n, _ := rt.cpu.waiting()
 	return n
 }
 
@@ -41,8 +41,8 @@ type computer struct {
 	suspect *crashSuspect // nil unless a process may have died with the run
 }
 
-func (room *Room) computerOf(s *flow.Step) computer {
-	return computer{cpu: room.cpu, owner: cpuOwner{Namespace: s.Channel.Namespace, Workflow: s.Channel.Name}}
+func (rt *Runtime) computerOf(s *flow.Step) computer {
+	return computer{cpu: rt.cpu, owner: cpuOwner{Namespace: s.Channel.Namespace, Workflow: s.Channel.Name}}
 }
 
 // compute runs f, which must wait for nothing, when it is the run's turn.
@@ -64,21 +64,21 @@ func (c *computer) computeLong(f func(leaveCPU)) {
 }
 
 // pause lets others compute. Any number of runs may be in a pause, so what they hold is charged, and they go on only
-// while their share of the budget has room, or once patience has ended.
-func (m *runMemory) pause(patience context.Context, leave leaveCPU, p workflow.Pause) {
+// while their share of the budget has room, or once ctx has ended.
+func (m *runMemory) pause(ctx context.Context, leave leaveCPU, p workflow.Pause) {
 	m.fit(p.Memory)
 	leave(func() {
 		if p.Await != nil {
 			p.Await()
 		}
 	})
-	for !p.HasGate && patience.Err() == nil && !m.MayGrow() {
-		leave(func() { _ = m.Grow(patience, 0) }) // the error is that of patience
+	for !p.HasGate && ctx.Err() == nil && !m.MayGrow() {
+		leave(func() { _ = m.Grow(ctx, 0) }) // the error is that of ctx
 	}
 }
 
-// patience ends when the run is to wait for memory no longer.
-func (w *stint) patience() context.Context {
+// memoryWait ends when the run is to wait for memory no longer.
+func (w *activation) memoryWait() context.Context {
 	if w.ranOnce { // a stop has to store that, whatever it costs
 		return w.Fetching()
 	}
@@ -86,31 +86,31 @@ func (w *stint) patience() context.Context {
 }
 
 // withRun is compute for work in which the run may give way. It returns false if the end of the task has cut that off.
-func (w *stint) withRun(f func()) (whole bool) {
+func (w *activation) withRun(f func()) (whole bool) {
 	w.cutOff = false
 	w.computeLong(func(leave leaveCPU) {
 		if w.leave = leave; w.run != nil && w.run.GiveWay == nil { // once for each run, as a method value allocates
-			w.run.Gate, w.run.GiveWay = w.room.gate, w.giveWay
+			w.run.Gate, w.run.GiveWay = w.rt.gate, w.yield
 		}
 		f()
 	})
 	return !w.cutOff
 }
 
-func (w *stint) giveWay(p workflow.Pause) (goOn bool) {
-	w.memory.pause(w.patience(), w.leave, p)
+func (w *activation) yield(p workflow.Pause) (goOn bool) {
+	w.memory.pause(w.memoryWait(), w.leave, p)
 	w.cutOff = w.Context().Err() != nil
 	return !w.cutOff
 }
 
 // grow is withRun for work after which the run may be larger; text is what that decodes, or nil. It waits until the
 // workflow's share of the budget has room, and returns false if the task is to end first.
-func (w *stint) grow(text []byte, f func()) (done bool) {
-	patience := w.patience()
-	hasRoom, err := w.memory.expect(patience, text)
+func (w *activation) grow(text []byte, f func()) (done bool) {
+	ctx := w.memoryWait()
+	hasMemory, err := w.memory.expect(ctx, text)
 	for err == nil || w.Context().Err() == nil {
 		whole := w.withRun(func() { // room is checked within the turn: all runs that wait for theirs would find the same room
-			if done = hasRoom || err != nil || w.memory.MayGrow(); !done {
+			if done = hasMemory || err != nil || w.memory.MayGrow(); !done {
 				return
 			}
 			if f(); w.run != nil {
@@ -122,45 +122,45 @@ func (w *stint) grow(text []byte, f func()) (done bool) {
 		if done {
 			return whole
 		}
-		err = w.memory.Grow(patience, 0)
+		err = w.memory.Grow(ctx, 0)
 	}
 	return false
 }
 
 // A purpose is a kind of a task's computing that has its own count of deaths, as each ends in another way.
 const (
-	toRun  = "run"  // a dead letter with the event, or with the run and its mail
+	toRun  = "run"  // a dead letter with the event, or with the run and its signals
 	toWake = "wake" // a dead letter with the run as it was before
 	toHear = "hear" // the event is dropped, like one that is too large: as a dead letter it would start a run
 )
 
 // computerFor returns the computer for work on e at the workflow s. The error wraps flow.ErrEndsProcess.
-func (t visit) computerFor(purpose string, s *flow.Step, e *event.Event) (c computer, err error) {
-	room, in := t.room, t.Input()
+func (t runTask) computerFor(purpose string, s *flow.Step, e *event.Event) (c computer, err error) {
+	rt, in := t.rt, t.Input()
 	from := in.Origin()
 	origin := suspectOrigin{Log: in.Log, Window: in.Window, Due: from.Due, Again: from.Again}
-	c = room.computerOf(s)
-	if c.entry = flow.RunOf(e).Entry; room.crashes == nil || in.Ahead || !room.crashes.isSuspect(origin) {
+	c = rt.computerOf(s)
+	if c.entry = flow.RunOf(e).Entry; rt.crashes == nil || in.Ahead || !rt.crashes.isSuspect(origin) {
 		return c, nil
 	}
 	names := append(in.Position(), in.Log)
 	if mailbox, _ := waits.FromMailbox(in.Lease); in.Lease != nil { // next time another record, or none, may end the wait
 		names = []string{mailbox.String(), strconv.Itoa(waits.WakesOf(e))}
 	}
-	c.suspect, err = room.crashes.loadSuspect(t.Context(), c.owner, scope.Key(purpose, append(names, s.UID)...))
+	c.suspect, err = rt.crashes.loadSuspect(t.Context(), c.owner, scope.Key(purpose, append(names, s.UID)...))
 	switch about := []any{"subscription", s.FullName(), "event", e.ID, "source", e.Source}; {
 	case err != nil:
-		room.Logger.Error("a run ends the process, and is given up", append(about, "error", err)...)
+		rt.Logger.Error("a run ends the process, and is given up", append(about, "error", err)...)
 	case c.suspect != nil && c.suspect.deathCount() > 0:
-		room.Logger.Warn("a process has died while it computed nothing but this run", append(about, "deaths", c.suspect.deathCount(), "most", MaxCrashes)...)
+		rt.Logger.Warn("a process has died while it computed nothing but this run", append(about, "deaths", c.suspect.deathCount(), "most", MaxCrashes)...)
 	}
 	return c, err
 }
 
 // LastDeathAfter returns when a process last died after a time, or zero.
-func (room *Room) LastDeathAfter(t time.Time) time.Time {
-	if room.crashes == nil {
+func (rt *Runtime) LastDeathAfter(t time.Time) time.Time {
+	if rt.crashes == nil {
 		return time.Time{}
 	}
-	return room.crashes.lastDeath(t)
+	return rt.crashes.lastDeath(t)
 }

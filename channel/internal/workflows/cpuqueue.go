@@ -16,7 +16,7 @@ import (
 //	namespace b ----- workflow 3: w5
 //
 // That is start-time fair queueing (Goyal, Vin and Cheng, 1996): nobody saves up time by being idle. Long work
-// leaves its turn now and then, but some of it cannot. So there are two places beyond the usual ones: one for a workflow that
+// leaves its turn now and then, but some of it cannot. So there are two slots beyond the usual ones: one for a workflow that
 // has no turn, and one for a namespace that has none. A small workflow does not wait for the end of a busy one's turn.
 //
 // There are no goroutines: the end of a turn begins the next ones.
@@ -30,7 +30,7 @@ type cpuQueue struct {
 	made  time.Time // times are kept as durations since then, which reads one clock instead of two
 
 	mu      sync.Mutex
-	places  []cpuSlot
+	slots   []cpuSlot
 	all     cpuAccount
 	arrived uint64
 }
@@ -59,17 +59,17 @@ type cpuWaiter struct {
 	since   time.Duration
 	number  uint64
 	alone   bool
-	granted chan int // the place
+	granted chan int // the slot
 }
 
 const (
 	spareSlots = 2
-	leastCrowd = 64
+	minCrowd   = 64
 )
 
 // newCPUQueue makes a cpuQueue in which one workflow has so many turns at once, at most.
-func newCPUQueue(places int) *cpuQueue {
-	return &cpuQueue{usual: places, made: time.Now(), places: make([]cpuSlot, places+spareSlots)}
+func newCPUQueue(slots int) *cpuQueue {
+	return &cpuQueue{usual: slots, made: time.Now(), slots: make([]cpuSlot, slots+spareSlots)}
 }
 
 // do waits for a turn, and runs f in it. f must not wait for another turn.
@@ -88,20 +88,20 @@ func (q *cpuQueue) doLong(o cpuOwner, f func(leaveCPU)) { q.run(o, false, f) }
 func (q *cpuQueue) doAlone(o cpuOwner, f func(leaveCPU)) { q.run(o, true, f) }
 
 func (q *cpuQueue) run(o cpuOwner, alone bool, f func(leaveCPU)) {
-	place := q.begin(o, alone)
-	defer func() { q.end(place) }()
+	slot := q.begin(o, alone)
+	defer func() { q.end(slot) }()
 	f(func(meanwhile func()) {
-		q.end(place)
-		defer func() { place = q.begin(o, alone) }()
+		q.end(slot)
+		defer func() { slot = q.begin(o, alone) }()
 		meanwhile()
 	})
 }
 
-func (q *cpuQueue) begin(o cpuOwner, alone bool) (place int) {
+func (q *cpuQueue) begin(o cpuOwner, alone bool) (slot int) {
 	now := time.Since(q.made)
 	q.mu.Lock()
 	workflow := q.all.child(o.Namespace).child(o.Workflow)
-	if !alone && len(q.all.waiting) == 0 && q.hasPlace(workflow) {
+	if !alone && len(q.all.waiting) == 0 && q.hasSlot(workflow) {
 		defer q.mu.Unlock()
 		return q.seat(workflow, now, false)
 	}
@@ -117,8 +117,8 @@ func (q *cpuQueue) end(at int) {
 	now := time.Since(q.made)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	p := q.places[at]
-	q.places[at] = cpuSlot{}
+	p := q.slots[at]
+	q.slots[at] = cpuSlot{}
 	took := now - p.began
 	if p.alone {
 		took *= time.Duration(q.usual)
@@ -129,9 +129,9 @@ func (q *cpuQueue) end(at int) {
 	q.grant(now)
 }
 
-func (q *cpuQueue) hasPlace(workflow *cpuAccount) bool {
+func (q *cpuQueue) hasSlot(workflow *cpuAccount) bool {
 	switch taken := q.all.turns; {
-	case q.places[0].alone:
+	case q.slots[0].alone:
 		return false
 	case taken == q.usual:
 		return workflow.turns == 0
@@ -148,18 +148,18 @@ func (q *cpuQueue) seat(workflow *cpuAccount, now time.Duration, alone bool) int
 		a.parent.floor = max(a.parent.floor, a.used)
 	}
 	q.all.turns++
-	at := slices.IndexFunc(q.places, func(p cpuSlot) bool { return p.workflow == nil })
-	q.places[at] = cpuSlot{workflow, now, alone}
+	at := slices.IndexFunc(q.slots, func(p cpuSlot) bool { return p.workflow == nil })
+	q.slots[at] = cpuSlot{workflow, now, alone}
 	return at
 }
 
-// grant begins turns for as long as there are places. Nobody overtakes a waiter that is next and has to be alone.
+// grant begins turns for as long as there are slots. Nobody overtakes a waiter that is next and has to be alone.
 func (q *cpuQueue) grant(now time.Duration) {
 	for {
 		var next *cpuAccount
 		for _, namespace := range q.all.waiting {
 			for _, workflow := range namespace.waiting {
-				if q.hasPlace(workflow) && (next == nil || workflow.comesBefore(next)) {
+				if q.hasSlot(workflow) && (next == nil || workflow.comesBefore(next)) {
 					next = workflow
 				}
 			}
@@ -192,7 +192,7 @@ func (a *cpuAccount) child(name string) *cpuAccount {
 		}
 		if len(a.children) >= a.crowd {
 			maps.DeleteFunc(a.children, func(_ string, c *cpuAccount) bool { return c.isIdle() })
-			a.crowd = max(leastCrowd, 2*len(a.children))
+			a.crowd = max(minCrowd, 2*len(a.children))
 		}
 		c = &cpuAccount{name: name, parent: a}
 		a.children[name] = c
@@ -242,7 +242,7 @@ func (q *cpuQueue) stalled(limit time.Duration) error {
 	now := time.Since(q.made)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for _, p := range q.places {
+	for _, p := range q.slots {
 		if p.workflow != nil && min(now-p.began, longest) >= limit {
 			return fmt.Errorf("a run of the workflow %s/%s has been computing for %v; runs that wait for their turn: %d",
 				p.workflow.parent.name, p.workflow.name, (now - p.began).Round(time.Second), n)

@@ -19,8 +19,8 @@ type crowd struct {
 	all  sync.WaitGroup
 }
 
-func newCrowd(t *testing.T, places int) *crowd {
-	c := &crowd{q: newCPUQueue(places)}
+func newCrowd(t *testing.T, slots int) *crowd {
+	c := &crowd{q: newCPUQueue(slots)}
 	ctx, cancel := context.WithCancel(t.Context())
 	c.ctx, c.stop = ctx, func() { cancel(); c.all.Wait() }
 	return c
@@ -72,7 +72,7 @@ func TestASmallWorkflowDoesNotWaitForTheTurnsOfBusyOnes(t *testing.T) {
 		}
 		c.add(cpuOwner{"a", "busy"}, 50, time.Second)
 		waits(cpuOwner{"a", "small"})
-		for n := range 2 * leastCrowd {
+		for n := range 2 * minCrowd {
 			c.add(cpuOwner{"a", fmt.Sprint(n)}, 2, time.Second)
 		}
 		waits(cpuOwner{"b", "small"})
@@ -81,19 +81,19 @@ func TestASmallWorkflowDoesNotWaitForTheTurnsOfBusyOnes(t *testing.T) {
 
 func TestTurnsAreBoundedAndSomeAreAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const places = 3
-		q := newCPUQueue(places)
+		const slots = 3
+		q := newCPUQueue(slots)
 		var now atomic.Int64
 		var all sync.WaitGroup
-		for n := range 4 * leastCrowd {
+		for n := range 4 * minCrowd {
 			all.Go(func() {
 				do, weight := q.doLong, int64(1)
 				if n%10 == 0 {
-					do, weight = q.doAlone, places+spareSlots
+					do, weight = q.doAlone, slots+spareSlots
 				}
 				time.Sleep(time.Duration(n) * time.Millisecond)
 				do(cpuOwner{fmt.Sprint(n % 100), fmt.Sprint(n % 3)}, func(leaveCPU) {
-					if taken := now.Add(weight); taken > places+spareSlots {
+					if taken := now.Add(weight); taken > slots+spareSlots {
 						t.Errorf("%d places are taken", taken)
 					}
 					time.Sleep(time.Duration(1+n%7) * time.Millisecond)
@@ -134,10 +134,10 @@ func TestAPanicEndsItsTurn(t *testing.T) {
 
 func TestIdleAccountsAreForgotten(t *testing.T) {
 	q := newCPUQueue(1)
-	for n := range 10 * leastCrowd {
+	for n := range 10 * minCrowd {
 		q.do(cpuOwner{fmt.Sprint(n), "w"}, func() {})
 	}
-	if n := len(q.all.children); n > leastCrowd {
+	if n := len(q.all.children); n > minCrowd {
 		t.Errorf("%d accounts are left", n)
 	}
 }

@@ -62,8 +62,8 @@ const (
 	// A log's suspects are as many records as its window has, and all that come within suspectPeriod: the
 	// acknowledgements of a process's last moments may be lost, too.
 	suspectPeriod = 5 * time.Second
-	// mostAlone computings of suspects without a note are alone.
-	mostAlone = 64
+	// maxAlone computings of suspects without a note are alone.
+	maxAlone = 64
 	// suspectResetAfter is the time without suspects after which both are counted anew.
 	suspectResetAfter = time.Minute
 )
@@ -205,7 +205,7 @@ func (w *crashWatch) mayBeAlone() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.alone.add(time.Now())
-	return w.alone.n <= mostAlone
+	return w.alone.n <= maxAlone
 }
 
 func (w *crashWatch) isAway() bool {

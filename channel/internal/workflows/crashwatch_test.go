@@ -101,10 +101,10 @@ func (p *process) run(name string, computings, dies int) error {
 }
 
 func TestTheThirdDeathWhileItComputesCondemnsWork(t *testing.T) {
-	for _, dies := range []int{1, 5, 2*mostAlone - 1, 4*mostAlone - 1} {
+	for _, dies := range []int{1, 5, 2*maxAlone - 1, 4*maxAlone - 1} {
 		synctest.Test(t, func(t *testing.T) {
 			want := MaxCrashes
-			if dies > 2*mostAlone {
+			if dies > 2*maxAlone {
 				want++ // it is not alone the first time
 			}
 			p := start(t, nil)
@@ -113,7 +113,7 @@ func TestTheThirdDeathWhileItComputesCondemnsWork(t *testing.T) {
 					if phase > dies {
 						continue
 					}
-					if err := p.run("a", 2*mostAlone, phase); err != nil {
+					if err := p.run("a", 2*maxAlone, phase); err != nil {
 						t.Fatalf("phase %d: condemned after %d deaths", dies, death)
 					}
 					p = p.next()

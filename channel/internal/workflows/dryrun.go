@@ -25,7 +25,7 @@ import (
 )
 
 // DryRun makes the calls of one run for "sidestep test", without a network, a store or a real clock. Hosts, logins, masks, OpenAPI and
-// retries go through the code that a stint uses.
+// retries go through the code that an activation uses.
 type DryRun struct {
 	*workflow.Run
 	// Secrets, Serve and Document must be set before the first Attempt.
@@ -35,8 +35,8 @@ type DryRun struct {
 	// Document returns the OpenAPI document at a URL.
 	Document func(*workflow.Effect, *url.URL) []byte
 
-	id    string
-	stint *stint
+	id         string
+	activation *activation
 }
 
 // NewDryRun starts a run of the workflow of c, whose definition is p. The error is a *workflow.Error.
@@ -50,19 +50,19 @@ func NewDryRun(c *flow.Channel, p *workflow.Program, id string, input workflow.M
 	run.UnrepeatableTargets = subscription.Workflow.Unrepeatable
 	subscription.Policy.NoJitter = true
 	memory, logger := budget.New(1<<40), &engine.Warner{Logger: slog.New(slog.DiscardHandler)}
-	room := New(Deps{
+	rt := New(Deps{
 		Budget: memory, Logger: logger, Links: &waits.Links{Logger: logger},
 		Timeout: func(s *flow.Step) time.Duration { return cmp.Or(s.Policy.Timeout, engine.DefaultAttemptTimeout) },
 		Secrets: func(ctx context.Context, namespace, name string) (map[string]string, error) {
 			return d.Secrets(ctx, namespace, name)
 		},
 	})
-	room.now, room.dry = clock, true
-	room.programs.put("", p.Text, p, 0)
+	rt.now, rt.dry = clock, true
+	rt.programs.put("", p.Text, p, 0)
 	step := &flow.Step{Subscription: &subscription, Channel: c}
 	holder := &engine.MemoryHolder{Shares: engine.NewMemoryShares(memory), Namespace: c.Namespace, Step: step.UID, Beside: new(atomic.Int64)}
-	d.stint = &stint{
-		visit: visit{room: room}, computer: room.computerOf(step), step: step, run: run,
+	d.activation = &activation{
+		runTask: runTask{rt: rt}, computer: rt.computerOf(step), step: step, run: run,
 		memory: &runMemory{MemoryHolder: holder, turn: make(chan struct{}, 1)},
 	}
 	return d, nil
@@ -75,19 +75,19 @@ type DryAttempt struct {
 	// Status is the answer's; without one Err says why.
 	Status int
 	Err    error
-	// Promised: the answer is to come by Mail for the effect's Key. It has to be one of the Choices, if there are any.
+	// Promised: the answer is to come as a signal for the effect's Key. It has to be one of the Choices, if there are any.
 	Promised bool
 	Choices  []string
 
-	stint  *stint
-	call   *call
-	within time.Duration
+	activation *activation
+	call       *call
+	within     time.Duration
 }
 
 // Attempt begins an attempt at an effect that calls a server. The error is for the run to get at once.
 func (d *DryRun) Attempt(ctx context.Context, e *workflow.Effect) (_ *DryAttempt, err error) {
-	w, server := d.stint, &dryServer{run: d, effect: e}
-	c := &call{computer: &w.computer, room: w.room, step: w.step, effect: e, key: d.Key(e), memory: reservation{of: w.memory}, attempt: server}
+	w, server := d.activation, &dryServer{run: d, effect: e}
+	c := &call{computer: &w.computer, rt: w.rt, step: w.step, effect: e, key: d.Key(e), memory: memoryReservation{of: w.memory}, attempt: server}
 	if e.Request != nil {
 		c.hosts = w.hosts()
 		_, err = w.destinationOf(e.Request)
@@ -100,10 +100,10 @@ func (d *DryRun) Attempt(ctx context.Context, e *workflow.Effect) (_ *DryAttempt
 	if e.AnswersWithin > 0 {
 		c.link.Text = "https://sidestep.invalid/" + c.key
 	}
-	w.room.Sender = drySender{Caller: server}
+	w.rt.Sender = drySender{Caller: server}
 	c.dispatch(ctx)
 	c.memory.release()
-	a := &DryAttempt{Takes: server.took, Status: c.result.Status, Err: c.result.Err, stint: w, call: c}
+	a := &DryAttempt{Takes: server.took, Status: c.result.Status, Err: c.result.Err, activation: w, call: c}
 	if e.AnswersWithin > 0 {
 		var terms waits.LinkWait
 		a.within, a.Promised = c.readPromise(&terms)
@@ -114,7 +114,7 @@ func (d *DryRun) Attempt(ctx context.Context, e *workflow.Effect) (_ *DryAttempt
 
 // End gives the run the outcome, unless the call is to be made again after a pause.
 func (a *DryAttempt) End() (pause time.Duration, again bool) {
-	w, c, now := a.stint, a.call, a.stint.room.now()
+	w, c, now := a.activation, a.call, a.activation.rt.now()
 	w.run.EndAttempt(c.effect, true)
 	c.outcome.RetryAfter = min(c.result.RetryAfter, *c.policy().RetryAfterMax)
 	switch r := w.nextAttempt(c); {
@@ -140,7 +140,7 @@ func (d *DryRun) Event(effect *workflow.Effect) (workflow.Message, *workflow.Req
 	if err != nil {
 		return workflow.Message{}, nil, err
 	}
-	m, to := messageOf(e, e.Data), d.stint.step.Workflow.Targets[effect.Target]
+	m, to := messageOf(e, e.Data), d.activation.step.Workflow.Targets[effect.Target]
 	r := &workflow.Request{Method: http.MethodPost, Header: map[string]string{"content-type": m.ContentType}, Body: m.Data}
 	for name, value := range m.Attributes {
 		r.Header["ce-"+name] = value
@@ -204,14 +204,14 @@ func (s *dryServer) exchange(r *workflow.Request, timeout time.Duration) (*egres
 	if s.took += takes; o.Err != nil {
 		return nil, egress.Result{Err: o.Err}
 	}
-	return response, response.Result(o.Status, s.run.stint.room.now)
+	return response, response.Result(o.Status, s.run.activation.rt.now)
 }
 
 // Send implements engine.Attempt. A body is the data of an event, whose attributes may be given as headers.
 func (s *dryServer) Send(_ context.Context, sent *egress.Request, _ engine.Link) egress.Result {
 	_, r, _ := s.run.Event(s.effect) // Attempt has read it
 	r.Header["idempotency-key"] = sent.IdempotencyKey
-	response, res := s.exchange(r, s.run.stint.room.Timeout(s.run.stint.step))
+	response, res := s.exchange(r, s.run.activation.rt.Timeout(s.run.activation.step))
 	switch {
 	case response == nil:
 	case res.Status >= http.StatusMultipleChoices:

@@ -12,7 +12,7 @@ import (
 )
 
 // Sort returns a part for each name that the filters of the workflow s give an event of its Broker.
-func (t visit) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []join.Part, _ error) {
+func (t runTask) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []join.Part, _ error) {
 	if s.Workflow == nil {
 		return nil, nil // another object has taken its name
 	}
@@ -20,7 +20,7 @@ func (t visit) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []join
 	if err != nil {
 		return nil, err
 	}
-	reserved := reservation{of: t.memoryAt(s)}
+	reserved := memoryReservation{of: t.memoryAt(s)}
 	defer reserved.release()
 	data, err := readData(t.Context(), e, workflow.MaxData, &reserved)
 	if errors.Is(err, egress.ErrAnswerTooLarge) {
@@ -38,10 +38,10 @@ func (t visit) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []join
 		var f *workflow.Filter
 		var names []string
 		c.computeLong(func(leave leaveCPU) {
-			if f, err = t.room.filter(s.Channel.Namespace, l.Filter); err != nil {
+			if f, err = t.rt.filter(s.Channel.Namespace, l.Filter); err != nil {
 				return
 			}
-			names = f.Names(message, time.Now, t.room.gate, func(p workflow.Pause) bool {
+			names = f.Names(message, time.Now, t.rt.gate, func(p workflow.Pause) bool {
 				p.Memory += eventMemory
 				reserved.of.pause(t.Context(), leave, p)
 				return t.Context().Err() == nil
@@ -64,7 +64,7 @@ func (t visit) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []join
 	return parts, nil
 }
 
-func (visit) EarlyEvent() time.Duration { return workflow.EarlyEvent }
+func (runTask) EarlyEvent() time.Duration { return workflow.EarlyEvent }
 
 // parseEvent returns the event of an effect as the workflow has written it.
 func parseEvent(effect *workflow.Effect) (*event.Event, error) {

@@ -18,28 +18,28 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// This file connects stints and calls to package runfiles, for "sidestep.dev/keep: reference".
+// This file connects activations and calls to package runfiles, for "sidestep.dev/keep: reference".
 
-func (room *Room) filesAt(s *flow.Step, m *runMemory) runfiles.Store {
-	return runfiles.Store{Claims: room.Claims, Channel: s.Channel, Memory: m.MemoryHolder}
+func (rt *Runtime) filesAt(s *flow.Step, m *runMemory) runfiles.Store {
+	return runfiles.Store{Claims: rt.Claims, Channel: s.Channel, Memory: m.MemoryHolder}
 }
 
-func (w *stint) files() runfiles.Store { return w.room.filesAt(w.step, w.memory) }
-func (c *call) files() runfiles.Store  { return c.room.filesAt(c.step, c.memory.of) }
+func (w *activation) files() runfiles.Store { return w.rt.filesAt(w.step, w.memory) }
+func (c *call) files() runfiles.Store       { return c.rt.filesAt(c.step, c.memory.of) }
 
-// stintFiles implements workflow.FileStore, at no cost for a run without files.
-type stintFiles stint
+// activationFiles implements workflow.FileStore, at no cost for a run without files.
+type activationFiles activation
 
-func (w *stintFiles) SignedURL(f *workflow.File, from time.Time, life time.Duration) (string, time.Time, error) {
-	return (*stint)(w).files().SignedURL(f, from, life)
+func (w *activationFiles) SignedURL(f *workflow.File, from time.Time, life time.Duration) (string, time.Time, error) {
+	return (*activation)(w).files().SignedURL(f, from, life)
 }
 
-func (w *stintFiles) StoresEvents(target string) bool {
+func (w *activationFiles) StoresEvents(target string) bool {
 	return target == "" || w.step.Workflow.Targets[target].Channel != ""
 }
 
 // keepsInput reports whether the input of a run that begins is a file.
-func (w *stint) keepsInput() bool {
+func (w *activation) keepsInput() bool {
 	if w.definition == w.step.Workflow.Definition {
 		return w.step.Channel.KeepsInput
 	}
@@ -48,32 +48,32 @@ func (w *stint) keepsInput() bool {
 
 // reserveFiles reports false if a new run has to wait for room in the payload store. Each answer is expected to be as large as the
 // input. A run that may have made calls never waits: another record would not find its call log.
-func (w *stint) reserveFiles() bool {
+func (w *activation) reserveFiles() bool {
 	e := w.At().Event
-	if w.room.Claims == nil || e.Payload == nil || e.Type == flow.StoredRunType || !w.step.Channel.KeepsInput || w.memory.forRun != nil || w.mayHaveBegun() {
+	if w.rt.Claims == nil || e.Payload == nil || e.Type == flow.StoredRunType || !w.step.Channel.KeepsInput || w.memory.forRun != nil || w.mayHaveBegun() {
 		return true
 	}
-	w.fileRoom = e.Size() * int64(max(0, workflow.CountKeeps(w.definition)-1))
-	if w.room.starts.Begin(w.step.Channel.Namespace, w.fileRoom, w.room.Claims.Room().FreeFor(w.step.Channel.Namespace)) {
+	w.fileSpace = e.Size() * int64(max(0, workflow.CountKeeps(w.definition)-1))
+	if w.rt.starts.Begin(w.step.Channel.Namespace, w.fileSpace, w.rt.Claims.Room().FreeFor(w.step.Channel.Namespace)) {
 		return true
 	}
-	w.room.Logger.SayStoreAway(w.step.UID, "to have room for the answers of their runs", nil)
+	w.rt.Logger.SayStoreAway(w.step.UID, "to have room for the answers of their runs", nil)
 	return false
 }
 
 // mayHaveBegun reports whether another process, or an earlier one, may have worked on the record.
-func (w *stint) mayHaveBegun() bool {
-	return !w.Input().OthersUntil(w.Input().Received, w.room.LastDeathAfter).IsZero()
+func (w *activation) mayHaveBegun() bool {
+	return !w.Input().OthersUntil(w.Input().Received, w.rt.LastDeathAfter).IsZero()
 }
 
-// reserveFilesAgain counts the answers that a run has yet to get, if it began before this stint.
-func (w *stint) reserveFilesAgain() {
-	if w.fileRoom > 0 || w.run == nil || len(w.run.Files()) == 0 {
+// reserveFilesAgain counts the answers that a run has yet to get, if it began before this activation.
+func (w *activation) reserveFilesAgain() {
+	if w.fileSpace > 0 || w.run == nil || len(w.run.Files()) == 0 {
 		return
 	}
 	files := w.run.Files()
-	w.fileRoom = files[len(files)-1].Size * int64(max(0, workflow.CountKeeps(w.definition)-len(files)))
-	w.room.starts.Resume(w.step.Channel.Namespace, w.fileRoom)
+	w.fileSpace = files[len(files)-1].Size * int64(max(0, workflow.CountKeeps(w.definition)-len(files)))
+	w.rt.starts.Resume(w.step.Channel.Namespace, w.fileSpace)
 }
 
 // takenInput is the file that a task has made of an event. The task may begin its run several times.
@@ -83,7 +83,7 @@ type takenInput struct {
 }
 
 // takeInput makes a file of the data of e. From now on the end of the run deletes that, and not the end of its record, which may be a copy.
-func (w *stint) takeInput(e *event.Event) (*workflow.File, error) {
+func (w *activation) takeInput(e *event.Event) (*workflow.File, error) {
 	if taken := w.memory.input; taken.of == e {
 		return taken.file, nil
 	}
@@ -102,16 +102,16 @@ func (w *stint) takeInput(e *event.Event) (*workflow.File, error) {
 }
 
 // save returns e as the stored run.
-func (w *stint) save(e *event.Event) *event.Event {
+func (w *activation) save(e *event.Event) *event.Event {
 	if files := w.run.Files(); files != nil {
 		e, _ = w.files().Renew(w.Context(), e, files) // else it is tried again for the record
 	}
-	w.withRun(func() { e = w.room.Signer.StoreRun(w.step.Channel, e, w.run.Save()) })
+	w.withRun(func() { e = w.rt.Signer.StoreRun(w.step.Channel, e, w.run.Save()) })
 	return e
 }
 
 // output returns the answer of a run that has completed. A file that nothing else needs becomes the answer's own payload.
-func (w *stint) output(step workflow.Step) (*event.Event, error) {
+func (w *activation) output(step workflow.Step) (*event.Event, error) {
 	answer, f := w.answer(WorkflowCompleted, step.Output), step.OutputFile
 	if f == nil {
 		return answer, nil
@@ -125,11 +125,11 @@ func (w *stint) output(step workflow.Step) (*event.Event, error) {
 }
 
 // releaseFiles returns what deletes the files of a run that ends with o, to be called once that is safe; or nil. A dead letter keeps them.
-func (w *stint) releaseFiles(o *engine.Outcome) func() error {
+func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 	if o.Verdict != engine.Answered && o.Verdict != engine.Cancelled || w.run == nil || w.run.Files() == nil {
 		return nil
 	}
-	task, payloads, discards, store, files, input := w.Task, w.writer.Payloads(), w.room.Discards, w.files(), w.run.Files(), w.memory.input
+	task, payloads, discards, store, files, input := w.Task, w.writer.Payloads(), w.rt.Discards, w.files(), w.run.Files(), w.memory.input
 	owned := store.Owned(files)
 	if o.Answer != nil && owned[payload.Object(o.Answer.Payload)] != nil {
 		owned[payload.Object(o.Answer.Payload)] = o.Answer.Payload // it knows whether it is lent, or a caller gets it
@@ -160,7 +160,7 @@ func (w *stint) releaseFiles(o *engine.Outcome) func() error {
 }
 
 // keepsAnswer reports whether the call has to make a file of its answer. In a DryRun the run does that, in memory.
-func (c *call) keepsAnswer() bool { return c.effect.Keeps && !c.room.dry }
+func (c *call) keepsAnswer() bool { return c.effect.Keeps && !c.rt.dry }
 
 // readBuffers is about the memory that reading a large file takes.
 const readBuffers = 1 << 20
@@ -202,7 +202,7 @@ func (c *call) stream(ctx context.Context, r *workflow.Request, options *egress.
 func (c *call) discard(f *workflow.File) {
 	if f != nil {
 		p, _ := c.files().Payload(f, f.Shared)
-		c.room.Discards.Add(p, payload.Settled{})
+		c.rt.Discards.Add(p, payload.Settled{})
 	}
 }
 
@@ -227,7 +227,7 @@ func (c *call) takeFile(ctx context.Context, e *event.Event) (f *workflow.File, 
 // discardReply deletes the payload of a step's answer, unless that is a file of the run.
 func (c *call) discardReply(e *event.Event) {
 	if !c.files().Is(c.outcome.File, e.Payload) && !c.files().Is(c.effect.File, e.Payload) {
-		c.room.Discards.Add(e.Payload, payload.Settled{})
+		c.rt.Discards.Add(e.Payload, payload.Settled{})
 	}
 }
 

@@ -15,16 +15,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// This file tells the run's page what only a stint knows. Package recording sees by itself how the run ends. A stint of a
+// This file tells the run's page what only an activation knows. Package recording sees by itself how the run ends. An activation of a
 // workflow that is not recorded has no page.
 
 // recordOpening is called when the run of e is loaded. It has got the data of e, or that as a file.
-func (w *stint) recordOpening(e *event.Event, data []byte, file *workflow.File) {
+func (w *activation) recordOpening(e *event.Event, data []byte, file *workflow.File) {
 	if w.page == nil || w.run == nil {
 		return
 	}
 	w.recordDefinition()
-	if w.run.Took, w.run.Lost = w.recordMail, w.recordLoss; e.Type == flow.StoredRunType {
+	if w.run.Took, w.run.Lost = w.recordSignal, w.recordLoss; e.Type == flow.StoredRunType {
 		return
 	}
 	if file != nil {
@@ -35,35 +35,35 @@ func (w *stint) recordOpening(e *event.Event, data []byte, file *workflow.File) 
 	}
 }
 
-func (w *stint) recordDefinition() {
+func (w *activation) recordDefinition() {
 	if p := w.run.Program(); w.page != nil {
 		w.page.Follows(p.Digest, p.Version(), p.Text)
 	}
 }
 
-func (w *stint) taskBegins(task string) {
+func (w *activation) taskBegins(task string) {
 	if w.reporter.Passes(task); w.page != nil {
 		w.page.Began(task, w.now())
 	}
 }
 
 // now returns the time of a step that the run takes. In a replay that is long past.
-func (w *stint) now() time.Time {
+func (w *activation) now() time.Time {
 	if w.memory.recovering {
 		return w.run.Now()
 	}
 	return time.Now()
 }
 
-// tapeStep puts the page's last step on the run's tape. A replay finds tasks and mail by itself.
-func (w *stint) tapeStep() {
+// tapeStep puts the page's last step on the run's tape. A replay finds tasks and signals by itself.
+func (w *activation) tapeStep() {
 	if step := w.page.Tape(); step != nil {
 		w.run.Note(noteStep, step)
 	}
 }
 
-// recordFiles notes the files of a run whose stint ends with o, for "sidestep forget".
-func (w *stint) recordFiles(o *engine.Outcome) {
+// recordFiles notes the files of a run whose activation ends with o, for "sidestep forget".
+func (w *activation) recordFiles(o *engine.Outcome) {
 	if w.page == nil || w.run == nil || len(w.run.Files()) == 0 {
 		return
 	}
@@ -75,12 +75,12 @@ func (w *stint) recordFiles(o *engine.Outcome) {
 }
 
 // flushPage is called before the run is stored. After false the task has to end as GivenBack.
-func (w *stint) flushPage() bool {
+func (w *activation) flushPage() bool {
 	return w.page == nil || !w.page.MustFlush() || w.writer.AwaitRecord() && w.page.Flush(w.Context()) == nil
 }
 
 // recordCall notes an attempt that has ended. Its request has no credentials yet, and its answer is masked already.
-func (w *stint) recordCall(c *call, h *flow.Hop, took time.Duration) {
+func (w *activation) recordCall(c *call, h *flow.Hop, took time.Duration) {
 	p, e, res := w.page, c.effect, c.result
 	if p == nil || egress.FoundNoPlace(&res) { // nothing was sent
 		return
@@ -113,14 +113,14 @@ func (w *stint) recordCall(c *call, h *flow.Hop, took time.Duration) {
 	w.recordAnswer(&c.outcome)
 }
 
-func (w *stint) recordAnswer(o *workflow.Outcome) {
+func (w *activation) recordAnswer(o *workflow.Outcome) {
 	if w.page != nil {
 		w.page.Gave(w.dataOf(&o.Message))
 	}
 }
 
 // dataOf returns a message for the page. Of a file that has only the type and the size, as of any payload.
-func (w *stint) dataOf(m *workflow.Message) *history.Data {
+func (w *activation) dataOf(m *workflow.Message) *history.Data {
 	d := w.page.Data(m.ContentType, m.Data, m.Attributes)
 	if m.File != nil && m.Data == nil && w.page.KeepsData() {
 		d = cmp.Or(d, new(history.Data))
@@ -130,7 +130,7 @@ func (w *stint) dataOf(m *workflow.Message) *history.Data {
 }
 
 // bodyOf returns the body of a request for the page, up to its first file.
-func (w *stint) bodyOf(r *workflow.Request) *history.Data {
+func (w *activation) bodyOf(r *workflow.Request) *history.Data {
 	if r.Inserts == nil {
 		return w.page.Data(r.Header["content-type"], r.Body, nil)
 	}
@@ -143,7 +143,7 @@ func (w *stint) bodyOf(r *workflow.Request) *history.Data {
 }
 
 // recordEmit notes an event that is stored, or never will be.
-func (w *stint) recordEmit(effect *workflow.Effect, e *event.Event, err error) {
+func (w *activation) recordEmit(effect *workflow.Effect, e *event.Event, err error) {
 	if w.page == nil {
 		return
 	}
@@ -155,7 +155,7 @@ func (w *stint) recordEmit(effect *workflow.Effect, e *event.Event, err error) {
 	w.tapeStep()
 }
 
-func (w *stint) recordMail(task string, l *workflow.Mail) {
+func (w *activation) recordSignal(task string, l *workflow.Mail) {
 	step := history.Step{Kind: history.Answer, Task: task, At: w.now(), Output: w.dataOf(&l.Message)}
 	switch {
 	case l.Event != "":
@@ -169,7 +169,7 @@ func (w *stint) recordMail(task string, l *workflow.Mail) {
 }
 
 // recordRecovery notes the tasks whose calls may have been under way in a crash.
-func (w *stint) recordRecovery(step workflow.Step) {
+func (w *activation) recordRecovery(step workflow.Step) {
 	for i, e := range step.Effects {
 		if w.page != nil && (i == 0 || step.Effects[i-1].Task != e.Task) {
 			w.page.Add("", history.Step{Kind: history.Recovered, Task: e.Task, At: time.Now()})
@@ -179,14 +179,14 @@ func (w *stint) recordRecovery(step workflow.Step) {
 }
 
 // recordLoss notes a mistake that only makes a branch lose. A failed call has a step of its own.
-func (w *stint) recordLoss(task string, fault *workflow.Error) {
+func (w *activation) recordLoss(task string, fault *workflow.Error) {
 	if fault.OfExpression() {
 		w.page.Add("", history.Step{Kind: history.Failed, Task: task, At: w.now(), Error: w.page.ErrorOf(&egress.Result{Err: fault})})
 	}
 }
 
 // recordStep notes where the run stands after it has advanced. It waits if it has nothing to call.
-func (w *stint) recordStep(step *workflow.Step) {
+func (w *activation) recordStep(step *workflow.Step) {
 	if w.page != nil && w.memory.recovering && (step.Output != nil || step.Fault != nil) {
 		w.page.EndedAt(w.now())
 	}

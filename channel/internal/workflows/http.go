@@ -15,7 +15,7 @@ import (
 )
 
 // destinationOf checks that a request is allowed, and returns its URL as it may be shown.
-func (w *stint) destinationOf(r *workflow.Request) (string, error) {
+func (w *activation) destinationOf(r *workflow.Request) (string, error) {
 	if r.HostIsSecret() { // sendWith checks it
 		return workflow.ShownURL(r.URL), nil
 	}
@@ -23,7 +23,7 @@ func (w *stint) destinationOf(r *workflow.Request) (string, error) {
 }
 
 // hosts returns the hosts that the run may call. A run from before an edit also keeps the hosts that its own tasks name.
-func (w *stint) hosts() []string {
+func (w *activation) hosts() []string {
 	if own := w.run.Program(); own.Text != w.step.Workflow.Definition {
 		return slices.Concat(w.step.Workflow.Hosts, own.Hosts)
 	}
@@ -106,14 +106,14 @@ func (c *call) send(ctx context.Context, r *workflow.Request, key string, mask *
 
 // exchange makes a request with some options.
 func (c *call) exchange(ctx context.Context, r *workflow.Request, options *egress.Call) (*egress.Response, egress.Result) {
-	caller, able := c.room.Sender.(egress.Caller)
+	caller, able := c.rt.Sender.(egress.Caller)
 	if !able {
 		return nil, egress.Result{Err: workflow.ConfigurationError("this program's Sender makes no plain HTTP calls")}
 	}
 	options.Method, options.URL, options.Header, options.Body = r.Method, r.URL, r.Header, r.Body
 	options.Extra = append(options.Extra, traceFields(c.attempt.Hop().Event.Transport)...)
-	if c.ticket != nil && options.IdempotencyKey != "" { // tokens and documents do not count
-		defer c.queueFor(ctx, &options.Request)()
+	if c.permit != nil && options.IdempotencyKey != "" { // tokens and documents do not count
+		defer c.boundSlotWait(ctx, &options.Request)()
 	}
 	intent := c.intent
 	if options.IdempotencyKey == "" { // tokens and documents may be fetched again
@@ -121,7 +121,7 @@ func (c *call) exchange(ctx context.Context, r *workflow.Request, options *egres
 	}
 	var response *egress.Response
 	res := intent.Guard(ctx, &options.Request, func() (res egress.Result) {
-		response, res = caller.Call(ctx, options, c.room.Timeout(c.step))
+		response, res = caller.Call(ctx, options, c.rt.Timeout(c.step))
 		return res
 	})
 	if errors.Is(res.Err, egress.ErrForbidden) {
@@ -150,7 +150,7 @@ func (c *call) callOperation(ctx context.Context) {
 		}
 	}
 	name := documentName{c.step.UID, c.step.Workflow.Definition, fetch.URL.String(), access.Identity()}
-	document := c.room.documents.get(name)
+	document := c.rt.documents.get(name)
 	if document == nil {
 		if c.fetchDocument(ctx, access, fetch); c.result.Err != nil {
 			return
@@ -164,7 +164,7 @@ func (c *call) callOperation(ctx context.Context) {
 			c.refuse(err)
 			return
 		}
-		c.room.documents.put(c.step.Channel.Namespace, name, document, len(name.url)+document.Memory())
+		c.rt.documents.put(c.step.Channel.Namespace, name, document, len(name.url)+document.Memory())
 	}
 	var request *workflow.Request
 	if c.compute(func() { request, err = document.Request(c.effect.Operation) }); err == nil {
@@ -206,7 +206,7 @@ func (c *call) checkServer(r *workflow.Request) error {
 
 // logTrap is for a trap that only the answer of a server shows. It is named once for each task.
 func (c *call) logTrap(k trap.Kind, text string) {
-	c.room.Logger.LogTrap(c.step, c.effect.Task, k, text, c.attempt.Hop().Event)
+	c.rt.Logger.LogTrap(c.step, c.effect.Task, k, text, c.attempt.Hop().Event)
 }
 
 // documentName says for which workflow an OpenAPI document was fetched, and how. An edit of the workflow fetches it anew.

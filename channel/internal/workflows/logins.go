@@ -54,21 +54,21 @@ func (c *call) resolve(ctx context.Context, credentials *workflow.Credentials) (
 			return nil, err
 		}
 	}
-	c.compute(func() { access, err = credentials.Resolve(secrets, c.room.now) })
+	c.compute(func() { access, err = credentials.Resolve(secrets, c.rt.now) })
 	return access, err
 }
 
 func (c *call) secret(ctx context.Context, name string) (map[string]string, error) {
-	newest, err := c.room.program(c.step.Workflow.Definition)
+	newest, err := c.rt.program(c.step.Workflow.Definition)
 	switch {
 	case err != nil:
 		return nil, workflow.ConfigurationError("%v", err)
 	case !slices.Contains(newest.Secrets, name): // the run has an older definition
 		return nil, workflow.SecretError("the workflow no longer has the secret %s in use.secrets", name)
-	case c.room.Secrets == nil:
+	case c.rt.Secrets == nil:
 		return nil, workflow.SecretError("the secret %s is not granted: this process has no secrets; give it a folder of them with --secrets", name)
 	}
-	keys, err := c.room.Secrets(ctx, c.step.Channel.Namespace, strings.ToLower(name))
+	keys, err := c.rt.Secrets(ctx, c.step.Channel.Namespace, strings.ToLower(name))
 	switch {
 	case errors.Is(err, ErrSecretsAway), ctx.Err() != nil:
 		return nil, unsentError{errors.Join(err, ctx.Err())}
@@ -128,7 +128,7 @@ func (t *tokens) fetch(name tokenName, refused string) (f *tokenFetch, isNew, is
 // token returns a token other than the refused one, and whether that is from before this call.
 func (c *call) token(ctx context.Context, access *workflow.Access, refused string) (token string, isOld bool, err error) {
 	for ctx.Err() == nil {
-		f, isNew, isDone := c.room.tokens.fetch(tokenName{c.step.Channel.Namespace, c.step.UID, access.Identity()}, refused)
+		f, isNew, isDone := c.rt.tokens.fetch(tokenName{c.step.Channel.Namespace, c.step.UID, access.Identity()}, refused)
 		if isNew {
 			c.fetchToken(ctx, access, f)
 		}

@@ -19,7 +19,7 @@ import (
 type runMemory struct {
 	*engine.MemoryHolder
 	loggedTask
-	forRun *computer // nil before the first stint
+	forRun *computer // nil before the first activation
 	input  takenInput
 	data   int64 // for the run's own data
 	// turn has an element from when a large input or answer is about to be read, until the run has taken it. So 64 calls at
@@ -38,7 +38,7 @@ const (
 )
 
 // memoryAt returns the memory of the task's run at the workflow s.
-func (t visit) memoryAt(s *flow.Step) *runMemory {
+func (t runTask) memoryAt(s *flow.Step) *runMemory {
 	m, _ := (*t.budget.Workspace()).(*runMemory)
 	if m == nil || m.Step != s.UID {
 		t.Release()
@@ -49,7 +49,7 @@ func (t visit) memoryAt(s *flow.Step) *runMemory {
 }
 
 // Release gives back the budget that the task holds for a run.
-func (t visit) Release() {
+func (t runTask) Release() {
 	if held := *t.budget.Workspace(); held != nil {
 		held.Release()
 	}
@@ -92,14 +92,14 @@ func (m *runMemory) keep(events ...*event.Event) {
 	m.fit(size)
 }
 
-// reservation is the memory for one large input or answer.
-type reservation struct {
+// memoryReservation is the memory for one large input or answer.
+type memoryReservation struct {
 	of      *runMemory
 	hasTurn bool
 }
 
 // take waits for the turn, and for the memory for a text of n more bytes.
-func (r *reservation) take(ctx context.Context, n int) error {
+func (r *memoryReservation) take(ctx context.Context, n int) error {
 	m := r.of
 	if !r.hasTurn {
 		select {
@@ -116,7 +116,7 @@ func (r *reservation) take(ctx context.Context, n int) error {
 	return err
 }
 
-func (r *reservation) release() {
+func (r *memoryReservation) release() {
 	if m := r.of; r.hasTurn {
 		m.Grown(-m.reserved)
 		m.reserved, r.hasTurn = 0, false
@@ -124,16 +124,16 @@ func (r *reservation) release() {
 	}
 }
 
-// readData returns the data of e, inflated, or egress.ErrAnswerTooLarge if it has more than most bytes.
-func readData(ctx context.Context, e *event.Event, most int, memory *reservation) ([]byte, error) {
+// readData returns the data of e, inflated, or egress.ErrAnswerTooLarge if it has more than maxBytes.
+func readData(ctx context.Context, e *event.Event, maxBytes int, memory *memoryReservation) ([]byte, error) {
 	if e.Size() > 0 && workflow.IsOtherCompression(e.ContentEncoding()) {
 		return nil, workflow.EncodingError(e.ContentEncoding())
 	}
-	data, err := readAsSent(ctx, e, most, memory)
+	data, err := readAsSent(ctx, e, maxBytes, memory)
 	if err != nil || !gunzip.Is(e.ContentEncoding()) {
 		return data, err
 	}
-	data, err = gunzip.Bytes(data, most, func(n int) error { return memory.take(ctx, n) })
+	data, err = gunzip.Bytes(data, maxBytes, func(n int) error { return memory.take(ctx, n) })
 	switch {
 	case errors.Is(err, gunzip.ErrTooLarge):
 		return nil, egress.ErrAnswerTooLarge
@@ -143,9 +143,9 @@ func readData(ctx context.Context, e *event.Event, most int, memory *reservation
 	return data, err
 }
 
-func readAsSent(ctx context.Context, e *event.Event, most int, memory *reservation) ([]byte, error) {
+func readAsSent(ctx context.Context, e *event.Event, maxBytes int, memory *memoryReservation) ([]byte, error) {
 	switch {
-	case e.Size() > int64(most):
+	case e.Size() > int64(maxBytes):
 		return nil, egress.ErrAnswerTooLarge
 	case e.Payload == nil:
 		return e.Data, nil

@@ -57,7 +57,7 @@ const (
 // migrator is one call of Migrate.
 type migrator struct {
 	MigrateOptions
-	room     *Room
+	rt       *Runtime
 	step     *flow.Step
 	newest   *workflow.Program
 	decision runs.Migration
@@ -80,20 +80,20 @@ type trial struct {
 
 // Migrate has the waiting runs of the workflow s go on by its present definition, and tells of each. After an error some may
 // have moved, and another call goes on with the rest.
-func (room *Room) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions, tell func(MigratedRun)) error {
-	newest, err := room.program(s.Workflow.Definition)
+func (rt *Runtime) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions, tell func(MigratedRun)) error {
+	newest, err := rt.program(s.Workflow.Definition)
 	if err != nil {
 		return err
 	}
 	if err := newest.CheckRenames(o.Renames); err != nil {
 		return fmt.Errorf("%w: %w", ErrRenames, err)
 	}
-	if err := room.LearnMigrations(ctx); err != nil {
+	if err := rt.LearnMigrations(ctx); err != nil {
 		return fmt.Errorf("read earlier migrations: %w", err)
 	}
-	earlier, at := slices.Clone(room.Runs.Migrations(s)), room.nextMove(s)
+	earlier, at := slices.Clone(rt.Runs.Migrations(s)), rt.nextMove(s)
 	m := &migrator{
-		MigrateOptions: o, room: room, step: s, newest: newest, tell: tell, seen: map[string]bool{}, awaited: map[*runs.Migration]bool{},
+		MigrateOptions: o, rt: rt, step: s, newest: newest, tell: tell, seen: map[string]bool{}, awaited: map[*runs.Migration]bool{},
 		decision: runs.Migration{Definition: definitionName(s, s.Workflow.Definition), Time: at, Until: at.Add(migrationLasts), Renames: o.Renames},
 	}
 	if err := m.checkOldNames(ctx); err != nil {
@@ -107,7 +107,7 @@ func (room *Room) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions, t
 		}
 	}
 	if !o.DryRun && o.ID == "" {
-		room.Runs.RemoveMigrations(ctx, slices.DeleteFunc(earlier, func(e *runs.Migration) bool { return m.awaited[e] || at.Sub(e.Time) < migrationKnown }))
+		rt.Runs.RemoveMigrations(ctx, slices.DeleteFunc(earlier, func(e *runs.Migration) bool { return m.awaited[e] || at.Sub(e.Time) < migrationKnown }))
 	}
 	return nil
 }
@@ -136,7 +136,7 @@ func (m *migrator) checkOldNames(ctx context.Context) error {
 
 // find returns the stored runs behind a cursor that have yet to be decided on, and that fit.
 func (m *migrator) find(ctx context.Context, after string, limit int, fits func(*runs.StoredRun) bool) ([]runs.StoredRun, error) {
-	return m.room.Runs.Runs(ctx, runs.RunChoice{
+	return m.rt.Runs.Runs(ctx, runs.RunChoice{
 		Namespace: m.step.Channel.Namespace, ID: m.ID, Events: true, Limit: limit, After: after,
 		Of: func(_ *flow.Channel, s *flow.Subscription) bool { return s.UID == m.step.UID },
 		Fits: func(r *runs.StoredRun) bool {
@@ -197,22 +197,22 @@ func (m *migrator) page(ctx context.Context, after string) (next string, _ error
 
 // try does with a copy of a run what the run will do when it wakes.
 func (m *migrator) try(ctx context.Context, r *runs.StoredRun) *trial {
-	room, c := m.room, m.room.computerOf(m.step)
-	room.moving.Lock()
-	defer room.moving.Unlock()
-	t := &trial{MigratedRun: MigratedRun{ID: r.Run.ID, Tasks: r.Tasks}, mailbox: r.Key, awaits: room.Runs.MigrationsOf(m.step, r.Run)}
+	rt, c := m.rt, m.rt.computerOf(m.step)
+	rt.moving.Lock()
+	defer rt.moving.Unlock()
+	t := &trial{MigratedRun: MigratedRun{ID: r.Run.ID, Tasks: r.Tasks}, mailbox: r.Key, awaits: rt.Runs.MigrationsOf(m.step, r.Run)}
 	var run *workflow.Run
-	if run, t.Stays = room.restore(ctx, m.step, r.Event); t.Stays != nil {
+	if run, t.Stays = rt.restore(ctx, m.step, r.Event); t.Stays != nil {
 		return t
 	}
 	t.awaits = slices.DeleteFunc(t.awaits, func(earlier *runs.Migration) bool { return !earlier.Time.After(run.MovedAt()) })
 	for _, earlier := range t.awaits {
-		switch definition, err := room.definitionOf(ctx, m.step, earlier); {
+		switch definition, err := rt.definitionOf(ctx, m.step, earlier); {
 		case errors.Is(err, event.ErrPayloadUnavailable):
 			t.Stays = err
 			return t
 		case err == nil:
-			c.compute(func() { _ = room.move(run, definition, moveOf(earlier)) }) // the run leaves out one that fails, too
+			c.compute(func() { _ = rt.move(run, definition, moveOf(earlier)) }) // the run leaves out one that fails, too
 		}
 	}
 	former, how := run.Program(), moveOf(&m.decision)
@@ -237,15 +237,15 @@ func (m *migrator) store(ctx context.Context, ids []string) error {
 		return nil
 	}
 	if !m.hasStored {
-		if err := m.room.putDefinition(ctx, m.step); err != nil {
+		if err := m.rt.putDefinition(ctx, m.step); err != nil {
 			return err
 		}
 		m.hasStored = true
 	}
-	if err := m.room.Runs.PutMigration(ctx, m.step, m.decision, ids); err != nil {
+	if err := m.rt.Runs.PutMigration(ctx, m.step, m.decision, ids); err != nil {
 		return err
 	}
-	m.room.Logger.Info("runs are migrated", "workflow", m.step.FullName(), "runs", len(ids), "version", m.newest.Version())
+	m.rt.Logger.Info("runs are migrated", "workflow", m.step.FullName(), "runs", len(ids), "version", m.newest.Version())
 	return nil
 }
 
@@ -255,7 +255,7 @@ func (m *migrator) wake(ctx context.Context, all []*trial) error {
 	sending.SetLimit(wakeUpsAtOnce)
 	for _, t := range all {
 		if mailbox, has := join.ParseKey(t.mailbox); has && (t.Moves || len(t.awaits) > 0) {
-			sending.Go(func() error { return m.room.Mailboxes.WakeUp(ctx, m.step, mailbox, wakeUpID(&m.decision)) })
+			sending.Go(func() error { return m.rt.Mailboxes.WakeUp(ctx, m.step, mailbox, wakeUpID(&m.decision)) })
 		}
 	}
 	return sending.Wait()

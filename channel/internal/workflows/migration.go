@@ -22,25 +22,25 @@ import (
 // runs.Migration, and whoever next holds the run applies that.
 
 // migrate gives a run that was just opened the definitions that operators have decided on.
-func (w *stint) migrate() engine.Outcome {
+func (w *activation) migrate() engine.Outcome {
 	if w.At().Event.Type != flow.StoredRunType {
 		return engine.Outcome{}
 	}
-	for _, m := range w.room.Runs.MigrationsOf(w.step, flow.RunOf(w.At().Event)) {
+	for _, m := range w.rt.Runs.MigrationsOf(w.step, flow.RunOf(w.At().Event)) {
 		if !m.Time.After(w.run.MovedAt()) {
 			continue
 		}
-		definition, err := w.room.definitionOf(w.Context(), w.step, m)
+		definition, err := w.rt.definitionOf(w.Context(), w.step, m)
 		if errors.Is(err, event.ErrPayloadUnavailable) {
-			w.room.Logger.SayStoreAway(w.step.UID, "to get the definition that they were migrated to", err)
+			w.rt.Logger.SayStoreAway(w.step.UID, "to get the definition that they were migrated to", err)
 			return engine.Outcome{Verdict: engine.StoreAway}
 		}
 		if err == nil {
 			w.compute(func() { err = w.move(definition, moveOf(m)) })
 		}
 		w.recordDefinition()
-		if err != nil && w.room.Logger.MayWarn(w.step.UID+" migration") {
-			w.room.Logger.Warn("a run cannot be migrated now, and keeps its definition until it can",
+		if err != nil && w.rt.Logger.MayWarn(w.step.UID+" migration") {
+			w.rt.Logger.Warn("a run cannot be migrated now, and keeps its definition until it can",
 				"workflow", w.step.FullName(), "id", flow.RunOf(w.At().Event).ID, "error", err)
 		}
 	}
@@ -53,26 +53,26 @@ type tapedMove struct {
 	Sealed string `json:"sealed"` // the definition
 }
 
-func (w *stint) move(definition string, how workflow.Move) error {
-	if err := w.room.move(w.run, definition, how); err != nil || w.log == nil {
+func (w *activation) move(definition string, how workflow.Move) error {
+	if err := w.rt.move(w.run, definition, how); err != nil || w.log == nil {
 		return err
 	}
-	text, err := json.Marshal(tapedMove{how, string(w.room.Signer.SealDefinition(w.step, definition))})
+	text, err := json.Marshal(tapedMove{how, string(w.rt.Signer.SealDefinition(w.step, definition))})
 	w.run.Note(noteMoved, text)
 	return err
 }
 
 // moveAgain replays the note of move.
-func (w *stint) moveAgain(note []byte) error {
+func (w *activation) moveAgain(note []byte) error {
 	var m tapedMove
 	if err := json.Unmarshal(note, &m); err != nil {
 		return err
 	}
-	definition := w.room.Signer.OpenDefinition(w.step, []byte(m.Sealed))
+	definition := w.rt.Signer.OpenDefinition(w.step, []byte(m.Sealed))
 	if definition == "" {
 		return errNoDefinition
 	}
-	return w.room.move(w.run, definition, m.Move)
+	return w.rt.move(w.run, definition, m.Move)
 }
 
 func moveOf(m *runs.Migration) workflow.Move {
@@ -80,11 +80,11 @@ func moveOf(m *runs.Migration) workflow.Move {
 }
 
 // learnMigration has the process know of the migration that a run is woken for.
-func (t visit) learnMigration(s *flow.Step, run *event.Event, wakeUp *join.Piece) error {
-	if slices.ContainsFunc(t.room.Runs.MigrationsOf(s, flow.RunOf(run)), func(m *runs.Migration) bool { return wakeUpID(m) == wakeUp.Event.ID }) {
+func (t runTask) learnMigration(s *flow.Step, run *event.Event, wakeUp *join.Piece) error {
+	if slices.ContainsFunc(t.rt.Runs.MigrationsOf(s, flow.RunOf(run)), func(m *runs.Migration) bool { return wakeUpID(m) == wakeUp.Event.ID }) {
 		return nil
 	}
-	if err := t.room.LearnMigrations(t.Context()); err != nil {
+	if err := t.rt.LearnMigrations(t.Context()); err != nil {
 		return fmt.Errorf("%w: %w", event.ErrPayloadUnavailable, err)
 	}
 	return nil
@@ -109,10 +109,10 @@ func pieceName(definition string, offset int) string {
 }
 
 // putDefinition stores the present definition of s.
-func (room *Room) putDefinition(ctx context.Context, s *flow.Step) error {
+func (rt *Runtime) putDefinition(ctx context.Context, s *flow.Step) error {
 	name, offset := definitionName(s, s.Workflow.Definition), 0
 	for piece := range slices.Chunk([]byte(s.Workflow.Definition), definitionPiece) {
-		if err := room.Claims.Room().PutGlobalNote(ctx, pieceName(name, offset), piece, migrationLasts); err != nil {
+		if err := rt.Claims.Room().PutGlobalNote(ctx, pieceName(name, offset), piece, migrationLasts); err != nil {
 			return fmt.Errorf("store the newest definition in the payload store: %w", err)
 		}
 		offset += len(piece)
@@ -121,18 +121,18 @@ func (room *Room) putDefinition(ctx context.Context, s *flow.Step) error {
 }
 
 // definitionOf returns the definition that a migration leads to.
-func (room *Room) definitionOf(ctx context.Context, s *flow.Step, m *runs.Migration) (text string, _ error) {
+func (rt *Runtime) definitionOf(ctx context.Context, s *flow.Step, m *runs.Migration) (text string, _ error) {
 	if definitionName(s, s.Workflow.Definition) == m.Definition {
 		return s.Workflow.Definition, nil
 	}
 	key := [2]string{m.Workflow, m.Definition}
-	if known := room.definitions.get(key); known != nil {
+	if known := rt.definitions.get(key); known != nil {
 		return *known, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
 	for definitionName(s, text) != m.Definition {
-		piece, err := room.Claims.Room().GlobalNote(ctx, pieceName(m.Definition, len(text)))
+		piece, err := rt.Claims.Room().GlobalNote(ctx, pieceName(m.Definition, len(text)))
 		switch {
 		case errors.Is(err, claimcheck.ErrNotFound), errors.Is(err, claimcheck.ErrName):
 			return "", errors.New("the definition is no longer in the payload store, or was signed with another key: migrate again")
@@ -141,6 +141,6 @@ func (room *Room) definitionOf(ctx context.Context, s *flow.Step, m *runs.Migrat
 		}
 		text += string(piece)
 	}
-	room.definitions.put(s.Channel.Namespace, key, &text, len(text))
+	rt.definitions.put(s.Channel.Namespace, key, &text, len(text))
 	return text, nil
 }

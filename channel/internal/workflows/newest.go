@@ -12,35 +12,35 @@ import (
 )
 
 // WithNewest returns a dead run of the step's workflow with the definition that this has now. Other events stay as they are.
-func (room *Room) WithNewest(ctx context.Context, s *flow.Step, e *event.Event, renames map[string]string) (*event.Event, error) {
+func (rt *Runtime) WithNewest(ctx context.Context, s *flow.Step, e *event.Event, renames map[string]string) (*event.Event, error) {
 	if s.Workflow == nil || e.Type != flow.StoredRunType {
 		return e, nil
 	}
-	room.moving.Lock()
-	defer room.moving.Unlock()
-	run, err := room.restore(ctx, s, e)
+	rt.moving.Lock()
+	defer rt.moving.Unlock()
+	run, err := rt.restore(ctx, s, e)
 	if err != nil {
 		return nil, err
 	}
-	c := room.computerOf(s)
+	c := rt.computerOf(s)
 	c.compute(func() {
-		if err = room.move(run, s.Workflow.Definition, workflow.Move{At: room.nextMove(s), Renames: renames}); err == nil {
+		if err = rt.move(run, s.Workflow.Definition, workflow.Move{At: rt.nextMove(s), Renames: renames}); err == nil {
 			run.SetBookmark("") // a tape of the former definition would not fit
-			e = room.Signer.StoreRun(s.Channel, e, run.Save())
+			e = rt.Signer.StoreRun(s.Channel, e, run.Save())
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
-	if room.Engine.Tight(e) {
+	if rt.Engine.Tight(e) {
 		return nil, errors.New("with the newest definition the run is too large for the log, and there is no payload store")
 	}
-	return room.Claims.Rehome(ctx, s.Channel, e, nil)
+	return rt.Claims.Rehome(ctx, s.Channel, e, nil)
 }
 
-// restore returns a copy of a stored run, outside of a stint. The caller holds room.moving.
-func (room *Room) restore(ctx context.Context, s *flow.Step, e *event.Event) (run *workflow.Run, err error) {
-	if !room.Signer.IsStoredRun(s.Channel, e) {
+// restore returns a copy of a stored run, outside of an activation. The caller holds rt.moving.
+func (rt *Runtime) restore(ctx context.Context, s *flow.Step, e *event.Event) (run *workflow.Run, err error) {
+	if !rt.Signer.IsStoredRun(s.Channel, e) {
 		return nil, foreignRunError{}
 	}
 	data := e.Data
@@ -54,13 +54,13 @@ func (room *Room) restore(ctx context.Context, s *flow.Step, e *event.Event) (ru
 			return nil, err
 		}
 	}
-	c := room.computerOf(s)
-	c.compute(func() { run, err = workflow.Restore(data, room.program) })
+	c := rt.computerOf(s)
+	c.compute(func() { run, err = workflow.Restore(data, rt.program) })
 	return run, err
 }
 
-func (room *Room) move(run *workflow.Run, definition string, how workflow.Move) error {
-	p, err := room.program(definition)
+func (rt *Runtime) move(run *workflow.Run, definition string, how workflow.Move) error {
+	p, err := rt.program(definition)
 	if err != nil {
 		return err
 	}
@@ -68,24 +68,24 @@ func (room *Room) move(run *workflow.Run, definition string, how workflow.Move) 
 }
 
 // nextMove returns the time of a move that is decided now. It is after all earlier ones, whatever the clocks of their processes said.
-func (room *Room) nextMove(s *flow.Step) time.Time {
+func (rt *Runtime) nextMove(s *flow.Step) time.Time {
 	at := time.Now().UTC().Truncate(time.Millisecond)
-	if all := room.Runs.Migrations(s); len(all) > 0 && !at.After(all[len(all)-1].Time) {
+	if all := rt.Runs.Migrations(s); len(all) > 0 && !at.After(all[len(all)-1].Time) {
 		return all[len(all)-1].Time.Add(time.Millisecond)
 	}
 	return at
 }
 
-// Inspect returns the data that a stored run has at a task. Each part is cut at most bytes.
-func (room *Room) Inspect(ctx context.Context, s *flow.Step, e *event.Event, task string, most int) (workflow.Inspected, error) {
-	room.moving.Lock()
-	defer room.moving.Unlock()
+// Inspect returns the data that a stored run has at a task. Each part is cut at maxBytes.
+func (rt *Runtime) Inspect(ctx context.Context, s *flow.Step, e *event.Event, task string, maxBytes int) (workflow.Inspected, error) {
+	rt.moving.Lock()
+	defer rt.moving.Unlock()
 	if err := ctx.Err(); err != nil {
 		return workflow.Inspected{}, err
 	}
-	run, err := room.restore(ctx, s, e)
+	run, err := rt.restore(ctx, s, e)
 	if err != nil {
 		return workflow.Inspected{}, err
 	}
-	return run.Inspect(task, most), nil
+	return run.Inspect(task, maxBytes), nil
 }

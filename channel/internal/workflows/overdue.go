@@ -14,13 +14,13 @@ import (
 const failedAttribute = "sidestepfailed"
 
 // noteFailure puts the time on the dead letter of a run that may listen.
-func (w *stint) noteFailure(o *engine.Outcome) {
+func (w *activation) noteFailure(o *engine.Outcome) {
 	if o.Verdict != engine.Failed || len(w.step.Workflow.Listens) == 0 || hasFailed(w.At().Event) {
 		return
 	}
-	letter := o.Place
+	letter := o.Position
 	if letter.Event == nil {
-		letter = w.At().Place
+		letter = w.At().Position
 	}
 	letter.Event = letter.Event.With(event.Attribute{Name: failedAttribute, Value: time.Now().UTC().Format(time.RFC3339)})
 	*o = o.At(w.step, letter)
@@ -29,7 +29,7 @@ func (w *stint) noteFailure(o *engine.Outcome) {
 func hasFailed(run *event.Event) bool { return run.Get(failedAttribute) != "" }
 
 // isStale reports whether the time of an event was up before a run failed: it has been kept for another dead letter.
-func isStale(mail *join.Piece, run *event.Event) bool {
+func isStale(signal *join.Piece, run *event.Event) bool {
 	failed, _ := time.Parse(time.RFC3339, run.Get(failedAttribute))
-	return mail.Late && mail.Since.Add(workflow.EarlyEvent).Before(failed)
+	return signal.Late && signal.Since.Add(workflow.EarlyEvent).Before(failed)
 }

@@ -17,17 +17,17 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// No record says for certain whether it has been at work. A stint finds that out with its first commit, before any effect: it is
+// No record says for certain whether it has been at work. An activation finds that out with its first commit, before any effect: it is
 // then overtaken, and begins again by reading the call log. A record that is likely to have been at work reads at once.
 
 const (
-	// rivalPatience is for how long a rival may be silent before a task takes the run from it. It doubles with each loss, so that
+	// rivalTimeout is for how long a rival may be silent before a task takes the run from it. It doubles with each loss, so that
 	// two tasks do not take a slow call from each other for ever.
-	rivalPatience = 5 * time.Second
+	rivalTimeout = 5 * time.Second
 )
 
 // recover brings the run to where the call log has it. It is Undecided if the run goes on from there.
-func (w *stint) recover() engine.Outcome {
+func (w *activation) recover() engine.Outcome {
 	if w.log == nil {
 		return engine.Outcome{}
 	}
@@ -40,7 +40,7 @@ func (w *stint) recover() engine.Outcome {
 		w.run.Record(true)
 		return engine.Outcome{}
 	}
-	r := &replay{stint: w}
+	r := &replay{activation: w}
 	r.Replayer = workflow.Replayer{Run: w.run, Clock: time.Now, Noted: r.noted, Delivered: r.delivered}
 	err := w.awaitRival()
 	if err == nil {
@@ -51,7 +51,7 @@ func (w *stint) recover() engine.Outcome {
 	}
 	switch {
 	case errors.Is(err, event.ErrPayloadUnavailable):
-		return w.afterLogError(calllog.ErrOvertaken) // the next stint waits for the store
+		return w.afterLogError(calllog.ErrOvertaken) // the next activation waits for the store
 	case r.failure != nil && w.Context().Err() == nil:
 		return w.fail(fmt.Errorf("the run cannot go on after a crash: %w; a redrive repeats its calls since it was last stored", r.failure))
 	case err != nil:
@@ -64,7 +64,7 @@ func (w *stint) recover() engine.Outcome {
 	if o := w.checkHold(); o.Verdict != engine.Undecided { // the entries may be those of another process that has slept as long
 		return o
 	}
-	w.room.CallLogs.recovered.Add(1)
+	w.rt.CallLogs.recovered.Add(1)
 	w.tasks, w.unsaved = r.Step.Tasks, true
 	if r.left == 0 && r.Step.Output == nil && r.Step.Fault == nil {
 		r.Resume()
@@ -76,11 +76,11 @@ func (w *stint) recover() engine.Outcome {
 
 // awaitRival waits while another copy of the run is at work. A task that has got the same record again need not wait: the backend
 // has taken it from its former holder.
-func (w *stint) awaitRival() error {
-	patience := sleep.Doubled(rivalPatience, w.memory.losses, time.Hour)
+func (w *activation) awaitRival() error {
+	timeout := sleep.Doubled(rivalTimeout, w.memory.losses, time.Hour)
 	for pauses := (sleep.Backoff{First: 10 * time.Millisecond, Max: time.Second}); ; {
 		holder, at, err := w.chain.Latest(w.Context())
-		if err != nil || holder == w.chain.Holder && w.memory.losses == 0 || time.Since(at) >= patience {
+		if err != nil || holder == w.chain.Holder && w.memory.losses == 0 || time.Since(at) >= timeout {
 			return err
 		}
 		if !pauses.Wait(w.Fetching()) {
@@ -89,9 +89,9 @@ func (w *stint) awaitRival() error {
 	}
 }
 
-// replay is a stint that reads its entries.
+// replay is an activation that reads its entries.
 type replay struct {
-	*stint
+	*activation
 	workflow.Replayer
 	writes   int
 	gathered []byte // read, and not yet replayed
@@ -106,14 +106,14 @@ func (r *replay) take(tape []byte) (err error) {
 		}
 	}
 	r.memory.bytes += len(tape)
-	if r.gathered = append(r.gathered, tape...); len(r.gathered) < mostGathered {
+	if r.gathered = append(r.gathered, tape...); len(r.gathered) < maxGathered {
 		return nil
 	}
 	return r.replayGathered()
 }
 
-// mostGathered bytes are replayed in one turn: after a crash each turn costs two writes (crashwatch.go).
-const mostGathered = 64 << 10
+// maxGathered bytes are replayed in one turn: after a crash each turn costs two writes (crashwatch.go).
+const maxGathered = 64 << 10
 
 func (r *replay) replayGathered() (err error) {
 	tape := r.gathered
@@ -141,14 +141,14 @@ func (r *replay) restoreDefinition(first []byte) (tape []byte, _ error) {
 		return nil, err
 	}
 	r.failure = errNoDefinition
-	if r.definition = r.room.Signer.OpenDefinition(r.step, sealed); r.definition != "" {
+	if r.definition = r.rt.Signer.OpenDefinition(r.step, sealed); r.definition != "" {
 		r.failure = r.reload()
 	}
 	return first[2*size:], r.failure
 }
 
 func (r *replay) reload() error {
-	reserved, former := reservation{of: r.memory}, r.run
+	reserved, former := memoryReservation{of: r.memory}, r.run
 	defer reserved.release()
 	if err := r.load(r.At().Event, &reserved); err != nil {
 		r.run = former
@@ -181,7 +181,7 @@ func (r *replay) delivered(_ *workflow.Effect, o workflow.Outcome) {
 	r.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
 }
 
-// endAgain ends a stint as its tape does. Nobody knows whether that outcome was stored, so there may be two copies of it from now on.
+// endAgain ends an activation as its tape does. Nobody knows whether that outcome was stored, so there may be two copies of it from now on.
 // They are equal, and the first to go on ends the other.
 func (r *replay) endAgain() engine.Outcome {
 	step, until := r.Step, time.Now()
@@ -193,14 +193,14 @@ func (r *replay) endAgain() engine.Outcome {
 	}
 	if step.Output == nil {
 		r.memory.twinsUntil = later(r.memory.twinsUntil, until.Add(calllog.Remember))
-		if r.HasUnseenMail() && !r.returnMail() {
+		if r.HasUnseenMail() && !r.returnSignals() {
 			return engine.EndAs(flow.GivenBack)
 		}
 	}
 	switch o := r.end(step); {
 	case o.Verdict != engine.Undecided:
 		return o
-	case r.left == noteParked: // its twin may have taken the mail, and only a run that wakes asks the call log
+	case r.left == noteParked: // its twin may have taken the signals, and only a run that wakes asks the call log
 		return r.park(step, time.Now())
 	case len(step.Effects) == 0:
 		return r.sleep(step)
@@ -209,17 +209,17 @@ func (r *replay) endAgain() engine.Outcome {
 }
 
 // endAsCopy settles the record of a run that is further on elsewhere.
-func (w *stint) endAsCopy() engine.Outcome {
-	if !w.returnMail() {
+func (w *activation) endAsCopy() engine.Outcome {
+	if !w.returnSignals() {
 		return engine.EndAs(flow.GivenBack)
 	}
 	return engine.EndAs(flow.Repeated)
 }
 
-// returnMail leaves the mail that has woken this copy of the run to the copy that goes on.
-func (w *stint) returnMail() bool {
+// returnSignals leaves the signals that have woken this copy of the run to the copy that goes on.
+func (w *activation) returnSignals() bool {
 	for attempt := 1; ; attempt++ {
-		err := waits.ReturnMail(w.Input().Lease, w.step)
+		err := waits.ReturnSignals(w.Input().Lease, w.step)
 		if err == nil || w.retryLog(err, attempt) != nil {
 			return err == nil
 		}
@@ -228,12 +228,12 @@ func (w *stint) returnMail() bool {
 
 // checkHold is Undecided unless this process has slept through all the rest of the run, of which the call log has no trace any more.
 // The backend knows: the record is settled then.
-func (w *stint) checkHold() engine.Outcome {
+func (w *activation) checkHold() engine.Outcome {
 	since := w.Input().Origin().Due
 	if w.Input().Ahead || since.After(w.Input().Received) {
 		since = w.Input().Received
 	}
-	if !w.log.MayHaveMissed(later(since, w.room.CallLogs.opened)) {
+	if !w.log.MayHaveMissed(later(since, w.rt.CallLogs.opened)) {
 		return engine.Outcome{}
 	}
 	if !w.writer.AwaitRecord() {
@@ -243,7 +243,7 @@ func (w *stint) checkHold() engine.Outcome {
 		return waits.CheckLease(lease)
 	}
 	for attempt := 1; ; attempt++ {
-		switch settled, err := w.room.CallLogs.isSettled(w.Context(), w.Input()); {
+		switch settled, err := w.rt.CallLogs.isSettled(w.Context(), w.Input()); {
 		case settled:
 			return engine.EndAs(flow.Repeated)
 		case err == nil, errors.Is(err, errors.ErrUnsupported):

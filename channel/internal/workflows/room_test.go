@@ -68,16 +68,16 @@ func TestAStoredRunGoesOnWithItsAttemptsWhicheverReleaseHasStoredIt(t *testing.T
 			eng, s := enginetest.Idle(t, &flow.Subscription{Policy: egress.Policy{Retry: 2}, Workflow: &flow.Workflow{
 				Definition: p.Text, Targets: map[string]flow.Destination{"a": {Target: egress.Target{URL: "http://a"}}},
 			}})
-			room := New(Deps{
+			rt := New(Deps{
 				Engine: eng, Tables: &eng.Tables, Budget: eng.Budget, Observer: eng.Observer, Logger: eng.Warner, Signer: &eng.Signer,
-				Claims: eng.Claims, CallLogs: NewCallLogs(eng.Backend, eng.Sides, &eng.Tables, eng.Warner), Runs: new(runs.Room),
+				Claims: eng.Claims, CallLogs: NewCallLogs(eng.Backend, eng.Sides, &eng.Tables, eng.Warner), Runs: new(runs.Registry),
 			})
-			defer room.Stop()
+			defer rt.Stop()
 			task := &fakeTask{shares: eng.Shares}
 			task.Task = enginetest.NewTask(t, eng, s, "1")
-			o := room.Run(task, task, task, task, s)
-			for ; o.Verdict == engine.AttemptFailed && len(task.attempts) < 9; o = room.Run(task, task, task, task, s) {
-				run, tried := o.Place.Event, o.Retry.Tried
+			o := rt.Run(task, task, task, task, s)
+			for ; o.Verdict == engine.AttemptFailed && len(task.attempts) < 9; o = rt.Run(task, task, task, task, s) {
+				run, tried := o.Position.Event, o.Retry.Tried
 				if where != "in the run" {
 					run = eng.Signer.StoreRun(s.Channel, run, ownAttempts.ReplaceAll(run.Data, nil))
 				}

@@ -15,8 +15,8 @@ const scheduledType = "dev.sidestep.workflow.scheduled"
 
 // StartScheduled stores the event that starts the run of a workflow at a time of its schedule. Until the next time, any number
 // of dispatchers with one payload store may do so: the event that takes the time's name goes on. No sender can take that name.
-func (room *Room) StartScheduled(ctx context.Context, log string, due, next time.Time) error {
-	view := room.Tables.Hold()
+func (rt *Runtime) StartScheduled(ctx context.Context, log string, due, next time.Time) error {
+	view := rt.Tables.Hold()
 	defer view.Release()
 	c := view.ByLog(log)
 	if c == nil || !c.IsWorkflow() {
@@ -27,7 +27,7 @@ func (room *Room) StartScheduled(ctx context.Context, log string, due, next time
 		SpecVersion: "1.0", ID: at, Source: "/" + log, Type: scheduledType, Attributes: []event.Attribute{{Name: "time", Value: at}},
 		DataContentType: "application/json", Data: []byte(`{"time":"` + at + `"}`),
 	}
-	return room.Engine.PublishOnce(ctx, c, e, &engine.Bid{
+	return rt.Engine.PublishOnce(ctx, c, e, &engine.Reservation{
 		Namespace: c.Namespace, Name: scope.Of(c.Name, at),
 		At: due.Truncate(time.Millisecond), Window: min(max(next.Sub(due), time.Second), claimcheck.NoteTTL),
 	})

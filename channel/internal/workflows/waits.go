@@ -24,14 +24,14 @@ import (
 // A run that waits for an answer or an event is stored in its mailbox, in the journal of the workflow's join: see
 // join/runs.go. It stays there for as long as it has such a wait, also to sleep or to try a call again, so that it misses nothing.
 //
-//	stint --park--> mailbox --mail, or its time--> Wake: the run gets its mail --> the next stint
+//	activation --park--> mailbox --a signal, or its time--> Wake: the run gets its signals --> the next activation
 //
-// Package waits has the mailboxes, and brings the mail.
+// Package waits has the mailboxes, and brings the signals.
 
-func (w *stint) mailbox() join.Key { return join.KeyOf(flow.RunOf(w.At().Event).Entry, w.key("")) }
+func (w *activation) mailbox() join.Key { return join.KeyOf(flow.RunOf(w.At().Event).Entry, w.key("")) }
 
 // waitInMailbox is interruption for a run that has Waits, or whose calls wait for a limit.
-func (w *stint) waitInMailbox(step workflow.Step, ready []*workflow.Effect) engine.Outcome {
+func (w *activation) waitInMailbox(step workflow.Step, ready []*workflow.Effect) engine.Outcome {
 	if len(ready) > 0 {
 		if !w.mustStore(ready) {
 			return engine.Outcome{}
@@ -42,14 +42,14 @@ func (w *stint) waitInMailbox(step workflow.Step, ready []*workflow.Effect) engi
 	if len(w.unstored) > 0 {
 		until = sidelog.Older(until, time.Now().Add(engine.ShortWait))
 	}
-	if len(w.limited.lines) > 0 {
+	if len(w.limited.queues) > 0 {
 		w.recordLimit(step)
 	}
 	return w.park(step, until)
 }
 
 // park has the run wait in its mailbox.
-func (w *stint) park(step workflow.Step, until time.Time) engine.Outcome {
+func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
 	var listens join.Keys
 	for _, wait := range step.Waits {
 		if key, _ := join.ParseKey(wait.Name); wait.Event {
@@ -72,10 +72,10 @@ func (w *stint) park(step workflow.Step, until time.Time) engine.Outcome {
 	if o.Verdict != engine.MustDetour {
 		return o
 	}
-	e := o.Place.Event
+	e := o.Position.Event
 	part := join.RunPart(w.mailbox(), strconv.Itoa(waits.WakesOf(e)), e.ID, listens, time.Now(), until)
-	if len(w.limited.lines) > 0 {
-		part.WaitIn(w.room.Limits.Encode(w.limited.lines...))
+	if len(w.limited.queues) > 0 {
+		part.WaitIn(w.rt.Limits.Encode(w.limited.queues...))
 	}
 	if part.Deadline.After(part.Since) { // the journal gives an overdue part more time, the longer its wait was
 		part.Since = since
@@ -86,42 +86,42 @@ func (w *stint) park(step workflow.Step, until time.Time) engine.Outcome {
 }
 
 // Recipient returns the side of the mailboxes that knows workflows.
-func (room *Room) Recipient(t Task, b TaskBudget) waits.Recipient { return visit{t, b, room} }
+func (rt *Runtime) Recipient(t Task, b TaskBudget) waits.Recipient { return runTask{t, b, rt} }
 
-// Wake gives a stored run its mail.
-func (t visit) Wake(s *flow.Step, run *event.Event, mail []join.Piece) engine.Outcome {
-	switch woken, err := t.withMail(s, run, mail); {
+// Wake gives a stored run its signals.
+func (t runTask) Wake(s *flow.Step, run *event.Event, signals []join.Piece) engine.Outcome {
+	switch woken, err := t.withSignals(s, run, signals); {
 	case t.Context().Err() != nil:
 		return engine.Outcome{Verdict: engine.BackendAway}
 	case isStoreAway(err):
-		t.room.Logger.SayStoreAway(s.UID, "to wake", err)
+		t.rt.Logger.SayStoreAway(s.UID, "to wake", err)
 		return engine.Outcome{Verdict: engine.BackendAway}
 	case err != nil:
 		return failure(err)
 	default:
-		return engine.Outcome{Place: engine.Place{Event: woken}}
+		return engine.Outcome{Position: engine.Position{Event: woken}}
 	}
 }
 
-func (t visit) withMail(s *flow.Step, e *event.Event, mail []join.Piece) (woken *event.Event, err error) {
-	w := &stint{visit: t, step: s, memory: t.memoryAt(s)}
+func (t runTask) withSignals(s *flow.Step, e *event.Event, signals []join.Piece) (woken *event.Event, err error) {
+	w := &activation{runTask: t, step: s, memory: t.memoryAt(s)}
 	if w.computer, err = t.computerFor(toWake, s, e); err != nil {
 		return nil, err
 	}
-	reserved := reservation{of: w.memory}
+	reserved := memoryReservation{of: w.memory}
 	defer func() { w.memory.keep(woken) }()
 	defer reserved.release()
 	if err := w.load(e, &reserved); err != nil {
 		return nil, err
 	}
-	w.run.SetBookmark(bookmarkOf(w.stintOf(e, strconv.Itoa(waits.WakesOf(e))))) // the same after a crash, whatever mail has come by then
-	for i := range mail {
-		if p := &mail[i]; waits.IsWakeUp(p) {
+	w.run.SetBookmark(bookmarkOf(w.activationOf(e, strconv.Itoa(waits.WakesOf(e))))) // the same after a crash, whatever signals have come by then
+	for i := range signals {
+		if p := &signals[i]; waits.IsWakeUp(p) {
 			if err := t.learnMigration(s, e, p); err != nil {
 				return nil, err
 			}
 		} else if p.Role == join.AnswerRole || p.Role == join.LetterRole && !isStale(p, e) {
-			l, err := w.mailOf(t.Context(), p, &reserved)
+			l, err := w.signalOf(t.Context(), p, &reserved)
 			if err != nil {
 				return nil, err
 			}
@@ -130,20 +130,20 @@ func (t visit) withMail(s *flow.Step, e *event.Event, mail []join.Piece) (woken 
 	}
 	w.run.Extend(time.Now(), func(wait workflow.Wait) (until time.Time) {
 		if err == nil {
-			until, err = t.room.Links.LatestDeadline(t.Context(), s, wait.Name)
+			until, err = t.rt.Links.LatestDeadline(t.Context(), s, wait.Name)
 		}
 		return until
 	})
 	return w.save(e), err
 }
 
-// mailOf reads a part in a mailbox. The error says that the payload store is away.
-func (w *stint) mailOf(ctx context.Context, p *join.Piece, memory *reservation) (workflow.Mail, error) {
+// signalOf reads a part in a mailbox. The error says that the payload store is away.
+func (w *activation) signalOf(ctx context.Context, p *join.Piece, memory *memoryReservation) (workflow.Mail, error) {
 	l := workflow.Mail{For: string(p.Keys), At: p.Since}
 	if p.Role == join.LetterRole {
 		l.Event = workflow.EventName(p.Event.Source, p.Event.ID)
 	}
-	data, file, err := w.readMail(ctx, p, memory)
+	data, file, err := w.readSignal(ctx, p, memory)
 	switch {
 	case errors.Is(err, event.ErrPayloadUnavailable), ctx.Err() != nil:
 		return l, cmp.Or(err, ctx.Err())
@@ -167,8 +167,8 @@ func (w *stint) mailOf(ctx context.Context, p *join.Piece, memory *reservation) 
 	return l, nil
 }
 
-// readMail returns the data of a part, or its file, or both.
-func (w *stint) readMail(ctx context.Context, p *join.Piece, memory *reservation) (data []byte, file *workflow.File, err error) {
+// readSignal returns the data of a part, or its file, or both.
+func (w *activation) readSignal(ctx context.Context, p *join.Piece, memory *memoryReservation) (data []byte, file *workflow.File, err error) {
 	isAnswer := p.Role == join.AnswerRole && p.Event.Type != waits.ChoiceType && !slices.Contains([]join.Outcome{join.Lost, join.Failed, join.Empty}, p.Outcome)
 	if wantsData, wantsFile := w.run.WantsAnswer(string(p.Keys)); isAnswer && wantsFile {
 		if file, err = w.files().Copy(ctx, p.Event); file == nil || !wantsData || file.Size > workflow.MaxData {
@@ -180,7 +180,7 @@ func (w *stint) readMail(ctx context.Context, p *join.Piece, memory *reservation
 }
 
 // dropEndedLinks returns the links whose answers the run no longer wants: a timeout has ended, or another branch has won.
-func (w *stint) dropEndedLinks(step workflow.Step) (ended join.Keys) {
+func (w *activation) dropEndedLinks(step workflow.Step) (ended join.Keys) {
 	var open join.Keys
 	for key := range w.links.All() {
 		if slices.ContainsFunc(step.Waits, func(wait workflow.Wait) bool { return wait.Name == key.String() }) ||

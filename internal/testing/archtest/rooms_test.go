@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// wholeOfTheEngine matches a line of code, not a comment, that names a type through which a room could reach more than it has declared.
+// wholeOfTheEngine matches a line of code, not a comment, that names a type through which a subsystem could reach more than it has declared.
 var wholeOfTheEngine = regexp.MustCompile(`(?m)^[^/\n]*\bengine\.(Engine|Parts|Config|Task\w*|Inbox|New)\b.*$`)
 
 func TestRoomsDeclareWhatTheyNeed(t *testing.T) {
@@ -33,9 +33,9 @@ func TestRoomsDeclareWhatTheyNeed(t *testing.T) {
 	if len(uses("channel")) == 0 {
 		t.Error("package channel does not use the engine: the rule sees nothing")
 	}
-	for _, room := range rooms[1:] {
-		for _, line := range uses(room) {
-			t.Errorf("%s: %s\n\tinstead: add the store to its Deps, or the method to one of its own interfaces", room, line)
+	for _, subsystem := range subsystems[1:] {
+		for _, line := range uses(subsystem) {
+			t.Errorf("%s: %s\n\tinstead: add the store to its Deps, or the method to one of its own interfaces", subsystem, line)
 		}
 	}
 }

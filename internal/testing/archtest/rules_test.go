@@ -36,18 +36,18 @@ var (
 	dataPlane = []string{"channel/...", "sequence/...", "claimcheck/...", "colocate/...", "internal/...", "with/..."}
 )
 
-// rooms are the engine and the packages around it, from the lowest up.
-var rooms = []string{
+// subsystems are the engine and the packages around it, from the lowest up.
+var subsystems = []string{
 	"channel/internal/engine", "channel/internal/limits", "channel/internal/waits",
 	"channel/internal/runs", "channel/internal/recording", "channel/internal/workflows",
 }
 
-// roomRule keeps one of the rooms from importing those above it.
-func roomRule(room int) rule {
+// subsystemRule keeps one of the subsystems from importing those above it.
+func subsystemRule(i int) rule {
 	return rule{
-		name:    rooms[room] + " imports no room above it",
+		name:    subsystems[i] + " imports no subsystem above it",
 		instead: "declare an interface, and wire it in channel/dispatcher.go",
-		of:      rooms[room : room+1], deep: true, never: rooms[room+1:],
+		of:      subsystems[i : i+1], deep: true, never: subsystems[i+1:],
 	}
 }
 
@@ -170,21 +170,21 @@ var rules = []rule{
 		except: []string{"channel/internal/enginetest"},
 		never:  slices.Concat(backends, []string{"channel", "channel/ingress/...", "colocate/..."}),
 	},
-	roomRule(0), roomRule(1), roomRule(2), roomRule(3), roomRule(4),
+	subsystemRule(0), subsystemRule(1), subsystemRule(2), subsystemRule(3), subsystemRule(4),
 	{
 		name:    "the engine imports nothing of workflows or joins",
-		instead: "put it into a room, and ask that through engine.Rooms",
-		of:      rooms[:1], never: []string{"channel/join", "internal/workflow"},
+		instead: "put it into a subsystem, and ask that through engine.Hooks",
+		of:      subsystems[:1], never: []string{"channel/join", "internal/workflow"},
 	},
 	{
-		name:    "only the room of workflows knows their language",
+		name:    "only the subsystem of workflows knows their language",
 		instead: "ask through an interface, as waits.Recipient does",
-		of:      rooms[:len(rooms)-1], deep: true, never: []string{"internal/workflow"},
+		of:      subsystems[:len(subsystems)-1], deep: true, never: []string{"internal/workflow"},
 	},
 	{
-		name:    "only package channel and the rooms import the engine or a room",
+		name:    "only package channel and the subsystems import the engine or a subsystem",
 		instead: "use the released names of package channel",
-		of:      []string{"channel/..."}, except: append([]string{"channel", "channel/internal/enginetest"}, rooms...), never: rooms,
+		of:      []string{"channel/..."}, except: append([]string{"channel", "channel/internal/enginetest"}, subsystems...), never: subsystems,
 	},
 	{
 		name:    "event and egress do not know the engine",

@@ -12,18 +12,18 @@ import (
 )
 
 var (
-	// ErrOvertaken says that the stint has gone on elsewhere. The caller must not act on the data that it tried to append.
+	// ErrOvertaken says that the activation has gone on elsewhere. The caller must not act on the data that it tried to append.
 	ErrOvertaken = errors.New("the run has gone on elsewhere")
-	// ErrDone says that the outcome of the stint is stored, so the caller's record is needed no more.
+	// ErrDone says that the outcome of the activation is stored, so the caller's record is needed no more.
 	ErrDone = errors.New("the run is past this record")
 
 	errNotShown = fmt.Errorf("the call log does not show an entry yet: %w", backend.ErrUnavailable)
 )
 
-// Chain is the entries of one stint, as far as one task knows them. It belongs to one goroutine.
+// Chain is the entries of one activation, as far as one task knows them. It belongs to one goroutine.
 type Chain struct {
 	Log *Log
-	Stint
+	Activation
 	// Holder names the record that the task works on.
 	Holder uint64
 	// Retry is asked after each error of the backend. It pauses and returns nil for another attempt, or else the error to return.
@@ -50,10 +50,10 @@ func (c *Chain) persist(try func() error) error {
 
 // check returns nil while the entries that the task knows still count.
 func (c *Chain) check(x *index) error {
-	if x.isDone(c.Stint) {
+	if x.isDone(c.Activation) {
 		return ErrDone
 	}
-	if first, _ := x.after(c.Stint, 0); c.first != 0 && first.id != c.first {
+	if first, _ := x.after(c.Activation, 0); c.first != 0 && first.id != c.first {
 		return ErrOvertaken // so long ago that even the mark is gone
 	}
 	return nil
@@ -65,19 +65,19 @@ func (c *Chain) extend(id uint64) {
 	}
 }
 
-// Append returns nil once data is stored as the next write of the stint, and nothing else can take its place.
+// Append returns nil once data is stored as the next write of the activation, and nothing else can take its place.
 func (c *Chain) Append(ctx context.Context, data []byte) error {
 	for marks := beginsWrite; len(data) > 0; marks = 0 {
-		e := &entry{flags: marks, Stint: c.Stint, at: time.Now().UnixMilli(), id: rand.Uint64() | 1, after: c.last, holder: c.Holder}
+		e := &entry{flags: marks, Activation: c.Activation, at: time.Now().UnixMilli(), id: rand.Uint64() | 1, after: c.last, holder: c.Holder}
 		if c.shared { // all who share a text write the same entries
 			e.flags, e.id = e.flags|isShared, c.last+1
 		}
-		e.data = data[:min(len(data), c.Log.most-headSize-1)]
+		e.data = data[:min(len(data), c.Log.maxRecordBytes-headSize-1)]
 		if data = data[len(e.data):]; len(data) == 0 {
 			e.flags |= endsWrite
 		}
 		counts := func(x *index) error {
-			winner, has := x.after(c.Stint, e.after)
+			winner, has := x.after(c.Activation, e.after)
 			switch err := c.check(x); {
 			case err != nil:
 				return err
@@ -99,13 +99,13 @@ func (c *Chain) Append(ctx context.Context, data []byte) error {
 // unread returns the entries after the last entry that the task knows.
 func (c *Chain) unread(ctx context.Context) (links []link, err error) {
 	err = c.Log.do(ctx, nil, func(x *index) error {
-		links = x.chain(c.Stint, c.last)
+		links = x.chain(c.Activation, c.last)
 		return c.check(x)
 	})
 	return links, err
 }
 
-// Latest returns the holder and the time of the stint's latest entry. The time is zero if the task knows all entries.
+// Latest returns the holder and the time of the activation's latest entry. The time is zero if the task knows all entries.
 func (c *Chain) Latest(ctx context.Context) (holder uint64, at time.Time, err error) {
 	err = c.persist(func() error {
 		links, err := c.unread(ctx)
@@ -117,7 +117,7 @@ func (c *Chain) Latest(ctx context.Context) (holder uint64, at time.Time, err er
 	return holder, at, err
 }
 
-// Read calls take with each write of the stint so far, in their order. Append goes on from there.
+// Read calls take with each write of the activation so far, in their order. Append goes on from there.
 func (c *Chain) Read(ctx context.Context, take func([]byte) error) error {
 	var write []byte
 	var links []link
@@ -155,16 +155,16 @@ func (c *Chain) Read(ctx context.Context, take func([]byte) error) error {
 
 // fetch returns the entry of the first link, and further entries that are near it in the log.
 func (c *Chain) fetch(ctx context.Context, links []link) (entries []entry, err error) {
-	const mostSkipped = 8 // records
+	const maxSkipped = 8 // records
 	skipped, bytes := 0, 0
 	err = c.Log.Backend.Browse(ctx, c.Log.Name, Before(*links[0].in), func(d *backend.Delivery) bool {
 		for e := range entriesOf(d.Data) {
-			if len(entries) < len(links) && e.Stint == c.Stint && e.id == links[len(entries)].id {
+			if len(entries) < len(links) && e.Activation == c.Activation && e.id == links[len(entries)].id {
 				entries, skipped, bytes = append(entries, e), 0, bytes+len(d.Data)
 			}
 		}
 		skipped++
-		return len(entries) == 0 || len(entries) < len(links) && skipped <= mostSkipped && bytes < recordBytes
+		return len(entries) == 0 || len(entries) < len(links) && skipped <= maxSkipped && bytes < recordBytes
 	})
 	if err == nil && len(entries) == 0 {
 		err = errNotShown
@@ -181,9 +181,9 @@ func Before(p backend.Position) backend.Position {
 	return p
 }
 
-// Finish notes that the outcome of a stint is stored. The mark stays while an unsettled record has been due since the given time.
-func (l *Log) Finish(ctx context.Context, s Stint, due time.Time) error {
-	return l.do(ctx, &entry{flags: isMark, Stint: s, at: time.Now().UnixMilli(), due: max(0, due.UnixMilli())}, nil)
+// Finish notes that the outcome of an activation is stored. The mark stays while an unsettled record has been due since the given time.
+func (l *Log) Finish(ctx context.Context, s Activation, due time.Time) error {
+	return l.do(ctx, &entry{flags: isMark, Activation: s, at: time.Now().UnixMilli(), due: max(0, due.UnixMilli())}, nil)
 }
 
 // sharing is the text that this process has shared last.
@@ -203,7 +203,7 @@ func (c *Chain) Share(ctx context.Context, name string, text func() []byte) (Key
 	if s.name == name && time.Since(s.at) < gap/2 {
 		return s.key, nil
 	}
-	now, key := time.Now(), KeyOf(name, strconv.Itoa(c.Log.most)) // with other records the text is cut elsewhere
+	now, key := time.Now(), KeyOf(name, strconv.Itoa(c.Log.maxRecordBytes)) // with other records the text is cut elsewhere
 	if err := c.sharedChain(key).Append(ctx, text()); err != nil {
 		return key, err
 	}
@@ -221,5 +221,5 @@ func (c *Chain) Shared(ctx context.Context, key Key) (text []byte, err error) {
 }
 
 func (c *Chain) sharedChain(key Key) *Chain {
-	return &Chain{Log: c.Log, Stint: Stint{Run: key}, Retry: c.Retry, shared: true}
+	return &Chain{Log: c.Log, Activation: Activation{Run: key}, Retry: c.Retry, shared: true}
 }

@@ -19,8 +19,8 @@ func KeyOf(texts ...string) Key {
 	return Key(sum[:])
 }
 
-// Stint names the work of a run from one checkpoint to the next. Their numbers rise.
-type Stint struct {
+// Activation names the work of a run from one checkpoint to the next. Their numbers rise.
+type Activation struct {
 	Run    Key
 	Number uint32
 }
@@ -41,7 +41,7 @@ const (
 // entry is a link of a chain, or a mark. Times are in Unix milliseconds.
 type entry struct {
 	flags flags
-	Stint
+	Activation
 	at int64
 	// due is for a mark: it is needed while an unsettled record has been due since then.
 	due int64
@@ -90,7 +90,7 @@ func entriesOf(record []byte) iter.Seq[entry] {
 			return
 		}
 		for rest := record[1:]; len(rest) >= markSize; {
-			e := entry{flags: flags(rest[0]), Stint: Stint{Key(rest[1:]), order.Uint32(rest[17:])}, at: int64(order.Uint64(rest[21:]))}
+			e := entry{flags: flags(rest[0]), Activation: Activation{Key(rest[1:]), order.Uint32(rest[17:])}, at: int64(order.Uint64(rest[21:]))}
 			switch own := rest[commonSize:]; {
 			case e.flags&isMark != 0:
 				e.due = int64(order.Uint64(own))

@@ -15,7 +15,7 @@ type index struct {
 	bytes int
 }
 
-// run has the chains of the stints that no mark has ended.
+// run has the chains of the activations that no mark has ended.
 type run struct {
 	next        map[slot]link
 	first, last int64 // when entries were written
@@ -50,7 +50,7 @@ func (x *index) see(d *backend.Delivery) {
 	for e := range entriesOf(d.Data) {
 		if e.flags&isMark != 0 {
 			x.seeMark(&e, in)
-		} else if !x.isDone(e.Stint) {
+		} else if !x.isDone(e.Activation) {
 			x.seeLink(&e, in)
 		}
 	}
@@ -83,21 +83,21 @@ func (x *index) seeLink(e *entry, in *backend.Position) {
 	}
 }
 
-func (x *index) isDone(s Stint) bool {
+func (x *index) isDone(s Activation) bool {
 	m, has := x.marks[s.Run]
 	return has && m.number >= s.Number
 }
 
-// after returns the entry of a stint that follows the one with an id.
-func (x *index) after(s Stint, id uint64) (l link, has bool) {
+// after returns the entry of an activation that follows the one with an id.
+func (x *index) after(s Activation, id uint64) (l link, has bool) {
 	if r := x.runs[s.Run]; r != nil {
 		l, has = r.next[slot{s.Number, id}]
 	}
 	return l, has
 }
 
-// chain returns the entries of a stint that follow the one with an id, in their order.
-func (x *index) chain(s Stint, id uint64) (links []link) {
+// chain returns the entries of an activation that follow the one with an id, in their order.
+func (x *index) chain(s Activation, id uint64) (links []link) {
 	for l, has := x.after(s, id); has && len(links) < len(x.runs[s.Run].next); l, has = x.after(s, l.id) {
 		links = append(links, l)
 	}

@@ -36,7 +36,7 @@ type Config struct {
 // Log is the call log of one workflow in one process. Any goroutine may use it.
 type Log struct {
 	Config
-	most int // bytes of a record
+	maxRecordBytes int // bytes of a record
 
 	mu    sync.Mutex
 	queue []*request
@@ -55,7 +55,7 @@ type Log struct {
 // New returns a Log. It asks the backend nothing yet.
 func New(c Config) *Log {
 	const spare = 256 // for the key, and what a backend adds
-	l := &Log{Config: c, most: min(c.Backend.Limits().MaxRecordBytes-spare, recordBytes), turn: make(chan struct{}, 1), x: newIndex()}
+	l := &Log{Config: c, maxRecordBytes: min(c.Backend.Limits().MaxRecordBytes-spare, recordBytes), turn: make(chan struct{}, 1), x: newIndex()}
 	l.sharing.turn = make(chan struct{}, 1)
 	return l
 }
@@ -116,7 +116,7 @@ func (l *Log) take() (batch []*request, record []byte) {
 	n, size := 0, 1
 	for ; n < len(l.queue); n++ {
 		if e := l.queue[n].entry; e != nil {
-			if n > 0 && size+e.size() > l.most {
+			if n > 0 && size+e.size() > l.maxRecordBytes {
 				break
 			}
 			size += e.size()

@@ -55,7 +55,7 @@ func (b *broker) process() *Log {
 }
 
 func chainOf(l *Log, run int) *Chain {
-	return &Chain{Log: l, Stint: Stint{Run: Key{byte(run)}}, Retry: func(err error, _ int) error { return err }}
+	return &Chain{Log: l, Activation: Activation{Run: Key{byte(run)}}, Retry: func(err error, _ int) error { return err }}
 }
 
 func (b *broker) read(c *Chain) (writes []string, err error) {
@@ -67,8 +67,8 @@ func (b *broker) read(c *Chain) (writes []string, err error) {
 }
 
 func (b *broker) trimFor(l *Log, d time.Duration) {
-	for range d / TrimEvery {
-		time.Sleep(TrimEvery)
+	for range d / TrimInterval {
+		time.Sleep(TrimInterval)
 		b.must(l.Trim(b.Context()))
 	}
 }
@@ -90,9 +90,9 @@ func TestEveryReaderFindsTheConfirmedWritesAndNoOthers(t *testing.T) {
 				l, task := logs[process], [2]int{process, run}
 				switch c, what := chains[task], random.IntN(10); {
 				case n%50 == 49:
-					b.must(l.Finish(b.Context(), chainOf(l, n/50).Stint, time.Now()))
+					b.must(l.Finish(b.Context(), chainOf(l, n/50).Activation, time.Now()))
 				case what < 2:
-					b.trimFor(l, TrimEvery)
+					b.trimFor(l, TrimInterval)
 				case what == 2:
 					logs[process] = b.process()
 				case c == nil:
@@ -141,7 +141,7 @@ func TestNothingEndsByTheClockAloneAndNothingIsLeftAfterwards(t *testing.T) {
 		l, ctx, text := b.process(), b.Context(), bytes.Repeat([]byte("definition"), 1000)
 		working, ended := chainOf(l, 1), chainOf(l, 2)
 		key, err := working.Share(ctx, "d", func() []byte { return text })
-		b.must(errors.Join(err, working.Append(ctx, []byte("a")), ended.Append(ctx, make([]byte, 50<<10)), l.Finish(ctx, ended.Stint, time.Now())))
+		b.must(errors.Join(err, working.Append(ctx, []byte("a")), ended.Append(ctx, make([]byte, 50<<10)), l.Finish(ctx, ended.Activation, time.Now())))
 		b.oldestDue = time.Now()
 		time.Sleep(7 * 24 * time.Hour)
 		b.trimFor(b.process(), time.Hour)
@@ -170,7 +170,7 @@ func FuzzARecordIsReadAsItWasWritten(f *testing.F) {
 		x.see(&backend.Delivery{Record: backend.Record{Data: record}})
 		for e := range entriesOf(record) {
 			again = e.appendTo(again)
-			x.chain(e.Stint, e.after) // it ends, even in a circle
+			x.chain(e.Activation, e.after) // it ends, even in a circle
 		}
 		if !bytes.HasPrefix(record, again) {
 			t.Errorf("%x is read as %x", record, again)
@@ -182,7 +182,7 @@ func TestShareMarks_ShortensOnlyThoseOfTheNamespaceThatHasTooMany(t *testing.T) 
 	withBroker(t, func(b *broker) {
 		quiet, noisy, sibling := b.process(), b.process(), b.process()
 		b.oldestDue, quiet.Namespace = time.Now(), "quiet"
-		b.must(quiet.Finish(b.Context(), chainOf(quiet, 1).Stint, time.Now()))
+		b.must(quiet.Finish(b.Context(), chainOf(quiet, 1).Activation, time.Now()))
 		sibling.trimming.marks = sharedMarks
 		ShareMarks([]*Log{quiet, noisy, sibling})
 		b.trimFor(quiet, 2*Linger)

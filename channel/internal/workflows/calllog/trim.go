@@ -15,8 +15,8 @@ import (
 // The log is settled from its front, so that no broker has to keep holes. What is still needed there is copied to its end first,
 // but only when that frees as many bytes as it writes.
 const (
-	// TrimEvery is how often Trim is to be called.
-	TrimEvery = 10 * time.Second
+	// TrimInterval is how often Trim is to be called.
+	TrimInterval = 10 * time.Second
 	// idleLook is how often an empty log is read, as another process may have died and left entries there.
 	idleLook = 10 * time.Minute
 	// orphanAge is when entries end whose record has gone without a mark: it has expired, or an older release has settled it.
@@ -24,8 +24,8 @@ const (
 	// Remember is how long the mark of a run stays that has been stored on its way. A process may freeze while it copies such a run
 	// from one log to another, and store a stale copy when it wakes.
 	Remember = time.Hour
-	// mostMarks is how many marks stay beyond Linger for that, or for a stuck record.
-	mostMarks = 200_000
+	// maxMarks is how many marks stay beyond Linger for that, or for a stuck record.
+	maxMarks = 200_000
 	// sharedMarks is the same for all workflows together, with the reserve of budget.Usage.
 	sharedMarks = 1_000_000
 )
@@ -93,7 +93,7 @@ func (x *index) expire(now, oldestDue time.Time, crowded bool) {
 	if !oldestDue.IsZero() {
 		settled = min(old, oldestDue.UnixMilli())
 	}
-	tooMany := crowded || len(x.marks) > mostMarks
+	tooMany := crowded || len(x.marks) > maxMarks
 	maps.DeleteFunc(x.marks, func(_ Key, m mark) bool {
 		if tooMany {
 			return m.at < old && m.due < old
@@ -136,7 +136,7 @@ type plan struct {
 }
 
 type linkName struct {
-	Stint
+	Activation
 	id uint64
 }
 
@@ -148,12 +148,12 @@ func (x *index) planFor(front backend.Position) *plan {
 	p := &plan{links: map[linkName]int64{}, bytes: x.bytes}
 	for key, m := range x.marks {
 		if m.in != nil && isUpTo(*m.in, front) {
-			p.marks = append(p.marks, entry{flags: isMark, Stint: Stint{key, m.number}, at: m.at, due: m.due})
+			p.marks = append(p.marks, entry{flags: isMark, Activation: Activation{key, m.number}, at: m.at, due: m.due})
 		}
 	}
 	for key, r := range x.runs {
 		for s, l := range r.next {
-			p.links[linkName{Stint{key, s.number}, l.id}] = l.at
+			p.links[linkName{Activation{key, s.number}, l.id}] = l.at
 		}
 	}
 	return p
@@ -195,8 +195,8 @@ func (l *Log) settle(ctx context.Context, front backend.Position) error {
 // take returns copies of those entries of a record that are needed, and have not been taken yet.
 func (p *plan) take(record []byte) (copies []entry) {
 	for e := range entriesOf(record) {
-		if at, needed := p.links[linkName{e.Stint, e.id}]; needed {
-			delete(p.links, linkName{e.Stint, e.id})
+		if at, needed := p.links[linkName{e.Activation, e.id}]; needed {
+			delete(p.links, linkName{e.Activation, e.id})
 			e.flags, e.at = e.flags|isCopy, at
 			copies = append(copies, e)
 		}
@@ -207,7 +207,7 @@ func (p *plan) take(record []byte) (copies []entry) {
 func (l *Log) copyForward(ctx context.Context, entries []entry) error {
 	var record []byte
 	for i := range entries {
-		if len(record)+entries[i].size() > l.most {
+		if len(record)+entries[i].size() > l.maxRecordBytes {
 			if err := l.write(ctx, record); err != nil {
 				return err
 			}

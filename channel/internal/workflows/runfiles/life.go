@@ -67,8 +67,8 @@ func (s Store) Owned(files []*workflow.File) map[string]event.Payload {
 	return owned
 }
 
-// mostListed keeps an entry of history well within one record.
-const mostListed = 1000
+// maxListed keeps an entry of history well within one record.
+const maxListed = 1000
 
 // ForHistory lists the files that may be erased with a run that has ended, and counts the others. Unlike Owned it includes those with
 // signed URLs. passedOn is the run's output if another flow may get that, else nil.
@@ -83,15 +83,15 @@ func (s Store) ForHistory(files []*workflow.File, ended bool, passedOn event.Pay
 		} else if claim, err := s.claimOf(f); err != nil {
 			out.Others++
 		} else {
-			place := claim.Store + " " + claim.Object
-			needed[place] = needed[place] || f.Shared || claim.Object == payload.Object(passedOn)
+			object := claim.Store + " " + claim.Object
+			needed[object] = needed[object] || f.Shared || claim.Object == payload.Object(passedOn)
 		}
 	}
-	for place, isNeeded := range needed {
-		if isNeeded || len(out.Own) == mostListed {
+	for object, isNeeded := range needed {
+		if isNeeded || len(out.Own) == maxListed {
 			out.Others++
 		} else {
-			out.Own = append(out.Own, place)
+			out.Own = append(out.Own, object)
 		}
 	}
 	return out

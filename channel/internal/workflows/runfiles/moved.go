@@ -12,8 +12,8 @@ import (
 )
 
 // RenewRecord is payload.RenewRecord that also renews the files of a stored run.
-func RenewRecord(ctx context.Context, room *claimcheck.Checkroom, log string, rec *backend.Record) error {
-	saved, err := payload.RenewRecord(ctx, room, log, rec)
+func RenewRecord(ctx context.Context, store *claimcheck.Checkroom, log string, rec *backend.Record) error {
+	saved, err := payload.RenewRecord(ctx, store, log, rec)
 	if err != nil {
 		return err
 	}
@@ -21,7 +21,7 @@ func RenewRecord(ctx context.Context, room *claimcheck.Checkroom, log string, re
 	if notEvent != nil || run.Type != flow.StoredRunType || run.Get(renewAttribute) == "" {
 		return nil
 	}
-	claims, err := payload.NewClaims(payload.ClaimsConfig{Room: room})
+	claims, err := payload.NewClaims(payload.ClaimsConfig{Room: store})
 	if err != nil {
 		return err
 	}

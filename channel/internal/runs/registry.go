@@ -16,15 +16,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// Room finds stored runs, and knows which are cancelled or migrated. It implements engine.Cancellations.
-type Room struct {
+// Registry finds stored runs, and knows which are cancelled or migrated. It implements engine.Cancellations.
+type Registry struct {
 	Deps
-	known      registry
+	known      cancellations
 	flags      flagCache
 	migrations migrations
 }
 
-// Deps are the stores that a Room uses.
+// Deps are the stores that a Registry uses.
 type Deps struct {
 	// It reads the logs, and works out why each record waits.
 	Backend  backend.Backend
@@ -45,20 +45,20 @@ type Deps struct {
 	DiscardFiles func(_ context.Context, _ *flow.Channel, run *event.Event)
 }
 
-// New returns a Room. Tasks wait until Canceller.Load has read the cancellations.
-func New(deps Deps) *Room {
-	room := &Room{Deps: deps, known: registry{began: time.Now(), read: make(chan struct{})}}
-	room.known.now.Store(new(snapshot))
+// New returns a Registry. Tasks wait until Canceller.Load has read the cancellations.
+func New(deps Deps) *Registry {
+	reg := &Registry{Deps: deps, known: cancellations{began: time.Now(), read: make(chan struct{})}}
+	reg.known.now.Store(new(snapshot))
 	if deps.Claims == nil {
-		room.known.open()
+		reg.known.open()
 	}
-	return room
+	return reg
 }
 
-// Canceller puts cancellations into a Room, its own and those of other processes, and acts on them. It is built after the
-// subsystems that it calls, which in turn only need the Room.
+// Canceller puts cancellations into a Registry, its own and those of other processes, and acts on them. It is built after the
+// subsystems that it calls, which in turn only need the Registry.
 type Canceller struct {
-	*Room
+	*Registry
 	// HurryOrders releases the events that wait behind a cancelled one of their key.
 	HurryOrders func()
 	// Withdraw takes the parts of cancelled runs out of a wait.

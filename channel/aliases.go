@@ -155,9 +155,9 @@ func NewDryRun(c *Channel, p *workflow.Program, id string, input workflow.Messag
 }
 
 // KeepPayloads returns a swapbackend.Config.Copying that renews the payloads of each record. Without it, a record that has waited for longer
-// than their time loses them to the sweeper once it has moved. room returns nil until the payload store is open.
-func KeepPayloads(room func() *claimcheck.Checkroom) func(ctx context.Context, log string, r *backend.Record) error {
+// than their time loses them to the sweeper once it has moved. store returns nil until the payload store is open.
+func KeepPayloads(store func() *claimcheck.Checkroom) func(ctx context.Context, log string, r *backend.Record) error {
 	return func(ctx context.Context, log string, r *backend.Record) error {
-		return runfiles.RenewRecord(ctx, room(), log, r)
+		return runfiles.RenewRecord(ctx, store(), log, r)
 	}
 }

@@ -40,8 +40,8 @@ type Name struct {
 	By      string `json:"by,omitempty"`
 }
 
-// Line is one key of a limit. Its JSON is a stored format.
-type Line struct {
+// Queue is one key of a limit. Its JSON is a stored format.
+type Queue struct {
 	Name
 	Key string `json:"key,omitempty"`
 	// Caller is the namespace whose share of memory a new key takes. Several namespaces may call one Service.
@@ -64,8 +64,8 @@ func OfTarget(t *egress.Target) (Name, Rule) {
 	return name, Rule{t.Rate, t.MaxInFlight}.and(Rule{t.PerKey.Rate, t.PerKey.MaxInFlight})
 }
 
-// LineAt returns the line of a namespace's event at a Service with a limit.
-func LineAt(caller string, t *egress.Target, e *event.Event) Line {
+// QueueAt returns the queue of a namespace's event at a Service with a limit.
+func QueueAt(caller string, t *egress.Target, e *event.Event) Queue {
 	name, _ := OfTarget(t)
 	key := e.Get(name.By)
 	switch name.By {
@@ -81,7 +81,7 @@ func LineAt(caller string, t *egress.Target, e *event.Event) Line {
 	if whole, fraction, _ := strings.Cut(key, "."); fraction != "" && strings.Trim(fraction, "0") == "" && isInteger(whole) {
 		key = whole // 1042.0 is 1042. An attribute does not say whether it was a number.
 	}
-	return Line{Name: name, Key: notation.LimitKey(key), Caller: caller}
+	return Queue{Name: name, Key: notation.LimitKey(key), Caller: caller}
 }
 
 func isInteger(text string) bool {
@@ -89,22 +89,22 @@ func isInteger(text string) bool {
 	return digits != "" && strings.Trim(digits, "0123456789") == ""
 }
 
-// Encode returns lines as the text of a header, with their pauses.
-func (room *Room) Encode(lines ...Line) string {
-	stored := make([]Line, len(lines))
-	for i, l := range lines {
-		l.Paused = room.PausedUntil(l)
+// Encode returns queues as the text of a header, with their pauses.
+func (lim *Limiter) Encode(queues ...Queue) string {
+	stored := make([]Queue, len(queues))
+	for i, l := range queues {
+		l.Paused = lim.PausedUntil(l)
 		stored[i] = l
 	}
 	text, _ := json.Marshal(stored) // it has no value that fails
 	return base64.RawURLEncoding.EncodeToString(text)
 }
 
-// Decode undoes Encode. A damaged text has no lines.
-func Decode(header string) (lines []Line) {
+// Decode undoes Encode. A damaged text has no queues.
+func Decode(header string) (queues []Queue) {
 	text, err := base64.RawURLEncoding.DecodeString(header)
-	if err != nil || json.Unmarshal(text, &lines) != nil {
+	if err != nil || json.Unmarshal(text, &queues) != nil {
 		return nil
 	}
-	return lines
+	return queues
 }

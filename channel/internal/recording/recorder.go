@@ -18,8 +18,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// Room records the runs of one process. It implements engine.Recorder.
-type Room struct {
+// Recorder records the runs of one process. It implements engine.Recorder.
+type Recorder struct {
 	Deps
 
 	flows    atomic.Pointer[map[string]*recordedFlow] // by the UIDs of their steps
@@ -43,7 +43,7 @@ type Room struct {
 	outboxes map[string]*outbox
 }
 
-// Deps are the stores and subsystems that a Room uses.
+// Deps are the stores and subsystems that a Recorder uses.
 type Deps struct {
 	Backend backend.Backend
 	Tables  *flow.Tables
@@ -65,7 +65,7 @@ type Deps struct {
 
 // Engine takes lifecycle events for a sink that is a channel, and describes the methods.
 type Engine interface {
-	Room(*flow.Channel) error
+	Capacity(*flow.Channel) error
 	Publish(context.Context, *flow.Channel, *event.Event) error
 	Timeout(*flow.Step) time.Duration
 }
@@ -78,68 +78,68 @@ type Task interface {
 	At() engine.LegState
 }
 
-// New returns a Room. Without History it only sends lifecycle events.
-func New(deps Deps) *Room {
-	room := &Room{Deps: deps, outboxes: map[string]*outbox{}, feeding: budget.New(feedsAtOnce * batchBytes)}
-	room.life, room.end = context.WithCancel(context.Background())
-	room.flows.Store(new(map[string]*recordedFlow))
-	room.removed.since = map[*recordedFlow]time.Time{}
-	room.entries.limit.Store(MaxBacklog)
-	room.events.limit.Store(MaxBacklog)
-	return room
+// New returns a Recorder. Without History it only sends lifecycle events.
+func New(deps Deps) *Recorder {
+	recorder := &Recorder{Deps: deps, outboxes: map[string]*outbox{}, feeding: budget.New(feedsAtOnce * batchBytes)}
+	recorder.life, recorder.end = context.WithCancel(context.Background())
+	recorder.flows.Store(new(map[string]*recordedFlow))
+	recorder.removed.since = map[*recordedFlow]time.Time{}
+	recorder.entries.limit.Store(MaxBacklog)
+	recorder.events.limit.Store(MaxBacklog)
+	return recorder
 }
 
 // lastWrites is how long a process that stops tries to store what no task has waited for.
 const lastWrites = time.Second
 
 // Stop is called when no task is left.
-func (room *Room) Stop() {
-	ctx, cancel := context.WithTimeout(room.life, lastWrites)
+func (recorder *Recorder) Stop() {
+	ctx, cancel := context.WithTimeout(recorder.life, lastWrites)
 	defer cancel()
-	room.writeArrivals(time.Now())
-	for room.queued.Total() > 0 && ctx.Err() == nil {
+	recorder.writeArrivals(time.Now())
+	for recorder.queued.Total() > 0 && ctx.Err() == nil {
 		sleep.For(ctx, time.Millisecond)
 	}
-	room.writeGaps(ctx)
-	room.mu.Lock()
-	room.end()
-	room.mu.Unlock()
-	room.running.Wait()
+	recorder.writeGaps(ctx)
+	recorder.mu.Lock()
+	recorder.end()
+	recorder.mu.Unlock()
+	recorder.running.Wait()
 }
 
-// spawn runs work in a goroutine, and again if it panics. It does nothing once the room has stopped.
-func (room *Room) spawn(name string, work func(context.Context)) {
-	room.mu.Lock()
-	defer room.mu.Unlock()
-	if room.life.Err() == nil {
-		room.running.Go(func() { panics.Restart(room.life, room.Logger.Logger, name, work) })
+// spawn runs work in a goroutine, and again if it panics. It does nothing once the Recorder has stopped.
+func (recorder *Recorder) spawn(name string, work func(context.Context)) {
+	recorder.mu.Lock()
+	defer recorder.mu.Unlock()
+	if recorder.life.Err() == nil {
+		recorder.running.Go(func() { panics.Restart(recorder.life, recorder.Logger.Logger, name, work) })
 	}
 }
 
 // tend starts the background work, which a process without a recorded flow does not need.
-func (room *Room) tend() {
-	room.tending.Do(func() {
-		room.spawn("accepted runs", func(ctx context.Context) {
+func (recorder *Recorder) tend() {
+	recorder.tending.Do(func() {
+		recorder.spawn("accepted runs", func(ctx context.Context) {
 			for sleep.For(ctx, arrivalWait) {
-				room.writeArrivals(time.Now().Add(-arrivalWait))
+				recorder.writeArrivals(time.Now().Add(-arrivalWait))
 			}
 		})
-		room.spawn("vanished runs", room.watchUnfinished)
-		room.spawn("history's backlog", func(ctx context.Context) {
-			for sleep.For(ctx, measureEvery) {
-				room.writeGaps(ctx)
-				room.measure(ctx)
-				room.dropRemoved(ctx)
+		recorder.spawn("vanished runs", recorder.watchUnfinished)
+		recorder.spawn("history's backlog", func(ctx context.Context) {
+			for sleep.For(ctx, measureInterval) {
+				recorder.writeGaps(ctx)
+				recorder.measure(ctx)
+				recorder.dropRemoved(ctx)
 			}
 		})
 	})
 }
 
-func (room *Room) store(namespace string) (history.Store, error) {
-	if room.History == nil {
+func (recorder *Recorder) store(namespace string) (history.Store, error) {
+	if recorder.History == nil {
 		return nil, history.ErrOff
 	}
-	return room.History(namespace)
+	return recorder.History(namespace)
 }
 
 // Counts are the numbers of one process, for metrics.
@@ -154,9 +154,9 @@ type Counts struct {
 }
 
 // Counts returns the present numbers.
-func (room *Room) Counts() Counts {
+func (recorder *Recorder) Counts() Counts {
 	return Counts{
-		Backlog: room.entries.bytes.Total(), BacklogLimit: room.entries.limit.Load(), EntriesLost: room.entries.lost.Load(),
-		WriteErrors: room.writeErrors.Load(), LifecycleEventsLost: room.events.lost.Load(),
+		Backlog: recorder.entries.bytes.Total(), BacklogLimit: recorder.entries.limit.Load(), EntriesLost: recorder.entries.lost.Load(),
+		WriteErrors: recorder.writeErrors.Load(), LifecycleEventsLost: recorder.events.lost.Load(),
 	}
 }

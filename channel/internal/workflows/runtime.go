@@ -24,30 +24,30 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// Room runs the workflows of one process.
-type Room struct {
+// Runtime runs the workflows of one process.
+type Runtime struct {
 	Deps
 	now func() time.Time // the clock of the code that a Simulation shares
 	dry bool             // it is that of a DryRun
 
-	cpu       *cpuQueue
-	gate      workflow.Gate
-	compiling singleflight.Group
-	breadth   breadthCounter
-	crashes   *crashWatch // nil without Claims
-	programs  cache[string, workflow.Program]
-	filters   cache[string, workflow.Filter]
-	documents cache[documentName, workflow.Document]
-	tokens    tokens
-	naps      naps
-	starts    runfiles.Starts
+	cpu           *cpuQueue
+	gate          workflow.Gate
+	compiling     singleflight.Group
+	breadth       breadthCounter
+	crashes       *crashWatch // nil without Claims
+	programs      cache[string, workflow.Program]
+	filters       cache[string, workflow.Filter]
+	documents     cache[documentName, workflow.Document]
+	tokens        tokens
+	shortSleepers shortSleepers
+	starts        runfiles.Starts
 	// moving is held while an operator's command has a run in memory. The budget does not count its memory, so runs take turns.
 	moving sync.Mutex
 	// definitions are those of migrations, by workflow and name.
 	definitions cache[[2]string, string]
 }
 
-// Deps are the stores and subsystems that a Room uses.
+// Deps are the stores and subsystems that a Runtime uses.
 type Deps struct {
 	Engine   Engine
 	Tables   *flow.Tables
@@ -61,7 +61,7 @@ type Deps struct {
 	Secrets Secrets
 	Callers *callers.Calls
 	Nonces  *engine.Nonces
-	Limits  *limits.Room
+	Limits  *limits.Limiter
 	Links   *waits.Links
 
 	// These store runs and their files. Claims may be nil.
@@ -83,8 +83,8 @@ type Mailboxes interface {
 
 // Engine starts other flows, and sets the bounds for what a run stores.
 type Engine interface {
-	Forward(ctx context.Context, s *flow.Step, c *flow.Channel, e *event.Event, bid *engine.Bid, repliesLeft int) error
-	PublishOnce(ctx context.Context, c *flow.Channel, e *event.Event, bid *engine.Bid) error
+	Forward(ctx context.Context, s *flow.Step, c *flow.Channel, e *event.Event, reservation *engine.Reservation, repliesLeft int) error
+	PublishOnce(ctx context.Context, c *flow.Channel, e *event.Event, reservation *engine.Reservation) error
 	CheckpointAfter() time.Duration
 	Tight(*event.Event) bool
 	NoteProducer(uid string)
@@ -135,45 +135,45 @@ type TaskReporter interface {
 	Notes() engine.Notes
 }
 
-// visit is a task that computes for a workflow. It implements waits.Recipient.
-type visit struct {
+// runTask is a task that computes for a workflow. It implements waits.Recipient.
+type runTask struct {
 	Task
 	budget TaskBudget
-	room   *Room
+	rt     *Runtime
 }
 
-// New returns a Room, which has to be stopped.
-func New(deps Deps) *Room {
-	room := &Room{Deps: deps, now: time.Now, cpu: newCPUQueue(min(2*runtime.GOMAXPROCS(0), mostComputing))}
-	room.programs.most, room.documents.most, room.filters.most, room.tokens.fetches.most = programsKept, documentsKept, filtersKept, tokensKept
-	room.definitions.most = definitionsKept
-	room.gate = make(workflow.Gate, max(deps.Budget.Total()/budgetOfAPlace, 1))
+// New returns a Runtime, which has to be stopped.
+func New(deps Deps) *Runtime {
+	rt := &Runtime{Deps: deps, now: time.Now, cpu: newCPUQueue(min(2*runtime.GOMAXPROCS(0), maxComputing))}
+	rt.programs.maxBytes, rt.documents.maxBytes, rt.filters.maxBytes, rt.tokens.fetches.maxBytes = programsKept, documentsKept, filtersKept, tokensKept
+	rt.definitions.maxBytes = definitionsKept
+	rt.gate = make(workflow.Gate, max(deps.Budget.Total()/budgetPerSlot, 1))
 	if deps.Claims != nil {
-		room.crashes = newCrashWatch(deps.Claims.Room(), room.cpu, deps.Logger.Logger)
+		rt.crashes = newCrashWatch(deps.Claims.Room(), rt.cpu, deps.Logger.Logger)
 	}
-	return room
+	return rt
 }
 
 // Stop is called when nothing computes any more.
-func (room *Room) Stop() {
-	if room.crashes != nil {
-		room.crashes.stop()
+func (rt *Runtime) Stop() {
+	if rt.crashes != nil {
+		rt.crashes.stop()
 	}
 }
 
 // program is programOf for what operators ask for, which has a share of the cache of its own.
-func (room *Room) program(definition string) (*workflow.Program, error) {
-	return room.programOf("", definition)
+func (rt *Runtime) program(definition string) (*workflow.Program, error) {
+	return rt.programOf("", definition)
 }
 
-func (room *Room) programOf(namespace, definition string) (*workflow.Program, error) {
-	if p := room.programs.get(definition); p != nil {
+func (rt *Runtime) programOf(namespace, definition string) (*workflow.Program, error) {
+	if p := rt.programs.get(definition); p != nil {
 		return p, nil
 	}
-	compiled, err, _ := room.compiling.Do(definition, func() (any, error) {
+	compiled, err, _ := rt.compiling.Do(definition, func() (any, error) {
 		p, err := workflow.Compile(definition)
 		if err == nil {
-			room.programs.put(namespace, definition, p, len(definition)+p.Memory())
+			rt.programs.put(namespace, definition, p, len(definition)+p.Memory())
 		}
 		return p, err
 	})
@@ -181,18 +181,18 @@ func (room *Room) programOf(namespace, definition string) (*workflow.Program, er
 	return p, err
 }
 
-func (room *Room) filter(namespace, text string) (f *workflow.Filter, err error) {
-	if f = room.filters.get(text); f == nil {
+func (rt *Runtime) filter(namespace, text string) (f *workflow.Filter, err error) {
+	if f = rt.filters.get(text); f == nil {
 		if f, err = workflow.CompileFilter(text); err == nil {
-			room.filters.put(namespace, text, f, len(text)+f.Memory())
+			rt.filters.put(namespace, text, f, len(text)+f.Memory())
 		}
 	}
 	return f, err
 }
 
 // Outline returns the tasks of a workflow's present definition.
-func (room *Room) Outline(w *flow.Workflow) ([]workflow.Outlined, error) {
-	p, err := room.program(w.Definition)
+func (rt *Runtime) Outline(w *flow.Workflow) ([]workflow.Outlined, error) {
+	p, err := rt.program(w.Definition)
 	if err != nil {
 		return nil, err
 	}
@@ -203,11 +203,11 @@ var errNoWorkflow = fmt.Errorf("%w: the event is a run of a workflow, whose name
 
 // Check is Undecided unless the event was stored by a workflow that has had the channel of s. Its data is not for s to see. A sink of
 // dead letters gets stored runs too, but of other channels.
-func (room *Room) Check(at engine.LegState, s *flow.Step) engine.Outcome {
+func (rt *Runtime) Check(at engine.LegState, s *flow.Step) engine.Outcome {
 	if at.Event.Type != flow.StoredRunType || s.Kind == flow.RunsWorkflow || at.Leg != flow.ToStep || at.Travel != flow.Stored {
 		return engine.Outcome{}
 	}
-	if s.StoppedHere() || engine.UntilDue(at.Event) > 0 || !room.Signer.IsStoredRun(s.Channel, at.Event) { // its workflow may be back in time
+	if s.StoppedHere() || engine.UntilDue(at.Event) > 0 || !rt.Signer.IsStoredRun(s.Channel, at.Event) { // its workflow may be back in time
 		return engine.Outcome{}
 	}
 	return engine.FailedAt(s.Channel.URL, egress.Result{Err: errNoWorkflow})

@@ -13,10 +13,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// This file and recorder.go have all that the engine asks of the rooms. taskforrooms.go and inbox.go have what it offers them.
+// This file and recorder.go have all that the engine asks of the subsystems. taskviews.go and inbox.go have what it offers them.
 
-// Rooms are the capabilities beyond a plain event. With the zero value there are none.
-type Rooms struct {
+// Hooks are the capabilities beyond a plain event. With the zero value there are none.
+type Hooks struct {
 	// Kinds has the work of each further kind of step. A kind takes no short cuts until flow.Step.Can allows them.
 	Kinds map[flow.Kind]Work
 	// Checks are asked before each leg, in their order: see checks.go.
@@ -32,8 +32,8 @@ type Rooms struct {
 	Notes func(t Task, s *flow.Step, e *event.Event) Notes
 	// OfferLink returns the link for an attempt at a step that may answer late, or nil. The error is the payload store's.
 	OfferLink func(Task, *flow.Step) (StepLink, error)
-	// Admit returns the ticket for an attempt at a step with a limit by key, or else how the event waits.
-	Admit func(Task, *flow.Step) (Ticket, Outcome)
+	// Admit returns the permit for an attempt at a step with a limit by key, or else how the event waits.
+	Admit func(Task, *flow.Step) (Permit, Outcome)
 	// CountWaiting returns how many runs wait at a subscription, as in Status.
 	CountWaiting func(uid string) (unanswered, unjoined, limited int64)
 	// ReadInbox reads the inbox of a subscription, and returns when Inbox.Read has.
@@ -49,13 +49,13 @@ type Rooms struct {
 // Work does something with the event of a task at a step.
 type Work func(Task, *flow.Step) Outcome
 
-// Detour is work that a room has to do before the next leg. The room's Check finds it in the LegState.
+// Detour is work that a subsystem has to do before the next leg. The subsystem's Check finds it in the LegState.
 type Detour interface {
 	// Host returns the UID of the subscription whose stored state the work changes.
 	Host() string
 }
 
-// Lease is the sole right to go on with something that a room has stored, such as the parts of a join. The task settles it just
+// Lease is the sole right to go on with something that a subsystem has stored, such as the parts of a join. The task settles it just
 // before its own record, so after a crash both come back.
 type Lease interface {
 	Detour
@@ -69,8 +69,8 @@ type Lease interface {
 	Release()
 }
 
-// Ticket is the right to make one attempt under a limit by key.
-type Ticket interface {
+// Permit is the right to make one attempt under a limit by key.
+type Permit interface {
 	egress.Ticket
 	// Answered ends it with the result of its attempt. End does so without one, and may be called again.
 	Answered(*egress.Result, *egress.Policy)
@@ -133,7 +133,7 @@ type Cancellations interface {
 }
 
 // withDefaults adds the engine's own kinds of step, and fills each gap with something that does nothing.
-func (r Rooms) withDefaults() Rooms {
+func (r Hooks) withDefaults() Hooks {
 	kinds := map[flow.Kind]Work{
 		flow.CallsURL:  own((*task).callURL),
 		flow.CallsFlow: own((*task).callFlow),
@@ -141,16 +141,16 @@ func (r Rooms) withDefaults() Rooms {
 	}
 	maps.Copy(kinds, r.Kinds)
 	r.Kinds = kinds
-	r.Branches = cmp.Or[Branches](r.Branches, noRoom{})
-	r.Listeners = cmp.Or[Listeners](r.Listeners, noRoom{})
-	r.Links = cmp.Or[Links](r.Links, noRoom{})
-	r.Cancellations = cmp.Or[Cancellations](r.Cancellations, noRoom{})
-	r.Recorder = cmp.Or[Recorder](r.Recorder, noRoom{})
+	r.Branches = cmp.Or[Branches](r.Branches, noHooks{})
+	r.Listeners = cmp.Or[Listeners](r.Listeners, noHooks{})
+	r.Links = cmp.Or[Links](r.Links, noHooks{})
+	r.Cancellations = cmp.Or[Cancellations](r.Cancellations, noHooks{})
+	r.Recorder = cmp.Or[Recorder](r.Recorder, noHooks{})
 	if r.OfferLink == nil {
 		r.OfferLink = func(Task, *flow.Step) (StepLink, error) { return nil, nil }
 	}
 	if r.Admit == nil {
-		r.Admit = func(Task, *flow.Step) (Ticket, Outcome) { return nil, Outcome{} }
+		r.Admit = func(Task, *flow.Step) (Permit, Outcome) { return nil, Outcome{} }
 	}
 	if r.CountWaiting == nil {
 		r.CountWaiting = func(string) (_, _, _ int64) { return 0, 0, 0 }
@@ -172,27 +172,29 @@ func (r Rooms) withDefaults() Rooms {
 	return r
 }
 
-// noRoom stands in where nothing waits, and nothing is cancelled or recorded.
-type noRoom struct{}
+// noHooks stands in where nothing waits, and nothing is cancelled or recorded.
+type noHooks struct{}
 
-func (noRoom) AddEntry(*flow.Channel, *backend.Record)                   {}
-func (noRoom) TakenBy(_ *flow.Step, e *event.Event) flow.Context         { return flow.ContextOf(e) }
-func (noRoom) Answered(_ *flow.Step, _, _ *event.Event) Outcome          { return Outcome{} }
-func (noRoom) LeftOut(context.Context, *flow.Step, *event.Event) Outcome { return AnsweredWith(nil) }
+func (noHooks) AddEntry(*flow.Channel, *backend.Record)                   {}
+func (noHooks) TakenBy(_ *flow.Step, e *event.Event) flow.Context         { return flow.ContextOf(e) }
+func (noHooks) Answered(_ *flow.Step, _, _ *event.Event) Outcome          { return Outcome{} }
+func (noHooks) LeftOut(context.Context, *flow.Step, *event.Event) Outcome { return AnsweredWith(nil) }
 
-func (noRoom) Failed(_ *flow.View, _ *flow.Step, f Failing, _ egress.Result) Failing { return f }
+func (noHooks) Failed(_ *flow.View, _ *flow.Step, f Failing, _ egress.Result) Failing { return f }
 
-func (noRoom) HeardHeaders(*event.Event) []backend.Header  { return nil }
-func (noRoom) IsHeard(*flow.Channel, *backend.Record) bool { return false }
+func (noHooks) HeardHeaders(*event.Event) []backend.Header  { return nil }
+func (noHooks) IsHeard(*flow.Channel, *backend.Record) bool { return false }
 
-func (noRoom) CloseLink(_ context.Context, _ *flow.Step, e *event.Event) *event.Event { return e }
+func (noHooks) CloseLink(_ context.Context, _ *flow.Step, e *event.Event) *event.Event { return e }
 
-func (noRoom) CloseFailedLink(_ context.Context, _ *flow.Step, e *event.Event) *event.Event { return e }
+func (noHooks) CloseFailedLink(_ context.Context, _ *flow.Step, e *event.Event) *event.Event {
+	return e
+}
 
-func (noRoom) IsCancelled(*flow.Step, *event.Event) bool       { return false }
-func (noRoom) Ended(context.Context, *flow.Step, *event.Event) {}
+func (noHooks) IsCancelled(*flow.Step, *event.Event) bool       { return false }
+func (noHooks) Ended(context.Context, *flow.Step, *event.Event) {}
 
-func (noRoom) Follow(*flow.View)                                                      {}
-func (noRoom) Found([]string)                                                         {}
-func (noRoom) Entered(*flow.Step, *flow.Channel, *event.Event)                        {}
-func (noRoom) LetterLeft(*flow.Step, *event.Event, time.Time, flow.Ending, time.Time) {}
+func (noHooks) Follow(*flow.View)                                                      {}
+func (noHooks) Found([]string)                                                         {}
+func (noHooks) Entered(*flow.Step, *flow.Channel, *event.Event)                        {}
+func (noHooks) LetterLeft(*flow.Step, *event.Event, time.Time, flow.Ending, time.Time) {}

@@ -16,15 +16,15 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// Room brings the parts of each wait together, and leads the joins that the backend assigns to this process.
-type Room struct {
+// Coordinator brings the parts of each wait together, and leads the joins that the backend assigns to this process.
+type Coordinator struct {
 	Deps
 	terms   terms
 	inboxes inboxIndexes
 	ages    journalAges
 }
 
-// Deps are the stores and subsystems that a Room uses.
+// Deps are the stores and subsystems that a Coordinator uses.
 type Deps struct {
 	Backend  backend.Backend
 	Tables   *flow.Tables
@@ -40,12 +40,12 @@ type Deps struct {
 	Engine         Engine
 	Links          *Links
 	Runs           Runs
-	Limits         *limits.Room
+	Limits         *limits.Limiter
 	LettersKeptFor func(*flow.Channel) time.Duration
 }
 
-// New returns a Room that leads no join yet.
-func New(deps Deps) *Room { return &Room{Deps: deps} }
+// New returns a Coordinator that leads no join yet.
+func New(deps Deps) *Coordinator { return &Coordinator{Deps: deps} }
 
 // Engine reads the inboxes, and traces hops.
 type Engine interface {
@@ -96,14 +96,14 @@ type TaskReporter interface {
 	Joined(s *flow.Step, part *event.Event)
 }
 
-// visit is a task on a detour: it hands in a part, or ends a wait.
-type visit struct {
+// joinTask is a task on a detour: it hands in a part, or ends a wait.
+type joinTask struct {
 	Task
 	budget    TaskBudget
 	writer    TaskWriter
 	reporter  TaskReporter
 	recipient Recipient
-	room      *Room
+	co        *Coordinator
 }
 
 // Enter is asked before a leg without a detour. It is Undecided unless the event, or its answer, is a part of a join.
@@ -128,8 +128,8 @@ func Enter(t Task, s *flow.Step) engine.Outcome {
 }
 
 // Detour does the work of the task's detour.
-func (room *Room) Detour(task Task, b TaskBudget, w TaskWriter, r TaskReporter, to Recipient, s *flow.Step) engine.Outcome {
-	t := visit{task, b, w, r, to, room}
+func (co *Coordinator) Detour(task Task, b TaskBudget, w TaskWriter, r TaskReporter, to Recipient, s *flow.Step) engine.Outcome {
+	t := joinTask{task, b, w, r, to, co}
 	var o engine.Outcome
 	switch detour := t.At().Detour.(type) {
 	case inboxRecord:

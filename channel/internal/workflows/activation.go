@@ -20,7 +20,7 @@ import (
 )
 
 // A workflow is one step, whose work is an interpreter. Its run stays in memory while it works, and writes only the
-// results of its calls (commit.go). A stint lasts from the reading of the event until the run has ended, or has to leave memory:
+// results of its calls (commit.go). An activation lasts from the reading of the event until the run has ended, or has to leave memory:
 //
 //	event --> advance --effects--> calls, emits (calls.go)
 //	           | ^--------outcomes--------'
@@ -49,12 +49,12 @@ func (foreignRunError) Error() string {
 		"bring that key back (--key, or the Secret sidestep-signing) and redrive it"
 }
 
-// stint is the time that a workflow's run spends in the memory of a task.
-type stint struct {
-	visit
+// activation is the time that a workflow's run spends in the memory of a task.
+type activation struct {
+	runTask
 	computer
 	logged
-	writer    TaskWriter   // nil while a stored run only takes its mail
+	writer    TaskWriter   // nil while a stored run only takes its signals
 	reporter  TaskReporter // likewise
 	memory    *runMemory
 	step      *flow.Step
@@ -64,7 +64,7 @@ type stint struct {
 	waitsTold bool            // by a replay
 
 	definition string // for a run that begins
-	fileRoom   int64  // see runfiles.Starts
+	fileSpace  int64  // see runfiles.Starts
 
 	leave  leaveCPU // the turn in which the run computes
 	cutOff bool     // the end of the task has interrupted that turn
@@ -85,26 +85,26 @@ type stint struct {
 
 	unsaved   bool // a crash would repeat effects
 	succeeded bool // some effect has
-	hasCalled bool // in this stint, and not only in its replay
+	hasCalled bool // in this activation, and not only in its replay
 	ranOnce   bool // an effect that must not be repeated
 	isCopy    bool // another copy of the run has made such a call, and has gone on
 }
 
 // Run is the work of a step that is a workflow.
-func (room *Room) Run(task Task, b TaskBudget, writer TaskWriter, reporter TaskReporter, s *flow.Step) engine.Outcome {
+func (rt *Runtime) Run(task Task, b TaskBudget, writer TaskWriter, reporter TaskReporter, s *flow.Step) engine.Outcome {
 	if pause := time.Until(task.At().Tried.NotBefore); pause > 0 {
 		return engine.WaitFor(pause)
 	}
 	for {
-		w := &stint{visit: visit{task, b, room}, writer: writer, reporter: reporter, step: s, definition: s.Workflow.Definition}
+		w := &activation{runTask: runTask{task, b, rt}, writer: writer, reporter: reporter, step: s, definition: s.Workflow.Definition}
 		if o := w.work(); !w.overtaken {
 			return o
 		}
 	}
 }
 
-func (w *stint) work() (o engine.Outcome) {
-	t, room, s, at, in := w.visit, w.room, w.step, w.At(), w.Input()
+func (w *activation) work() (o engine.Outcome) {
+	t, rt, s, at, in := w.runTask, w.rt, w.step, w.At(), w.Input()
 	_, woken := waits.FromMailbox(in.Lease)
 	saved, memory := cmp.Or(woken, in.Event), t.memoryAt(s)
 	w.memory, w.pauses, w.unsaved = memory, at.Pauses, !flow.SameState(at.Event, saved)
@@ -114,7 +114,7 @@ func (w *stint) work() (o engine.Outcome) {
 	if !w.reserveFiles() {
 		return engine.Outcome{Verdict: engine.StoreAway}
 	}
-	defer func() { room.starts.Leave(s.Channel.Namespace, w.fileRoom) }()
+	defer func() { rt.starts.Leave(s.Channel.Namespace, w.fileSpace) }()
 	defer w.noteFailure(&o)
 	if memory.forRun == nil {
 		c, err := t.computerFor(toRun, s, at.Event)
@@ -124,19 +124,19 @@ func (w *stint) work() (o engine.Outcome) {
 		memory.forRun = &c
 	}
 	w.computer = *memory.forRun
-	defer func() { memory.keep(o.Answer, o.Place.Event) }()
+	defer func() { memory.keep(o.Answer, o.Position.Event) }()
 	defer w.endCalls()
-	defer w.lineUp(nil, false)
+	defer w.enqueue(nil, false)
 	o = w.open()
 	w.reserveFilesAgain()
 	for o.Verdict == engine.Undecided {
 		o = w.turn()
 	}
 	if o.Verdict == engine.Cancelled {
-		room.Links.Close(t.Context(), s, w.links, waits.LinkCancelled)
+		rt.Links.Close(t.Context(), s, w.links, waits.LinkCancelled)
 	}
 	w.recordFiles(&o)
-	if o.Place.Event != nil && o.Verdict != engine.Failed && !w.flushPage() {
+	if o.Position.Event != nil && o.Verdict != engine.Failed && !w.flushPage() {
 		return engine.EndAs(flow.GivenBack)
 	}
 	w.markWhenSafe(&o)
@@ -145,24 +145,24 @@ func (w *stint) work() (o engine.Outcome) {
 }
 
 // open starts the run of the event at hand, or restores it.
-func (w *stint) open() engine.Outcome {
+func (w *activation) open() engine.Outcome {
 	if w.page = recording.PageOf(w.reporter.Notes()); w.page != nil && w.page.HasSink() && !w.writer.AwaitRecord() {
 		return engine.EndAs(flow.GivenBack)
 	}
-	reserved := reservation{of: w.memory}
+	reserved := memoryReservation{of: w.memory}
 	defer reserved.release()
 	switch err := w.load(w.At().Event, &reserved); {
 	case w.Context().Err() != nil:
 		return engine.EndAs(flow.GivenBack)
 	case errors.Is(err, event.ErrPayloadUnavailable):
-		w.room.Logger.SayStoreAway(w.step.UID, "to read or store their data", err)
+		w.rt.Logger.SayStoreAway(w.step.UID, "to read or store their data", err)
 		return engine.Outcome{Verdict: engine.StoreAway}
 	case err != nil:
 		return w.fail(err)
 	}
 	if w.At().Event.Get(unsureAttribute) != "" {
 		w.run.DoubtAll(w.Input().Received)
-	} else if until := w.Input().OthersUntil(w.Input().Received, w.room.LastDeathAfter); !until.IsZero() {
+	} else if until := w.Input().OthersUntil(w.Input().Received, w.rt.LastDeathAfter); !until.IsZero() {
 		w.run.DoubtAll(until)
 		w.memory.recovering = true
 	}
@@ -180,46 +180,46 @@ func (w *stint) open() engine.Outcome {
 	return w.migrate()
 }
 
-// load makes the run of e the stint's.
-func (w *stint) load(e *event.Event, memory *reservation) (err error) {
-	isStored, most := e.Type == flow.StoredRunType, workflow.MaxData
+// load makes the run of e the activation's.
+func (w *activation) load(e *event.Event, memory *memoryReservation) (err error) {
+	isStored, maxBytes := e.Type == flow.StoredRunType, workflow.MaxData
 	if isStored {
-		most = workflow.MaxSaved
+		maxBytes = workflow.MaxSaved
 	}
 	var data []byte
 	var file *workflow.File
 	if !isStored && w.keepsInput() {
 		file, err = w.takeInput(e)
 	} else {
-		data, err = readData(w.Context(), e, most, memory)
+		data, err = readData(w.Context(), e, maxBytes, memory)
 	}
 	switch {
 	case errors.Is(err, egress.ErrAnswerTooLarge):
 		return workflow.TooLarge("the input")
 	case err != nil:
 		return err
-	case isStored && !w.room.Signer.IsStoredRun(w.step.Channel, e):
+	case isStored && !w.rt.Signer.IsStoredRun(w.step.Channel, e):
 		return foreignRunError{}
 	}
 	if !w.grow(data, func() { w.run, err = w.runOf(e, data, file) }) {
 		return context.Cause(w.Context())
 	}
 	if err == nil {
-		w.run.FileStore, w.run.UnrepeatableTargets = (*stintFiles)(w), w.step.Workflow.Unrepeatable
+		w.run.FileStore, w.run.UnrepeatableTargets = (*activationFiles)(w), w.step.Workflow.Unrepeatable
 	}
 	w.recordOpening(e, data, file)
 	return err
 }
 
 // fail ends the run for good. The failure is a hop of its own, as it need not be a call's.
-func (w *stint) fail(why error) engine.Outcome {
+func (w *activation) fail(why error) engine.Outcome {
 	o := failure(why)
 	h := w.reporter.Hop(w.step, flow.ToStep, w.step.Destination(), w.At().Event)
 	h.Result, h.Final, h.Task = &o.Failure.Result, true, engine.FirstTask(w.tasks)
 	if o.Failure.Task = h.Task; h.Task != "" && h.Task == w.lastTask {
 		h.Result.Attempts = w.lastAttempt
 	}
-	w.room.Observer.Hop(h)
+	w.rt.Observer.Hop(h)
 	return o
 }
 
@@ -229,8 +229,8 @@ func failure(why error) engine.Outcome {
 	return o
 }
 
-func (w *stint) runOf(e *event.Event, data []byte, file *workflow.File) (*workflow.Run, error) {
-	program := func(text string) (*workflow.Program, error) { return w.room.programOf(w.step.Channel.Namespace, text) }
+func (w *activation) runOf(e *event.Event, data []byte, file *workflow.File) (*workflow.Run, error) {
+	program := func(text string) (*workflow.Program, error) { return w.rt.programOf(w.step.Channel.Namespace, text) }
 	if e.Type == flow.StoredRunType {
 		return workflow.Restore(data, program)
 	}
@@ -244,19 +244,19 @@ func (w *stint) runOf(e *event.Event, data []byte, file *workflow.File) (*workfl
 }
 
 // key returns the Idempotency-Key of an effect. With "" it is the run's id.
-func (w *stint) key(effect string) string {
+func (w *activation) key(effect string) string {
 	return flow.RunOf(w.At().Event).Key(w.step.Identity(), effect)
 }
 
 // turn advances the run, starts its new effects, and waits until there is a reason to advance it again.
-func (w *stint) turn() engine.Outcome {
+func (w *activation) turn() engine.Outcome {
 	if w.Context().Err() != nil {
 		return engine.EndAs(flow.GivenBack)
 	}
 	if w.isCopy {
 		return w.endAsCopy()
 	}
-	if w.room.Runs.IsCancelled(w.step, w.At().Event) {
+	if w.rt.Runs.IsCancelled(w.step, w.At().Event) {
 		return engine.Outcome{Verdict: engine.Cancelled}
 	}
 	if w.hasCalled && len(w.calls) == 0 { // a migration may have come meanwhile; if the payload store is away, it waits for a later turn
@@ -288,7 +288,7 @@ func (w *stint) turn() engine.Outcome {
 }
 
 // end closes the links that the run no longer wants, and is Undecided unless the run has ended.
-func (w *stint) end(step workflow.Step) engine.Outcome {
+func (w *activation) end(step workflow.Step) engine.Outcome {
 	w.recordStep(&step)
 	ended := w.dropEndedLinks(step)
 	if ended == "" && step.Fault == nil && step.Output == nil {
@@ -298,7 +298,7 @@ func (w *stint) end(step workflow.Step) engine.Outcome {
 		return o
 	}
 	if ended != "" {
-		w.room.Links.Close(w.Context(), w.step, ended, waits.LinkOver)
+		w.rt.Links.Close(w.Context(), w.step, ended, waits.LinkOver)
 	}
 	switch {
 	case step.Fault != nil:
@@ -314,24 +314,24 @@ func (w *stint) end(step workflow.Step) engine.Outcome {
 	return engine.Outcome{}
 }
 
-func (w *stint) advance() (step workflow.Step, advanced bool) {
+func (w *activation) advance() (step workflow.Step, advanced bool) {
 	w.run.Draining = len(w.calls) > 0 && (len(w.notDue)+len(w.unstored) > 0 || w.checkpointIsDue(drainAfter))
 	advanced = w.grow(nil, func() { step = w.run.Advance(time.Now) })
 	w.tasks = step.Tasks
 	return step, advanced
 }
 
-func (w *stint) stopping() bool { return w.Fetching().Err() != nil }
+func (w *activation) stopping() bool { return w.Fetching().Err() != nil }
 
 // reconcile cancels the calls that the run no longer wants, and returns the effects that can be started.
-func (w *stint) reconcile(wanted []*workflow.Effect) (ready []*workflow.Effect) {
+func (w *activation) reconcile(wanted []*workflow.Effect) (ready []*workflow.Effect) {
 	for e, c := range w.calls {
 		if !slices.Contains(wanted, e) {
 			c.abandon()
 		}
 	}
 	maps.DeleteFunc(w.unstored, func(e *workflow.Effect, _ engine.Outcome) bool { return !slices.Contains(wanted, e) })
-	w.notDue, w.limited.lines = w.notDue[:0], nil
+	w.notDue, w.limited.queues = w.notDue[:0], nil
 	for _, e := range wanted {
 		_, refused := w.unstored[e]
 		switch due := w.run.Attempts(e).Due; {
@@ -344,15 +344,15 @@ func (w *stint) reconcile(wanted []*workflow.Effect) (ready []*workflow.Effect) 
 			}
 		}
 	}
-	w.lineUp(wanted, len(w.calls)+len(ready) > 0)
+	w.enqueue(wanted, len(w.calls)+len(ready) > 0)
 	return ready
 }
 
 // interruption is asked while no call is under way. It is undecided if the run goes on in memory.
-func (w *stint) interruption(step workflow.Step, ready []*workflow.Effect) engine.Outcome {
+func (w *activation) interruption(step workflow.Step, ready []*workflow.Effect) engine.Outcome {
 	sleeps := len(step.Effects) == 0
 	switch {
-	case len(step.Waits) > 0, len(ready) == 0 && len(w.limited.lines) > 0:
+	case len(step.Waits) > 0, len(ready) == 0 && len(w.limited.queues) > 0:
 		return w.waitInMailbox(step, ready)
 	case len(ready) == 0 && !sleeps && !w.stopping():
 		return w.tryLater(step)
@@ -361,52 +361,52 @@ func (w *stint) interruption(step workflow.Step, ready []*workflow.Effect) engin
 	case w.mustStore(ready):
 		return w.suspend(engine.Outcome{Verdict: engine.MustBeStored})
 	case sleeps:
-		return w.nap(step)
+		return w.shortSleep(step)
 	case len(ready) == 0:
 		return w.tryLater(step)
 	}
 	return engine.Outcome{}
 }
 
-func (w *stint) mustStore(ready []*workflow.Effect) bool {
+func (w *activation) mustStore(ready []*workflow.Effect) bool {
 	eachCall := w.step.Channel.ShortCircuit == flow.Never || w.ranOnce || len(ready) > 0 && ready[0].Once
 	return w.unsaved && (w.stopping() || w.checkpointIsDue(1) || eachCall && w.log == nil)
 }
 
 // sleep has the stored run wait until it is to wake.
-func (w *stint) sleep(step workflow.Step) engine.Outcome {
+func (w *activation) sleep(step workflow.Step) engine.Outcome {
 	o := w.suspend(engine.Outcome{Verdict: engine.Delayed}, event.Attribute{Name: deliverAtAttribute, Value: step.Wake.UTC().Format(time.RFC3339Nano)})
 	if o.Verdict == engine.Delayed {
-		w.halt(flow.RunSleeps, o.Place.Event, egress.Result{})
+		w.halt(flow.RunSleeps, o.Position.Event, egress.Result{})
 	}
 	return o
 }
 
 // halt tells the Observer that the run makes no more calls: its last call does not say so.
-func (w *stint) halt(why flow.Halt, e *event.Event, res egress.Result) {
+func (w *activation) halt(why flow.Halt, e *event.Event, res egress.Result) {
 	h := w.reporter.Hop(w.step, flow.ToStep, w.step.Destination(), e)
 	res.Status, res.Attempts = http.StatusOK, 1
 	h.Halt, h.Attempt, h.Result, h.Task = why, 1, &res, engine.FirstTask(w.tasks)
-	w.room.Observer.Hop(h)
+	w.rt.Observer.Hop(h)
 }
 
 // suspend returns o as the outcome of the stored run, which gets the attributes.
-func (w *stint) suspend(o engine.Outcome, attributes ...event.Attribute) engine.Outcome {
+func (w *activation) suspend(o engine.Outcome, attributes ...event.Attribute) engine.Outcome {
 	stored := w.stored()
-	if w.room.Engine.Tight(stored) {
+	if w.rt.Engine.Tight(stored) {
 		return w.fail(workflow.LimitError("the run is too large for the log, and there is no payload store"))
 	}
 	if ended := w.commitLeave(o.Verdict); ended.Verdict != engine.Undecided {
 		return ended
 	}
 	o.Retry = cmp.Or(o.Retry, &engine.Retry{Pauses: w.pauses})
-	return o.At(w.step, engine.Place{Event: stored.With(attributes...), Steps: w.At().Steps, Travel: flow.Stored})
+	return o.At(w.step, engine.Position{Event: stored.With(attributes...), Steps: w.At().Steps, Travel: flow.Stored})
 }
 
 // deliverAtAttribute is when a stored run that sleeps is to wake.
 const deliverAtAttribute = "deliverat"
 
-func (w *stint) stored() *event.Event {
+func (w *activation) stored() *event.Event {
 	e := w.At().Event.Without(deliverAtAttribute, waits.RunLinksAttribute, triedAttribute, unsureAttribute, endedAttribute)
 	if e.Type != flow.StoredRunType {
 		e = e.Without(waits.WakesAttribute) // a sender may have set it
@@ -417,7 +417,7 @@ func (w *stint) stored() *event.Event {
 	return w.save(flow.AtTasks(e, w.tasks...))
 }
 
-func (w *stint) answer(eventType string, data []byte) *event.Event {
+func (w *activation) answer(eventType string, data []byte) *event.Event {
 	e := &event.Event{
 		SpecVersion: "1.0", ID: w.key(""), Source: "/" + w.step.Channel.LogName(), Type: eventType,
 		DataContentType: "application/json", Data: data,
@@ -428,7 +428,7 @@ func (w *stint) answer(eventType string, data []byte) *event.Event {
 }
 
 // faulted ends a run with an error that it has not caught.
-func (w *stint) faulted(fault *workflow.Error) engine.Outcome {
+func (w *activation) faulted(fault *workflow.Error) engine.Outcome {
 	if fault.Raised() && !engine.IsNested(w.At().Event) { // an outer flow must not go on as if all were well
 		o := engine.AnsweredWith(w.answer(WorkflowFaulted, fault.JSON()))
 		w.halt(flow.RunFaulted, w.At().Event, egress.Result{Reply: o.Answer, Body: []byte(fault.Error())})
@@ -441,11 +441,11 @@ func (w *stint) faulted(fault *workflow.Error) engine.Outcome {
 		if !w.run.IsUnsure() {
 			return o
 		}
-		letter := w.At().Place
+		letter := w.At().Position
 		letter.Event = letter.Event.With(event.Attribute{Name: unsureAttribute, Value: "true"})
 		return o.At(w.step, letter)
 	}
-	return o.At(w.step, engine.Place{Event: w.stored(), Steps: w.At().Steps, Travel: flow.Stored})
+	return o.At(w.step, engine.Position{Event: w.stored(), Steps: w.At().Steps, Travel: flow.Stored})
 }
 
 // unsureAttribute is on a dead letter that begins anew, while one of its calls may still be at work. A sender that sets it only
@@ -464,7 +464,7 @@ func messageOf(e *event.Event, data []byte) workflow.Message {
 }
 
 // eventOf returns the event of an effect. It belongs to the run, with keys of its own, and has no caller.
-func (w *stint) eventOf(effect *workflow.Effect) (*event.Event, error) {
+func (w *activation) eventOf(effect *workflow.Effect) (*event.Event, error) {
 	e, err := parseEvent(effect)
 	if err == nil && effect.File != nil {
 		e.Payload, err = w.files().Payload(effect.File, true)
@@ -483,11 +483,11 @@ func (w *stint) eventOf(effect *workflow.Effect) (*event.Event, error) {
 }
 
 // mayStart counts an effect that may start further runs.
-func (w *stint) mayStart(effect *workflow.Effect) bool {
+func (w *activation) mayStart(effect *workflow.Effect) bool {
 	depth := engine.MaxReplies - w.Chain().RepliesLeft
 	if depth == 0 || effect.Target != "" && w.step.Workflow.Targets[effect.Target].Channel == "" {
 		return true
 	}
 	family := runFamily{Namespace: w.step.Channel.Namespace, Entry: flow.RunOf(w.At().Event).Entry, Workflow: w.step.UID}
-	return w.room.breadth.mayStart(family, w.key(""), depth)
+	return w.rt.breadth.mayStart(family, w.key(""), depth)
 }

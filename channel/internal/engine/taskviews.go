@@ -44,7 +44,7 @@ type Chain struct {
 	Replay      string    // the event's letters.ReplayAttribute, "" for nearly all
 }
 
-// Chain returns the task's Chain, for the room to keep up to date.
+// Chain returns the task's Chain, for the subsystem to keep up to date.
 func (t Task) Chain() *Chain { return &t.t.chain.Chain }
 
 // BeforeAttempt is Undecided if the step is to be called now: see retry.go.
@@ -144,12 +144,12 @@ type TaskReporter Task
 // Reporter returns that view of the task.
 func (t Task) Reporter() TaskReporter { return TaskReporter(t) }
 
-// Hop returns a hop of e to dest, for the room to complete and report. It is valid until the task's next hop.
+// Hop returns a hop of e to dest, for the subsystem to complete and report. It is valid until the task's next hop.
 func (t TaskReporter) Hop(s *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop {
 	return t.t.hops.call(s, leg, dest, e)
 }
 
-// Tell reports a hop that the room has made up by itself.
+// Tell reports a hop that the subsystem has made up by itself.
 func (t TaskReporter) Tell(h flow.Hop) {
 	t.t.hops.hop = h
 	t.t.r.eng.Observer.Hop(&t.t.hops.hop)
@@ -178,7 +178,7 @@ func (t TaskReporter) Begin(s *flow.Step, dest, name, method string, number int)
 	return a
 }
 
-// Attempt is a call of a room that is under way. A task may have several at once, each in a goroutine.
+// Attempt is a call of a subsystem that is under way. A task may have several at once, each in a goroutine.
 type Attempt interface {
 	Hop() *flow.Hop
 	// Called is as in egress.Request, for a call that is not made by Send.
@@ -197,7 +197,7 @@ type attempt struct {
 
 func (a *attempt) Hop() *flow.Hop { return &a.hops.hop }
 
-func (a *attempt) Called() *atomic.Int64 { return &a.hops.underWay.called }
+func (a *attempt) Called() *atomic.Int64 { return &a.hops.inFlight.called }
 
 func (a *attempt) Send(ctx context.Context, req *egress.Request, link Link) egress.Result {
 	return a.hops.send(ctx, a.step, req, link)

@@ -1,0 +1,213 @@
+package limits
+
+import (
+	"hash/maphash"
+	"iter"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/join"
+	"github.com/sidestep-dev/sidestep/internal/base/budget"
+)
+
+// Limiter has the limits of one process. Its methods may be called from any goroutine.
+type Limiter struct {
+	tables   *flow.Tables
+	window   int
+	declared Declared
+	seed     maphash.Seed
+	began    time.Time
+
+	mu     sync.Mutex // guards all limits, keys, permits and holders
+	epoch  uint64     // of the table that rules are from
+	rules  map[Name]Rule
+	limits map[Name]*limit // that have keys
+
+	keys, overflow budget.Usage // see maxKeys
+}
+
+// Declared yields the limits that the tasks of a workflow name.
+type Declared func(*flow.Workflow) iter.Seq2[string, Rule]
+
+// New returns a Limiter. window is how many records of one log a process works on at once.
+func New(tables *flow.Tables, window int, declared Declared) *Limiter {
+	return &Limiter{tables: tables, window: window, declared: declared, seed: maphash.MakeSeed(), began: time.Now(), limits: map[Name]*limit{}}
+}
+
+// Owner has calls that wait in queues. Its methods must not block, nor call the Limiter.
+type Owner interface {
+	// Waits reports whether a call still waits. Calls do not leave their queues when they are cancelled, or wake for another reason.
+	Waits(Ref) bool
+	// Grant hands over a permit, which has to be ended.
+	Grant(Ref, *Permit)
+}
+
+// Ref tells a call from the others of its Owner.
+type Ref struct {
+	Key join.Key
+	ID  join.ID
+}
+
+// moment is a time in few bytes: since the Limiter began, from 1 on.
+type moment = time.Duration
+
+func (lim *Limiter) now() moment { return time.Since(lim.began) + 1 }
+
+// Follow applies the numbers of the current table to the calls that wait.
+func (lim *Limiter) Follow() {
+	lim.mu.Lock()
+	defer lim.mu.Unlock()
+	if len(lim.limits) > 0 {
+		lim.follow()
+	}
+}
+
+func (lim *Limiter) follow() {
+	v := lim.tables.Current()
+	if v.Epoch() == lim.epoch {
+		return
+	}
+	lim.epoch, lim.rules = v.Epoch(), lim.rulesOf(v)
+	for _, l := range lim.limits {
+		if rule := l.currentRule(); rule != l.rule {
+			l.rule = rule
+			for _, k := range l.keys {
+				l.schedule(k)
+			}
+			l.serve()
+		}
+	}
+}
+
+// rulesOf returns the limits of a table. Where tasks differ about one, the lowest numbers count.
+func (lim *Limiter) rulesOf(v *flow.View) map[Name]Rule {
+	current, removed := map[Name]Rule{}, map[Name]Rule{}
+	for s := range v.Steps() {
+		rules := current
+		if s.Channel.Draining || s.Channel.Closed || s.Removed() { // nobody can edit its numbers
+			rules = removed
+		}
+		add := func(t *egress.Target) {
+			name, rule := OfTarget(t)
+			rules[name] = rules[name].and(rule)
+		}
+		if add(s.Subscriber); s.Workflow == nil {
+			continue
+		}
+		for _, to := range s.Workflow.Targets {
+			add(&to.Target)
+		}
+		for declared, rule := range lim.declared(s.Workflow) {
+			name := Name{Namespace: s.Channel.Namespace, Declared: declared}
+			rules[name] = rules[name].and(rule)
+		}
+	}
+	for name, rule := range removed {
+		if _, has := current[name]; !has {
+			current[name] = rule
+		}
+	}
+	return current
+}
+
+// UsedBy reports whether calls of a step may have to wait in queues.
+func (lim *Limiter) UsedBy(s *flow.Step) bool {
+	if s.Workflow == nil {
+		return s.Subscriber != nil && s.Subscriber.PerKey.By != ""
+	}
+	for _, to := range s.Workflow.Targets {
+		if to.Target.Limited() {
+			return true
+		}
+	}
+	for range lim.declared(s.Workflow) {
+		return true
+	}
+	return false
+}
+
+// find returns the state of a queue, which it makes if there is none. The caller ends with limit.changed.
+func (lim *Limiter) find(queue Queue) (*limit, *key) {
+	lim.follow()
+	l := lim.limits[queue.Name]
+	if l == nil {
+		l = &limit{lim: lim, name: queue.Name, former: queue.Rule, keys: map[uint64]*key{}}
+		l.rule, lim.limits[queue.Name] = l.currentRule(), l
+	}
+	return l, l.key(maphash.String(lim.seed, queue.Key), queue.Caller)
+}
+
+// Try returns a permit if a call need not wait, and else nil.
+func (lim *Limiter) Try(queue Queue) (t *Permit) {
+	lim.mu.Lock()
+	defer lim.mu.Unlock()
+	l, k := lim.find(queue)
+	if at, open := l.opens(k); open && at <= lim.now() && len(k.waiters) == 0 && l.free() > 0 {
+		t = l.issue(k)
+	}
+	l.changed(k)
+	return t
+}
+
+// maxInheritedPause bounds the pause of a key whose last call is not known. Else restarts would keep a slow queue from moving at all.
+const maxInheritedPause = time.Minute
+
+// Enqueue puts a call into a queue. inherited: another process, or an earlier one, may have just made a call of that key.
+func (lim *Limiter) Enqueue(queue Queue, o Owner, r Ref, since time.Time, inherited bool) {
+	lim.mu.Lock()
+	defer lim.mu.Unlock()
+	l, k := lim.find(queue)
+	if inherited && k.sent == 0 && len(k.waiters) == 0 {
+		k.paused = max(k.paused, lim.now()+min(l.interval(), maxInheritedPause))
+	}
+	if !queue.Paused.IsZero() {
+		k.paused = max(k.paused, lim.now()+time.Until(queue.Paused))
+	}
+	k.push(waiter{o, r, since.UnixNano()})
+	l.changed(k)
+}
+
+// Withdraw takes all calls of an Owner out of their queues, and returns them.
+func (lim *Limiter) Withdraw(o Owner) (all []Ref) {
+	lim.mu.Lock()
+	defer lim.mu.Unlock()
+	for _, l := range lim.limits {
+		for _, k := range l.keys {
+			k.waiters = slices.DeleteFunc(k.waiters, func(w waiter) bool {
+				if w.owner == o {
+					all = append(all, w.ref)
+				}
+				return w.owner == o
+			})
+			l.schedule(k)
+		}
+		l.serve()
+	}
+	return all
+}
+
+// PausedUntil returns when the pause of a queue ends, or zero.
+func (lim *Limiter) PausedUntil(queue Queue) (until time.Time) {
+	lim.mu.Lock()
+	defer lim.mu.Unlock()
+	l, k := lim.find(queue)
+	if left := k.paused - lim.now(); left > 0 {
+		until = time.Now().Add(left).UTC()
+	}
+	l.changed(k)
+	return until
+}
+
+// Stop ends the timers. It is called when no call is made any more.
+func (lim *Limiter) Stop() {
+	lim.mu.Lock()
+	defer lim.mu.Unlock()
+	for _, l := range lim.limits {
+		if l.timer != nil {
+			l.timer.Stop()
+		}
+	}
+}

@@ -15,10 +15,10 @@
 //
 //   - A plain event, from ingress/handler.go on, and where a step's 503 leads: internal/engine/doc.go.
 //   - Where a late answer meets its event or its run: internal/waits/doc.go.
-//   - A new kind of step is a function, and one line in Dispatcher.hooks; localkind_test.go is a whole example. flow/kind.go may
+//   - A new kind of step is a function, and one entry in Dispatcher.hooks; localkind_test.go is a whole example. flow/kind.go may
 //     allow it short cuts. For users to write it in YAML, sequence/manifest and kube/watch have to set Subscription.Builtin; their
 //     files workflow.go do the like for Subscription.Workflow.
-//   - A new question before each leg is one line in Dispatcher.hooks, too.
+//   - A new question before each leg is one entry in Dispatcher.hooks, too.
 //
 // The engine and the subsystems use these packages, which know neither:
 //

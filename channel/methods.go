@@ -2,6 +2,7 @@ package channel
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/callers"
@@ -36,21 +37,21 @@ func (d *Dispatcher) Hold() *View { return d.engine.Tables.Hold() }
 
 // Observed returns the epoch of the oldest table that a publish or a chain still works from. Once
 // it has reached the epoch that Apply returned, nothing is routed by an older table any more.
-func (d *Dispatcher) Observed() uint64 { return d.engine.Observed() }
+func (d *Dispatcher) Observed() uint64 { return d.engine.Tables.Observed() }
 
 // ObservedOf returns Observed for single channels, by "namespace/name": the epoch of the oldest table by
 // which something may still reach the channel.
 func (d *Dispatcher) ObservedOf(logs ...string) map[string]uint64 {
-	return d.engine.ObservedOf(logs...)
+	return d.engine.Tables.ObservedOf(logs...)
 }
 
 // SetKeys replaces Config.Key while events flow. The first key signs from now on; signatures of all
 // of them are accepted, so that records in logs stay readable: see package signing. An error
 // changes nothing.
-func (d *Dispatcher) SetKeys(keys ...[]byte) error { return d.engine.SetKeys(keys...) }
+func (d *Dispatcher) SetKeys(keys ...[]byte) error { return d.engine.Signer.SetKeys(keys...) }
 
 // Epoch returns the epoch of the current table, 0 before the first.
-func (d *Dispatcher) Epoch() uint64 { return d.engine.Epoch() }
+func (d *Dispatcher) Epoch() uint64 { return d.engine.Tables.Current().Epoch() }
 
 // Edits returns when this process saw the flow of a subscription being edited. Events that waited then may have
 // moved to another subscription, of which no Observer is told.
@@ -178,7 +179,7 @@ func (d *Dispatcher) Tune(t Tuning) error { return d.engine.Tune(t) }
 // PayloadRoom reports why ingress should take no payload for a channel now, or nil; length is
 // negative if it is not known. Events already in a flow are not subject to it.
 func (d *Dispatcher) PayloadRoom(c *Channel, length int64) error {
-	return d.engine.PayloadCapacity(c, length)
+	return d.engine.Claims.Admit(c.Namespace, length)
 }
 
 // Spent returns the quotas that are used up now.
@@ -191,7 +192,10 @@ func (d *Dispatcher) OpenLink(ctx context.Context, path string) (*Link, error) {
 
 // Answer is TryAnswer, but it returns nil for an answer that comes too late, too.
 func (d *Dispatcher) Answer(ctx context.Context, l *Link, e *event.Event) error {
-	return d.waits.Answer(ctx, l, e)
+	if err := d.TryAnswer(ctx, l, e); !errors.Is(err, ErrLinkAnswered) && !errors.Is(err, ErrLinkOver) {
+		return err
+	}
+	return nil
 }
 
 // TryAnswer stores e as the late answer that a link stands for. nil: e is durable, and is the answer that counts. After

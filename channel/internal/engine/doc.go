@@ -62,8 +62,8 @@
 //   - a large answer that the next step reads while it comes: relay.go
 //   - a chain that begins while its event is being stored: headstart.go
 //   - an event that is posted twice: repeats.go, names.go
-//   - a call that is made at most once: intents.go, intentstore.go
-//   - the answer for a caller: caller.go, and pendinganswers.go and pendingrecord.go while the payload store is away;
+//   - a call that is made at most once: intents.go
+//   - the answer for a caller: caller.go, and pendinganswers.go while the payload store is away;
 //     a flow as a step of another one: nested.go
 //   - a paused step: pause.go; an edited flow: edited.go, by flow/way.go and package lineage;
 //     a deleted flow: checkStep in checks.go, and internal/dispatcher/remover
@@ -88,7 +88,7 @@
 // # Tables
 //
 // Apply replaces the whole table. Code that works from a table holds its View, for a publish or for one
-// attempt of a chain; Observed is the oldest one held. A record that waits, for any reason, holds none,
+// attempt of a chain; Tables.Observed is the oldest one held. A record that waits, for any reason, holds none,
 // and neither does a call whose answer goes to a Broker: that is for the Triggers that there are by then.
 //
 // # Decisions

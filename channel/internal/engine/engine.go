@@ -129,7 +129,7 @@ func New(c Config) (*Engine, error) {
 	eng.panics.paused, eng.panics.restarts = make(map[string]error), make(map[string][]time.Time)
 	eng.fetching, eng.stopFetching = context.WithCancelCause(context.Background())
 	eng.working, eng.stopWorking = context.WithCancelCause(context.Background())
-	if err := eng.SetKeys(c.Key); err != nil {
+	if err := eng.Signer.SetKeys(c.Key); err != nil {
 		return nil, fmt.Errorf("configure dispatcher: %w", err)
 	}
 	empty, err := flow.NewView(0, new(flow.Table), nil)
@@ -255,24 +255,6 @@ func (eng *Engine) remove(r *runner) {
 	}
 	delete(eng.runners, r.uid)
 }
-
-// Observed returns the epoch of the oldest table that a publish or a chain still works from. Once
-// it has reached the epoch that Apply returned, nothing is routed by an older table any more.
-func (eng *Engine) Observed() uint64 { return eng.Tables.Observed() }
-
-// ObservedOf returns Observed for single channels, by "namespace/name": the epoch of the oldest table by
-// which something may still reach the channel.
-func (eng *Engine) ObservedOf(logs ...string) map[string]uint64 {
-	return eng.Tables.ObservedOf(logs...)
-}
-
-// SetKeys replaces Config.Key while events flow. The first key signs from now on; signatures of all
-// of them are accepted, so that records in logs stay readable: see package signing. An error
-// changes nothing.
-func (eng *Engine) SetKeys(keys ...[]byte) error { return eng.Signer.SetKeys(keys...) }
-
-// Epoch returns the epoch of the current table, 0 before the first.
-func (eng *Engine) Epoch() uint64 { return eng.Tables.Current().Epoch() }
 
 // Close stops in order: no more records are fetched; tasks in flight are finished until ctx ends
 // (retries and waiting records do not wait: they come back); the rest is cancelled with ErrStopped.

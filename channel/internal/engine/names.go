@@ -26,7 +26,7 @@ import (
 // Only a stored record takes a name, so no crash leaves a name without a run. A record that comes again finds its own
 // reservation. The names are notes in the payload store, as no log can be asked by key on every backend.
 //
-// intentstore.go decides in the same way which task makes a call that must not be repeated.
+// intents.go decides in the same way which task makes a call that must not be repeated.
 
 // Reservation is how a record asks for a name. No text has a semicolon.
 type Reservation struct {

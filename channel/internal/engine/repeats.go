@@ -100,7 +100,7 @@ func (eng *Engine) capacityForNames(c *flow.Channel) error {
 	if eng.Claims == nil {
 		return &RefusedError{"deduplicate needs a payload store, and there is none: set claim-check.store"}
 	}
-	return eng.PayloadCapacity(c, -1)
+	return eng.Claims.Admit(c.Namespace, -1)
 }
 
 // endRepeat ends the task of a record whose name another record has taken. It waits while the payload store is away: to

@@ -94,12 +94,6 @@ func (eng *Engine) oneNamespace() bool {
 	return !slices.ContainsFunc(all, func(c *flow.Channel) bool { return c.Namespace != all[0].Namespace })
 }
 
-// PayloadCapacity reports why ingress should take no payload for a channel now, or nil; length is
-// negative if it is not known. Events already in a flow are not subject to it.
-func (eng *Engine) PayloadCapacity(c *flow.Channel, length int64) error {
-	return eng.Claims.Admit(c.Namespace, length)
-}
-
 // Spent is a namespace that has used up a quota.
 type Spent struct {
 	Namespace string

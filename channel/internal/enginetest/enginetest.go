@@ -88,7 +88,10 @@ func NewTask(t *testing.T, eng *engine.Engine, s *flow.Step, id string) *Task {
 	return &Task{
 		State: engine.LegState{Leg: flow.ToStep, Position: engine.Position{Event: e, Travel: flow.Stored}},
 		t:     t, view: eng.Tables.Current(), chain: engine.Chain{RepliesLeft: engine.MaxReplies},
-		in: engine.Input{Record: &backend.Delivery{Record: rec, Stored: time.Now()}, Received: time.Now(), Event: e, Log: s.Channel.LogName(), UID: s.UID, Namespace: s.Namespace},
+		in: engine.Input{
+			Record: &backend.Delivery{Record: rec, Stored: time.Now()}, Received: time.Now(), Event: e,
+			Log: s.Channel.LogName(), UID: s.UID, Namespace: s.Namespace,
+		},
 	}
 }
 

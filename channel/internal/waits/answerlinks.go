@@ -3,7 +3,6 @@ package waits
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -161,14 +160,6 @@ func (l *Link) Plain(contentType string, data []byte) *event.Event {
 	return &event.Event{
 		SpecVersion: "1.0", ID: l.key.String(), Source: LateAnswerPath, Type: PlainAnswerType, DataContentType: contentType, Data: data,
 	}
-}
-
-// Answer is TryAnswer, but it returns nil for an answer that comes too late, too.
-func (co *Coordinator) Answer(ctx context.Context, l *Link, e *event.Event) error {
-	if err := co.TryAnswer(ctx, l, e); !errors.Is(err, ErrLinkAnswered) && !errors.Is(err, ErrLinkOver) {
-		return err
-	}
-	return nil
 }
 
 // TryAnswer stores e as the late answer that a link stands for. nil: e is durable, and is the answer that counts. After

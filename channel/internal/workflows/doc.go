@@ -9,7 +9,7 @@
 //	answers.go     calls whose answers come late
 //	files.go       data that it passes on unread, with package runfiles
 //	waits.go       how a run goes to its mailbox, and wakes; events.go: which events are for it
-//	compute.go     its computing, in turns from cpuqueue.go; crashwatch.go, crashsuspect.go: a run that ends the process
+//	compute.go     its computing, in turns from cpuqueue.go; crashwatch.go: a run that ends the process
 //	memory.go      its memory; breadth.go: a bound on runs that start each other
 //	history.go     what is recorded of it
 //	schedule.go    a run that the clock starts

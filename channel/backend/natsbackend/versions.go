@@ -56,7 +56,9 @@ func putStream(ctx context.Context, js jetstream.JetStream, c jetstream.StreamCo
 	affected := js.Conn().ConnectedClusterName() != "" && isBefore(js.Conn().ConnectedServerVersion(), 2, 12, 4)
 	stream, err := js.CreateOrUpdateStream(ctx, c)
 	if affected && err == nil {
-		_, _ = js.CreateStream(ctx, c) // Best effort: the update has succeeded, and the next metadata snapshot also removes the risk.
+		for range 2 { // A node replays an entry only if a later entry says that it was committed.
+			_, _ = js.CreateStream(ctx, c) // Best effort: the update has succeeded, and the next metadata snapshot also removes the risk.
+		}
 	}
 	return stream, err
 }

@@ -106,7 +106,7 @@ test-upgrade: ## upgrade a cluster from the first release and take it back, unde
 simulate: ## ten thousand histories each of the engine with faults and of the reference model, and the choice of pods, in simulated time (about 15 minutes)
 	SIDESTEP_SEEDS=10000 $(GO) test -vet=off -count=1 -timeout 40m -run NoEventIsLostInAnySimulated ./channel/
 	SIDESTEP_SEEDS=$(MODEL_SEEDS) GOGC=400 $(GO) test -vet=off -count=1 -timeout 40m -run FlowsDoWhatTheModelSays ./channel/
-	$(GO) test -vet=off -count=1 -timeout 40m -run ARunTakesOneWayWherever ./channel/
+	$(GO) test -vet=off -count=1 -timeout 40m -run ARunTakesOneWayWherever ./channel/internal/workflows/
 	$(GO) test -vet=off -count=1 -timeout 40m -run BetterOfStaying ./colocate/balance/
 	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 40m -run AFleet ./channel/backend/kafkabackend/
 

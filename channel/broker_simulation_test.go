@@ -10,6 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/filter"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
 // TestNoTriggerMissesAnEventInAnySimulatedHistory is as the histories beside, with a Broker: random
@@ -18,10 +19,10 @@ import (
 // there is a dead letter that says why not.
 func TestNoTriggerMissesAnEventInAnySimulatedHistory(t *testing.T) {
 	n := uint64(seeds / 2)
-	if raceEnabled || testing.Short() {
+	if RaceEnabled || testing.Short() {
 		n = seedsShort / 2
 	}
-	simulate(t, n, func(t *testing.T, seed uint64) { newBrokerSimulation(t, seed).run() })
+	Simulate(t, n, func(t *testing.T, seed uint64) { newBrokerSimulation(t, seed).run() })
 }
 
 // generations of events: a Trigger answers with an event of the next one.
@@ -39,7 +40,7 @@ func newBrokerSimulation(t *testing.T, seed uint64) *brokerSimulation {
 	s.length = 2 + s.r.IntN(5) // the Broker, which is c0, and its Triggers
 	s.colocate()
 	modes := []channel.ShortCircuit{channel.Colocated, channel.Always, channel.Always, channel.Never}
-	s.table = sequence(s.length, modes[s.r.IntN(len(modes))], nil)
+	s.table = Sequence(s.length, modes[s.r.IntN(len(modes))], nil)
 	s.table[0].Broker = true
 	s.table[0].Subscriptions[0].Subscriber, s.table[0].Subscriptions[0].Reply = nil, nil
 	s.wants = make([][]string, s.length)
@@ -59,7 +60,7 @@ func newBrokerSimulation(t *testing.T, seed uint64) *brokerSimulation {
 		sub := c.Subscriptions[0]
 		s.dress(i, sub)
 		sub.DeadLetter, sub.Reply, sub.Unrepeatable = nil, &channel.Destination{Channel: "ns/c0"}, s.r.IntN(6) == 0
-		s.step(fmt.Sprintf("http://s%d", i), s.trigger(i, rand.New(rand.NewPCG(seed, uint64(100+i)))))
+		s.Step(fmt.Sprintf("http://s%d", i), s.trigger(i, rand.New(rand.NewPCG(seed, uint64(100+i)))))
 	}
 	return s
 }
@@ -96,7 +97,7 @@ func (s *brokerSimulation) trigger(i int, r *rand.Rand) func(*egress.Request) eg
 			time.Sleep(4 * time.Second)
 			return egress.Result{Err: fmt.Errorf("timeout")}
 		case s.flip(r, 12):
-			return status([]int{500, 503, 429, 404, 400}[len(q.Event.ID)%5], "no")(q)
+			return Status([]int{500, 503, 429, 404, 400}[len(q.Event.ID)%5], "no")(q)
 		}
 		e := *q.Event
 		e.ID, e.Type = answerOf(i, e.ID, e.Type)
@@ -108,15 +109,15 @@ func (s *brokerSimulation) trigger(i int, r *rand.Rand) func(*egress.Request) eg
 }
 
 func (s *brokerSimulation) run() {
-	s.t.Helper()
+	s.T.Helper()
 	s.connectFirst()
-	s.start(s.configure)
-	s.apply(s.table...)
+	s.Start(s.configure)
+	s.Apply(s.table...)
 	inner := s.next()
 	for round := range 2 + s.r.IntN(3) {
 		s.post(round)
 		time.Sleep(time.Duration(s.r.IntN(6000)) * time.Millisecond)
-		if s.weather == calm {
+		if s.weather == NoFaults {
 			continue
 		}
 		if s.r.IntN(3) == 0 {
@@ -134,18 +135,18 @@ func (s *brokerSimulation) run() {
 	s.simulation.mu.Unlock()
 	s.settle()
 	for i := 1; i < s.length; i++ {
-		for _, l := range s.letters(channel.DeadLetterQuery{Channel: fmt.Sprintf("ns/c%d", i), Limit: 1 << 20}) {
+		for _, l := range s.Letters(channel.DeadLetterQuery{Channel: fmt.Sprintf("ns/c%d", i), Limit: 1 << 20}) {
 			s.dead[fmt.Sprint(i, " ", l.ID)]++
 		}
 	}
-	s.stop()
+	s.Stop()
 	for _, e := range s.accepted {
 		s.reached(e.ID, e.Type)
 	}
-	if s.weather == calm {
+	if s.weather == NoFaults {
 		for key, n := range s.got {
 			if n != 1 {
-				s.t.Errorf("seed %d: Trigger and event %s: %d answers, though nothing failed but steps", s.seed, key, n)
+				s.T.Errorf("seed %d: Trigger and event %s: %d answers, though nothing failed but steps", s.seed, key, n)
 			}
 		}
 	}
@@ -153,9 +154,9 @@ func (s *brokerSimulation) run() {
 
 func (s *brokerSimulation) post(round int) {
 	for i := range 5 + s.r.IntN(15) {
-		e := typed(fmt.Sprintf("%d-%d", round, i), fmt.Sprint([]string{"a", "b"}[s.r.IntN(2)], 0))
-		v := s.d.Hold()
-		err := s.d.Publish(s.t.Context(), v.ByName("ns", "c0"), e)
+		e := Typed(fmt.Sprintf("%d-%d", round, i), fmt.Sprint([]string{"a", "b"}[s.r.IntN(2)], 0))
+		v := s.Dispatcher.Hold()
+		err := s.Dispatcher.Publish(s.T.Context(), v.ByName("ns", "c0"), e)
 		v.Release()
 		if err == nil {
 			s.accepted = append(s.accepted, e)
@@ -176,7 +177,7 @@ func (s *brokerSimulation) reached(id, eventType string) {
 		case s.got[key] > 0:
 			s.reached(answerOf(i, id, eventType))
 		default:
-			s.t.Errorf("seed %d: Trigger %d wants event %s of type %s, and has neither got it nor a dead letter",
+			s.T.Errorf("seed %d: Trigger %d wants event %s of type %s, and has neither got it nor a dead letter",
 				s.seed, i, id, eventType)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
 // TestEachCallerFindsItsAnswerInAnySimulatedHistory adds callers to the histories with payloads. They wait for up
@@ -21,7 +22,7 @@ import (
 //   - The answer is that of the last step to the caller's own event, or names a step at which the event has failed.
 //   - Each step gets the carried attribute, and for a large event a link to its data that can be read.
 func TestEachCallerFindsItsAnswerInAnySimulatedHistory(t *testing.T) {
-	simulate(t, 2*payloadSeeds(), func(t *testing.T, seed uint64) {
+	Simulate(t, 2*PayloadSeeds(), func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
 		s.callers = &simulatedCallers{s: s}
 		s.settled = s.callers.check
@@ -52,7 +53,7 @@ func (c *simulatedCallers) call(e *event.Event) (_ *event.Event, accepted func(e
 	}
 	caller := callers.Of("ns", e.ID)
 	caller.Named = c.s.r.IntN(2) == 0
-	call, patience := c.s.d.Calls().Expect(caller), time.Duration(c.s.r.IntN(20))*time.Second
+	call, patience := c.s.Dispatcher.Calls().Expect(caller), time.Duration(c.s.r.IntN(20))*time.Second
 	return flow.Context{Caller: caller}.On(e.With(event.Attribute{Name: "order", Value: e.ID})), func(err error) {
 		if err != nil {
 			call.Close()
@@ -87,22 +88,22 @@ func (c *simulatedCallers) enters(i int, e *event.Event) {
 		return
 	}
 	_, large := c.origins.Load(e.ID)
-	path, linked := strings.CutPrefix(e.Get(flow.OriginAttribute), linkBase)
+	path, linked := strings.CutPrefix(e.Get(flow.OriginAttribute), LinkBase)
 	if e.Get("order") != e.ID || linked != large {
-		c.s.t.Errorf("seed %d: step %d got event %s, large: %v, with %v", c.s.seed, i, e.ID, large, e.Attributes)
+		c.s.T.Errorf("seed %d: step %d got event %s, large: %v, with %v", c.s.seed, i, e.ID, large, e.Attributes)
 	}
 	if !linked {
 		return
 	}
 	claim, _, err := c.s.payloads.room.ParseLink(path)
 	if err != nil {
-		c.s.t.Errorf("seed %d: step %d got event %s with a link that is not valid: %v", c.s.seed, i, e.ID, err)
+		c.s.T.Errorf("seed %d: step %d got event %s with a link that is not valid: %v", c.s.seed, i, e.ID, err)
 		return
 	}
 	// Not through the Checkroom, whose store fails now and then.
 	names, _ := c.s.payloads.store.Payloads(context.Background())
 	if !strings.Contains(strings.Join(names, " "), claim.Object) {
-		c.s.t.Errorf("seed %d: step %d got event %s with a link to data that is gone", c.s.seed, i, e.ID)
+		c.s.T.Errorf("seed %d: step %d got event %s with a link to data that is gone", c.s.seed, i, e.ID)
 	}
 }
 
@@ -122,13 +123,13 @@ func (c *simulatedCallers) want(id string, a callers.Answer) {
 	if f := a.Failure; f != nil {
 		var i int
 		if _, err := fmt.Sscanf(f.Step, "s%d", &i); err != nil || len(s.at[i].failed[id]) == 0 || f.Reason == "" {
-			s.t.Errorf("seed %d: the caller of %s hears of a failure that there was not: %+v", s.seed, id, f)
+			s.T.Errorf("seed %d: the caller of %s hears of a failure that there was not: %+v", s.seed, id, f)
 		}
 		return
 	}
 	e := a.Event
 	if e == nil || e.ID != id || strings.Count(e.Type, ">") != s.length || e.Get("order") != id || e.Get(flow.OriginAttribute) != "" {
-		s.t.Errorf("seed %d: the caller of %s got %+v", s.seed, id, e)
+		s.T.Errorf("seed %d: the caller of %s got %+v", s.seed, id, e)
 	}
 }
 
@@ -136,11 +137,11 @@ func (c *simulatedCallers) want(id string, a callers.Answer) {
 func (c *simulatedCallers) check() {
 	c.waiting.Wait()
 	for id, caller := range c.asking {
-		call := c.s.d.Calls().Resume(caller)
+		call := c.s.Dispatcher.Calls().Resume(caller)
 		a, err := call.Look(context.Background())
 		call.Close()
 		if err != nil {
-			c.s.t.Errorf("seed %d: the caller of %s finds no answer: %v", c.s.seed, id, err)
+			c.s.T.Errorf("seed %d: the caller of %s finds no answer: %v", c.s.seed, id, err)
 			continue
 		}
 		c.want(id, a)

@@ -14,6 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
@@ -46,10 +47,10 @@ func TestEventsFindTheirStepAfterEditsOnRealBrokers(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				w := newWorld(t, func(c *channel.Config) { c.Backend = b })
-				w.backend = b
+				w := NewWorld(t, func(c *channel.Config) { c.Backend = b })
+				w.Backend = b
 				defer func() {
-					w.stop()
+					w.Stop()
 					if err := b.Close(context.Background()); err != nil {
 						t.Error(err)
 					}

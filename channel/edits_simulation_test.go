@@ -13,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
 // TestEventsFindTheirStepInAnySimulatedEdit edits a Sequence or Parallel at random, while its events are at a slow step,
@@ -21,12 +22,12 @@ import (
 // version that it has seen.
 func TestEventsFindTheirStepInAnySimulatedEdit(t *testing.T) {
 	n := uint64(200)
-	if raceEnabled || testing.Short() {
+	if RaceEnabled || testing.Short() {
 		n = 30
 	}
-	simulate(t, n, func(t *testing.T, seed uint64) {
-		e := newEdits(newWorld(t), seed, 5*time.Minute)
-		defer func() { e.stop() }()
+	Simulate(t, n, func(t *testing.T, seed uint64) {
+		e := newEdits(NewWorld(t), seed, 5*time.Minute)
+		defer func() { e.Stop() }()
 		for range 4 + e.r.IntN(5) {
 			for range 1 + e.r.IntN(3) {
 				e.something()
@@ -65,7 +66,7 @@ type journey struct {
 
 // edits is a flow that is edited, and what has happened to its events.
 type edits struct {
-	*world
+	*World
 	r        *rand.Rand
 	seed     uint64
 	pause    time.Duration // before the first retry
@@ -87,21 +88,21 @@ type edits struct {
 	replays  int // that have yet to reach the reply of a Sequence
 }
 
-func newEdits(w *world, seed uint64, pause time.Duration) *edits {
+func newEdits(w *World, seed uint64, pause time.Duration) *edits {
 	e := &edits{
-		world: w, pause: pause, r: rand.New(rand.NewPCG(seed, 7)), seed: seed, parallel: seed%3 == 2, ordered: seed%5 == 4,
+		World: w, pause: pause, r: rand.New(rand.NewPCG(seed, 7)), seed: seed, parallel: seed%3 == 2, ordered: seed%5 == 4,
 		trouble: map[byte]int{}, paused: map[int]bool{}, journeys: map[string]*journey{}, table: new(channel.Table),
 	}
 	e.mode = []channel.ShortCircuit{channel.Always, channel.Never}[e.r.IntN(2)]
 	for _, role := range []byte(roles) {
 		for address := range mostReplaced {
-			e.step("http://"+branch{role: role, address: address}.String(), e.behave(role))
+			e.Step("http://"+branch{role: role, address: address}.String(), e.behave(role))
 		}
 	}
 	for _, filter := range []string{"F", "G"} {
-		e.step("http://"+filter, reply(func(in *event.Event) *event.Event { return in }))
+		e.Step("http://"+filter, Reply(func(in *event.Event) *event.Event { return in }))
 	}
-	e.step("http://end", e.end)
+	e.Step("http://end", e.end)
 	for range 2 + e.r.IntN(4) {
 		e.flow = append(e.flow, e.fresh())
 	}
@@ -121,14 +122,14 @@ func (e *edits) fresh() branch {
 
 func (e *edits) behave(role byte) func(*egress.Request) egress.Result {
 	return func(q *egress.Request) egress.Result {
-		e.mu.Lock()
+		e.Mu.Lock()
 		j, code := e.journeys[q.Event.ID], e.trouble[role]
 		if q.Event.Get(channel.ReplayAttribute) == "" && !slices.Contains(j.keys[role], q.IdempotencyKey) {
 			j.keys[role] = append(j.keys[role], q.IdempotencyKey)
 		}
-		e.mu.Unlock()
+		e.Mu.Unlock()
 		if code > 0 {
-			return status(code, "no")(q)
+			return Status(code, "no")(q)
 		}
 		if code == slowStep {
 			time.Sleep(5 * time.Second)
@@ -140,14 +141,14 @@ func (e *edits) behave(role byte) func(*egress.Request) egress.Result {
 }
 
 func (e *edits) end(q *egress.Request) egress.Result {
-	e.mu.Lock()
-	defer e.mu.Unlock()
+	e.Mu.Lock()
+	defer e.Mu.Unlock()
 	if j := e.journeys[q.Event.ID]; q.Event.Get(channel.ReplayAttribute) == "" {
 		j.ways, j.last = append(j.ways, q.Event.Type[1:]), len(e.versions)-1
 	} else {
 		e.replays--
 	}
-	return accept(q)
+	return Accept(q)
 }
 
 // edit changes the flow, or undoes the last change.
@@ -167,9 +168,9 @@ func (e *edits) edit() {
 		i := e.r.IntN(len(now))
 		now[at], now[i] = now[i], now[at]
 	}
-	e.mu.Lock()
+	e.Mu.Lock()
 	e.flow, e.versions = now, append(e.versions, now)
-	e.mu.Unlock()
+	e.Mu.Unlock()
 	e.note("edit %v to %v", was, now)
 	e.use()
 }
@@ -180,7 +181,7 @@ func (e *edits) note(format string, args ...any) {
 
 // use applies the flow as files do: a position that it has lost stays in the table for its events.
 func (e *edits) use() {
-	e.t.Helper()
+	e.T.Helper()
 	front := &channel.Channel{Namespace: "ns", Name: "p", URL: "http://p", Retain: 1000 * time.Hour, KeepDeadLetters: 1000 * time.Hour, Ordered: e.ordered, ShortCircuit: e.mode}
 	table := new(channel.Table)
 	for n := range max(len(e.flow), len(e.removed)) {
@@ -208,14 +209,14 @@ func (e *edits) use() {
 	}
 	flow.Remember(e.table, table)
 	e.table = table
-	e.apply(table.Channels...)
+	e.Apply(table.Channels...)
 }
 
 func (e *edits) subscription(n int) *channel.Subscription {
 	s := &channel.Subscription{
 		UID: fmt.Sprint("u", n), Namespace: "ns", Name: fmt.Sprint("s", n), Part: channel.Part{Flow: "s", Number: n, Parallel: e.parallel},
 		Subscriber: &egress.Target{URL: "http://" + branch{role: e.flow[n].role, address: e.flow[n].address}.String()}, Paused: e.paused[n],
-		Policy: egress.Policy{Retry: 1 << 20, Delay: e.pause, Backoff: egress.Linear}, Reply: toURL("end"),
+		Policy: egress.Policy{Retry: 1 << 20, Delay: e.pause, Backoff: egress.Linear}, Reply: ToURL("end"),
 	}
 	if !e.parallel && n+1 < len(e.flow) {
 		s.Reply = &channel.Destination{Channel: fmt.Sprint("ns/c", n+1)}
@@ -239,14 +240,14 @@ func (e *edits) filter(n int) *channel.Subscription {
 func (e *edits) something() {
 	switch e.r.IntN(10) {
 	case 0:
-		e.note("redriven: %+v", e.redrive(channel.LetterChoice{}, 0))
+		e.note("redriven: %+v", e.Redrive(channel.LetterChoice{}, 0))
 	case 1:
 		e.replaySome()
 	case 2:
 		e.note("restart")
-		e.stop()
-		e.backend = e.store.Connect()
-		e.start()
+		e.Stop()
+		e.Backend = e.Store.Connect()
+		e.Start()
 		e.use()
 	case 3:
 		e.pauseOne()
@@ -272,8 +273,8 @@ func (e *edits) pauseOne() {
 
 // makeTrouble has one more step answer with a status; 0 heals all.
 func (e *edits) makeTrouble(code int) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
+	e.Mu.Lock()
+	defer e.Mu.Unlock()
 	role := e.flow[e.r.IntN(len(e.flow))].role
 	if e.trouble[role] = code; code == 0 {
 		clear(e.trouble)
@@ -283,59 +284,59 @@ func (e *edits) makeTrouble(code int) {
 
 // post posts an event that is due so much later.
 func (e *edits) post(later time.Duration) {
-	e.mu.Lock()
+	e.Mu.Lock()
 	id := fmt.Sprint(len(e.journeys))
 	e.journeys[id] = &journey{first: len(e.versions) - 1, keys: map[byte][]string{}}
-	e.mu.Unlock()
-	one := ev(id).With(event.Attribute{Name: "partitionkey", Value: id})
+	e.Mu.Unlock()
+	one := NewEvent(id).With(event.Attribute{Name: "partitionkey", Value: id})
 	if later > 0 {
 		one = one.With(event.Attribute{Name: "deliverat", Value: time.Now().Add(later).Format(time.RFC3339Nano)})
 	}
 	e.note("post %s, due in %v", id, later)
 	if e.parallel {
-		e.publish("p", one)
+		e.Publish("p", one)
 	} else {
-		e.publish("c0", one)
+		e.Publish("c0", one)
 	}
 }
 
 func (e *edits) replaySome() {
 	uid := fmt.Sprint("u", e.r.IntN(len(e.flow)))
-	p := e.replay(channel.ReplayChoice{Of: func(_ string, s *channel.Subscription) bool { return s.UID == uid }}, nil, 0)
+	p := e.Replay(channel.ReplayChoice{Of: func(_ string, s *channel.Subscription) bool { return s.UID == uid }}, nil, 0)
 	e.note("replayed to %s: %+v", uid, p)
-	e.mu.Lock()
-	defer e.mu.Unlock()
+	e.Mu.Lock()
+	defer e.Mu.Unlock()
 	e.replays += int(p.Done)
 }
 
 // finish heals and resumes all steps, redrives their dead letters, waits until no event is left, and judges the ways.
 func (e *edits) finish(poll, patience time.Duration) {
-	e.t.Helper()
+	e.T.Helper()
 	e.makeTrouble(0)
 	clear(e.paused)
 	e.use()
 	// A list of runs may miss an event that is between two logs.
 	for end, quiet := time.Now().Add(patience), 0; time.Now().Before(end) && (quiet < 2 || e.judge() != nil); time.Sleep(poll) {
-		for _, l := range e.allLetters() {
+		for _, l := range e.AllLetters() {
 			if l.Status != 400 {
-				e.t.Errorf("no step has refused this dead letter: %s", l.Reason)
+				e.T.Errorf("no step has refused this dead letter: %s", l.Reason)
 			}
 		}
-		e.redrive(channel.LetterChoice{SkipRemoved: true}, 0)
-		runs, err := e.d.Runs(e.t.Context(), channel.RunChoice{})
+		e.Redrive(channel.LetterChoice{SkipRemoved: true}, 0)
+		runs, err := e.Dispatcher.Runs(e.T.Context(), channel.RunChoice{})
 		if quiet++; err != nil || len(runs) > 0 {
 			quiet = 0
 		}
 	}
-	if err := e.judge(); err != nil || e.t.Failed() {
-		e.t.Fatalf("%v\nseed %d, parallel %t, mode %d, ordered %t:\n%s", err, e.seed, e.parallel, e.mode, e.ordered, strings.Join(e.did, "\n"))
+	if err := e.judge(); err != nil || e.T.Failed() {
+		e.T.Fatalf("%v\nseed %d, parallel %t, mode %d, ordered %t:\n%s", err, e.seed, e.parallel, e.mode, e.ordered, strings.Join(e.did, "\n"))
 	}
 }
 
 // judge returns the first breach of the rule.
 func (e *edits) judge() error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
+	e.Mu.Lock()
+	defer e.Mu.Unlock()
 	if e.replays != 0 && !e.parallel {
 		return fmt.Errorf("%d replayed events have not reached the reply", e.replays)
 	}

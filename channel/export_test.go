@@ -2,11 +2,13 @@ package channel
 
 import "github.com/sidestep-dev/sidestep/channel/internal/engine"
 
-// NewWith is New with other hooks.
-func NewWith(c Config, edit func(*engine.Hooks)) (*Dispatcher, error) {
-	return assemble(c, func(d *Dispatcher) engine.Hooks {
-		hooks := d.hooks()
-		edit(&hooks)
-		return hooks
-	})
+// NewWith returns a New that edits the hooks.
+func NewWith(edit func(*engine.Hooks)) func(Config) (*Dispatcher, error) {
+	return func(c Config) (*Dispatcher, error) {
+		return assemble(c, func(d *Dispatcher) engine.Hooks {
+			hooks := d.hooks()
+			edit(&hooks)
+			return hooks
+		})
+	}
 }

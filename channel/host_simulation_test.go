@@ -12,6 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
 // sharedHost has all steps of a simulation, each at a path of its own, and one more that hangs while anything
@@ -46,16 +47,16 @@ func (s *simulation) shareHost() {
 	h.client = egress.New(egress.Config{Dial: h.dial})
 	server := &http.Server{Handler: h}
 	go func() { _ = server.Serve(h) }()
-	s.t.Cleanup(func() {
+	s.T.Cleanup(func() {
 		h.client.Close()
 		server.Close()
 		time.Sleep(time.Minute) // a slow step goes on after the process that called it has crashed
 	})
-	extra := sequence(1, channel.Never, nil)[0]
+	extra := Sequence(1, channel.Never, nil)[0]
 	extra.Name, extra.Subscriptions[0].UID, extra.Subscriptions[0].Subscriber.URL = "hangs", "hangs", hangs
 	s.table = append(s.table, extra)
 	r := rand.New(rand.NewPCG(s.seed, 4))
-	s.step(hangs, func(q *egress.Request) egress.Result {
+	s.Step(hangs, func(q *egress.Request) egress.Result {
 		for s.flip(r, 100) {
 			time.Sleep(time.Second)
 		}
@@ -79,9 +80,9 @@ func (h *sharedHost) occupy() {
 		return
 	}
 	for i := range 50 {
-		e := ev(fmt.Sprint("hangs-", i))
-		v := h.s.d.Hold()
-		if h.s.d.Publish(h.s.t.Context(), v.ByName("ns", "hangs"), e) == nil {
+		e := NewEvent(fmt.Sprint("hangs-", i))
+		v := h.s.Dispatcher.Hold()
+		if h.s.Dispatcher.Publish(h.s.T.Context(), v.ByName("ns", "hangs"), e) == nil {
 			h.mu.Lock()
 			h.owed[e.ID] = true
 			h.mu.Unlock()
@@ -95,16 +96,16 @@ func (h *sharedHost) check() {
 	if h == nil {
 		return
 	}
-	for began := time.Now(); h.s.lag("hangs", "hangs") > 0 && time.Since(began) < time.Hour; {
+	for began := time.Now(); h.s.Lag("hangs", "hangs") > 0 && time.Since(began) < time.Hour; {
 		time.Sleep(time.Second)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if len(h.owed) > 0 {
-		h.s.t.Errorf("seed %d: %d events never came to the step that hung", h.s.seed, len(h.owed))
+		h.s.T.Errorf("seed %d: %d events never came to the step that hung", h.s.seed, len(h.owed))
 	}
 	if h.longest > longestWait {
-		h.s.t.Errorf("seed %d: an event waited for %v beside a step that hangs", h.s.seed, h.longest)
+		h.s.T.Errorf("seed %d: an event waited for %v beside a step that hangs", h.s.seed, h.longest)
 	}
 }
 

@@ -8,13 +8,15 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 )
 
 // Every other step is of a kind that the engine's files do not know.
 func TestANewKindOfStepKeepsAllPromisesInAnySimulatedHistory(t *testing.T) {
-	simulate(t, payloadSeeds(), func(t *testing.T, seed uint64) {
+	Simulate(t, PayloadSeeds(), func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
-		s.hooks = s.addLocalKind
+		s.New = channel.NewWith(func(hooks *engine.Hooks) { addLocalKind(s.World, hooks) })
 		for i, c := range s.table {
 			if sub := c.Subscriptions[0]; (i+int(seed/3))%2 == 0 {
 				c.URL = fmt.Sprint("http://s", i) // which its dead letters name
@@ -26,7 +28,7 @@ func TestANewKindOfStepKeepsAllPromisesInAnySimulatedHistory(t *testing.T) {
 }
 
 func TestANewKindOfStepTakesNoShortCut(t *testing.T) {
-	c := sequence(1, channel.Always, func(_ int, s *channel.Subscription) { s.Builtin, s.Subscriber = local, nil })
+	c := Sequence(1, channel.Always, func(_ int, s *channel.Subscription) { s.Builtin, s.Subscriber = local, nil })
 	v, err := flow.NewView(1, &channel.Table{Channels: c}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -44,10 +46,10 @@ func TestANewKindOfStepTakesNoShortCut(t *testing.T) {
 
 func TestATableWithAnUnknownKindOfStepIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		defer w.stop()
-		c := sequence(1, channel.Always, func(_ int, s *channel.Subscription) { s.Builtin, s.Subscriber = "newer", nil })
-		if _, err := w.d.Apply(&channel.Table{Channels: c}); err == nil || !strings.Contains(err.Error(), `ns/seq-0 has a step of the kind "newer"`) {
+		w := NewWorld(t)
+		defer w.Stop()
+		c := Sequence(1, channel.Always, func(_ int, s *channel.Subscription) { s.Builtin, s.Subscriber = "newer", nil })
+		if _, err := w.Dispatcher.Apply(&channel.Table{Channels: c}); err == nil || !strings.Contains(err.Error(), `ns/seq-0 has a step of the kind "newer"`) {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -24,6 +24,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/ingress"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
@@ -39,7 +40,7 @@ import (
 // cancelled, the backend or the payload store is away, and an operator does what model_operator_test.go has.
 func TestFlowsDoWhatTheModelSays(t *testing.T) {
 	n := uint64(200)
-	if raceEnabled || testing.Short() {
+	if RaceEnabled || testing.Short() {
 		n = 30
 	}
 	history := func(t *testing.T, seed uint64) {
@@ -51,12 +52,12 @@ func TestFlowsDoWhatTheModelSays(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if simulate(t, n, history); os.Getenv("SIDESTEP_SEED") == "" {
-		bubble(t, "a part goes on whose write has failed", func(t *testing.T) { history(t, 8798) })
-		bubble(t, "two processes disagree on an edit that was undone", func(t *testing.T) { history(t, 1979) })
-		bubble(t, "a run is cancelled on its way into a wait", func(t *testing.T) { history(t, 8288) })
-		bubble(t, "a held flow returns, and gets a new address", func(t *testing.T) { history(t, 9359) })
-		bubble(t, "a repeat is accepted while the payload store is away", func(t *testing.T) { history(t, 9563) })
+	if Simulate(t, n, history); os.Getenv("SIDESTEP_SEED") == "" {
+		Bubble(t, "a part goes on whose write has failed", func(t *testing.T) { history(t, 8798) })
+		Bubble(t, "two processes disagree on an edit that was undone", func(t *testing.T) { history(t, 1979) })
+		Bubble(t, "a run is cancelled on its way into a wait", func(t *testing.T) { history(t, 8288) })
+		Bubble(t, "a held flow returns, and gets a new address", func(t *testing.T) { history(t, 9359) })
+		Bubble(t, "a repeat is accepted while the payload store is away", func(t *testing.T) { history(t, 9563) })
 	}
 }
 
@@ -67,7 +68,7 @@ type modelSystem struct {
 	runs           runhistory.Store // nil unless the flows have history
 	stores         map[string]*membackend.Store
 	admin          *swapbackend.Backend
-	memoryPayloads *memoryPayloads
+	memoryPayloads *MemoryPayloads
 	beside         sync.WaitGroup // pauses and moves
 	storesTables   bool           // as outside a cluster: else only the payload store tells a new process of former versions
 
@@ -111,7 +112,7 @@ type modelProcess struct {
 
 func newModelSystem(t *testing.T, history *flowmodel.History, processes int) *modelSystem {
 	s := &modelSystem{
-		t: t, history: history, read: make([]int, processes), memoryPayloads: newMemoryPayloads(t), processes: make([]*modelProcess, processes), served: new(channel.Table), home: "a",
+		t: t, history: history, read: make([]int, processes), memoryPayloads: NewMemoryPayloads(t), processes: make([]*modelProcess, processes), served: new(channel.Table), home: "a",
 		stores: map[string]*membackend.Store{"a": membackend.NewStore(membackend.Options{}), "b": membackend.NewStore(membackend.Options{})},
 		paused: make(map[string]int), places: make(map[string]swapbackend.Place), gone: make(map[string]bool),
 	}
@@ -168,14 +169,14 @@ func (s *modelSystem) start(i int) {
 	s.tell("%d starts", i)
 	s.control.Lock()
 	defer s.control.Unlock()
-	p := &modelProcess{vault: faultstore.New(s.memoryPayloads.vault)}
+	p := &modelProcess{vault: faultstore.New(s.memoryPayloads.Blobs)}
 	p.backend, p.members = s.connect(s.fault)
 	p.life, p.die = context.WithCancel(context.Background())
 	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))
 	s.must(err)
-	room, err := claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"main": p.vault}, Current: "main", Keys: keys, TTL: payloadTTL})
+	room, err := claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"main": p.vault}, Current: "main", Keys: keys, TTL: PayloadTTL})
 	s.must(err)
-	claims, err := channel.NewClaims(claimsConfig(room, linkTTL))
+	claims, err := channel.NewClaims(ClaimsConfig(room, LinkTTL))
 	s.must(err)
 	memory := budget.New(64 << 20)
 	p.Dispatcher, err = channel.New(channel.Config{
@@ -183,7 +184,7 @@ func (s *modelSystem) start(i int) {
 		Observer: modelObserver{s, i}, OwnerOf: flownames.OwnerOf, RunHistory: func(string) (runhistory.Store, error) {
 			died := new(atomic.Bool)
 			died.Store(p.life.Err() != nil)
-			return cutOffStore{s.runs, died}, nil
+			return CutOffStore{Store: s.runs, Down: died}, nil
 		},
 	})
 	s.must(err)
@@ -350,12 +351,12 @@ func (s *modelSystem) Do(r *http.Request) (*http.Response, error) {
 		p, deleted = s.processes[s.requests%len(s.processes)], s.deleted
 	})
 	if p == nil {
-		return nil, errDied
+		return nil, ErrDied
 	}
 	w := httptest.NewRecorder()
 	p.ingress.ServeHTTP(w, r.WithContext(p.life))
 	if !s.believes(r.URL.Path, w.Code, deleted) {
-		return nil, errDied
+		return nil, ErrDied
 	}
 	return w.Result(), p.life.Err()
 }
@@ -370,9 +371,9 @@ func (s *modelSystem) Disturb(r *rand.Rand) {
 		s.set(func() { s.away = false })
 	case 1:
 		s.set(func() { s.storeWasAway = true })
-		s.memoryPayloads.vault.Down(claimcheck.ErrUnavailable)
+		s.memoryPayloads.Blobs.Down(claimcheck.ErrUnavailable)
 		time.Sleep(min(pause, 20*time.Second))
-		s.memoryPayloads.vault.Down(nil)
+		s.memoryPayloads.Blobs.Down(nil)
 	case 6:
 		s.pauseSome(r, pause)
 	case 7:
@@ -428,7 +429,7 @@ func (s *modelSystem) Runs() (all []flowmodel.Stay) {
 }
 
 func (s *modelSystem) Recorded(id string) []runhistory.Run {
-	runs := recordedRuns(s.t, s.runs, id)
+	runs := RecordedRuns(s.t, s.runs, id)
 	for _, r := range runs {
 		for _, e := range r.Entries {
 			s.tell("recorded at %s: %s in %s %s, branch %q: %d steps, %s", e.Ended.Format("04:05.00"), id, r.Flow, r.Run, e.Branch, len(e.Steps), e.Status)
@@ -444,7 +445,7 @@ type modelSender struct {
 }
 
 func (m modelSender) Send(ctx context.Context, r *egress.Request, _ egress.Format, _ time.Duration) egress.Result {
-	data, err := dataOf(r.Event)
+	data, err := DataOf(r.Event)
 	if err := errors.Join(err, m.life.Err(), ctx.Err()); err != nil {
 		return egress.Result{Err: fmt.Errorf("%w: %w", egress.ErrPayload, err)}
 	}
@@ -457,7 +458,7 @@ func (m modelSender) Send(ctx context.Context, r *egress.Request, _ egress.Forma
 		return egress.Result{Err: err}
 	}
 	if w.Code >= http.StatusBadRequest {
-		return status(w.Code, "")(r)
+		return Status(w.Code, "")(r)
 	}
 	var fields []event.Attribute
 	for name := range w.Header() {

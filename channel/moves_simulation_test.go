@@ -13,16 +13,17 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
 // The promises of TestNoEventIsLostInAnySimulatedHistory hold while all logs and their side logs move between
 // two backends. A second dispatcher, which is never killed, works on the same channels.
 func TestNoEventIsLostInMovesInAnySimulatedHistory(t *testing.T) {
 	n := uint64(600)
-	if raceEnabled || testing.Short() {
+	if RaceEnabled || testing.Short() {
 		n = 120
 	}
-	simulate(t, n, func(t *testing.T, seed uint64) {
+	Simulate(t, n, func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
 		m := &simulatedMoves{s: s, other: membackend.NewStore(membackend.Options{}), places: make(map[string]swapbackend.Place)}
 		s.between = func(b backend.Backend) backend.Backend {
@@ -56,7 +57,7 @@ func (m *simulatedMoves) join(b backend.Backend) *swapbackend.Backend {
 	for name, b := range map[string]backend.Backend{"a": b, "b": m.other.Connect()} {
 		keeper, _ := b.(backend.SideKeeper)
 		if err := all.Add(name, &hesitant{keeper}); err != nil {
-			m.s.t.Error(err)
+			m.s.T.Error(err)
 		}
 	}
 	for _, c := range m.s.table {
@@ -65,7 +66,7 @@ func (m *simulatedMoves) join(b backend.Backend) *swapbackend.Backend {
 			p = swapbackend.Place{Home: "a", Ordered: c.Ordered}
 		}
 		if err := all.Set(c.Log().Name, p); err != nil {
-			m.s.t.Error(err)
+			m.s.T.Error(err)
 		}
 	}
 	return all
@@ -84,16 +85,16 @@ func (h *hesitant) EnsureGroup(ctx context.Context, log string, g backend.Group)
 // start starts the second dispatcher and the moves.
 func (m *simulatedMoves) start() {
 	m.mu.Lock()
-	m.lasting = m.join(m.s.store.Connect())
+	m.lasting = m.join(m.s.Store.Connect())
 	m.mu.Unlock()
-	c := channel.Config{Backend: m.lasting, Sender: m.s, Observer: m.s, Pods: m.s.pods, Key: []byte("0123456789abcdef0123456789abcdef")}
+	c := channel.Config{Backend: m.lasting, Sender: m.s, Observer: m.s, Pods: m.s.Pods, Key: []byte("0123456789abcdef0123456789abcdef")}
 	m.s.configure(&c)
 	var err error
 	if m.second, err = channel.New(c); err == nil {
 		_, err = m.second.Apply(&channel.Table{Channels: m.s.table})
 	}
 	if err != nil {
-		m.s.t.Fatal(err)
+		m.s.T.Fatal(err)
 	}
 	r := rand.New(rand.NewPCG(m.s.seed, 4))
 	table := slices.Clone(m.s.table)
@@ -113,7 +114,7 @@ func (m *simulatedMoves) end() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	if err := m.second.Close(ctx); err != nil {
-		m.s.t.Error(err)
+		m.s.T.Error(err)
 	}
 	_ = m.lasting.Close(ctx)
 }
@@ -123,16 +124,16 @@ func (m *simulatedMoves) move(c *channel.Channel, to string) {
 	log, uid := c.Log(), c.Subscriptions[0].UID
 	for began := time.Now(); ; time.Sleep(max(100*time.Millisecond, time.Since(began)/16)) {
 		if time.Since(began) > 48*time.Hour {
-			m.s.t.Errorf("seed %d: log %s is still at %+v; joined: %t, %t", m.s.seed, log.Name, m.lasting.Place(log.Name), m.lasting.Joined(log.Name), m.present.Joined(log.Name))
+			m.s.T.Errorf("seed %d: log %s is still at %+v; joined: %t, %t", m.s.seed, log.Name, m.lasting.Place(log.Name), m.lasting.Joined(log.Name), m.present.Joined(log.Name))
 			return
 		}
 		if !m.joined(log.Name) {
 			continue
 		}
-		if err := m.lasting.CarryHeld(m.s.t.Context(), log, uid, "retry-held"); err != nil {
+		if err := m.lasting.CarryHeld(m.s.T.Context(), log, uid, "retry-held"); err != nil {
 			continue
 		}
-		next, err := m.lasting.Step(m.s.t.Context(), log, []string{uid}, to)
+		next, err := m.lasting.Step(m.s.T.Context(), log, []string{uid}, to)
 		if err != nil {
 			continue
 		}
@@ -155,7 +156,7 @@ func (m *simulatedMoves) set(log string, p swapbackend.Place) {
 	m.places[log] = p
 	for _, b := range []*swapbackend.Backend{m.lasting, m.present} {
 		if err := b.Set(log, p); err != nil {
-			m.s.t.Errorf("seed %d: %v", m.s.seed, err)
+			m.s.T.Errorf("seed %d: %v", m.s.seed, err)
 		}
 	}
 }

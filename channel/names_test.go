@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
 // hack/check-api does not look into packages under internal/, so it would miss a change to a released type that is defined there.
@@ -38,10 +39,10 @@ func TestReleasedTypesKeepTheirFieldsAndMethods(t *testing.T) {
 	}
 	const file = "testdata/released.txt"
 	if *update {
-		check(os.WriteFile(file, []byte(strings.Join(members, "\n")+"\n"), 0o644))
+		Check(os.WriteFile(file, []byte(strings.Join(members, "\n")+"\n"), 0o644))
 	}
 	released, err := os.ReadFile(file)
-	check(err)
+	Check(err)
 	for line := range strings.Lines(string(released)) {
 		if !slices.Contains(members, strings.TrimSpace(line)) {
 			t.Errorf("programs may rely on %s", line)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
@@ -19,22 +20,22 @@ func TestTheOldestDeadLettersComeFirstHoweverOftenTheyAreLookedAt(t *testing.T) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(t, func(c *channel.Config) { c.Backend = b })
-	w.backend = b
+	w := NewWorld(t, func(c *channel.Config) { c.Backend = b })
+	w.Backend = b
 	defer func() {
-		w.stop()
+		w.Stop()
 		if err := b.Close(context.Background()); err != nil {
 			t.Error(err)
 		}
 	}()
-	w.step("http://s0", status(400, ""))
-	w.apply(sequence(1, channel.Never, nil)...)
+	w.Step("http://s0", Status(400, ""))
+	w.Apply(Sequence(1, channel.Never, nil)...)
 	const n = 40
 	for i := range n {
-		w.publish("c0", ev(fmt.Sprint(i)))
+		w.Publish("c0", NewEvent(fmt.Sprint(i)))
 	}
 	listed := func(limit int) (ids []string) {
-		for _, l := range w.letters(channel.DeadLetterQuery{Limit: limit}) {
+		for _, l := range w.Letters(channel.DeadLetterQuery{Limit: limit}) {
 			ids = append(ids, l.ID)
 		}
 		return ids
@@ -51,7 +52,7 @@ func TestTheOldestDeadLettersComeFirstHoweverOftenTheyAreLookedAt(t *testing.T) 
 			t.Errorf("listed are %q, want %q", got, all[:5])
 		}
 	}
-	if p := w.redrive(channel.LetterChoice{Limit: 7}, 0); p.Done != 7 {
+	if p := w.Redrive(channel.LetterChoice{Limit: 7}, 0); p.Done != 7 {
 		t.Errorf("ended with %+v", p)
 	}
 	await.For(t, "the server to remove what is acknowledged", func() error {

@@ -5,16 +5,17 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
 // The promises of TestNoEventIsLostInAnySimulatedHistory hold where the channels' logs have several
 // partitions, the order of a key included.
 func TestNoEventIsLostInPartitionsInAnySimulatedHistory(t *testing.T) {
 	n := uint64(600)
-	if raceEnabled || testing.Short() {
+	if RaceEnabled || testing.Short() {
 		n = 120
 	}
-	simulate(t, n, func(t *testing.T, seed uint64) {
+	Simulate(t, n, func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
 		for i, c := range s.table {
 			c.Partitions = 1 + (int(seed)+i)%4

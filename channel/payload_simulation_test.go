@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"sync"
 	"testing"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/claimcheck"
 	"github.com/sidestep-dev/sidestep/claimcheck/blobstore"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
@@ -37,30 +37,22 @@ type simulatedPayloads struct {
 	strange []string // dead letters whose payload was lost
 }
 
-// payloadSeeds are those of a run: they take longer than those without payloads.
-func payloadSeeds() uint64 {
-	if os.Getenv("SIDESTEP_LONG") == "1" {
-		return 1000
-	}
-	return 20
-}
-
 // TestNoPayloadIsLostInAnySimulatedHistory: as the histories beside, with large events,
 // and a store that fails, too. In the end each event that was accepted has arrived
 // somewhere with the data that it was sent with, and the store is empty.
 func TestNoPayloadIsLostInAnySimulatedHistory(t *testing.T) {
-	simulate(t, payloadSeeds(), func(t *testing.T, seed uint64) {
+	Simulate(t, PayloadSeeds(), func(t *testing.T, seed uint64) {
 		newSimulation(t, seed).runWithPayloads()
 	})
 }
 
 func (s *simulation) runWithPayloads() {
-	s.weather = storm // whatever fails in a store counts as that
+	s.weather = AllFaults // whatever fails in a store counts as that
 	for _, c := range s.table {
 		c.Subscriptions[0].Policy.Delay %= 3 * time.Second // payloads are swept all the time
 	}
 	s.payloads = newSimulatedPayloads(s)
-	sweeping, stop := context.WithCancel(s.t.Context())
+	sweeping, stop := context.WithCancel(s.T.Context())
 	var sweeps sync.WaitGroup
 	sweeps.Go(func() { s.payloads.sweepAlways(sweeping) })
 	s.run()
@@ -80,12 +72,12 @@ func newSimulatedPayloads(s *simulation) *simulatedPayloads {
 		})
 	}
 	if err == nil {
-		c := claimsConfig(p.room, simulatedTTL)
-		c.SpoolDir = s.t.TempDir()
+		c := ClaimsConfig(p.room, simulatedTTL)
+		c.SpoolDir = s.T.TempDir()
 		p.claims, err = channel.NewClaims(c)
 	}
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	return p
 }
@@ -109,12 +101,12 @@ func (p *simulatedPayloads) heal() {
 
 func (p *simulatedPayloads) configure(c *channel.Config) {
 	if p != nil {
-		c.Claims, c.Tuning.DiskBudget = p.claims, []int64{0, 64 * threshold, -1}[p.s.seed%3]
+		c.Claims, c.Tuning.DiskBudget = p.claims, []int64{0, 64 * Threshold, -1}[p.s.seed%3]
 	}
 }
 
 // dataFor is what an event has, whichever step it comes from.
-func dataFor(id string) []byte { return bytes.Repeat([]byte(id), 3*threshold) }
+func dataFor(id string) []byte { return bytes.Repeat([]byte(id), 3*Threshold) }
 
 // enlarge gives half of the events a payload, as ingress does.
 func (p *simulatedPayloads) enlarge(e *event.Event, r *rand.Rand) (_ *event.Event, end func(), err error) {
@@ -139,7 +131,7 @@ func (p *simulatedPayloads) keep(e *event.Event, owner string, same event.Payloa
 }
 
 // isLarge reports whether an event has a payload, wherever that is.
-func isLarge(e *event.Event) bool { return e.Payload != nil || len(e.Data) > threshold }
+func isLarge(e *event.Event) bool { return e.Payload != nil || len(e.Data) > Threshold }
 
 // read reads the data as a receiver does. It returns false if a receiver would not have got all
 // of it.
@@ -147,12 +139,12 @@ func (p *simulatedPayloads) read(q *egress.Request) (egress.Result, bool) {
 	if p == nil || !isLarge(q.Event) {
 		return egress.Result{}, true
 	}
-	data, err := dataOf(q.Event)
+	data, err := DataOf(q.Event)
 	if err != nil {
 		return egress.Result{Err: fmt.Errorf("%w: %w", egress.ErrPayload, err)}, false
 	}
 	if !bytes.Equal(data, dataFor(q.Event.ID)) {
-		p.s.t.Errorf("seed %d: event %s came with %d bytes of other data", p.s.seed, q.Event.ID, len(data))
+		p.s.T.Errorf("seed %d: event %s came with %d bytes of other data", p.s.seed, q.Event.ID, len(data))
 	}
 	return egress.Result{}, true
 }
@@ -203,7 +195,7 @@ func (p *simulatedPayloads) lost(q *egress.Request) bool {
 }
 
 func (p *simulatedPayloads) sweepAlways(ctx context.Context) {
-	logs := p.s.store.Connect()
+	logs := p.s.Store.Connect()
 	defer logs.Close(context.Background())
 	for {
 		select {
@@ -225,7 +217,7 @@ func (p *simulatedPayloads) oldest(ctx context.Context, b backend.Backend) (time
 }
 
 func (p *simulatedPayloads) check() {
-	t := p.s.t
+	t := p.s.T
 	t.Helper()
 	// A record that comes back late, when its event has come to its end, may come
 	// without its payload. No other may.

@@ -15,14 +15,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// door publishes to channel ns/c0 as ingress does.
-func (w *world) door(ctx context.Context, id string) error {
-	v := w.d.Hold()
+// ingressOf publishes to channel ns/c0 as ingress does.
+func ingressOf(w *World, ctx context.Context, id string) error {
+	v := w.Dispatcher.Hold()
 	defer v.Release()
-	return w.d.Publish(ctx, v.ByName("ns", "c0"), ev(id))
+	return w.Dispatcher.Publish(ctx, v.ByName("ns", "c0"), NewEvent(id))
 }
 
 func TestAStoreThatIsAwayForSecondsRefusesNoEvent(t *testing.T) {
@@ -40,11 +41,11 @@ func TestAStoreThatIsAwayForSecondsRefusesNoEvent(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
-				defer w.stop()
-				w.step("http://s0", accept)
-				w.apply(sequence(1, channel.Never, nil)...)
-				store := w.backend.(*membackend.Backend)
+				w := NewWorld(t)
+				defer w.Stop()
+				w.Step("http://s0", Accept)
+				w.Apply(Sequence(1, channel.Never, nil)...)
+				store := w.Backend.(*membackend.Backend)
 				store.Cut()
 				if tt.away > 0 {
 					time.AfterFunc(tt.away, store.Mend)
@@ -55,7 +56,7 @@ func TestAStoreThatIsAwayForSecondsRefusesNoEvent(t *testing.T) {
 					time.AfterFunc(tt.gone, leave)
 				}
 				start := time.Now()
-				err := w.door(ctx, "1")
+				err := ingressOf(w, ctx, "1")
 				if took := time.Since(start); took < tt.least || took > tt.most {
 					t.Errorf("the answer came after %v, want %v to %v", took, tt.least, tt.most)
 				}
@@ -64,7 +65,7 @@ func TestAStoreThatIsAwayForSecondsRefusesNoEvent(t *testing.T) {
 				}
 				store.Mend()
 				time.Sleep(time.Minute)
-				if got := len(w.called("http://s0")); got != tt.stored {
+				if got := len(w.Called("http://s0")); got != tt.stored {
 					t.Errorf("%d events came to the step, want %d", got, tt.stored)
 				}
 			})
@@ -87,18 +88,18 @@ func (b hangingBackend) Publish(ctx context.Context, log string, r *backend.Reco
 func TestTheSenderWaitsNoLongerForAStoreThatHangs(t *testing.T) {
 	for _, name := range []string{"c0", "b"} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, func(c *channel.Config) { c.Backend = hangingBackend{c.Backend} })
-			defer w.stop()
+			w := NewWorld(t, func(c *channel.Config) { c.Backend = hangingBackend{c.Backend} })
+			defer w.Stop()
 			// Triggers with ordered channels have logs of their own, so the Broker stores an event in several
 			// logs.
-			triggers := broker(t, channel.Never, [2]string{"first", "t"}, [2]string{"second", "t"}, [2]string{"third", "t"})
+			triggers := Broker(t, channel.Never, [2]string{"first", "t"}, [2]string{"second", "t"}, [2]string{"third", "t"})
 			for _, c := range triggers[1:] {
 				c.Ordered = true
 			}
-			w.apply(append(triggers, sequence(1, channel.Never, nil)...)...)
+			w.Apply(append(triggers, Sequence(1, channel.Never, nil)...)...)
 			start := time.Now()
-			v := w.d.Hold()
-			err := w.d.Publish(t.Context(), v.ByName("ns", name), ev("1"))
+			v := w.Dispatcher.Hold()
+			err := w.Dispatcher.Publish(t.Context(), v.ByName("ns", name), NewEvent("1"))
 			v.Release()
 			if took := time.Since(start); took != 8*time.Second || !errors.Is(err, backend.ErrUnavailable) {
 				t.Errorf("channel %s: after %v the answer is %v", name, took, err)
@@ -111,28 +112,28 @@ func TestTheSenderWaitsNoLongerForAStoreThatHangs(t *testing.T) {
 // dispatchers, also from a chain that was under way.
 func TestLogsThatTheBrokerHasLostAreMadeAnew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		defer w.stop()
-		w.step("http://s0", passOn(0))
-		w.step("http://s1", func(r *egress.Request) egress.Result {
+		w := NewWorld(t)
+		defer w.Stop()
+		w.Step("http://s0", PassOn(0))
+		w.Step("http://s1", func(r *egress.Request) egress.Result {
 			if r.Event.ID == "under way" {
 				time.Sleep(time.Second)
 			}
-			return passOn(1)(r)
+			return PassOn(1)(r)
 		})
-		w.step("http://s2", accept)
-		table := sequence(3, channel.Never, nil)
-		w.apply(table...)
-		w.publish("c0", ev("under way"))
+		w.Step("http://s2", Accept)
+		table := Sequence(3, channel.Never, nil)
+		w.Apply(table...)
+		w.Publish("c0", NewEvent("under way"))
 		time.Sleep(100 * time.Millisecond) // the event is at step 1
-		w.store.Empty()
-		if err := w.door(t.Context(), "after"); err != nil {
+		w.Store.Empty()
+		if err := ingressOf(w, t.Context(), "after"); err != nil {
 			t.Errorf("the first event after the loss is refused: %v", err)
 		}
 		time.Sleep(time.Minute)
 		var got []string
-		for _, c := range w.called("http://s2") {
-			got = append(got, c.event.ID)
+		for _, c := range w.Called("http://s2") {
+			got = append(got, c.Event.ID)
 		}
 		slices.Sort(got)
 		if want := []string{"after", "under way"}; !slices.Equal(got, want) {
@@ -144,16 +145,16 @@ func TestLogsThatTheBrokerHasLostAreMadeAnew(t *testing.T) {
 func TestAFullStoreRefusesAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		full := membackend.New(membackend.Options{MaxBytes: 1})
-		w := newWorld(t, func(c *channel.Config) { c.Backend = full })
-		w.backend = full
-		defer w.stop()
-		w.apply(sequence(1, channel.Never, nil)...)
+		w := NewWorld(t, func(c *channel.Config) { c.Backend = full })
+		w.Backend = full
+		defer w.Stop()
+		w.Apply(Sequence(1, channel.Never, nil)...)
 		if err := full.EnsureGroup(t.Context(), "ns/c0", backend.Group{Name: "which nobody reads"}); err != nil {
 			t.Fatal(err)
 		}
-		w.publish("c0", ev("0"))
+		w.Publish("c0", NewEvent("0"))
 		start := time.Now()
-		if err := w.door(t.Context(), "1"); !errors.Is(err, backend.ErrFull) || time.Since(start) > 0 {
+		if err := ingressOf(w, t.Context(), "1"); !errors.Is(err, backend.ErrFull) || time.Since(start) > 0 {
 			t.Errorf("got %v after %v, want %v at once", err, time.Since(start), backend.ErrFull)
 		}
 	})
@@ -169,18 +170,18 @@ func TestARestartOfTheServerRefusesNoEvent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := newWorld(t, func(c *channel.Config) { c.Backend = b })
-	w.backend = b
+	w := NewWorld(t, func(c *channel.Config) { c.Backend = b })
+	w.Backend = b
 	defer func() {
-		w.stop()
+		w.Stop()
 		if err := b.Close(context.Background()); err != nil {
 			t.Error(err)
 		}
 	}()
-	w.step("http://s0", accept)
-	w.apply(sequence(1, channel.Never, nil)...)
+	w.Step("http://s0", Accept)
+	w.Apply(Sequence(1, channel.Never, nil)...)
 	for round := range 5 {
-		took, failed := w.restart(t, server, round)
+		took, failed := restartWorld(w, t, server, round)
 		if took > 6*time.Second {
 			continue // the machine was too busy to start a server in the time that a client waits
 		}
@@ -192,9 +193,9 @@ func TestARestartOfTheServerRefusesNoEvent(t *testing.T) {
 	t.Skip("a server takes longer to start here than clients wait")
 }
 
-// restart kills the server and starts it again while clients send. It returns how long
+// restartWorld kills the server and starts it again while clients send. It returns how long
 // the server was away, and what was refused.
-func (w *world) restart(t *testing.T, server *brokertest.Broker, round int) (took time.Duration, failed map[string]error) {
+func restartWorld(w *World, t *testing.T, server *brokertest.Broker, round int) (took time.Duration, failed map[string]error) {
 	var clients sync.WaitGroup
 	var mu sync.Mutex
 	failed = make(map[string]error)
@@ -203,7 +204,7 @@ func (w *world) restart(t *testing.T, server *brokertest.Broker, round int) (too
 		clients.Go(func() {
 			for n := 0; ; n++ {
 				id := fmt.Sprintf("%d-%d-%d", round, c, n)
-				if err := w.door(t.Context(), id); err != nil {
+				if err := ingressOf(w, t.Context(), id); err != nil {
 					mu.Lock()
 					failed[id] = err
 					mu.Unlock()

@@ -1,21 +1,25 @@
 package channel_test
 
 import (
+	"context"
+	"os"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
 // Where nothing goes wrong, all that the first step was delivered is kept, and nothing else. Whatever goes
 // wrong, it can be sent again, and no event is lost by that.
 func TestWhatEndedWellCanBeReplayedInAnySimulatedHistory(t *testing.T) {
 	n := uint64(300)
-	if raceEnabled || testing.Short() {
+	if RaceEnabled || testing.Short() {
 		n = 60
 	}
-	simulate(t, n, func(t *testing.T, seed uint64) {
+	Simulate(t, n, func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
 		for _, c := range s.table {
 			c.Retain = 1000 * time.Hour
@@ -24,24 +28,74 @@ func TestWhatEndedWellCanBeReplayedInAnySimulatedHistory(t *testing.T) {
 			first := channel.ReplayChoice{Of: func(_ string, s *channel.Subscription) bool { return s.UID == "u0" }}
 			kept := make(map[string]int)
 			first.Fits = func(e *event.Event) bool { kept[e.ID]++; return true }
-			s.delivered(first)
+			s.Delivered(first)
 			first.Fits = nil
 			s.mu.Lock()
 			for _, e := range s.accepted {
 				answered := s.at[0].answered[e.ID] > 0
-				if !answered && kept[e.ID] > 0 || s.weather == calm && answered && kept[e.ID] != 1 {
+				if !answered && kept[e.ID] > 0 || s.weather == NoFaults && answered && kept[e.ID] != 1 {
 					t.Errorf("seed %d: event %s is kept %d times; answered: %t", seed, e.ID, kept[e.ID], answered)
 				}
 			}
 			s.again += 1 << 20 // these are to come twice
 			s.mu.Unlock()
-			if s.weather == calm {
+			if s.weather == NoFaults {
 				return // in which each step is to run once
 			}
-			if p := s.replay(first, nil, 0); int(p.Done) != sum(kept) || p.Failed > 0 {
+			if p := s.Replay(first, nil, 0); int(p.Done) != sum(kept) || p.Failed > 0 {
 				t.Errorf("seed %d: %d are kept, and the replay ended with %+v", seed, sum(kept), p)
 			}
 			s.settle()
+		}
+		s.run()
+	})
+}
+
+// Whatever dies while dead letters are sent again, each of them is delivered, or is still kept.
+func TestNoDeadLetterIsLostWhileItIsSentAgain(t *testing.T) {
+	n := uint64(300)
+	if RaceEnabled || testing.Short() {
+		n = 60
+	}
+	var sent atomic.Int64
+	t.Cleanup(func() {
+		if sent.Load() == 0 && os.Getenv("SIDESTEP_SEED") == "" {
+			t.Error("nothing was sent again in any history")
+		}
+	})
+	Simulate(t, n, func(t *testing.T, seed uint64) {
+		s := newSimulation(t, seed)
+		s.weather = Faults(seed % 2) // never calm, in which each event has its attempts once
+		s.settled = func() {
+			for range 1 + s.r.IntN(3) {
+				ctx, cancel := context.WithCancel(t.Context())
+				over := make(chan struct{})
+				go func() {
+					defer close(over)
+					// It is stopped, one way or another.
+					_ = s.Dispatcher.Redrive(ctx, channel.LetterChoice{}, float64(s.seed%3*50), func(p channel.LetterProgress) {
+						sent.Add(p.Done)
+					})
+				}()
+				time.Sleep(time.Duration(s.r.IntN(1000)) * time.Millisecond)
+				if s.r.IntN(2) == 0 {
+					cancel()
+				}
+				inner := s.inner
+				s.next()
+				inner.Kill()
+				cancel()
+				<-over
+				s.mu.Lock()
+				s.again += 1000 // letters that were under way may come twice
+				s.mu.Unlock()
+			}
+			s.settle()
+			s.Redrive(channel.LetterChoice{}, 0)
+			s.settle()
+			if left := s.Letters(channel.DeadLetterQuery{}); len(left) > 0 {
+				t.Errorf("seed %d: %d dead letters are left, the first is %+v", seed, len(left), left[0])
+			}
 		}
 		s.run()
 	})

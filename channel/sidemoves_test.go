@@ -4,17 +4,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/natsbackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
+	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
@@ -22,7 +27,7 @@ import (
 // movingDispatchers are two dispatchers of one table, whose logs move between two backends of a real broker.
 type movingDispatchers struct {
 	*testing.T
-	worlds []*world
+	worlds []*World
 	swaps  []*swapbackend.Backend
 	table  []*channel.Channel
 
@@ -34,7 +39,7 @@ type movingDispatchers struct {
 func newMovingDispatchers(t *testing.T, channels int) *movingDispatchers {
 	m := &movingDispatchers{T: t, entered: make(map[string]chan struct{}), tried: make(map[string]bool)}
 	url := "nats://" + brokertest.Start(t).Address
-	m.table = sequence(channels, channel.Never, func(_ int, s *channel.Subscription) {
+	m.table = Sequence(channels, channel.Never, func(_ int, s *channel.Subscription) {
 		s.Reply, s.Policy = nil, egress.Policy{Retry: 3, Delay: 1500 * time.Millisecond}
 	})
 	for range 2 {
@@ -46,13 +51,13 @@ func newMovingDispatchers(t *testing.T, channels int) *movingDispatchers {
 		}
 		// Each dispatcher has one event of a channel at a time, so the two events of a pair go to both
 		// dispatchers.
-		w := newWorld(t, func(c *channel.Config) { c.Backend, c.Window = all, 1 })
-		w.backend = all
+		w := NewWorld(t, func(c *channel.Config) { c.Backend, c.Window = all, 1 })
+		w.Backend = all
 		m.worlds, m.swaps = append(m.worlds, w), append(m.swaps, all)
 	}
 	t.Cleanup(func() {
 		for i, w := range m.worlds {
-			w.stop()
+			w.Stop()
 			if err := m.swaps[i].Close(context.Background()); err != nil {
 				t.Error(err)
 			}
@@ -61,9 +66,9 @@ func newMovingDispatchers(t *testing.T, channels int) *movingDispatchers {
 	for _, w := range m.worlds {
 		for i, c := range m.table {
 			c.Retain = 24 * time.Hour
-			w.step(fmt.Sprintf("http://s%d", i), m.behave)
+			w.Step(fmt.Sprintf("http://s%d", i), m.behave)
 		}
-		w.apply(m.table...)
+		w.Apply(m.table...)
 	}
 	return m
 }
@@ -113,11 +118,11 @@ func (m *movingDispatchers) behave(q *egress.Request) egress.Result {
 	}
 	switch {
 	case strings.HasPrefix(pair, "dead"):
-		return status(400, "no")(q)
+		return Status(400, "no")(q)
 	case strings.HasPrefix(pair, "retry") && !again:
-		return status(503, "later")(q)
+		return Status(503, "later")(q)
 	}
-	return accept(q)
+	return Accept(q)
 }
 
 // move moves all logs to another backend.
@@ -158,12 +163,12 @@ func (m *movingDispatchers) fail(round string) {
 		posting.Go(func() {
 			for _, kind := range []string{"dead", "retry", "timed"} {
 				for i, w := range m.worlds {
-					e := ev(fmt.Sprintf("%s-%s-%s/%d", kind, round, c.Name, i))
+					e := NewEvent(fmt.Sprintf("%s-%s-%s/%d", kind, round, c.Name, i))
 					if kind == "timed" {
 						at := time.Now().Add(1500 * time.Millisecond).UTC().Format(time.RFC3339Nano)
 						e = e.With(event.Attribute{Name: "deliverat", Value: at})
 					}
-					w.publish(c.Name, e)
+					w.Publish(c.Name, e)
 				}
 			}
 		})
@@ -171,7 +176,7 @@ func (m *movingDispatchers) fail(round string) {
 	posting.Wait()
 	for _, c := range m.table {
 		await.For(m, "all events of "+c.Name+" end", func() error {
-			if left := m.worlds[0].backlog(c.Name, c.Subscriptions[0].UID).Unsettled.Records; left > 0 {
+			if left := m.worlds[0].Backlog(c.Name, c.Subscriptions[0].UID).Unsettled.Records; left > 0 {
 				return fmt.Errorf("%d are left", left)
 			}
 			return nil
@@ -183,15 +188,15 @@ func (m *movingDispatchers) fail(round string) {
 func (m *movingDispatchers) want(round string, rounds int) {
 	m.Helper()
 	pairs := 2 * len(m.table)
-	if letters := m.worlds[0].letters(channel.DeadLetterQuery{Limit: 1000}); len(letters) != pairs {
+	if letters := m.worlds[0].Letters(channel.DeadLetterQuery{Limit: 1000}); len(letters) != pairs {
 		m.Errorf("%s: %d dead letters, want %d", round, len(letters), pairs)
 	}
 	arrived := make(map[string]bool)
 	for _, w := range m.worlds {
 		for i := range m.table {
-			for _, c := range w.called(fmt.Sprintf("http://s%d", i)) {
-				if strings.HasPrefix(c.event.ID, "timed-"+round) {
-					arrived[c.event.ID] = true
+			for _, c := range w.Called(fmt.Sprintf("http://s%d", i)) {
+				if strings.HasPrefix(c.Event.ID, "timed-"+round) {
+					arrived[c.Event.ID] = true
 				}
 			}
 		}
@@ -202,7 +207,7 @@ func (m *movingDispatchers) want(round string, rounds int) {
 	await.For(m, round, func() error { // NATS counts a record after it has confirmed it
 		retained := int64(0)
 		for _, c := range m.table {
-			retained += m.worlds[0].backlog(c.Name, c.Subscriptions[0].UID).Retained.Records
+			retained += m.worlds[0].Backlog(c.Name, c.Subscriptions[0].UID).Retained.Records
 		}
 		if want := int64(2 * pairs * rounds); retained != want {
 			return fmt.Errorf("%d delivered events are kept, want %d", retained, want)
@@ -224,6 +229,84 @@ func TestEventsAreSetAsideByAllDispatchersAfterAMove(t *testing.T) {
 		m.move(to)
 		m.fail(round)
 		m.want(round, i+1)
-		m.must(m.worlds[0].d.DropLetters(t.Context(), channel.LetterChoice{}, func(channel.LetterProgress) {}))
+		m.must(m.worlds[0].Dispatcher.DropLetters(t.Context(), channel.LetterChoice{}, func(channel.LetterProgress) {}))
 	}
+}
+
+func TestLimitByKeyKeepsItsLinesThroughAMove(t *testing.T) {
+	t.Parallel()
+	const events = 10
+	m, hold := newMovingDispatchers(t, 1), make(chan struct{})
+	var done sync.Map
+	for _, w := range m.worlds {
+		w.Step("http://s0", func(q *egress.Request) egress.Result {
+			select {
+			case <-hold:
+				done.Store(q.Event.ID, true)
+				return Accept(q)
+			default:
+				return egress.Result{Status: http.StatusTooManyRequests, Err: egress.ErrStatus, Busy: true, RetryAfter: 2 * time.Second}
+			}
+		})
+		w.Apply(Sequence(1, channel.Never, func(_ int, s *channel.Subscription) { s.Reply, s.Subscriber.PerKey.By = nil, "subject" })...)
+	}
+	for i := range events {
+		m.worlds[0].Publish("c0", NewEvent(fmt.Sprint(i)))
+	}
+	await.For(t, "events in the journal", func() bool { return m.worlds[0].Backlog("c0", "u0").Journaled >= events/2 })
+	m.move("b")
+	close(hold)
+	for i := range events {
+		await.For(t, fmt.Sprint("event ", i), func() bool {
+			_, has := done.Load(fmt.Sprint(i))
+			return has
+		})
+	}
+}
+
+func TestWaitsAreListedAfterAChangeOfTheBackend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
+		defer all.Close(t.Context())
+		table := JoiningTrigger(join.Spec{Within: time.Hour})
+		m := &movingDispatchers{T: t, swaps: []*swapbackend.Backend{all}, table: table}
+		m.must(errors.Join(all.Add("a", membackend.New(membackend.Options{})), all.Add("b", membackend.New(membackend.Options{}))))
+		w := NewWorld(t, func(c *channel.Config) { c.Backend = all })
+		defer w.Stop()
+		w.Backend = all
+		w.Apply(table...)
+		w.Publish("broker", OfOrder("1", "paid", "7"))
+		time.Sleep(5 * time.Minute)
+		m.move("b")
+		j := w.Dispatcher.Joins(EveryStep)[0]
+		j.Refresh(t.Context())
+		if waits, err := j.Waits(t.Context(), channel.WaitChoice{Limit: 10}); len(waits) != 1 || err != nil {
+			t.Errorf("%d waits in %+v: %v", len(waits), j, err)
+		}
+	})
+}
+
+// The empty inbox of a paused step does not move with the journal.
+func TestAWaitEndsAfterItsLogsHaveMovedDuringAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
+		defer all.Close(t.Context())
+		table := Sequence(1, channel.Always, func(_ int, s *channel.Subscription) { s.AnswersWithin = time.Hour })
+		m := &movingDispatchers{T: t, swaps: []*swapbackend.Backend{all}, table: table}
+		m.must(errors.Join(all.Add("a", membackend.New(membackend.Options{})), all.Add("b", membackend.New(membackend.Options{}))))
+		w := NewPayloadWorld(t, func(c *channel.Config) { c.Backend = all })
+		defer w.Stop()
+		w.Backend = all
+		w.Step("http://s0", Accept)
+		w.Apply(table...)
+		w.Publish("c0", NewEvent("1"))
+		w.Sleep(time.Minute)
+		w.Apply(Pausing(table, table[0].Subscriptions[0].UID)...)
+		w.Sleep(time.Minute)
+		m.move("b")
+		w.Sleep(time.Minute)
+		w.Apply(table...)
+		w.Sleep(2 * time.Hour)
+		w.WantLetters("no answer within 1h0m0s")
+	})
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,6 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 )
 
@@ -31,9 +31,6 @@ const (
 	seeds      = 2_000
 	seedsShort = 300
 )
-
-// daysOfTicks is why a test is skipped with -short or -race.
-const daysOfTicks = "its simulated days are millions of ticks: hack/test-without-race runs it"
 
 // TestNoEventIsLostInAnySimulatedHistory runs seeded histories in simulated
 // time: sequences of random shape, steps that fail, hang and answer late, pods
@@ -57,7 +54,7 @@ const daysOfTicks = "its simulated days are millions of ticks: hack/test-without
 //     policy allows ("The short circuit changes nothing but the time").
 func TestNoEventIsLostInAnySimulatedHistory(t *testing.T) {
 	n := uint64(seeds)
-	if raceEnabled || testing.Short() {
+	if RaceEnabled || testing.Short() {
 		n = seedsShort
 	}
 	var aside atomic.Int64
@@ -66,14 +63,14 @@ func TestNoEventIsLostInAnySimulatedHistory(t *testing.T) {
 			t.Error("no event was ever set aside: what waits was not simulated")
 		}
 	})
-	simulate(t, n, func(t *testing.T, seed uint64) {
+	Simulate(t, n, func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
-		s.hooks = func(hooks *engine.Hooks) { *hooks = engine.Hooks{} } // the engine keeps these promises by itself
+		s.New = channel.NewWith(func(hooks *engine.Hooks) { *hooks = engine.Hooks{} }) // the engine keeps these promises by itself
 		if seed%8 == 5 {
 			s.shareHost()
 		}
 		s.run()
-		for _, e := range s.endings() {
+		for _, e := range s.Endings() {
 			if e == channel.SetAside {
 				aside.Add(1)
 			}
@@ -81,57 +78,12 @@ func TestNoEventIsLostInAnySimulatedHistory(t *testing.T) {
 	})
 }
 
-// simulate runs n histories, or what the environment says.
-func simulate(t *testing.T, n uint64, history func(t *testing.T, seed uint64)) {
-	t.Helper()
-	number := func(name string, otherwise uint64) uint64 {
-		v := os.Getenv(name)
-		if v == "" {
-			return otherwise
-		}
-		n, err := strconv.ParseUint(v, 10, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return n
-	}
-	if os.Getenv("SIDESTEP_SEED") != "" {
-		seed := number("SIDESTEP_SEED", 0)
-		synctest.Test(t, func(t *testing.T) { history(t, seed) })
-		return
-	}
-	if raceEnabled || os.Getenv("SIDESTEP_FEW_SEEDS") != "" {
-		// The race detector makes a history twenty times as slow, and "make test" has to be quick. hack/test-without-race runs the rest.
-		n = max(n/5, min(n, 8))
-	}
-	n = number("SIDESTEP_SEEDS", n)
-	workers := uint64(runtime.GOMAXPROCS(0))
-	for worker := range workers {
-		t.Run(fmt.Sprint("every ", workers, " from ", worker), func(t *testing.T) {
-			t.Parallel()
-			for seed := worker; seed < n && !t.Failed(); seed += workers {
-				// As a subtest, a history that never ends is named by -v and by the timeout.
-				bubble(t, fmt.Sprint("seed ", seed), func(t *testing.T) { history(t, seed) })
-			}
-		})
-	}
-}
-
-// weather says what may go wrong besides the steps.
-type weather uint8
-
-const (
-	storm   weather = iota // everything
-	crashes                // processes die, and the backend is away
-	calm                   // nothing
-)
-
 // simulation is one history.
 type simulation struct {
-	*world
+	*World
 	r       *rand.Rand
 	seed    uint64
-	weather weather
+	weather Faults
 	length  int
 	window  int
 	table   []*channel.Channel
@@ -172,14 +124,14 @@ type stepLog struct {
 
 func newSimulation(t *testing.T, seed uint64) *simulation {
 	s := &simulation{
-		r: rand.New(rand.NewPCG(seed, 1)), seed: seed, weather: weather(seed % 3),
+		r: rand.New(rand.NewPCG(seed, 1)), seed: seed, weather: Faults(seed % 3),
 		arrived: map[string]int{}, dead: map[string]int{},
 	}
-	s.world = &world{t: t, store: membackend.NewStore(membackend.Options{}), steps: map[string]func(*egress.Request) egress.Result{}}
+	s.World = &World{T: t, Store: membackend.NewStore(membackend.Options{}), Steps: map[string]func(*egress.Request) egress.Result{}}
 	s.length = 1 + s.r.IntN(6)
 	s.window = []int{0, 1, 8}[s.r.IntN(3)]
 	modes := []channel.ShortCircuit{channel.Colocated, channel.Colocated, channel.Always, channel.Never}
-	s.table = sequence(s.length, channel.Colocated, s.dress)
+	s.table = Sequence(s.length, channel.Colocated, s.dress)
 	for _, c := range s.table {
 		c.ShortCircuit = modes[s.r.IntN(len(modes))]
 		c.Ordered = s.r.IntN(5) == 0
@@ -192,9 +144,9 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 		s.at = append(s.at, stepLog{
 			first: map[string]int{}, done: map[string]int{}, answered: map[string]int{}, failed: map[string][]egress.Result{}, buried: map[string]bool{},
 		})
-		s.step(fmt.Sprintf("http://s%d", i), s.behave(i, rand.New(rand.NewPCG(seed, uint64(100+i)))))
+		s.Step(fmt.Sprintf("http://s%d", i), s.behave(i, rand.New(rand.NewPCG(seed, uint64(100+i)))))
 	}
-	s.step("http://dead", s.sink(rand.New(rand.NewPCG(seed, 2))))
+	s.Step("http://dead", s.sink(rand.New(rand.NewPCG(seed, 2))))
 	s.colocate()
 	return s
 }
@@ -202,39 +154,39 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 // colocate puts the steps into pods: neighbours mostly share one, and some pods
 // are there twice.
 func (s *simulation) colocate() {
-	p := &pods{w: s.world, hold: map[string][]string{}}
+	p := &Pods{World: s.World, Hold: map[string][]string{}}
 	for i, pod := 0, 0; i < s.length; i++ {
 		if s.r.IntN(4) == 0 {
 			pod++
 		}
 		name := fmt.Sprint("p", pod)
-		p.hold[name] = append(p.hold[name], fmt.Sprint("u", i))
+		p.Hold[name] = append(p.Hold[name], fmt.Sprint("u", i))
 	}
-	for name, uids := range p.hold {
+	for name, uids := range p.Hold {
 		if s.seed%2 == 0 {
-			p.hold[name+"'"] = uids
+			p.Hold[name+"'"] = uids
 		}
 	}
 	r := rand.New(rand.NewPCG(s.seed, 3))
-	p.trouble = func(_ string, _ int, answered bool) trouble {
+	p.Trouble = func(_ string, _ int, answered bool) Trouble {
 		switch {
-		case s.weather != calm && s.flip(r, 4):
+		case s.weather != NoFaults && s.flip(r, 4):
 			s.mu.Lock()
 			s.again++
 			s.mu.Unlock()
 			s.pause(r, 3000) // until that is noticed
-			return dies
+			return PodDies
 		case answered:
-			return none
+			return NoTrouble
 		case s.flip(r, 10):
 			s.pause(r, 300) // it waited for a place
-			return busy
+			return PodBusy
 		case s.flip(r, 2):
-			return tooLarge
+			return TooLarge
 		}
-		return none
+		return NoTrouble
 	}
-	s.pods = p
+	s.Pods = p
 }
 
 func (s *simulation) pause(r *rand.Rand, most int) {
@@ -269,7 +221,7 @@ func (s *simulation) headStart() bool { return s.seed%7 < 3 }
 // configure is for each process.
 func (s *simulation) configure(c *channel.Config) {
 	c.Window = s.window
-	c.ShadowSender = &shadowCalls{do: s.shadow}
+	c.ShadowSender = &ShadowCalls{Do: s.shadow}
 	if s.headStart() {
 		c.HeadStart = func(string) bool { return true }
 	}
@@ -300,7 +252,7 @@ func (s *simulation) behave(i int, r *rand.Rand) func(*egress.Request) egress.Re
 			time.Sleep(4 * time.Second) // longer than checkpointAfter, and some timeouts
 			res = egress.Result{Err: context.DeadlineExceeded}
 		case s.flip(r, 10):
-			res = status([]int{500, 503, 429, 404, 400, 302}[q.Event.ID[0]%6], "no")(q)
+			res = Status([]int{500, 503, 429, 404, 400, 302}[q.Event.ID[0]%6], "no")(q)
 		case s.flip(r, 5):
 			res = egress.Result{Err: errors.New("connection reset")}
 		default:
@@ -311,7 +263,7 @@ func (s *simulation) behave(i int, r *rand.Rand) func(*egress.Request) egress.Re
 			case last && s.callers == nil:
 				res = egress.Result{Status: 202}
 			default:
-				res = s.callers.answer(s.payloads.answer(passOn(i)(q), q))
+				res = s.callers.answer(s.payloads.answer(PassOn(i)(q), q))
 			}
 		}
 		s.mu.Lock()
@@ -337,14 +289,14 @@ func (s *simulation) behave(i int, r *rand.Rand) func(*egress.Request) egress.Re
 func (s *simulation) shadow(ctx context.Context, q *egress.Request) egress.Result {
 	switch q.Event.ID[0] % 3 {
 	case 0:
-		return hang(ctx, q)
+		return Hang(ctx, q)
 	case 1:
 		return egress.Result{Err: errors.New("connection reset")}
 	}
 	if res, ok := s.payloads.read(q); !ok {
 		return res
 	}
-	return passOn(0)(q)
+	return PassOn(0)(q)
 }
 
 // enters checks an event that comes to step i.
@@ -356,10 +308,10 @@ func (s *simulation) enters(i int, e *event.Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e.Type != want || !isLarge(e) && string(e.Data) != "data of "+e.ID {
-		s.t.Errorf("seed %d: step %d got event %s of type %s with %q", s.seed, i, e.ID, e.Type, e.Data)
+		s.T.Errorf("seed %d: step %d got event %s of type %s with %q", s.seed, i, e.ID, e.Type, e.Data)
 	}
 	if early := time.Until(e.DeliverAt()); early > 0 {
-		s.t.Errorf("seed %d: step %d got event %s %v before its time", s.seed, i, e.ID, early)
+		s.T.Errorf("seed %d: step %d got event %s %v before its time", s.seed, i, e.ID, early)
 	}
 	if _, known := s.at[i].first[e.ID]; !known {
 		s.at[i].first[e.ID] = len(s.at[i].first)
@@ -370,9 +322,9 @@ func (s *simulation) sink(r *rand.Rand) func(*egress.Request) egress.Result {
 	return func(q *egress.Request) egress.Result {
 		switch {
 		case s.flip(r, 30):
-			return status(503, "sink down")(q)
-		case s.weather != storm && s.flip(r, 30):
-			return status(400, "not that one")(q)
+			return Status(503, "sink down")(q)
+		case s.weather != AllFaults && s.flip(r, 30):
+			return Status(400, "not that one")(q)
 		}
 		if res, ok := s.payloads.read(q); !ok {
 			return res
@@ -380,7 +332,7 @@ func (s *simulation) sink(r *rand.Rand) func(*egress.Request) egress.Result {
 		e := q.Event
 		i, err := strconv.Atoi(strings.TrimPrefix(e.Get("knativeerrordest"), "http://s"))
 		if err != nil || e.Get("knativeerrorcode") == "" {
-			s.t.Errorf("seed %d: dead letter %s has attributes %v", s.seed, e.ID, e.Attributes)
+			s.T.Errorf("seed %d: dead letter %s has attributes %v", s.seed, e.ID, e.Attributes)
 			return egress.Result{Status: 202}
 		}
 		s.mu.Lock()
@@ -391,7 +343,7 @@ func (s *simulation) sink(r *rand.Rand) func(*egress.Request) egress.Result {
 		s.dead[e.ID]++
 		s.at[i].buried[e.ID] = true
 		if strings.Count(e.Type, ">") != i || e.Payload == nil && string(e.Data) != "data of "+e.ID {
-			s.t.Errorf("seed %d: dead letter %s of step %d has type %s and %q", s.seed, e.ID, i, e.Type, e.Data)
+			s.T.Errorf("seed %d: dead letter %s of step %d has type %s and %q", s.seed, e.ID, i, e.Type, e.Data)
 		}
 		return egress.Result{Status: 202}
 	}
@@ -399,14 +351,14 @@ func (s *simulation) sink(r *rand.Rand) func(*egress.Request) egress.Result {
 
 // connectFirst is for the process that makes logs and groups: it has no faults.
 func (s *simulation) connectFirst() {
-	s.inner = s.store.Connect()
+	s.inner = s.Store.Connect()
 	s.reach(s.inner)
 }
 
 // connect is a process that starts: a connection of its own, with faults.
 func (s *simulation) connect() *membackend.Backend {
-	inner := s.store.Connect()
-	if s.weather != storm {
+	inner := s.Store.Connect()
+	if s.weather != AllFaults {
 		var b backend.Backend = inner
 		if s.headStart() {
 			b = faultbackend.New(inner, faultbackend.Random(s.seed, faultbackend.Chance{
@@ -455,14 +407,14 @@ func (s *simulation) reach(b backend.Backend) {
 	if s.between != nil {
 		b = s.between(b)
 	}
-	s.backend = b
+	s.Backend = b
 }
 
 func (s *simulation) run() {
-	s.t.Helper()
+	s.T.Helper()
 	s.connectFirst()
-	s.start(s.configure)
-	s.apply(s.table...)
+	s.Start(s.configure)
+	s.Apply(s.table...)
 	if s.began != nil {
 		s.began()
 	}
@@ -472,7 +424,7 @@ func (s *simulation) run() {
 		s.pauseSome()
 		s.post(round, 5+s.r.IntN(20))
 		time.Sleep(time.Duration(s.r.IntN(6000)) * time.Millisecond)
-		if s.weather == calm {
+		if s.weather == NoFaults {
 			continue
 		}
 		if s.r.IntN(3) == 0 {
@@ -492,14 +444,14 @@ func (s *simulation) run() {
 	s.healthy = true
 	s.mu.Unlock()
 	s.payloads.heal()
-	s.use(pausing(s.table))
+	s.use(Pausing(s.table))
 	s.settle()
 	s.host.check()
 	if s.settled != nil {
 		s.settled()
 	}
 	s.collect()
-	s.stop()
+	s.Stop()
 	s.check()
 }
 
@@ -509,7 +461,7 @@ func (s *simulation) crash() {
 	synctest.Wait()
 	back := s.inner.Held()
 	if s.headStart() {
-		inFlight, _ := s.d.Totals()
+		inFlight, _ := s.Dispatcher.Totals()
 		back += inFlight
 	}
 	s.mu.Lock()
@@ -519,45 +471,45 @@ func (s *simulation) crash() {
 
 // next ends the process, giving it little time, and starts another.
 func (s *simulation) next() *membackend.Backend {
-	s.t.Helper()
+	s.T.Helper()
 	s.crash()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(s.r.IntN(3000))*time.Millisecond)
 	defer cancel()
-	_ = s.d.Close(ctx) // what was in flight may be given back
-	_ = s.backend.Close(context.Background())
+	_ = s.Dispatcher.Close(ctx) // what was in flight may be given back
+	_ = s.Backend.Close(context.Background())
 	s.starts++
 	inner := s.connect()
 	s.inner = inner
-	s.start(s.configure)
+	s.Start(s.configure)
 	s.use(s.table)
 	return inner
 }
 
 func (s *simulation) use(table []*channel.Channel) {
-	s.t.Helper()
+	s.T.Helper()
 	s.table = table
-	if _, err := s.d.Apply(&channel.Table{Channels: table}); err != nil {
-		s.t.Fatal(err)
+	if _, err := s.Dispatcher.Apply(&channel.Table{Channels: table}); err != nil {
+		s.T.Fatal(err)
 	}
 }
 
 // pauseSome has some steps be paused from now on, and the others go on.
 func (s *simulation) pauseSome() {
-	s.t.Helper()
+	s.T.Helper()
 	var uids []string
 	for i := range s.length {
 		// What waits behind its key is given back, and its attempts begin anew.
-		if s.r.IntN(4) == 0 && !(s.weather == calm && s.table[i].Ordered) {
+		if s.r.IntN(4) == 0 && !(s.weather == NoFaults && s.table[i].Ordered) {
 			uids = append(uids, fmt.Sprint("u", i))
 		}
 	}
-	s.use(pausing(s.table, uids...))
+	s.use(Pausing(s.table, uids...))
 }
 
 // post publishes as clients do: what is not accepted is not owed.
 func (s *simulation) post(round, n int) {
 	for i := range n {
-		e := ev(fmt.Sprintf("%c-%d-%d", 'a'+rune(s.r.IntN(6)), round, i))
+		e := NewEvent(fmt.Sprintf("%c-%d-%d", 'a'+rune(s.r.IntN(6)), round, i))
 		if s.r.IntN(2) == 0 {
 			e = e.With(event.Attribute{Name: "partitionkey", Value: fmt.Sprint(s.r.IntN(3))})
 		}
@@ -570,8 +522,8 @@ func (s *simulation) post(round, n int) {
 			continue
 		}
 		e, accepted := s.callers.call(e)
-		v := s.d.Hold()
-		err = s.d.Publish(s.t.Context(), v.ByName("ns", "c0"), e)
+		v := s.Dispatcher.Hold()
+		err = s.Dispatcher.Publish(s.T.Context(), v.ByName("ns", "c0"), e)
 		v.Release()
 		end()
 		accepted(err)
@@ -585,21 +537,21 @@ func (s *simulation) post(round, n int) {
 // settle starts a process for which nothing fails, and waits until nothing is
 // left.
 func (s *simulation) settle() {
-	s.t.Helper()
-	if s.weather != calm {
+	s.T.Helper()
+	if s.weather != NoFaults {
 		s.next()
 	}
 	const long = 48 * time.Hour
 	for began := time.Now(); ; {
 		left := int64(0)
 		for i := range s.length {
-			left += s.lag(fmt.Sprintf("c%d", i), fmt.Sprintf("u%d", i))
+			left += s.Lag(fmt.Sprintf("c%d", i), fmt.Sprintf("u%d", i))
 		}
 		if left == 0 {
 			return
 		}
 		if time.Since(began) > long {
-			s.t.Fatalf("seed %d: %d records are left after %v in which nothing failed", s.seed, left, long)
+			s.T.Fatalf("seed %d: %d records are left after %v in which nothing failed", s.seed, left, long)
 		}
 		time.Sleep(max(time.Second, time.Since(began)/16))
 	}
@@ -607,13 +559,13 @@ func (s *simulation) settle() {
 
 // collect counts the dead letters that are kept.
 func (s *simulation) collect() {
-	s.t.Helper()
+	s.T.Helper()
 	for i := range s.length {
-		for _, l := range s.letters(channel.DeadLetterQuery{Channel: fmt.Sprintf("ns/c%d", i), Limit: 1 << 20}) {
+		for _, l := range s.Letters(channel.DeadLetterQuery{Channel: fmt.Sprintf("ns/c%d", i), Limit: 1 << 20}) {
 			s.dead[l.ID]++
 			s.at[i].buried[l.ID] = true
 			if strings.Count(l.Type, ">") != i || l.Destination != fmt.Sprintf("http://s%d", i) {
-				s.t.Errorf("seed %d: dead letter %+v is kept of step %d", s.seed, l, i)
+				s.T.Errorf("seed %d: dead letter %+v is kept of step %d", s.seed, l, i)
 			}
 		}
 	}
@@ -623,22 +575,22 @@ func (s *simulation) check() {
 	more := sum(s.arrived) + sum(s.dead) - len(s.accepted)
 	for _, e := range s.accepted {
 		if s.arrived[e.ID]+s.dead[e.ID] == 0 {
-			s.t.Errorf("seed %d: event %s was accepted and lost", s.seed, e.ID)
+			s.T.Errorf("seed %d: event %s was accepted and lost", s.seed, e.ID)
 		}
 	}
-	if s.weather != storm {
+	if s.weather != AllFaults {
 		if more > s.again {
-			s.t.Errorf("seed %d: %d deliveries too many, but %d records at most were in flight in a crash", s.seed, more, s.again)
+			s.T.Errorf("seed %d: %d deliveries too many, but %d records at most were in flight in a crash", s.seed, more, s.again)
 		}
 		s.checkOrder()
 	}
-	if s.weather == calm {
+	if s.weather == NoFaults {
 		for i := range s.at {
 			s.checkAttempts(i)
 		}
 	}
-	if s.t.Failed() {
-		s.t.Logf("seed %d: %d steps, %d processes, %d events accepted; %d arrivals, %d dead letters",
+	if s.T.Failed() {
+		s.T.Logf("seed %d: %d steps, %d processes, %d events accepted; %d arrivals, %d dead letters",
 			s.seed, s.length, s.starts, len(s.accepted), sum(s.arrived), sum(s.dead))
 	}
 }
@@ -655,14 +607,14 @@ func (s *simulation) checkOrder() {
 		key := e.Get("partitionkey")
 		if at, answered := s.at[0].done[e.ID]; answered && key != "" && s.settled == nil && !s.at[0].buried[e.ID] {
 			if before := done[key]; before != nil && s.at[0].done[before.ID] > at {
-				s.t.Errorf("seed %d: event %s of key %s was answered before %s", s.seed, e.ID, key, before.ID)
+				s.T.Errorf("seed %d: event %s of key %s was answered before %s", s.seed, e.ID, key, before.ID)
 			}
 			done[key] = e
 		}
 		before := last[key]
 		last[key] = e
 		if before != nil && key != "" && s.at[0].first[before.ID] > s.at[0].first[e.ID] {
-			s.t.Errorf("seed %d: event %s of key %s began before %s", s.seed, e.ID, key, before.ID)
+			s.T.Errorf("seed %d: event %s of key %s began before %s", s.seed, e.ID, key, before.ID)
 		}
 	}
 }
@@ -678,7 +630,7 @@ func (s *simulation) checkAttempts(i int) {
 		case log.buried[id] && log.answered[id] == 0 && (len(failed) == retry+1 || final == len(failed)-1) && len(failed) > 0:
 		case !log.buried[id] && log.answered[id] == 1 && len(failed) <= retry && final < 0:
 		default:
-			s.t.Errorf("seed %d: event %s at step %d with %d retries: %d answers, %d failures (the first final one at %d), dead-lettered %t",
+			s.T.Errorf("seed %d: event %s at step %d with %d retries: %d answers, %d failures (the first final one at %d), dead-lettered %t",
 				s.seed, id, i, retry, log.answered[id], len(failed), final, log.buried[id])
 		}
 	}

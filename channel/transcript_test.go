@@ -22,6 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
 var update = flag.Bool("update", false, "write the transcripts of the stories anew")
@@ -31,14 +32,14 @@ func TestStories(t *testing.T) {
 	all := maps.Clone(stories)
 	maps.Copy(all, workflowStories)
 	for name, scenario := range all {
-		bubble(t, name, func(t *testing.T) {
+		Bubble(t, name, func(t *testing.T) {
 			s := newStory(t)
 			scenario(s)
-			s.sleep(5 * time.Minute)
-			s.stop()
+			s.Sleep(5 * time.Minute)
+			s.Stop()
 			got, file := s.transcript(), filepath.Join("testdata", "stories", name+".txt")
 			if *update {
-				check(os.WriteFile(file, []byte(got), 0o644))
+				Check(os.WriteFile(file, []byte(got), 0o644))
 			}
 			if want, err := os.ReadFile(file); err != nil || got != string(want) {
 				t.Errorf("got\n%s\nwant (%v; -update writes it)\n%s", got, err, want)
@@ -49,8 +50,8 @@ func TestStories(t *testing.T) {
 
 // story is a world that writes down what happens in it. Calls and writes take a moment, so that time gives the order.
 type story struct {
-	*payloadWorld
-	pod *pods
+	*PayloadWorld
+	pod *Pods
 
 	mu       sync.Mutex
 	lines    []storyLine
@@ -72,9 +73,9 @@ const (
 )
 
 func newStory(t *testing.T) *story {
-	s := &story{pod: &pods{hold: map[string][]string{}}, refusals: map[string]error{}}
-	s.payloadWorld = newPayloadWorld(t, s.configure)
-	s.pod.w = s.world
+	s := &story{pod: &Pods{Hold: map[string][]string{}}, refusals: map[string]error{}}
+	s.PayloadWorld = NewPayloadWorld(t, s.configure)
+	s.pod.World = s.World
 	return s
 }
 
@@ -109,33 +110,33 @@ func (s *story) tell(format string, args ...any) {
 
 // serve has the step http://NAME give the answers in turn, and the last one from then on.
 func (s *story) serve(name string, answers ...func(*egress.Request) egress.Result) {
-	s.world.step("http://"+name, after(10*time.Millisecond, func(r *egress.Request) egress.Result {
-		return answers[min(len(s.called("http://"+name)), len(answers))-1](r)
+	s.World.Step("http://"+name, After(10*time.Millisecond, func(r *egress.Request) egress.Result {
+		return answers[min(len(s.Called("http://"+name)), len(answers))-1](r)
 	}))
 }
 
 func (s *story) post(name string, e *event.Event) {
 	s.tell("%s is posted to %s", e.ID, name)
-	s.publish(name, e)
-	s.sleep(time.Minute)
+	s.Publish(name, e)
+	s.Sleep(time.Minute)
 }
 
 // call posts e for a caller, and returns the function that looks up its answer again.
 func (s *story) call(e *event.Event) func() string {
 	s.tell("a caller posts %s to c0", e.ID)
-	answer := s.ask(e)
+	answer := s.Ask(e)
 	s.tell("the caller has %q", answer())
 	return answer
 }
 
 func (s *story) edit(how string, table []*channel.Channel) {
 	s.tell("%s", how)
-	s.apply(table...)
+	s.Apply(table...)
 }
 
 func (s *story) redriveAll() {
 	s.tell("the dead letters are redriven")
-	s.world.redriveAll()
+	s.World.RedriveAll()
 }
 
 func (s *story) refuseOnce(log string, err error) {

@@ -47,7 +47,7 @@ func RunTests(m *testing.M) int {
 		os.RemoveAll(shared.dir)
 	}
 	if shared.note != "" {
-		fmt.Println("kafkatest: broker used:", shared.note)
+		fmt.Println("kafkabroker: broker used:", shared.note)
 	}
 	return status
 }

@@ -1,0 +1,58 @@
+package channeltest
+
+import (
+	"testing"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
+)
+
+// The tasks that the stories of workflows are made of.
+var (
+	CallsA      = "a: " + CallOf("a")
+	CallsB      = "b: " + CallOf("b")
+	CallsInner  = "inner: " + CallOf("inner")
+	AsksA       = "a: {metadata: {sidestep.dev/answers-within: 4m}, call: event, with: {target: a, event: {type: t}}}"
+	ListensPaid = "paid: {listen: {to: {one: {with: {type: paid}, correlate: {order: {from: .data.order, expect: '7'}}}}}}"
+	ListensVain = "never: {listen: {to: {one: {with: {type: never}}}}}"
+)
+
+func WithRetry(task string) string {
+	return "{try: [a: " + task + "], catch: {retry: {limit: {attempt: {count: 1}}}}}"
+}
+
+// WithFields adds fields to a task.
+func WithFields(fields, task string) string { return "{" + fields + ", " + task[1:] }
+
+// WithCatch puts a task into a try, whose catch has some fields and calls the target "caught".
+func WithCatch(task, fields string) string {
+	return "{try: [a: " + task + "], catch: {do: [c: " + CallOf("caught") + "], " + fields + "}}"
+}
+
+// WorkflowChannel is a workflow with the Broker ns/b. Its targets are itself, and steps at http://NAME.
+func WorkflowChannel(t *testing.T, namespace, name, tasks string, steps ...string) *channel.Channel {
+	t.Helper()
+	p, err := workflow.Parse([]byte("document: {dsl: 1.0.3, namespace: " + namespace + ", name: " + name + ", version: 1.0.0}\ndo: [" + tasks + "]"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := &flow.Workflow{Definition: p.Text, Broker: "ns/b", Targets: map[string]flow.Destination{name: {Channel: namespace + "/" + name}}}
+	for _, step := range steps {
+		w.Targets[step] = flow.Destination{Target: egress.Target{URL: "http://" + step}}
+	}
+	return &channel.Channel{Namespace: namespace, Name: name, URL: "http://" + name, Subscriptions: []*channel.Subscription{{
+		UID: namespace + "-" + name, Namespace: namespace, Name: name, Workflow: w,
+	}}}
+}
+
+// CallOf is a task that calls a target with an empty object.
+func CallOf(target string) string {
+	return "{call: event, with: {target: " + target + ", event: {type: t, data: {}}}}"
+}
+
+func InputOf(id, data string) *event.Event {
+	return &event.Event{SpecVersion: "1.0", ID: id, Source: "test", Type: "t", DataContentType: "application/json", Data: []byte(data)}
+}

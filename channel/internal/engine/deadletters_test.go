@@ -1,0 +1,642 @@
+package engine_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
+	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
+	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
+)
+
+// A dead letter that cannot be stored now waits, whatever the reason, and its step is not called again.
+func TestDeadLetters_ThatCannotBeStoredNowWait(t *testing.T) {
+	for name, fault := range map[string]faultbackend.Fault{
+		"the disk is full":    {Do: faultbackend.Fail, Err: backend.ErrFull},
+		"the backend is away": {Do: faultbackend.Fail, Err: backend.ErrUnavailable},
+	} {
+		for _, op := range []faultbackend.Op{faultbackend.Publish, faultbackend.EnsureLog} {
+			Bubble(t, fmt.Sprint(name, ", ", op), func(t *testing.T) {
+				w := NewWorld(t)
+				w.Stop()
+				faults := faultbackend.New(w.Store.Connect(), nil)
+				w.Backend = faults
+				w.Start()
+				defer w.Stop()
+				w.Step("http://s0", Status(400, ""))
+				w.Apply(Sequence(1, channel.Never, nil)...)
+				faults.SetPlan(func(c faultbackend.Call) faultbackend.Fault {
+					if c.Op == op && strings.Contains(c.Log, "dead-letters") {
+						return fault
+					}
+					return faultbackend.Fault{}
+				})
+				const n = 20
+				for i := range n {
+					w.Publish("c0", NewEvent(fmt.Sprint(i)))
+				}
+				time.Sleep(time.Hour)
+				if left := w.Backlog("c0", "u0"); left.Unsettled.Records != n || left.Kept.Records != 0 {
+					t.Errorf("left are %+v, want %d events that wait", left, n)
+				}
+				faults.SetPlan(nil)
+				time.Sleep(time.Hour)
+				if left := w.Backlog("c0", "u0"); left.Unsettled.Records != 0 || left.Kept.Records != n {
+					t.Errorf("left are %+v, want %d dead letters", left, n)
+				}
+				if calls := len(w.Called("http://s0")); calls != n {
+					t.Errorf("the step was called %d times, want %d", calls, n)
+				}
+			})
+		}
+	}
+}
+
+// A process may start before it can reach any of its brokers.
+func TestDeadLetters_ADeadLetterIsKeptOnABrokerThatHasJustComeBack(t *testing.T) {
+	Bubble(t, "", func(t *testing.T) {
+		w := NewWorld(t)
+		w.Stop()
+		swap := swapbackend.New(swapbackend.Config{Home: func(string) string { return "broker" }})
+		w.Backend = swap
+		w.Start()
+		defer w.Stop()
+		w.Step("http://s0", Status(400, ""))
+		synctest.Wait()
+		if err := swap.Add("broker", w.Store.Connect()); err != nil {
+			t.Fatal(err)
+		}
+		w.Apply(Sequence(1, channel.Never, nil)...)
+		w.Publish("c0", NewEvent("1"))
+		time.Sleep(time.Minute)
+		if got := fmt.Sprint(w.Endings()); got != "[kept]" {
+			t.Errorf("records ended %s", got)
+		}
+	})
+}
+
+// The cause of a dead letter may make it too large for a record. Then the event is kept without the cause.
+func TestDeadLetters_ADeadLetterIsKeptIfItsEventFitsARecord(t *testing.T) {
+	Bubble(t, "", func(t *testing.T) {
+		w := NewWorld(t)
+		w.Stop()
+		w.Store = membackend.NewStore(membackend.Options{MaxRecordBytes: 4096})
+		w.Backend = w.Store.Connect()
+		w.Start()
+		defer w.Stop()
+		w.Step("http://s0", Status(400, strings.Repeat("no", 500)))
+		w.Apply(Sequence(1, channel.Never, nil)...)
+		e := NewEvent("1")
+		e.Data = make([]byte, 4096-100)
+		w.Publish("c0", e)
+		time.Sleep(time.Minute)
+		if all := w.Letters(channel.DeadLetterQuery{}); len(all) != 1 || all[0].ID != "1" {
+			t.Fatalf("kept are %+v, want the event", all)
+		}
+		w.Step("http://s0", Accept)
+		if p := w.Redrive(channel.LetterChoice{}, 0); p.Done != 1 {
+			t.Errorf("sent again: %+v", p)
+		}
+		time.Sleep(time.Minute)
+		if left := w.Backlog("c0", "u0"); left != (channel.Backlog{}) {
+			t.Errorf("left are %+v", left)
+		}
+	})
+}
+
+// fullOfLetters returns a world with one step, which refuses events for good while refuse is true.
+func fullOfLetters(t *testing.T, limit int64, edit func([]*channel.Channel)) (w *World, refuse *atomic.Bool) {
+	w = NewWorld(t)
+	w.Stop()
+	w.Store = membackend.NewStore(membackend.Options{MaxBytes: 1 << 30}) // a step's share is 128 MiB
+	w.Backend = w.Store.Connect()
+	w.Start(func(c *channel.Config) { c.Tuning.DeadLetters.Bytes = limit })
+	refuse = new(atomic.Bool)
+	refuse.Store(true)
+	w.Step("http://s0", func(q *egress.Request) egress.Result {
+		if refuse.Load() {
+			return Status(400, "")(q)
+		}
+		return Accept(q)
+	})
+	table := Sequence(1, channel.Never, nil)
+	if edit != nil {
+		edit(table)
+	}
+	w.Apply(table...)
+	return w, refuse
+}
+
+// sendTo publishes n events with 500 KB of data each, and returns how many dead letters are kept a minute
+// later.
+func sendTo(w *World, round string, n int) (kept int64) {
+	for i := range n {
+		e := NewEvent(fmt.Sprint(round, i))
+		e.Data = make([]byte, 500_000)
+		w.Publish("c0", e)
+		time.Sleep(time.Second)
+	}
+	time.Sleep(time.Minute)
+	return w.Backlog("c0", "u0").Kept.Records
+}
+
+func TestDeadLetters_AStepIsPausedWhileItsDeadLettersFillTheirRoom(t *testing.T) {
+	for name, edit := range map[string]func([]*channel.Channel){
+		"in any order":  nil,
+		"in key order":  func(c []*channel.Channel) { c[0].Ordered = true },
+		"after a start": nil,
+	} {
+		Bubble(t, name, func(t *testing.T) {
+			w, refuse := fullOfLetters(t, 0, edit)
+			defer func() { w.Stop() }()
+			const n = 300
+			kept := sendTo(w, "", n)
+			left := w.Backlog("c0", "u0").Unsettled.Records
+			if kept+left != n || kept < 260 || kept > 290 {
+				t.Fatalf("%d are kept and %d wait, want all %d, and some 270 kept", kept, left, n)
+			}
+			var full *channel.DeadLettersError
+			if s, _ := w.Dispatcher.State("u0"); !errors.As(s.Err, &full) || s.DeadLetterFill < 1 {
+				t.Errorf("state is %+v, want the step to be paused", s)
+			}
+			if name == "after a start" {
+				w.Stop()
+				w.Start()
+				table := Sequence(1, channel.Never, nil)
+				w.Apply(table...)
+				if again := sendTo(w, "again", 50); again != kept {
+					t.Errorf("%d are kept after a start, and %d before", again, kept)
+				}
+			}
+			refuse.Store(false)
+			if err := w.Dispatcher.DropLetters(t.Context(), channel.LetterChoice{Limit: 100}, func(channel.LetterProgress) {}); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Minute)
+			if left := w.Backlog("c0", "u0").Unsettled.Records; left != 0 {
+				t.Errorf("%d events wait although there is room again", left)
+			}
+			if s, _ := w.Dispatcher.State("u0"); s.Err != nil || s.DeadLetterFill > 0.9 {
+				t.Errorf("state is %+v", s)
+			}
+		})
+	}
+}
+
+// Each process finds out by itself that the room is full, also from dead letters that others have stored.
+func TestDeadLetters_AllProcessesPauseAStepWhoseDeadLettersFillTheirRoom(t *testing.T) {
+	Bubble(t, "", func(t *testing.T) {
+		w, refuse := fullOfLetters(t, 0, nil)
+		defer w.Stop()
+		other := &World{T: t, Store: w.Store, Backend: w.Store.Connect(), Steps: w.Steps}
+		other.Start()
+		defer other.Stop()
+		other.Apply(Sequence(1, channel.Never, nil)...)
+		if kept := sendTo(w, "", 400); kept < 250 || kept > 300 {
+			t.Errorf("%d are kept, want some 270", kept)
+		}
+		if a, b := len(w.Called("http://s0")), len(other.Called("http://s0")); a < 5 || b < 5 {
+			t.Errorf("the processes called the step %d and %d times: not both work", a, b)
+		}
+		refuse.Store(false)
+		if err := other.Dispatcher.DropLetters(t.Context(), channel.LetterChoice{}, func(channel.LetterProgress) {}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if left := w.Backlog("c0", "u0"); left != (channel.Backlog{}) {
+			t.Errorf("left are %+v", left)
+		}
+	})
+}
+
+// A move of the log does not wait until somebody redrives or drops the dead letters.
+func TestDeadLetters_ALogMovesWhileItsStepIsPausedForDeadLetters(t *testing.T) {
+	Bubble(t, "", func(t *testing.T) {
+		w, refuse := fullOfLetters(t, 0, nil)
+		w.Stop()
+		swap := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
+		for _, name := range []string{"a", "b"} {
+			if err := swap.Add(name, membackend.New(membackend.Options{MaxBytes: 1 << 30})); err != nil {
+				t.Fatal(err)
+			}
+		}
+		w.Backend = swap
+		w.Start()
+		defer w.Stop()
+		table := Sequence(1, channel.Never, nil)
+		w.Apply(table...)
+		const n = 400
+		kept := sendTo(w, "", n)
+		log, began := table[0].Log(), time.Now()
+		for p := swap.Place(log.Name); p.Home != "b" || p.Moving(); time.Sleep(time.Second) {
+			if w.Backlog("c0", "u0").Kept.Records == n || time.Since(began) > 2*time.Hour {
+				t.Fatalf("after hours the log is at %+v, with %+v", p, w.Backlog("c0", "u0"))
+			}
+			var err error
+			if p, err = swap.Step(t.Context(), log, []string{"u0"}, "b"); err == nil {
+				err = swap.Set(log.Name, p)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		if left := w.Backlog("c0", "u0"); left.Kept.Records > kept+20 || left.Kept.Records+left.Unsettled.Records != n {
+			t.Errorf("left are %+v, want %d dead letters, and %d in all", left, kept, n)
+		}
+		refuse.Store(false)
+		if p := w.Redrive(channel.LetterChoice{}, 0); p.Done < kept {
+			t.Errorf("sent again: %+v", p)
+		}
+		time.Sleep(time.Minute)
+		if left := w.Backlog("c0", "u0"); left != (channel.Backlog{}) {
+			t.Errorf("left are %+v", left)
+		}
+	})
+}
+
+// Dead letters are removed when they are too old, which makes room for others.
+func TestDeadLetters_AStepGoesOnWhenItsDeadLettersAreTooOld(t *testing.T) {
+	Bubble(t, "", func(t *testing.T) {
+		w, refuse := fullOfLetters(t, 0, func(c []*channel.Channel) { c[0].KeepDeadLetters = 24 * time.Hour })
+		defer w.Stop()
+		sendTo(w, "", 300)
+		refuse.Store(false)
+		time.Sleep(12 * time.Hour)
+		if left := w.Backlog("c0", "u0").Unsettled.Records; left == 0 {
+			t.Error("the step is not paused")
+		}
+		time.Sleep(13 * time.Hour)
+		if left := w.Backlog("c0", "u0"); left != (channel.Backlog{}) {
+			t.Errorf("left are %+v", left)
+		}
+	})
+}
+
+// Beyond a limit that was set the oldest dead letters are removed, and no more than necessary, however their
+// sizes differ.
+func TestDeadLetters_TheOldestDeadLettersGoBeyondALimit(t *testing.T) {
+	Bubble(t, "", func(t *testing.T) {
+		w, _ := fullOfLetters(t, 40_000_000, nil)
+		defer w.Stop()
+		if kept := sendTo(w, "", 60); kept != 60 {
+			t.Errorf("%d of 60 are kept within the limit", kept)
+		}
+		for i := range 5000 {
+			w.Publish("c0", NewEvent(fmt.Sprint("small", i)))
+		}
+		time.Sleep(2 * time.Hour)
+		if kept := w.Backlog("c0", "u0").Kept.Records; kept != 5060 {
+			t.Errorf("%d of 5060 are kept within the limit", kept)
+		}
+		sendTo(w, "more", 60)
+		time.Sleep(2 * time.Hour)
+		if kept := w.Backlog("c0", "u0").Kept.Records; kept < 5060 || kept > 5080 {
+			t.Errorf("%d are kept, want 5000 small ones and some 75 large ones", kept)
+		}
+	})
+}
+
+// A process that has not stored the dead letters itself estimates their size from the oldest ones.
+func TestDeadLetters_AnEstimateNeitherRemovesDeadLettersNorPausesTheirStep(t *testing.T) {
+	for _, limit := range []int64{0, 200_000_000} {
+		Bubble(t, fmt.Sprint("limit ", limit), func(t *testing.T) {
+			w, _ := fullOfLetters(t, limit, nil)
+			defer func() { w.Stop() }()
+			sendTo(w, "", 140)
+			for i := range 2000 {
+				w.Publish("c0", NewEvent(fmt.Sprint("small", i)))
+			}
+			time.Sleep(time.Minute)
+			w.Stop()
+			w.Start(func(c *channel.Config) { c.Tuning.DeadLetters.Bytes = limit })
+			w.Apply(Sequence(1, channel.Never, nil)...)
+			time.Sleep(2 * time.Hour)
+			if kept := sendTo(w, "more", 1); kept != 2141 {
+				t.Errorf("%d of 2141 are kept", kept)
+			}
+		})
+	}
+}
+
+func TestDeadLetters_ThatAnotherProcessHasDroppedTakeNoRoom(t *testing.T) {
+	Bubble(t, "", func(t *testing.T) {
+		w, _ := fullOfLetters(t, 40_000_000, nil)
+		defer w.Stop()
+		sendTo(w, "", 78)
+		other := &World{T: t, Store: w.Store, Backend: w.Store.Connect(), Steps: w.Steps}
+		other.Start()
+		other.Apply(Sequence(1, channel.Never, nil)...)
+		if err := other.Dispatcher.DropLetters(t.Context(), channel.LetterChoice{}, func(channel.LetterProgress) {}); err != nil {
+			t.Fatal(err)
+		}
+		other.Stop()
+		for i := range 2000 {
+			e := NewEvent(fmt.Sprint("small", i))
+			e.Data = make([]byte, 3000)
+			w.Publish("c0", e)
+		}
+		time.Sleep(2 * time.Hour)
+		if kept := w.Backlog("c0", "u0").Kept.Records; kept != 2000 {
+			t.Errorf("%d of 2000 are kept within the limit", kept)
+		}
+	})
+}
+
+func TestDeadLetters_ADeadLetterWithoutASinkIsKeptWithItsReason(t *testing.T) {
+	for _, mode := range []channel.ShortCircuit{channel.Never, channel.Always} {
+		Bubble(t, fmt.Sprint(mode), func(t *testing.T) {
+			var said bytes.Buffer
+			w := NewWorld(t, func(c *channel.Config) {
+				c.Logger = slog.New(slog.NewTextHandler(&said, &slog.HandlerOptions{Level: slog.LevelDebug}))
+			})
+			defer w.Stop()
+			w.Step("http://s0", PassOn(0))
+			w.Step("http://s1", Status(503, "out of order"))
+			w.Apply(Sequence(2, mode, func(_ int, s *channel.Subscription) { s.Policy.Retry = 2 })...)
+			began := time.Now()
+			for i := range 200 {
+				w.Publish("c0", NewEvent(fmt.Sprint(i)))
+			}
+			time.Sleep(time.Hour)
+			for range 2 { // looking takes nothing away
+				all := w.Letters(channel.DeadLetterQuery{Channel: "ns/c1", Subscription: "ns/seq-1"})
+				if len(all) != 100 {
+					t.Fatalf("%d dead letters are listed, want the first 100", len(all))
+				}
+				got := all[0]
+				if got.Time.Before(began) || got.Time.After(began.Add(10*time.Minute)) {
+					t.Errorf("it was given up at %v", got.Time.Sub(began))
+				}
+				want := channel.DeadLetter{
+					Channel: "ns/c1", Subscription: "ns/seq-1", ID: got.ID, Source: "test", Type: "t>0", Time: got.Time,
+					Attempts: 3, Status: 503, Reason: "not a success: status 503", Answer: "out of order", Destination: "http://s1",
+				}
+				if got != want {
+					t.Errorf("got  %+v\nwant %+v", got, want)
+				}
+			}
+			if n := len(w.Letters(channel.DeadLetterQuery{Limit: 1000})); n != 200 {
+				t.Errorf("%d dead letters in all, want 200", n)
+			}
+			if n := len(w.Letters(channel.DeadLetterQuery{Channel: "ns/c0"})); n != 0 {
+				t.Errorf("%d dead letters of the first channel", n)
+			}
+			left := w.Backlog("c1", "u1")
+			if left.Unsettled.Records != 0 || left.Kept.Records != 200 || left.Oldest().IsZero() {
+				t.Errorf("left are %+v", left)
+			}
+			if n := strings.Count(said.String(), "/debug/dead-letters"); n < 1 || n > 3 {
+				t.Errorf("it was said %d times:\n%s", n, &said)
+			}
+		})
+	}
+}
+
+// withoutBrowser is a backend that shows records to those alone who receive them.
+type withoutBrowser struct{ backend.SideKeeper }
+
+func TestDeadLetters_DeadLettersAreListedInPages(t *testing.T) {
+	for _, browses := range []bool{true, false} {
+		Bubble(t, fmt.Sprint("browser ", browses), func(t *testing.T) {
+			w := NewWorld(t, func(c *channel.Config) {
+				if !browses {
+					c.Backend = withoutBrowser{c.Backend.(backend.SideKeeper)}
+				}
+			})
+			defer w.Stop()
+			w.Step("http://s0", Status(400, ""))
+			w.Step("http://s1", Status(400, ""))
+			w.Apply(Sequence(2, channel.Never, nil)...)
+			want := make(map[string]bool)
+			for i := range 50 {
+				for _, name := range []string{"c0", "c1"} {
+					id := fmt.Sprint(name, " ", i)
+					w.Publish(name, NewEvent(id))
+					want[id] = true
+				}
+			}
+			time.Sleep(time.Minute)
+			choice := channel.LetterChoice{Limit: 7}
+			for page := 0; ; page++ {
+				letters, err := w.Dispatcher.Letters(t.Context(), choice)
+				if err != nil {
+					t.Fatal(err)
+				}
+				for i := range letters {
+					if !want[letters[i].ID] {
+						t.Errorf("page %d has %s, which is on an earlier one or nowhere", page, letters[i].ID)
+					}
+					delete(want, letters[i].ID)
+				}
+				if len(letters) < choice.Limit {
+					break
+				}
+				choice.After = letters[len(letters)-1].Cursor
+			}
+			if len(want) > 0 {
+				t.Errorf("on no page are %v", want)
+			}
+			if _, err := w.Dispatcher.Letters(t.Context(), channel.LetterChoice{After: "nonsense"}); !errors.Is(err, channel.ErrCursor) {
+				t.Errorf("what is no cursor: %v", err)
+			}
+		})
+	}
+}
+
+func TestDeadLetters_KeptDeadLettersAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewWorld(t, func(c *channel.Config) {
+			c.DeadLetters = channel.DeadLetterLimits{Keep: 10 * time.Hour, Bytes: 50_000}
+		})
+		defer w.Stop()
+		w.Step("http://s0", Status(400, ""))
+		w.Apply(Sequence(1, channel.Never, nil)...)
+		time.Sleep(2 * time.Second)
+		for i := range 1000 {
+			e := NewEvent(fmt.Sprint(i))
+			e.Data = make([]byte, 1000)
+			w.Publish("c0", e)
+			time.Sleep(time.Second)
+		}
+		time.Sleep(2 * time.Hour)
+		all := w.Letters(channel.DeadLetterQuery{Limit: 1000})
+		if len(all) < 20 || len(all) > 50 || all[len(all)-1].ID != "999" {
+			t.Errorf("%d are kept, want the last ones, of 50,000 bytes or a little less", len(all))
+		}
+		time.Sleep(6 * time.Hour)
+		if n := len(w.Letters(channel.DeadLetterQuery{Limit: 1000})); n != len(all) {
+			t.Errorf("%d are left within their time, want %d", n, len(all))
+		}
+		time.Sleep(4 * time.Hour)
+		if n := len(w.Letters(channel.DeadLetterQuery{})); n != 0 {
+			t.Errorf("%d are left after their time", n)
+		}
+		forgotten := 0
+		for _, e := range w.Endings() {
+			if e == channel.Forgotten {
+				forgotten++
+			}
+		}
+		if forgotten != 1000 {
+			t.Errorf("observers were told of %d that are gone, want 1000", forgotten)
+		}
+	})
+}
+
+func TestDeadLetters_ADeadLetterThatCannotBeKeptIsDropped(t *testing.T) {
+	for name, edit := range map[string]func(*channel.Config){
+		"by the settings":              func(c *channel.Config) { c.DeadLetters.Keep = -1 },
+		"the backend has no side logs": func(c *channel.Config) { c.Backend = plain{c.Backend} },
+	} {
+		Bubble(t, name, func(t *testing.T) {
+			w := NewWorld(t, edit)
+			defer w.Stop()
+			w.Step("http://s0", Status(400, ""))
+			w.Apply(Sequence(1, channel.Never, nil)...)
+			w.Publish("c0", NewEvent("1"))
+			time.Sleep(time.Minute)
+			if got := fmt.Sprint(w.Endings()); got != "[dropped]" {
+				t.Errorf("records ended %s", got)
+			}
+		})
+	}
+}
+
+// What a channel says of its dead letters goes before the settings.
+func TestDeadLetters_AChannelSaysHowLongItsDeadLettersAreKept(t *testing.T) {
+	for _, tt := range []struct {
+		settings, says time.Duration
+		ending         string
+		left           int64 // after a day
+	}{
+		{0, -1, "[dropped]", 0},
+		{-1, 48 * time.Hour, "[kept]", 1},
+		{0, 12 * time.Hour, "[kept]", 0},
+	} {
+		Bubble(t, fmt.Sprint(tt.settings, tt.says), func(t *testing.T) {
+			w := NewWorld(t, func(c *channel.Config) { c.DeadLetters.Keep = tt.settings })
+			defer w.Stop()
+			w.Step("http://s0", Status(400, ""))
+			channels := Sequence(1, channel.Never, nil)
+			channels[0].KeepDeadLetters = tt.says
+			w.Apply(channels...)
+			w.Publish("c0", NewEvent("1"))
+			time.Sleep(time.Minute)
+			if got := fmt.Sprint(w.Endings()); got != tt.ending {
+				t.Errorf("records ended %s, want %s", got, tt.ending)
+			}
+			time.Sleep(24 * time.Hour)
+			if got := w.Backlog("c0", "u0").Kept.Records; got != tt.left {
+				t.Errorf("%d are kept a day later, want %d", got, tt.left)
+			}
+		})
+	}
+}
+
+// One that waited for a sink is kept when the sink is taken away.
+func TestDeadLetters_ADeadLetterWhoseSinkIsTakenAwayIsKept(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewWorld(t)
+		defer w.Stop()
+		w.Step("http://s0", Status(400, "no"))
+		w.Step("http://dls", Status(500, ""))
+		w.Apply(Sequence(1, channel.Never, func(_ int, s *channel.Subscription) { ToSink(s) })...)
+		w.Publish("c0", NewEvent("1"))
+		time.Sleep(time.Hour)
+		w.Apply(Sequence(1, channel.Never, nil)...)
+		time.Sleep(time.Hour)
+		all := w.Letters(channel.DeadLetterQuery{})
+		if len(all) != 1 || all[0].Destination != "http://s0" || all[0].Status != 400 || all[0].Answer != "no" {
+			t.Errorf("kept are %+v", all)
+		}
+		if n := len(w.Called("http://s0")); n != 1 {
+			t.Errorf("the step was called %d times", n)
+		}
+	})
+}
+
+// behindAnother returns the step of fullOfLetters, and a step in front whose chains go on to it.
+func behindAnother() []*channel.Channel {
+	table := Sequence(2, channel.Always, nil)
+	full, front := table[0], table[1]
+	full.Subscriptions[0].Reply, front.Subscriptions[0].Reply = nil, &channel.Destination{Channel: full.LogName()}
+	return table
+}
+
+// slowLag takes a second to tell the lag of a log.
+type slowLag struct{ *membackend.Backend }
+
+func (b slowLag) Lag(ctx context.Context, log, group string) (backend.Lag, error) {
+	time.Sleep(time.Second)
+	return b.Backend.Lag(ctx, log, group)
+}
+
+// restartSlowly starts the dispatcher again, on a slowLag.
+func restartSlowly(w *World) {
+	w.Stop()
+	w.Backend = slowLag{w.Store.Connect()}
+	w.Start()
+	w.Step("http://s1", Accept)
+}
+
+func TestDeadLetters_AStepThatIsPausedForItsDeadLettersIsNotCalledAfterAStart(t *testing.T) {
+	Bubble(t, "", func(t *testing.T) {
+		w, refuse := fullOfLetters(t, 0, nil)
+		defer func() { w.Stop() }()
+		sendTo(w, "", 300)
+		refuse.Store(false)
+		before := len(w.Called("http://s0"))
+		for _, start := range []string{"in the first table", "in a later table"} {
+			restartSlowly(w)
+			if start == "in a later table" {
+				other := Sequence(2, channel.Always, nil)[1]
+				w.Apply(other)
+				time.Sleep(time.Minute)
+			}
+			w.Apply(behindAnother()...)
+			w.Publish("c1", NewEvent(start))
+			time.Sleep(time.Minute)
+			if calls := len(w.Called("http://s0")) - before; calls > 0 {
+				t.Fatalf("%s: the step was called %d times", start, calls)
+			}
+			var full *channel.DeadLettersError
+			if s, _ := w.Dispatcher.State("u0"); !errors.As(s.Err, &full) || full.Bytes < full.Room {
+				t.Errorf("%s: state is %+v, want the step to be paused for a full room", start, s)
+			}
+		}
+		if calls := len(w.Called("http://s1")); calls != 2 {
+			t.Errorf("the step in front was called %d times, want 2", calls)
+		}
+	})
+}
+
+func TestDeadLetters_AStepWithManySmallDeadLettersGoesOnAfterAStart(t *testing.T) {
+	Bubble(t, "", func(t *testing.T) {
+		w, refuse := fullOfLetters(t, 0, nil)
+		defer func() { w.Stop() }()
+		for i := range 500 {
+			w.Publish("c0", NewEvent(fmt.Sprint(i)))
+		}
+		time.Sleep(time.Minute)
+		refuse.Store(false)
+		restartSlowly(w)
+		w.Apply(Sequence(1, channel.Never, nil)...)
+		w.Publish("c0", NewEvent("after"))
+		time.Sleep(time.Minute)
+		if left := w.Backlog("c0", "u0"); left.Unsettled.Records != 0 || left.Kept.Records != 500 {
+			t.Errorf("left are %+v, want only the 500 dead letters", left)
+		}
+	})
+}

@@ -1,0 +1,118 @@
+package engine_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
+)
+
+func deduplicatingWorld(t *testing.T) (*PayloadWorld, []*channel.Channel) {
+	w := NewPayloadWorld(t)
+	w.Step("http://s0", FreshReply("the same id for all"))
+	w.Step("http://s1", Accept)
+	c := AsSequence("flow", Sequence(2, channel.Never, nil))
+	for _, each := range c {
+		each.Deduplicate, each.Retain = time.Hour, 24*time.Hour
+	}
+	return w, c
+}
+
+func pausedDeduplicating() []*channel.Channel {
+	c := AsSequence("flow", Sequence(2, channel.Never, func(_ int, s *channel.Subscription) { s.Paused = true }))
+	c[0].Deduplicate = time.Hour
+	return c
+}
+
+// acceptRequest stores e in the first channel as ingress does, which takes the event's name at once.
+func acceptRequest(w *PayloadWorld, e *event.Event) {
+	w.World.T.Helper()
+	v := w.Dispatcher.Hold()
+	defer v.Release()
+	if _, err := w.Dispatcher.Accept(w.World.T.Context(), v.ByName("ns", "c0"), e, ""); err != nil {
+		w.World.T.Fatal(err)
+	}
+}
+
+func wantFinished(w *PayloadWorld, n int) {
+	w.World.T.Helper()
+	if w.Sleep(time.Minute); len(w.Called("http://s1")) != n {
+		w.World.T.Fatalf("%d runs have come to their end, want %d", len(w.Called("http://s1")), n)
+	}
+}
+
+func TestDeduplication_AnIDIsRememberedForItsWindowFromTheFirstPost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c := deduplicatingWorld(t)
+		defer w.Stop()
+		w.Apply(c...)
+		for runs := 1; runs <= 4; runs++ {
+			for range 3 {
+				w.Publish("c0", NewEvent("1"))
+				wantFinished(w, runs)
+				w.Sleep(20 * time.Minute)
+			}
+		}
+	})
+}
+
+// The records are read days later, when the notes of their names are gone or have been replaced.
+func TestDeduplication_RepeatsAreToldByWhenTheyWereAccepted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c := deduplicatingWorld(t)
+		defer w.Stop()
+		w.Apply(pausedDeduplicating()...)
+		for _, pause := range []time.Duration{time.Minute, 2 * time.Hour, 3 * time.Hour} {
+			acceptRequest(w, NewEvent("1"))
+			w.Sleep(pause)
+		}
+		w.Apply(c...)
+		wantFinished(w, 2)
+	})
+}
+
+func TestDeduplication_RedrivesAndReplaysAreNoRepeats(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c := deduplicatingWorld(t)
+		defer w.Stop()
+		var keys []string
+		w.Step("http://s0", func(r *egress.Request) egress.Result {
+			if keys = append(keys, r.IdempotencyKey); len(keys) == 1 {
+				return Status(400, "not yet")(r)
+			}
+			return FreshReply("a")(r)
+		})
+		w.Apply(c...)
+		w.Publish("c0", NewEvent("1"))
+		wantFinished(w, 0)
+		w.Redrive(channel.LetterChoice{}, 0)
+		wantFinished(w, 1)
+		first := func(log string, _ *channel.Subscription) bool { return log == "ns/c0" }
+		if err := w.Dispatcher.Replay(t.Context(), channel.ReplayChoice{Of: first}, nil, 0, func(channel.LetterProgress) {}); err != nil {
+			t.Fatal(err)
+		}
+		if wantFinished(w, 2); len(keys) != 3 || keys[0] != keys[1] || keys[1] == keys[2] {
+			t.Errorf("the keys of the first call, its redrive and its replay are %q", keys)
+		}
+	})
+}
+
+func TestDeduplication_RepeatsThatWaitAtAPausedStepAreNoRunsOfTheirOwn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, c := deduplicatingWorld(t)
+		defer w.Stop()
+		w.Apply(pausedDeduplicating()...)
+		for range 3 {
+			acceptRequest(w, NewEvent("1"))
+		}
+		if _, err := w.Dispatcher.Cancel(t.Context(), channel.RunChoice{ID: "1"}); err != nil {
+			t.Fatal(err)
+		}
+		w.Apply(c...)
+		wantFinished(w, 0)
+	})
+}

@@ -1,0 +1,121 @@
+package engine_test
+
+import (
+	"maps"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
+)
+
+// slowly is a step that does as f does, and takes a minute.
+func slowly(f func(*egress.Request) egress.Result) func(*egress.Request) egress.Result {
+	return func(r *egress.Request) egress.Result {
+		time.Sleep(time.Minute)
+		return f(r)
+	}
+}
+
+// wantObserved compares the tables by which channels may still be reached: the first one for those
+// in old, and the current one for the others.
+func wantObserved(w *World, first uint64, old, others []string) {
+	w.T.Helper()
+	want := make(map[string]uint64)
+	for _, name := range old {
+		want["ns/"+name] = first
+	}
+	for _, name := range others {
+		want["ns/"+name] = w.Dispatcher.Epoch()
+	}
+	var logs []string
+	for log := range want {
+		logs = append(logs, log)
+	}
+	if got := w.Dispatcher.ObservedOf(logs...); !maps.Equal(got, want) {
+		w.T.Errorf("observed %v, want %v", got, want)
+	}
+}
+
+func TestTable_AChainHoldsTheTableForTheChannelsThatItMayReach(t *testing.T) {
+	for _, tt := range []struct {
+		name        string
+		mode        channel.ShortCircuit
+		pods        bool
+		old, others []string
+	}{
+		{"in a pod", channel.Colocated, true, []string{"c0", "c1", "c2", "c3", "dead"}, []string{"other", "new"}},
+		{"from pod to pod", channel.Always, false, []string{"c0", "c1", "c2", "c3", "dead"}, []string{"other", "new"}},
+		{"stored after each step", channel.Never, false, []string{"c0", "c1", "dead"}, []string{"c2", "c3", "other", "new"}},
+	} {
+		Bubble(t, tt.name, func(t *testing.T) {
+			w := NewWorld(t)
+			defer w.Stop()
+			if tt.pods {
+				inOnePod(w, 3)
+			}
+			for i, url := range []string{"http://s0", "http://s1", "http://s2"} {
+				w.Step(url, slowly(PassOn(i)))
+			}
+			w.Step("http://s3", Accept)
+			table := append(Sequence(4, tt.mode, func(_ int, s *channel.Subscription) {
+				s.DeadLetter = &channel.Destination{Channel: "ns/dead"}
+			}), &channel.Channel{Namespace: "ns", Name: "dead"}, &channel.Channel{Namespace: "ns", Name: "other"})
+			first := w.Apply(table...)
+			w.Publish("c0", NewEvent("1"))
+			synctest.Wait()
+			w.Apply(append(table, &channel.Channel{Namespace: "ns", Name: "new"})...)
+			wantObserved(w, first, tt.old, tt.others)
+			if got := w.Dispatcher.Observed(); got != first {
+				t.Errorf("observed %d in general, want %d", got, first)
+			}
+			time.Sleep(time.Hour)
+			wantObserved(w, 0, nil, append(tt.old, tt.others...))
+		})
+	}
+}
+
+// A Trigger is ready while another one's step is at work, and gets what that answers.
+func TestTable_ACallHoldsUpNoNewTrigger(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewWorld(t)
+		defer w.Stop()
+		w.Step("http://slow", slowly(Answering("done")))
+		w.Step("http://removed", Accept)
+		w.Step("http://new", Accept)
+		first := w.Apply(Broker(t, channel.Always, [2]string{"slow", "asked"}, [2]string{"removed", "done"})...)
+		w.Publish("b", Typed("1", "asked"))
+		synctest.Wait()
+		w.Apply(Broker(t, channel.Always, [2]string{"slow", "asked"}, [2]string{"new", "done"})...)
+		wantObserved(w, first, nil, []string{"b", "slow", "removed", "new"})
+		time.Sleep(time.Hour)
+		if calls := w.Called("http://new"); len(calls) != 1 || calls[0].Event.Type != "done" {
+			t.Errorf("the new Trigger got %v, want the answer", calls)
+		}
+		if calls := w.Called("http://removed"); len(calls) > 0 {
+			t.Errorf("the removed Trigger got %v", calls)
+		}
+	})
+}
+
+// What the step of a Trigger answers is wanted by others, also if that Trigger is deleted meanwhile.
+func TestTable_TheAnswerForADeletedTriggerGoesOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewWorld(t)
+		defer w.Stop()
+		w.Step("http://slow", slowly(Answering("done")))
+		w.Step("http://beside", Accept) // so that the record is the Broker's
+		w.Step("http://other", Accept)
+		rest := [][2]string{{"beside", "asked"}, {"other", "done"}}
+		w.Apply(Broker(t, channel.Always, append(rest, [2]string{"slow", "asked"})...)...)
+		w.Publish("b", Typed("1", "asked"))
+		synctest.Wait()
+		w.Apply(Broker(t, channel.Always, rest...)...)
+		time.Sleep(time.Hour)
+		if calls := w.Called("http://other"); len(calls) != 1 {
+			t.Errorf("the other Trigger got %v, want the answer", calls)
+		}
+	})
+}

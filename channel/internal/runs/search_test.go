@@ -1,0 +1,54 @@
+package runs_test
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
+)
+
+func TestSearch_TheRunsOfAFlowIncludeItsRunsInAnInnerFlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewPayloadWorld(t)
+		defer w.Stop()
+		table := Nested(w, channel.Always)
+		table[4].Subscriptions[0].Paused = true
+		w.Apply(table...)
+		w.Publish("c0", NewEvent("from-outer"))
+		of := func(flow string) channel.RunChoice {
+			return channel.RunChoice{Of: func(_ *channel.Channel, s *channel.Subscription) bool {
+				return s.Part.Flow == table[map[string]int{"outer": 0, "inner": 3}[flow]].Subscriptions[0].Part.Flow
+			}}
+		}
+		w.WantRuns(of("outer"), "from-outer s4 pause")
+		w.Publish("c3", NewEvent("direct"))
+		w.WantRuns(of("inner"), "from-outer s4 pause", "direct s4 pause")
+		w.WantRuns(of("outer"), "from-outer s4 pause")
+	})
+}
+
+func TestSearch_TheDeadLettersOfAFlowIncludeThoseOfItsRunsInAnInnerFlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewPayloadWorld(t)
+		defer w.Stop()
+		w.Apply(Nested(w, channel.Always)...)
+		w.Step("http://s4", Status(400, "no"))
+		w.Publish("c3", NewEvent("direct"))
+		answer := w.Ask(NewEvent("from-outer"))
+		answer()
+		outer := channel.LetterChoice{Of: func(_ string, s *channel.Subscription) bool { return s.Part.Flow == "outer" }}
+		for admitted, want := range map[bool]int{false: 0, true: 1} {
+			outer.Inner = func(string) bool { return admitted }
+			if all, err := w.Dispatcher.Letters(t.Context(), outer); err != nil || len(all) != want {
+				t.Fatalf("inner flows admitted: %t, and the letters are %+v, %v", admitted, all, err)
+			}
+		}
+		w.Step("http://s4", FreshReply("s4"))
+		outer.Inner = func(string) bool { return true }
+		if p := w.Redrive(outer, 0); p.Done != 1 || answer() != "s2" {
+			t.Errorf("the redrive says %+v, and the caller has %q", p, answer())
+		}
+		w.WantRuns(channel.RunChoice{}, "direct s4 dead-letter")
+	})
+}

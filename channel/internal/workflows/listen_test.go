@@ -1,0 +1,161 @@
+package workflows_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
+)
+
+// hearOrder listens for an event with the run's order, and tells the step "end" of its id.
+const hearOrder = `{do: [hear: {listen: {read: envelope, to: {one: {with: {type: 't|u'}, correlate: {it: {from: .data.order, expect: '${ $workflow.input.order }'}}}}}},
+  tell: {call: event, with: {target: end, event: {type: t, data: '${ .[0].id }'}}}]}`
+
+// listeningWorld has a workflow with a Broker. Its step "flaky" refuses while broken is set.
+type listeningWorld struct {
+	*PayloadWorld
+	channels []*channel.Channel
+	broken   atomic.Bool
+}
+
+func listeningTest(t *testing.T, name, tasks string, test func(*listeningWorld)) {
+	t.Run(name, func(t *testing.T) {
+		t.Parallel()
+		synctest.Test(t, func(t *testing.T) {
+			c := WorkflowChannel(t, "ns", "w", tasks, "flaky", "end")
+			c.KeepDeadLetters = 2 * time.Hour
+			of := c.Subscriptions[0].Workflow
+			p, _ := workflow.Compile(of.Definition)
+			for _, f := range p.Filters {
+				of.Listens = append(of.Listens, flow.Listen{Filter: f.Text, Attributes: f.Attributes})
+			}
+			w := &listeningWorld{PayloadWorld: NewPayloadWorld(t), channels: append(Broker(t, channel.Always), c)}
+			defer func() { w.Stop() }()
+			w.Step("http://end", Accept)
+			w.Step("http://flaky", func(r *egress.Request) egress.Result {
+				if w.broken.Load() {
+					return Status(400, "")(r)
+				}
+				return Accept(r)
+			})
+			w.Apply(w.channels...)
+			test(w)
+		})
+	})
+}
+
+// order starts a run at "w", or sends an event to "b".
+func (w *listeningWorld) order(to, id, order string) {
+	w.Publish(to, InputOf(id, `{"order":`+order+"}"))
+	time.Sleep(5 * time.Second)
+}
+
+func (w *listeningWorld) restartAfter(d time.Duration) {
+	time.Sleep(d)
+	w.Crash()
+	w.Start(func(c *channel.Config) { c.Claims = w.Claims })
+	w.Apply(w.channels...)
+	time.Sleep(30 * time.Second)
+}
+
+func (w *listeningWorld) wantHeard(want ...string) {
+	w.World.T.Helper()
+	time.Sleep(10 * time.Second)
+	var got []string
+	for _, c := range w.Called("http://end") {
+		got = append(got, strings.Trim(string(c.Event.Data), `"`))
+	}
+	if slices.Sort(got); !slices.Equal(got, want) {
+		w.World.T.Fatalf("the runs have heard %q, want %q", got, want)
+	}
+}
+
+func TestListen_AnEventThatComesTwiceDoesNotWakeTheNextRun(t *testing.T) {
+	// r is a new run, e the same event, and - a crash.
+	for _, history := range []string{"reer", "rere", "erre", "erer", "eerr", "re-er", "er-re"} {
+		for _, spelling := range []string{"7", "7.0"} {
+			listeningTest(t, history+" "+spelling, "a: "+hearOrder, func(w *listeningWorld) {
+				expects := "7"
+				for i, next := range history {
+					switch next {
+					case 'r':
+						w.order("w", fmt.Sprint("run", i), expects)
+						expects = spelling
+					case 'e':
+						w.order("b", "first", spelling)
+					default:
+						w.restartAfter(3 * time.Minute)
+					}
+				}
+				w.wantHeard("first")
+				w.order("b", "second", "7")
+				w.wantHeard("first", "second")
+			})
+		}
+	}
+}
+
+func TestListen_AnEventThatNoRunHasHeardMayBeSentAgain(t *testing.T) {
+	listeningTest(t, "", "a: "+hearOrder, func(w *listeningWorld) {
+		w.order("b", "paid", "7")
+		time.Sleep(workflow.EarlyEvent + time.Minute)
+		w.order("w", "run", "7")
+		w.wantHeard()
+		w.order("b", "paid", "7")
+		w.wantHeard("paid")
+	})
+}
+
+func TestListen_AnEventForADeadLetterIsThereAfterItsRedrive(t *testing.T) {
+	for name, tasks := range map[string]string{
+		"it begins anew":        "a: " + CallOf("flaky") + ", b: " + hearOrder,
+		"it goes on":            "z: {wait: PT2S}, a: " + CallOf("flaky") + ", b: " + hearOrder,
+		"it has been listening": "a: {fork: {branches: [b: " + hearOrder + ", c: {do: [z: {wait: PT2S}, d: " + CallOf("flaky") + "]}]}}",
+	} {
+		listeningTest(t, name, tasks, func(w *listeningWorld) {
+			w.broken.Store(true)
+			w.order("w", "dead", "7")
+			w.order("b", "paid", "7.0")
+			w.order("b", "stale", "8")
+			time.Sleep(15 * time.Minute)
+			w.order("w", "dead later", "8")
+			w.broken.Store(false)
+			w.order("w", "alive", "7")
+			w.restartAfter(70 * time.Minute)
+			w.wantHeard()
+			w.RedriveAll()
+			w.wantHeard("paid")
+		})
+	}
+	listeningTest(t, "the event's time ends after the redrive", "a: "+CallOf("flaky")+", z: {wait: PT5M}, b: "+hearOrder, func(w *listeningWorld) {
+		w.broken.Store(true)
+		w.order("w", "dead", "7")
+		w.order("b", "paid", "7")
+		time.Sleep(8 * time.Minute)
+		w.broken.Store(false)
+		w.RedriveAll()
+		time.Sleep(6 * time.Minute)
+		w.wantHeard("paid")
+	})
+	listeningTest(t, "the event has reached its mailbox", "a: {fork: {branches: [b: "+hearOrder+", c: {do: [z: {wait: PT2S}, d: "+CallOf("flaky")+"]}]}}", func(w *listeningWorld) {
+		w.Step("http://flaky", func(r *egress.Request) egress.Result {
+			w.order("b", "paid", "7")
+			return Status(400, "")(r)
+		})
+		w.order("w", "dead", "7")
+		time.Sleep(90 * time.Minute)
+		w.Step("http://flaky", Accept)
+		w.wantHeard()
+		w.RedriveAll()
+		w.wantHeard("paid")
+	})
+}

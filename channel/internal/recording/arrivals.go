@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// A run is in history from its acceptance on, also behind a backlog, at a paused step, or during a long call. But most runs end
-// within a moment, and a second entry for each would double the cost. So that entry waits in memory, and the run's first activation
-// takes it back. A crash loses it, but not the run, which appears with its first activation.
+// A run appears in history once it is accepted, even if a backlog, a pause or a long call delays it. But most runs finish almost
+// at once, and an extra "accepted" entry would double their cost. So that entry is buffered briefly, and discarded when the run's
+// first activation is written. If a crash loses the entry, the run still appears with its first activation.
 
 const (
 	arrivalWait = 400 * time.Millisecond
@@ -23,7 +23,7 @@ type arrivals struct {
 	pages map[runName]*Page
 }
 
-// put reports whether there was room.
+// put buffers p. It returns false if the buffer is full.
 func (a *arrivals) put(p *Page) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -37,7 +37,7 @@ func (a *arrivals) put(p *Page) bool {
 	return true
 }
 
-// take returns nil if the run has no entry that waits.
+// take removes and returns the run's buffered page, or nil if there is none.
 func (a *arrivals) take(run runName) *Page {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -46,7 +46,7 @@ func (a *arrivals) take(run runName) *Page {
 	return p
 }
 
-// writeArrivals writes the entries of the runs that were accepted up to a time.
+// writeArrivals writes the buffered entries of all runs accepted at or before until.
 func (recorder *Recorder) writeArrivals(until time.Time) {
 	var due []*Page
 	recorder.arrivals.mu.Lock()
@@ -61,7 +61,7 @@ func (recorder *Recorder) writeArrivals(until time.Time) {
 	}
 }
 
-// Entered notes an event that was stored in a channel, or for the Triggers of a Broker. from is nil for an event from outside.
+// Entered records that e was stored in channel c, or for a Broker's Triggers. from is the sending step, or nil for external events.
 func (recorder *Recorder) Entered(from *flow.Step, c *flow.Channel, e *event.Event) {
 	if len(c.Subscriptions) == 0 {
 		return
@@ -85,13 +85,14 @@ func (recorder *Recorder) Entered(from *flow.Step, c *flow.Channel, e *event.Eve
 			p.finish()
 		}
 	}
-	// Several branches have to be known before the first ends. Only here is it known which event begins a Broker's run.
+	// Some entries cannot be buffered. History must know all branches before the first one ends, and only this function knows
+	// which event starts a Broker's run.
 	if len(p.entry.Opens) > 1 || p.entry.Status != "" || c.Broker && from != nil || !recorder.arrivals.put(p) {
 		p.write()
 	}
 }
 
-// takers returns the steps of a channel's flow that get an event. A workflow that listens to a Broker has a run of its own.
+// takers returns the steps of c's flow that receive e. Workflows that listen to a Broker are omitted: they have their own runs.
 func (recorder *Recorder) takers(c *flow.Channel, e *event.Event) (steps []*flow.Step) {
 	v := recorder.Tables.Current()
 	if b := v.Broker(c.LogName()); b != nil {

@@ -10,9 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// Many runs share a record: whatever gathers while one write lasts is the next record.
+// Entries are batched: all entries queued during one write go into the next record.
 const (
-	// recordBytes is the size from which a record takes no more entries.
+	// recordBytes is the size at which a record is considered full.
 	recordBytes = 256 << 10
 	// maxQueued bounds the memory of entries that wait for a slow backend.
 	maxQueued = 32 << 20
@@ -20,16 +20,16 @@ const (
 
 var errBackendSlow = errors.New("the backend is too slow")
 
-// unwritten are the entries that wait to be written to an outbox, whose mutex guards them.
+// unwritten holds the entries queued for an outbox. It is guarded by the outbox's mutex.
 type unwritten struct {
 	bundles []*bundle
 	writing bool
-	// definitions has the digests of those that were written since a time.
+	// definitions holds the digests of the flow definitions written since definitionsSince.
 	definitions      map[string]bool
 	definitionsSince time.Time
 }
 
-// bundle is a record in the making.
+// bundle collects the entries that will be written as one record.
 type bundle struct {
 	flow *recordedFlow
 	coder
@@ -38,7 +38,7 @@ type bundle struct {
 	stored  chan struct{}
 }
 
-// queue has an entry written. The channel, unless nil, is closed when the entry's task need wait no longer.
+// queue schedules e for writing. If it returns a non-nil channel, the entry's task should wait until that channel is closed.
 func (recorder *Recorder) queue(f *recordedFlow, e *history.Entry, definition string) <-chan struct{} {
 	if !recorder.queued.Admits(f.namespace, maxQueued) {
 		recorder.lose(f, 1, e.Began, errBackendSlow)
@@ -47,7 +47,7 @@ func (recorder *Recorder) queue(f *recordedFlow, e *history.Entry, definition st
 	o := recorder.outbox(f.backlog)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.definitions == nil || e.Ended.Sub(o.definitionsSince) > definitionAgain {
+	if o.definitions == nil || e.Ended.Sub(o.definitionsSince) > definitionInterval {
 		o.definitions, o.definitionsSince = map[string]bool{}, e.Ended
 	}
 	if definition != "" && !o.definitions[e.Definition] {
@@ -67,10 +67,11 @@ func (recorder *Recorder) queue(f *recordedFlow, e *history.Entry, definition st
 	return b.stored
 }
 
-// definitionAgain is far below history.DefinitionGrace, since the database may have been replaced meanwhile.
-const definitionAgain = time.Minute
+// definitionInterval is how often a definition in use is written again. It is far below history.DefinitionGrace because the
+// database may be replaced at any time.
+const definitionInterval = time.Minute
 
-// add is called with o.mu held.
+// add encodes an item into the current bundle, or into a new one if that is full. The caller must hold o.mu.
 func (o *outbox) add(f *recordedFlow, put func(*coder)) *bundle {
 	if n := len(o.bundles); n == 0 || len(o.bundles[n-1].data) >= min(recordBytes, o.recorder.Backend.Limits().MaxRecordBytes/4) {
 		o.bundles = append(o.bundles, &bundle{flow: f, coder: coder{data: make([]byte, 0, 2<<10)}, since: time.Now(), stored: make(chan struct{})})
@@ -93,7 +94,7 @@ func (o *outbox) writeAll(ctx context.Context) {
 	}
 }
 
-// next returns nil if nothing is left, and the writer is to end.
+// next dequeues the oldest bundle. If there is none, it returns nil and the writer goroutine must exit.
 func (o *outbox) next() (b *bundle) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -104,7 +105,7 @@ func (o *outbox) next() (b *bundle) {
 	return b
 }
 
-// write stores a bundle in the backend. If that refuses, the bundle goes straight to the database, for which no task waits.
+// write stores b in the backend. If the backend fails, it unblocks the waiting tasks and writes b directly to the database.
 func (o *outbox) write(ctx context.Context, b *bundle) error {
 	defer o.recorder.queued.Add(o.namespace, -int64(len(b.data)))
 	defer o.release(b)
@@ -124,7 +125,7 @@ func (o *outbox) write(ctx context.Context, b *bundle) error {
 	return err
 }
 
-// release lets the tasks go on that wait for b, and after a refusal all others.
+// release unblocks the tasks that wait for b. If the last write failed, it also unblocks the tasks of all queued bundles.
 func (o *outbox) release(b *bundle) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -142,7 +143,7 @@ func (b *bundle) release() {
 	}
 }
 
-// gaps are the times of which entries are being lost.
+// gaps tracks, for each flow, the current period in which history entries are being lost.
 type gaps struct {
 	mu   sync.Mutex
 	open map[flowName]*gap
@@ -151,7 +152,7 @@ type gaps struct {
 type gap struct {
 	history.Gap
 	flow    *recordedFlow
-	written int64 // of Entries
+	written int64 // the value of Entries when the gap was last written
 }
 
 // lose counts entries that will never be in history.
@@ -176,8 +177,8 @@ func (recorder *Recorder) lose(f *recordedFlow, entries int64, since time.Time, 
 	g.Entries, g.Until = g.Entries+entries, time.Now()
 }
 
-// writeGaps tells of the gaps that have grown, and forgets the others. A gap may pass the limit of the backlog, so that it
-// outlasts this process.
+// writeGaps stores the gaps that have grown since the last call, and forgets the others. Gaps are exempt from the backlog's size
+// limit, so that they survive a restart.
 func (recorder *Recorder) writeGaps(ctx context.Context) {
 	grown := map[*gap]history.Gap{}
 	recorder.gaps.mu.Lock()

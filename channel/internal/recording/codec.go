@@ -8,9 +8,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// A record of the backlog is a row of items. Each has a tag, its length in four bytes, and its fields as varints and texts.
-// JSON would cost more than all other work of this room, and three times the bytes. A later release may add tags, and fields at
-// the end of an item.
+// A backlog record is a sequence of items. Each item has a tag, a four-byte length, and fields encoded as varints and strings.
+// JSON would be three times as large, and would cost more CPU than the rest of this package. Later releases may add tags and
+// append fields to an item.
 const (
 	entryTag      = 'e'
 	definitionTag = 'd'
@@ -20,7 +20,7 @@ const (
 
 var errDamaged = errors.New("a record of the backlog cannot be read")
 
-// coder writes fields to data, or reads them from text. One function for each type does both, so the two cannot differ.
+// coder encodes fields into data or decodes them from text. Each type has one method for both directions, so they cannot diverge.
 type coder struct {
 	data    []byte
 	text    string
@@ -43,8 +43,8 @@ func (c *coder) put(tag byte, fields func()) {
 	binary.BigEndian.PutUint32(c.data[head+1:], uint32(len(c.data)-head-headBytes))
 }
 
-// decode adds the items of a record to a batch. Their namespace is that of the log: whoever can write to one namespace's backend
-// must not write another's history.
+// decode appends the items of a record to a batch. The namespace comes from the log, not from the record, so that write access to
+// one namespace's backend cannot be used to forge another namespace's history.
 func decode(data []byte, namespace string, to *history.Batch) error {
 	for len(data) > 0 {
 		if len(data) < headBytes || int64(binary.BigEndian.Uint32(data[1:])) > int64(len(data)-headBytes) {
@@ -103,7 +103,7 @@ func (c *coder) entry(e *history.Entry) {
 // atEnd reports whether an item ends before the fields that were added after stored format 5.
 func (c *coder) atEnd() bool { return c.reading && c.text == "" }
 
-// tapedStep is a step that stands alone, in the call log.
+// tapedStep encodes or decodes a single step as it is stored in the call log.
 func (c *coder) tapedStep(s *history.Step) {
 	if c.step(s); !c.atEnd() {
 		c.texts(&s.Caller)
@@ -158,7 +158,7 @@ func number[N ~int | ~int64](c *coder, fields ...*N) {
 	}
 }
 
-// length codes how many things follow. Each takes some bytes at least, which bounds what a damaged record can allocate.
+// length encodes or decodes an element count. minBytes, the smallest element size, bounds what a damaged record can allocate.
 func (c *coder) length(n, minBytes int) int {
 	if number(c, &n); c.reading && (n < 0 || n > len(c.text)/minBytes) {
 		c.damaged = true

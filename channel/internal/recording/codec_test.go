@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// fill gives every field a value of its own, so that one that the coder lacks is noticed.
+// fill sets every field to a distinct value, so that a round trip exposes any field that the coder omits.
 func fill(v reflect.Value, n *int) {
 	*n++
 	switch v.Kind() {
@@ -81,7 +81,7 @@ func TestDecode_ReadsAnEntryOfStoredFormat5(t *testing.T) {
 	var c coder
 	c.put(entryTag, func() {
 		c.entry(&want[0])
-		c.data = c.data[:len(c.data)-2] // it ends before the step's Caller and the Files
+		c.data = c.data[:len(c.data)-2] // cut off the newer fields, Step.Caller and Entry.Files
 	})
 	var got history.Batch
 	if err := decode(c.data, "", &got); err != nil || !reflect.DeepEqual(got.Entries, want) {

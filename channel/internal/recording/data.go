@@ -17,14 +17,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// Limits of texts from outside, in bytes.
+// Size limits for externally supplied strings, in bytes.
 const (
-	longestLabel      = 256
-	longestText       = 512
+	maxLabelBytes     = 256
+	maxTextBytes      = 512
 	maxAttributeBytes = 4 << 10
 )
 
-// cut makes a copy of a long text, so that the rest can be freed.
+// cut truncates text to maxBytes of valid UTF-8. It copies the prefix so that the original can be garbage collected.
 func cut(text string, maxBytes int) string {
 	if len(text) > maxBytes {
 		text = strings.Clone(text[:maxBytes])
@@ -32,16 +32,16 @@ func cut(text string, maxBytes int) string {
 	return strings.ToValidUTF8(text, "")
 }
 
-// withoutQuery returns a URL as it may be kept: a query may have a key in it.
+// withoutQuery strips the query from a URL before it is recorded, because a query may contain an API key.
 func withoutQuery(url string) string {
 	url, _, _ = strings.Cut(url, "?")
-	return cut(url, longestText)
+	return cut(url, maxTextBytes)
 }
 
-// KeepsData reports whether the flow's owner has asked for data.
+// KeepsData reports whether the flow is configured to record event data in history.
 func (p *Page) KeepsData() bool { return p.kept && p.flow.data }
 
-// Data returns a body as history keeps it; nil if it keeps none.
+// Data returns a truncated and masked copy of a body for history, or nil if no data is recorded.
 func (p *Page) Data(contentType string, body []byte, attributes map[string]string) *history.Data {
 	if !p.KeepsData() || len(body)+len(attributes) == 0 {
 		return nil
@@ -51,7 +51,7 @@ func (p *Page) Data(contentType string, body []byte, attributes map[string]strin
 	size := 0
 	for _, name := range slices.Sorted(maps.Keys(attributes)) {
 		value := p.masked(attributes[name])
-		if name == "knativeerrordest" { // this flow is a dead letter sink
+		if name == "knativeerrordest" { // set when this flow is a dead letter sink
 			value = egress.Display(value)
 		}
 		if isPrivate(name) || size+len(name)+len(value) > maxAttributeBytes {
@@ -65,15 +65,15 @@ func (p *Page) Data(contentType string, body []byte, attributes map[string]strin
 	return d
 }
 
-// masked returns the beginning of a text, without the tokens of the flow's URLs.
+// masked truncates text and hides any secret tokens from the flow's URLs.
 func (p *Page) masked(text string) string {
-	if text = cut(text, longestText); p.flow.tokens == nil {
+	if text = cut(text, maxTextBytes); p.flow.tokens == nil {
 		return text
 	}
 	return string(p.flow.tokens.Hide([]byte(text)))
 }
 
-// sizeOf returns the bytes of data, which may be nil.
+// sizeOf returns the size of d in bytes. d may be nil.
 func sizeOf(d *history.Data) (size int) {
 	if d == nil {
 		return 0
@@ -89,7 +89,7 @@ func isPrivate(name string) bool {
 	return name == waits.LinkAttribute || strings.HasSuffix(name, "dataref")
 }
 
-// DataOf is Data for an event, which may be nil. Of data in the payload store it has only the size.
+// DataOf is like Data for an event, which may be nil. If the data is in the payload store, only its size is recorded.
 func (p *Page) DataOf(e *event.Event) *history.Data {
 	if e == nil || !p.KeepsData() {
 		return nil
@@ -105,7 +105,7 @@ func (p *Page) DataOf(e *event.Event) *history.Data {
 	return d
 }
 
-// ErrorOf returns why an attempt has failed, or nil.
+// ErrorOf returns the error of a failed attempt, or nil if the attempt succeeded.
 func (p *Page) ErrorOf(res *egress.Result) *history.Error {
 	if res.Err == nil {
 		return nil
@@ -113,7 +113,7 @@ func (p *Page) ErrorOf(res *egress.Result) *history.Error {
 	return p.shown(errorOf(res))
 }
 
-// shown returns an error, which may be nil, without its detail unless data is kept.
+// shown strips the Detail from e unless the flow records event data. e may be nil.
 func (p *Page) shown(e *history.Error) *history.Error {
 	if e == nil || p.KeepsData() {
 		return e
@@ -121,13 +121,13 @@ func (p *Page) shown(e *history.Error) *history.Error {
 	return &history.Error{Type: e.Type, Status: e.Status, Title: e.Title, Task: e.Task}
 }
 
-// problem is an error of a workflow.
+// problem is an error raised by a workflow.
 type problem interface {
 	error
 	JSON() []byte
 }
 
-// errorOf puts all that may quote data into the Detail.
+// errorOf converts a failed result to a history.Error. Any text that might quote event data goes into Detail.
 func errorOf(res *egress.Result) *history.Error {
 	e := new(history.Error)
 	if p, is := errors.AsType[problem](res.Err); is && json.Unmarshal(p.JSON(), e) == nil {
@@ -137,13 +137,13 @@ func errorOf(res *egress.Result) *history.Error {
 	if res.Err != nil {
 		text = res.Err.Error()
 	}
-	e.Type, e.Status, e.Title = string(cause), res.Status, cut(history.Reason(res.Status, text, ""), longestText)
+	e.Type, e.Status, e.Title = string(cause), res.Status, cut(history.Reason(res.Status, text, ""), maxTextBytes)
 	switch {
 	case res.Status >= http.StatusMultipleChoices:
-		e.Detail = cut(string(res.Body), longestText)
+		e.Detail = cut(string(res.Body), maxTextBytes)
 	case cause == flow.NotJoined:
 		e.Title, e.Detail = "its parts were not joined", e.Title
-	case cause == flow.OtherCause && !strings.Contains(text, egress.ErrDial.Error()): // a stored error has only its text
+	case cause == flow.OtherCause && !strings.Contains(text, egress.ErrDial.Error()): // errors.Is fails on stored errors
 		if i := strings.IndexAny(e.Title, `:"`); i > 0 {
 			e.Title, e.Detail = strings.TrimSpace(e.Title[:i]), e.Title
 		}

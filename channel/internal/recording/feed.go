@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	// A batch for the database has the records that come within gatherFor, up to batchBytes.
+	// A database batch collects the records that arrive within gatherFor, up to batchBytes.
 	gatherFor  = 400 * time.Millisecond
 	batchBytes = 256 << 10
 	// feedsAtOnce bounds the memory of decoded batches, and the connections to the database.
-	feedsAtOnce = 2
-	writeTime   = 30 * time.Second
+	feedsAtOnce  = 2
+	writeTimeout = 30 * time.Second
 )
 
-// feed writes the outbox's entries to the database. A record is settled once they are there.
+// feed copies the outbox's entries to the database, and acks each record once it is written.
 func (o *outbox) feed(ctx context.Context, sub backend.Subscription) error {
 	for {
 		records, err := o.gather(ctx, sub)
@@ -33,7 +33,7 @@ func (o *outbox) feed(ctx context.Context, sub backend.Subscription) error {
 			}
 		}
 		for _, rec := range records {
-			o.settle(sub, rec)
+			o.ack(sub, rec)
 		}
 	}
 }
@@ -49,7 +49,7 @@ func (o *outbox) gather(ctx context.Context, sub backend.Subscription) ([]*backe
 	records := []*backend.Delivery{rec}
 	for size := len(rec.Data); size < batchBytes && len(records) < readWindow/2; size += len(rec.Data) {
 		if rec, err = sub.Receive(ctx); err != nil {
-			break // any other error than the timeout comes again
+			break // an error other than the timeout will recur on the next Receive
 		}
 		records = append(records, rec)
 	}
@@ -58,9 +58,9 @@ func (o *outbox) gather(ctx context.Context, sub backend.Subscription) ([]*backe
 
 func (o *outbox) feedOnce(ctx context.Context, records []*backend.Delivery) error {
 	recorder := o.recorder
-	if ctx.Err() != nil { // the process stops, and its backend may be in memory
+	if ctx.Err() != nil { // shutting down: try a last write, because an in-memory backend would lose the records
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), lastWrites)
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 		defer cancel()
 	}
 	if err := recorder.feeding.Acquire(ctx, o.namespace, batchBytes); err != nil {
@@ -81,7 +81,7 @@ func (recorder *Recorder) writeBatch(ctx context.Context, namespace string, batc
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, writeTime)
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	if err = store.Write(ctx, batch); err != nil && recorder.life.Err() == nil {
 		if recorder.writeErrors.Add(1); recorder.Logger.MayWarn("history") {

@@ -27,18 +27,18 @@ const (
 
 type flowName struct{ namespace, name, kind string }
 
-// recordedFlow is a flow with history or a lifecycle sink, as one table has it.
+// recordedFlow describes a flow that has history or a lifecycle sink. It is rebuilt for each new table.
 type recordedFlow struct {
 	flowName
-	// first has the flow's settings and the side logs of this room. backlog is the name of the one for entries.
+	// first is the step that holds the flow's settings and owns its outboxes. backlog names the outbox for history entries.
 	first   *flow.Step
 	backlog string
-	keep    time.Duration // 0 or less: it has no history
+	keep    time.Duration // history retention; 0 or less disables history
 	data    bool
 	labels  []string
 	hasSink bool
-	tokens  address.Tokens // of all its steps' URLs, as one step's answer is the next one's input
-	// digest and definition are "" for a workflow, whose runs bring their own.
+	tokens  address.Tokens // secrets from the URLs of all steps, since one step may pass its own on to the next
+	// digest and definition are empty for a workflow, because each run carries its own definition.
 	digest, definition string
 }
 
@@ -60,7 +60,7 @@ func (recorder *Recorder) nameOf(s *flow.Step) flowName {
 	return flowName{s.Channel.Namespace, s.Channel.Name, kindChannel}
 }
 
-// owner returns the name of the flow that events enter by a channel.
+// owner returns the name of the flow whose entry channel is channel.
 func (recorder *Recorder) owner(channel string) (name string) {
 	if recorder.OwnerOf != nil {
 		name, _ = recorder.OwnerOf(channel)
@@ -68,7 +68,7 @@ func (recorder *Recorder) owner(channel string) (name string) {
 	return cmp.Or(name, channel)
 }
 
-// Follow finds the recorded flows of a new table.
+// Follow updates the set of recorded flows from a new table.
 func (recorder *Recorder) Follow(v *flow.View) {
 	steps := map[flowName][]*flow.Step{}
 	for s := range stepsOf(v) {
@@ -87,7 +87,7 @@ func (recorder *Recorder) Follow(v *flow.View) {
 			for _, s := range all {
 				byStep[s.UID] = f
 			}
-			recorder.tend()
+			recorder.startBackground()
 		}
 	}
 	recorder.removed.note(*recorder.flows.Swap(&byStep), steps)
@@ -117,18 +117,18 @@ func newFlow(name flowName, steps []*flow.Step) *recordedFlow {
 			names = append(names, s.StepName())
 		}
 	}
-	text, _ := json.Marshal(map[string][]string{"steps": names}) // of texts
+	text, _ := json.Marshal(map[string][]string{"steps": names}) // marshaling strings cannot fail
 	f.definition, f.digest = string(text), scope.Of(string(text))
 	return f
 }
 
-// leaving is the last rank.
+// leaving is the rank of steps that are being removed. It sorts last.
 const leaving = 2
 
-// rank sorts the steps by which events enter a flow first, and those that are about to go last.
+// rank returns the sort key of a step: a flow's entry steps come first, and steps that are being removed come last.
 func rank(s *flow.Step) int {
 	switch {
-	case s.Channel.Closed || s.Removed() || s.Identity() == "": // a held step has none
+	case s.Channel.Closed || s.Removed() || s.Identity() == "": // the steps in Table.Held have no identity
 		return leaving
 	case !isEntrance(s) && !s.Channel.Broker:
 		return 1
@@ -141,12 +141,12 @@ func isEntrance(s *flow.Step) bool {
 	return s.Part.Filter || !s.Part.Parallel && s.Part.Number == 0 && s.Channel.Trigger == nil
 }
 
-// flowOf returns nil unless the flow of a subscription is recorded.
+// flowOf returns the flow of a subscription, or nil if that flow is not recorded.
 func (recorder *Recorder) flowOf(s *flow.Subscription) *recordedFlow {
 	return (*recorder.flows.Load())[s.UID]
 }
 
-// keeps reports whether the runs of a flow, which may be nil, go into history now.
+// keeps reports whether the runs of f are currently recorded in history. f may be nil.
 func (recorder *Recorder) keeps(f *recordedFlow) bool {
 	if f == nil || f.keep <= 0 {
 		return false
@@ -155,13 +155,13 @@ func (recorder *Recorder) keeps(f *recordedFlow) bool {
 	return err == nil
 }
 
-// HasHistory reports whether the runs that pass a channel go into history now.
+// HasHistory reports whether the runs that pass through c are currently recorded in history.
 func (recorder *Recorder) HasHistory(c *flow.Channel) bool {
 	return slices.ContainsFunc(c.Subscriptions, func(s *flow.Subscription) bool { return recorder.keeps(recorder.flowOf(s)) })
 }
 
-// runName tells a run of a flow from all others. An event keeps its scope while it stays in a flow, and has another one each time
-// that it enters. At a Broker all that follows from one accepted event is one run, so the scope is "".
+// runName uniquely identifies a run of a flow. An event gets a new scope each time it enters a flow, and keeps it while inside.
+// For a Broker the scope is empty, because everything caused by one accepted event counts as a single run.
 type runName struct {
 	flowName
 	entry, scope string
@@ -175,7 +175,7 @@ func (f *recordedFlow) runOf(e *event.Event) runName {
 	return runName{f.flowName, run.Entry, short(run.Scope)}
 }
 
-// short cuts a hash that only has to be unique within one run.
+// short truncates a hash that only has to be unique within one run.
 func short(hash string) string { return hash[:min(len(hash), 10)] }
 
 func (n runName) key() history.Key {

@@ -25,45 +25,45 @@ import (
 
 const (
 	lifecycleTypes = "org.open-workflow-specification.workflow."
-	// lifecycleLife is how long an event waits for its sink.
+	// lifecycleLife is how long the delivery of a lifecycle event is retried.
 	lifecycleLife = 24 * time.Hour
-	// lanes is how many events a process sends to one sink at once. Those of one run share a lane.
+	// lanes is how many events a process sends to one sink concurrently. The events of one run share a lane to stay in order.
 	lanes = 16
-	// maxSending bounds the memory of events that wait for their sinks. Each takes sendOverhead for its goroutine.
+	// maxSending bounds the memory of events awaiting delivery. Each event is also charged sendOverhead for its goroutine.
 	maxSending   = 32 << 20
 	sendOverhead = 4 << 10
 )
 
-func (p *Page) tellStarted() {
-	p.tell("started", map[string]any{"definition": map[string]string{"namespace": p.flow.namespace, "name": p.flow.name, "version": p.entry.Version}})
+func (p *Page) emitStarted() {
+	p.emit("started", map[string]any{"definition": map[string]string{"namespace": p.flow.namespace, "name": p.flow.name, "version": p.entry.Version}})
 }
 
-func (p *Page) tellEnded() {
+func (p *Page) emitEnded() {
 	switch e := &p.entry; {
 	case e.Status == history.Completed:
 		data := map[string]any{}
 		if p.answer != nil && len(p.answer.Data) <= history.MaxData && json.Valid(p.answer.Data) {
 			data["output"] = json.RawMessage(p.answer.Data)
 		}
-		p.tell("completed", data)
-	case e.Status == history.Cancelled && p.task == nil: // the command tells of it, and not each record that ends later
-		p.tell("cancelled", map[string]any{})
+		p.emit("completed", data)
+	case e.Status == history.Cancelled && p.task == nil: // emit once for the cancel command, not for each affected record
+		p.emit("cancelled", map[string]any{})
 	case e.Error != nil:
 		failure := *e.Error
-		failure.Status = cmp.Or(failure.Status, http.StatusInternalServerError) // the specification requires one
-		p.tell("faulted", map[string]any{"error": failure, "deadLetter": e.Status == history.Dead})
+		failure.Status = cmp.Or(failure.Status, http.StatusInternalServerError) // the specification requires a status
+		p.emit("faulted", map[string]any{"error": failure, "deadLetter": e.Status == history.Dead})
 	}
 }
 
-// tell stores an event for the sink, after the page's earlier ones. The run goes on meanwhile.
-func (p *Page) tell(what string, data map[string]any) {
+// emit stores a lifecycle event in the background, after any earlier events of this page.
+func (p *Page) emit(what string, data map[string]any) {
 	if strings.HasPrefix(p.of.Source, flow.LifecycleSources) && !p.of.UnsignedLifecycle {
-		return // a workflow that hears of its own runs would never come to rest
+		return // a workflow triggered by its own lifecycle events would loop forever
 	}
 	s, now := p.flow.first, time.Now().UTC().Format(time.RFC3339Nano)
 	data["name"], data[what+"At"] = p.flow.name+"-"+s.WorkflowID(p.of)+"."+p.flow.namespace, now
 	names := []string{p.flow.name, what}
-	if p.entry.Status == history.Dead { // after a redrive it may die again
+	if p.entry.Status == history.Dead { // a redriven run may fail again, and each failure needs its own event ID
 		names = append(names, p.origin()...)
 	}
 	e := &event.Event{
@@ -71,10 +71,10 @@ func (p *Page) tell(what string, data map[string]any) {
 		Type: lifecycleTypes + what + ".v1", DataContentType: "application/json",
 		Attributes: []event.Attribute{{Name: "subject", Value: p.of.ID}, {Name: "time", Value: now}},
 	}
-	e.Data, _ = json.Marshal(data) // of texts, numbers and valid JSON
+	e.Data, _ = json.Marshal(data) // cannot fail: data holds only strings, numbers and valid JSON
 	o, rec := p.recorder.outbox(sidelog.Name(s, sidelog.Lifecycle)), event.ToRecord(e)
-	earlier, stored := p.told, make(chan struct{})
-	p.told, p.stored = stored, append(p.stored, stored)
+	earlier, stored := p.lastEmitted, make(chan struct{})
+	p.lastEmitted, p.stored = stored, append(p.stored, stored)
 	done := sync.OnceFunc(func() { close(stored) })
 	p.recorder.spawn("writer of a lifecycle event", func(ctx context.Context) {
 		defer done()
@@ -89,7 +89,7 @@ func (p *Page) tell(what string, data map[string]any) {
 	})
 }
 
-// loseEvent counts an event, unless why is nil.
+// loseEvent counts and logs a lost lifecycle event. It does nothing if why is nil.
 func (o *outbox) loseEvent(why error) {
 	if why == nil {
 		return
@@ -99,7 +99,7 @@ func (o *outbox) loseEvent(why error) {
 	}
 }
 
-// sendEvents delivers the outbox's events to the sink that the workflow has by then.
+// sendEvents delivers the outbox's events to the workflow's current sink.
 func (o *outbox) sendEvents(ctx context.Context, sub backend.Subscription) error {
 	var sending sync.WaitGroup
 	defer sending.Wait()
@@ -108,7 +108,7 @@ func (o *outbox) sendEvents(ctx context.Context, sub backend.Subscription) error
 	var last [lanes]chan struct{}
 	for {
 		if !o.recorder.sending.Admits(o.namespace, maxSending) {
-			sending.Wait() // The workflow goes on with one event at a time.
+			sending.Wait() // over the memory limit: send one event at a time
 		}
 		rec, err := sub.Receive(ctx)
 		if err != nil {
@@ -118,7 +118,7 @@ func (o *outbox) sendEvents(ctx context.Context, sub backend.Subscription) error
 		e, err := event.FromRecord(&rec.Record)
 		if err != nil {
 			o.loseEvent(err)
-			o.settle(sub, rec)
+			o.ack(sub, rec)
 			continue
 		}
 		lane := &last[crc32.ChecksumIEEE([]byte(e.Get("subject")))%lanes]
@@ -132,20 +132,20 @@ func (o *outbox) sendEvents(ctx context.Context, sub backend.Subscription) error
 			if earlier != nil {
 				<-earlier
 			}
-			err := panics.Contain(o.recorder.Logger.Logger, func() error { return o.insist(ctx, e, rec.Stored) })
+			err := panics.Contain(o.recorder.Logger.Logger, func() error { return o.sendWithRetries(ctx, e, rec.Stored) })
 			if errors.Is(err, errHeldTooLong) {
 				cancel()
 			}
 			if err == nil || ctx.Err() == nil {
 				o.loseEvent(err)
-				o.settle(sub, rec)
+				o.ack(sub, rec)
 			}
 		})
 	}
 }
 
-// insist sends an event until the sink takes it, refuses it, or its time is over.
-func (o *outbox) insist(ctx context.Context, e *event.Event, stored time.Time) error {
+// sendWithRetries sends an event until the sink accepts it, the sink rejects it permanently, or time runs out.
+func (o *outbox) sendWithRetries(ctx context.Context, e *event.Event, stored time.Time) error {
 	began, pauses := time.Now(), sleep.Backoff{First: 200 * time.Millisecond, Max: maxHold}
 	for ; ctx.Err() == nil; pauses.Wait(ctx) {
 		switch again, err := o.send(ctx, e); {
@@ -161,14 +161,14 @@ func (o *outbox) insist(ctx context.Context, e *event.Event, stored time.Time) e
 	return context.Cause(ctx)
 }
 
-// send makes one attempt, and reports whether another may help.
+// send makes one delivery attempt, and reports whether a retry might succeed.
 func (o *outbox) send(ctx context.Context, e *event.Event) (again bool, _ error) {
 	recorder := o.recorder
 	s := recorder.Tables.Current().Step(o.uid)
 	if s == nil || s.Workflow == nil {
 		return true, errors.New("the workflow was removed")
 	}
-	e = recorder.Signer.SignLifecycle(e) // only now, as the key may change while an event waits
+	e = recorder.Signer.SignLifecycle(e) // sign at send time, because the key may be rotated while the event waits
 	switch to, wanted := s.Workflow.Targets[flow.LifecycleTarget]; {
 	case !wanted:
 		return false, nil

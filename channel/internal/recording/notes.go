@@ -12,24 +12,24 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// notes follow one task. They have a Page for each run and branch that its event comes to: it may pass from one flow to the next
-// without being stored. They implement engine.Notes.
+// notes implements engine.Notes for one task. It keeps a Page for each run and branch that the task's event visits. There can be
+// several, because an event may pass from one flow to the next without being stored.
 type notes struct {
 	recorder *Recorder
 	task     Task
 	pages    []*Page
-	// step and event are where the task stands. page is nil if that flow is not recorded.
+	// step and event are the task's current position. page is nil if the current flow is not recorded.
 	step  *flow.Step
 	event *event.Event
 	page  *Page
 
-	// failure is set, with its time, if the event has failed for good in this task.
+	// failure and failedAt are set if the event failed permanently in this task.
 	failure  *history.Error
 	failedAt time.Time
-	dropped  bool // by hand, while it waited
+	dropped  bool // an operator dropped the event while it was waiting
 }
 
-// Notes returns nil unless something is recorded of an event at s. An outer flow may be, whatever the inner one asks for.
+// Notes returns the notes for a task, or nil if nothing is recorded. Nested events get notes, as their outer flow may be recorded.
 func (recorder *Recorder) Notes(t Task, s *flow.Step, e *event.Event) engine.Notes {
 	if len(*recorder.flows.Load()) == 0 || recorder.flowOf(s.Subscription) == nil && !engine.IsNested(e) {
 		return nil
@@ -48,10 +48,10 @@ func PageOf(of engine.Notes) *Page {
 func (n *notes) At(s *flow.Step, e *event.Event) {
 	next := n.pageAt(s, e)
 	if next == nil && n.page != nil && s.Part.Flow != "" && s.Part.Flow == n.step.Part.Flow && s.Namespace == n.step.Namespace {
-		next = n.page // the flow has left the table while the task works by a former one
+		next = n.page // the flow was removed, but the task still uses an older table
 	}
 	if n.page != nil && n.page != next {
-		n.page.finish() // an event leaves a flow or a branch only when that is through with it
+		n.page.finish() // the event has left the previous flow or branch, which is therefore complete
 	}
 	n.step, n.event, n.page = s, e, next
 }
@@ -88,7 +88,7 @@ func (n *notes) pageAt(s *flow.Step, e *event.Event) *Page {
 
 func (n *notes) Sent(h *flow.Hop) {
 	p := n.page
-	if p == nil || h.Leg == flow.ToDeadLetter || egress.FoundNoPlace(h.Result) { // without a place nothing was sent
+	if p == nil || h.Leg == flow.ToDeadLetter || egress.FoundNoPlace(h.Result) { // a call that got no slot was never sent
 		return
 	}
 	tried := n.task.At().Tried
@@ -98,7 +98,7 @@ func (n *notes) Sent(h *flow.Hop) {
 	}
 	if h.Leg == flow.ToReply {
 		step.Kind = history.Reply
-	} else if h.Travel != flow.InPod { // else only the pod has seen the event
+	} else if h.Travel != flow.InPod { // the dispatcher does not see events passed within a pod
 		step.Input = p.DataOf(h.Event)
 	}
 	if step.Output = p.DataOf(h.Result.Reply); h.Result.Reply == nil && h.Result.Status != 0 {
@@ -121,7 +121,7 @@ func (n *notes) Joined(s *flow.Step, part *event.Event) {
 
 func (n *notes) Decided(s *flow.Step, o engine.Outcome) {
 	switch p := n.page; o.Verdict {
-	case engine.StepGone, engine.InputNotKept: // the chain begins anew
+	case engine.StepGone, engine.InputNotKept: // the chain restarts from its stored record
 		for _, p := range n.pages {
 			p.entry.Status = ""
 		}
@@ -146,7 +146,7 @@ func (n *notes) Decided(s *flow.Step, o engine.Outcome) {
 
 func (n *notes) End(ending flow.Ending) flow.Ending {
 	switch ending {
-	case flow.Repeated, flow.Poisoned: // another copy tells of the run at which the task stands
+	case flow.Repeated, flow.Poisoned: // leave recording the current run to another copy of the event
 		n.pages = slices.DeleteFunc(n.pages, func(p *Page) bool { return p == n.page })
 	case flow.GivenBack:
 		n.giveBack()
@@ -168,10 +168,10 @@ func (n *notes) End(ending flow.Ending) flow.Ending {
 	return ending
 }
 
-// giveBack keeps the attempts of a task whose record comes back. A workflow's next task tells of its calls anew.
+// giveBack records the attempts of a task whose record will be redelivered. Workflows are skipped: the next task records their calls.
 func (n *notes) giveBack() {
 	if n.task.Input().Record.Stored.IsZero() {
-		return // it had a head start, and its event may never be accepted
+		return // the task started before its event was stored, and the event may never be accepted
 	}
 	for _, p := range n.pages {
 		if p.entry.Status = ""; p.flow.kind != kindWorkflow && len(p.entry.Steps) > 0 {
@@ -181,12 +181,12 @@ func (n *notes) giveBack() {
 	}
 }
 
-// conclude sets the status of the run at which the task has ended. An end that no answer follows is that of its outer flows, too.
+// conclude sets the status of the run in which the task ended. A cancellation, drop or failure also applies to all outer flows.
 func (n *notes) conclude(ending flow.Ending) {
 	var end func(*Page)
 	switch at := n.task.At(); {
 	case ending == flow.Cancelled:
-		end = func(p *Page) { p.stand(history.Cancelled, seqCancelled) }
+		end = func(p *Page) { p.setStatus(history.Cancelled, seqCancelled) }
 	case n.dropped:
 		end = func(p *Page) { p.drop(history.Dropped, droppedWhileWaiting) }
 	case at.Leg != flow.ToDeadLetter:
@@ -199,8 +199,8 @@ func (n *notes) conclude(ending flow.Ending) {
 		end = func(p *Page) { p.drop(history.Dropped, n.failure) }
 	case n.failure != nil:
 		end = func(p *Page) { p.die(n.failure, n.failedAt, sinkOf(n.step, ending)) }
-	default: // an earlier task has told of the failure, and this one has tried the sink again
-		end = func(p *Page) { p.stand(history.Unfinished, seqInFlight) }
+	default: // an earlier task recorded the failure; this task only retried the dead letter sink
+		end = func(p *Page) { p.setStatus(history.Unfinished, seqInFlight) }
 	}
 	for s, e := range outwards(n.task.View(), n.step, n.event) {
 		if p := n.pageAt(s, e); p != nil {
@@ -213,7 +213,7 @@ var droppedWhileWaiting = &history.Error{Type: "dropped", Title: "dropped by han
 
 // part is a detour that takes an event to a join.
 type part interface {
-	// Awaits returns whether the event waits for a late answer, rather than for other parts, and until when.
+	// Awaits reports whether the event waits for a late answer rather than for other parts, and returns the deadline.
 	Awaits() (answer bool, until time.Time)
 }
 
@@ -226,11 +226,11 @@ func (n *notes) goOn(p *Page, ending flow.Ending, at *engine.LegState) {
 		switch answer, until := handedIn.Awaits(); {
 		case answer:
 			p.Wait(s.StepName(), history.ForAnswer, until)
-		case p.entry.Status == history.Completed: // see Joined
+		case p.entry.Status == history.Completed: // notes.Joined has already finished this page
 			return
 		case s.Channel.Trigger != nil:
 			p.Wait(s.StepName(), history.ForParts, until)
-		default: // the joined event has the Parallel's output
+		default: // the Parallel's output is recorded later, with the joined event
 			p.answer = nil
 			p.finish()
 			return
@@ -242,10 +242,10 @@ func (n *notes) goOn(p *Page, ending flow.Ending, at *engine.LegState) {
 		p.finish()
 		return
 	}
-	p.stand(history.Unfinished, seqInFlight)
+	p.setStatus(history.Unfinished, seqInFlight)
 }
 
-// sinkOf returns where a dead letter has gone, or "" if it is in the store.
+// sinkOf returns the sink that received a dead letter, or "" if the letter is in the dead letter store.
 func sinkOf(s *flow.Step, ending flow.Ending) string {
 	if ending == flow.Kept || s.DeadLetter == nil {
 		return ""

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// outwards yields an event at its step, and then at each step of an outer flow that waits for it.
+// outwards yields s and e, then the calling step and event of each enclosing flow, from the innermost to the outermost.
 func outwards(v *flow.View, s *flow.Step, e *event.Event) iter.Seq2[*flow.Step, *event.Event] {
 	return func(yield func(*flow.Step, *event.Event) bool) {
 		for s != nil && yield(s, e) && flow.ContextIn(e).Returns != "" {
@@ -22,7 +22,7 @@ func outwards(v *flow.View, s *flow.Step, e *event.Event) iter.Seq2[*flow.Step, 
 	}
 }
 
-// change writes what has happened to a stored event without a task, for its run and those of its outer flows.
+// change records something that happened to a stored event outside any task. It applies happen to the run and its outer runs.
 func (recorder *Recorder) change(s *flow.Step, e *event.Event, happen func(*Page)) (pages []*Page) {
 	for s, e := range outwards(recorder.Tables.Current(), s, e) {
 		f := recorder.flowOf(s.Subscription)
@@ -38,11 +38,11 @@ func (recorder *Recorder) change(s *flow.Step, e *event.Event, happen func(*Page
 	return pages
 }
 
-// Cancelled notes that an operator has cancelled the run of an event at s, which may stay in its log for days.
+// Cancelled records the cancellation of e's run right away, because e itself may stay in its log for days.
 func (recorder *Recorder) Cancelled(ctx context.Context, s *flow.Step, e *event.Event) error {
 	pages := recorder.change(s, e, func(p *Page) {
 		p.Add("", history.Step{Kind: history.Cancel, At: time.Now()})
-		p.stand(history.Cancelled, seqCancelled)
+		p.setStatus(history.Cancelled, seqCancelled)
 	})
 	for _, p := range pages {
 		if err := p.await(ctx); err != nil {
@@ -52,14 +52,14 @@ func (recorder *Recorder) Cancelled(ctx context.Context, s *flow.Step, e *event.
 	return nil
 }
 
-// LetterLeft notes that a dead letter, which was kept at some time, is Redriven, Discarded or Forgotten.
+// LetterLeft records that a dead letter was Redriven, Discarded or Forgotten. kept is when the letter was stored.
 func (recorder *Recorder) LetterLeft(s *flow.Step, e *event.Event, kept time.Time, how flow.Ending, at time.Time) {
 	pages := recorder.change(s, e, func(p *Page) {
 		p.entry.Began = at
 		switch p.identify(strconv.FormatInt(kept.UnixMilli(), 10)); how {
 		case flow.Redriven:
 			p.Add("", history.Step{Kind: history.Redriven, At: at})
-			p.stand(history.Unfinished, seqOfDeath(kept)+1)
+			p.setStatus(history.Unfinished, seqOfDeath(kept)+1)
 		case flow.Forgotten:
 			p.drop(history.Expired, nil)
 		default:
@@ -67,9 +67,9 @@ func (recorder *Recorder) LetterLeft(s *flow.Step, e *event.Event, kept time.Tim
 		}
 	})
 	if how == flow.Forgotten {
-		return // letters expire one after the other, and would each wait for a write
+		return // letters expire one at a time, so waiting for each write would be slow
 	}
 	for _, p := range pages {
-		_ = p.await(recorder.life) // the letter has left in any case
+		_ = p.await(recorder.life) // the letter is gone whether or not the write succeeds
 	}
 }

@@ -19,18 +19,18 @@ import (
 )
 
 const (
-	// MaxBacklog is how many bytes of entries may wait in the backend, and how many of lifecycle events. Each gets no more than
-	// one part in storeShare of a store whose size is known. budget.Usage adds a reserve for the namespaces that have little.
+	// MaxBacklog limits the bytes of history entries in the backend and, separately, of lifecycle events. If the store's size is
+	// known, each limit is at most 1/storeShare of it. budget.Usage adds a reserve for namespaces that use little.
 	MaxBacklog = 256 << 20
 	storeShare = 8
-	// guaranteedBytes is what an outbox may have beyond that limit: a sink that is down must not cost the other workflows of its
-	// namespace their events.
+	// guaranteedBytes is how much an outbox may hold even when its namespace is over the limit. Otherwise one unavailable sink
+	// would make the namespace's other workflows lose their events.
 	guaranteedBytes = 64 << 10
-	// measureInterval is how often the backend is asked how much the outboxes have.
+	// measureInterval is how often the backend is polled for the sizes of the outboxes.
 	measureInterval = 5 * time.Second
 	// readWindow is how many records of an outbox a process holds at once.
 	readWindow = 256
-	// maxHold is how long it holds records that it cannot pass on. A move to another backend has to wait for them.
+	// maxHold is how long a process holds undeliverable records before returning them. They block a move to another backend.
 	maxHold = 30 * time.Second
 )
 
@@ -40,29 +40,29 @@ var (
 	errRemoved     = errors.New("a flow was removed, with its backlog, while the database was away")
 )
 
-// usage is that of all outboxes with one purpose.
+// usage tracks the combined size and losses of all history outboxes, or of all lifecycle outboxes.
 type usage struct {
 	bytes budget.Usage
 	limit atomic.Int64
 	lost  atomic.Uint64
 }
 
-// outbox is a side log that every process fills and empties.
+// outbox is a side log that buffers history entries or lifecycle events. Every process both writes and consumes it.
 type outbox struct {
 	recorder                      *Recorder
 	name, namespace, uid, purpose string
 	usage                         *usage
 	reading                       atomic.Bool
-	// stuckSince is the time of the last batch if the database has refused it. Only the reader uses it.
+	// stuckSince is the timestamp of the last batch if the database rejected it, else zero. Only the reader goroutine uses it.
 	stuckSince time.Time
-	// refused: the last write has failed. Until one succeeds no task waits for this log.
+	// refused is set if the last write failed. Tasks do not wait for this log until a write succeeds again.
 	refused atomic.Bool
 
 	mu sync.Mutex
-	// A backend counts only records, so bytes is an estimate from those that this process has seen.
+	// Backends report only record counts, so bytes is estimated from the records that this process has seen.
 	records, bytes int64
 	lastSize       int64
-	active         bool // records have come or gone since it was measured
+	active         bool // records were written or read since the last measurement
 	unwritten
 }
 
@@ -81,12 +81,12 @@ func (recorder *Recorder) outbox(name string) *outbox {
 	return o
 }
 
-// Found starts to read those of some side logs that are outboxes of the table's steps.
+// Found starts a reader for each named side log that is an outbox of a step in the current table.
 func (recorder *Recorder) Found(names []string) {
 	for _, name := range names {
 		_, uid, purpose, _ := backend.ParseSideLog(name)
 		if (purpose == sidelog.Lifecycle || purpose == sidelog.History && recorder.History != nil) && recorder.Tables.Current().Step(uid) != nil {
-			recorder.tend()
+			recorder.startBackground()
 			recorder.outbox(name).startReading()
 		}
 	}
@@ -100,7 +100,7 @@ func (o *outbox) hasCapacity() bool {
 	return o.usage.bytes.Admits(o.namespace, limit) || o.bytes <= guaranteedBytes && o.usage.bytes.Total() < limit+limit/2
 }
 
-// admit returns why the outbox takes no record now, or nil. It leaves the last room of a backend to events.
+// admit returns an error if the outbox cannot take a record now. A nearly full backend keeps its remaining space for events.
 func (o *outbox) admit() error {
 	if !o.hasCapacity() {
 		return errBacklogFull
@@ -112,7 +112,7 @@ func (o *outbox) admit() error {
 	return err
 }
 
-// publish stores a record. It tries again while the broker restarts, as a request from outside does.
+// publish stores a record. Like ingress, it retries transient errors such as a broker restart.
 func (o *outbox) publish(ctx context.Context, s *flow.Step, rec *backend.Record) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
@@ -128,16 +128,16 @@ func (o *outbox) publish(ctx context.Context, s *flow.Step, rec *backend.Record)
 	return err
 }
 
-// count notes a record that has come (1), has gone (-1), or was only seen (0).
+// count updates the size estimate for a record that was added (change = 1), removed (-1) or only read (0).
 func (o *outbox) count(change int64, rec *backend.Record) {
-	const overhead = 128 // of a record in a broker's files
+	const overhead = 128 // bytes that a broker stores with each record
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.lastSize, o.active = int64(rec.Size()+overhead), true
 	o.resize(o.records+change, o.bytes+change*o.lastSize)
 }
 
-// resize is called with o.mu held.
+// resize sets the outbox's size. The caller must hold o.mu.
 func (o *outbox) resize(records, bytes int64) {
 	if records <= 0 || bytes <= 0 {
 		records, bytes = 0, 0
@@ -146,7 +146,7 @@ func (o *outbox) resize(records, bytes int64) {
 	o.records, o.bytes = records, bytes
 }
 
-// measure corrects the sizes of the outboxes, which other processes change too, and their limit.
+// measure refreshes the outboxes' sizes and limits from the backend, because other processes change the outboxes too.
 func (recorder *Recorder) measure(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
@@ -164,7 +164,7 @@ func (recorder *Recorder) measure(ctx context.Context) {
 	}
 }
 
-// fitLimits sets the limits by the size of the store that has an outbox.
+// fitLimits scales the backlog limits to the size of the store that holds the named outbox.
 func (recorder *Recorder) fitLimits(ctx context.Context, outbox string) {
 	if sizer, knows := recorder.Backend.(backend.StoreSizer); knows {
 		if size, err := sizer.StoreSize(ctx, backend.MainLog(outbox)); err == nil && size > 0 {
@@ -197,14 +197,14 @@ func (o *outbox) measure(ctx context.Context) (bytes int64) {
 
 func (o *outbox) startReading() {
 	if !o.reading.Swap(true) {
-		o.recorder.firstFit.Do(func() { // A burst could fill a small store before the first measure.
+		o.recorder.firstFit.Do(func() { // A burst could fill a small store before the first periodic measurement.
 			o.recorder.spawn("size of the store", func(ctx context.Context) { o.recorder.fitLimits(ctx, o.name) })
 		})
 		o.recorder.spawn("reader of "+o.purpose, o.read)
 	}
 }
 
-// read empties the outbox until its log is gone.
+// read consumes the outbox until its log is deleted.
 func (o *outbox) read(ctx context.Context) {
 	pauses := sleep.Backoff{First: 100 * time.Millisecond, Max: measureInterval}
 	for !errors.Is(o.session(ctx), backend.ErrNotFound) {
@@ -217,7 +217,7 @@ func (o *outbox) read(ctx context.Context) {
 	o.resize(0, 0)
 	o.mu.Unlock()
 	if left > 0 && !o.stuckSince.IsZero() {
-		o.recorder.lose(&recordedFlow{flowName: flowName{namespace: o.namespace}}, left, o.stuckSince, errRemoved) // each has an entry at least
+		o.recorder.lose(&recordedFlow{flowName: flowName{namespace: o.namespace}}, left, o.stuckSince, errRemoved) // at least one entry per record
 	}
 	o.recorder.mu.Lock()
 	defer o.recorder.mu.Unlock()
@@ -238,7 +238,7 @@ func (o *outbox) session(ctx context.Context) error {
 	return o.feed(ctx, sub)
 }
 
-func (o *outbox) settle(sub backend.Subscription, rec *backend.Delivery) {
-	_ = sub.Ack(rec) // else it comes again, which does no harm
+func (o *outbox) ack(sub backend.Subscription, rec *backend.Delivery) {
+	_ = sub.Ack(rec) // a failed ack only causes a harmless redelivery
 	o.count(-1, &rec.Record)
 }

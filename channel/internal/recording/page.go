@@ -17,9 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// The values of history.Entry.Seq. Neither clocks nor the order of writes can say which status is the last: a stored event may
-// end in one process before the other has said that it waits, and a crash has old activations told again. So an end beats a wait,
-// whenever that was. A death and its redrive lie between, by seqOfDeath.
+// Values of history.Entry.Seq, which decides which status of a run wins. Clocks and write order cannot decide that: one process
+// may finish a run before another has recorded its wait, and old activations are recorded again after a crash. So a final status
+// always outranks a wait. Dead-lettering and redrives rank in between: see seqOfDeath.
 const (
 	seqInFlight = 0
 	seqDropped  = 1<<50 + iota
@@ -27,46 +27,46 @@ const (
 	seqEnded
 )
 
-// seqOfDeath is the Seq of a run that has become a dead letter at some time. Its redrive has one more.
+// seqOfDeath returns the Seq of a run that was dead-lettered at the given time. Its redrive uses that Seq plus one.
 func seqOfDeath(at time.Time) int64 { return 2 * at.UnixMilli() }
 
-// WorkflowFaulted is the type of the answer of a workflow that has raised an error.
+// WorkflowFaulted is the event type that a workflow answers with when it raises an error.
 const WorkflowFaulted = "dev.sidestep.workflow.faulted"
 
-// An activation with more steps or more data than this is told in several entries.
+// An activation that exceeds these limits is split into several history entries.
 const (
 	maxSteps     = 200
 	maxDataBytes = 128 << 10
 )
 
-// Page is one activation of one run, while it is being written. It belongs to the goroutine of its task.
+// Page builds the history entry for one activation of one run. Only its task's goroutine may use it.
 type Page struct {
 	recorder *Recorder
 	flow     *recordedFlow
-	task     Task // nil if an operator has caused it
+	task     Task // nil outside a task, as for an operator's command
 	run      runName
 	of       flow.Run
-	kept     bool // false: it is only there for lifecycle events
+	kept     bool // false if history is off and the page only emits lifecycle events
 
 	entry      history.Entry
 	definition string
 	dataBytes  int
-	// identity is a hash of what has happened, without times. An activation that is told again after a crash has the same.
+	// identity hashes the recorded steps without their times, so an activation that is repeated after a crash gets the same hash.
 	identity uint64
-	answer   *event.Event // the latest
+	answer   *event.Event // the run's most recent answer
 	raisedAt string
 	endedAt  time.Time // zero unless the activation was replayed
 
-	// activation, unless "", takes the place of identity, and part counts its entries: see replay.go.
+	// activation, if set, names the entries instead of identity, and part numbers them. See replay.go.
 	activation string
 	part       int
 	taped      []byte
 
-	stored []<-chan struct{} // each is closed when something of the page is safe, or lost
-	told   chan struct{}     // the last of them that is a lifecycle event
+	stored      []<-chan struct{} // one per write, closed when the write succeeds or is given up
+	lastEmitted chan struct{}     // the channel in stored for the latest lifecycle event
 }
 
-// newPage returns nil if nothing is recorded of the flow just now.
+// newPage returns a page for the run of e, or nil if the flow currently has neither history nor a lifecycle sink.
 func (recorder *Recorder) newPage(f *recordedFlow, s *flow.Step, e *event.Event) *Page {
 	kept := recorder.keeps(f)
 	if !kept && !f.hasSink {
@@ -79,12 +79,12 @@ func (recorder *Recorder) newPage(f *recordedFlow, s *flow.Step, e *event.Event)
 	return p
 }
 
-// beginsWith reports whether e at s is the event that has entered the flow.
+// beginsWith reports whether e, at step s, is the event that started the run.
 func (p *Page) beginsWith(s *flow.Step, e *event.Event) bool {
 	return isEntrance(s) || p.flow.kind == kindBroker && e.ID == p.of.ID && e.Source == p.of.Source
 }
 
-// enter notes the event that the run begins with.
+// enter records the event that started the run.
 func (p *Page) enter(e *event.Event) {
 	p.entry.Type, p.entry.Input, p.entry.Caller = e.Type, p.DataOf(e), flow.ContextIn(e).Caller.ID
 	p.entry.WorkflowID = p.flow.first.WorkflowID(p.of)
@@ -93,22 +93,22 @@ func (p *Page) enter(e *event.Event) {
 	}
 }
 
-// Start notes that a workflow's run begins. input is its event's data, which may have come from the payload store.
+// Start records the start of a workflow run. input is the data of e, possibly loaded from the payload store.
 func (p *Page) Start(e *event.Event, input []byte) {
-	if p.enter(e); p.entry.Input != nil && (input != nil || e.Payload == nil) { // else the run has not read it
+	if p.enter(e); p.entry.Input != nil && (input != nil || e.Payload == nil) { // skip a payload that the run did not read
 		p.entry.Input = p.Data(e.DataContentType, input, p.entry.Input.Attributes)
 	}
-	if p.flow.hasSink && p.told == nil {
-		p.tellStarted()
+	if p.flow.hasSink && p.lastEmitted == nil {
+		p.emitStarted()
 	}
 }
 
-// HasSink reports whether Start tells somebody. The run's event has to be stored before that.
+// HasSink reports whether Start emits a lifecycle event. If so, the run's event must be stored before Start is called.
 func (p *Page) HasSink() bool { return p.flow.hasSink }
 
-// Follows notes the definition of a workflow's run.
+// Follows records which workflow definition the run executes.
 func (p *Page) Follows(digest, version, text string) {
-	p.entry.Definition, p.entry.Version, p.definition = digest, cut(version, longestLabel), text
+	p.entry.Definition, p.entry.Version, p.definition = digest, cut(version, maxLabelBytes), text
 }
 
 // Label gives the run a label, unless its value is "".
@@ -119,10 +119,10 @@ func (p *Page) Label(name, value string) {
 	if p.entry.Labels == nil {
 		p.entry.Labels = map[string]string{}
 	}
-	p.entry.Labels[name] = cut(value, longestLabel)
+	p.entry.Labels[name] = cut(value, maxLabelBytes)
 }
 
-// Began notes that a task of a workflow begins. The rounds of a loop without calls are only counted.
+// Began records the start of a workflow task. In a loop that makes no calls, repeated starts only increment a counter.
 func (p *Page) Began(task string, at time.Time) {
 	for i := len(p.entry.Steps) - 1; i >= 0 && p.entry.Steps[i].Kind == history.Task; i-- {
 		if step := &p.entry.Steps[i]; step.Task == task {
@@ -133,18 +133,18 @@ func (p *Page) Began(task string, at time.Time) {
 	p.Add("", history.Step{Kind: history.Task, Task: task, At: at})
 }
 
-// Wait notes that the run begins to wait.
+// Wait records that the run starts waiting.
 func (p *Page) Wait(task, what string, until time.Time) {
 	p.Add("", history.Step{Kind: history.Wait, Task: task, At: p.now(), For: what, Until: until})
 }
 
-// SetFiles notes the files that a workflow's run has at the end of the activation.
+// SetFiles records the files that a workflow run holds at the end of the activation.
 func (p *Page) SetFiles(files *history.Files) { p.entry.Files = files }
 
-// Raised notes the task that has ended a workflow's run with an error.
+// Raised records the task whose error ended the workflow run.
 func (p *Page) Raised(task string) { p.raisedAt = task }
 
-// now returns the time at which the last step has ended. The clock may be past the next activation by the time that a wait is stored.
+// now returns the end time of the last step. time.Now would be wrong: the next activation may start before a wait is recorded.
 func (p *Page) now() time.Time {
 	if n := len(p.entry.Steps); n > 0 {
 		return p.entry.Steps[n-1].At.Add(p.entry.Steps[n-1].Took)
@@ -152,26 +152,26 @@ func (p *Page) now() time.Time {
 	return p.entry.Began
 }
 
-// Add notes a step. key tells it from the same step in another round of a loop, and may be "".
+// Add records a step. The optional key distinguishes it from the same step in other iterations of a loop.
 func (p *Page) Add(key string, step history.Step) {
 	if !p.kept {
 		return
 	}
 	if (len(p.entry.Steps) >= maxSteps || p.dataBytes >= maxDataBytes) && !p.task.Input().Ahead {
-		p.turn()
+		p.writePartial()
 	}
 	if p.entry.Steps == nil {
 		p.entry.Steps = make([]history.Step, 0, 6)
 	}
 	p.identify(key, string(step.Kind), step.Task, strconv.Itoa(step.Attempt))
-	if len(p.entry.Steps) == 0 && p.entry.Began.Sub(step.At) > time.Millisecond { // it is told again
+	if len(p.entry.Steps) == 0 && p.entry.Began.Sub(step.At) > time.Millisecond { // a replayed step predates the page
 		p.entry.Began = step.At
 	}
 	p.entry.Steps, p.dataBytes = append(p.entry.Steps, step), p.dataBytes+sizeOf(step.Input)+sizeOf(step.Output)
 }
 
-// turn writes the steps so far as an entry of their own.
-func (p *Page) turn() {
+// writePartial writes the steps recorded so far as a separate entry, and starts a new entry.
+func (p *Page) writePartial() {
 	e := &p.entry
 	e.Status = ""
 	p.write()
@@ -179,7 +179,7 @@ func (p *Page) turn() {
 	p.part++
 }
 
-// identify adds texts to the page's identity, by FNV-1a.
+// identify mixes texts into the page's identity hash (FNV-1a).
 func (p *Page) identify(texts ...string) {
 	const prime = 1099511628211
 	for _, text := range texts {
@@ -190,14 +190,14 @@ func (p *Page) identify(texts ...string) {
 	}
 }
 
-func (p *Page) stand(status history.Status, seq int64) {
+func (p *Page) setStatus(status history.Status, seq int64) {
 	p.entry.Status, p.entry.Seq, p.entry.Ended, p.entry.Error, p.entry.Output = status, seq, time.Now(), nil, nil
 }
 
-// finish ends the run, or its branch, with its latest answer. That of a workflow may be an error that it has raised.
+// finish completes the run or branch with its latest answer. If that answer is a workflow's error, the status is Faulted.
 func (p *Page) finish() {
-	if p.stand(history.Completed, seqEnded); !p.endedAt.IsZero() {
-		if p.entry.Ended = p.endedAt; p.now().After(p.endedAt) { // the tape has whole milliseconds, and a reply comes later
+	if p.setStatus(history.Completed, seqEnded); !p.endedAt.IsZero() {
+		if p.entry.Ended = p.endedAt; p.now().After(p.endedAt) { // endedAt is truncated to milliseconds, and a reply may follow it
 			p.entry.Ended = p.now()
 		}
 	}
@@ -206,27 +206,27 @@ func (p *Page) finish() {
 		return
 	}
 	p.entry.Status, p.entry.Error = history.Faulted, &history.Error{Task: p.raisedAt}
-	_ = json.Unmarshal(p.answer.Data, p.entry.Error) // the workflow has written it
+	_ = json.Unmarshal(p.answer.Data, p.entry.Error) // the workflow runtime produced this JSON
 }
 
-// die makes the run a dead letter, which has gone to a sink or else is in the store.
+// die records that the run was dead-lettered. sink is "" if the letter went to the dead letter store.
 func (p *Page) die(why *history.Error, at time.Time, sink string) {
 	p.Add("", history.Step{Kind: history.DeadLetter, Task: why.Task, At: at, Target: sink})
-	p.stand(history.Dead, seqOfDeath(at))
+	p.setStatus(history.Dead, seqOfDeath(at))
 	p.entry.Error = why
 }
 
-// drop ends a run of which nothing is left. why is nil if it was a dead letter before.
+// drop records that the run's event was deleted undelivered. why is nil if the event was already a dead letter.
 func (p *Page) drop(how history.StepKind, why *history.Error) {
 	p.Add("", history.Step{Kind: how, At: time.Now()})
-	p.stand(history.Faulted, seqDropped)
+	p.setStatus(history.Faulted, seqDropped)
 	p.entry.Error = why
 }
 
-// close sends the page on its way.
+// close emits the final lifecycle event, if any, and queues the history entry.
 func (p *Page) close() {
 	if p.flow.hasSink {
-		p.tellEnded()
+		p.emitEnded()
 	}
 	if p.kept {
 		p.write()
@@ -249,20 +249,20 @@ func (p *Page) write() {
 	}
 }
 
-// origin tells the page's task from the run's others.
+// origin returns values that distinguish the page's task from the other tasks of the same run.
 func (p *Page) origin() []string {
 	switch {
 	case p.task == nil:
 		return nil
 	case p.activation != "":
 		return []string{p.activation}
-	case p.task.Input().Lease != nil: // after a crash another record, or none, may end the same wait
+	case p.task.Input().Lease != nil: // identify the wait itself, since another record may end it after a crash
 		return []string{p.task.At().Event.Get(waits.WakesAttribute), p.of.LastWait, strconv.Itoa(p.of.Round)}
 	}
 	return p.task.Input().Position()
 }
 
-// await returns when all of the page is safe, or is counted as lost.
+// await blocks until each of the page's writes is durable or has been counted as lost.
 func (p *Page) await(ctx context.Context) error {
 	for _, stored := range p.stored {
 		select {

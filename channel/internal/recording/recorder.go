@@ -22,11 +22,11 @@ import (
 type Recorder struct {
 	Deps
 
-	flows    atomic.Pointer[map[string]*recordedFlow] // by the UIDs of their steps
+	flows    atomic.Pointer[map[string]*recordedFlow] // keyed by step UID
 	arrivals arrivals
 	removed  removedFlows
 	gaps     gaps
-	feeding  *budget.Budget // of the batches that are being written to a Store; namespaces take turns
+	feeding  *budget.Budget // limits concurrent database batches, fairly across namespaces
 
 	entries, events usage
 	queued          budget.Usage // bytes of entries that wait to be written
@@ -34,10 +34,10 @@ type Recorder struct {
 	firstFit        sync.Once
 	writeErrors     atomic.Uint64
 
-	life    context.Context
-	end     context.CancelFunc
-	tending sync.Once
-	running sync.WaitGroup
+	life           context.Context
+	end            context.CancelFunc
+	backgroundOnce sync.Once
+	running        sync.WaitGroup
 
 	mu       sync.Mutex // guards outboxes, and the start of goroutines
 	outboxes map[string]*outbox
@@ -54,23 +54,23 @@ type Deps struct {
 	// History and OwnerOf are RunHistory and OwnerOf of channel.Config, and may be nil.
 	History history.Source
 	OwnerOf func(channel string) (name, kind string)
-	// Vanished returns the entries whose runs neither work nor wait.
+	// Vanished returns the subset of entries (run IDs) whose runs are neither executing nor waiting.
 	Vanished func(ctx context.Context, entries map[string]bool) (map[string]bool, error)
 
-	// These deliver lifecycle events.
+	// Signer, Sender and Engine deliver lifecycle events.
 	Signer *flow.Signer
 	Sender egress.Sender
 	Engine Engine
 }
 
-// Engine takes lifecycle events for a sink that is a channel, and describes the methods.
+// Engine publishes lifecycle events to sinks that are channels. See engine.Engine for the methods.
 type Engine interface {
 	Capacity(*flow.Channel) error
 	Publish(context.Context, *flow.Channel, *event.Event) error
 	Timeout(*flow.Step) time.Duration
 }
 
-// Task says where a task stands: see the engine's type of this name.
+// Task exposes the current state of a task. See engine.Task for the methods.
 type Task interface {
 	Context() context.Context
 	View() *flow.View
@@ -89,12 +89,12 @@ func New(deps Deps) *Recorder {
 	return recorder
 }
 
-// lastWrites is how long a process that stops tries to store what no task has waited for.
-const lastWrites = time.Second
+// stopTimeout is how long a stopping process tries to flush pending writes.
+const stopTimeout = time.Second
 
-// Stop is called when no task is left.
+// Stop flushes pending writes and ends the background work. Call it after all tasks have ended.
 func (recorder *Recorder) Stop() {
-	ctx, cancel := context.WithTimeout(recorder.life, lastWrites)
+	ctx, cancel := context.WithTimeout(recorder.life, stopTimeout)
 	defer cancel()
 	recorder.writeArrivals(time.Now())
 	for recorder.queued.Total() > 0 && ctx.Err() == nil {
@@ -107,7 +107,7 @@ func (recorder *Recorder) Stop() {
 	recorder.running.Wait()
 }
 
-// spawn runs work in a goroutine, and again if it panics. It does nothing once the Recorder has stopped.
+// spawn runs work in a goroutine, and restarts it if it panics. It does nothing once the Recorder has stopped.
 func (recorder *Recorder) spawn(name string, work func(context.Context)) {
 	recorder.mu.Lock()
 	defer recorder.mu.Unlock()
@@ -116,9 +116,9 @@ func (recorder *Recorder) spawn(name string, work func(context.Context)) {
 	}
 }
 
-// tend starts the background work, which a process without a recorded flow does not need.
-func (recorder *Recorder) tend() {
-	recorder.tending.Do(func() {
+// startBackground starts the background goroutines once. It is called lazily, since only recorded flows need them.
+func (recorder *Recorder) startBackground() {
+	recorder.backgroundOnce.Do(func() {
 		recorder.spawn("accepted runs", func(ctx context.Context) {
 			for sleep.For(ctx, arrivalWait) {
 				recorder.writeArrivals(time.Now().Add(-arrivalWait))
@@ -142,18 +142,18 @@ func (recorder *Recorder) store(namespace string) (history.Store, error) {
 	return recorder.History(namespace)
 }
 
-// Counts are the numbers of one process, for metrics.
+// Counts holds this process's recording metrics.
 type Counts struct {
-	// Backlog is about how many bytes of entries wait for the database. Beyond BacklogLimit entries are lost.
+	// Backlog estimates the bytes of entries that wait for the database. Above BacklogLimit, new entries are lost.
 	Backlog, BacklogLimit int64
 	EntriesLost           uint64
-	// WriteErrors counts the batches that the database did not take. They are written again.
+	// WriteErrors counts failed batch writes to the database. Failed batches are retried.
 	WriteErrors uint64
-	// LifecycleEventsLost will never reach their sinks.
+	// LifecycleEventsLost counts the lifecycle events that will never reach their sinks.
 	LifecycleEventsLost uint64
 }
 
-// Counts returns the present numbers.
+// Counts returns the current metrics.
 func (recorder *Recorder) Counts() Counts {
 	return Counts{
 		Backlog: recorder.entries.bytes.Total(), BacklogLimit: recorder.entries.limit.Load(), EntriesLost: recorder.entries.lost.Load(),

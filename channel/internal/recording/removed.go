@@ -11,19 +11,19 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// The events of a removed flow are deleted with its logs, and no task sees them go. So once a flow has left the table, also as
-// a held one, the runs that history still has as unfinished are dropped. Should one go on after all, its end counts.
+// A removed flow's events are deleted with its logs, so no task records their end. Once the flow is gone from the table and from
+// Table.Held, its unfinished runs are therefore marked as dropped. If such a run does finish later, its real status wins.
 
-// goneAfter is longer than a table lacks a flow whose events move to a channel that holds them.
+// goneAfter is how long a flow must be absent to count as gone. A flow is briefly absent while its events move to a holding channel.
 const goneAfter = 20 * time.Second
 
-// removedFlows has the flows that are no longer recorded, and since when.
+// removedFlows maps each flow that is no longer recorded to the time when recording stopped.
 type removedFlows struct {
 	mu    sync.Mutex
 	since map[*recordedFlow]time.Time
 }
 
-// stepsOf yields the steps of a table, and those that are held.
+// stepsOf yields all steps of a table, including those of the removed flows in Table.Held.
 func stepsOf(v *flow.View) iter.Seq[*flow.Step] {
 	return func(yield func(*flow.Step) bool) {
 		for s := range v.Steps() {
@@ -62,7 +62,7 @@ func (recorder *Recorder) dropRemoved(ctx context.Context) {
 		there, mayBeHeld := !recorder.keeps(f), false
 		for s := range stepsOf(recorder.Tables.Current()) {
 			there = there || recorder.nameOf(s) == f.flowName
-			// On a cluster only a workflow keeps its name while it is held.
+			// On a cluster, removed flows other than workflows lose their name, so any closed channel might hold this flow's events.
 			mayBeHeld = mayBeHeld || f.kind != kindWorkflow && s.Channel.Closed && s.Channel.Namespace == f.namespace
 		}
 		if there || !mayBeHeld && recorder.dropUnfinished(ctx, f, since) == nil {
@@ -78,7 +78,7 @@ func (recorder *Recorder) dropUnfinished(ctx context.Context, f *recordedFlow, a
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, writeTime) // the next time goes on with the rest
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout) // after a timeout, the next call handles the remaining runs
 	defer cancel()
 	q := history.Query{Namespaces: []string{f.namespace}, Flow: f.name, Statuses: []history.Status{history.Unfinished}, Until: at}
 	for {

@@ -7,28 +7,28 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// After a crash a workflow's activation is replayed from its call log, perhaps by the task of another record. Its steps are on the run's
-// tape, and its entries are named after the activation, so history has each call once, with the time at which it was made.
+// After a crash, a workflow activation is replayed from its call log, possibly by another task. The log also stores the history
+// steps, and history entries are named after the activation. History therefore shows each call once, with its original time.
 
-// Open begins an activation that has a name in the call log, or begins it again. With "" the run has no such log.
+// Open starts or restarts an activation. activation is its name in the call log, or "" if the run has no call log.
 func (p *Page) Open(activation string) {
 	if p.activation, p.part = activation, 0; activation != "" {
 		p.entry.Steps, p.dataBytes = p.entry.Steps[:0], 0
 	}
 }
 
-// MustFlush reports whether the activation has to be safe before its run is stored: once a later activation has ended, nobody replays it.
+// MustFlush reports whether to call Flush before the run is stored. Once a later activation ends, this one is never replayed.
 func (p *Page) MustFlush() bool { return p.activation != "" }
 
-// Flush returns when the steps so far are safe.
+// Flush blocks until the steps recorded so far are durable.
 func (p *Page) Flush(ctx context.Context) error {
 	if len(p.entry.Steps) > 0 {
-		p.turn()
+		p.writePartial()
 	}
 	return p.await(ctx)
 }
 
-// Tape returns the last step as Retell takes it, or nil. It is valid until the next call.
+// Tape encodes the last step for Retell, or returns nil. The result is valid until the next call to Tape.
 func (p *Page) Tape() []byte {
 	if p.activation == "" || len(p.entry.Steps) == 0 {
 		return nil
@@ -39,7 +39,7 @@ func (p *Page) Tape() []byte {
 	return p.taped
 }
 
-// Retell adds a step of a former process.
+// Retell adds a step that an earlier process encoded with Tape.
 func (p *Page) Retell(taped []byte) {
 	var step history.Step
 	c := coder{text: string(taped), reading: true}
@@ -48,12 +48,12 @@ func (p *Page) Retell(taped []byte) {
 	}
 }
 
-// Gave adds its answer to the call that is the last step, unless that has one.
+// Gave sets the output of the last step, if that step is a call without an output.
 func (p *Page) Gave(answer *history.Data) {
 	if n := len(p.entry.Steps); n > 0 && p.entry.Steps[n-1].Kind == history.Call && p.entry.Steps[n-1].Output == nil {
 		p.entry.Steps[n-1].Output, p.dataBytes = answer, p.dataBytes+sizeOf(answer)
 	}
 }
 
-// EndedAt notes when a replayed run has reached its end, which may have been before the crash.
+// EndedAt records when a replayed run ended, which may have been before the crash.
 func (p *Page) EndedAt(at time.Time) { p.endedAt = at }

@@ -11,14 +11,15 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// A run may end unrecorded: in a gap, at a dispatcher without history, or by the backend's retention. So the unfinished runs are
-// compared with the logs now and then. That reads all that waits, so it is rare, and takes one page of runs at a time.
+// A run's end may go unrecorded: during a gap, on a dispatcher without history, or when the backend expires its record. So
+// unfinished runs are periodically looked up in the logs. That scans all waiting records, so it is done rarely and one page of
+// runs at a time.
 const (
-	// silentFor is how long a run has had no entry before it is searched for, and also the time until the first search.
+	// silentFor is how long a run must go without a new entry before it is searched for. It also delays the first search.
 	silentFor       = 5 * time.Minute
 	compareInterval = time.Hour
-	// searchAgain is the pause before a second search. The first misses a run that moves to a log which was read already.
-	searchAgain = time.Minute
+	// searchPause is the delay before a second search. A single search can miss a run that moves to a log already scanned.
+	searchPause = time.Minute
 )
 
 func (recorder *Recorder) watchUnfinished(ctx context.Context) {
@@ -28,12 +29,12 @@ func (recorder *Recorder) watchUnfinished(ctx context.Context) {
 		if pause = compareInterval; err != nil {
 			recorder.Logger.Debug("history's unfinished runs cannot be compared with the logs", "error", err)
 		} else if after = next; next != "" && ended > 0 {
-			pause = searchAgain
+			pause = searchPause
 		}
 	}
 }
 
-// endVanished gives the status Unknown to the vanished runs of the page after a cursor. next is "" after the last page.
+// endVanished checks one page of unfinished runs and marks the vanished ones Unknown. The cursor next is "" after the last page.
 func (recorder *Recorder) endVanished(ctx context.Context, after string) (next string, ended int, _ error) {
 	namespaces := map[string]bool{}
 	for s := range stepsOf(recorder.Tables.Current()) {
@@ -81,7 +82,7 @@ func (recorder *Recorder) vanished(ctx context.Context, runs []history.Summary) 
 	for i := range runs {
 		missing[runs[i].Entry()] = true
 	}
-	for _, pause := range []time.Duration{0, searchAgain} {
+	for _, pause := range []time.Duration{0, searchPause} {
 		if len(missing) == 0 || !sleep.For(ctx, pause) {
 			return nil, ctx.Err()
 		}

@@ -17,25 +17,25 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// This file serves the holder of a link, at any dispatcher. The first answer in the inbox counts, and the leader notes its
-// verdict before it settles that record. So a dispatcher that has stored an answer can tell whether it counts, even
-// while nobody leads:
+// This file handles requests to answer links, on any dispatcher. The first answer in the inbox wins, and the leader stores that
+// verdict before it acks the record. So a dispatcher that has stored an answer can find out whether it won, even while there is
+// no leader:
 //
 //	store the answer --> wait for the verdict --none--> is an earlier answer in the inbox? --no--> a verdict by now? --no--> it counts
 
 // verdictWait is how long a request waits for the leader's verdict.
 const verdictWait = time.Second
 
-// Link is where somebody gives the late answer of a step.
+// Link describes the URL to which a step's late answer is posted.
 type Link struct {
-	// Channel has the wait, and Step is the step's name.
+	// Channel is the channel in which the event waits, and Step is the name of the step.
 	Channel *flow.Channel
 	Step    string
 	State   LinkState
-	// Text is the step's text for the link's page.
+	// Text is the message that the step supplied for the link's web page.
 	Text string
 
-	choices string // as in join.Part.Reason
+	choices string // the allowed answers, comma-separated
 	token   string // the link's signed text
 	key     join.Key
 	host    *flow.Step
@@ -62,13 +62,13 @@ func (co *Coordinator) OpenLink(ctx context.Context, path string) (*Link, error)
 	return l, nil
 }
 
-// keyLength is the length of the key with which a link's token begins. The UID of a subscription follows.
+// keyLength is the length of the hex key at the start of a link's token. The rest of the token is a subscription UID.
 const keyLength = 2 * len(join.Key{})
 
 func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err error) {
 	l = &Link{token: token}
-	l.key, _ = join.ParseKey(token[:keyLength]) // it is signed
-	// The wait note is read first, as it is closed after the verdict was stored.
+	l.key, _ = join.ParseKey(token[:keyLength]) // cannot fail: the token's signature was verified
+	// Read the wait note before the verdict, because a link is closed by writing them in the opposite order.
 	if l.wait, err = co.Links.Wait(ctx, l.key); err != nil {
 		return nil, err
 	}
@@ -77,9 +77,9 @@ func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err e
 		l.host = v.Step(token[keyLength:])
 	}
 	switch {
-	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // a note without a log is that of a dropped event
+	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // an empty Log means that the event was dropped
 		return nil, ErrLinkGone
-	case l.host == nil && over: // this process may lack the host for a moment, and a second answer must hear of the first
+	case l.host == nil && over: // the host may be missing only briefly, and a second answer must still get ErrLinkAnswered
 		verdict, err := co.Links.verdictIn(ctx, l.wait.namespace(), l.key)
 		if err == nil && verdict.State == LinkAnswered {
 			return nil, ErrLinkAnswered
@@ -115,8 +115,8 @@ func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err e
 	return l, nil
 }
 
-// isUnowned reports whether a wait is in a group that no subscription reads. A new subscription of the same name would take its
-// answer in vain. wait may be nil.
+// isUnowned reports whether the wait is in a consumer group that no subscription reads. An answer sent to a new subscription of
+// the same name would never reach such a wait. wait may be nil.
 func (co *Coordinator) isUnowned(ctx context.Context, v *flow.View, wait *LinkWait) bool {
 	if wait == nil || v.Step(wait.UID) != nil {
 		return false
@@ -138,10 +138,10 @@ func (l *Link) Err() error {
 	return ErrLinkOver
 }
 
-// Early reports whether the step has yet to say 202. An answer is then stored, and dropped if the step does not.
+// Early reports whether the step has not yet responded with 202. An early answer is stored, and dropped if no 202 follows.
 func (l *Link) Early() bool { return l.wait != nil && l.wait.Until.IsZero() }
 
-// Choices returns the only answers that the link takes, or nil if it takes any.
+// Choices returns the answers that the link accepts, or nil if it accepts any answer.
 func (l *Link) Choices() []string {
 	if l.choices == "" {
 		return nil
@@ -149,8 +149,7 @@ func (l *Link) Choices() []string {
 	return strings.Split(l.choices, ",")
 }
 
-// Choice returns the answer that lets the event go on as the step got it, with the attribute ChoiceAttribute unless
-// choice is "".
+// Choice returns an answer that passes on the step's input event, with ChoiceAttribute set unless choice is "".
 func (l *Link) Choice(choice string) *event.Event {
 	return &event.Event{SpecVersion: "1.0", ID: l.key.String(), Source: LateAnswerPath, Type: ChoiceType, Data: []byte(choice)}
 }
@@ -162,13 +161,13 @@ func (l *Link) Plain(contentType string, data []byte) *event.Event {
 	}
 }
 
-// TryAnswer stores e as the late answer that a link stands for. nil: e is durable, and is the answer that counts. After
-// ErrLinkUnknown, or one of the errors of Publish, it may or may not count.
+// TryAnswer stores e as the link's answer. A nil error means that e is durable and is the winning answer. After ErrLinkUnknown or
+// a publish error, it is unknown whether e won.
 func (co *Coordinator) TryAnswer(ctx context.Context, l *Link, e *event.Event) error {
 	return co.postToLink(ctx, l, e, func(*join.Part) {})
 }
 
-// ReportFailure is TryAnswer for a step whose work has failed: its event becomes a dead letter with that reason.
+// ReportFailure is like TryAnswer, but reports that the step's work failed. The event is dead-lettered with the given reason.
 func (co *Coordinator) ReportFailure(ctx context.Context, l *Link, reason string) error {
 	return co.postToLink(ctx, l, l.Choice(""), func(p *join.Part) { p.AsFailure(reason) })
 }
@@ -176,7 +175,7 @@ func (co *Coordinator) ReportFailure(ctx context.Context, l *Link, reason string
 func (co *Coordinator) postToLink(ctx context.Context, l *Link, e *event.Event, edit func(*join.Part)) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
-	l, err := co.linkOf(ctx, l.token) // a large answer may have taken long to come
+	l, err := co.linkOf(ctx, l.token) // reload the state: uploading a large answer may have taken a long time
 	if err == nil {
 		err = l.Err()
 	}
@@ -184,7 +183,7 @@ func (co *Coordinator) postToLink(ctx context.Context, l *Link, e *event.Event, 
 		co.Discards.Add(e.Payload, payload.Settled{})
 		return err
 	}
-	// The step may have lost its annotation since it gave the link away.
+	// l.within is zero if the step's annotation was removed after the link was issued, so allow at least an hour.
 	part := join.AnswerPart(l.key, co.Nonces.Next(), time.Now(), max(l.within, time.Hour))
 	if edit(&part); l.wait != nil {
 		part.Keys = join.Keys(l.wait.Mailbox)
@@ -240,8 +239,8 @@ func (co *Coordinator) awaitVerdict(ctx context.Context, l *Link, answer string)
 	return first, notes.putVerdict(ctx, l.host, l.key, first)
 }
 
-// GiveTime has the wait of a link last for a time from now, at most the step's AnswersWithin, and returns its end. It
-// never shortens a wait.
+// GiveTime extends a link's deadline to now+within and returns the deadline. within is capped at the step's AnswersWithin. A wait
+// is never shortened.
 func (co *Coordinator) GiveTime(ctx context.Context, l *Link, within time.Duration) (until time.Time, err error) {
 	if err := l.Err(); err != nil {
 		return until, err
@@ -258,9 +257,9 @@ func (co *Coordinator) GiveTime(ctx context.Context, l *Link, within time.Durati
 	}
 	v, err := notes.verdict(ctx, l.host, l.key)
 	switch ended := (&Link{State: v.State}).Err(); {
-	case ended != nil: // the leader may have closed the note just before
+	case ended != nil: // the write above may have overwritten a note that the leader had just closed
 		return until, cmp.Or(notes.deleteWait(ctx, l.key), ended)
-	case l.wait.isOver(): // the leader may have read the note just before
+	case l.wait.isOver(): // the old deadline has passed, and the leader may already have acted on it
 		return until, ErrLinkOver
 	}
 	return longer.Until, err

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// withoutCancelled is undecided unless the task's wait has parts of cancelled runs. Other parts wait on.
+// withoutCancelled removes the parts of cancelled runs from the task's wait. It returns Undecided if there are none.
 func (t joinTask) withoutCancelled(host *flow.Step, w *join.Whole) engine.Outcome {
 	co, c := t.co, t.lease()
 	gone, staying := co.cancelledParts(host, w)
@@ -30,10 +30,10 @@ func (t joinTask) withoutCancelled(host *flow.Step, w *join.Whole) engine.Outcom
 		t.lease().Release()
 		return engine.EndAs(flow.Cancelled)
 	}
-	return engine.Outcome{Verdict: engine.LeaseLost} // the task hands in its own part again
+	return engine.Outcome{Verdict: engine.LeaseLost} // makes the task submit its own part again
 }
 
-// cancelledParts divides the parts of a wait at a host. Only at a Trigger can some be of other runs, and stay.
+// cancelledParts splits a wait's parts into those of cancelled runs and the rest. Only a Trigger's wait can mix several runs.
 func (co *Coordinator) cancelledParts(host *flow.Step, w *join.Whole) (gone, staying []join.Part) {
 	for i := range w.Pieces {
 		switch p := &w.Pieces[i]; {
@@ -50,24 +50,24 @@ func (co *Coordinator) cancelledParts(host *flow.Step, w *join.Whole) (gone, sta
 	return gone, staying
 }
 
-// endCancelledWaits ends the waits that were cancelled while nobody led their join, until the term is over. It looks
-// again and again, and by keys alone: an edit, or the return of a removed flow, brings waits from other hosts.
+// endCancelledWaits ends the waits that were cancelled while their join had no leader. It polls by key for the whole term,
+// because an edit or a restored flow can move waits here from other hosts.
 func (j *term) endCancelledWaits() error {
-	looks := sleep.Backoff{First: time.Second, Max: joinLook}
-	for pause := time.Duration(0); sleep.For(j.ctx, pause); pause = looks.Next() {
+	polls := sleep.Backoff{First: time.Second, Max: joinMaxPoll}
+	for pause := time.Duration(0); sleep.For(j.ctx, pause); pause = polls.Next() {
 		if keys, _ := j.Waiting(); keys == 0 {
 			continue
 		}
 		for key := range j.co.Runs.CancelledWaits() {
 			if j.co.WithdrawCancelled(j.ctx, j.uid, key) != nil {
-				break // the backend or the payload store is away
+				break // the backend or the payload store is unavailable
 			}
 		}
 	}
 	return engine.ErrNotOurs
 }
 
-// WithdrawCancelled takes the parts of cancelled runs out of one wait, if this process leads the join of its host.
+// WithdrawCancelled removes the parts of cancelled runs from one wait. It does nothing unless this process leads the join.
 func (co *Coordinator) WithdrawCancelled(ctx context.Context, uid, wait string) error {
 	j, host := co.terms.led(uid), co.Tables.Current().Step(uid)
 	key, ok := join.ParseKey(wait)
@@ -82,12 +82,12 @@ func (co *Coordinator) WithdrawCancelled(ctx context.Context, uid, wait string) 
 	if len(gone) == 0 {
 		return nil
 	}
-	// Links and callers are told first. The parts are the last record of the run, so nobody could tell them afterwards.
+	// Notify links and callers first. Once the parts are removed, no record is left from which to find them.
 	if err = co.Runs.TellCancelled(ctx, host, recs); err == nil {
 		err = j.Withdraw(ctx, gone, staying)
 	}
 	if err == nil && len(staying) == 0 {
-		j.tellEnded(join.Dropped)
+		j.reportEnded(join.Dropped)
 	}
 	return err
 }

@@ -55,18 +55,18 @@ type Engine interface {
 	EndHop(*flow.Hop, engine.Span)
 }
 
-// Runs knows the names of runs, and which are cancelled.
+// Runs looks up runs and their cancellation state.
 type Runs interface {
 	HasID(s *flow.Step, r *backend.Record, id string) bool
 	IsStored(ctx context.Context, namespace, entry string) (bool, error)
 	IsCancelled(*flow.Step, *event.Event) bool
-	// CancelledWaits returns the keys of the waits of cancelled runs. Nobody changes the result.
+	// CancelledWaits returns the wait keys of cancelled runs. The result is read-only.
 	CancelledWaits() map[string]bool
-	// TellCancelled tells the links and callers of those parts of a wait that are of cancelled runs.
+	// TellCancelled notifies the links and callers of the parts that belong to cancelled runs.
 	TellCancelled(ctx context.Context, host *flow.Step, parts []*backend.Record) error
 }
 
-// Task says where a task stands. The engine's types of the same names describe the methods of this and the next three interfaces.
+// Task exposes the current state of a task. This and the next three interfaces mirror the engine types of the same names.
 type Task interface {
 	Context() context.Context
 	View() *flow.View
@@ -76,7 +76,7 @@ type Task interface {
 	Chain() *engine.Chain
 }
 
-// TaskBudget pays for the parts that a task reads.
+// TaskBudget accounts for the memory of the parts that a task reads.
 type TaskBudget interface {
 	Grow(n int64) error
 	Charge(n int64)
@@ -96,7 +96,7 @@ type TaskReporter interface {
 	Joined(s *flow.Step, part *event.Event)
 }
 
-// joinTask is a task on a detour: it hands in a part, or ends a wait.
+// joinTask wraps an engine task while it submits a part to a join or ends a wait.
 type joinTask struct {
 	Task
 	budget    TaskBudget
@@ -106,7 +106,7 @@ type joinTask struct {
 	co        *Coordinator
 }
 
-// Enter is asked before a leg without a detour. It is Undecided unless the event, or its answer, is a part of a join.
+// Enter is called before each leg that has no detour. It returns Undecided unless the event or its answer is a part of a join.
 func Enter(t Task, s *flow.Step) engine.Outcome {
 	if s.Join == nil && s.AnswersWithin == 0 {
 		return engine.Outcome{}
@@ -115,28 +115,28 @@ func Enter(t Task, s *flow.Step) engine.Outcome {
 	at := t.At()
 	switch {
 	case engine.OtherKey(at.Event) != nil:
-		return o // its tickets cannot be read, and the engine makes a dead letter of it
+		return o // signed with another key, so its join tickets are unreadable; the engine dead-letters it
 	case s.Join != nil && at.Leg == flow.ToStep:
 		o = enterJoin(t, s)
-	case s.JoinsAnswer() && at.Leg == flow.ToReply: // a late answer that was kept with its dead letter
+	case s.JoinsAnswer() && at.Leg == flow.ToReply: // a redriven dead letter that already has its late answer
 		o = Branches{}.Answered(s, at.Event, at.Reply)
 	}
 	if o.Verdict == engine.Undecided && at.Leg == flow.ToStep && s.AnswersWithin > 0 && flow.ContextOf(at.Event).WasChosenAt(s) {
-		return engine.EndAs(flow.Completed) // it has come back from the Broker with its choice, and the filter still matches
+		return engine.EndAs(flow.Completed) // already answered here; the Broker sent it back because the filter still matches
 	}
 	return o
 }
 
-// Detour does the work of the task's detour.
+// Detour performs the task's pending join work: it submits a part, or ends a wait.
 func (co *Coordinator) Detour(task Task, b TaskBudget, w TaskWriter, r TaskReporter, to Recipient, s *flow.Step) engine.Outcome {
 	t := joinTask{task, b, w, r, to, co}
 	var o engine.Outcome
 	switch detour := t.At().Detour.(type) {
 	case inboxRecord:
 		in := t.Input()
-		p, _ := join.PartOf(&in.Record.Record) // handIn refuses a record that is no part
+		p, _ := join.PartOf(&in.Record.Record) // handIn rejects a record that is not a part
 		if p.Role == join.RunRole && in.Record.Redelivered {
-			p.Deadline = p.Since // a former leader may have gone on with this run, which finds that out when it wakes
+			p.Deadline = p.Since // wake the run at once, so that it can check whether a previous leader already resumed it
 		}
 		return detourWith(&pendingPart{Part: p, event: in.Event, host: in.UID, branches: in.Steps, inInbox: true})
 	case *pendingPart:

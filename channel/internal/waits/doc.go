@@ -1,32 +1,33 @@
-// Package waits lets an event wait for something from outside. There is one way to do so: the things that have to meet are parts with
-// one key, in the journal of a join (package join). The task that brings the last part gets a lease on all, and goes on with them.
+// Package waits lets an event wait for external input. All waits use one mechanism: related events are stored as parts under one
+// key in a join's journal (package join). The task that adds the last part gets a lease on all of them and processes them. The
+// step that owns the journal is the wait's host. The parts are:
 //
 //	a Parallel or Trigger  the answers of the branches, or events of several types
-//	a late answer          the event that a step has said 202 to, and what is posted to its link
-//	a mailbox              a workflow's run, and its signals
+//	a late answer          the event that a step accepted with 202, and the answer posted to its link
+//	a mailbox              a workflow run and its signals
 //
 // # Where a late answer meets its event or run
 //
-//	answerlinks.go  TryAnswer stores it in the inbox of the wait's host, at any dispatcher
+//	answerlinks.go  TryAnswer, on any dispatcher, stores the answer in the host's inbox
 //	leader.go       the process that leads the join starts a task for that record
-//	joining.go      handIn and storePart take it as a part
-//	firstanswer.go  storeAnswer decides whether it is the first, and adds it to the journal: here it meets its event
-//	mailboxes.go    storeAnswerForRun does so for a workflow, and adds it to the mailbox: here it meets its run
-//	joined.go       makeJoined reads the parts, and goes on by endLateWait (lateanswers.go) or endWorkflowWait (mailboxes.go)
+//	joining.go      handIn and storePart handle the answer as a part
+//	firstanswer.go  storeAnswer adds the first answer to the journal, where its event waits
+//	mailboxes.go    storeAnswerForRun adds the first answer to the mailbox, where its workflow run waits
+//	joined.go       makeJoined reads the parts, and calls endLateWait (lateanswers.go) or endWorkflowWait (mailboxes.go)
 //
 // # The other files
 //
-//	coordinator.go  what the Coordinator needs, and where the engine enters it
-//	links.go        how a link is made and handed out; linknotes.go: its state in the payload store
+//	coordinator.go  the Coordinator, its dependencies, and the entry points for the engine
+//	links.go        creating and issuing links; linknotes.go: their state in the payload store
 //	keys.go         the keys of waits; tickets.go: how a branch knows its key
-//	parts.go        the memory and the data of a joined event
-//	events.go       a Broker's events for the runs that listen; overdue.go: for those that are dead letters
-//	inboxindex.go   the first answer of a link, while no leader says so
+//	parts.go        reading parts within the memory budget, and building the joined event's data
+//	events.go       routing Broker events to listening runs; overdue.go: keeping events for dead-lettered runs
+//	inboxindex.go   finding a link's first answer without the leader
 //	lostruns.go     links whose runs the backend has lost
-//	edits.go        parts that an edit moves; unjoined.go: those of a removed join; dropnotice.go: those of a dropped flow
+//	edits.go        moving parts after an edit; unjoined.go: parts of a removed join; dropnotice.go: parts of a dropped flow
 //	cancelled.go    parts of cancelled runs
-//	limited.go      events that wait for a limit by key; grants.go: how they, and runs, wake in their turn
-//	status.go       waits as operators see and end them
+//	limited.go      events throttled by a per-key limit; grants.go: waking throttled events and runs
+//	status.go       listing and ending waits for operators
 //
 // # Goroutines
 //

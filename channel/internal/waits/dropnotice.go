@@ -23,13 +23,13 @@ import (
 )
 
 const (
-	// dropNoticeTime limits DropNotice.Tell, which holds up the removal of a channel.
-	dropNoticeTime = 10 * time.Second
-	noticesAtOnce  = 32
+	// dropNoticeTimeout limits DropNotice.Tell, which blocks the removal of a channel.
+	dropNoticeTimeout = 10 * time.Second
+	noticesAtOnce     = 32
 )
 
-// DropNotice tells the callers and links of a removed flow's events that these are dropped. No task sees such events again,
-// so their locations would say "no answer yet", and their links would take answers once the flow is back.
+// DropNotice notifies callers and closes links when a removed flow's events are dropped. No task sees these events again. Without
+// the notice, callers would keep getting "no answer yet", and links would accept answers if the flow were recreated.
 type DropNotice struct {
 	Backend backend.Backend
 	// Claims may be nil: then there are no callers and links.
@@ -37,15 +37,15 @@ type DropNotice struct {
 	Signer *flow.Signer
 }
 
-// links is enough to read and write the notes of links.
+// links returns a minimal Links that can only read and write link state.
 func (n DropNotice) links() *Links { return &Links{Claims: n.Claims} }
 
-// Tell reads the records that a group has left, just before its log is deleted. step is the name that callers hear.
+// Tell sends notices for a group's remaining records. Call it just before the log is deleted. step is the name reported to callers.
 func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) error {
 	if n.Claims == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, dropNoticeTime)
+	ctx, cancel := context.WithTimeout(ctx, dropNoticeTimeout)
 	defer cancel()
 	empty, err := flow.NewView(0, new(flow.Table), nil)
 	if err != nil {
@@ -103,7 +103,7 @@ func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) erro
 	return nil
 }
 
-// contextOf returns the Context of a record, which is empty unless it is signed.
+// contextOf returns a record's Context, or an empty Context if the record is not signed.
 func (n DropNotice) contextOf(rec *backend.Record) (run flow.Context) {
 	entered, _, _ := flow.Disclose(rec)
 	if flow.HeaderValue(&entered, flow.ContextHeader) == "" {
@@ -115,7 +115,7 @@ func (n DropNotice) contextOf(rec *backend.Record) (run flow.Context) {
 	return run
 }
 
-// eachRecord shows the records of a group that wait. Dead letters are left out, as their callers and links know of them.
+// eachRecord calls show for each waiting record of a group. It skips dead letters, whose callers and links were already notified.
 func (n DropNotice) eachRecord(ctx context.Context, g records.Group, show func(*backend.Record)) error {
 	sides := sidelog.New(ctx, n.Backend, func(string) {})
 	sources, err := sides.Sources(ctx, []records.Group{g})
@@ -125,7 +125,7 @@ func (n DropNotice) eachRecord(ctx context.Context, g records.Group, show func(*
 	sources = slices.DeleteFunc(sources, func(s sidelog.Source) bool { return s.Purpose == sidelog.DeadLetters })
 	var journal join.Survey
 	if i := slices.IndexFunc(sources, func(s sidelog.Source) bool { return s.Purpose == sidelog.JoinJournal }); i >= 0 {
-		for rec, err := range sides.Unsettled(ctx, sources[i], backend.Position{}) { // only its end tells which parts have gone on
+		for rec, err := range sides.Unsettled(ctx, sources[i], backend.Position{}) { // first pass: find the consumed parts
 			if err != nil {
 				return err
 			}

@@ -18,8 +18,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Two edits leave parts where nothing meets them any more. The leader hands such parts in anew, and then marks them as
-// gone on. After a crash in between they are handed in twice, and the journal ignores the duplicates.
+// Two kinds of edit strand parts where the rest of their wait can never arrive. The leader resubmits such parts, and then marks
+// the originals as consumed. A crash in between resubmits them twice, and the journal ignores the duplicates.
 //
 //	a flow is shortened, and the host is removed  --> waits for late answers go to their flow.Step.Home
 //	the types or the key of a Trigger are edited  --> parts get the key and slot that they have now
@@ -27,13 +27,13 @@ import (
 // Other edits move nothing: a wait stays with its host, and finds its step when it ends.
 const (
 	movesAtOnce = 32
-	// After a search of the journal comes a pause searchShare times as long.
+	// After scanning the journal, the leader pauses for searchShare times as long as the scan took.
 	searchShare = 4
 )
 
-// followEdits moves parts until the term is over.
+// followEdits moves the parts that edits have stranded. It runs until the term ends.
 func (j *term) followEdits() error {
-	var searched *join.Spec // the Trigger's at the last search
+	var searched *join.Spec // the Trigger's join spec at the time of the last scan
 	failed := false
 	for pause := time.Duration(0); sleep.For(j.ctx, pause); {
 		pause = joinTick
@@ -69,7 +69,7 @@ func (j *term) followEdits() error {
 
 func isJoiningTrigger(s *flow.Step) bool { return s.Join != nil && s.Channel.Trigger != nil }
 
-// moveEach calls move with the parts of each key that has a wanted part. move returns the parts that it has handed in anew.
+// moveEach calls move with all parts of each key for which want matches a part. move returns the IDs of the parts it resubmitted.
 func (j *term) moveEach(
 	host *flow.Step, want func(*flow.Step, *join.Part, *backend.Record) bool, move func(*flow.Step, []join.Piece) ([]join.ID, error),
 ) error {
@@ -88,7 +88,7 @@ func (j *term) moveEach(
 func (j *term) moveKey(host *flow.Step, k join.Key, move func(*flow.Step, []join.Piece) ([]join.ID, error)) error {
 	c := j.Take(k)
 	if c == nil {
-		return nil // its wait is ending
+		return nil // this key's wait is already ending
 	}
 	defer j.Release(c)
 	_, size, _ := c.Size()
@@ -124,16 +124,16 @@ func (j *term) handInAgain(host *flow.Step, p *join.Piece) error {
 	return j.co.Sides.Publish(j.ctx, host, sidelog.JoinInbox, &rec)
 }
 
-// hasFormerKey reports whether a part of a Trigger would get another key now.
+// hasFormerKey reports whether a Trigger's part would get a different key under the current join spec.
 func (j *term) hasFormerKey(host *flow.Step, p *join.Part, r *backend.Record) bool {
-	if p.IsLate() || p.IsLimited() || p.Key == triggerKey(host.Join.Spec, p.Subject, "") { // which saves decoding nearly all
+	if p.IsLate() || p.IsLimited() || p.Key == triggerKey(host.Join.Spec, p.Subject, "") { // fast path without decoding
 		return false
 	}
 	e := j.co.pieceFor(host, r).Event
 	return p.Key != triggerKey(host.Join.Spec, host.Join.KeyOf(e), e.Get(letters.ReplayAttribute))
 }
 
-// rekey hands in the parts of a Trigger that it still joins. They keep their deadline.
+// rekey resubmits, under their new key, the parts that the edited Trigger still joins. They keep their deadline.
 func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ error) {
 	for _, p := range pieces {
 		former, slot, value := p.ID, slices.Index(host.Join.Types, p.Name), host.Join.KeyOf(p.Event)
@@ -150,18 +150,18 @@ func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ e
 	return moved, nil
 }
 
-// moveLateWait hands the event or the early answer of a link to its new home. The first to move
-// writes that into the wait note, and the other follows the note. Hosts are removed from the end of a flow, so a wait
-// never returns to a journal that has marked it.
+// moveLateWait moves a link's waiting event or early answer to a new host. Whichever moves first records the new host in the wait
+// note, and the other follows. Hosts are removed from the end of a flow, so a wait never returns to a journal that has marked it
+// as consumed.
 func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, error) {
 	p, notes := &pieces[0], j.co.Links
 	if len(pieces) > 1 {
-		return nil, nil // it is complete
+		return nil, nil // the event and its answer are both here, so the wait is complete
 	}
 	run := flow.ContextOf(p.Event)
 	to, steps, way := host.Home(flow.Steps(run.Late.Steps), run.Run.Way)
 	if !p.IsAnswer() && to == host {
-		return nil, nil // it is the wait of a removed branch
+		return nil, nil // the wait belongs to a removed branch, and stays here
 	}
 	n, err := notes.Wait(j.ctx, p.Key)
 	if err != nil {
@@ -171,8 +171,8 @@ func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, er
 	case noted != nil && noted.UID != host.UID && (p.IsAnswer() || !noted.Removed()):
 		to = noted
 	case p.IsAnswer() && noted == nil:
-		return nil, nil // no event is to come
-	case p.IsAnswer(): // its event may wait for another attempt for longer than the host drains
+		return nil, nil // no event will arrive for this answer
+	case p.IsAnswer(): // move the answer now: the event's next retry may come after the host has drained
 		if to, steps, _ = host.Home(n.Steps, flow.Way{}); to == host {
 			return nil, nil
 		}

@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// This file brings the events of a Broker to the runs that listen. They come through the inbox, as the answers of links
-// do, so that the leader knows which was first:
+// This file routes a Broker's events to the workflow runs that listen for them. Like late answers, the events pass through the
+// inbox, so the leader sees both in order:
 //
 //	Broker --> the inbox --hear, for each filter that wants it--+--> the mailboxes of the runs that listen
 //	                                                            '--> it waits for a listener --forwardEvents--> mailboxes
@@ -26,7 +26,7 @@ import (
 // Listeners implements engine.Listeners.
 type Listeners struct{}
 
-// HeardHeaders returns the headers of a Broker's record for the listens of a workflow.
+// HeardHeaders returns the record headers that mark a Broker event as input for a workflow's listen tasks.
 func (Listeners) HeardHeaders(e *event.Event) []backend.Header {
 	now := time.Now()
 	p := join.PartFor(join.KeyOf(e.Source, e.ID), join.HeardRole, join.Key{}, e.Source, e.ID, now, now)
@@ -41,7 +41,7 @@ func (Listeners) IsHeard(c *flow.Channel, r *backend.Record) bool {
 	return p.Role == join.HeardRole
 }
 
-// hear puts an event of the inbox into the journal.
+// hear matches a Broker event from the inbox against the workflow's filters, and adds the matches to the journal.
 func (t joinTask) hear(s *flow.Step, heard *pendingPart) engine.Outcome {
 	j := t.co.terms.led(s.UID)
 	if j == nil {
@@ -52,25 +52,25 @@ func (t joinTask) hear(s *flow.Step, heard *pendingPart) engine.Outcome {
 	case t.Context().Err() != nil:
 		return engine.EndAs(flow.GivenBack)
 	case errors.Is(err, event.ErrPayloadUnavailable):
-		return engine.Outcome{Verdict: engine.BackendAway} // it stays in the inbox
+		return engine.Outcome{Verdict: engine.BackendAway} // the event stays in the inbox
 	case err != nil:
 		t.warnOfUnheard(s, heard.event, err.Error())
 	}
 	e := flow.ContextOf(heard.event).OnlyRun().On(heard.event)
 	if len(parts) > 0 {
-		payload.Share(e) // any number of runs may get it
+		payload.Share(e) // any number of runs may receive the payload
 	}
 	if t.deliver(s, j, parts, e) != nil {
 		return engine.Outcome{Verdict: engine.BackendAway}
 	}
 	if !j.holds() {
-		return engine.EndAs(flow.GivenBack) // the next leader may have read the journal before
+		return engine.EndAs(flow.GivenBack) // the next leader may have read the journal before this write
 	}
 	return engine.EndAs(flow.Completed)
 }
 
-// deliver sends an event to the runs that listen, or has it wait for one. An event that comes again goes to nobody: by now
-// the next run may listen with the same key.
+// deliver sends an event to the listening runs, or stores it until a run listens. An event that was already delivered is ignored,
+// because a different run may be listening on the same key by now.
 func (t joinTask) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Event) error {
 	var sent, early []join.Piece
 	for _, p := range parts {
@@ -89,16 +89,16 @@ func (t joinTask) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Eve
 	if err := j.NoteDelivered(t.Context(), sent); err != nil {
 		return err
 	}
-	for _, p := range slices.DeleteFunc(early, j.WasDelivered) { // under its other name
+	for _, p := range slices.DeleteFunc(early, j.WasDelivered) { // the event may just have been delivered through another part
 		if err := t.postToJournal(s, j, &p.Part, e); err != nil {
 			return err
 		}
-		t.deadRunsSeen(s, j) // its run may be redriven, and not listen yet when the event's time is up
+		t.deadRunsSeen(s, j) // check now: a dead run may be redriven but not yet listening when the event expires
 	}
 	return nil
 }
 
-// forwardEvents sends the events of the task's wait to the runs that listen. Without any, their time is up.
+// forwardEvents sends the leased events to the listening runs. If no run is listening, it expires the overdue events.
 func (t joinTask) forwardEvents(s *flow.Step, whole *join.Whole) engine.Outcome {
 	c := t.lease()
 	events := slices.DeleteFunc(slices.Clone(whole.Pieces), func(p join.Piece) bool { return p.Outcome == join.Missing })
@@ -108,7 +108,7 @@ func (t joinTask) forwardEvents(s *flow.Step, whole *join.Whole) engine.Outcome 
 	}
 	events = slices.DeleteFunc(events, c.term.WasDelivered)
 	if t.sendSignals(s, c.term, mailboxes, events) != nil || c.term.NoteDelivered(t.Context(), events) != nil {
-		t.releaseParts(c.charged) // the task may wait for long
+		t.releaseParts(c.charged) // free the memory, since the retry may be a long way off
 		return engine.Outcome{Verdict: engine.BackendAway}
 	}
 	return engine.EndAs(flow.Completed)
@@ -132,7 +132,7 @@ func (t joinTask) sendSignals(s *flow.Step, j *term, mailboxes []join.Key, event
 	return all.Wait()
 }
 
-// postToJournal stores an event for a run, unless it never can. Several goroutines may call it.
+// postToJournal stores an event for a run. If the event is rejected, it only logs a warning. It is safe for concurrent use.
 func (t joinTask) postToJournal(s *flow.Step, j *term, p *join.Part, e *event.Event) error {
 	rec, err := t.co.Codec.Encode(t.Context(), s.Channel, e, p.Header())
 	taken := false
@@ -150,14 +150,14 @@ func (t joinTask) postToJournal(s *flow.Step, j *term, p *join.Part, e *event.Ev
 	return nil
 }
 
-// sortingWait limits how long a run that is to wake waits for signals that were sent earlier.
+// sortingWait limits how long awaitEarlierSignals delays the waking of a run.
 const sortingWait = 5 * time.Second
 
-// awaitEarlierSignals has the task's wait include all signals that the inbox had before. Its tasks run side by side, so
-// a later answer could overtake an earlier event.
+// awaitEarlierSignals extends the lease to all signals that were received from the inbox before this call. Inbox records are
+// processed concurrently, so a later answer could otherwise overtake an earlier event.
 func (t joinTask) awaitEarlierSignals() {
 	c, began := t.lease(), time.Now()
-	c.term.unsorted.Delete(t.Input().Record) // it must not wait for itself
+	c.term.unsorted.Delete(t.Input().Record) // the task must not wait for its own record
 	for backoff := (sleep.Backoff{First: time.Millisecond, Max: joinTick}); time.Since(began) < sortingWait; {
 		sorted := true
 		c.term.unsorted.Range(func(_, received any) bool {
@@ -170,7 +170,7 @@ func (t joinTask) awaitEarlierSignals() {
 	}
 }
 
-// expireEvents ends the wait of the events for which no run has begun to listen in time. Later events wait on.
+// expireEvents removes the events whose deadline passed before any run listened for them. The other events keep waiting.
 func (t joinTask) expireEvents(s *flow.Step, events []join.Piece) engine.Outcome {
 	c := t.lease()
 	var gone, staying []join.Part

@@ -9,21 +9,21 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// The leader takes the first answer of a link in the order of the inbox. It notes that verdict before it settles the record,
-// which answerlinks.go relies on.
+// The leader accepts the first answer to a link, in inbox order. It stores that verdict before it acks the record. The code in
+// answerlinks.go relies on this order.
 
-// errNotYet has an answer wait for the verdict on another answer, or for the end of its wait.
+// errNotYet means that an answer must be retried later: another answer is being processed, or the wait is just ending.
 var errNotYet = errors.New("the link is being decided")
 
-// queueAnswer notes a record of the inbox if it is the first answer of its link that is still undecided. The tasks of
-// later records may run sooner.
+// queueAnswer remembers the first unprocessed answer to each link, in inbox order. This is needed because the tasks for inbox
+// records may run out of order.
 func (j *term) queueAnswer(rec *backend.Delivery) {
 	if p, ok := join.PartOf(&rec.Record); ok && p.IsAnswer() {
 		j.firstAnswers.LoadOrStore(p.Key, p.Subject)
 	}
 }
 
-// storeAnswer is storePart for an answer in the inbox. An answer that does not count is stored nowhere.
+// storeAnswer is like storePart for a late answer from the inbox. Only the winning answer is stored.
 func (t joinTask) storeAnswer(host *flow.Step, p *pendingPart) (ended *lease, err error) {
 	co := t.co
 	j := co.terms.led(host.UID)
@@ -53,24 +53,24 @@ func (t joinTask) storeAnswer(host *flow.Step, p *pendingPart) (ended *lease, er
 	switch c, first, err := j.AddAnswer(t.Context(), &p.Part, &rec); {
 	case err != nil:
 		return nil, err
-	case c != nil: // endLink notes the verdict
+	case c != nil: // the answer completes the wait; endLink stores the verdict
 		return &lease{Claim: c, term: j, holder: t, last: p}, nil
 	case !j.holds():
 		return nil, engine.ErrNotOurs
 	case first:
 		return nil, co.Links.putVerdict(t.Context(), host, p.Key, linkVerdict{State: LinkAnswered, Answer: p.Subject})
 	}
-	if moved, err := t.followMovedWait(host, p); moved || err != nil { // it may have left just now
+	if moved, err := t.followMovedWait(host, p); moved || err != nil { // the wait may have moved since the check above
 		return nil, err
 	}
 	v, err := j.verdict(host, p.Key)
-	if err != nil || v.State != LinkAnswered || v.Answer != "" && v.Answer != p.Subject { // else it may be a copy of the first
+	if err != nil || v.State != LinkAnswered || v.Answer != "" && v.Answer != p.Subject { // a duplicate of the winner keeps its payload
 		t.writer.Payloads().Withdraw(p.event.Payload)
 	}
 	return nil, err
 }
 
-// followMovedWait hands an answer on if an edit has moved its wait away from host, and reports whether it has.
+// followMovedWait forwards an answer to its wait's new host if an edit has moved the wait. It reports whether the wait moved.
 func (t joinTask) followMovedWait(host *flow.Step, p *pendingPart) (moved bool, _ error) {
 	co := t.co
 	n, err := co.Links.Wait(t.Context(), p.Key)
@@ -81,7 +81,7 @@ func (t joinTask) followMovedWait(host *flow.Step, p *pendingPart) (moved bool, 
 	return true, co.sendToInbox(t.Context(), t.writer, to, p)
 }
 
-// verdict returns the verdict on a link that takes no more answers. It notes one if a former leader has not got that far.
+// verdict returns the verdict for a link that accepts no more answers, and stores it if a previous leader failed to.
 func (j *term) verdict(host *flow.Step, key join.Key) (linkVerdict, error) {
 	notes := j.co.Links
 	leased := j.Claimed(key)
@@ -103,7 +103,7 @@ func (j *term) verdict(host *flow.Step, key join.Key) (linkVerdict, error) {
 	}
 	if v.State == LinkOpen {
 		if !j.Closed(key) {
-			return v, errNotYet // its lease was given back meanwhile, or has just begun
+			return v, errNotYet // a lease on the wait was just released or just taken
 		}
 		v.State = LinkOver
 	}

@@ -17,16 +17,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// The leader puts the parts that wait for a limit into their queues, and starts a task for each that is granted a permit. A part that wakes
-// without one asks again, so waking too early does no harm.
+// The leader enqueues each throttled part with the limiter, and starts a task for it when it is granted a permit. A part that
+// wakes without a permit requests one again, so waking too early is harmless.
 const (
 	// wakesAtOnce is how many records are read from the journal at a time.
 	wakesAtOnce = 8
-	// doubtFor is for how long a new leader reckons that the former one has made the same calls.
+	// doubtFor is how long a new leader assumes that its predecessor may already have made the same calls.
 	doubtFor = 10 * time.Second
 )
 
-// grants are the parts that are to wake, in order. It implements limits.Owner.
+// grants is the ordered list of throttled parts that are ready to wake. It implements limits.Owner.
 type grants struct {
 	journal *join.Journal
 	more    chan struct{}
@@ -34,11 +34,11 @@ type grants struct {
 	mu      sync.Mutex
 	pending []grant
 
-	// enqueuing is held for reading while a part joins its queues, and guards the next two fields.
+	// enqueuing guards limit and closed. It is read-locked while a part is being enqueued.
 	enqueuing sync.RWMutex
-	limit     limits.Name // of the host, if that calls a URL
+	limit     limits.Name // the host's limit, if the host calls a URL
 	closed    bool
-	used      atomic.Bool // some part has joined a queue
+	used      atomic.Bool // at least one part has been enqueued
 }
 
 type grant struct {
@@ -65,7 +65,7 @@ func (g *grants) takeAll() (all []grant) {
 	return all
 }
 
-// enqueue has a part of the journal wait in its queues, if it waits for a limit. inherited: another leader has stored it.
+// enqueue adds a throttled part to the limiter's queues, and ignores other parts. inherited means that another leader stored p.
 func (j *term) enqueue(p *join.Part, inherited bool) {
 	if !p.IsLimited() {
 		return
@@ -78,7 +78,7 @@ func (j *term) enqueue(p *join.Part, inherited bool) {
 	}
 	j.grants.used.Store(true)
 	ref, queues := limits.Ref{Key: p.Key, ID: p.ID}, limits.Decode(p.Lines)
-	// After an edit the event may be for another step, which it has to reach while its host drains.
+	// Wake the event at once after an edit. It may now belong to another step, and must get there before this host has drained.
 	if len(queues) == 0 || p.Role == join.LimitedRole && (queues[0].Name != j.grants.limit || inherited && host.Removed()) {
 		j.grants.Grant(ref, nil)
 		return
@@ -108,7 +108,7 @@ func (j *term) limitOfHost() (name limits.Name) {
 	return name
 }
 
-// followLimit wakes all events if their step has another limit now, or none.
+// followLimit wakes all throttled events if their step's limit was replaced or removed.
 func (j *term) followLimit() {
 	j.co.Limits.Follow()
 	if now := j.limitOfHost(); now != j.grants.limit {
@@ -121,7 +121,7 @@ func (j *term) followLimit() {
 	}
 }
 
-// closeQueues leaves the queues to the other steps that share them. It may be called again.
+// closeQueues withdraws this term's parts from the limiter's queues, which other steps may share. It is idempotent.
 func (j *term) closeQueues() {
 	j.grants.enqueuing.Lock()
 	defer j.grants.enqueuing.Unlock()
@@ -133,7 +133,7 @@ func (j *term) closeQueues() {
 	}
 }
 
-// wakeGranted starts tasks until the term is over.
+// wakeGranted starts a task for each part that is ready to wake. It runs until the term ends.
 func (j *term) wakeGranted() error {
 	defer j.closeQueues()
 	waking, ctx := errgroup.WithContext(j.ctx)
@@ -175,13 +175,13 @@ func (j *term) startLimited(c *join.Claim, g grant) (err error) {
 	done := func() {
 		g.permit.End()
 		j.Release(c)
-		j.Reschedule(g.Key, g.ID, time.Now().Add(engine.ShortWait)) // if it has not gone on, as it is in no queue
+		j.Reschedule(g.Key, g.ID, time.Now().Add(engine.ShortWait)) // the part has left its queue, so retry by timer if it was not consumed
 	}
 	var job *engine.Job
 	if _, isEvent := c.LimitedEvent(); !isEvent {
 		job = j.jobFor(&lease{Claim: c, term: j, due: true, granted: true}, time.Now())
 	} else if job, err = j.jobForEvent(c); err != nil {
-		sleep.For(j.ctx, joinTick) // with its permit, or the whole queue would be tried while the backend is away
+		sleep.For(j.ctx, joinTick) // hold the permit meanwhile, or a backend outage would spin through the whole queue
 		done()
 		return nil
 	}
@@ -194,7 +194,7 @@ func (j *term) startLimited(c *join.Claim, g grant) (err error) {
 	return err
 }
 
-// jobForEvent returns a task that takes the record of a part like that of any side log. The mark settles it.
+// jobForEvent returns a job that processes a throttled event like any side log record. A journal marker takes the place of the ack.
 func (j *term) jobForEvent(c *join.Claim) (*engine.Job, error) {
 	r, err := j.ReadPart(j.ctx, c, 0)
 	if err != nil {

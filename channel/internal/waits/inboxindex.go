@@ -12,24 +12,24 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// While the leader is away or behind, every request for a link has to find the link's first answer in the inbox. If each read
-// the inbox by itself, the reads would starve the leader and time out, and the repeated requests would lengthen the inbox.
-// So the requests of a process share an index.
+// While the leader is down or lagging, each request to a link must search the inbox for the link's first answer. Separate scans
+// would starve the leader and time out, and the retried requests would make the inbox even longer. So all requests in a process
+// share one index.
 
 const (
-	// inboxIndexIdle is how long an index outlasts its last request.
+	// inboxIndexIdle is how long an unused index is kept.
 	inboxIndexIdle = time.Minute
-	// inboxIndexSlack is how many records an index reads at least before it begins anew.
+	// inboxIndexSlack is the minimum number of records that an index reads before it is rebuilt.
 	inboxIndexSlack = 10_000
 )
 
-// inboxIndexes has an index for each inbox that is being searched. The zero value has none.
+// inboxIndexes holds an index for each inbox that is being searched. The zero value is ready to use.
 type inboxIndexes struct {
 	mu    sync.Mutex
 	byLog map[string]*inboxIndex
 }
 
-// inboxIndex knows the first answer of each link in an inbox, and some answers that were settled since it has read them.
+// inboxIndex maps each link to its first answer in an inbox. It may still contain answers that have since been acked.
 type inboxIndex struct {
 	log  string
 	idle *time.Timer
@@ -37,23 +37,23 @@ type inboxIndex struct {
 	turn       chan struct{} // locks the fields below; unlike a mutex it lets a request give up
 	first      map[join.Key]indexedAnswer
 	read       backend.Position
-	records    int // that were read
-	maxRecords int // of records, before it begins anew to forget the settled answers; 0 until it has reached the inbox's end
+	records    int // number of records read
+	maxRecords int // rebuild after this many records, to drop acked answers; 0 until the first scan completes
 }
 
 type indexedAnswer struct {
 	subject string
-	after   backend.Position // of the record before
+	after   backend.Position // position of the preceding record
 }
 
-// firstAnswer returns the Subject of the first answer that an inbox has for a link. own is the Subject of an answer that was stored
-// there, and is returned if none is left.
+// firstAnswer returns the Subject of the link's first answer in an inbox. If the inbox no longer holds any answer, it returns
+// own, the Subject of the answer that the caller stored.
 func (all *inboxIndexes) firstAnswer(ctx context.Context, b backend.Backend, log string, link join.Key, own string) (string, error) {
 	first, found, err := all.of(log).find(ctx, b, link)
 	if err != nil || !found || first.subject == own {
 		return own, err
 	}
-	// That answer may have been settled without a verdict, as when it came before a call that failed.
+	// Check the log: the indexed answer may have been acked without a verdict, e.g. if it arrived early and the call then failed.
 	for rec, err := range records.All(ctx, b, log, first.after) {
 		if err != nil {
 			return "", err
@@ -99,7 +99,7 @@ func (x *inboxIndex) find(ctx context.Context, b backend.Backend, link join.Key)
 	return first, found, err
 }
 
-// catchUp reads to the inbox's end. After an error the next call goes on where this one has stopped.
+// catchUp reads to the end of the inbox. After an error, the next call resumes at the same position.
 func (x *inboxIndex) catchUp(ctx context.Context, b backend.Backend) error {
 	if x.maxRecords > 0 && x.records > x.maxRecords {
 		x.first, x.read, x.records, x.maxRecords = make(map[join.Key]indexedAnswer), backend.Position{}, 0, 0
@@ -110,7 +110,7 @@ func (x *inboxIndex) catchUp(ctx context.Context, b backend.Backend) error {
 		}
 		if p, ok := join.PartOf(&rec.Record); ok && p.IsAnswer() {
 			if _, known := x.first[p.Key]; !known {
-				x.first[p.Key] = indexedAnswer{strings.Clone(p.Subject), x.read} // a copy, or it would keep the record in memory
+				x.first[p.Key] = indexedAnswer{strings.Clone(p.Subject), x.read} // clone, so that the record can be freed
 			}
 		}
 		x.read = rec.Position()

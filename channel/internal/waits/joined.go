@@ -16,42 +16,42 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// A task that holds a wait goes on with the joined event, at the join's host:
+// The task that holds the lease on a wait builds the joined event, and continues with it at the join's host:
 //
 //	wait ---> the parts are read --+-- Parallel: the first branch's answer --+--> outcome --> mark --> settled
 //	                               +-- Trigger: the event for its step ------+
 //	                               '-- incomplete: a dead letter ------------'
 //
-// If the process dies before the mark is stored, the same parts are joined again, and the event has the same id.
+// If the process dies before the marker is stored, the same parts are joined again into an event with the same id.
 
-// lease is a wait that one task has the right to end. It implements engine.Lease.
+// lease is a task's exclusive right to end a wait. It implements engine.Lease.
 type lease struct {
 	*join.Claim
 	term   *term
 	holder joinTask
-	// over: it is settled, given back or postponed.
+	// over is set once the lease is settled, released or postponed.
 	over bool
-	// due: the task was started for the wait, and has no record.
+	// due is set if the task was started just to end this wait, and so has no record of its own.
 	due bool
-	// granted: a limit has ended the wait, of which no JoinObserver is told.
+	// granted is set if the limiter ended the wait. Such waits are not reported to the JoinObserver.
 	granted bool
-	// dueSince is when the wait of a workflow's run was over.
+	// dueSince is when the waiting workflow run became ready to resume.
 	dueSince time.Time
 	// id is the id of the joined event.
 	id string
-	// charged are the bytes of the budget that the task holds for the parts.
+	// charged is how many bytes of the memory budget the task holds for the parts.
 	charged int64
-	// last is the part that has ended the wait, unless it is due. payloads are those of all parts.
+	// last is the part that completed the wait, or nil if due is set. payloads lists the payloads of all parts.
 	last     *pendingPart
 	payloads []event.Payload
-	late     bool // it is the wait for a late answer
-	// woken is the run of a workflow with its signals, if both are stored.
+	late     bool // the wait is for a late answer
+	// woken is the workflow run combined with its signals. It is set only if both are durable.
 	woken *event.Event
-	// signals are what the run has been woken with.
+	// signals holds the mailbox contents that the run was woken with.
 	signals []join.Piece
 }
 
-// lease returns the wait that the task holds, or nil.
+// lease returns the task's lease, or nil.
 func (t joinTask) lease() *lease {
 	c, _ := t.Input().Lease.(*lease)
 	return c
@@ -68,7 +68,7 @@ func (c *lease) Since() (due, led time.Time) {
 	return due, c.term.Opened()
 }
 
-// CheckLease is Undecided unless another process may have taken a lease over.
+// CheckLease returns Undecided while a lease is valid. If leadership was lost, it returns an outcome that abandons the lease.
 func CheckLease(l engine.Lease) engine.Outcome {
 	switch c, is := l.(*lease); {
 	case !is || c.term.holds():
@@ -79,18 +79,18 @@ func CheckLease(l engine.Lease) engine.Outcome {
 	return engine.Outcome{Verdict: engine.LeaseLost}
 }
 
-// JoinObserver is an Observer that is also told of waits that have ended. It is optional.
+// JoinObserver is an optional interface for an Observer that wants to be notified when waits end.
 type JoinObserver interface {
 	flow.Observer
-	// Joined is called when the parts of a key have gone on from the join that a subscription hosts.
+	// Joined is called when a wait ends in the join hosted by subscription s.
 	Joined(c *flow.Channel, s *flow.Subscription, why join.Reason)
 }
 
-// makeJoined makes the joined event of the task's wait. s is the host.
+// makeJoined reads the leased parts and builds the joined event. s is the join's host.
 func (t joinTask) makeJoined(s *flow.Step) engine.Outcome {
 	c := t.lease()
 	if s.Workflow != nil {
-		t.recipient.Release() // the run is one of the parts now
+		t.recipient.Release() // free the in-memory run, which is read back as one of the parts
 		t.awaitEarlierSignals()
 	}
 	whole, err := t.readWhole(s)
@@ -109,7 +109,7 @@ func (t joinTask) makeJoined(s *flow.Step) engine.Outcome {
 		var ended bool
 		if ended, err = t.endLink(s, whole); err != nil {
 			t.co.Logger.SayStoreAway(s.UID, "to close their links", err)
-			t.releaseParts(c.charged) // the task may wait for long
+			t.releaseParts(c.charged) // free the memory, since the retry may be a long way off
 		} else if !ended {
 			return engine.EndAs(flow.Completed)
 		}
@@ -149,32 +149,32 @@ func (t joinTask) makeJoined(s *flow.Step) engine.Outcome {
 		t.Chain().Started = time.Now()
 	}
 	t.Chain().Replay = cmp.Or(e.Get(letters.ReplayAttribute), t.Chain().Replay)
-	t.tellJoined(s, whole, e)
+	t.reportJoined(s, whole, e)
 	if c.Reason == join.Late {
-		e = flow.Detached(e) // its whole has gone on
+		e = flow.Detached(e) // the parts that arrived on time have already continued the run
 	}
 	incomplete := c.Reason == join.Late || c.Reason == join.Full || c.Reason == join.Edited ||
 		c.Reason == join.TimedOut && (s.Join == nil || !s.Join.Continue)
-	if incomplete || s.Join != nil && slices.Contains(s.Join.Types, join.Type) { // only then can the event come back to this join
+	if incomplete || s.Join != nil && slices.Contains(s.Join.Types, join.Type) { // only in these cases can the event return to this join
 		run := flow.ContextOf(e)
 		run.Joined = e.ID
 		e = run.On(e)
 	}
-	var o engine.Outcome // a Trigger's step gets the event
+	var o engine.Outcome // stays Undecided at a Trigger, so that its step receives the joined event
 	if s.Channel.Trigger == nil {
 		o = engine.AnsweredWith(e)
 	}
 	if incomplete {
 		why, answer := &join.IncompleteError{Reason: c.Reason, Whole: whole}, o.Answer
 		if o = engine.FailedAt(s.Channel.URL, egress.Result{Body: []byte(why.Error()), Err: why}); answer != nil {
-			o.Answer = flow.WithoutCaller(answer) // so that a redrive sends it to the reply
+			o.Answer = flow.WithoutCaller(answer) // a redrive sends this answer to the step's reply destination
 		}
 	}
 	return o.At(s, engine.Position{Event: e, Travel: flow.Stored})
 }
 
-// checkKey returns the outcome of a wait, or a failure if its event has an unverified Context: nothing says then where the event
-// belongs. The dead letter keeps the late answer or the joined event, so that a redrive sends it on.
+// checkKey turns o into a failure if the event's Context could not be verified, because its destination is then unknown. The dead
+// letter includes the late answer or the joined event, so that a redrive can forward it.
 func (t joinTask) checkKey(s *flow.Step, o engine.Outcome) engine.Outcome {
 	e := o.Position.Event
 	if e == nil || flow.ContextIn(e).Unverified == nil || o.Verdict == engine.Dropped || o.Verdict == engine.Cancelled {
@@ -190,12 +190,12 @@ func (t joinTask) checkKey(s *flow.Step, o engine.Outcome) engine.Outcome {
 	return failure
 }
 
-// tellJoined tells the observer that the joined event is the answer to each part, so that a history can follow it.
-func (t joinTask) tellJoined(s *flow.Step, w *join.Whole, e *event.Event) {
+// reportJoined reports a hop from each part to the joined event, so that observers can trace a run across the join.
+func (t joinTask) reportJoined(s *flow.Step, w *join.Whole, e *event.Event) {
 	dest, now := sidelog.Name(s, sidelog.JoinJournal), time.Now()
 	for i := range w.Pieces {
 		if i > 0 && w.IsLateAnswer() && !w.Pieces[i].Since.Before(w.Pieces[0].Since) {
-			continue // the answer has never waited, and a hop would make a second way of the same run
+			continue // the answer never waited, and a hop for it would show up as a second path of the same run
 		}
 		if part := w.Pieces[i].Event; part != nil {
 			t.reporter.Tell(flow.Hop{
@@ -207,8 +207,8 @@ func (t joinTask) tellJoined(s *flow.Step, w *join.Whole, e *event.Event) {
 	}
 }
 
-// joinedEvent returns the event that has all parts. Its data goes to the payload store if a part's
-// data is there, or if the parts have no room in memory: see parts.go.
+// joinedEvent combines all parts into one event. Its data is written to the payload store if any part's data is stored there, or
+// if the parts do not fit in memory. See parts.go.
 func (t joinTask) joinedEvent(s *flow.Step, w *join.Whole) (*event.Event, error) {
 	by := ""
 	if s.Join != nil {
@@ -233,16 +233,16 @@ func (t joinTask) joinedEvent(s *flow.Step, w *join.Whole) (*event.Event, error)
 	}
 }
 
-// Settle marks the parts as gone on.
+// Settle marks the leased parts as consumed.
 func (c *lease) Settle(ending flow.Ending) error {
-	if c.over || c.holder.Task == nil { // without a holder its task has ended before it came to the parts
+	if c.over || c.holder.Task == nil { // holder is unset if the task ended before it read the parts
 		return nil
 	}
 	if err := backend.IgnoreNotFound(c.term.Finish(c.holder.Context(), c.Claim)); err != nil {
 		return err
 	}
 	if c.over = true; !c.granted {
-		c.term.tellEnded(c.Reason)
+		c.term.reportEnded(c.Reason)
 	}
 	c.holder.releasePayloads(ending)
 	return nil
@@ -257,12 +257,12 @@ func (c *lease) note(w *join.Whole) {
 	}
 }
 
-// releasePayloads has the payloads of the parts deleted, which have gone on. A joined event has copies. But a late answer
-// and its event go on as they are, so that an earlier task of the same wait may have stored them.
+// releasePayloads schedules the deletion of the consumed parts' payloads, which the joined event has copied. A late answer and
+// its event are forwarded without copying, so their payloads are kept if a stored record may still refer to them.
 func (t joinTask) releasePayloads(ending flow.Ending) {
 	c := t.lease()
 	if _, is := c.term.unstored.LoadAndDelete(c.Key); is {
-		return // that part has gone on from memory, and its own record may still come again
+		return // a part's journal write failed, so its original record may be redelivered and need its payload
 	}
 	mayBeStored := t.Input().Record.Redelivered || c.due && c.Reason == join.Complete
 	if c.late && (mayBeStored || ending == flow.DeadLettered || ending == flow.Kept || ending == flow.SetAside) {
@@ -276,7 +276,7 @@ func (t joinTask) releasePayloads(ending flow.Ending) {
 	}
 }
 
-// Release lets the parts wait on.
+// Release gives up the lease, so that the parts keep waiting.
 func (c *lease) Release() {
 	if !c.over {
 		c.over = true
@@ -284,8 +284,8 @@ func (c *lease) Release() {
 	}
 }
 
-// tellEnded tells the Observer that a wait has ended.
-func (j *term) tellEnded(why join.Reason) {
+// reportEnded notifies the Observer that a wait has ended.
+func (j *term) reportEnded(why join.Reason) {
 	o, ok := j.co.Observer.(JoinObserver)
 	if s, err := j.host(); ok && err == nil {
 		o.Joined(s.Channel, s.Subscription, why)

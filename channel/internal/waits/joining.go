@@ -19,14 +19,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// This file has a task's work at a join. The outcome of a Parallel's branch is a part, and so is an
-// event of a Trigger that asks for several types:
+// This file submits parts to a join. A part is the outcome of a Parallel's branch, or an event for a Trigger that joins several
+// event types:
 //
 //	part --+-- another process leads ---> stored in the inbox ---> the task ends
 //	       +-- other parts are missing --> stored in the journal --> the task ends
 //	       '-- it is the last part ------> the task goes on with the joined event: see joined.go
 //
-// The last part is not stored: its record is settled only after the joined event is safe, as in any chain.
+// The last part is not written to the journal. Instead, its record is acked only after the joined event's outcome is durable.
 
 // RemovedBranch is the name of a part whose step is no longer known.
 const RemovedBranch = "(removed)"
@@ -35,27 +35,27 @@ const RemovedBranch = "(removed)"
 type pendingPart struct {
 	join.Part
 	event *event.Event
-	host  string // its UID
-	// branches are the branches of its Parallel, by which missing parts are named after an edit.
+	host  string // UID of the step that hosts the join
+	// branches lists the Parallel's branches, so that missing parts can still be named after an edit.
 	branches flow.Steps
-	// goesOn: the task has more to do afterwards, and so cannot take on the joined event.
+	// goesOn is set if the task has other work after submitting the part, and so cannot process the joined event.
 	goesOn bool
-	// stored: even the last part is stored, as its step must not run twice.
+	// stored forces the part to be stored even if it completes the wait, because its step must not run twice.
 	stored bool
-	// inInbox: the part is the task's own record, in the inbox of the join.
+	// inInbox is set if the task read this part from the join's inbox.
 	inInbox bool
 }
 
 func (p *pendingPart) Host() string { return p.host }
 
-// Awaits tells history whether the event waits for a late answer, rather than for other parts, and until when.
+// Awaits reports whether the event waits for a late answer rather than for other parts, and returns the deadline.
 func (p *pendingPart) Awaits() (answer bool, until time.Time) { return p.AwaitsAnswer(), p.Deadline }
 
 func detourWith(p *pendingPart) engine.Outcome {
 	return engine.Outcome{Verdict: engine.MustDetour, Detour: p}
 }
 
-// enterJoin is called before a step that belongs to a join. It is undecided if the step is to get the event.
+// enterJoin is called before a step that belongs to a join. It returns Undecided if the step should receive the event.
 func enterJoin(t Task, s *flow.Step) engine.Outcome {
 	e := t.At().Event
 	if s.Channel.Trigger != nil {
@@ -72,8 +72,8 @@ func enterJoin(t Task, s *flow.Step) engine.Outcome {
 		t.SetEvent(withTicket(s, e, newTicket(t, s)))
 	case s.Part.Filter:
 	case !has && isJoined(t, s, e):
-		return engine.AnsweredWith(e) // a joined event that was a dead letter, and is redriven
-	case has && s.PassesOn(): // its subscriber is a channel, which answers nothing
+		return engine.AnsweredWith(e) // a dead-lettered joined event is being redriven
+	case has && s.PassesOn(): // the branch's subscriber is a channel, which never replies
 		if to, _ := s.StepFor(t.At().Steps, flow.WayOf(e)); to != s {
 			break // the event is for a step that an edit has moved or removed
 		}
@@ -85,28 +85,28 @@ func enterJoin(t Task, s *flow.Step) engine.Outcome {
 	return engine.Outcome{}
 }
 
-// enteredWithoutJoin reports whether the event at s, which has no ticket, entered its Parallel before that got its join.
-// Other branches may have replied already, so a join would wait in vain.
+// enteredWithoutJoin reports whether an event without a join ticket entered the Parallel before the join was configured. Other
+// branches may have replied already, so a join would never complete.
 func enteredWithoutJoin(t Task, s *flow.Step) bool {
 	switch {
-	case !s.Part.Filter: // else its filter would have given it a ticket
+	case !s.Part.Filter: // with a join in place, the branch's filter would have issued a ticket
 		return t.Chain().Replay == ""
-	case s.UID != t.Input().UID, t.At().Travel != flow.Stored, s.Channel.Join == nil: // no entryHeader could say so
+	case s.UID != t.Input().UID, t.At().Travel != flow.Stored, s.Channel.Join == nil: // no entryHeader is expected in these cases
 		return false
 	case flow.HeaderValue(&t.Input().Record.Record, entryHeader) != "":
 		return false
-	case t.Input().SideLog: // a dead letter for want of a key has failed before it got its ticket
+	case t.Input().SideLog: // an event dead-lettered for a missing signing key never got its ticket
 		return !t.Input().IsRedriven()
 	}
 	_, ours := flow.StoredRun(&t.Input().Record.Record) // other programs write no entryHeader
 	return ours
 }
 
-// triggerPart makes a part of an event that has come to a Trigger.
+// triggerPart turns an event that arrives at a joining Trigger into a part.
 func triggerPart(t Task, s *flow.Step, e *event.Event) engine.Outcome {
 	slot := slices.Index(s.Join.Types, e.Type)
 	if slot < 0 || isJoined(t, s, e) || s.StoppedHere() || engine.UntilDue(e) > 0 {
-		return engine.Outcome{} // mostly it is a joined event
+		return engine.Outcome{} // not a part; usually this is the joined event itself
 	}
 	value := s.Join.KeyOf(e)
 	if value == "" {
@@ -122,8 +122,8 @@ func triggerPart(t Task, s *flow.Step, e *event.Event) engine.Outcome {
 	}}}
 }
 
-// isJoined reports whether the join of s has made e. Any sender can write its type and source, so the signed Context has
-// to say so. Release c0a5202b does not write that: its joined events come back with signed attempts, or are redriven.
+// isJoined reports whether the join at s produced e. Any sender can forge the type and source, so the signed Context must confirm
+// it. Stored format 3 lacks that field; its joined events are recognized by a signed attempt count or by being redriven.
 func isJoined(t Task, s *flow.Step, e *event.Event) bool {
 	if !s.IsJoined(e) {
 		return false
@@ -133,7 +133,7 @@ func isJoined(t Task, s *flow.Step, e *event.Event) bool {
 		e == in.Event && (in.Progress != nil && in.Progress.Tried.Attempts > 0 || in.IsRedriven() && t.Chain().Replay == "")
 }
 
-// branchPart returns the outcome of a branch as a part. e is its answer, or else gives only attributes and a context.
+// branchPart turns a branch's outcome into a part. e is the branch's answer or, without one, supplies only attributes and context.
 func branchPart(s *flow.Step, ticket join.Ticket, o join.Outcome, e *event.Event) *pendingPart {
 	p := &pendingPart{Part: ticket.Part(o, s.Join.Within, time.Now()), event: withoutTicket(s, e), host: s.Join.Host.UID, stored: s.Unrepeatable}
 	if p.Name = s.PartName(); s.Part.Filter && s.Part.Number < len(s.Join.Names) {
@@ -149,7 +149,7 @@ func branchPart(s *flow.Step, ticket join.Ticket, o join.Outcome, e *event.Event
 // Branches turns the outcomes of a Parallel's branches into parts. It implements engine.Branches.
 type Branches struct{ Links *Links }
 
-// Answered is undecided unless the answer of s to the event entered, nil for none, ends a branch of a join.
+// Answered turns the answer of s (nil for none) into a part if it ends a branch of a join. Otherwise it returns Undecided.
 func (Branches) Answered(s *flow.Step, entered, answer *event.Event) engine.Outcome {
 	ticket, has := ticketAt(s, entered)
 	how := join.Arrived
@@ -177,7 +177,7 @@ func (b Branches) LeftOut(ctx context.Context, s *flow.Step, e *event.Event) eng
 	return detourWith(p)
 }
 
-// Failed notifies the join of an event that has failed for good at s.
+// Failed notifies the join that an event has failed permanently at s.
 func (Branches) Failed(v *flow.View, s *flow.Step, f engine.Failing, last egress.Result) engine.Failing {
 	branch, p := failedBranch(v, s, f.Event, last)
 	if f.InBranch = branch != nil; f.InBranch {
@@ -189,8 +189,8 @@ func (Branches) Failed(v *flow.View, s *flow.Step, f engine.Failing, last egress
 	return f
 }
 
-// failedBranch returns the branch of a join that ends as e fails for good at s: s, or the innermost outer step of a
-// nested flow; nil if there is none. The part is nil if the join has heard of an earlier failure.
+// failedBranch returns the join branch that ends when e fails permanently at s, or nil. The branch is s itself or, in a nested
+// flow, the nearest enclosing branch. The returned part is nil if the join was already notified of an earlier failure.
 func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result) (*flow.Step, *pendingPart) {
 	var outer flow.Return
 	for run := flow.ContextOf(e); ; s = outerStep(v, outer, res.Err) {
@@ -200,7 +200,7 @@ func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result)
 		case has:
 			p := branchPart(s, ticket, join.Failed, run.On(payload.With(e, nil).With(outer.Carried...)))
 			if _, taken := run.Takers.Find(s.JoinSource()); !taken && outer.UID == "" && errors.Is(res.Err, flow.ErrStepRemoved) {
-				p.Name, p.branches = RemovedBranch, "" // s only has the number of the event's step
+				p.Name, p.branches = RemovedBranch, "" // s is a different step that took over the removed step's position
 			}
 			if p.goesOn = true; res.Err != nil {
 				p.Reason = history.Reason(res.Status, res.Err.Error(), string(res.Body))
@@ -213,22 +213,22 @@ func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result)
 	}
 }
 
-// outerStep also finds the step of a held flow: its join takes the part from its inbox when the flow delivers again.
+// outerStep returns the step that called a nested flow. It also searches removed flows, whose joins resume if they are restored.
 func outerStep(v *flow.View, to flow.Return, failure error) *flow.Step {
 	s, _ := v.StepOf(to)
-	if s == nil && !errors.Is(failure, engine.ErrCannotReturn) { // that branch has an answer, which a redrive brings
+	if s == nil && !errors.Is(failure, engine.ErrCannotReturn) { // with ErrCannotReturn the branch has an answer, which a redrive delivers
 		s, _ = v.Held().StepOf(to)
 	}
 	return s
 }
 
-// inboxRecord is the detour with which the task of a record in an inbox begins. It is the UID of the host.
+// inboxRecord is the initial detour of a task that processes an inbox record. Its value is the host's UID.
 type inboxRecord string
 
 func (r inboxRecord) Host() string { return string(r) }
 
-// handIn hands the task's part to its join. The task waits in memory if it cannot: a side log for retries would
-// forget that the event is a part.
+// handIn submits the task's part to its join. On failure the task retries in memory, because a record in a retry side log would
+// no longer be marked as a part.
 func (t joinTask) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
 	co := t.co
 	host := t.View().Step(p.host)
@@ -247,7 +247,7 @@ func (t joinTask) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
 	h := t.reporter.Hop(s, flow.ToReply, sidelog.Name(host, sidelog.JoinInbox), p.event)
 	h.Stores, h.Attempt, h.For, h.Late = true, t.At().Pauses+1, p.Key.String(), p.AwaitsAnswer()
 	var span engine.Span
-	if !p.inInbox { // else the process that stored the part has told of it
+	if !p.inInbox { // for inbox records, the process that stored the part already reported the hop
 		span = co.Engine.BeginHop(h)
 	}
 	ended, err := t.storePart(host, p)
@@ -264,7 +264,7 @@ func (t joinTask) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
 		return engine.Outcome{Verdict: engine.DetourDone}
 	case err == nil:
 		if s.Channel.Trigger != nil {
-			t.Chain().Ran = append(t.Chain().Ran, s.UID) // so that it is retained like the last part
+			t.Chain().Ran = append(t.Chain().Ran, s.UID) // retain this event for replay, just like the last part
 		}
 		return engine.EndAs(flow.Replied)
 	case t.Context().Err() != nil, errors.Is(err, engine.ErrNotOurs):
@@ -294,7 +294,7 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 		if err != nil && p.event.Payload != nil {
 			j.unstored.Store(p.Key, true)
 		}
-		if c != nil && t.lease() != nil { // its lease has ended with a former term
+		if c != nil && t.lease() != nil { // the task already has a lease, from an earlier term
 			j.Release(c)
 			return nil, co.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
 		}
@@ -303,9 +303,9 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 		}
 		j.enqueue(&p.Part, false)
 		if now, _ := j.host(); now != nil && isJoiningTrigger(now) && (p.inInbox || now != host) && j.hasFormerKey(now, &p.Part, &rec) {
-			j.misplaced.Store(true) // it was made from an older table
+			j.misplaced.Store(true) // the part's key was computed from an outdated table
 		}
-		// A process that has taken over may have read the journal before the part was in it.
+		// If leadership was lost, also send the part to the inbox: the new leader may have read the journal before this write.
 		if err != nil || j.holds() {
 			return nil, err
 		}
@@ -316,8 +316,8 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 	return nil, co.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
 }
 
-// mayAdd reports whether the leader's task may add its part to the journal, and go on with the wait if that ends. A run that
-// returns to the mailbox that it holds must be there before the mark is: else a crash could leave two copies with different signals.
+// mayAdd reports whether a task on the leader may bypass the inbox and add its part directly to the journal. A run that returns
+// to its leased mailbox must be stored before the lease's marker, or a crash could leave two copies with different signals.
 func (t joinTask) mayAdd(host *flow.Step, p *pendingPart) bool {
 	if c := t.lease(); c != nil {
 		return p.Role == join.RunRole && c.Key == p.Key
@@ -325,7 +325,7 @@ func (t joinTask) mayAdd(host *flow.Step, p *pendingPart) bool {
 	return !p.goesOn && !p.stored && host.Channel.Namespace == t.Input().Namespace
 }
 
-// record returns the record of a part for a side log of host. Afterwards the part's event has the record's payload.
+// record encodes the part for a side log of host, and updates p.event to refer to the record's payload.
 func (p *pendingPart) record(writer TaskWriter, host *flow.Step) (rec backend.Record, err error) {
 	rec, p.event, err = writer.RecordFor(host, p.event, p.branches.AppendTo(p.Headers())...)
 	rec.Key = ""
@@ -343,7 +343,7 @@ func (co *Coordinator) sendToInbox(ctx context.Context, writer TaskWriter, host 
 
 // pieceOf decodes the record of a part.
 func (co *Coordinator) pieceOf(r *backend.Record, log string) (p join.Piece, err error) {
-	p.Part, _ = join.PartOf(r) // the index has no other records
+	p.Part, _ = join.PartOf(r) // cannot fail: the journal indexes only parts
 	p.Branches = string(flow.RecordedSteps(r))
 	if p.Event, err = event.FromRecord(r); err != nil {
 		return p, err
@@ -356,8 +356,8 @@ func (co *Coordinator) pieceOf(r *backend.Record, log string) (p join.Piece, err
 	return p, nil
 }
 
-// endCopies is called before a part is added to the join of a Trigger. An event that is posted twice is two runs, and one part. Only
-// one of its records will be joined, and nothing says which: so history hears now that both have arrived.
+// endCopies handles a duplicate part at a Trigger's join. An event that is posted twice starts two runs but counts as one part.
+// Only one copy will be joined, and it could be either, so both are reported to history as joined right away.
 func (t joinTask) endCopies(j *term, host *flow.Step, p *pendingPart) {
 	if host.Channel.Trigger == nil || p.IsLate() || !j.Knows(&p.Part) {
 		return
@@ -365,7 +365,7 @@ func (t joinTask) endCopies(j *term, host *flow.Step, p *pendingPart) {
 	t.reporter.Joined(host, p.event)
 	recs, err := j.PartHeaders(t.Context(), p.Key)
 	if err != nil || len(recs) == 0 {
-		return // history holds up no join
+		return // a failure to record history must not block the join
 	}
 	for _, other := range t.co.assemble(host, recs).Pieces {
 		if other.ID == p.ID && other.Event != nil {

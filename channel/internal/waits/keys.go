@@ -9,15 +9,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// The keys of waits, and the ids of joined events, have to be the same whenever an event comes again. So they are made of the
-// flow.Run and of the step's identity.
+// Wait keys and the ids of joined events must not change when an event is redelivered. They are therefore derived from the
+// flow.Run and the step's identity.
 
-// entryHeader is on the records of a Parallel that joins, and tells each event from all others. All branches make
-// their key of it.
+// entryHeader uniquely identifies each event that enters a Parallel with a join. All branches derive their join key from it.
 const entryHeader = "sidestep-entry"
 
-// AddEntry adds the entryHeader to a record of c that has its Dedup. Copies of an event get the same, wherever a crash has
-// stored them: a step that answers late answers only the first copy, so the copies' parts have to meet.
+// AddEntry adds the entryHeader to r, whose Dedup must already be set. Duplicates caused by a crash get the same value. Their
+// parts must share one key, because a step that answers late answers only the first copy.
 func (Branches) AddEntry(c *flow.Channel, r *backend.Record) {
 	if c.Join == nil || c.Trigger != nil || !c.Entrance() {
 		return
@@ -29,8 +28,8 @@ func (Branches) AddEntry(c *flow.Channel, r *backend.Record) {
 	r.Header = append(r.Header, backend.Header{Name: entryHeader, Value: key.String()})
 }
 
-// linkKey returns the key of the link that s gets for e. It has the entry, as a sender may post one event twice, and
-// each run wants an answer.
+// linkKey returns the key of the link that s receives with e. The key includes the run's Entry, because an event that is posted
+// twice starts two runs, and each needs its own answer.
 func linkKey(t Task, s *flow.Step, e *event.Event) join.Key {
 	if _, named := flow.StoredRun(&t.Input().Record.Record); !named && t.Input().Lease == nil {
 		return join.KeyOf(append(t.Input().Position(), s.UID)...) // an older release may have handed out this link already
@@ -39,14 +38,14 @@ func linkKey(t Task, s *flow.Step, e *event.Event) join.Key {
 	return run.WaitKey(run.Key(s.IdentityFor(run.Way)))
 }
 
-// triggerKey returns the key of the parts whose attribute has a value. It has the types, as a part's slot is the number of
-// its type: after an edit the leader gives waiting parts their new key.
+// triggerKey returns the join key for events whose join attribute equals value. The key includes the list of types, because a
+// part's slot is an index into that list. After an edit, the leader rekeys the waiting parts.
 func triggerKey(spec *join.Spec, value, replay string) join.Key {
 	return join.KeyOf(append([]string{value, replay, spec.By}, spec.Types...)...)
 }
 
-// partName returns the source and id by which a Trigger's join knows an event that comes again. A step may make up
-// another id each time, so its answers are known by their scope.
+// partName returns the source and id that a Trigger's join uses to detect duplicates. A step may generate a new id on every
+// attempt, so a step's answers are identified by their run's scope instead.
 func partName(e *event.Event) (source, id string) {
 	if run := flow.RunOf(e); run.Source != e.Source || run.ID != e.ID {
 		return run.Source, run.Scope
@@ -54,8 +53,8 @@ func partName(e *event.Event) (source, id string) {
 	return e.Source, e.ID
 }
 
-// withJoinedRun returns the joined event e with its run: that of the part in the lowest slot, since the order in which
-// parts come may differ after a crash.
+// withJoinedRun assigns the joined event e to the run of the part in the lowest slot. Arrival order is not used, because it may
+// differ after a crash.
 func withJoinedRun(s *flow.Step, w *join.Whole, e *event.Event) *event.Event {
 	var run flow.Run
 	var scopes, slots []string
@@ -67,12 +66,12 @@ func withJoinedRun(s *flow.Step, w *join.Whole, e *event.Event) *event.Event {
 			scopes, slots = append(scopes, flow.RunOf(p.Event).Scope), append(slots, strconv.FormatUint(uint64(p.ID), 16))
 		}
 	}
-	if s.Channel.Trigger != nil { // several runs have met
+	if s.Channel.Trigger != nil { // a Trigger joins parts from several runs
 		return run.Within(append(scopes, w.First.Subject)...).On(e)
 	}
 	named := *e
 	if named.ID = join.KeyOf(append(slots, run.Scope, e.Source)...).String(); w.Late() {
-		run = run.Within(named.ID) // the whole has gone on under the same scope
+		run = run.Within(named.ID) // late parts need a new scope: the on-time parts already used this one
 	}
 	return run.AfterWait(w.First.Key).On(&named)
 }

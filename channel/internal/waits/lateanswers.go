@@ -20,14 +20,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// A step with AnswersWithin gets a link with each event. If it says 202, the event and the answer that somebody
-// posts to the link are the two parts of a join at that step:
+// A step with AnswersWithin receives a link with each event. If the step responds with 202, the event and the answer later posted
+// to the link become the two parts of a join at that step:
 //
 //	event --> step says 202 ------> part --+--> the task goes on as if the step had answered
 //	POST to the link --> the inbox -> part --'
 //
-// This file has the event's side. The link's side is in answerlinks.go, and firstanswer.go has the leader's choice
-// among answers. They meet in the notes of linknotes.go.
+// This file handles the event, answerlinks.go handles requests to the link, and firstanswer.go picks the winning answer. They
+// share state through the payload store: see linknotes.go.
 
 // stepLink is the link of one attempt at a step. It implements engine.StepLink.
 type stepLink struct {
@@ -40,12 +40,12 @@ type stepLink struct {
 
 func (l *stepLink) Attach(req *egress.Request) {
 	if l.LinkURL.Attach(req); req.Target.IDPerLink {
-		req.Event.ID = fmt.Sprintf("%s.%.8s", req.Event.ID, l.Key) // the event is a copy by now
+		req.Event.ID = fmt.Sprintf("%s.%.8s", req.Event.ID, l.Key) // safe to modify: LinkURL.Attach copied the event
 	}
 }
 
-// OfferLink opens the link that s is about to get, and gives the event at hand its key. Without a payload store, whose
-// keys sign them, there are no links.
+// OfferLink opens the link for the next call to s, and saves its key in the task's event. It returns nil if there is no payload
+// store, because links are signed with that store's keys.
 func (links *Links) OfferLink(t Task, s *flow.Step) (engine.StepLink, error) {
 	if links.Claims == nil {
 		return nil, nil
@@ -68,23 +68,23 @@ func (links *Links) OfferLink(t Task, s *flow.Step) (engine.StepLink, error) {
 	return l, nil
 }
 
-// CloseLink returns e without its link. If it has one, s has answered at once or has failed, and may
-// have given the link away.
+// CloseLink closes e's link, if any, and returns e without it. It is used when s answered immediately or failed, since s may
+// already have passed the link on.
 func (links *Links) CloseLink(ctx context.Context, s *flow.Step, e *event.Event) *event.Event {
 	late := &flow.ContextIn(e).Late
 	if *late == (flow.LateAnswer{}) {
 		return e
 	}
-	// Before a flow's first approval, only the sender can have made a choice. Channel.Carry must not take it past that step.
+	// A choice that is set before the flow's first approval came from the sender. Drop it, so that Channel.Carry cannot pass it on.
 	if v := links.Tables.Current(); !v.BehindApproval(v.ByLog(s.Channel.LogName())) {
 		e = e.Drop(ChoiceAttribute)
 	}
 	written := late.Key
 	if key, ok := join.ParseKey(written); ok && links.Claims != nil {
-		// If a copy of the event waits, the link is that copy's.
+		// Leave the link open if a duplicate of the event is waiting on it.
 		if n, err := links.Wait(ctx, key); err != nil || n == nil || n.Until.IsZero() {
 			if err != nil || links.deleteWait(ctx, key) != nil || !needsWaitNote(written) {
-				_ = links.putVerdict(ctx, s, key, linkVerdict{State: linkUnused}) // it is tried again in the background
+				_ = links.putVerdict(ctx, s, key, linkVerdict{State: linkUnused}) // retried in the background on failure
 			}
 		}
 	}
@@ -98,23 +98,23 @@ func (links *Links) CloseFailedLink(ctx context.Context, s *flow.Step, e *event.
 	if !offered || links.Claims == nil {
 		return links.CloseLink(ctx, s, e)
 	}
-	n, _ := links.Wait(ctx, key) // without the store the link stays as it is
+	n, _ := links.Wait(ctx, key) // if the store is unavailable, the redrive reuses the link
 	v, _ := links.verdict(ctx, s, key)
 	e = links.CloseLink(ctx, s, e)
-	if v.State == LinkAnswered && (n == nil || n.Until.IsZero()) { // else a copy of the event has the answer
+	if v.State == LinkAnswered && (n == nil || n.Until.IsZero()) { // if Until is set, a duplicate of the event got the answer
 		e = flow.RunOf(e).NextRound().On(e)
 	}
 	return e
 }
 
-// withoutLink returns an event that is through with its step. Another step gets another link.
+// withoutLink returns e without its link state, so that the next step gets a new link.
 func withoutLink(e *event.Event) *event.Event {
 	run := flow.ContextOf(e)
 	run.Late = flow.LateAnswer{}
 	return run.On(e)
 }
 
-// Promised returns the event at hand as the part that waits for the answer that its step has promised by a 202.
+// Promised handles a step's 202 response: it turns the task's event into a part that waits for the late answer.
 func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
 	t, s := l.task, l.step
 	within, err := l.links.ReadTerms(s, s.AnswersWithin, res, &l.Wait)
@@ -128,11 +128,11 @@ func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
 		l.Wait.HostAt(s)
 	}
 	part := join.AcceptedPart(l.Key, t.At().Event.ID, time.Now(), within)
-	// The part has the choices too: an answer may come before the note, or to an older release.
+	// Store the choices in the part too. An answer may arrive before the wait note is written, or at an older release.
 	part.Reason, l.Wait.Until = strings.Join(l.Wait.Choices, ","), part.Deadline
 	if !l.Settled {
 		l.Wait.Entry, l.Wait.Promised = flow.RunOf(t.At().Event).Entry, part.Since
-		_ = l.links.PutWait(t.Context(), l.Key, &l.Wait, within) // without the note the join still checks the answer, only later
+		_ = l.links.PutWait(t.Context(), l.Key, &l.Wait, within) // if this fails, the answer is still validated later, by the join
 	}
 	run := Branches{}.TakenBy(s, t.At().Event)
 	run.Late.Steps, run.Late.Replies = string(l.Wait.Steps), strconv.Itoa(t.Chain().RepliesLeft)
@@ -140,8 +140,8 @@ func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
 	return engine.Outcome{Verdict: engine.MustDetour, Detour: &pendingPart{Part: part, event: run.On(t.At().Event), host: host.UID}}
 }
 
-// endLink closes the link of the task's wait, before the event goes on. It reports false if the link was given more time: then
-// the wait goes on, and is no longer the task's.
+// endLink closes the link of the leased wait before the event continues. If the link's deadline was extended, it instead
+// postpones the wait, gives up the lease and returns false.
 func (t joinTask) endLink(s *flow.Step, w *join.Whole) (ended bool, _ error) {
 	c, accepted, posted := t.lease(), &w.Pieces[0], &w.Pieces[1]
 	if accepted.Outcome == join.Missing || t.co.Claims == nil {
@@ -173,17 +173,17 @@ func (t joinTask) endLateWait(s *flow.Step, w *join.Whole) engine.Outcome {
 	accepted, posted := &w.Pieces[0], &w.Pieces[1]
 	if accepted.Outcome == join.Missing {
 		t.lease().Reason = join.Late
-		return engine.EndAs(flow.Completed) // the step has answered in another way, or the event has gone on long ago
+		return engine.EndAs(flow.Completed) // no event is waiting: the step answered directly, or the wait ended long ago
 	}
 	late, e := flow.ContextOf(accepted.Event).Late, withoutLink(accepted.Event)
-	t.Chain().RepliesLeft, _ = strconv.Atoi(late.Replies) // it is signed
+	t.Chain().RepliesLeft, _ = strconv.Atoi(late.Replies) // trusted, because the Context is signed
 	t.lease().id, t.Chain().Started, t.Chain().Replay = e.ID, time.Now(), e.Get(letters.ReplayAttribute)
 	o := lateOutcome(s, w, t.lease().Reason, e)
 	if o.Earlier = true; posted.Outcome != join.Lost || posted.IsFailure() {
-		t.tellJoined(s, w, cmp.Or(o.Answer, e))
+		t.reportJoined(s, w, cmp.Or(o.Answer, e))
 	}
 	if o.Answer != nil {
-		e = e.Drop(ChoiceAttribute) // the event's sender must not make the choice, not by Channel.Carry either
+		e = e.Drop(ChoiceAttribute) // the sender must not be able to preset the choice, even through Channel.Carry
 	}
 	// The link is spent. If e becomes a dead letter, even after an answer, its redrive needs a new link and a new key.
 	e = flow.RunOf(e).AfterWait(accepted.Key).NextRound().On(e)
@@ -195,7 +195,7 @@ func (t joinTask) endLateWait(s *flow.Step, w *join.Whole) engine.Outcome {
 	return o.At(s, engine.Position{Event: e, Steps: flow.Steps(late.Steps), Travel: flow.Stored})
 }
 
-// lateOutcome returns the answer of s to e, or its failure, as the two parts of a wait give it.
+// lateOutcome converts the two parts of a finished wait into the step's answer to e, or into a failure.
 func lateOutcome(s *flow.Step, w *join.Whole, why join.Reason, e *event.Event) engine.Outcome {
 	accepted, posted := &w.Pieces[0], &w.Pieces[1]
 	switch {
@@ -212,7 +212,7 @@ func lateOutcome(s *flow.Step, w *join.Whole, why join.Reason, e *event.Event) e
 	}
 	chosen, isChoice := string(posted.Event.Data), posted.Event.Type == ChoiceType
 	switch {
-	case isChoice && (posted.Event.Payload != nil || !notation.IsChoice(chosen)): // an older release has let an event of our type in
+	case isChoice && (posted.Event.Payload != nil || !notation.IsChoice(chosen)): // older releases accepted external events of this type
 		return engine.RefusedAt("", 0, fmt.Errorf("%w: the type %s is Sidestep's own", egress.ErrReply, ChoiceType))
 	case accepted.Reason != "" && (!isChoice || !slices.Contains(strings.Split(accepted.Reason, ","), chosen)):
 		return engine.RefusedAt("", 0, fmt.Errorf("%w: it is none of the choices %s", egress.ErrReply, accepted.Reason))
@@ -226,7 +226,7 @@ func lateOutcome(s *flow.Step, w *join.Whole, why join.Reason, e *event.Event) e
 	return engine.AnsweredWith(answer)
 }
 
-// noAnswerError says that nobody has posted an answer within a time.
+// noAnswerError reports that no answer was posted within the given duration.
 type noAnswerError time.Duration
 
 func (e noAnswerError) Error() string { return "no answer within " + time.Duration(e).String() }

@@ -21,7 +21,7 @@ func TestAnEventWithoutRoomToWaitIsNotSaidToHaveTimedOut(t *testing.T) {
 	}
 }
 
-// Release c0a5202b stored any event that was posted to a link.
+// Releases with stored format 3 accepted any event that was posted to a link, even one of type ChoiceType.
 func TestAStoredAnswerOfTheTypeOfAChoiceMakesNoLargeAttribute(t *testing.T) {
 	e, posted := &event.Event{ID: "1"}, &event.Event{Type: ChoiceType, Data: []byte(strings.Repeat("x", 200_000))}
 	w := join.Assemble([]join.Piece{

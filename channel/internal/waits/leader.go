@@ -20,54 +20,54 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A join has two side logs at its host. The process that leads the group of the inbox has the journal open:
+// A join's host has two side logs, an inbox and a journal. Only the leader of the inbox's consumer group opens the journal:
 //
 //	another process --> <log>//<uid>/join-ordered --> a task of the leader --.
 //	a task of the leader ----------------------------------------------------+--> <log>//<uid>/join-parts-ordered
 //
-// The runner of the inbox is found, started and paused like any side log's runner. So waiting parts
-// still end after their join has left the table. The tasks' side is in joining.go.
+// The inbox's runner is discovered, started and paused like that of any side log, so waits still end after their join was removed
+// from the table. See joining.go for what the tasks do.
 const (
-	// joinTick is how often the leader looks at its term and at the deadlines.
+	// joinTick is how often the leader checks its leadership and the deadlines.
 	joinTick = 250 * time.Millisecond
-	// joinTrim is how often it settles records of the journal.
+	// joinTrim is how often the leader trims consumed records from the journal.
 	joinTrim = 5 * time.Second
-	// joinLook is the longest time after which it looks for records that others have put into the journal: see Refresh.
-	joinLook = time.Minute
-	// joinQuiet is how long no record has to come for the inbox to count as empty.
+	// joinMaxPoll is the longest interval between polls for journal records written by other processes. See JoinStatus.Refresh.
+	joinMaxPoll = time.Minute
+	// joinQuiet is how long the inbox must be idle before it is considered empty.
 	joinQuiet = time.Second
 	// joinMoving is the pause before a process tries to lead again while the side logs move to another backend.
 	joinMoving = time.Second
 )
 
-// term is the time in which this process leads a join.
+// term holds the state of one period during which this process leads a join.
 type term struct {
 	*join.Journal
 	co       *Coordinator
 	inbox    Inbox
-	log, uid string // of the host
+	log, uid string // the host's log name and subscription UID
 	sub      backend.Subscription
 	leader   backend.Leader
 	number   uint64
 	ctx      context.Context // ends with the term
 
 	reached      atomic.Pointer[inboxPosition]
-	firstAnswers sync.Map // see queueAnswer
-	unsorted     sync.Map // see awaitEarlierSignals
+	firstAnswers sync.Map // Subject of each link's first unprocessed answer; see queueAnswer
+	unsorted     sync.Map // start time of each inbox record in progress; see awaitEarlierSignals
 	unstored     sync.Map // keys with a part whose write has failed: see releasePayloads
 	deadRuns     deadRuns
 	grants       grants
-	misplaced    atomic.Bool // a part has come that followEdits has to move
+	misplaced    atomic.Bool // a part arrived with an outdated key, and followEdits must move it
 }
 
 // inboxPosition says how far the leader has read the inbox.
 type inboxPosition struct {
-	stored time.Time // of the last record received
-	begun  time.Time // when that record got its task; zero while it waits for room
+	stored time.Time // timestamp of the last record received
+	begun  time.Time // when the last record's task started; zero while it waits for a slot
 }
 
-// horizon returns the time up to which waits may end: a part that was stored before its deadline counts, however
-// long it has been in the inbox.
+// horizon returns the latest deadline that may be treated as expired. It lags behind now while the inbox has a backlog, because a
+// part that was stored before its deadline must still be joined.
 func (j *term) horizon(now time.Time) time.Time {
 	if p := j.reached.Load(); p.stored.Before(now) && (p.begun.IsZero() || now.Sub(p.begun) < joinQuiet) {
 		return p.stored
@@ -82,12 +82,12 @@ func (j *term) holds() bool {
 
 // terms holds the terms of the joins that this process leads.
 type terms struct {
-	open     sync.Map // *term, by the UID of the host
-	ended    sync.Map // when the last term ended, a time.Time by the UID of the host
+	open     sync.Map // host UID -> *term
+	ended    sync.Map // host UID -> time.Time at which the last term ended
 	capacity join.Room
 }
 
-// led returns the term of a join, nil unless this process leads it.
+// led returns the current term of a join, or nil if this process is not its leader.
 func (all *terms) led(uid string) *term {
 	v, _ := all.open.Load(uid)
 	if j, ok := v.(*term); ok && j.holds() {
@@ -106,7 +106,7 @@ func (all *terms) lastLed(uid string) time.Time {
 	return ended
 }
 
-// Inbox is the runner of an inbox: see the engine's type of this name.
+// Inbox consumes a join's inbox log. See engine.Inbox for the methods.
 type Inbox interface {
 	Name() string
 	Read(func(context.Context, backend.Subscription) error)
@@ -116,7 +116,7 @@ type Inbox interface {
 	IsStuck() bool
 }
 
-// Lead leads the join of an inbox whenever the backend lets this process, until its runner is stopped.
+// Lead runs the inbox's join whenever the backend elects this process as leader. It returns when the inbox's runner stops.
 func (co *Coordinator) Lead(inbox Inbox) {
 	log, uid, _, _ := backend.ParseSideLog(inbox.Name())
 	defer co.terms.ended.Delete(uid)
@@ -129,7 +129,7 @@ func (co *Coordinator) Lead(inbox Inbox) {
 	})
 }
 
-// lead waits for the term, and returns why that has ended.
+// lead waits to become leader, runs the join, and returns the reason why the term ended.
 func (j *term) lead(ctx context.Context) error {
 	namespace, _, _ := strings.Cut(j.log, "/")
 	var ok bool
@@ -145,7 +145,7 @@ func (j *term) lead(ctx context.Context) error {
 		})
 	}
 	if errors.Is(err, engine.ErrNotOurs) || errors.Is(err, join.ErrMoved) {
-		sleep.For(ctx, joinMoving) // the subscription carries the inbox over meanwhile
+		sleep.For(ctx, joinMoving) // give the subscription time to move the inbox to the new backend
 	}
 	if err != nil {
 		return err
@@ -163,7 +163,7 @@ func (j *term) lead(ctx context.Context) error {
 	return context.Cause(j.ctx)
 }
 
-// resign notes the end of the term as soon as it comes: its tasks may take much longer.
+// resign unregisters the term as soon as it ends, without waiting for its tasks, which may take much longer.
 func (j *term) resign() error {
 	<-j.ctx.Done()
 	j.co.terms.ended.Store(j.uid, time.Now())
@@ -171,7 +171,7 @@ func (j *term) resign() error {
 	return engine.ErrNotOurs
 }
 
-// await waits until this process leads. It returns the first record of the inbox if that has come meanwhile.
+// await blocks until this process is leader. If it received an inbox record while waiting, it returns that record.
 func (j *term) await(fetching context.Context) (rec *backend.Delivery, err error) {
 	backoff := sleep.Backoff{First: time.Millisecond, Max: joinTick}
 	for {
@@ -179,7 +179,7 @@ func (j *term) await(fetching context.Context) (rec *backend.Delivery, err error
 			return rec, nil
 		}
 		if rec != nil {
-			return nil, engine.ErrNotOurs // the inbox is on two backends; the record has to go back
+			return nil, engine.ErrNotOurs // the inbox is moving between backends, so return the record to the broker
 		}
 		ctx, cancel := context.WithTimeout(fetching, backoff.Next())
 		rec, err = j.sub.Receive(ctx)
@@ -194,7 +194,7 @@ func (j *term) await(fetching context.Context) (rec *backend.Delivery, err error
 func (j *term) receive(rec *backend.Delivery) (err error) {
 	for ; ; rec = nil {
 		if rec == nil {
-			// It takes no slot in the window while it waits: the deadlines need slots, too.
+			// Receive without holding a slot in the window, because tasks for expired waits need slots too.
 			if rec, err = j.sub.Receive(j.ctx); err != nil {
 				return err
 			}
@@ -204,9 +204,9 @@ func (j *term) receive(rec *backend.Delivery) (err error) {
 		j.reached.Store(&inboxPosition{stored: stored})
 		job := &engine.Job{Record: rec, Detour: inboxRecord(j.uid)}
 		if p, _ := join.PartOf(&rec.Record); p.Role == join.LimitedRole {
-			job.Detour = nil // it may not have to wait
+			job.Detour = nil // process it as a normal event, which may get a permit at once
 		} else if host, _ := j.host(); host != nil && host.Workflow != nil {
-			// It counts as unsorted only once it has a task: else the tasks that fill the window would wait for it.
+			// Register the record only once its task is admitted. Otherwise the tasks that fill the window would block on it.
 			job.Admitted = func() { j.unsorted.Store(job.Record, time.Now()) }
 			job.Done = func() { j.unsorted.Delete(job.Record) }
 		}
@@ -221,7 +221,7 @@ func (j *term) receive(rec *backend.Delivery) (err error) {
 func (j *term) watch() error {
 	tick := time.NewTicker(joinTick)
 	defer tick.Stop()
-	looks, nextLook := sleep.Backoff{First: time.Second, Max: joinLook}, time.Now()
+	polls, nextPoll := sleep.Backoff{First: time.Second, Max: joinMaxPoll}, time.Now()
 	for j.holds() {
 		select {
 		case <-tick.C:
@@ -231,8 +231,8 @@ func (j *term) watch() error {
 		}
 		j.followLimit()
 		now := time.Now()
-		if now.After(nextLook) {
-			nextLook = now.Add(looks.Next())
+		if now.After(nextPoll) {
+			nextPoll = now.Add(polls.Next())
 		} else if !j.Behind() {
 			continue
 		}
@@ -240,7 +240,7 @@ func (j *term) watch() error {
 		case errors.Is(err, join.ErrMoved):
 			return err
 		case err != nil:
-			continue // the backend is away: parts wait on
+			continue // the backend is unavailable, so the parts keep waiting
 		}
 		if err := j.endDue(now); err != nil {
 			return err
@@ -249,7 +249,7 @@ func (j *term) watch() error {
 	return engine.ErrNotOurs
 }
 
-// endDue starts a task for each wait that was to end by a time, for as long as the window has room.
+// endDue starts a task for each wait that is due by the given time, as long as the window has free slots.
 func (j *term) endDue(by time.Time) error {
 	for j.holds() && time.Since(by) < joinTrim {
 		if j.inbox.IsFull() {
@@ -269,25 +269,25 @@ func (j *term) endDue(by time.Time) error {
 			err = j.inbox.Start(j.jobFor(&lease{Claim: c, term: j, due: true}, by))
 		}
 		if err != nil {
-			return err // the lease ends with the term
+			return err // no need to release the lease: the error ends the term
 		}
 	}
 	return nil
 }
 
-// jobFor returns the task that ends a wait. A wait has no record of its own. One stands in, for the names that records made from it get.
+// jobFor returns the job that ends a wait. A wait has no record, so a placeholder supplies the IDs for records that the job writes.
 func (j *term) jobFor(l *lease, due time.Time) *engine.Job {
 	stand := &event.Event{SpecVersion: "1.0", ID: l.Key.String(), Source: j.inbox.Name(), Type: join.Type}
 	rec := &backend.Delivery{Record: event.ToRecord(stand), Incarnation: backend.Incarnation(j.co.Nonces.Next()), Stored: due}
 	return &engine.Job{Record: rec, Detour: l}
 }
 
-// trim settles the journal's records until the term is over.
+// trim periodically removes consumed records from the journal until the term ends.
 func (j *term) trim() error {
 	for failed := false; sleep.For(j.ctx, joinTrim); {
 		linger := join.Linger
 		if s := j.co.Tables.Current().Step(j.uid); s != nil && s.Channel.Draining {
-			linger = 0 // it is removed once its side logs are empty
+			linger = 0 // a draining channel is removed only when its side logs are empty
 		}
 		err := j.Trim(j.ctx, linger)
 		if err != nil && !failed && j.ctx.Err() == nil {
@@ -298,7 +298,7 @@ func (j *term) trim() error {
 	return engine.ErrNotOurs
 }
 
-// host returns the step that has the side logs.
+// host returns the step that owns the join's side logs.
 func (j *term) host() (*flow.Step, error) {
 	if s := j.co.Tables.Current().Step(j.uid); s != nil {
 		return s, nil
@@ -309,13 +309,13 @@ func (j *term) host() (*flow.Step, error) {
 func (j *term) append(ctx context.Context, r *backend.Record) error {
 	s, err := j.host()
 	if err != nil {
-		// The journal may be held until its flow returns, and parts without their mark would wait again then.
+		// Write even though the flow was removed. If it is restored, consumed parts that lack a marker would wait again.
 		return j.co.Backend.Publish(ctx, backend.SideLog(j.log, j.uid, sidelog.JoinJournal), r)
 	}
 	return j.co.Sides.Publish(ctx, s, sidelog.JoinJournal, r)
 }
 
-// renew returns the record of a waiting part with its payloads renewed: the sweeper goes by the age of records.
+// renew re-encodes a waiting part and renews its payloads, because the payload sweeper decides by the age of records.
 func (j *term) renew(ctx context.Context, r *backend.Record) (*backend.Record, error) {
 	s, err := j.host()
 	if err != nil {
@@ -325,13 +325,13 @@ func (j *term) renew(ctx context.Context, r *backend.Record) (*backend.Record, e
 	again.Dedup = ""
 	piece, err := j.co.pieceOf(r, j.log)
 	if err != nil {
-		return &again, nil // it has no payload
+		return &again, nil // an undecodable record has no payload to renew
 	}
 	renewed, err := j.co.Codec.Encode(ctx, s.Channel, piece.Event, flow.Steps(piece.Branches).AppendTo(piece.Headers())...)
 	if errors.Is(err, event.ErrPayloadGone) {
-		return &again, nil // the joined event says so
+		return &again, nil // the joined event will report the part as lost
 	}
-	if renewed.Key = ""; piece.Role == join.LimitedRole { // it keeps its attempts
+	if renewed.Key = ""; piece.Role == join.LimitedRole { // preserve the headers that hold a throttled event's attempts
 		for _, h := range r.Header {
 			if !slices.ContainsFunc(renewed.Header, func(has backend.Header) bool { return has.Name == h.Name }) {
 				renewed.Header = append(renewed.Header, h)
@@ -349,7 +349,7 @@ func (j *term) memo(namespace string) join.Memo {
 	return noteMemo{j.co.Claims.Room(), namespace, "joined-" + join.KeyOf(j.inbox.Name()).String()}
 }
 
-// noteMemo is a join.Memo in a note of the payload store.
+// noteMemo implements join.Memo with a note (a small object in the payload store).
 type noteMemo struct {
 	store           *claimcheck.Checkroom
 	namespace, name string

@@ -14,27 +14,27 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Only the leader of its journal calls a step with a limit by key, so one process counts, and knows all events that wait:
+// A step with a per-key limit is called only by its journal's leader, so one process counts all calls and sees all waiting events:
 //
 //	event --+-- another process leads --> the inbox --> a task of the leader, which asks again
 //	        +-- it gets a permit -------> the call
 //	        '-- else -------------------> the journal, and its queue --> grants.go
 //
-// Its record is that of any waiting event, with the headers of a part.
+// A throttled event is stored like any other waiting event, plus the headers of a part.
 
 // WaitingWriter encodes a task's event with its attempts so far: see the engine's TaskWriter.
 type WaitingWriter interface {
 	WaitingRecord(*flow.Step, ...backend.Header) (backend.Record, error)
 }
 
-// fullPause is how long an event waits among the retries if the journal has no room for it.
+// fullPause is the retry delay for a throttled event when the journal is full.
 const fullPause = time.Minute
 
-// Leads reports whether this process makes the limited calls of a step.
+// Leads reports whether this process leads the step's journal, and therefore makes its rate-limited calls.
 func (co *Coordinator) Leads(uid string) bool { return co.terms.led(uid) != nil }
 
-// PrepareLimits makes the side logs of steps with limits after each change of the table, until ctx ends. Finding their leader may take
-// seconds, for which the first calls would have to wait.
+// PrepareLimits creates the side logs of limited steps after each table change, until ctx ends. Electing a leader for these logs
+// can take seconds, which would otherwise delay the first calls.
 func (co *Coordinator) PrepareLimits(ctx context.Context, applied <-chan struct{}) {
 	for {
 		select {
@@ -55,7 +55,7 @@ func (co *Coordinator) PrepareLimits(ctx context.Context, applied <-chan struct{
 	}
 }
 
-// prepareLimit leaves errors to the first call, which tries again.
+// prepareLimit creates one step's inbox and journal. It ignores errors, because the step's first call tries again.
 func (co *Coordinator) prepareLimit(ctx context.Context, uid string) {
 	view := co.Tables.Hold() // so that the step's logs are not deleted meanwhile
 	defer view.Release()
@@ -68,13 +68,13 @@ func (co *Coordinator) prepareLimit(ctx context.Context, uid string) {
 	}
 }
 
-// Admit returns the permit for an attempt at a step with a limit by key, or else how the event waits.
+// Admit returns a permit to call a step that has a per-key limit. If none is available, the Outcome says how the event waits.
 func (co *Coordinator) Admit(t Task, writer WaitingWriter, s *flow.Step) (engine.Permit, engine.Outcome) {
 	in, queue, j := t.Input(), limits.QueueAt(s.Channel.Namespace, s.Subscriber, t.At().Event), co.terms.led(s.UID)
 	woken, _ := in.Permit.(*limits.Permit)
 	holder := co.Limits.Holder(woken)
 	defer holder.Close()
-	// The journal knows nothing of an order by key.
+	// Ordered events must stay out of the journal, which does not preserve per-key order.
 	stays := s.Channel.Ordered && in.Record.Key != "" || co.Sides.IsShut() || errors.Is(co.Sides.Supported(), errors.ErrUnsupported)
 	if j != nil || stays {
 		if permit := holder.Take(queue); permit != nil {
@@ -104,10 +104,10 @@ func (co *Coordinator) Admit(t Task, writer WaitingWriter, s *flow.Step) (engine
 // park stores an event that has to wait in a queue. j is nil unless this process leads.
 func (co *Coordinator) park(t Task, writer WaitingWriter, s *flow.Step, j *term, queue limits.Queue) (engine.Outcome, error) {
 	e, tried := t.At().Event, t.At().Tried
-	key := join.KeyOf(append(t.Input().Position(), t.Input().UID, e.Source, e.ID)...) // the same if the record comes again
+	key := join.KeyOf(append(t.Input().Position(), t.Input().UID, e.Source, e.ID)...) // stable across redeliveries
 	p := join.LimitedPart(key, e.ID, time.Now(), co.Limits.Encode(queue))
 	if former, _ := join.PartOf(&t.Input().Record.Record); former.Role == join.LimitedRole && t.Input().UID == s.UID && tried.None() {
-		p.Since = former.Since // its wait has begun in the inbox, or in another queue
+		p.Since = former.Since // keep the time already spent in the inbox or in another queue
 	}
 	rec, err := writer.WaitingRecord(s, p.Headers()...)
 	if rec.Key = ""; err != nil {
@@ -120,6 +120,6 @@ func (co *Coordinator) park(t Task, writer WaitingWriter, s *flow.Step, j *term,
 	if !taken {
 		return engine.WaitFor(fullPause), nil
 	}
-	j.enqueue(&p, false) // also after an error: the index has the part
+	j.enqueue(&p, false) // even after a write error, because the part is in the journal's index
 	return engine.EndAs(flow.SetAside), err
 }

@@ -15,40 +15,40 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Any dispatcher may get the request for a link, and only the leader knows the journal. So two notes in the payload store
-// say how a link stands:
+// Any dispatcher may receive a request to a link, but only the leader can see the journal. A link's state is therefore kept in
+// two notes (small objects in the payload store):
 //
 //	step is called    202     first answer, or time is up    a day later
 //	      |------------+----------------+-------------------------|   wait note: where the wait is, and its terms
 //	                                    |-------------------------|   verdict: which answer counts
 //
-// A link with neither is over. Links of release c0a5202b have no wait note, nor have those that 53ad2099 handed out while the
-// store was away: those are open unless a note says otherwise. Their keys are written in lower case, and all others in
-// upper case, which that release reads as well.
+// A link with neither note is closed. Older links are an exception: stored format 3 wrote no wait note, and format 4 wrote none
+// while the store was down. Such links are open unless a note closes them, and are recognized by their lower-case keys. Newer
+// links have upper-case keys, which the older code can also parse.
 
-// needsWaitNote reports whether a link is over without a wait note. key is as in the link.
+// needsWaitNote reports whether a link counts as closed when it has no wait note. key must have the same letter case as in the link.
 func needsWaitNote(key string) bool { return key != strings.ToLower(key) }
 
-// LinkWait describes the wait behind a link.
+// LinkWait is a link's wait note: it records where the event waits, and on what terms.
 type LinkWait struct {
-	// UID, Log and Name identify the subscription whose journal has the wait. The last two outlast a deletion of the flow.
+	// UID, Log and Name identify the subscription whose journal holds the wait. Log and Name stay valid if the flow is recreated.
 	UID  string `json:"uid,omitempty"`
 	Log  string `json:"log,omitempty"`
 	Name string `json:"name,omitempty"`
-	// Steps are the flow's steps at a time when that subscription called the step.
+	// Steps is a snapshot of the flow's steps, used to find the waiting step from the host after an edit.
 	Steps flow.Steps `json:"steps,omitempty"`
-	// Displaced: the step was removed, and the subscription has only taken the wait in: see flow.Step.Home.
+	// Displaced is set if the step was removed and another subscription adopted its wait. See flow.Step.Home.
 	Displaced bool `json:"displaced,omitempty"`
-	// Until is when the wait ends; zero until the step has said 202.
+	// Until is the wait's deadline. It is zero until the step responds with 202.
 	Until   time.Time `json:"until,omitzero"`
 	Choices []string  `json:"choices,omitempty"`
 	Text    string    `json:"text,omitempty"`
-	// Entry is the run's, and Promised is the time of the 202. Older releases write neither.
+	// Entry identifies the run, and Promised is the time of the 202 response. Older releases write neither.
 	Entry    string    `json:"entry,omitempty"`
 	Promised time.Time `json:"promised,omitzero"`
 	// Mailbox is the key of the mailbox, if a workflow's run waits.
 	Mailbox string `json:"mailbox,omitempty"`
-	// Task and Within are the name and the AnswersWithin of the task or step, which an edit may remove.
+	// Task and Within copy the name and AnswersWithin of the task or step, in case an edit removes it.
 	Task   string        `json:"task,omitempty"`
 	Within time.Duration `json:"within,omitempty"`
 }
@@ -58,12 +58,12 @@ func (n *LinkWait) HostAt(s *flow.Step) {
 	n.moveTo(s, s.Steps())
 }
 
-// moveTo makes host the host of the wait, at which steps lead to its step.
+// moveTo assigns the wait to host. steps is the snapshot used to find the waiting step from there.
 func (n *LinkWait) moveTo(host *flow.Step, steps flow.Steps) {
 	n.UID, n.Log, n.Name, n.Steps, n.Displaced = host.UID, host.Channel.LogName(), host.Name, steps, steps != host.Steps()
 }
 
-// host returns the step whose journal has the wait, or is about to get it back. It is nil while the flow is away.
+// host returns the step whose journal holds the wait, or will once the flow is restored. It returns nil while the flow is missing.
 func (n *LinkWait) host(v *flow.View) *flow.Step {
 	if n == nil {
 		return nil
@@ -82,7 +82,7 @@ func (n *LinkWait) host(v *flow.View) *flow.Step {
 	return nil
 }
 
-// namespace returns that of the wait's host.
+// namespace returns the namespace of the wait's host.
 func (n *LinkWait) namespace() string {
 	namespace, _, _ := strings.Cut(n.Log, "/")
 	return namespace
@@ -91,14 +91,14 @@ func (n *LinkWait) namespace() string {
 // isOver reports whether the wait's time is up.
 func (n *LinkWait) isOver() bool { return n != nil && !n.Until.IsZero() && time.Now().After(n.Until) }
 
-// linkVerdict is the end of a link. The zero value: it has none yet.
+// linkVerdict records how a link was closed. The zero value means that it is still open.
 type linkVerdict struct {
 	State LinkState
-	// Answer is the Subject of the part that counts; "" if an older release has written the note.
+	// Answer is the Subject of the winning answer, or "" if an older release wrote the verdict.
 	Answer string
 }
 
-// linkUnused is LinkOver for a step that has not said 202, and may be called again. Only verdicts have it.
+// linkUnused is like LinkOver, but the step never responded with 202, so another call may reopen the link. Only verdicts use it.
 const linkUnused LinkState = "unused"
 
 func linkNoteName(key join.Key) string { return "late-" + key.String() }
@@ -118,15 +118,15 @@ func (links *Links) Wait(ctx context.Context, key join.Key) (*LinkWait, error) {
 	return n, json.Unmarshal(text, n)
 }
 
-// followMove gives n the host that the stored note has: an early answer may have left a removed host while the step was called.
+// followMove updates n's host from the stored wait note. An early answer may have moved off a removed host during the step's call.
 func (links *Links) followMove(ctx context.Context, key join.Key, n *LinkWait, v *flow.View) {
-	// Without the store the event goes to the former host, whose leader hands it on.
+	// If the store is unavailable, the event goes to the previous host, whose leader forwards it.
 	if now, err := links.Wait(ctx, key); err == nil && now.host(v) != nil && now.UID != n.UID && !now.host(v).Removed() {
 		n.UID, n.Log, n.Name, n.Steps, n.Displaced = now.UID, now.Log, now.Name, now.Steps, now.Displaced
 	}
 }
 
-// PutWait stores a wait note for a wait that lasts so long. It stays a day longer, as the leader may be late.
+// PutWait stores the wait note for a wait of duration lasts. The note is kept an extra day, in case the leader is late.
 func (links *Links) PutWait(ctx context.Context, key join.Key, n *LinkWait, lasts time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
@@ -149,7 +149,7 @@ func (links *Links) verdict(ctx context.Context, host *flow.Step, key join.Key) 
 	return links.verdictIn(ctx, host.Channel.Namespace, key)
 }
 
-// verdictIn is Verdict for a host of which only the namespace is known.
+// verdictIn is like verdict, but needs only the host's namespace.
 func (links *Links) verdictIn(ctx context.Context, namespace string, key join.Key) (linkVerdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
@@ -161,7 +161,7 @@ func (links *Links) verdictIn(ctx context.Context, namespace string, key join.Ke
 	return linkVerdict{LinkState(state), answer}, linkNoteError(err)
 }
 
-// putVerdict stores a verdict. After an error it is tried again in the background.
+// putVerdict stores a verdict. A failed write is retried in the background.
 func (links *Links) putVerdict(ctx context.Context, host *flow.Step, key join.Key, v linkVerdict) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
@@ -169,19 +169,19 @@ func (links *Links) putVerdict(ctx context.Context, host *flow.Step, key join.Ke
 	return linkNoteError(links.Claims.Room().PutNoteSoon(ctx, host.Channel.Namespace, linkNoteName(key), []byte(text)))
 }
 
-// end closes a link for good. late is as its event has it, as far as that is known.
+// end closes a link permanently. late is the link state from the waiting event, and may be incomplete.
 func (links *Links) end(ctx context.Context, host *flow.Step, key join.Key, late flow.LateAnswer, v linkVerdict) error {
 	if err := links.putVerdict(ctx, host, key, v); err != nil {
 		return err
 	}
 	var n LinkWait
-	n.HostAt(host) // it leads to the verdict if the link's own subscription is gone
-	// After a crash the event may come again, and has to find the same step from this host.
+	n.HostAt(host) // lets requests find the verdict even if the subscription named in the link is gone
+	// Keep the event's Steps, so that a redelivery after a crash resolves to the same step.
 	n.Steps = cmp.Or(flow.Steps(late.Steps), n.Steps)
 	return links.putOver(ctx, key, late.Key, &n)
 }
 
-// putOver stores n as the note of a wait that is over, for as long as the link would be open without it.
+// putOver stores n as an expired wait note. An old-format link would reopen without its note, so that note is kept longer.
 func (links *Links) putOver(ctx context.Context, key join.Key, written string, n *LinkWait) error {
 	if n.Until = time.Unix(0, 0); written == "" || needsWaitNote(written) {
 		return links.PutWait(ctx, key, n, 0)
@@ -196,7 +196,7 @@ func linkNoteError(err error) error {
 	return fmt.Errorf("%w: %w", ErrLinkUnknown, err)
 }
 
-// LatestDeadline returns until when a run waits at a link whose first deadline has passed: it may have been given more time.
+// LatestDeadline returns a link's current deadline, which may have been extended since the run started waiting.
 func (links *Links) LatestDeadline(ctx context.Context, s *flow.Step, name string) (time.Time, error) {
 	key, _ := join.ParseKey(name)
 	n, err := links.Wait(ctx, key)
@@ -210,7 +210,7 @@ func (links *Links) LatestDeadline(ctx context.Context, s *flow.Step, name strin
 	return n.Until, err
 }
 
-// answerGrace is how long a run waits past its deadline for an answer that has come in time.
+// answerGrace is how long a run waits past its deadline for an answer that was accepted in time but has not reached it yet.
 const answerGrace = time.Minute
 
 // Close closes the links of a workflow's run. A verdict that cannot be stored now is stored in the background.
@@ -221,7 +221,7 @@ func (links *Links) Close(ctx context.Context, s *flow.Step, keys join.Keys, why
 		if v.State == LinkOpen || why == LinkCancelled {
 			v = linkVerdict{State: why}
 		}
-		if err == nil && n != nil && n.Until.IsZero() && v.State == LinkOver { // its call has not promised, and may be made again
+		if err == nil && n != nil && n.Until.IsZero() && v.State == LinkOver { // no 202 yet, so a repeated call may reuse the link
 			_ = links.deleteWait(ctx, key)
 			continue
 		}
@@ -229,7 +229,7 @@ func (links *Links) Close(ctx context.Context, s *flow.Step, keys join.Keys, why
 	}
 }
 
-// Cancel closes the link whose key is written so, if there is one.
+// Cancel closes a link as cancelled. written is its key as text; Cancel does nothing if that is not a valid key.
 func (links *Links) Cancel(ctx context.Context, s *flow.Step, written string) error {
 	key, ok := join.ParseKey(written)
 	if !ok {

@@ -20,38 +20,38 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// This file has the URLs to which late answers are posted, for steps and workflows alike. It knows nothing of the waits behind them.
+// This file creates links, the URLs to which late answers are posted. Steps and workflows both use them.
 
 const (
-	// LateAnswerPath begins the paths of the links. No namespace can have this name, so that it can be published alone.
+	// LateAnswerPath is the path prefix of all links. It is not a valid namespace name, so it can be exposed on its own.
 	LateAnswerPath = "/_answer/"
-	// LinkAttribute has the link.
+	// LinkAttribute is the event attribute that carries the link to the step.
 	LinkAttribute = "answerlink"
-	// ChoiceAttribute has the choice that a person has made, on the event that then goes on.
+	// ChoiceAttribute is the event attribute that carries a person's choice to the following steps.
 	ChoiceAttribute = notation.ChoiceAttribute
 	// PlainAnswerType is the type of an answer that was posted without a CloudEvent.
 	PlainAnswerType = "dev.sidestep.answer"
-	// ChoiceType is the type of an answer that is only a choice, on its way to its event.
+	// ChoiceType is the internal event type of an answer that consists only of a choice.
 	ChoiceType = "dev.sidestep.choice"
 
-	// RunLinksAttribute of a stored run has the join.Keys of the answers that it may still get.
+	// RunLinksAttribute is the attribute in which a stored run lists the join.Keys of its outstanding answers.
 	RunLinksAttribute = "sidesteplinks"
-	// maxLinkText limits a step's text for the page of its link, in bytes.
+	// maxLinkText limits the message that a step supplies for its link's web page, in bytes.
 	maxLinkText = 2000
 )
 
 // LinkState is the state of the wait for a late answer.
 type LinkState string
 
-// The states. A day after its answer, a link is LinkOver.
+// Link states. An answered link becomes LinkOver after a day.
 const (
 	LinkOpen      LinkState = ""
 	LinkAnswered  LinkState = "answered"
 	LinkCancelled LinkState = "cancelled"
-	LinkOver      LinkState = "over" // time was up, the step has answered at once or failed, or the wait was ended by hand
+	LinkOver      LinkState = "over" // timed out, ended by an operator, or the step answered immediately or failed
 )
 
-// Errors of links.
+// Errors returned for requests to links.
 var (
 	ErrNoLink        = errors.New("this is no link to answer with, or not all of one")
 	ErrLinkGone      = errors.New("the step that waited for this answer was removed")
@@ -64,36 +64,36 @@ var (
 	ErrNoDeadline    = errors.New("this link cannot be given more time: its step has not said 202 yet, or an older release has made it")
 )
 
-// Links issues and closes links, and keeps their state in the payload store. Each access to that takes PublishHorizon at most.
-// It implements engine.Links.
+// Links issues and closes links, and keeps their state in the payload store. Each store access times out after
+// engine.PublishHorizon. Links implements engine.Links.
 type Links struct {
-	Claims *payload.Claims // nil: there are no links
+	Claims *payload.Claims // nil disables links
 	Tables *flow.Tables
 	Logger *engine.Warner
-	// AnswerBase returns the current value of that setting of engine.Tuning.
+	// AnswerBase returns the current base URL for links, from engine.Tuning.
 	AnswerBase func() string
 }
 
 // LinkKey returns the key under which a workflow's run waits for the answer to one of its calls.
 func LinkKey(c flow.Caller) join.Key { return join.KeyOf(c.Namespace, c.ID) }
 
-// LinksOfRun returns the keys of the answers that a stored run may still get. Any sender can write the attribute, so e must be
-// known to be such a run.
+// LinksOfRun returns the keys of a stored run's outstanding answers. Any sender can forge the attribute, so the caller must
+// already know that e is a stored run.
 func LinksOfRun(e *event.Event) join.Keys { return join.Keys(e.Get(RunLinksAttribute)) }
 
-// LinkURL is a link as it goes out with an attempt. It implements engine.Link.
+// LinkURL is the link that is sent to a step with a request. It implements engine.Link.
 type LinkURL struct {
 	Text  string
 	token string
 }
 
-// URL returns the link with a key, as that is written in its event, for a wait at s.
+// URL returns the signed link for a wait at s. key must have the same letter case as in the event.
 func (links *Links) URL(s *flow.Step, key string) LinkURL {
 	token := links.Claims.Room().Token(key + s.UID)
 	return LinkURL{Text: cmp.Or(links.AnswerBase(), links.Claims.LinkBase()) + LateAnswerPath + token, token: token}
 }
 
-// Attach gives the request's event the link, and asks for the headers with the terms.
+// Attach adds the link to the request's event, and asks for the LinkTermHeaders of the response.
 func (u LinkURL) Attach(req *egress.Request) {
 	req.Event, req.Fields = req.Event.With(event.Attribute{Name: LinkAttribute, Value: u.Text}), LinkTermHeaders
 }
@@ -109,12 +109,11 @@ func (u LinkURL) Detach(res egress.Result) egress.Result {
 	return res
 }
 
-// maskedPiece is the length from which a piece of a link's token is masked. No word of an error is so long and in the token
-// by chance.
+// maskedPiece is the length of the shortest token fragment that Mask hides. It is long enough to avoid accidental matches.
 const maskedPiece = 8
 
-// Mask returns a step's error without the token of its link, since viewers of events read errors and must not be able
-// to answer. It masks pieces too: the error may be cut off within the token, or have it wrapped over lines.
+// Mask hides the link's token in a step's error text, because users who can view errors must not be able to answer. It also hides
+// fragments, since the token may be truncated or wrapped across lines.
 func (u LinkURL) Mask(text []byte) []byte {
 	token := []byte(u.token)
 	masked := make([]byte, 0, len(text))
@@ -136,18 +135,18 @@ func (u LinkURL) Mask(text []byte) []byte {
 type LinkOffer struct {
 	Key  join.Key
 	Wait LinkWait
-	// Settled: the event has come twice, and its first copy has begun the wait or ended it.
+	// Settled is set if the event is a duplicate whose first copy has already started or finished the wait.
 	Settled bool
 }
 
-// Offer opens a link before it is handed out, unless a copy of its event has. It completes l.
+// Offer opens a link before it is sent to the step, unless a duplicate of the event already used it. It fills in the rest of l.
 func (links *Links) Offer(ctx context.Context, view *flow.View, s *flow.Step, l *LinkOffer, within time.Duration) error {
 	earlier, err := links.Wait(ctx, l.Key)
 	if err != nil {
 		return err
 	}
 	v, err := links.verdict(ctx, s, l.Key)
-	if err == nil && v.State == linkUnused { // the step is called again, as after a crash, and may say 202 this time
+	if err == nil && v.State == linkUnused { // reopen: the step is called again, e.g. after a crash, and may return 202 this time
 		v = linkVerdict{}
 		err = links.putVerdict(ctx, s, l.Key, v)
 	}
@@ -161,14 +160,14 @@ func (links *Links) Offer(ctx context.Context, view *flow.View, s *flow.Step, l 
 	return links.PutWait(ctx, l.Key, &l.Wait, within)
 }
 
-// IsPromise reports whether a step that answers late has said that its answer will come.
+// IsPromise reports whether the step responded with 202, which promises a late answer.
 func IsPromise(res *egress.Result) bool { return res.Err == nil && res.Status == http.StatusAccepted }
 
 // LinkTermHeaders are the headers of a 202 in which a step sets the terms of its link: see ReadTerms.
 var LinkTermHeaders = []string{"sidestep-answer-within", "sidestep-answer-choices", "sidestep-answer-text"}
 
-// ReadTerms reads the terms that the step s has set in its 202, and returns how long the wait lasts. Choices that cannot be read
-// are an error, as the link would take any answer.
+// ReadTerms parses the LinkTermHeaders of a step's 202 response into n, and returns the wait's duration. Malformed choices are an
+// error, because ignoring them would let the link accept any answer.
 func (links *Links) ReadTerms(s *flow.Step, maxWithin time.Duration, res *egress.Result, n *LinkWait) (within time.Duration, err error) {
 	var fields [3]string
 	copy(fields[:], res.Fields)
@@ -184,7 +183,7 @@ func (links *Links) ReadTerms(s *flow.Step, maxWithin time.Duration, res *egress
 		return 0, fmt.Errorf("%w: Sidestep-Answer-Choices: %w", egress.ErrReply, err)
 	}
 	if n.Text, err = url.PathUnescape(fields[2]); err != nil {
-		n.Text = fields[2] // as in "10% off"
+		n.Text = fields[2] // not percent-encoded, e.g. "10% off"
 	}
 	n.Text = strings.ToValidUTF8(n.Text[:min(len(n.Text), maxLinkText)], "")
 	return within, nil

@@ -12,26 +12,26 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// The notes of a link outlive its run if the backend loses its files and the payload store does not. A search for the run reads
-// the logs of a namespace, so cheaper evidence comes first:
+// If the backend loses its data but the payload store does not, a link stays open although its run is gone. Searching for the run
+// scans all logs of a namespace, so cheaper checks come first:
 //
 //	the leader has the wait? --no--> the journal is as old as the promise? --no--> a log has the run? --no--> lost
 //
-// A loss is not stored: the link works again if the backend is restored. In doubt a link stays open, as the sender of a
-// refused answer may never repeat it.
+// A loss is not persisted, so the link works again if the backend is restored. When in doubt the link stays open, because a
+// rejected answer may never be sent again.
 const (
-	// promiseGrace is the time that a run gets to reach the journal.
+	// promiseGrace is how long a run may take to reach the journal after the step's 202.
 	promiseGrace = 2 * time.Second
-	// journalAgeTTL is how long the age of a journal is trusted without a read.
+	// journalAgeTTL is how long a journal's age is cached.
 	journalAgeTTL = time.Second
-	// lossCheckLimit bounds the delay of a request. After a search that took longer, a host gets none for searchPause.
+	// lossCheckLimit bounds how long the check delays a request. After a timeout, searches for that host stop for searchPause.
 	lossCheckLimit = 3 * time.Second
 	searchPause    = time.Minute
-	// journalAgeIdle is how long a journalAge outlasts its last request.
+	// journalAgeIdle is how long an unused journalAge is kept.
 	journalAgeIdle = 10 * time.Minute
 )
 
-// journalAge is the evidence about one host's journal.
+// journalAge tracks how far back one host's journal is known to be intact.
 type journalAge struct {
 	idle      *time.Timer
 	searching chan struct{} // one search at a time
@@ -39,9 +39,9 @@ type journalAge struct {
 	mu          sync.Mutex
 	incarnation backend.Incarnation // "" for an empty journal
 	read        time.Time
-	intactSince time.Time // zero: unknown
+	intactSince time.Time // zero if unknown
 	pausedUntil time.Time
-	hasLost     bool // a search has missed a run
+	hasLost     bool // a search has confirmed that a run was lost
 }
 
 type journalAges struct {
@@ -67,7 +67,7 @@ func (all *journalAges) of(log string) *journalAge {
 	return all.byLog[log]
 }
 
-// checkRun returns errLinkLost if the run of an open link is in no log, and ErrUnavailable if that is likely but unknown.
+// checkRun returns errLinkLost if an open link's run is in no log, and ErrUnavailable if a loss is likely but unconfirmed.
 func (co *Coordinator) checkRun(ctx context.Context, l *Link) error {
 	browser, can := co.Backend.(backend.Browser)
 	if !can || l.wait == nil || l.wait.Entry == "" || time.Since(l.wait.Promised) < promiseGrace {
@@ -133,14 +133,14 @@ func (a *journalAge) refresh(ctx context.Context, b backend.Browser, log string)
 	if first.Incarnation == "" || first.Incarnation != a.incarnation {
 		a.incarnation, a.intactSince = first.Incarnation, first.Stored
 	}
-	if p, ok := join.PartOf(&first.Record); ok { // a part keeps its time when it is renewed, or moved to another backend
+	if p, ok := join.PartOf(&first.Record); ok { // unlike the record's timestamp, p.Since survives renewals and backend moves
 		a.extend(p.Since)
 	}
 	a.read = time.Now()
 	return nil
 }
 
-// extend notes that a record of some time has survived. The caller holds mu.
+// extend records that the journal is intact back to the given time. The caller must hold a.mu.
 func (a *journalAge) extend(to time.Time) {
 	if a.intactSince.IsZero() || to.Before(a.intactSince) {
 		a.intactSince = to

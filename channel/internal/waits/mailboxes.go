@@ -17,35 +17,35 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// A run of a workflow that waits for an answer or an event is stored in its mailbox, a key in the journal of the workflow's
-// join: see join/runs.go. Its signals are the other parts of that key:
+// A workflow run that waits for an answer or an event is stored in its mailbox, which is a key in the workflow's journal (see
+// join/runs.go). Signals for the run are stored as further parts under the same key:
 //
 //	POST to a link --> the inbox --> the verdict --+--> the mailbox --> Recipient.Wake --> the run goes on
 //	a flow ends, and finds the note of its caller -+
 //	an event of the Broker (events.go) ------------'
 
-// Recipient is the workflow's side of the mailboxes, for one task.
+// Recipient is the interface through which a task passes mailbox contents to the workflow runtime.
 type Recipient interface {
-	// Sort returns a part for each filter of the workflow s that wants an event.
+	// Sort returns one part for each event filter of workflow s that matches e.
 	Sort(s *flow.Step, e *event.Event, heard time.Time) ([]join.Part, error)
-	// EarlyEvent returns how long an event with a correlation waits for a run that listens.
+	// EarlyEvent returns how long a correlated event is kept until a run starts listening for it.
 	EarlyEvent() time.Duration
-	// Wake returns an outcome whose Position has the stored run with its signals, or why there is none: Failed, or BackendAway.
+	// Wake combines a stored run with its signals, and returns it in Outcome.Position. Errors yield Failed or BackendAway.
 	Wake(s *flow.Step, run *event.Event, signals []join.Piece) engine.Outcome
-	// Release gives back the memory of the task's run.
+	// Release frees the memory of the task's run.
 	Release()
 }
 
 // WakesAttribute counts how often a stored run has left its mailbox. Copies of a run have the same count, and only one copy waits.
 const WakesAttribute = "sidestepwakes"
 
-// ToMailbox returns the detour that stores a run of the workflow s as the part p. If its signals are there already, the run goes on
-// from memory, unless mustStore is set.
+// ToMailbox returns a detour that stores a run of workflow s in its mailbox as part p. If signals are already waiting, the run
+// continues without being stored, unless mustStore is set.
 func ToMailbox(s *flow.Step, p join.Part, run *event.Event, mustStore bool) engine.Detour {
 	return &pendingPart{Part: p, event: run, host: s.UID, stored: mustStore}
 }
 
-// FromMailbox returns the mailbox that a lease is for, and the run as it would wake there again after a crash, or nil.
+// FromMailbox returns the key of a leased mailbox, and the woken run if a crash would wake it again in the same state (else nil).
 func FromMailbox(l engine.Lease) (mailbox join.Key, run *event.Event) {
 	if c, is := l.(*lease); is {
 		return c.Key, c.woken
@@ -53,14 +53,14 @@ func FromMailbox(l engine.Lease) (mailbox join.Key, run *event.Event) {
 	return mailbox, nil
 }
 
-// ReturnSignals puts the signals of a lease, which may be nil, back into their mailbox at the workflow s. After an error it may be called again.
+// ReturnSignals puts the leased signals back into their mailbox at workflow s. l may be nil. It is safe to retry after an error.
 func ReturnSignals(l engine.Lease, s *flow.Step) error {
 	for c, is := l.(*lease); is && len(c.signals) > 0; c.signals = c.signals[1:] {
 		p := &pendingPart{Part: c.signals[0].Part, event: c.signals[0].Event, stored: true}
 		if p.Role == join.RunRole || p.Outcome == join.Missing {
 			continue
 		}
-		p.ID = join.MovedID(1, 2, &p.Part) // the mark of the lease ends the former ID
+		p.ID = join.MovedID(1, 2, &p.Part) // needs a new ID, because settling the lease marks the old one as consumed
 		if earliest := time.Now().Add(signalTTL); p.Deadline.Before(earliest) {
 			p.Deadline = earliest
 		}
@@ -71,7 +71,7 @@ func ReturnSignals(l engine.Lease, s *flow.Step) error {
 	return nil
 }
 
-// signalTTL is how long a signal waits at least for its run, which is out of its mailbox only while it works.
+// signalTTL is the minimum time that a signal waits for its run. A run is absent from its mailbox only while it executes.
 const signalTTL = time.Hour
 
 // WakesOf returns the WakesAttribute of a stored run.
@@ -80,14 +80,14 @@ func WakesOf(e *event.Event) int {
 	return n
 }
 
-// endWorkflowWait returns the outcome of a wait at the workflow s whose parts have a Role.
+// endWorkflowWait ends a wait at workflow s: it wakes the run in a mailbox, or forwards waiting events to their listeners.
 func (t joinTask) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcome {
 	c := t.lease()
 	if whole.First.Role == join.EventRole {
 		return t.forwardEvents(s, whole)
 	}
 	var run *join.Piece
-	for i := range whole.Pieces { // after a crash an older copy may be there as well
+	for i := range whole.Pieces { // pick the newest copy of the run; a crash may have left an older one
 		if p := &whole.Pieces[i]; p.Role == join.RunRole && (run == nil || WakesOf(p.Event) > WakesOf(run.Event)) {
 			run = p
 		}
@@ -111,21 +111,21 @@ func (t joinTask) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcom
 	default:
 		switch o = t.recipient.Wake(s, e, whole.Pieces); o.Verdict {
 		case engine.BackendAway:
-			t.releaseParts(c.charged) // the task may wait for long
+			t.releaseParts(c.charged) // free the memory, since the retry may be a long way off
 			return o
 		case engine.Undecided:
 			c.signals = whole.Pieces
 			if e = o.Position.Event; c.last == nil || c.last.Role != join.RunRole || c.last.inInbox {
-				c.woken = e // else the run has found signals before it was stored
+				c.woken = e // skipped for a run that found signals waiting and so was never stored
 			}
-			t.tellJoined(s, &join.Whole{First: *run, Pieces: []join.Piece{*run}}, e)
+			t.reportJoined(s, &join.Whole{First: *run, Pieces: []join.Piece{*run}}, e)
 		}
 	}
-	c.late = o.Verdict == engine.Failed // the dead letter has the run's payload
+	c.late = o.Verdict == engine.Failed // makes releasePayloads keep the run's payload for the dead letter
 	return o.At(s, engine.Position{Event: e, Travel: flow.Stored})
 }
 
-// dueSince returns when the wait of a run was over.
+// dueSince returns when a run became ready to resume: its deadline after a timeout, else the time of the newest part.
 func dueSince(why join.Reason, run *join.Piece, whole *join.Whole) (due time.Time) {
 	if why == join.TimedOut {
 		return run.Deadline
@@ -138,7 +138,7 @@ func dueSince(why join.Reason, run *join.Piece, whole *join.Whole) (due time.Tim
 	return due
 }
 
-// WakeCaller sends the answer of a flow to the workflow's run that has called it, if that has stopped waiting in memory.
+// WakeCaller sends a flow's answer to the mailbox of the calling workflow run, unless that run is still waiting in memory.
 func (co *Coordinator) WakeCaller(ctx context.Context, writer TaskWriter, owed *callers.Owed) error {
 	key := LinkKey(owed.Caller)
 	n, err := co.Links.Wait(ctx, key)
@@ -158,17 +158,17 @@ func (co *Coordinator) WakeCaller(ctx context.Context, writer TaskWriter, owed *
 	return err
 }
 
-// answerSignal returns the answer of a flow as a part for the mailbox that a note names.
+// answerSignal turns a flow's answer into a part for the mailbox n.Mailbox.
 func answerSignal(n *LinkWait, key join.Key, a callers.Answer) *pendingPart {
 	mailbox, _ := join.ParseKey(n.Mailbox)
 	now := time.Now()
 	p := &pendingPart{event: noAnswer(key)}
-	// A redrive of the flow answers a second time.
+	// The part's ID includes the time, because a redriven flow answers a second time.
 	p.Part = join.PartFor(mailbox, join.AnswerRole, key, "", fmt.Sprint(a.Failure == nil, now.UnixNano()), now, now.Add(signalTTL))
 	switch {
 	case a.Failure != nil:
 		p.Outcome = join.Failed
-		p.event.Data, _ = json.Marshal(a.Failure) // of texts and numbers
+		p.event.Data, _ = json.Marshal(a.Failure) // cannot fail: only strings and numbers
 	case a.Event == nil:
 		p.Outcome = join.Empty
 	default:
@@ -177,12 +177,12 @@ func answerSignal(n *LinkWait, key join.Key, a callers.Answer) *pendingPart {
 	return p
 }
 
-// noAnswer returns the event of a signal that has no answer in it.
+// noAnswer returns a placeholder event for a signal that carries no answer.
 func noAnswer(key join.Key) *event.Event {
 	return &event.Event{SpecVersion: "1.0", ID: key.String(), Source: LateAnswerPath, Type: PlainAnswerType}
 }
 
-// sendToRemoved stores an answer in the inbox of a workflow without its step. A removed workflow finds it if it comes back.
+// sendToRemoved stores an answer in the inbox of a workflow that is not in the table. The workflow receives it if it is restored.
 func sendToRemoved(ctx context.Context, b backend.Backend, n *LinkWait, key join.Key, a callers.Answer) error {
 	p := answerSignal(n, key, a)
 	publish := func() error {
@@ -190,7 +190,7 @@ func sendToRemoved(ctx context.Context, b backend.Backend, n *LinkWait, key join
 		rec.Header = append(rec.Header, p.Header())
 		return b.Publish(ctx, backend.SideLog(n.Log, n.UID, sidelog.JoinInbox), &rec)
 	}
-	err := backend.ErrTooLarge // a payload needs the workflow's channel
+	err := backend.ErrTooLarge // an event with a payload cannot be encoded without the workflow's channel
 	if p.event.Payload == nil {
 		err = publish()
 	}
@@ -199,12 +199,12 @@ func sendToRemoved(ctx context.Context, b backend.Backend, n *LinkWait, key join
 		err = publish()
 	}
 	if engine.Gone(err) {
-		return nil // its runs were dropped
+		return nil // the inbox was deleted, along with the workflow's runs
 	}
 	return err
 }
 
-// storeAnswerForRun is storeAnswer for the link of a workflow's call. The verdict alone says which answer is the first.
+// storeAnswerForRun is like storeAnswer for a call made by a workflow. Here the stored verdict alone decides which answer wins.
 func (t joinTask) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, error) {
 	notes, first := t.co.Links, linkVerdict{State: LinkAnswered, Answer: p.Subject}
 	v, err := notes.verdict(t.Context(), host, p.Key)
@@ -221,10 +221,10 @@ func (t joinTask) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, er
 	return t.storePart(host, &signal)
 }
 
-// wakeUpName is the name of no wait. So a release that knows no wake-up takes it for an answer that nothing asks for.
+// wakeUpName matches no real wait, so older releases ignore a wake-up as an unexpected answer.
 var wakeUpName = join.KeyOf("", "wake up")
 
-// WakeUp sends a signal that ends no wait to a mailbox of the workflow s. Its event has the id.
+// WakeUp wakes the run in a mailbox of workflow s without satisfying any of its waits. id becomes the signal's event ID.
 func (co *Coordinator) WakeUp(ctx context.Context, s *flow.Step, mailbox join.Key, id string) error {
 	now, e := time.Now(), noAnswer(wakeUpName)
 	p := join.PartFor(mailbox, join.AnswerRole, wakeUpName, "", id, now, now.Add(time.Minute))
@@ -234,7 +234,7 @@ func (co *Coordinator) WakeUp(ctx context.Context, s *flow.Step, mailbox join.Ke
 	return co.Sides.Publish(ctx, s, sidelog.JoinInbox, &rec)
 }
 
-// InterruptedWait returns since when the run of a lease had waited, if nothing but WakeUp has woken it.
+// InterruptedWait reports whether the leased run was woken only by WakeUp, and returns when it started waiting.
 func InterruptedWait(l engine.Lease) (since time.Time, is bool) {
 	c, has := l.(*lease)
 	if !has {

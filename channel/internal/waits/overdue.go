@@ -11,17 +11,17 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// A run that is a dead letter listens to nothing, and may not even know yet what it will listen to. So while a workflow has
-// dead letters, each event whose time is up is kept for as long as they are. It moves to a key that only redriven runs
-// listen to: a new run must not be woken by an event of last week.
+// A dead-lettered run does not listen for events, but may need them after a redrive. So while a workflow has dead letters, its
+// expired events are kept for as long as dead letters are. They move to a key that only redriven runs listen on, so that a stale
+// event cannot wake a new run.
 
-// deadRuns is what a term knows about the dead letters of its workflow.
+// deadRuns caches whether a workflow has dead letters.
 type deadRuns struct {
 	mu          sync.Mutex
 	asked, seen time.Time
 }
 
-// deadRunsSeen returns when the workflow s was last seen to have dead letters. If the backend does not say, it may have some.
+// deadRunsSeen returns when workflow s was last seen to have dead letters. A backend error counts as having some.
 func (t joinTask) deadRunsSeen(s *flow.Step, j *term) time.Time {
 	const pollInterval = 5 * time.Second
 	d := &j.deadRuns
@@ -36,13 +36,13 @@ func (t joinTask) deadRunsSeen(s *flow.Step, j *term) time.Time {
 	return d.seen
 }
 
-// keepOverdue keeps those of some pieces whose time is up that a dead run may want.
+// keepOverdue stores the expired events among pieces that a dead-lettered run may need after a redrive.
 func (t joinTask) keepOverdue(s *flow.Step, pieces []join.Piece) error {
 	c, early := t.lease(), t.recipient.EarlyEvent()
 	for _, p := range pieces {
-		// An event without a correlation is for no run in particular, and has not waited at all.
+		// Uncorrelated events, recognizable by their short deadline, are not kept: they are not meant for a specific run.
 		isEarly := p.Role == join.EventRole && !p.Late && p.Deadline.Sub(p.Since) > early/2 && !c.term.WasDelivered(p)
-		until := p.Since.Add(signalTTL + t.co.LettersKeptFor(s.Channel)) // the run may have failed after the event
+		until := p.Since.Add(signalTTL + t.co.LettersKeptFor(s.Channel)) // the run may have failed after the event arrived
 		switch {
 		case c.Reason != join.TimedOut, !isEarly && p.Role != join.LetterRole, time.Until(until) < time.Second:
 		case t.deadRunsSeen(s, c.term).Before(p.Since.Add(-early)):
@@ -50,7 +50,7 @@ func (t joinTask) keepOverdue(s *flow.Step, pieces []join.Piece) error {
 			t.warnOfUnheard(s, p.Event, "too many events are kept for dead letters: redrive or drop those")
 		default:
 			if err := t.postToJournal(s, c.term, new(p.AsOverdue(until)), p.Event); err != nil {
-				t.releaseParts(c.charged) // the task may wait for long
+				t.releaseParts(c.charged) // free the memory, since the retry may be a long way off
 				return err
 			}
 		}

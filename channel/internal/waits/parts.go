@@ -14,24 +14,24 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// This file reads the parts of a wait, and makes the data of the joined event. The budget is charged before a part is
-// read. Parts that have no room together are read one at a time, and twice:
+// This file reads the parts of a wait and builds the joined event's data. Memory is reserved from the budget before a part is
+// read. If the parts do not fit in memory together, they are read one at a time, in two passes:
 //
 //	first   for their attributes, and for the length of the joined event
 //	second  while the payload store takes the joined event
 
-// partCopies is how often the data of a part is in memory while it is joined: in its record, and in the joined event.
+// partCopies is how many copies of a part's data are in memory during a join: one in its record, and one in the joined event.
 const partCopies = 2
 
 // readWhole reads the parts of the task's wait.
 func (t joinTask) readWhole(s *flow.Step) (w *join.Whole, err error) {
-	t.releaseParts(t.lease().charged) // of an attempt that has failed
+	t.releaseParts(t.lease().charged) // left over from a failed attempt
 	parts, size, largest := t.lease().Size()
 	need := partCopies * size
 	spare := budget.Replies{Budget: t.co.Budget}
 	switch claims := t.co.Claims; {
-	// One at a time saves nothing with two parts, and a late answer needs the data of both, as a workflow does of all.
-	// So do parts that go on one by one.
+	// Read all parts at once. Streaming saves nothing with two parts. Late answers, workflows and the parts of a removed join
+	// also need all their data in memory.
 	case claims == nil, parts <= 2, s.Workflow != nil, isUnjoined(s), size <= int64(claims.Threshold()):
 		if err := t.chargeParts(need); err != nil {
 			return nil, err
@@ -49,7 +49,7 @@ func (t joinTask) readWhole(s *flow.Step) (w *join.Whole, err error) {
 	return t.co.assemble(s, recs), nil
 }
 
-// readAttributes is readWhole for parts whose data stays in the journal until the joined event is stored.
+// readAttributes is like readWhole, but leaves the parts' data in the journal until the joined event is stored.
 func (t joinTask) readAttributes(s *flow.Step, parts int, largest int64) (*join.Whole, error) {
 	if err := t.chargeParts(partCopies * largest); err != nil {
 		return nil, err
@@ -69,14 +69,14 @@ func (t joinTask) readAttributes(s *flow.Step, parts int, largest int64) (*join.
 		if *p = t.co.pieceFor(s, r); p.Outcome == join.Arrived && p.Event.Payload == nil {
 			text = event.AppendStructured(text[:0], p.Event)
 			*p = t.co.pieceFor(s, headers)
-			p.Event.Payload = nil // a claim that is ignored beside data would count as lost without it
+			p.Event.Payload = nil // the data is inline, so a stray claim header must not be taken for a lost payload
 			p.Structured, p.StructuredSize = t.structuredPart(s, i), int64(len(text))
 		}
 	}
 	return wholeFor(s, pieces), nil
 }
 
-// structuredPart returns the event of one part of the task's wait in structured mode. It is read with the first Read.
+// structuredPart returns a lazy reader for the i-th leased part, encoded as a structured-mode CloudEvent.
 func (t joinTask) structuredPart(s *flow.Step, i int) *journalPart {
 	c := t.lease()
 	return &journalPart{read: func() ([]byte, error) {
@@ -88,7 +88,7 @@ func (t joinTask) structuredPart(s *flow.Step, i int) *journalPart {
 	}}
 }
 
-// journalPart yields the text that read returns, and keeps it only up to its end. After that it begins anew.
+// journalPart is an io.Reader that loads its content on the first Read and frees it at EOF. Reading after EOF starts over.
 type journalPart struct {
 	read func() ([]byte, error)
 	text *bytes.Reader
@@ -109,7 +109,7 @@ func (p *journalPart) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// chargeParts waits for n more bytes of the budget.
+// chargeParts reserves n more bytes of the memory budget, and blocks until they are available.
 func (t joinTask) chargeParts(n int64) error {
 	err := t.budget.Grow(n)
 	if err == nil {
@@ -130,7 +130,7 @@ func (t joinTask) countParts(n int64) {
 	t.lease().charged += n
 }
 
-// fill sets the data of a joined event. It reports true if a part has turned out to be lost, and has that Outcome now.
+// fill sets the data of a joined event. If a part's payload is gone, it marks the part Lost and returns true to request a retry.
 func (t joinTask) fill(s *flow.Step, e *event.Event, w *join.Whole) (again bool, err error) {
 	var sources []*partData
 	var inJournal bool
@@ -155,7 +155,7 @@ func (t joinTask) fill(s *flow.Step, e *event.Event, w *join.Whole) (again bool,
 		sources[i].piece.Outcome = join.Lost
 		return true, nil
 	}
-	if err != nil { // the task may wait for long, and reads its parts anew
+	if err != nil { // free the memory while the task waits; the retry reads the parts again
 		t.releaseParts(t.lease().charged)
 	}
 	return false, err
@@ -176,7 +176,7 @@ func (t joinTask) storeJoined(data event.Incoming) (event.Payload, error) {
 	return p, err
 }
 
-// partData reads the payload of a part, which is open from the first Read to the last one.
+// partData reads a part's payload. It opens the payload on the first Read and closes it at EOF.
 type partData struct {
 	ctx   context.Context
 	piece *join.Piece
@@ -209,7 +209,7 @@ func (d *partData) close() {
 	}
 }
 
-// assemble returns the whole of the records of some parts, for the host s.
+// assemble decodes part records from host s and combines them into a join.Whole.
 func (co *Coordinator) assemble(s *flow.Step, recs []*backend.Record) *join.Whole {
 	pieces := make([]join.Piece, len(recs))
 	for i, r := range recs {
@@ -218,7 +218,7 @@ func (co *Coordinator) assemble(s *flow.Step, recs []*backend.Record) *join.Whol
 	return wholeFor(s, pieces)
 }
 
-// pieceFor is pieceOf for the host s. A record that is no event is a lost part.
+// pieceFor decodes a part record from host s. An undecodable record becomes a Lost part.
 func (co *Coordinator) pieceFor(s *flow.Step, r *backend.Record) join.Piece {
 	p, err := co.pieceOf(r, s.Channel.LogName())
 	if err != nil {
@@ -231,7 +231,7 @@ func wholeFor(s *flow.Step, pieces []join.Piece) *join.Whole {
 	return join.Assemble(pieces, SlotNames(s, pieces))
 }
 
-// SlotNames returns the names of the branches or types that some parts wait for at the host s; nil if they are not known.
+// SlotNames returns the branch name or event type for each slot of a wait at host s, or nil if the names are unknown.
 func SlotNames(s *flow.Step, pieces []join.Piece) []string {
 	if s.Join == nil || pieces[0].IsLate() {
 		return nil
@@ -248,7 +248,7 @@ func SlotNames(s *flow.Step, pieces []join.Piece) []string {
 			return names
 		}
 	}
-	for i := range pieces { // a number is better than another branch's name
+	for i := range pieces { // if the names have changed, showing slot numbers is better than showing wrong names
 		if slot := pieces[i].ID.Slot(); slot >= len(names) || join.Short(names[slot]) != pieces[i].Name {
 			return nil
 		}

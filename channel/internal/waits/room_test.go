@@ -22,7 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// fakeWriter is enough for a process that leads no join.
+// fakeWriter implements only the TaskWriter methods that a non-leader process uses.
 type fakeWriter struct {
 	TaskWriter
 	codec *payload.Codec

@@ -13,29 +13,29 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// This file shows operators the waits of the joins that this process leads, and ends waits for them.
+// This file lets operators list and end the waits in the joins that this process leads.
 
 // JoinStatus is this process's view of a join.
 type JoinStatus struct {
-	// Host is the step that has the join's side logs. Its Join is nil if parts are left of a join that was removed.
+	// Host is the step that owns the join's side logs. Host.Join is nil if the join was removed but parts remain.
 	Host *flow.Step
-	// Leads: this process has the journal open. Unknown: it has not, and parts may wait.
+	// Leads is set if this process has the journal open. Unknown is set if it does not, and parts may be waiting.
 	Leads, Unknown bool
-	// Keys wait, and Next is when the first wait ends.
+	// Keys is the number of waiting keys, and Next is their earliest deadline.
 	Keys int
 	Next time.Time
 
 	co   *Coordinator
 	term *term
-	// unread: this process has not seen side logs of the join, and would read them.
+	// unread is set if the host runs in this process but no side logs of the join have been discovered yet.
 	unread bool
 }
 
 // openWait is how long Refresh waits for a journal to be opened.
 const openWait = 5 * time.Second
 
-// Refresh has the status include the parts that others have put into the journal: a former process, a move to another
-// backend, or the return of a deleted flow. While the backend is away it stays as it is.
+// Refresh updates the status with parts that were added to the journal from elsewhere: by a previous process, a move to another
+// backend, or the restoring of a deleted flow. While the backend is unavailable, the status does not change.
 func (s *JoinStatus) Refresh(ctx context.Context) {
 	former, end := s.term, time.Now().Add(openWait)
 	switch {
@@ -44,7 +44,7 @@ func (s *JoinStatus) Refresh(ctx context.Context) {
 			s.Keys, s.Next = former.joining()
 			return
 		}
-	case !s.unread: // after a move this process leads again within moments
+	case !s.unread: // wait briefly if this process was just the leader: it leads again soon after a backend move
 		if end = s.co.terms.lastLed(s.Host.UID).Add(openWait); time.Now().After(end) {
 			return
 		}
@@ -67,7 +67,7 @@ func (s *JoinStatus) Refresh(ctx context.Context) {
 	s.Keys, s.Next = s.term.joining()
 }
 
-// joining is Waiting without the keys that wait for a limit.
+// joining is like Journal.Waiting, but excludes throttled keys.
 func (j *term) joining() (keys int, next time.Time) {
 	keys, next = j.Waiting()
 	if limited, _ := j.Limited(); keys > limited {
@@ -88,8 +88,7 @@ func (s *JoinStatus) StepOf(w *join.Whole) *flow.Step {
 	return step
 }
 
-// withLatestDeadline gives the wait for a late answer the time that its link was given. Without the payload store it
-// keeps its first deadline.
+// withLatestDeadline updates w's deadline if its link was extended. If the payload store is unavailable, w keeps its original deadline.
 func (co *Coordinator) withLatestDeadline(ctx context.Context, w *join.Whole) error {
 	if !w.IsLateAnswer() || co.Claims == nil {
 		return nil
@@ -101,7 +100,7 @@ func (co *Coordinator) withLatestDeadline(ctx context.Context, w *join.Whole) er
 	return err
 }
 
-// Joins returns the joins whose hosts are wanted, in no particular order. It asks the backend nothing.
+// Joins returns the joins whose hosts match want, in no particular order. It does not query the backend.
 func (co *Coordinator) Joins(want func(*flow.Channel, *flow.Subscription) bool) (all []JoinStatus) {
 	for s := range co.Tables.Current().Steps() {
 		used, unlisted := co.Engine.HasInbox(s.UID)
@@ -121,18 +120,18 @@ func (co *Coordinator) Joins(want func(*flow.Channel, *flow.Subscription) bool) 
 	return all
 }
 
-// WaitChoice chooses among the waits of a join. Every field that is set must match.
+// WaitChoice selects waits of a join. Every field that is set must match.
 type WaitChoice struct {
-	// Keys are found at once. For ID and OlderThan the journal is read.
+	// Keys are looked up directly, whereas ID and OlderThan require a scan of the journal.
 	Keys []join.Key
-	// ID is the key as people know it (join.Part.Subject), or the id of a part's event or run.
+	// ID matches the human-readable key (join.Part.Subject), or the id of a part's event or run.
 	ID        string
 	OlderThan time.Duration
-	// Limit is the most that are chosen, the oldest first. 0: all.
+	// Limit is the maximum number of waits to select, oldest first. Zero means no limit.
 	Limit int
 }
 
-// each calls show with the keys that are chosen, until show returns false.
+// each calls show for each selected key, until show returns false.
 func (c *WaitChoice) each(ctx context.Context, host *flow.Step, j *term, show func(join.Key) bool) error {
 	keys := c.Keys
 	if keys == nil && c.ID == "" && c.OlderThan == 0 && c.Limit > 0 {
@@ -161,8 +160,7 @@ func (c *WaitChoice) each(ctx context.Context, host *flow.Step, j *term, show fu
 	return nil
 }
 
-// Waits returns the parts that have come for each of the chosen keys that wait, without their data. There are
-// none unless this process leads.
+// Waits returns the parts received so far for each selected wait, without their data. Only the leader returns any.
 func (s *JoinStatus) Waits(ctx context.Context, c WaitChoice) (all []*join.Whole, err error) {
 	if s.term == nil {
 		return nil, nil
@@ -185,9 +183,8 @@ func (s *JoinStatus) Waits(ctx context.Context, c WaitChoice) (all []*join.Whole
 	return all, err
 }
 
-// End has the chosen waits end at once, for the reason join.Released or join.Dropped, and returns how many they
-// are. It does not wait for that. There are none unless this process leads. A workflow's run cannot be released: its
-// task would have no output.
+// End ends the selected waits asynchronously, and returns their number. why is join.Released or join.Dropped. End does nothing
+// unless this process is the leader. A workflow run cannot be released, because its waiting task would have no output.
 func (s *JoinStatus) End(ctx context.Context, c WaitChoice, why join.Reason) (n int, err error) {
 	if s.term == nil || why == join.Released && s.Host.Workflow != nil {
 		return 0, nil
@@ -201,7 +198,7 @@ func (s *JoinStatus) End(ctx context.Context, c WaitChoice, why join.Reason) (n 
 	return n, err
 }
 
-// WaitingParts returns how many parts wait in the journal of a group. It reads the journal once through.
+// WaitingParts returns how many parts wait in a group's journal. It scans the entire journal.
 func WaitingParts(ctx context.Context, b backend.Backend, g sidelog.Group) (int64, error) {
 	j, err := join.Open(ctx, join.Config{Backend: b, Log: backend.SideLog(g.Log, g.UID, sidelog.JoinJournal)})
 	if err != nil {
@@ -211,8 +208,8 @@ func WaitingParts(ctx context.Context, b backend.Backend, g sidelog.Group) (int6
 	return int64(j.PartCount()), nil
 }
 
-// Count counts the keys that wait at a step. The first branch of a Parallel that also answers late has both kinds in
-// one journal, and they all count as unjoined.
+// Count counts the keys that wait at a step, by kind. If a Parallel's first branch also answers late, its journal mixes
+// late-answer waits with join waits, and all are counted as unjoined.
 func (co *Coordinator) Count(uid string) (unanswered, unjoined, limited int64) {
 	j, s := co.terms.led(uid), co.Tables.Current().Step(uid)
 	if j == nil {

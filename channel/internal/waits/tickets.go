@@ -6,7 +6,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// ticketAt returns the ticket that e has for the Parallel of s.
+// ticketAt returns e's join.Ticket for the Parallel that contains s.
 func ticketAt(s *flow.Step, e *event.Event) (join.Ticket, bool) {
 	if s == nil || s.Join == nil || !s.Part.Parallel {
 		return join.Ticket{}, false
@@ -26,7 +26,7 @@ func withoutTicket(s *flow.Step, e *event.Event) *event.Event {
 	return run.On(e)
 }
 
-// TakenBy returns the Context of an event that s answers later. If s is a branch of a join, its part keeps the name of s.
+// TakenBy returns the Context for an event that s will answer later. If s is a join's branch, the Context records the branch's name.
 func (Branches) TakenBy(s *flow.Step, e *event.Event) flow.Context {
 	run := flow.ContextOf(e)
 	if ticket, has := ticketAt(s, e); has && s.IsBranch() {
@@ -35,7 +35,7 @@ func (Branches) TakenBy(s *flow.Step, e *event.Event) flow.Context {
 	return run
 }
 
-// branchesOf returns the branches that a ticket at s has counted; "" if an edit has visibly changed them.
+// branchesOf returns the Parallel's branches, or "" if they no longer match the ticket because of an edit.
 func branchesOf(s *flow.Step, ticket join.Ticket) flow.Steps {
 	if now := s.Join.Host.Steps(); s.Part.Number == ticket.Branch && now.Len() == ticket.Branches {
 		return now
@@ -43,8 +43,8 @@ func branchesOf(s *flow.Step, ticket join.Ticket) flow.Steps {
 	return ""
 }
 
-// entersParallel reports whether an event has entered the Parallel of s with this record. A move may have
-// carried it into a side log.
+// entersParallel reports whether the task's record is the one with which the event entered the Parallel of s. Such a record can
+// also be in a side log, if it was moved there.
 func entersParallel(t Task, s *flow.Step) bool {
 	return s.Part.Filter && s.UID == t.Input().UID && (!t.Input().SideLog || flow.HeaderValue(&t.Input().Record.Record, entryHeader) != "")
 }
@@ -64,13 +64,13 @@ func newTicket(t Task, s *flow.Step) join.Ticket {
 		ticket.Key = join.KeyOf(entry)
 	case entered: // another program has written the record
 		ticket.Key = join.KeyOf(t.Input().Position()...)
-	default: // it is sent again, or has skipped the store
+	default: // the event is being resent, or reached this step without being stored
 		ticket.Key = join.KeyOf(e.Source, e.ID, t.Chain().Replay)
 	}
 	return ticket
 }
 
-// spendTicket notes on a failed event, and on a filter's answer that was not taken, that their join knows of the failure.
+// spendTicket marks the ticket in a failed event, and in a filter's undelivered answer, so that the failure is reported only once.
 func spendTicket(branch *flow.Step, e, answer *event.Event) (_, _ *event.Event) {
 	ticket, _ := ticketAt(branch, e)
 	if ticket.Spent = true; answer != nil {

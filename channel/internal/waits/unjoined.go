@@ -13,11 +13,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Once a Parallel has lost its join, the answers of its branches go on one by one, and no wait becomes complete. So the
-// answers that wait go on one by one, too. As a joined event they would reach the reply beside their own later branches.
+// After a Parallel's join is removed, branch answers are forwarded individually, so existing waits can never complete. Their
+// answers are forwarded individually too, or the reply would get both a partial joined event and separate answers.
 
-// unjoinedSearches is how often the leader looks for such waits, with pauses that double from a second on: a process with an
-// older table may still hand in parts. Parts that come later go on at their deadline.
+// unjoinedSearches is how many times the leader scans for the waits of a removed join, since a process with an older table may
+// still submit parts. The pauses start at a second and double. Parts that arrive even later are forwarded at their deadline.
 const unjoinedSearches = 8
 
 // isUnjoined reports whether s is a branch of a Parallel that runs without a join.
@@ -45,22 +45,22 @@ func (j *term) endUnjoined() error {
 	return engine.ErrNotOurs
 }
 
-// sendOneByOne stores each answer among the parts of the task's wait as one that is on its way to the reply of the host s.
-// The caller and an outer flow hear from the branches that are still to come.
+// sendOneByOne queues each leased answer separately for the reply destination of host s. The answers are detached from any caller
+// or outer flow, which get their answer from the branches that are still running.
 func (t joinTask) sendOneByOne(s *flow.Step, w *join.Whole) engine.Outcome {
 	for i, p := range w.Pieces {
 		if p.Outcome != join.Arrived || s.Reply == nil {
 			continue
 		}
-		t.lease().id = w.First.Key.String() + "-" + strconv.Itoa(i) // for the record's Dedup
+		t.lease().id = w.First.Key.String() + "-" + strconv.Itoa(i) // gives each record a distinct deduplication ID
 		answer := flow.Detached(p.Event)
-		// The record also has the event for a dead letter. The branch's input is gone, so the answer stands in.
+		// StoreReply needs the input event in case it is dead-lettered. The branch's input is gone, so use the answer instead.
 		err := t.writer.StoreReply(s, answer, answer)
 		if errors.Is(err, backend.ErrTooLarge) {
 			err = t.writer.StoreReply(s, payload.With(answer, nil), answer)
 		}
 		if err != nil {
-			t.releaseParts(t.lease().charged) // the task may wait for long
+			t.releaseParts(t.lease().charged) // free the memory, since the retry may be a long way off
 			return engine.Outcome{Verdict: engine.BackendAway}
 		}
 	}

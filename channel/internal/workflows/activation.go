@@ -19,8 +19,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// A workflow is one step, whose work is an interpreter. Its run stays in memory while it works, and writes only the
-// results of its calls (commit.go). An activation lasts from the reading of the event until the run has ended, or has to leave memory:
+// To the engine, a workflow is a single step that runs an interpreter. The run stays in memory while it executes, and writes only
+// its call results (commit.go). An activation lasts from reading the event until the run ends or has to leave memory:
 //
 //	event --> advance --effects--> calls, emits (calls.go)
 //	           | ^--------outcomes--------'
@@ -36,10 +36,10 @@ const (
 	WorkflowFaulted   = recording.WorkflowFaulted
 )
 
-// drainAfter times checkpointAfter is how long a parallel loop works before it lets its calls run out, so that it can be stored.
+// After drainAfter checkpoint intervals, a parallel loop stops starting new calls, so that the run can be checkpointed.
 const drainAfter = 10
 
-// foreignRunError is flow.ErrOtherKey for a stored run, which cannot go on without its key.
+// foreignRunError reports that a stored run's signature cannot be verified. It wraps flow.ErrOtherKey.
 type foreignRunError struct{}
 
 func (foreignRunError) Unwrap() error { return flow.ErrOtherKey }
@@ -49,48 +49,48 @@ func (foreignRunError) Error() string {
 		"bring that key back (--key, or the Secret sidestep-signing) and redrive it"
 }
 
-// activation is the time that a workflow's run spends in the memory of a task.
+// activation holds the state of a workflow run while a task executes it in memory.
 type activation struct {
 	runTask
 	computer
 	logged
-	writer    TaskWriter   // nil while a stored run only takes its signals
-	reporter  TaskReporter // likewise
-	memory    *runMemory
-	step      *flow.Step
-	run       *workflow.Run
-	tasks     []string        // at which the run stands
-	page      *recording.Page // nil unless the run is recorded
-	waitsTold bool            // by a replay
+	writer        TaskWriter   // nil if the run is loaded only to receive signals
+	reporter      TaskReporter // nil whenever writer is nil
+	memory        *runMemory
+	step          *flow.Step
+	run           *workflow.Run
+	tasks         []string        // the workflow tasks that the run is currently in
+	page          *recording.Page // nil unless the run is recorded
+	waitsRecorded bool            // a replay has already recorded the run's waits in history
 
-	definition string // for a run that begins
-	fileSpace  int64  // see runfiles.Starts
+	definition string // the definition that a new run starts with
+	fileSpace  int64  // payload store bytes reserved in runfiles.Starts
 
-	leave  leaveCPU // the turn in which the run computes
-	cutOff bool     // the end of the task has interrupted that turn
+	leave  leaveCPU // yields the current CPU turn
+	cutOff bool     // the task was cancelled during the current CPU turn
 
-	calls       map[*workflow.Effect]*call // under way
+	calls       map[*workflow.Effect]*call // calls in flight
 	results     chan *call
 	notDue      []*workflow.Effect                  // calls that wait for their next attempt
-	lastFailure egress.Result                       // of such a call
-	unstored    map[*workflow.Effect]engine.Outcome // emits that a log has refused for now, and how the task waits for that
-	pauses      int                                 // made for them
+	lastFailure egress.Result                       // the latest result of a call that will be retried
+	unstored    map[*workflow.Effect]engine.Outcome // emits that failed temporarily, and how to wait before retrying
+	pauses      int                                 // number of backoff pauses taken for unstored emits
 
-	// The call that has ended last. If that ends the run, the dead letter has its attempts.
+	// lastTask and lastAttempt describe the most recently finished call. If it fails the run, the dead letter shows its attempts.
 	lastTask    string
 	lastAttempt int
 
 	limited limitedCalls
-	links   join.Keys // of the late answers that the run may still get
+	links   join.Keys // keys of the run's outstanding late answers
 
-	unsaved   bool // a crash would repeat effects
-	succeeded bool // some effect has
-	hasCalled bool // in this activation, and not only in its replay
-	ranOnce   bool // an effect that must not be repeated
-	isCopy    bool // another copy of the run has made such a call, and has gone on
+	unsaved   bool // the run has progressed since it was last stored
+	succeeded bool // at least one effect has succeeded
+	hasCalled bool // this activation made a real call, not just a replayed one
+	ranOnce   bool // an unrepeatable effect was performed
+	isCopy    bool // another copy of the run already made an unrepeatable call and continued
 }
 
-// Run is the work of a step that is a workflow.
+// Run executes the workflow step s for the task's event.
 func (rt *Runtime) Run(task Task, b TaskBudget, writer TaskWriter, reporter TaskReporter, s *flow.Step) engine.Outcome {
 	if pause := time.Until(task.At().Tried.NotBefore); pause > 0 {
 		return engine.WaitFor(pause)
@@ -140,11 +140,11 @@ func (w *activation) work() (o engine.Outcome) {
 		return engine.EndAs(flow.GivenBack)
 	}
 	w.markWhenSafe(&o)
-	o.Unrepeatable = w.ranOnce || w.unsaved // so that a stop stores the run, even during a short wait in memory
+	o.Unrepeatable = w.ranOnce || w.unsaved // makes a shutdown store the run, even during a short in-memory wait
 	return o
 }
 
-// open starts the run of the event at hand, or restores it.
+// open starts a new run for the task's event, or restores the run that is stored in it.
 func (w *activation) open() engine.Outcome {
 	if w.page = recording.PageOf(w.reporter.Notes()); w.page != nil && w.page.HasSink() && !w.writer.AwaitRecord() {
 		return engine.EndAs(flow.GivenBack)
@@ -174,13 +174,13 @@ func (w *activation) open() engine.Outcome {
 		w.links = waits.LinksOfRun(w.At().Event)
 		w.restoreAttempts()
 	}
-	if o := w.recover(); o.Verdict != engine.Undecided || !w.chain.IsEmpty() { // a call under way keeps its body
+	if o := w.recover(); o.Verdict != engine.Undecided || !w.chain.IsEmpty() { // do not migrate after a replay: a repeated call must keep its body
 		return o
 	}
 	return w.migrate()
 }
 
-// load makes the run of e the activation's.
+// load sets w.run to the run that e starts or contains.
 func (w *activation) load(e *event.Event, memory *memoryReservation) (err error) {
 	isStored, maxBytes := e.Type == flow.StoredRunType, workflow.MaxData
 	if isStored {
@@ -211,7 +211,7 @@ func (w *activation) load(e *event.Event, memory *memoryReservation) (err error)
 	return err
 }
 
-// fail ends the run for good. The failure is a hop of its own, as it need not be a call's.
+// fail ends the run with a permanent failure. It reports a separate hop, because the failure may not come from a call.
 func (w *activation) fail(why error) engine.Outcome {
 	o := failure(why)
 	h := w.reporter.Hop(w.step, flow.ToStep, w.step.Destination(), w.At().Event)
@@ -243,7 +243,7 @@ func (w *activation) runOf(e *event.Event, data []byte, file *workflow.File) (*w
 	return p.Start(w.key(""), input)
 }
 
-// key returns the Idempotency-Key of an effect. With "" it is the run's id.
+// key returns the Idempotency-Key of an effect. key("") returns the run's id.
 func (w *activation) key(effect string) string {
 	return flow.RunOf(w.At().Event).Key(w.step.Identity(), effect)
 }
@@ -259,7 +259,7 @@ func (w *activation) turn() engine.Outcome {
 	if w.rt.Runs.IsCancelled(w.step, w.At().Event) {
 		return engine.Outcome{Verdict: engine.Cancelled}
 	}
-	if w.hasCalled && len(w.calls) == 0 { // a migration may have come meanwhile; if the payload store is away, it waits for a later turn
+	if w.hasCalled && len(w.calls) == 0 { // apply any new migration; if the payload store is down, a later turn retries
 		_ = w.migrate()
 	}
 	step, advanced := w.advance()
@@ -277,8 +277,8 @@ func (w *activation) turn() engine.Outcome {
 	} else if w.stopping() {
 		ready = nil
 	}
-	if w.log != nil && len(w.results) > 0 { // calls that have ended together share a write
-		w.settle(<-w.results)
+	if w.log != nil && len(w.results) > 0 { // collect all finished calls first, so that they share one call log write
+		w.finishCall(<-w.results)
 		return engine.Outcome{}
 	}
 	if o := w.commit(); o.Verdict != engine.Undecided {
@@ -287,7 +287,7 @@ func (w *activation) turn() engine.Outcome {
 	return w.perform(ready, w.wakeTime(step))
 }
 
-// end closes the links that the run no longer wants, and is Undecided unless the run has ended.
+// end closes the links that the run no longer needs. It returns the final outcome if the run has ended, and Undecided otherwise.
 func (w *activation) end(step workflow.Step) engine.Outcome {
 	w.recordStep(&step)
 	ended := w.dropEndedLinks(step)
@@ -348,7 +348,7 @@ func (w *activation) reconcile(wanted []*workflow.Effect) (ready []*workflow.Eff
 	return ready
 }
 
-// interruption is asked while no call is under way. It is undecided if the run goes on in memory.
+// interruption decides, when no call is in flight, whether the run must wait or be stored. Undecided means that it keeps running.
 func (w *activation) interruption(step workflow.Step, ready []*workflow.Effect) engine.Outcome {
 	sleeps := len(step.Effects) == 0
 	switch {
@@ -373,7 +373,7 @@ func (w *activation) mustStore(ready []*workflow.Effect) bool {
 	return w.unsaved && (w.stopping() || w.checkpointIsDue(1) || eachCall && w.log == nil)
 }
 
-// sleep has the stored run wait until it is to wake.
+// sleep stores the run, to be delivered again at step.Wake.
 func (w *activation) sleep(step workflow.Step) engine.Outcome {
 	o := w.suspend(engine.Outcome{Verdict: engine.Delayed}, event.Attribute{Name: deliverAtAttribute, Value: step.Wake.UTC().Format(time.RFC3339Nano)})
 	if o.Verdict == engine.Delayed {
@@ -382,7 +382,7 @@ func (w *activation) sleep(step workflow.Step) engine.Outcome {
 	return o
 }
 
-// halt tells the Observer that the run makes no more calls: its last call does not say so.
+// halt reports to the Observer that the run has finished or gone to sleep, which the hop of its last call does not show.
 func (w *activation) halt(why flow.Halt, e *event.Event, res egress.Result) {
 	h := w.reporter.Hop(w.step, flow.ToStep, w.step.Destination(), e)
 	res.Status, res.Attempts = http.StatusOK, 1
@@ -390,7 +390,7 @@ func (w *activation) halt(why flow.Halt, e *event.Event, res egress.Result) {
 	w.rt.Observer.Hop(h)
 }
 
-// suspend returns o as the outcome of the stored run, which gets the attributes.
+// suspend serializes the run into an event with the given extra attributes, and returns o with that event attached.
 func (w *activation) suspend(o engine.Outcome, attributes ...event.Attribute) engine.Outcome {
 	stored := w.stored()
 	if w.rt.Engine.Tight(stored) {
@@ -403,13 +403,13 @@ func (w *activation) suspend(o engine.Outcome, attributes ...event.Attribute) en
 	return o.At(w.step, engine.Position{Event: stored.With(attributes...), Steps: w.At().Steps, Travel: flow.Stored})
 }
 
-// deliverAtAttribute is when a stored run that sleeps is to wake.
+// deliverAtAttribute holds the wake-up time of a sleeping stored run.
 const deliverAtAttribute = "deliverat"
 
 func (w *activation) stored() *event.Event {
 	e := w.At().Event.Without(deliverAtAttribute, waits.RunLinksAttribute, triedAttribute, unsureAttribute, endedAttribute)
 	if e.Type != flow.StoredRunType {
-		e = e.Without(waits.WakesAttribute) // a sender may have set it
+		e = e.Without(waits.WakesAttribute) // do not trust a value set by the sender
 	}
 	if w.links != "" {
 		e = e.With(event.Attribute{Name: waits.RunLinksAttribute, Value: string(w.links)})
@@ -429,7 +429,7 @@ func (w *activation) answer(eventType string, data []byte) *event.Event {
 
 // faulted ends a run with an error that it has not caught.
 func (w *activation) faulted(fault *workflow.Error) engine.Outcome {
-	if fault.Raised() && !engine.IsNested(w.At().Event) { // an outer flow must not go on as if all were well
+	if fault.Raised() && !engine.IsNested(w.At().Event) { // a nested workflow fails instead, so that the outer flow stops
 		o := engine.AnsweredWith(w.answer(WorkflowFaulted, fault.JSON()))
 		w.halt(flow.RunFaulted, w.At().Event, egress.Result{Reply: o.Answer, Body: []byte(fault.Error())})
 		o.Unusable = &egress.Result{Attempts: 1, Err: fault}
@@ -437,7 +437,7 @@ func (w *activation) faulted(fault *workflow.Error) engine.Outcome {
 	}
 	o := w.fail(fault)
 	if !w.succeeded && w.At().Event.Type != flow.StoredRunType {
-		// Nothing has happened yet, so a redrive may as well begin anew, with a corrected definition.
+		// No effect has succeeded yet, so a redrive can restart from the original event and pick up a corrected definition.
 		if !w.run.IsUnsure() {
 			return o
 		}
@@ -448,8 +448,8 @@ func (w *activation) faulted(fault *workflow.Error) engine.Outcome {
 	return o.At(w.step, engine.Position{Event: w.stored(), Steps: w.At().Steps, Travel: flow.Stored})
 }
 
-// unsureAttribute is on a dead letter that begins anew, while one of its calls may still be at work. A sender that sets it only
-// has its own run wait after a 409.
+// unsureAttribute marks a dead letter that restarts its run while a server may still be processing one of its calls. Forging it
+// is harmless: it only makes the sender's own run wait after a 409.
 const unsureAttribute = "sidestepunsure"
 
 func messageOf(e *event.Event, data []byte) workflow.Message {
@@ -463,7 +463,7 @@ func messageOf(e *event.Event, data []byte) workflow.Message {
 	return workflow.Message{ContentType: e.DataContentType, Data: data, Attributes: attributes}
 }
 
-// eventOf returns the event of an effect. It belongs to the run, with keys of its own, and has no caller.
+// eventOf builds the event that an effect sends. The event belongs to the same run, but has its own idempotency scope and no caller.
 func (w *activation) eventOf(effect *workflow.Effect) (*event.Event, error) {
 	e, err := parseEvent(effect)
 	if err == nil && effect.File != nil {
@@ -482,7 +482,7 @@ func (w *activation) eventOf(effect *workflow.Effect) (*event.Event, error) {
 	return flow.RunOf(w.At().Event).Within(w.step.Identity(), effect.Key).On(e), nil
 }
 
-// mayStart counts an effect that may start further runs.
+// mayStart counts an effect that could start more runs, and reports whether it is within MaxBreadth.
 func (w *activation) mayStart(effect *workflow.Effect) bool {
 	depth := engine.MaxReplies - w.Chain().RepliesLeft
 	if depth == 0 || effect.Target != "" && w.step.Workflow.Targets[effect.Target].Channel == "" {

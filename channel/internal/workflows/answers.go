@@ -17,11 +17,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// This file brings late answers to a workflow's run. A call with a link may promise an answer, as a step does; and a flow
-// does so by taking longer than ShortWait. Either way a wait note (waits.LinkWait) leads to the run's mailbox, to which
-// package waits brings the answer.
+// This file handles workflow calls that are answered late: a call with a link that returns 202, or a call to a flow that takes
+// longer than engine.ShortWait. In both cases a wait note (waits.LinkWait) names the run's mailbox, and package waits delivers
+// the answer there.
 
-// LinkHeader has the link for the late answer to a workflow's HTTP call.
+// LinkHeader is the request header that carries the late-answer link in a workflow's HTTP call.
 const LinkHeader = "sidestep-answer-link"
 
 // promise is the result of a call whose answer is to come later.
@@ -35,23 +35,23 @@ func (w *activation) linkKey(e *workflow.Effect) join.Key {
 	return waits.LinkKey(callerOf(w.step.Workflow.Targets[e.Target].Channel, flow.RunOf(w.At().Event), w.key(e.Key)))
 }
 
-// callerOf returns the caller that a workflow's call with an Idempotency-Key is to the flow that has a log. It is the
-// same when the call is made again, after a stop, a crash or a redrive: so the flow runs once.
+// callerOf derives the caller identity for a call to the flow with the given log, from the call's Idempotency-Key. The identity
+// is stable across restarts, crashes and redrives, so the called flow runs only once.
 func callerOf(log string, run flow.Run, key string) flow.Caller {
 	namespace, _, _ := strings.Cut(log, "/")
-	caller := callers.Of(namespace, run.Entry+" "+key) // no request can show a token with a space
+	caller := callers.Of(namespace, run.Entry+" "+key) // the space rules out a clash with a token from an HTTP request
 	caller.Named, caller.Workflow = true, true
 	return caller
 }
 
-// waitNote returns the note that leads the call's late answer to its run.
+// waitNote returns the wait note that routes the call's late answer to the run's mailbox.
 func (c *call) waitNote() *waits.LinkWait {
 	n := &waits.LinkWait{Mailbox: c.mailbox.String(), Task: c.effect.Task, Within: c.effect.AnswersWithin}
 	n.HostAt(c.step)
 	return n
 }
 
-// makeWithLink makes an attempt that may end with a promise.
+// makeWithLink makes the call with a late-answer link attached, and sets c.promise if the server responds with 202.
 func (c *call) makeWithLink(ctx context.Context) {
 	if c.rt.Claims == nil {
 		c.refuse(workflow.ConfigurationError("late answers need a payload store"))
@@ -59,7 +59,7 @@ func (c *call) makeWithLink(ctx context.Context) {
 	}
 	l := &waits.LinkOffer{Key: c.linkKey, Wait: *c.waitNote()}
 	if err := c.rt.Links.Offer(ctx, c.rt.Tables.Current(), c.step, l, c.effect.AnswersWithin); err != nil {
-		c.putOff(err) // without its note a link leads nowhere
+		c.putOff(err) // the link would not work without its wait note
 		return
 	}
 	c.link = c.rt.Links.URL(c.step, strings.ToUpper(l.Key.String()))
@@ -82,15 +82,15 @@ func (c *call) makeWithLink(ctx context.Context) {
 	}
 	if !l.Settled {
 		l.Wait.Entry, l.Wait.Promised = c.entry, time.Now()
-		_ = c.rt.Links.PutWait(ctx, l.Key, &l.Wait, within) // without the note the run still checks the answer, only later
+		_ = c.rt.Links.PutWait(ctx, l.Key, &l.Wait, within) // if this fails, the answer is still validated later, by the run
 	}
 	c.promise = &promise{l.Wait.Until, l.Wait.Choices}
 }
 
-// withoutLink masks the call's link, if it has one, in a header of its answer.
+// withoutLink masks the call's link, if any, in a response header value.
 func (c *call) withoutLink(value string) string { return string(c.link.Mask([]byte(value))) }
 
-// readPromise reports whether the call has promised an answer, and within what time. terms gets its other terms.
+// readPromise reports whether the server promised a late answer, and within what time. It stores the choices and text in terms.
 func (c *call) readPromise(terms *waits.LinkWait) (within time.Duration, promised bool) {
 	if !waits.IsPromise(&c.result) {
 		return 0, false
@@ -108,18 +108,18 @@ func (c *call) readPromise(terms *waits.LinkWait) (within time.Duration, promise
 	return within, true
 }
 
-// putOff ends a call that was not made, and is to be tried again.
+// putOff marks the call as not sent, so that it is retried later.
 func (c *call) putOff(why error) {
 	c.result = egress.Result{Err: putOffError{why}, Busy: true}
 }
 
-// putOffError counts as egress.ErrNoPlace, without its text: no server is to blame.
+// putOffError matches egress.ErrNoPlace but keeps the cause's message, because the delay is not the server's fault.
 type putOffError struct{ error }
 
 func (e putOffError) Unwrap() []error { return []error{egress.ErrNoPlace, e.error} }
 
-// awaitLater ends the waiting in memory for a flow. The flow stores its answer before it reads the note, and this writes the
-// note before it looks for the answer: so either the flow finds the note, or the call finds the answer.
+// awaitLater switches from waiting for a flow in memory to waiting in the mailbox. The answer cannot be missed: the flow stores
+// it before reading the wait note, and awaitLater writes the wait note before checking for the answer.
 func (c *call) awaitLater(ctx context.Context, waiting *callers.Call) (_ callers.Answer, found bool) {
 	if answer, found := waiting.Leave(); found {
 		return answer, true
@@ -138,7 +138,7 @@ func (c *call) awaitLater(ctx context.Context, waiting *callers.Call) (_ callers
 	return answer, err == nil
 }
 
-// noteWait stores the note by which a flow finds the run's mailbox, or puts the call off.
+// noteWait stores the wait note that lets the called flow find the run's mailbox. On failure it postpones the call and returns false.
 func (c *call) noteWait(ctx context.Context) bool {
 	if err := c.rt.Links.PutWait(ctx, c.linkKey, c.waitNote(), workflow.MaxLife); err != nil {
 		c.putOff(err)
@@ -148,12 +148,12 @@ func (c *call) noteWait(ctx context.Context) bool {
 	return true
 }
 
-// errorOfFlow returns the error of a task whose flow has failed.
+// errorOfFlow converts the failure of a called flow into the calling task's error.
 func errorOfFlow(f *callers.Failure) *workflow.Error {
 	fault := new(workflow.Error)
 	if json.Unmarshal([]byte(f.Error), fault) != nil {
 		return workflow.AnswerError(http.StatusBadGateway, "Answered 502", "step "+f.Step+": "+f.Reason)
 	}
-	fault.Instance = "" // it points into another file
+	fault.Instance = "" // the path refers to the called workflow's definition
 	return fault
 }

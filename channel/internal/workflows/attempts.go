@@ -19,17 +19,17 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// Each call has its own attempts, which are stored in the run. The engine counts them, by the rules for a step. The flow.Progress
-// of a waiting run's record only repeats those of the call that is due next, for the timer and for operators.
+// Each call has its own retry state, which is stored in the run and follows the engine's retry rules for steps. The flow.Progress
+// on a waiting run's record merely mirrors the call that is due next, for the retry timer and for operators.
 
-// tried returns the attempts at an effect so far.
+// tried returns the retry state of an effect.
 func (w *activation) tried(e *workflow.Effect) flow.Tried {
 	a := w.run.Attempts(e)
 	return flow.Tried{Tried: egress.Tried{Attempts: a.Counted, NotBefore: a.Due}, UncountedSince: a.UncountedSince}
 }
 
-// intentNumber tells the intents of an unrepeatable call apart. All its attempts share one, unless the task's own Retries allow
-// a call after the server may have acted.
+// intentNumber returns which intent an attempt at an unrepeatable call uses. All attempts share intent 0, unless the task's
+// Retries explicitly allow a retry after the server may have acted.
 func intentNumber(e *workflow.Effect, tried flow.Tried) int {
 	if e.Retries == nil || e.OnceWins {
 		return 0
@@ -37,14 +37,14 @@ func intentNumber(e *workflow.Effect, tried flow.Tried) int {
 	return tried.Attempts
 }
 
-// nextAttempt returns when a call that has ended is made again; nil: it is not, and the workflow gets its outcome.
+// nextAttempt returns when to retry a finished call, or nil if its outcome is final and goes to the workflow.
 func (w *activation) nextAttempt(c *call) *engine.Retry {
 	if c.result.Err == nil {
 		return nil
 	}
 	r := &engine.Retry{Tried: w.tried(c.effect)}
 	switch since, atWork := w.isStillAtWork(c); {
-	case errors.Is(c.result.Err, egress.ErrNoPlace) && isStoreAway(c.result.Err): // for as long as it takes
+	case errors.Is(c.result.Err, egress.ErrNoPlace) && isStoreDown(c.result.Err): // retry without limit while the payload store is down
 		need := "to make a call that has a reference, or whose answer may come late"
 		if c.intent.Waits() {
 			need = engine.IntentNeed
@@ -60,7 +60,7 @@ func (w *activation) nextAttempt(c *call) *engine.Retry {
 		return nil
 	}
 	res := c.result
-	if c.effect.Retries != nil { // the author has said how many refusals it takes until the catch hears of them
+	if c.effect.Retries != nil { // with explicit Retries, a "busy" response also counts as an attempt
 		res.Busy = errors.Is(res.Err, egress.ErrNoPlace)
 	}
 	if r = engine.AfterCall(c.policy(), r.Tried, res); r.Final {
@@ -72,15 +72,15 @@ func (w *activation) nextAttempt(c *call) *engine.Retry {
 // maxStorePause is the longest pause of a call that waits for the payload store.
 const maxStorePause = 30 * time.Second
 
-func isStoreAway(err error) bool {
+func isStoreDown(err error) bool {
 	return errors.Is(err, event.ErrPayloadUnavailable) || errors.Is(err, waits.ErrLinkUnknown)
 }
 
-// mayTryAgain reports whether the call has failed in a way that its Retries are for. Without these it must be a way that a rollout
-// causes, and that the workflow does not deal with.
+// mayTryAgain reports whether a failed call is retryable. If the task sets Retries, those apply. Otherwise only failures typical
+// of a rollout are retried, and only if the workflow does not handle them itself.
 func (w *activation) mayTryAgain(c *call) bool {
 	e, res := c.effect, c.result
-	untouched := engine.NotSent(res) || res.Status == http.StatusTooManyRequests // else the work may be done, also if a proxy answers 503
+	untouched := engine.NotSent(res) || res.Status == http.StatusTooManyRequests // after other errors, even a proxy's 503, the server may have acted
 	switch {
 	case errors.Is(res.Err, egress.ErrNoPlace):
 		return true
@@ -98,7 +98,7 @@ func (w *activation) mayTryAgain(c *call) bool {
 	return false
 }
 
-// policy returns the workflow's delivery, with the fields that the call's Retries have.
+// policy returns the workflow's delivery policy, overridden by the fields set in the call's Retries.
 func (c *call) policy() egress.Policy {
 	p, own := c.step.Policy, cmp.Or(c.effect.Retries, new(workflow.Retries))
 	if own.Retry != nil {
@@ -120,8 +120,8 @@ func (c *call) policy() egress.Policy {
 	return p
 }
 
-// isStillAtWork notes a call with an unknown outcome. It reports whether, and since when, the server says that it still works on such a
-// call. The workflow must not hear of that, whatever it deals with itself: a retry of its own would have a new key.
+// isStillAtWork tracks attempts with an unknown outcome. It reports whether, and since when, the server answers 409 because it is
+// still processing one. The workflow must never see that 409, because its own retry would use a new Idempotency-Key.
 func (w *activation) isStillAtWork(c *call) (since time.Time, is bool) {
 	if c.flow() != "" || c.step.Workflow.Targets[c.effect.Target].Target.NoKey {
 		return since, false
@@ -135,19 +135,19 @@ func (w *activation) isStillAtWork(c *call) (since time.Time, is bool) {
 	return w.run.Conflict(c.effect, w.rt.now())
 }
 
-// tryAgain notes in the run that a call has failed, and when it is due.
+// tryAgain records a failed attempt in the run, along with the time of the retry.
 func (w *activation) tryAgain(c *call, r *engine.Retry) {
 	a := w.run.Attempts(c.effect)
 	if r.Tried.Attempts == a.Counted && !egress.FoundNoPlace(&c.result) {
 		a.Uncounted++
 	}
-	a.Counted, a.UncountedSince, a.Due = r.Tried.Attempts, r.Tried.UncountedSince.UTC(), r.Tried.NotBefore.UTC().Truncate(time.Millisecond) // as in a record
+	a.Counted, a.UncountedSince, a.Due = r.Tried.Attempts, r.Tried.UncountedSince.UTC(), r.Tried.NotBefore.UTC().Truncate(time.Millisecond) // records store milliseconds
 	w.run.SetAttempts(c.effect, a)
 	w.lastFailure = c.result
 }
 
-// nextDue returns the first of the calls that are due next, and when the run is to wake for them. Calls that are due within a moment
-// of each other share one waking.
+// nextDue returns the next call to retry, and when the run should wake for it. Retries that are due at nearly the same time share
+// one wake-up.
 func (w *activation) nextDue() (first *workflow.Effect, wake time.Time) {
 	due := func(e *workflow.Effect) time.Time { return w.run.Attempts(e).Due }
 	soonest := due(slices.MinFunc(w.notDue, func(a, b *workflow.Effect) int { return due(a).Compare(due(b)) }))
@@ -161,7 +161,7 @@ func (w *activation) nextDue() (first *workflow.Effect, wake time.Time) {
 	return first, wake
 }
 
-// wakeTime returns when the run is to be advanced again, for its own sake or for another attempt; zero: there is no such time.
+// wakeTime returns the earlier of the run's own timer and its next retry, or the zero time if it has neither.
 func (w *activation) wakeTime(step workflow.Step) time.Time {
 	if len(w.notDue) == 0 {
 		return step.Wake
@@ -170,7 +170,7 @@ func (w *activation) wakeTime(step workflow.Step) time.Time {
 	return sidelog.Older(step.Wake, due)
 }
 
-// tryLater has the run wait until one of its effects can be tried again, or until it is to wake.
+// tryLater suspends the run until one of its effects can be retried or its timer fires.
 func (w *activation) tryLater(step workflow.Step) engine.Outcome {
 	for _, e := range step.Effects {
 		if o, is := w.unstored[e]; is {
@@ -184,10 +184,10 @@ func (w *activation) tryLater(step workflow.Step) engine.Outcome {
 	return w.suspend(engine.Outcome{Verdict: engine.AttemptFailed, Retry: r})
 }
 
-// triedAttribute is where release 53ad2099 has the attempts of a run in its mailbox. It is only read.
+// triedAttribute holds the attempt count of a parked run in stored format 4. It is read but no longer written.
 const triedAttribute = "sidesteptried"
 
-// restoreAttempts completes the attempts of a run that was just restored.
+// restoreAttempts merges the retry state from the task's record into a run that was just restored.
 func (w *activation) restoreAttempts() {
 	at := w.At()
 	shared := workflow.Attempts{Counted: at.Tried.Attempts, UncountedSince: at.Tried.UncountedSince}
@@ -200,7 +200,7 @@ func (w *activation) restoreAttempts() {
 	if shared != (workflow.Attempts{}) {
 		w.run.AdoptAttempts(shared)
 	}
-	if w.lastFailure = at.Tried.Last; !at.Tried.None() && at.Tried.NotBefore.IsZero() { // an operator wants it tried now
+	if w.lastFailure = at.Tried.Last; !at.Tried.None() && at.Tried.NotBefore.IsZero() { // an operator requested an immediate retry
 		w.run.Hurry()
 	}
 }

@@ -9,47 +9,47 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// This file bounds the runs of a workflow that starts itself more than once.
+// This file stops the exponential growth of a workflow whose runs each start it more than once.
 //
-// An event carries its depth, which ends a row of runs. It cannot carry their number: a run knows nothing of its siblings,
-// nor whether an event that it emits leads back to its own workflow. So each process counts, for each accepted event and
-// workflow, what the runs start that are deeper than the first one it has seen. A wide loop that starts other workflows is
-// not counted, and neither is a plain row.
+// An event carries its depth, which limits a linear chain of runs. It cannot carry the total number of runs, because a run knows
+// neither its siblings nor whether an emitted event leads back to its own workflow. So for each accepted event and workflow, each
+// process counts the events sent by runs deeper than the shallowest one it has seen. A wide loop that starts other workflows is
+// not counted, and neither is a linear chain.
 
 const (
-	// MaxBreadth is how many events those runs may start, beyond the first breadthRow runs.
+	// MaxBreadth is how many events the recursively started runs of one runFamily may send. The first breadthRow runs are exempt.
 	MaxBreadth = 10_000
-	// breadthRow is as many runs as may start each other in a row.
+	// breadthRow is the maximum length of a linear chain of runs that start each other.
 	breadthRow = 255
 
-	// alwaysCountedDepth is the depth from which the first runs that are seen count, too. Otherwise runs that sleep between
-	// their starts could double again after each restart, and each time that they are forgotten.
+	// alwaysCountedDepth is the depth from which even the shallowest runs seen are counted. Otherwise, runs that sleep before
+	// starting others could multiply again after every restart or eviction.
 	alwaysCountedDepth = 16
-	// breadthGeneration is how many families are remembered at least, and half as many as at most. The largest namespace loses its own.
+	// breadthGeneration is half the maximum number of tracked families. At the maximum, the largest namespace loses its older half.
 	breadthGeneration = 4096
 )
 
 // runFamily names the runs of one workflow that follow from one accepted event.
 type runFamily struct{ Namespace, Entry, Workflow string }
 
-// breadthCounter counts starts. Its zero value is ready for use, by any goroutine.
+// breadthCounter counts the events sent by each runFamily. The zero value is ready to use, and it is safe for concurrent use.
 type breadthCounter struct {
 	mu       sync.Mutex
 	families map[runFamily]*breadthCount
-	usage    budget.Usage // of families
-	clock    int64        // counts the starts
+	usage    budget.Usage // number of families per namespace
+	clock    int64        // logical clock, incremented by each mayStart
 }
 
 type breadthCount struct {
-	used   int64    // the clock at the last start
-	top    int      // the least depth
-	row    []uint32 // hashes of the first deeper runs
-	starts int      // of all further ones
+	used   int64    // breadthCounter.clock at the last use
+	top    int      // the smallest depth seen
+	row    []uint32 // hashed IDs of the first breadthRow deeper runs, which are exempt
+	starts int      // events sent by all other deeper runs
 }
 
 var breadthSeed = maphash.MakeSeed()
 
-// mayStart counts an event that a run at a depth wants to start other runs with, and reports whether it may.
+// mayStart counts one event sent by a run at the given depth, and reports whether its family is still within MaxBreadth.
 func (c *breadthCounter) mayStart(f runFamily, run string, depth int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

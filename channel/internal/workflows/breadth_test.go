@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// spread has each run start its own workflow so many times, level by level, and returns the number of runs.
-// It stops where they would be too many if nothing held them back.
+// spread simulates a workflow whose runs each start it starts times, level by level, and returns the total number of runs. The
+// depth is capped, so that the test ends even if the limit does not work.
 func spread(t *testing.T, starts int, counter func() *breadthCounter) (runs int) {
 	for depth, level := 0, 1; level > 0 && depth < alwaysCountedDepth+4; depth++ {
 		c, next := counter(), 0

@@ -6,7 +6,7 @@ import (
 	"weak"
 )
 
-// Bytes of memory that each cache of workflows keeps.
+// Capacities of the Runtime's caches, in bytes.
 const (
 	programsKept  = 48 << 20
 	documentsKept = 32 << 20
@@ -16,19 +16,19 @@ const (
 	definitionsKept = 2 << 20
 )
 
-// cache lets go of all entries of the largest namespace when it is full. It still finds an entry that something else holds, so
-// that runs share one Program however often that happens.
+// cache is a size-limited cache that evicts all entries of the largest namespace when it is full. Weak pointers keep an evicted
+// entry findable while it is in use, so that runs always share one Program.
 type cache[K comparable, V any] struct {
-	maxBytes int // bytes
+	maxBytes int
 
 	mu      sync.Mutex
 	entries map[K]weak.Pointer[V]
-	kept    map[string][]*V // by namespace
-	bytesOf map[string]int  // likewise
+	kept    map[string][]*V // strong references, by namespace
+	bytesOf map[string]int  // total size, by namespace
 	bytes   int
 }
 
-// cacheEntry is the memory of an entry without its value.
+// cacheEntry is the fixed memory overhead of an entry, in bytes.
 const cacheEntry = 1 << 10
 
 func (c *cache[K, V]) get(key K) *V {
@@ -37,7 +37,7 @@ func (c *cache[K, V]) get(key K) *V {
 	return c.entries[key].Value()
 }
 
-// put adds an entry whose key and value take so many bytes.
+// put adds an entry. bytes is the combined size of its key and value.
 func (c *cache[K, V]) put(namespace string, key K, v *V, bytes int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,33 +19,33 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// CallLogs has the call log of each workflow.
+// CallLogs manages the call logs of all workflows.
 type CallLogs struct {
 	backend backend.Backend
 	sides   *sidelog.Logs
 	tables  *flow.Tables
 	logger  *engine.Warner
 	opened  time.Time
-	all     sync.Map // *callLog by sidelog.Group
+	all     sync.Map // sidelog.Group -> *callLog
 
 	recovered, unlogged atomic.Uint64
 }
 
-// NewCallLogs returns CallLogs that grow until Trim is called.
+// NewCallLogs returns a CallLogs. The caller must run Trim, or the logs grow without bound.
 func NewCallLogs(b backend.Backend, sides *sidelog.Logs, tables *flow.Tables, logger *engine.Warner) *CallLogs {
 	return &CallLogs{backend: b, sides: sides, tables: tables, logger: logger, opened: time.Now()}
 }
 
-// Counts returns how often a run has gone on from its call log, and how often one has worked without the call log that it wants.
+// Counts returns how often a run was recovered from its call log, and how often a run had to proceed without a call log.
 func (cl *CallLogs) Counts() (recovered, unlogged uint64) {
 	return cl.recovered.Load(), cl.unlogged.Load()
 }
 
 type callLog struct {
 	*calllog.Log
-	activations atomic.Int64           // that have begun in this process
-	definition  atomic.Pointer[digest] // the last that a run has begun with
-	// refusedSince is nil unless the backend refuses to make the side log.
+	activations atomic.Int64           // number of activations started in this process
+	definition  atomic.Pointer[digest] // cached digest of the most recently used definition
+	// refusedSince is when the backend began refusing to create the side log, or nil.
 	refusedSince atomic.Pointer[time.Time]
 }
 
@@ -63,7 +63,7 @@ func (l *callLog) digestOf(definition string) calllog.Key {
 	return d.sum
 }
 
-// of returns nil if the backend cannot have one.
+// of returns the call log of workflow s, or nil if the backend does not support call logs.
 func (cl *CallLogs) of(s *flow.Step) *callLog {
 	g := sidelog.Group{Log: s.Channel.LogName(), UID: s.UID}
 	if l, has := cl.all.Load(g); has {
@@ -73,7 +73,7 @@ func (cl *CallLogs) of(s *flow.Step) *callLog {
 	if !able {
 		return nil
 	}
-	l, named := new(callLog), &flow.Step{Channel: s.Channel, Subscription: s.Subscription} // s would keep its whole table in memory
+	l, named := new(callLog), &flow.Step{Channel: s.Channel, Subscription: s.Subscription} // capturing s would keep its entire table in memory
 	l.Log = calllog.New(calllog.Config{
 		Backend: browser, Namespace: s.Channel.Namespace, Name: sidelog.Name(s, backend.CallLog),
 		Append:    func(ctx context.Context, r *backend.Record) error { return cl.appendTo(ctx, l, named, r) },
@@ -83,10 +83,10 @@ func (cl *CallLogs) of(s *flow.Step) *callLog {
 	return first.(*callLog)
 }
 
-// refusalTimeout is for how long runs wait for a call log that a backend refuses to make, although it answers.
+// refusalTimeout is how long runs wait for a call log that the backend, although reachable, refuses to create.
 const refusalTimeout = 3 * time.Second
 
-// appendTo stores a record. errors.ErrUnsupported: there will be no call log for now.
+// appendTo stores a record in a call log. It returns errors.ErrUnsupported if the backend keeps refusing to create the log.
 func (cl *CallLogs) appendTo(ctx context.Context, l *callLog, s *flow.Step, r *backend.Record) error {
 	err := cl.sides.Publish(ctx, s, backend.CallLog, r)
 	switch since := l.refusedSince.Load(); {
@@ -102,7 +102,7 @@ func (cl *CallLogs) appendTo(ctx context.Context, l *callLog, s *flow.Step, r *b
 	return err
 }
 
-// oldestDue is as in calllog.Config. A run in its mailbox is due only while its leader works on it.
+// oldestDue implements calllog.Config.OldestDue. It skips mailboxes, because a parked run is due only while it is being processed.
 func (cl *CallLogs) oldestDue(ctx context.Context, g sidelog.Group) (oldest time.Time, _ error) {
 	sources, err := cl.sides.Sources(ctx, []records.Group{{Log: g.Log, Name: g.UID}})
 	if err != nil {
@@ -158,7 +158,7 @@ func (cl *CallLogs) trimOne(ctx context.Context, s *flow.Step) (err error) {
 	return nil
 }
 
-// isSettled says no when in doubt, as while the log moves to another backend: that may repeat calls, but loses no run.
+// isSettled reports whether a record was acked. If unsure, as during a backend move, it returns false, which at worst repeats calls.
 func (cl *CallLogs) isSettled(ctx context.Context, in engine.Input) (bool, error) {
 	own := in.Record.Position()
 	for d, err := range records.OfGroup(ctx, cl.backend, in.Log, in.UID, calllog.Before(own)) {

@@ -20,27 +20,27 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// call is one attempt at an effect of a workflow. Beside other calls it has a goroutine, which touches nothing of
-// the activation but its step, its computer and its memory.
+// call is one attempt at a workflow effect. Concurrent calls run in their own goroutines, which may use only the activation's
+// step, computer and memory.
 type call struct {
 	*computer
 	rt      *Runtime
 	step    *flow.Step
 	effect  *workflow.Effect
 	key     string
-	hosts   []string     // that a request may go to
-	event   *event.Event // for a target
+	hosts   []string     // hosts that an HTTP request is allowed to reach
+	event   *event.Event // the event to send, if the effect calls a step or flow
 	replies int          // see engine.Chain.RepliesLeft
 	memory  memoryReservation
 
-	// These are for a call whose answer may come late: see answers.go.
+	// State of a call that may be answered late. See answers.go.
 	mailbox, linkKey join.Key
-	link             waits.LinkURL // without a Text for most calls
-	noted            bool          // there may be a note under linkKey
+	link             waits.LinkURL // zero unless the call carries a link
+	noted            bool          // a wait note may exist under linkKey
 	promise          *promise
 	putOffSince      time.Time // zero for the first attempt
 
-	// These are for a call with a limit: see limits.go.
+	// State of a call that is subject to a limit. See limits.go.
 	permit   *limits.Permit
 	fetching context.Context
 
@@ -49,14 +49,14 @@ type call struct {
 	queued    *egress.QueueTime // nil unless its task has a timeout
 	cancel    context.CancelFunc
 	abandoned bool
-	again     bool // it is not the first attempt
+	again     bool // this attempt is a retry
 	retried   int  // see workflow.Effect.Retried
 
 	result  egress.Result
 	outcome workflow.Outcome
 }
 
-// perform starts effects, and returns when one has ended or the run is to wake.
+// perform starts the ready effects, and blocks until one finishes, a permit is granted, or the wake time is reached.
 func (w *activation) perform(ready []*workflow.Effect, wake time.Time) engine.Outcome {
 	for _, e := range ready {
 		emits := e.Request == nil && e.Target == ""
@@ -70,7 +70,7 @@ func (w *activation) perform(ready []*workflow.Effect, wake time.Time) engine.Ou
 		c, err := w.newCall(e)
 		switch {
 		case err != nil:
-			if w.run.IsUnsure() && w.run.Program().Text != w.step.Workflow.Definition { // a catch would undo a call that may have succeeded
+			if w.run.IsUnsure() && w.run.Program().Text != w.step.Workflow.Definition { // a catch block might compensate for a call that actually succeeded
 				err = workflow.LimitError("a call whose outcome is unknown cannot be repeated after an edit: %v", err)
 			}
 			w.deliver(e, workflow.Outcome{Err: err})
@@ -78,10 +78,10 @@ func (w *activation) perform(ready []*workflow.Effect, wake time.Time) engine.Ou
 		case w.run.IsStopped(e):
 			c.queued = new(egress.QueueTime)
 			wake = sidelog.Older(wake, w.run.StartClock(e, time.Now(), c.queued.Take))
-		case len(ready) == 1 && len(w.calls) == 0 && wake.IsZero() && len(w.limited.queues) == 0: // as most calls: there is nothing else to wait for
-			defer c.attempt.End(nil) // after a panic
+		case len(ready) == 1 && len(w.calls) == 0 && wake.IsZero() && len(w.limited.queues) == 0: // common case: a single call needs no goroutine
+			defer c.attempt.End(nil) // in case the call panics
 			c.make(w.Context())
-			w.settle(c)
+			w.finishCall(c)
 			return engine.Outcome{}
 		}
 		w.startBeside(c)
@@ -92,7 +92,7 @@ func (w *activation) perform(ready []*workflow.Effect, wake time.Time) engine.Ou
 	}
 	select {
 	case c := <-w.results:
-		w.settle(c)
+		w.finishCall(c)
 	case <-woken:
 	case <-w.limited.holder.Granted():
 	}
@@ -121,17 +121,17 @@ func (c *call) abandon() {
 	c.cancel()
 }
 
-// endCalls cancels and awaits the calls that are still under way.
+// endCalls cancels the calls in flight and waits for them to return.
 func (w *activation) endCalls() {
 	for _, c := range w.calls {
 		c.abandon()
 	}
 	for len(w.calls) > 0 {
-		w.settle(<-w.results)
+		w.finishCall(<-w.results)
 	}
 }
 
-// newCall checks that an effect is allowed, and begins its hop.
+// newCall checks that an effect is allowed, prepares its call, and reports the start of the attempt.
 func (w *activation) newCall(e *workflow.Effect) (c *call, err error) {
 	c = &call{
 		computer: &w.computer, rt: w.rt, step: w.step, effect: e, key: w.key(e.Key), replies: w.Chain().RepliesLeft, memory: memoryReservation{of: w.memory},
@@ -167,7 +167,7 @@ func (w *activation) newCall(e *workflow.Effect) (c *call, err error) {
 	}
 	c.again, c.retried = w.run.Attempts(e) != workflow.Attempts{}, e.Retried()+w.run.Attempts(e).Uncounted
 	c.attempt = w.reporter.Begin(w.step, dest, e.Task, method, w.tried(e).Attempts+1)
-	if e.Once && c.flow() == "" { // a flow runs once for each key anyway
+	if e.Once && c.flow() == "" { // a call to a flow needs no intent: flows deduplicate by key
 		if c.intent = w.writer.Intent(w.step, c.key, intentNumber(e, w.tried(e))); c.intent != nil {
 			c.intent.Logged = w.log != nil
 		}
@@ -176,8 +176,8 @@ func (w *activation) newCall(e *workflow.Effect) (c *call, err error) {
 	return c, nil
 }
 
-// settle reports a call that has ended, and gives the run its outcome unless it is to be tried again.
-func (w *activation) settle(c *call) {
+// finishCall reports a finished call, and either schedules a retry or delivers the outcome to the run.
+func (w *activation) finishCall(c *call) {
 	e, h, res := c.effect, c.attempt.Hop(), &c.result
 	delete(w.calls, e)
 	w.hasCalled = true
@@ -197,12 +197,12 @@ func (w *activation) settle(c *call) {
 		h.Pause = again.Pause
 	}
 	if fault, is := c.outcome.Err.(*workflow.Error); is && c.flow() != "" && res.Status == http.StatusBadGateway && fault.Status >= http.StatusBadRequest {
-		res.Status = fault.Status // not before nextAttempt, which would take a raised 503 for a busy server
+		res.Status = fault.Status // must follow nextAttempt, which would mistake a raised 503 for a busy server
 	}
 	w.recordCall(c, h, time.Since(h.Start))
 	switch {
 	case c.abandoned, w.Context().Err() != nil:
-		if e.File == nil { // else the answer may be that file
+		if e.File == nil { // if the call sent a file, the answer may be that same file, which must be kept
 			c.discard(c.outcome.File)
 		}
 	case errors.Is(res.Err, engine.ErrCopyFinished):
@@ -223,7 +223,7 @@ func (w *activation) settle(c *call) {
 }
 
 func (w *activation) deliver(e *workflow.Effect, o workflow.Outcome) {
-	w.grow(o.Data, func() { w.run.Deliver(e, o) }) // else the next turn gives the record back
+	w.grow(o.Data, func() { w.run.Deliver(e, o) }) // fails only if the task was cancelled, which the next turn handles
 	w.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
 }
 
@@ -254,7 +254,7 @@ func (w *activation) emit(effect *workflow.Effect) {
 	w.deliver(effect, workflow.Outcome{Err: err})
 }
 
-// make makes the attempt, and sets result and outcome.
+// make performs the call, and sets c.result and c.outcome.
 func (c *call) make(ctx context.Context) {
 	defer c.endPermit()
 	if c.effect.AnswersWithin > 0 && c.flow() == "" {
@@ -297,7 +297,7 @@ func (c *call) dispatch(ctx context.Context) {
 	}
 }
 
-// refuse ends a call that cannot be made.
+// refuse fails the call permanently with the given error.
 func (c *call) refuse(why error) {
 	c.result, c.outcome = egress.Result{Err: why}, workflow.Outcome{Err: why}
 }
@@ -323,7 +323,7 @@ func (c *call) callStep(ctx context.Context, target egress.Target) {
 		c.takeAnswer(ctx, reply)
 	} else if refusal := c.result.Refusal; refusal != nil {
 		c.outcome.Header, c.outcome.ContentType, c.outcome.Data = refusal.Header, refusal.Header["content-type"], refusal.Body
-		c.result.Refusal = nil // it is for the catch, and not for observers
+		c.result.Refusal = nil // only the workflow's catch may see the full response, not observers
 	} else if c.result.Err != nil {
 		c.outcome.Data = c.result.Body
 	}
@@ -339,7 +339,7 @@ func (c *call) takeAnswer(ctx context.Context, e *event.Event) {
 	c.outcome.Message, c.result.Err = messageOf(e.Drop(waits.LinkAttribute), data), err
 }
 
-// callFlow is a caller of a flow, as a request with a token is. A later call with the same key gets the same answer.
+// callFlow sends the call's event to another flow and waits for its answer. Repeating the call with the same key gets the same answer.
 func (c *call) callFlow(ctx context.Context, log string) {
 	view := c.rt.Tables.Hold()
 	defer view.Release()
@@ -360,7 +360,7 @@ func (c *call) callFlow(ctx context.Context, log string) {
 		c.refuse(workflow.ConfigurationError("the flow %s gives no answer", log))
 		return
 	}
-	if !c.putOffSince.IsZero() && !c.noteWait(ctx) { // else each attempt during an outage would store the event again
+	if !c.putOffSince.IsZero() && !c.noteWait(ctx) { // on a retry, probe the payload store first, or each attempt would store the event again
 		return
 	}
 	waiting := c.rt.Callers.Expect(caller)
@@ -387,7 +387,7 @@ func (c *call) callFlow(ctx context.Context, log string) {
 	}
 }
 
-// enter stores the event in the first channel of a flow, where it is one run for each caller.
+// enter stores e in the first channel of a flow. Events with the same caller ID start only one run.
 func (c *call) enter(ctx context.Context, inner *flow.Channel, e *event.Event, caller flow.Caller) error {
 	reservation := &engine.Reservation{
 		Namespace: inner.Namespace, Name: caller.ID, Entry: c.rt.Nonces.Next(),

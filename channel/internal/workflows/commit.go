@@ -19,47 +19,47 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// No effect begins, and nothing leaves an activation, before the run's tape is in the call log:
+// The run's tape (the inputs needed to replay it) is written to the call log before any effect starts or any result is returned:
 //
 //	advance --> commit --> call --> advance --> commit --> the answer, or the stored run --> mark --> the record is settled
 //
-// recovery.go reads it again.
+// recovery.go replays the tape after a crash.
 
-// logged is what an activation knows of its call log.
+// logged is an activation's call log state.
 type logged struct {
-	log   *callLog // nil: the run is only stored at its checkpoints
+	log   *callLog // nil if the run is stored only at checkpoints
 	chain calllog.Chain
-	// committed: the activation has written, and overtaken: another has then gone on in its place.
+	// committed is set after the activation's first write. overtaken is set if another activation wrote first and took over.
 	committed, overtaken bool
 }
 
 // loggedTask is what a task keeps from one activation to the next.
 type loggedTask struct {
-	bytes           int       // in the call log since the run was stored
-	recovering      bool      // the run has been at work before
+	bytes           int       // bytes written to the call log since the last checkpoint
+	recovering      bool      // the run may have executed before, so its call log must be replayed
 	firstActivation int64     // callLog.activations when the task began
-	losses          int       // how often a rival has taken the run from this task
-	twinsUntil      time.Time // a second copy of the run may wake until then
+	losses          int       // how often another task has taken over the run from this one
+	twinsUntil      time.Time // latest time at which a duplicate of the run may wake
 }
 
-// The kinds of notes on a tape. They are a stored format.
+// Kinds of annotations on a run's tape. The values are persisted and must not change.
 const (
 	noteLink   = iota + 1 // the key of a link
-	noteLeft              // the activation has ended with the stored run
-	noteParked            // the same, and the run has gone to its mailbox
-	noteMoved             // a tapedMove
-	noteStep              // of the run's page
+	noteLeft              // the activation ended by storing the run
+	noteParked            // the activation ended by parking the run in its mailbox
+	noteMoved             // a migration, encoded as a tapedMove
+	noteStep              // a history step, encoded by Page.Tape
 )
 
-// endedAttribute is on a stored run whose activation has ended the run. If that event comes again, as a dead letter that is redriven,
-// it is no stale copy.
+// endedAttribute marks a stored run whose activation ended the run. If the event is later redriven as a dead letter, the
+// attribute keeps it from being discarded as a stale duplicate.
 const endedAttribute = "sidestepended"
 
 func bookmarkOf(s calllog.Activation) string {
 	return hex.EncodeToString(s.Run[:]) + "." + strconv.FormatUint(uint64(s.Number), 10)
 }
 
-// activationOf names the activation that goes on from e. A run without a bookmark is named after its record.
+// activationOf returns the call log ID of the activation that starts from e. Without a bookmark, the ID is derived from record.
 func (w *activation) activationOf(e *event.Event, record string) calllog.Activation {
 	run, number, _ := strings.Cut(w.run.Bookmark(), ".")
 	key, _ := hex.DecodeString(run)
@@ -85,16 +85,16 @@ func (w *activation) openChain() {
 	record := in.Name()
 	this := w.activationOf(e, record)
 	w.run.SetBookmark(bookmarkOf(calllog.Activation{Run: this.Run, Number: this.Number + 1}))
-	if replay := e.Get(letters.ReplayAttribute); replay != "" { // an operator wants it to run once more
+	if replay := e.Get(letters.ReplayAttribute); replay != "" { // an operator's replay is a new run, not a duplicate
 		this.Run = calllog.KeyOf(string(this.Run[:]), replay)
 	}
-	if w.chain = (calllog.Chain{Log: w.log.Log, Activation: this, Retry: w.retryLog}); in.Lease == nil { // a mailbox has one holder
+	if w.chain = (calllog.Chain{Log: w.log.Log, Activation: this, Retry: w.retryLog}); in.Lease == nil { // runs woken from a mailbox all use the zero Holder
 		holder := calllog.KeyOf(record)
 		w.chain.Holder = binary.LittleEndian.Uint64(holder[:])
 	}
 }
 
-// withoutLog has the run go on as with flow.DurableStart.
+// withoutLog disables the call log for this run, which then behaves as with flow.DurableStart.
 func (w *activation) withoutLog(why error) {
 	w.log = nil
 	w.rt.CallLogs.unlogged.Add(1)
@@ -106,7 +106,7 @@ func (w *activation) withoutLog(why error) {
 	}
 }
 
-// retryLog is calllog.Chain.Retry. A run waits for its call log for as long as it takes.
+// retryLog implements calllog.Chain.Retry. Call log errors are retried without limit, until the task stops.
 func (w *activation) retryLog(err error, attempt int) error {
 	const firstPause, longestPause, quietAttempts = 5 * time.Millisecond, 2 * time.Second, 10
 	if errors.Is(err, errors.ErrUnsupported) && w.chain.IsEmpty() {
@@ -125,13 +125,13 @@ func (w *activation) retryLog(err error, attempt int) error {
 	return nil
 }
 
-// commit is Undecided once all that the run has been told is stored, and the run is still this task's.
+// commit appends the run's new tape to the call log. It returns Undecided if that succeeded and this task still owns the run.
 func (w *activation) commit() engine.Outcome {
 	tape := w.run.TakeTape()
 	if len(tape) == 0 {
 		return engine.Outcome{}
 	}
-	if w.Context().Err() != nil { // that may have cut the computing short
+	if w.Context().Err() != nil { // cancellation may have interrupted the interpreter, so the tape is unreliable
 		return engine.EndAs(flow.GivenBack)
 	}
 	if w.chain.IsEmpty() && w.At().Event.Type != flow.StoredRunType {
@@ -167,7 +167,7 @@ func (w *activation) afterLogError(err error) engine.Outcome {
 	return engine.EndAs(flow.GivenBack)
 }
 
-// commitLeave ends the tape of an activation that stores its run with a verdict.
+// commitLeave writes the final tape entry of an activation that stores its run. v determines whether the run is parked.
 func (w *activation) commitLeave(v engine.Verdict) engine.Outcome {
 	if v == engine.MustDetour {
 		w.run.Note(noteParked, nil)
@@ -177,7 +177,7 @@ func (w *activation) commitLeave(v engine.Verdict) engine.Outcome {
 	return w.commit()
 }
 
-// markWhenSafe has the task end the activation's entries, once what the activation has returned is stored.
+// markWhenSafe arranges for the call log's end marker to be written, and unneeded files to be deleted, once outcome o is durable.
 func (w *activation) markWhenSafe(o *engine.Outcome) {
 	ends := o.Verdict == engine.Answered || o.Verdict == engine.Failed || o.Verdict == engine.Cancelled
 	releaseFiles := w.releaseFiles(o)
@@ -211,16 +211,17 @@ func later(a, b time.Time) time.Time {
 }
 
 const (
-	// staleFor is how many times checkpointAfter a large run may work by a table that is no longer the current one.
+	// staleFor is how many checkpoint intervals a large run may keep working with an outdated table.
 	staleFor = 30
-	// maxPassing is how many activations may pass it meanwhile: on Kafka a record that stays unsettled holds up later ones in the end.
+	// maxPassing forces a checkpoint after this many newer activations. On Kafka, an unacked record eventually blocks later ones.
 	maxPassing = 2000
-	// maxLogged is how many bytes a run may add to the call log before it is stored, however quickly.
+	// maxLogged forces an early checkpoint once a run has written this many bytes to the call log.
 	maxLogged = 16 << 20
 )
 
-// checkpointIsDue reports whether the run has worked for so many times checkpointAfter. With a call log a checkpoint only shortens
-// the replay, so it waits until the entries outweigh the run: else a loop would write all its items again and again.
+// checkpointIsDue reports whether to store the run, normally after the given number of checkpoint intervals. With a call log, a
+// checkpoint only shortens replay, so it is deferred until the log outgrows the run. Otherwise a loop would keep rewriting all
+// its items.
 func (w *activation) checkpointIsDue(times int64) bool {
 	worked, after := time.Since(w.Chain().Started), w.rt.Engine.CheckpointAfter()
 	if worked < time.Duration(times)*after {

@@ -12,19 +12,19 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// All that works on a run's data is computing, and is done in a turn: see cpuqueue.go.
+// All CPU work on a run's data must happen inside a turn granted by the cpuQueue.
 
-// maxComputing bounds the memory that expressions use while they run, which the budget does not count.
+// maxComputing caps the number of regular CPU slots. This bounds the working memory of expressions, which the budget does not track.
 const maxComputing = 8
 
-// budgetPerSlot is how much of the budget gives the workflow.Gate one more slot.
+// budgetPerSlot is the amount of memory budget per slot of the workflow.Gate.
 const budgetPerSlot = 256 << 20
 
-// stalledAfter is how long computing may stand still. A run computes for 50 ms at a time, unless a library does not return.
+// stalledAfter is how long a CPU turn may last before it counts as hung. Turns take 50 ms unless a library call hangs.
 const stalledAfter = time.Minute
 
-// Stalled returns an error while a workflow's run has been computing for a minute, and others have waited as long for their
-// turn. Nothing but the end of the process ends that computing.
+// Stalled returns an error if one run has held a CPU turn for a minute while others have waited just as long. Only restarting the
+// process can stop such a computation.
 func (rt *Runtime) Stalled() error { return rt.cpu.stalled(stalledAfter) }
 
 // WaitingForCPU returns how many runs wait for their turn to compute.
@@ -33,19 +33,19 @@ func (rt *Runtime) WaitingForCPU() int {
 	return n
 }
 
-// computer computes for one run. Any goroutine may use it.
+// computer schedules the CPU work of one run. It is safe for concurrent use.
 type computer struct {
 	cpu     *cpuQueue
 	owner   cpuOwner
-	entry   string        // of the run; "" outside a task
-	suspect *crashSuspect // nil unless a process may have died with the run
+	entry   string        // the run's flow.Run.Entry, or "" outside a task
+	suspect *crashSuspect // non-nil if the run may have crashed an earlier process
 }
 
 func (rt *Runtime) computerOf(s *flow.Step) computer {
 	return computer{cpu: rt.cpu, owner: cpuOwner{Namespace: s.Channel.Namespace, Workflow: s.Channel.Name}}
 }
 
-// compute runs f, which must wait for nothing, when it is the run's turn.
+// compute waits for a CPU turn and runs f in it. f must not block.
 func (c *computer) compute(f func()) {
 	if c.suspect != nil {
 		c.suspect.compute(f)
@@ -54,7 +54,7 @@ func (c *computer) compute(f func()) {
 	}
 }
 
-// computeLong is compute for work that gives way.
+// computeLong is like compute, but f may yield its turn to other runs.
 func (c *computer) computeLong(f func(leaveCPU)) {
 	if c.suspect != nil {
 		c.suspect.computeLong(f)
@@ -63,8 +63,8 @@ func (c *computer) computeLong(f func(leaveCPU)) {
 	}
 }
 
-// pause lets others compute. Any number of runs may be in a pause, so what they hold is charged, and they go on only
-// while their share of the budget has room, or once ctx has ended.
+// pause yields the CPU turn. Any number of runs can be paused, so their memory is charged to the budget. A run resumes only when
+// its share of the budget has space, or when ctx ends.
 func (m *runMemory) pause(ctx context.Context, leave leaveCPU, p workflow.Pause) {
 	m.fit(p.Memory)
 	leave(func() {
@@ -73,23 +73,23 @@ func (m *runMemory) pause(ctx context.Context, leave leaveCPU, p workflow.Pause)
 		}
 	})
 	for !p.HasGate && ctx.Err() == nil && !m.MayGrow() {
-		leave(func() { _ = m.Grow(ctx, 0) }) // the error is that of ctx
+		leave(func() { _ = m.Grow(ctx, 0) }) // fails only when ctx ends, which the loop checks
 	}
 }
 
-// memoryWait ends when the run is to wait for memory no longer.
+// memoryWait returns the context that bounds the run's waits for memory.
 func (w *activation) memoryWait() context.Context {
-	if w.ranOnce { // a stop has to store that, whatever it costs
+	if w.ranOnce { // on shutdown, exceed the budget rather than lose the result of an unrepeatable call
 		return w.Fetching()
 	}
 	return w.Context()
 }
 
-// withRun is compute for work in which the run may give way. It returns false if the end of the task has cut that off.
+// withRun runs f in a CPU turn that the interpreter may yield. It returns false if the task's cancellation interrupted f.
 func (w *activation) withRun(f func()) (whole bool) {
 	w.cutOff = false
 	w.computeLong(func(leave leaveCPU) {
-		if w.leave = leave; w.run != nil && w.run.GiveWay == nil { // once for each run, as a method value allocates
+		if w.leave = leave; w.run != nil && w.run.GiveWay == nil { // set only once, because creating a method value allocates
 			w.run.Gate, w.run.GiveWay = w.rt.gate, w.yield
 		}
 		f()
@@ -103,13 +103,13 @@ func (w *activation) yield(p workflow.Pause) (goOn bool) {
 	return !w.cutOff
 }
 
-// grow is withRun for work after which the run may be larger; text is what that decodes, or nil. It waits until the
-// workflow's share of the budget has room, and returns false if the task is to end first.
+// grow is like withRun for work that may enlarge the run. text is the input that f decodes, or nil. grow waits until the
+// workflow's share of the memory budget has space, and returns false if the task is cancelled first.
 func (w *activation) grow(text []byte, f func()) (done bool) {
 	ctx := w.memoryWait()
 	hasMemory, err := w.memory.expect(ctx, text)
 	for err == nil || w.Context().Err() == nil {
-		whole := w.withRun(func() { // room is checked within the turn: all runs that wait for theirs would find the same room
+		whole := w.withRun(func() { // check for space inside the turn, or all queued runs would count on the same free bytes
 			if done = hasMemory || err != nil || w.memory.MayGrow(); !done {
 				return
 			}
@@ -127,14 +127,14 @@ func (w *activation) grow(text []byte, f func()) (done bool) {
 	return false
 }
 
-// A purpose is a kind of a task's computing that has its own count of deaths, as each ends in another way.
+// Crashes are counted separately for each purpose of a computation. After MaxCrashes, each purpose gives up differently.
 const (
-	toRun  = "run"  // a dead letter with the event, or with the run and its signals
-	toWake = "wake" // a dead letter with the run as it was before
-	toHear = "hear" // the event is dropped, like one that is too large: as a dead letter it would start a run
+	toRun  = "run"  // dead-letters the event, or the run with its signals
+	toWake = "wake" // dead-letters the run as it was before waking
+	toHear = "hear" // drops the event, because redriving it as a dead letter would start a run
 )
 
-// computerFor returns the computer for work on e at the workflow s. The error wraps flow.ErrEndsProcess.
+// computerFor returns the computer for processing e at workflow s. After too many crashes it fails with flow.ErrEndsProcess.
 func (t runTask) computerFor(purpose string, s *flow.Step, e *event.Event) (c computer, err error) {
 	rt, in := t.rt, t.Input()
 	from := in.Origin()
@@ -144,7 +144,7 @@ func (t runTask) computerFor(purpose string, s *flow.Step, e *event.Event) (c co
 		return c, nil
 	}
 	names := append(in.Position(), in.Log)
-	if mailbox, _ := waits.FromMailbox(in.Lease); in.Lease != nil { // next time another record, or none, may end the wait
+	if mailbox, _ := waits.FromMailbox(in.Lease); in.Lease != nil { // identify the wait itself, since another record may end it next time
 		names = []string{mailbox.String(), strconv.Itoa(waits.WakesOf(e))}
 	}
 	c.suspect, err = rt.crashes.loadSuspect(t.Context(), c.owner, scope.Key(purpose, append(names, s.UID)...))
@@ -157,7 +157,7 @@ func (t runTask) computerFor(purpose string, s *flow.Step, e *event.Event) (c co
 	return c, err
 }
 
-// LastDeathAfter returns when a process last died after a time, or zero.
+// LastDeathAfter returns the latest time after t at which the previous process may have crashed, or the zero time.
 func (rt *Runtime) LastDeathAfter(t time.Time) time.Time {
 	if rt.crashes == nil {
 		return time.Time{}

@@ -9,25 +9,25 @@ import (
 	"time"
 )
 
-// This file decides which of the runs that want to compute does so next.
+// This file schedules CPU time fairly among workflow runs.
 //
 //	namespace a --+-- workflow 1: w1 w2 w3    The next turn goes to the namespace that has had the least time, there to the
 //	              '-- workflow 2: w4          workflow that has had the least, and there to the run that came first.
 //	namespace b ----- workflow 3: w5
 //
-// That is start-time fair queueing (Goyal, Vin and Cheng, 1996): nobody saves up time by being idle. Long work
-// leaves its turn now and then, but some of it cannot. So there are two slots beyond the usual ones: one for a workflow that
-// has no turn, and one for a namespace that has none. A small workflow does not wait for the end of a busy one's turn.
+// The algorithm is start-time fair queueing (Goyal, Vin and Cheng, 1996), so being idle earns no credit. Long computations yield
+// periodically, but some cannot. Two spare slots keep those from blocking small workflows: one is reserved for a workflow with no
+// running turn, and one for a namespace with no running turn.
 //
-// There are no goroutines: the end of a turn begins the next ones.
+// The queue has no goroutine of its own: ending a turn starts the next ones.
 
-// cpuOwner is whose time a turn takes.
+// cpuOwner identifies the workflow that a turn's CPU time is charged to.
 type cpuOwner struct{ Namespace, Workflow string }
 
-// cpuQueue hands out turns. Its methods may be called from any goroutine.
+// cpuQueue grants turns on the CPU to workflow runs. It is safe for concurrent use.
 type cpuQueue struct {
 	usual int
-	made  time.Time // times are kept as durations since then, which reads one clock instead of two
+	made  time.Time // epoch for all times here; time.Since reads one clock, whereas time.Now reads two
 
 	mu      sync.Mutex
 	slots   []cpuSlot
@@ -35,31 +35,31 @@ type cpuQueue struct {
 	arrived uint64
 }
 
-// cpuSlot has a turn, unless workflow is nil.
+// cpuSlot describes a running turn. The slot is free if workflow is nil.
 type cpuSlot struct {
 	workflow *cpuAccount
 	began    time.Duration
 	alone    bool
 }
 
-// cpuAccount is the time of a workflow, of a namespace, or of all.
+// cpuAccount tracks the CPU time used by a workflow, a namespace, or the entire process.
 type cpuAccount struct {
 	name     string
 	parent   *cpuAccount
 	used     time.Duration
-	turns    int          // just now
-	waiters  []*cpuWaiter // of a workflow, the first first
+	turns    int          // number of turns currently running
+	waiters  []*cpuWaiter // oldest first; only in a workflow's account
 	children map[string]*cpuAccount
 	waiting  []*cpuAccount // the children with waiters
-	floor    time.Duration // what the child had used that got the last turn
-	crowd    int           // idle children are forgotten when there are so many
+	floor    time.Duration // highest used time of any child when granted a turn; idle children catch up to it
+	crowd    int           // number of children at which the idle ones are pruned
 }
 
 type cpuWaiter struct {
 	since   time.Duration
 	number  uint64
 	alone   bool
-	granted chan int // the slot
+	granted chan int // receives the index of the granted slot
 }
 
 const (
@@ -67,7 +67,7 @@ const (
 	minCrowd   = 64
 )
 
-// newCPUQueue makes a cpuQueue in which one workflow has so many turns at once, at most.
+// newCPUQueue returns a cpuQueue that lets one workflow run at most slots turns concurrently.
 func newCPUQueue(slots int) *cpuQueue {
 	return &cpuQueue{usual: slots, made: time.Now(), slots: make([]cpuSlot, slots+spareSlots)}
 }
@@ -78,13 +78,13 @@ func (q *cpuQueue) do(o cpuOwner, f func()) {
 	f()
 }
 
-// leaveCPU ends a turn, calls meanwhile, which may wait for anything, and waits for another turn.
+// leaveCPU yields the current turn, calls meanwhile (which may block), and then waits for a new turn.
 type leaveCPU func(meanwhile func())
 
-// doLong is do for work that leaves its turn now and then.
+// doLong is like do, but f may yield its turn.
 func (q *cpuQueue) doLong(o cpuOwner, f func(leaveCPU)) { q.run(o, false, f) }
 
-// doAlone is doLong, and there is no other turn while f has one.
+// doAlone is like doLong, but its turns are exclusive: no other turn runs at the same time.
 func (q *cpuQueue) doAlone(o cpuOwner, f func(leaveCPU)) { q.run(o, true, f) }
 
 func (q *cpuQueue) run(o cpuOwner, alone bool, f func(leaveCPU)) {
@@ -153,7 +153,7 @@ func (q *cpuQueue) seat(workflow *cpuAccount, now time.Duration, alone bool) int
 	return at
 }
 
-// grant begins turns for as long as there are slots. Nobody overtakes a waiter that is next and has to be alone.
+// grant starts turns while slots are free. If the next waiter needs an exclusive turn, all others wait behind it.
 func (q *cpuQueue) grant(now time.Duration) {
 	for {
 		var next *cpuAccount
@@ -172,7 +172,7 @@ func (q *cpuQueue) grant(now time.Duration) {
 	}
 }
 
-// comesBefore compares two workflows that have waiters.
+// comesBefore reports whether workflow a is scheduled before workflow b. Both must have waiters.
 func (a *cpuAccount) comesBefore(b *cpuAccount) bool {
 	return cmp.Or(
 		cmp.Compare(a.parent.used, b.parent.used), cmp.Compare(a.parent.turns, b.parent.turns),
@@ -183,7 +183,7 @@ func (a *cpuAccount) comesBefore(b *cpuAccount) bool {
 
 func (a *cpuAccount) isIdle() bool { return a.turns == 0 && len(a.waiters) == 0 && len(a.waiting) == 0 }
 
-// child returns the account of somebody who asks for a turn.
+// child returns the named child account, and creates it if necessary.
 func (a *cpuAccount) child(name string) *cpuAccount {
 	c := a.children[name]
 	if c == nil {
@@ -222,7 +222,7 @@ func (a *cpuAccount) dequeue() *cpuWaiter {
 	return w
 }
 
-// waiting returns how many wait for a turn, and for how long the first of them has.
+// waiting returns the number of waiters, and how long the oldest has been waiting.
 func (q *cpuQueue) waiting() (n int, longest time.Duration) {
 	now := time.Since(q.made)
 	q.mu.Lock()
@@ -235,8 +235,8 @@ func (q *cpuQueue) waiting() (n int, longest time.Duration) {
 	return n, longest
 }
 
-// stalled returns an error if one turn has lasted for the limit, and somebody has waited as long. Either alone is no
-// reason: a long queue still advances, and a turn that holds up nobody does less harm than a restart.
+// stalled returns an error if one turn has run for limit and some waiter has waited just as long. Both conditions are needed: a
+// long queue may still be advancing, and a hung turn that blocks nobody does less harm than a restart.
 func (q *cpuQueue) stalled(limit time.Duration) error {
 	n, longest := q.waiting()
 	now := time.Since(q.made)

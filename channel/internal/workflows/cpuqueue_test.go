@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// crowd is runs that compute again and again, in simulated time.
+// crowd is a group of runs that request CPU turns in a loop, in simulated time.
 type crowd struct {
 	q    *cpuQueue
 	ctx  context.Context
@@ -26,7 +26,7 @@ func newCrowd(t *testing.T, slots int) *crowd {
 	return c
 }
 
-// add returns the time that the runs have had so far.
+// add starts runs for an owner, and returns a counter of the CPU time that they receive.
 func (c *crowd) add(o cpuOwner, runs int, turn time.Duration) *atomic.Int64 {
 	had := new(atomic.Int64)
 	for range runs {
@@ -44,7 +44,7 @@ func TestTimeIsSharedByNamespaceAndThenByWorkflow(t *testing.T) {
 		c := newCrowd(t, 8)
 		defer c.stop()
 		long := c.add(cpuOwner{"a", "long"}, 200, time.Second)
-		time.Sleep(time.Hour) // the others gain nothing by having been idle
+		time.Sleep(time.Hour) // workflows added later must get no credit for this idle hour
 		long.Store(0)
 		short := c.add(cpuOwner{"a", "short"}, 20, 100*time.Millisecond)
 		other := c.add(cpuOwner{"b", "other"}, 20, 300*time.Millisecond)
@@ -153,7 +153,7 @@ func TestAQueueIsStalledOnlyWhileAnEndlessTurnHoldsUpOthers(t *testing.T) {
 			}
 		}
 		c.add(cpuOwner{"a", "busy"}, 200, time.Second)
-		after(10*time.Minute, "<nil>") // each waits for minutes, but the queue advances
+		after(10*time.Minute, "<nil>") // not stalled: each run waits for minutes, but the queue advances
 		c.stop()
 		hung, end := cpuOwner{"a", "hung"}, make(chan struct{})
 		go c.q.do(hung, func() { <-end })

@@ -15,78 +15,77 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// This file finds the event whose computing ends the process, so that it does not end each next one too. A panic
-// can be contained; a lack of memory, an overflow of the stack, or a kill by the liveness probe cannot.
+// This file detects an event whose processing crashes the process, to prevent a crash loop. A panic can be recovered, but running
+// out of memory, a stack overflow, or a kill by the liveness probe cannot.
 //
-// Nothing is written for ordinary work. Work that a dead process may have had is a suspect. Each time that it computes:
+// Normal work writes nothing. Work that a crashed process may have been running is a suspect, and each of its computations does this:
 //
 //	write "one more death" --> compute --> take that back
 //	'------------------ no other run computes ---------'
 //
-// So a note is left only by a death during its own computing, and never by one during a call. Work whose note says MaxCrashes
-// is refused. Once it gets past the computing at which the process died, its count is forgotten: several kills that
-// happen to hit a healthy run do not add up.
+// The count is kept in a note (a small object in the payload store). Only a crash during the suspect's own computation raises it,
+// never a crash during a call. At MaxCrashes the work is rejected. The count is reset once the work gets past the computation
+// that crashed, so unrelated kills that happen to hit a healthy run do not add up.
 //
 // # Decisions
 //
-//   - Notes are in the payload store. A log cannot be asked by name, Kafka counts no deliveries, and an older release would
-//     take the records of a new side log for dead letters.
-//   - The backend's word is not enough to find suspects: JetStream may not have written down a delivery when the process
-//     dies. So work that was due before this process began is suspect as well, unless the last process left a note that
-//     it stopped in order.
-//   - A backlog may have millions of such records, so only the first of each log are suspects, and only the first
-//     computings are alone. The others are noted, too, and are alone after a death that has left their note.
-//   - Each of these guesses may miss the guilty event. That costs one more death, after which it is among the first.
-//   - While the store is away, work goes on without notes. An outage must not stop the workflows that do not need the store.
+//   - Counts are in the payload store, because a log has no lookup by name, Kafka does not count deliveries, and an older release
+//     would mistake the records of a new side log for dead letters.
+//   - The backend's redelivery flag misses some suspects: JetStream may not have persisted a delivery before the crash. So work
+//     that was due before this process started is also suspect, unless the previous process recorded a clean shutdown.
+//   - A backlog may hold millions of such records. So only the first records of each log are suspects, and only the first
+//     computations run exclusively. Later ones still write a note, and run exclusively if a crash leaves that note behind.
+//   - These heuristics may miss the culprit. That costs one more crash, after which it is among the first records.
+//   - While the store is down, work continues without notes. An outage must not stop workflows that do not need the store.
 
-// crashNotes are shared by all processes, and outlast them. A *claimcheck.Checkroom has these methods.
+// crashNotes is durable storage shared by all processes. *claimcheck.Checkroom implements it.
 type crashNotes interface {
 	PutGlobalNote(ctx context.Context, name string, text []byte, ttl time.Duration) error
-	// GlobalNote returns claimcheck.ErrNotFound if there is none.
+	// GlobalNote returns claimcheck.ErrNotFound if the note does not exist.
 	GlobalNote(ctx context.Context, name string) ([]byte, error)
 	DeleteGlobalNote(ctx context.Context, name string) error
 }
 
-// MaxCrashes deaths during its computing make work a dead letter.
+// MaxCrashes is how many times a run may crash the process before it is dead-lettered.
 const MaxCrashes = 3
 
 const (
-	// The names of notes, and their text, are a stored format.
+	// Note names and contents are persisted and must stay compatible.
 	crashNotePrefix = "computing-"
-	crashNoteFormat = "%d %d" // deaths, and the number of the furthest computing that had one
+	crashNoteFormat = "%d %d" // crashSuspect.deaths and crashSuspect.diedAt
 	stoppedNote     = crashNotePrefix + "stopped"
 
-	// crashNoteTimeout limits one access to the store, and crashStorePause is how long it is left alone after a failure.
+	// crashNoteTimeout limits each store access. After a failure, the store is not used for crashStorePause.
 	crashNoteTimeout = 3 * time.Second
 	crashStorePause  = 30 * time.Second
 
-	// A log's suspects are as many records as its window has, and all that come within suspectPeriod: the
-	// acknowledgements of a process's last moments may be lost, too.
+	// The suspects of a log are its first window of records, plus all that arrive within suspectPeriod, because the acks sent
+	// just before a crash may have been lost too.
 	suspectPeriod = 5 * time.Second
-	// maxAlone computings of suspects without a note are alone.
+	// maxAlone is how many computations run exclusively for suspects that have no recorded crash yet.
 	maxAlone = 64
-	// suspectResetAfter is the time without suspects after which both are counted anew.
+	// suspectResetAfter is how long no suspect must appear before a suspectStreak is reset.
 	suspectResetAfter = time.Minute
 )
 
-// crashWatch is one process's part. Its methods may be called from any goroutine.
+// crashWatch detects runs that crashed earlier processes. It is safe for concurrent use.
 type crashWatch struct {
 	notes  crashNotes
 	cpu    *cpuQueue
 	logger *slog.Logger
 	began  time.Time
 
-	asked   atomic.Bool   // whether the last process has stopped in order
-	told    chan struct{} // closed when orderly is set
-	orderly bool
+	checkStarted atomic.Bool   // checkLastShutdown has been started
+	checked      chan struct{} // closed once orderly is valid
+	orderly      bool
 
 	mu        sync.Mutex
 	logs      map[string]*suspectStreak
 	alone     suspectStreak
-	awayUntil time.Time
+	downUntil time.Time
 }
 
-// suspectStreak counts what comes without a quiet time in between.
+// suspectStreak counts occurrences that are at most suspectResetAfter apart.
 type suspectStreak struct {
 	first, last time.Time
 	n           int
@@ -99,23 +98,23 @@ func (s *suspectStreak) add(now time.Time) {
 	s.last, s.n = now, s.n+1
 }
 
-// newCrashWatch makes the crashWatch of a process that begins now.
+// newCrashWatch returns a crashWatch that treats the current time as the start of the process.
 func newCrashWatch(notes crashNotes, q *cpuQueue, logger *slog.Logger) *crashWatch {
-	return &crashWatch{notes: notes, cpu: q, logger: logger, began: time.Now(), told: make(chan struct{}), logs: make(map[string]*suspectStreak)}
+	return &crashWatch{notes: notes, cpu: q, logger: logger, began: time.Now(), checked: make(chan struct{}), logs: make(map[string]*suspectStreak)}
 }
 
 // suspectOrigin says where work comes from.
 type suspectOrigin struct {
-	// Log has it, of which a process works on Window records at once.
+	// Log is the log that holds the work. Window is how many of its records a process handles concurrently.
 	Log    string
 	Window int
-	// Due is since when it could be worked on.
+	// Due is when the work became ready to run.
 	Due time.Time
-	// Again: the backend says that some process has had it before.
+	// Again is set if the backend reports a redelivery.
 	Again bool
 }
 
-// isSuspect reports whether a process may have died with the work. It is asked once, before the work first computes.
+// isSuspect reports whether a process may have crashed while running the work. Call it once, before the work's first computation.
 func (w *crashWatch) isSuspect(o suspectOrigin) bool {
 	if w.lastDeath(o.Due).IsZero() && (o.Due.Before(w.began) || !o.Again) {
 		return false
@@ -133,43 +132,43 @@ func (w *crashWatch) isSuspect(o suspectOrigin) bool {
 	return s.n <= o.Window || now.Sub(s.first) < suspectPeriod
 }
 
-// lastDeath returns the latest time at which the process before this one may have died. It is zero if that is before t, or
-// if the process has stopped in order.
+// lastDeath returns the latest time at which the previous process may have crashed. It returns the zero time if that was before
+// t, or if the previous process shut down cleanly.
 func (w *crashWatch) lastDeath(t time.Time) time.Time {
-	if !w.asked.Load() && !w.asked.Swap(true) {
-		go w.askHowTheLastEnded()
+	if !w.checkStarted.Load() && !w.checkStarted.Swap(true) {
+		go w.checkLastShutdown()
 	}
 	if t.Before(w.began) {
-		if <-w.told; !w.orderly {
+		if <-w.checked; !w.orderly {
 			return w.began
 		}
 	}
 	return time.Time{}
 }
 
-// askHowTheLastEnded uses up the note of an orderly stop, so that it says nothing about the end of this process.
-func (w *crashWatch) askHowTheLastEnded() {
-	defer close(w.told)
+// checkLastShutdown reads the clean-shutdown note and deletes it, so that it cannot hide a later crash of this process.
+func (w *crashWatch) checkLastShutdown() {
+	defer close(w.checked)
 	ctx, cancel := context.WithTimeout(context.Background(), crashNoteTimeout)
 	defer cancel()
 	_, err := w.notes.GlobalNote(ctx, stoppedNote)
 	w.orderly = err == nil && w.notes.DeleteGlobalNote(ctx, stoppedNote) == nil
 }
 
-// stop notes that the process has stopped in order. Nothing computes any more.
+// stop records a clean shutdown. Call it after all computations have ended.
 func (w *crashWatch) stop() {
-	if !w.asked.Load() {
-		return // the former note, or its absence, is still true
+	if !w.checkStarted.Load() {
+		return // no workflow ran in this process, so the previous process's shutdown state still applies
 	}
-	if <-w.told; !w.isAway() {
-		_ = w.write(stoppedNote, []byte("in order")) // without it the next process only takes more care
+	if <-w.checked; !w.storeIsDown() {
+		_ = w.write(stoppedNote, []byte("in order")) // if this fails, the next process is merely more cautious
 	}
 }
 
-// loadSuspect reads the note of some work that isSuspect has named. name is the same in each process, and fit for a note; ctx ends
-// with the work. The suspect is nil while the store is away. The error wraps flow.ErrEndsProcess.
+// loadSuspect loads the crash count of suspect work. name must be a valid note name that is stable across processes, and ctx must
+// last as long as the work. It returns nil while the store is down, and fails with flow.ErrEndsProcess after MaxCrashes.
 func (w *crashWatch) loadSuspect(ctx context.Context, owner cpuOwner, name string) (*crashSuspect, error) {
-	if w.isAway() {
+	if w.storeIsDown() {
 		return nil, nil
 	}
 	s := &crashSuspect{watch: w, life: ctx, owner: owner, name: crashNotePrefix + name, busy: make(chan struct{}, 1)}
@@ -183,7 +182,7 @@ func (w *crashWatch) loadSuspect(ctx context.Context, owner cpuOwner, name strin
 		}
 		return nil, nil
 	default:
-		_, _ = fmt.Sscanf(string(text), crashNoteFormat, &s.deaths, &s.diedAt) // a text that we cannot read counts no death
+		_, _ = fmt.Sscanf(string(text), crashNoteFormat, &s.deaths, &s.diedAt) // an unparsable note counts as no crashes
 	}
 	if s.deaths >= MaxCrashes {
 		return nil, fmt.Errorf("%w %d times while it computed nothing but this run, perhaps for lack of memory: "+
@@ -192,7 +191,7 @@ func (w *crashWatch) loadSuspect(ctx context.Context, owner cpuOwner, name strin
 	return s, nil
 }
 
-// write replaces a note, or with nil deletes it. It has no context, as a note must also be taken back during a stop.
+// write replaces a note, or deletes it if text is nil. It takes no context, because notes must be reverted even during shutdown.
 func (w *crashWatch) write(name string, text []byte) error {
 	ctx, cancel := context.WithTimeout(context.Background(), crashNoteTimeout)
 	defer cancel()
@@ -209,61 +208,61 @@ func (w *crashWatch) mayBeAlone() bool {
 	return w.alone.n <= maxAlone
 }
 
-func (w *crashWatch) isAway() bool {
+func (w *crashWatch) storeIsDown() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return time.Now().Before(w.awayUntil)
+	return time.Now().Before(w.downUntil)
 }
 
 func (w *crashWatch) failed(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if now := time.Now(); !now.Before(w.awayUntil) {
-		w.awayUntil = now.Add(crashStorePause)
+	if now := time.Now(); !now.Before(w.downUntil) {
+		w.downUntil = now.Add(crashStorePause)
 		w.logger.Warn("cannot note in the payload store which runs compute: until it is back, a run that ends the process is not found", "error", err)
 	}
 }
 
-// crashSuspect is work that a process may have died with. Its methods may be called from any goroutine.
+// crashSuspect tracks work that may have crashed an earlier process. It is safe for concurrent use.
 type crashSuspect struct {
 	watch *crashWatch
 	life  context.Context
 	owner cpuOwner
 	name  string
 
-	busy     chan struct{} // has an element during compute; guards the fields below
-	computed int           // times, in this process
+	busy     chan struct{} // lock held during compute; guards the fields below
+	computed int           // number of computations in this process
 	replays  bool          // see setReplaying
-	deaths   int           // while it was alone
-	diedAt   int           // the furthest computing that has left a note; 0: none has, or it is passed
+	deaths   int           // number of crashes while this work ran exclusively
+	diedAt   int           // number of the furthest computation that crashed; 0 if none, or once it has succeeded
 }
 
-// deathCount returns how many count so far.
+// deathCount returns the number of crashes attributed to this work.
 func (s *crashSuspect) deathCount() int {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
 	return s.deaths
 }
 
-// setReplaying says whether the next computings only bring the work back to where it was. They get it past nothing: after each death there
-// are more of them.
+// setReplaying marks the following computations as replay. They do not count as progress past the crash point, because there can
+// be more to replay after each crash.
 func (s *crashSuspect) setReplaying(is bool) {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
 	s.replays = is
 }
 
-// compute runs f in a turn, with a note that only a death leaves behind.
+// compute runs f in a CPU turn. It writes a note first and reverts it afterwards, so the note survives only if f crashes.
 func (s *crashSuspect) compute(f func()) { s.computeLong(func(leaveCPU) { f() }) }
 
-// computeLong is compute for work that leaves its turn now and then. A death does not count meanwhile, as others compute.
+// computeLong is like compute, but f may yield its turn. A crash while it has yielded is not counted, since other runs are computing.
 func (s *crashSuspect) computeLong(f func(leaveCPU)) {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
 	w, left := s.watch, false
-	defer func() { // a call must not begin while a death would count
+	defer func() { // keep trying to revert the note, or a crash during the next call would be blamed on this run
 		for backoff := (sleep.Backoff{First: 100 * time.Millisecond, Max: crashStorePause}); left && backoff.Wait(s.life); {
-			left = s.takeBack() != nil
+			left = s.revertNote() != nil
 		}
 	}()
 	tried, written, number := false, false, s.computed+1
@@ -271,7 +270,7 @@ func (s *crashSuspect) computeLong(f func(leaveCPU)) {
 		s.computed = number
 	}
 	note := func(deaths int) {
-		if w.isAway() {
+		if w.storeIsDown() {
 			return
 		}
 		err := w.write(s.name, fmt.Appendf(nil, crashNoteFormat, deaths, max(s.diedAt, number)))
@@ -279,8 +278,8 @@ func (s *crashSuspect) computeLong(f func(leaveCPU)) {
 			w.failed(err)
 		}
 	}
-	end := func() { left = tried && s.takeBack() != nil && written } // also after an error, as the note may be there
-	if w.isAway() || s.diedAt == 0 && !w.mayBeAlone() {
+	end := func() { left = tried && s.revertNote() != nil && written } // revert even a failed write, which may have been stored
+	if w.storeIsDown() || s.diedAt == 0 && !w.mayBeAlone() {
 		defer end()
 		note(s.deaths)
 		w.cpu.doLong(s.owner, f)
@@ -297,8 +296,8 @@ func (s *crashSuspect) computeLong(f func(leaveCPU)) {
 	})
 }
 
-// takeBack keeps the earlier deaths until the work has got past them.
-func (s *crashSuspect) takeBack() (err error) {
+// revertNote undoes the note written for a computation. It keeps earlier crashes until the work gets past the crash point.
+func (s *crashSuspect) revertNote() (err error) {
 	var text []byte
 	if s.computed < s.diedAt {
 		text = fmt.Appendf(nil, crashNoteFormat, s.deaths, s.diedAt)

@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// store is Notes in memory. An access takes a millisecond.
+// store is an in-memory crashNotes. Each access takes a millisecond.
 type store struct {
 	mu       sync.Mutex
 	notes    map[string][]byte
@@ -51,7 +51,7 @@ func (s *store) GlobalNote(_ context.Context, name string) (text []byte, err err
 	return text, err
 }
 
-// process goes on after its death, but the next one has the store as it was then.
+// process simulates a process. A simulated crash does not stop it, but snapshots the store for the next process.
 type process struct {
 	*crashWatch
 	t     *testing.T
@@ -79,7 +79,7 @@ func (p *process) next() *process {
 	return start(p.t, *p.left.Load())
 }
 
-// run computes so many times, with a call after each. The process dies in a phase: 1 is the first computing, 2 the call.
+// run alternates computations and calls. The process crashes in phase dies: 1 is the first computation, 2 the first call, and so on.
 func (p *process) run(name string, computings, dies int) error {
 	if !p.isSuspect(longAgo) {
 		p.t.Errorf("%s is no suspect", name)
@@ -105,11 +105,11 @@ func TestTheThirdDeathWhileItComputesCondemnsWork(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			want := MaxCrashes
 			if dies > 2*maxAlone {
-				want++ // it is not alone the first time
+				want++ // the first crash is not counted, because the work did not run exclusively
 			}
 			p := start(t, nil)
 			for death := range want {
-				for _, phase := range []int{2, dies} { // a death in an earlier call neither counts nor clears it
+				for _, phase := range []int{2, dies} { // a crash during an earlier call must neither raise nor reset the count
 					if phase > dies {
 						continue
 					}
@@ -199,7 +199,7 @@ func TestOrdinaryWorkAndABacklogAfterAnOrderlyStopAreNoSuspects(t *testing.T) {
 		if p.stop(); p.store.accesses != 2 {
 			t.Errorf("the store was used %d times, want once at the start and once at the stop", p.store.accesses)
 		}
-		p = p.next().next() // a process that computes nothing changes nothing
+		p = p.next().next() // a process that runs no workflow preserves the clean-shutdown note
 		if p.isSuspect(longAgo) {
 			t.Error("a backlog is suspect after an orderly stop")
 		}

@@ -1,20 +1,20 @@
-// Package workflows runs a workflow as a kind of step. The language and its interpreter are internal/workflow.
+// Package workflows runs a workflow as a kind of step. The language and its interpreter are in internal/workflow.
 //
-//	runtime.go     what the Runtime needs, and what all runs share (cache.go)
-//	activation.go  a run, from when it is read until it ends or is stored; shortsleep.go: its short waits
-//	calls.go       its effects; http.go for plain HTTP, logins.go for secrets and tokens
-//	commit.go      its results are stored before it acts on them, in calllogs.go; recovery.go: how it goes on after a crash
-//	attempts.go    which calls are made again, and when
-//	limits.go      calls that wait for a limit
-//	answers.go     calls whose answers come late
-//	files.go       data that it passes on unread, with package runfiles
-//	waits.go       how a run goes to its mailbox, and wakes; events.go: which events are for it
-//	compute.go     its computing, in turns from cpuqueue.go; crashwatch.go: a run that ends the process
-//	memory.go      its memory; breadth.go: a bound on runs that start each other
-//	history.go     what is recorded of it
-//	schedule.go    a run that the clock starts
-//	newest.go      a stored run that an operator inspects or gives a corrected definition; overdue.go: the events that a dead run has missed
-//	migrate.go     which waiting runs get the newest definition; migration.go: how each then takes it
+//	runtime.go     the Runtime, its dependencies, and the caches that all runs share (cache.go)
+//	activation.go  executes a run until it ends or is stored; shortsleep.go: short sleeps in memory
+//	calls.go       performs effects (calls and emits); http.go: plain HTTP; logins.go: secrets and tokens
+//	commit.go      writes results to the call log (calllogs.go) before acting on them; recovery.go: replay after a crash
+//	attempts.go    which calls are retried, and when
+//	limits.go      calls throttled by a rate or concurrency limit
+//	answers.go     calls with late answers
+//	files.go       data that a run passes on by reference, using package runfiles
+//	waits.go       parks a run in its mailbox and wakes it; events.go: matches events against its filters
+//	compute.go     CPU work, scheduled in turns by cpuqueue.go; crashwatch.go: detects runs that crash the process
+//	memory.go      memory accounting; breadth.go: limits runs that start each other
+//	history.go     records a run's history
+//	schedule.go    starts scheduled runs; dryrun.go: simulates calls for "sidestep test"
+//	newest.go      inspects a stored run or updates its definition; overdue.go: events that a dead-lettered run missed
+//	migrate.go     decides which waiting runs get the newest definition; migration.go: applies that decision to a run
 //
-// A call has a goroutine of its own while the run has something else to wait for. Its activation awaits it.
+// A call gets its own goroutine only if the run must also wait for something else. The activation waits for these goroutines.
 package workflows

@@ -30,7 +30,7 @@ type DryRun struct {
 	*workflow.Run
 	// Secrets, Serve and Document must be set before the first Attempt.
 	Secrets Secrets
-	// Serve answers a request, and says how long that takes. An Outcome.Err is one of package egress.
+	// Serve returns the simulated response to a request, and its duration. Outcome.Err must be an error from package egress.
 	Serve func(*workflow.Request) (workflow.Outcome, time.Duration)
 	// Document returns the OpenAPI document at a URL.
 	Document func(*workflow.Effect, *url.URL) []byte
@@ -68,14 +68,14 @@ func NewDryRun(c *flow.Channel, p *workflow.Program, id string, input workflow.M
 	return d, nil
 }
 
-// DryAttempt is a call under way.
+// DryAttempt is a simulated call in flight.
 type DryAttempt struct {
-	// Takes is when End is to be called, unless the run no longer wants the effect by then.
+	// Takes is the call's duration. Call End after that time, unless the run has cancelled the effect.
 	Takes time.Duration
-	// Status is the answer's; without one Err says why.
+	// Status is the response's HTTP status. If there was no response, Err says why.
 	Status int
 	Err    error
-	// Promised: the answer is to come as a signal for the effect's Key. It has to be one of the Choices, if there are any.
+	// Promised is set if the answer will arrive later, as a signal for the effect's Key. Choices, if any, lists the valid answers.
 	Promised bool
 	Choices  []string
 
@@ -84,7 +84,7 @@ type DryAttempt struct {
 	within     time.Duration
 }
 
-// Attempt begins an attempt at an effect that calls a server. The error is for the run to get at once.
+// Attempt starts an attempt at an effect that calls a server. The caller should deliver any error to the run immediately.
 func (d *DryRun) Attempt(ctx context.Context, e *workflow.Effect) (_ *DryAttempt, err error) {
 	w, server := d.activation, &dryServer{run: d, effect: e}
 	c := &call{computer: &w.computer, rt: w.rt, step: w.step, effect: e, key: d.Key(e), memory: memoryReservation{of: w.memory}, attempt: server}
@@ -112,7 +112,7 @@ func (d *DryRun) Attempt(ctx context.Context, e *workflow.Effect) (_ *DryAttempt
 	return a, nil
 }
 
-// End gives the run the outcome, unless the call is to be made again after a pause.
+// End delivers the call's outcome to the run, or returns the pause before a retry.
 func (a *DryAttempt) End() (pause time.Duration, again bool) {
 	w, c, now := a.activation, a.call, a.activation.rt.now()
 	w.run.EndAttempt(c.effect, true)
@@ -134,7 +134,7 @@ func (d *DryRun) Key(e *workflow.Effect) string {
 	return flow.Run{ID: d.id, Entry: d.id}.Key("", e.Key)
 }
 
-// Event returns the event that an effect sends, also as a request. The error is for the run to get.
+// Event returns the event that an effect sends, as a message and as an HTTP request. The caller should deliver any error to the run.
 func (d *DryRun) Event(effect *workflow.Effect) (workflow.Message, *workflow.Request, error) {
 	e, err := parseEvent(effect)
 	if err != nil {
@@ -150,7 +150,7 @@ func (d *DryRun) Event(effect *workflow.Effect) (workflow.Message, *workflow.Req
 	return m, r, err
 }
 
-// ErrorOfFlow returns the error of a task whose flow has ended with a fault.
+// ErrorOfFlow converts the fault of a called flow into the calling task's error.
 func (*DryRun) ErrorOfFlow(fault *workflow.Error) *workflow.Error {
 	return errorOfFlow(&callers.Failure{Error: callers.JSON(fault.JSON())})
 }
@@ -161,7 +161,7 @@ type drySender struct {
 	egress.Caller
 }
 
-// dryServer is the network of one attempt.
+// dryServer simulates the network for one attempt.
 type dryServer struct {
 	run    *DryRun
 	effect *workflow.Effect
@@ -175,7 +175,7 @@ func (*dryServer) End(*egress.Result)    {}
 // Call implements egress.Caller.
 func (s *dryServer) Call(_ context.Context, c *egress.Call, timeout time.Duration) (*egress.Response, egress.Result) {
 	switch {
-	case c.MaxAnswer == maxAuthorityAnswer: // one answer does for discovery and for the token
+	case c.MaxAnswer == maxAuthorityAnswer: // one response serves for both OIDC discovery and the token request
 		issuer, _, _ := strings.Cut(c.URL.String(), "/.well-known/")
 		body, _ := json.Marshal(map[string]string{"issuer": issuer, "token_endpoint": issuer + "/token", "access_token": "test-token"})
 		return &egress.Response{Body: body}, egress.Result{Status: http.StatusOK}
@@ -207,9 +207,9 @@ func (s *dryServer) exchange(r *workflow.Request, timeout time.Duration) (*egres
 	return response, response.Result(o.Status, s.run.activation.rt.now)
 }
 
-// Send implements engine.Attempt. A body is the data of an event, whose attributes may be given as headers.
+// Send implements engine.Attempt. The response body becomes the reply event's data, and ce-* headers set its attributes.
 func (s *dryServer) Send(_ context.Context, sent *egress.Request, _ engine.Link) egress.Result {
-	_, r, _ := s.run.Event(s.effect) // Attempt has read it
+	_, r, _ := s.run.Event(s.effect) // cannot fail: Attempt already parsed the event
 	r.Header["idempotency-key"] = sent.IdempotencyKey
 	response, res := s.exchange(r, s.run.activation.rt.Timeout(s.run.activation.step))
 	switch {

@@ -11,10 +11,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// Sort returns a part for each name that the filters of the workflow s give an event of its Broker.
+// Sort matches a Broker event against the filters of workflow s, and returns one part for each wait key that it matches.
 func (t runTask) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []join.Part, _ error) {
 	if s.Workflow == nil {
-		return nil, nil // another object has taken its name
+		return nil, nil // the workflow was replaced by another kind of object with the same name
 	}
 	c, err := t.computerFor(toHear, s, e)
 	if err != nil {
@@ -66,7 +66,7 @@ func (t runTask) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []jo
 
 func (runTask) EarlyEvent() time.Duration { return workflow.EarlyEvent }
 
-// parseEvent returns the event of an effect as the workflow has written it.
+// parseEvent parses the event that the workflow built for an effect.
 func parseEvent(effect *workflow.Effect) (*event.Event, error) {
 	e, err := event.FromFields([]event.Attribute{{Name: "content-type", Value: event.StructuredContentType}}, effect.Event)
 	if err != nil {

@@ -38,7 +38,7 @@ func (w *activationFiles) StoresEvents(target string) bool {
 	return target == "" || w.step.Workflow.Targets[target].Channel != ""
 }
 
-// keepsInput reports whether the input of a run that begins is a file.
+// keepsInput reports whether a new run takes its input as a file reference instead of reading it.
 func (w *activation) keepsInput() bool {
 	if w.definition == w.step.Workflow.Definition {
 		return w.step.Channel.KeepsInput
@@ -46,8 +46,8 @@ func (w *activation) keepsInput() bool {
 	return workflow.KeepsInput(w.definition)
 }
 
-// reserveFiles reports false if a new run has to wait for room in the payload store. Each answer is expected to be as large as the
-// input. A run that may have made calls never waits: another record would not find its call log.
+// reserveFiles reserves payload store space for a new run, assuming answers as large as the input. It returns false if the run
+// must wait. A run that may have made calls never waits, because it would get a new record and lose its call log.
 func (w *activation) reserveFiles() bool {
 	e := w.At().Event
 	if w.rt.Claims == nil || e.Payload == nil || e.Type == flow.StoredRunType || !w.step.Channel.KeepsInput || w.memory.forRun != nil || w.mayHaveBegun() {
@@ -66,7 +66,7 @@ func (w *activation) mayHaveBegun() bool {
 	return !w.Input().OthersUntil(w.Input().Received, w.rt.LastDeathAfter).IsZero()
 }
 
-// reserveFilesAgain counts the answers that a run has yet to get, if it began before this activation.
+// reserveFilesAgain reserves payload store space for the answers that a resumed run still expects.
 func (w *activation) reserveFilesAgain() {
 	if w.fileSpace > 0 || w.run == nil || len(w.run.Files()) == 0 {
 		return
@@ -76,19 +76,19 @@ func (w *activation) reserveFilesAgain() {
 	w.rt.starts.Resume(w.step.Channel.Namespace, w.fileSpace)
 }
 
-// takenInput is the file that a task has made of an event. The task may begin its run several times.
+// takenInput caches the file created from an input event, because a task may start its run several times.
 type takenInput struct {
 	of   *event.Event
 	file *workflow.File
 }
 
-// takeInput makes a file of the data of e. From now on the end of the run deletes that, and not the end of its record, which may be a copy.
+// takeInput turns e's data into a file. It is then deleted when the run ends, not when the record (perhaps a duplicate) is acked.
 func (w *activation) takeInput(e *event.Event) (*workflow.File, error) {
 	if taken := w.memory.input; taken.of == e {
 		return taken.file, nil
 	}
 	store := w.files()
-	// A flow that calls this workflow may hold the quota until it has the answer, so its plain data does not wait.
+	// Uncompressed input from a calling flow never waits for quota: the caller may hold that quota until it gets its answer.
 	store.WaitsForQuota = w.Input().MayWaitForQuota() && !w.mayHaveBegun() && (gunzip.Is(e.ContentEncoding()) || len(flow.ContextIn(e).Returns) == 0)
 	f, err := store.Take(w.Context(), e)
 	if err != nil {
@@ -101,10 +101,10 @@ func (w *activation) takeInput(e *event.Event) (*workflow.File, error) {
 	return f, nil
 }
 
-// save returns e as the stored run.
+// save returns a copy of e that contains the serialized, signed run.
 func (w *activation) save(e *event.Event) *event.Event {
 	if files := w.run.Files(); files != nil {
-		e, _ = w.files().Renew(w.Context(), e, files) // else it is tried again for the record
+		e, _ = w.files().Renew(w.Context(), e, files) // a failed renewal is retried when the record is encoded
 	}
 	w.withRun(func() { e = w.rt.Signer.StoreRun(w.step.Channel, e, w.run.Save()) })
 	return e
@@ -117,14 +117,14 @@ func (w *activation) output(step workflow.Step) (*event.Event, error) {
 		return answer, nil
 	}
 	p, err := w.files().Payload(f, true)
-	if own := w.files().Owned(w.run.Files())[payload.Object(p)]; own != nil && !w.memory.recovering { // else it may have been stored before
+	if own := w.files().Owned(w.run.Files())[payload.Object(p)]; own != nil && !w.memory.recovering { // after a crash, an earlier copy of the answer may share the file
 		p = own
 	}
 	answer.DataContentType = f.ContentType
 	return payload.With(answer, p), err
 }
 
-// releaseFiles returns what deletes the files of a run that ends with o, to be called once that is safe; or nil. A dead letter keeps them.
+// releaseFiles returns a function, or nil, that deletes a finished run's files once o is durable. A dead letter keeps its files.
 func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 	if o.Verdict != engine.Answered && o.Verdict != engine.Cancelled || w.run == nil || w.run.Files() == nil {
 		return nil
@@ -132,10 +132,10 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 	task, payloads, discards, store, files, input := w.Task, w.writer.Payloads(), w.rt.Discards, w.files(), w.run.Files(), w.memory.input
 	owned := store.Owned(files)
 	if o.Answer != nil && owned[payload.Object(o.Answer.Payload)] != nil {
-		owned[payload.Object(o.Answer.Payload)] = o.Answer.Payload // it knows whether it is lent, or a caller gets it
+		owned[payload.Object(o.Answer.Payload)] = o.Answer.Payload // this value tracks whether the payload is lent out or goes to a caller
 	}
 	if o.Verdict == engine.Cancelled && w.At().Event.Type == flow.StoredRunType {
-		w.SetEvent(runfiles.WithoutFiles(w.At().Event)) // its list is out of date
+		w.SetEvent(runfiles.WithoutFiles(w.At().Event)) // the stored run's file list is out of date
 	}
 	isInputAtHand := w.At().Event.Type != flow.StoredRunType
 	return func() error {
@@ -147,25 +147,25 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 				continue
 			}
 			isInput := input.of != nil && object == payload.Object(input.of.Payload)
-			if isInput { // the task deletes it, unless it makes a dead letter of it
+			if isInput { // hand the input back to the task, which deletes it unless a dead letter needs it
 				payloads.Withdraw(p)
 			}
 			if (!isInput || !isInputAtHand) && payloads.Owns(p) {
 				discards.Add(p, payload.Settled{})
-				payloads.Publishing(p) // only once
+				payloads.Publishing(p) // keeps the task from deleting p a second time
 			}
 		}
 		return nil
 	}
 }
 
-// keepsAnswer reports whether the call has to make a file of its answer. In a DryRun the run does that, in memory.
+// keepsAnswer reports whether the call must store its answer as a file. In a DryRun, the interpreter does that in memory instead.
 func (c *call) keepsAnswer() bool { return c.effect.Keeps && !c.rt.dry }
 
 // readBuffers is about the memory that reading a large file takes.
 const readBuffers = 1 << 20
 
-// stream has a call send the files of its request, and store its answer. end is to be called once the call has its outcome.
+// stream configures a call to stream its request's files and to store its answer as a file. Call end once the outcome is set.
 func (c *call) stream(ctx context.Context, r *workflow.Request, options *egress.Call, mask workflow.Mask) (end func(), err error) {
 	var answer *workflow.File
 	var buffers int64
@@ -198,7 +198,7 @@ func (c *call) stream(ctx context.Context, r *workflow.Request, options *egress.
 	}, nil
 }
 
-// discard deletes a file that the run does not get. f may be nil.
+// discard deletes a file that will not be delivered to the run. f may be nil.
 func (c *call) discard(f *workflow.File) {
 	if f != nil {
 		p, _ := c.files().Payload(f, f.Shared)
@@ -213,13 +213,13 @@ func notStored(err error) error {
 	return err
 }
 
-// takeFile makes a file of the answer of a step or a flow.
+// takeFile turns the answer of a step or flow into a file.
 func (c *call) takeFile(ctx context.Context, e *event.Event) (f *workflow.File, err error) {
 	if c.flow() != "" {
 		return c.files().Copy(ctx, e)
 	}
 	if f, err = c.files().Take(ctx, e); f != nil && c.files().Is(c.effect.File, e.Payload) {
-		f.Shared = false // the step has only given back what the run has lent it
+		f.Shared = false // the step returned the same file that the run sent it
 	}
 	return f, notStored(err)
 }
@@ -231,7 +231,7 @@ func (c *call) discardReply(e *event.Event) {
 	}
 }
 
-// afterFiles deals with the failures of the payload store, which are not the server's.
+// afterFiles handles payload store failures during a call, so that they are not blamed on the server.
 func (c *call) afterFiles() {
 	switch err := c.result.Err; {
 	case errors.Is(err, event.ErrPayloadGone):

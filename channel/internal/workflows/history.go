@@ -15,10 +15,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// This file tells the run's page what only an activation knows. Package recording sees by itself how the run ends. An activation of a
-// workflow that is not recorded has no page.
+// This file records the history details that only an activation knows. Package recording detects the end of a run by itself. If a
+// workflow is not recorded, activation.page is nil.
 
-// recordOpening is called when the run of e is loaded. It has got the data of e, or that as a file.
+// recordOpening records the definition of a freshly loaded run and, for a new run, its input, which is either data or file.
 func (w *activation) recordOpening(e *event.Event, data []byte, file *workflow.File) {
 	if w.page == nil || w.run == nil {
 		return
@@ -47,7 +47,7 @@ func (w *activation) taskBegins(task string) {
 	}
 }
 
-// now returns the time of a step that the run takes. In a replay that is long past.
+// now returns the timestamp for a history step. During a replay it is the time of the original execution.
 func (w *activation) now() time.Time {
 	if w.memory.recovering {
 		return w.run.Now()
@@ -55,14 +55,14 @@ func (w *activation) now() time.Time {
 	return time.Now()
 }
 
-// tapeStep puts the page's last step on the run's tape. A replay finds tasks and signals by itself.
+// tapeStep saves the last history step for the call log. Task starts and signals need no saving, because a replay regenerates them.
 func (w *activation) tapeStep() {
 	if step := w.page.Tape(); step != nil {
 		w.run.Note(noteStep, step)
 	}
 }
 
-// recordFiles notes the files of a run whose activation ends with o, for "sidestep forget".
+// recordFiles records the run's files when the activation ends with o, so that "sidestep forget" can erase them.
 func (w *activation) recordFiles(o *engine.Outcome) {
 	if w.page == nil || w.run == nil || len(w.run.Files()) == 0 {
 		return
@@ -74,12 +74,12 @@ func (w *activation) recordFiles(o *engine.Outcome) {
 	w.page.SetFiles(w.files().ForHistory(w.run.Files(), o.Verdict == engine.Answered || o.Verdict == engine.Cancelled, passedOn))
 }
 
-// flushPage is called before the run is stored. After false the task has to end as GivenBack.
+// flushPage makes the history durable before the run is stored. If it returns false, the task must end with flow.GivenBack.
 func (w *activation) flushPage() bool {
 	return w.page == nil || !w.page.MustFlush() || w.writer.AwaitRecord() && w.page.Flush(w.Context()) == nil
 }
 
-// recordCall notes an attempt that has ended. Its request has no credentials yet, and its answer is masked already.
+// recordCall records a finished attempt. No secrets leak: the recorded request has no credentials, and the answer is already masked.
 func (w *activation) recordCall(c *call, h *flow.Hop, took time.Duration) {
 	p, e, res := w.page, c.effect, c.result
 	if p == nil || egress.FoundNoPlace(&res) { // nothing was sent
@@ -92,7 +92,7 @@ func (w *activation) recordCall(c *call, h *flow.Hop, took time.Duration) {
 	if c.flow() != "" && !e.Detached {
 		step.Caller = callerOf(c.flow(), flow.RunOf(c.event), c.key).ID
 	}
-	if fault, is := c.outcome.Err.(*workflow.Error); is { // of an inner flow, or of a login
+	if fault, is := c.outcome.Err.(*workflow.Error); is { // the error came from a called flow or from authentication
 		res.Err = fault
 	} else if c.abandoned && res.Err != nil {
 		res.Err = flow.ErrAbandoned
@@ -104,7 +104,7 @@ func (w *activation) recordCall(c *call, h *flow.Hop, took time.Duration) {
 		}
 		if o := &c.outcome; c.link.Text != "" {
 			step.Output = p.Data(o.ContentType, c.link.Mask(o.Data), o.Attributes)
-		} else if res.Err != nil || c.abandoned { // the tape has the other answers in any case
+		} else if res.Err != nil || c.abandoned { // successful answers are already on the tape, so recordAnswer adds them after tapeStep
 			step.Output = p.Data(o.ContentType, o.Data, o.Attributes)
 		}
 	}
@@ -119,7 +119,7 @@ func (w *activation) recordAnswer(o *workflow.Outcome) {
 	}
 }
 
-// dataOf returns a message for the page. Of a file that has only the type and the size, as of any payload.
+// dataOf converts a message for history. For a file it records only the content type and size.
 func (w *activation) dataOf(m *workflow.Message) *history.Data {
 	d := w.page.Data(m.ContentType, m.Data, m.Attributes)
 	if m.File != nil && m.Data == nil && w.page.KeepsData() {
@@ -129,7 +129,7 @@ func (w *activation) dataOf(m *workflow.Message) *history.Data {
 	return d
 }
 
-// bodyOf returns the body of a request for the page, up to its first file.
+// bodyOf converts a request body for history, truncated at the first embedded file.
 func (w *activation) bodyOf(r *workflow.Request) *history.Data {
 	if r.Inserts == nil {
 		return w.page.Data(r.Header["content-type"], r.Body, nil)
@@ -142,7 +142,7 @@ func (w *activation) bodyOf(r *workflow.Request) *history.Data {
 	return d
 }
 
-// recordEmit notes an event that is stored, or never will be.
+// recordEmit records an emit that succeeded or failed permanently.
 func (w *activation) recordEmit(effect *workflow.Effect, e *event.Event, err error) {
 	if w.page == nil {
 		return
@@ -168,7 +168,7 @@ func (w *activation) recordSignal(task string, l *workflow.Mail) {
 	w.page.Add(l.For+l.Event, step)
 }
 
-// recordRecovery notes the tasks whose calls may have been under way in a crash.
+// recordRecovery records the tasks whose calls may have been in flight during a crash.
 func (w *activation) recordRecovery(step workflow.Step) {
 	for i, e := range step.Effects {
 		if w.page != nil && (i == 0 || step.Effects[i-1].Task != e.Task) {
@@ -178,20 +178,20 @@ func (w *activation) recordRecovery(step workflow.Step) {
 	}
 }
 
-// recordLoss notes a mistake that only makes a branch lose. A failed call has a step of its own.
+// recordLoss records an expression error that made a competing branch lose. Failed calls are recorded by recordCall.
 func (w *activation) recordLoss(task string, fault *workflow.Error) {
 	if fault.OfExpression() {
 		w.page.Add("", history.Step{Kind: history.Failed, Task: task, At: w.now(), Error: w.page.ErrorOf(&egress.Result{Err: fault})})
 	}
 }
 
-// recordStep notes where the run stands after it has advanced. It waits if it has nothing to call.
+// recordStep records the run's state after it has advanced: its end, its fault or, if it has no pending effects, its waits.
 func (w *activation) recordStep(step *workflow.Step) {
 	if w.page != nil && w.memory.recovering && (step.Output != nil || step.Fault != nil) {
 		w.page.EndedAt(w.now())
 	}
 	switch {
-	case w.page == nil, w.waitsTold, step.Output != nil, len(step.Effects) > 0:
+	case w.page == nil, w.waitsRecorded, step.Output != nil, len(step.Effects) > 0:
 	case step.Fault != nil:
 		w.page.Raised(engine.FirstTask(step.Tasks))
 	default:

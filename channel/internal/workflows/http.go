@@ -14,9 +14,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// destinationOf checks that a request is allowed, and returns its URL as it may be shown.
+// destinationOf checks that a request's host is allowed, and returns a form of its URL that is safe to display.
 func (w *activation) destinationOf(r *workflow.Request) (string, error) {
-	if r.HostIsSecret() { // sendWith checks it
+	if r.HostIsSecret() { // sendWith checks the host once the secret is resolved
 		return workflow.ShownURL(r.URL), nil
 	}
 	return workflow.ShownURL(r.URL), checkHost(w.hosts(), r.URL)
@@ -47,7 +47,7 @@ func (c *call) callHTTP(ctx context.Context, r *workflow.Request, key string) {
 	}
 }
 
-// sendWith adds credentials to a request, and keeps them out of all that is told of the call.
+// sendWith sends a request with credentials added, and masks them in the call's result and outcome.
 func (c *call) sendWith(ctx context.Context, access *workflow.Access, open *workflow.Request, key string) {
 	for refused := ""; ; {
 		var token string
@@ -74,14 +74,14 @@ func (c *call) sendWith(ctx context.Context, access *workflow.Access, open *work
 			c.hide(&access.Mask)
 			return
 		}
-		refused = token // it may have been revoked before its time, and the server has done nothing
+		refused = token // the cached token may have been revoked; a 401 is safe to retry with a new one
 	}
 }
 
-// send makes a request as it is, and sets result and outcome. mask is for the content type of an answer that becomes a file.
+// send sends r unchanged, and sets c.result and c.outcome. mask hides secrets in the content type of an answer stored as a file.
 func (c *call) send(ctx context.Context, r *workflow.Request, key string, mask *workflow.Mask) {
 	var link []event.Attribute
-	if c.link.Text != "" && key != "" { // without a key it fetches a document
+	if c.link.Text != "" && key != "" { // an empty key means an OpenAPI document fetch, which gets no link
 		link = []event.Attribute{{Name: LinkHeader, Value: c.link.Text}}
 	}
 	options := &egress.Call{
@@ -104,7 +104,7 @@ func (c *call) send(ctx context.Context, r *workflow.Request, key string, mask *
 	}
 }
 
-// exchange makes a request with some options.
+// exchange performs one HTTP round trip through the Runtime's Sender.
 func (c *call) exchange(ctx context.Context, r *workflow.Request, options *egress.Call) (*egress.Response, egress.Result) {
 	caller, able := c.rt.Sender.(egress.Caller)
 	if !able {
@@ -112,11 +112,11 @@ func (c *call) exchange(ctx context.Context, r *workflow.Request, options *egres
 	}
 	options.Method, options.URL, options.Header, options.Body = r.Method, r.URL, r.Header, r.Body
 	options.Extra = append(options.Extra, traceFields(c.attempt.Hop().Event.Transport)...)
-	if c.permit != nil && options.IdempotencyKey != "" { // tokens and documents do not count
+	if c.permit != nil && options.IdempotencyKey != "" { // token and OpenAPI document requests are exempt from limits
 		defer c.boundSlotWait(ctx, &options.Request)()
 	}
 	intent := c.intent
-	if options.IdempotencyKey == "" { // tokens and documents may be fetched again
+	if options.IdempotencyKey == "" { // token and OpenAPI document requests are safe to repeat
 		intent = nil
 	}
 	var response *egress.Response
@@ -130,7 +130,7 @@ func (c *call) exchange(ctx context.Context, r *workflow.Request, options *egres
 	return response, res
 }
 
-// traceFields leaves out the sender's other fields, such as baggage: the server may be a stranger's.
+// traceFields returns only the W3C trace headers. Others, such as baggage, must not leak to third-party servers.
 func traceFields(transport []event.Attribute) (fields []event.Attribute) {
 	for _, field := range transport {
 		if field.Name == "traceparent" || field.Name == "tracestate" {
@@ -140,7 +140,7 @@ func traceFields(transport []event.Attribute) (fields []event.Attribute) {
 	return fields
 }
 
-// callOperation fetches the OpenAPI document unless that is known, and makes the request that it describes.
+// callOperation calls an OpenAPI operation. It fetches the OpenAPI document first, unless that is cached.
 func (c *call) callOperation(ctx context.Context) {
 	fetch, access, err := c.effect.Request, new(workflow.Access), error(nil)
 	if fetch.Credentials != nil {
@@ -177,7 +177,7 @@ func (c *call) callOperation(ctx context.Context) {
 	c.callHTTP(ctx, request, c.key)
 }
 
-// fetchDocument is sendWith that follows redirects.
+// fetchDocument is like sendWith, but follows redirects.
 func (c *call) fetchDocument(ctx context.Context, access *workflow.Access, fetch *workflow.Request) {
 	for redirects := 0; ; redirects++ {
 		if c.sendWith(ctx, access, fetch, ""); c.result.Err != nil || c.result.Status < http.StatusMultipleChoices {
@@ -195,7 +195,7 @@ func (c *call) fetchDocument(ctx context.Context, access *workflow.Access, fetch
 	}
 }
 
-// checkServer is checkHost for the request of an operation.
+// checkServer checks that the server named by an OpenAPI document may be called.
 func (c *call) checkServer(r *workflow.Request) error {
 	listed, err := workflow.CheckServer(c.hosts, c.effect.Request, r)
 	if err == nil && !listed {
@@ -204,12 +204,12 @@ func (c *call) checkServer(r *workflow.Request) error {
 	return err
 }
 
-// logTrap is for a trap that only the answer of a server shows. It is named once for each task.
+// logTrap warns, once per task, about a likely misconfiguration that only a server's response reveals.
 func (c *call) logTrap(k trap.Kind, text string) {
 	c.rt.Logger.LogTrap(c.step, c.effect.Task, k, text, c.attempt.Hop().Event)
 }
 
-// documentName says for which workflow an OpenAPI document was fetched, and how. An edit of the workflow fetches it anew.
+// documentName is the cache key of an OpenAPI document. It includes the definition, so editing the workflow refetches the document.
 type documentName struct {
 	uid, definition, url string
 	login                [sha256.Size]byte

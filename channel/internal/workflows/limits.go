@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// A call with a limit is ready once it has a permit. Until then it waits in its queue: in memory while the run has other calls under way, and
-// else with the run in its mailbox. The interpreter knows nothing of that, and no attempt is counted.
+// A call with a limit needs a permit before it starts. It waits for one in memory while the run has other calls in flight;
+// otherwise the run is parked in its mailbox. This wait is invisible to the interpreter, and does not count as an attempt.
 
 // DeclaredLimits implements limits.Declared.
 func DeclaredLimits(w *flow.Workflow) iter.Seq2[string, limits.Rule] {
@@ -28,11 +28,11 @@ func DeclaredLimits(w *flow.Workflow) iter.Seq2[string, limits.Rule] {
 	}
 }
 
-// limitedCalls are the calls of an activation that have a limit, and are not under way.
+// limitedCalls tracks an activation's pending calls that are subject to a limit.
 type limitedCalls struct {
-	holder *limits.Holder // nil until there is one
+	holder *limits.Holder // created for the first limited call
 	calls  map[*workflow.Effect]*limitedCall
-	queues []limits.Queue // of those that are due, and have no permit
+	queues []limits.Queue // queues of the calls that are due but have no permit
 }
 
 type limitedCall struct {
@@ -40,7 +40,7 @@ type limitedCall struct {
 	permit *limits.Permit
 }
 
-// queueOf returns the queue of a call whose task or target has a limit. The Sender keeps to a target's limits without a key in any case.
+// queueOf returns the limiter queue for a call whose task or target has a limit. The Sender always enforces a target's unkeyed limits.
 func (w *activation) queueOf(e *workflow.Effect) limits.Queue {
 	target := w.step.Workflow.Targets[e.Target].Target
 	if l := e.Limit; l != nil && target.PerKey.By == "" {
@@ -56,7 +56,7 @@ func (w *activation) queueOf(e *workflow.Effect) limits.Queue {
 	return limits.QueueAt(w.step.Channel.Namespace, &target, sent)
 }
 
-// admit reports whether a call that is due has no limit, or a permit.
+// admit reports whether a due call may start: either it has no limit, or it obtained a permit.
 func (w *activation) admit(e *workflow.Effect) bool {
 	if target := w.step.Workflow.Targets[e.Target].Target; e.Limit == nil && !target.Limited() {
 		return true
@@ -83,7 +83,7 @@ func (w *activation) admit(e *workflow.Effect) bool {
 	return c.permit != nil
 }
 
-// enqueue ends the permits that no call wants any more. If the run is busy, its other calls wait in memory.
+// enqueue releases the permits that are no longer needed. If busy is set, it queues the throttled calls to wait in memory.
 func (w *activation) enqueue(wanted []*workflow.Effect, busy bool) {
 	l := &w.limited
 	if l.holder == nil {
@@ -105,7 +105,7 @@ func (w *activation) enqueue(wanted []*workflow.Effect, busy bool) {
 	}
 }
 
-// recordLimit notes in the history that the run is stored for a limit.
+// recordLimit records in history that the run is parked because of a limit.
 func (w *activation) recordLimit(step workflow.Step) {
 	if i := slices.IndexFunc(step.Effects, func(e *workflow.Effect) bool { return w.limited.calls[e] != nil }); i >= 0 && w.page != nil {
 		w.page.Wait(step.Effects[i].Task, history.ForLimit, time.Time{})
@@ -120,8 +120,8 @@ func (w *activation) givePermit(c *call) {
 	}
 }
 
-// boundSlotWait bounds how long a request waits for a slot. With a permit only a stop ends that wait: few calls have one, and this one would
-// lose its turn.
+// boundSlotWait bounds how long a request waits for a slot at the server. A call with a permit waits until shutdown instead,
+// because such calls are few, and timing out would cost this one its turn.
 func (c *call) boundSlotWait(ctx context.Context, req *egress.Request) (leave func()) {
 	if c.permit == nil {
 		req.Queue, leave = context.WithTimeoutCause(ctx, egress.PlaceWait, egress.ErrNoPlace)
@@ -136,7 +136,7 @@ func (c *call) boundSlotWait(ctx context.Context, req *egress.Request) (leave fu
 	}
 }
 
-// awaitTurn waits for the turn of a call that no Sender makes. After false the call has its result.
+// awaitTurn waits for the permit's start time, for calls that bypass the Sender. If it returns false, it has set c.result.
 func (c *call) awaitTurn(ctx context.Context) bool {
 	if c.permit == nil {
 		return true
@@ -148,7 +148,7 @@ func (c *call) awaitTurn(ctx context.Context) bool {
 	return err == nil
 }
 
-// endPermit is called as soon as the call has ended.
+// endPermit releases the call's permit and reports the result to the limiter.
 func (c *call) endPermit() {
 	if c.permit != nil {
 		c.permit.Answered(&c.result, new(c.policy()))

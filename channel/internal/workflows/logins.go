@@ -16,26 +16,26 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// Secrets returns the keys and values of a secret that is granted to the workflows of a namespace. name is in lower case. It is
-// called for each call that reads the secret, from any goroutine, and nobody changes its result. The error is shown to the
-// workflow's callers, and ends the call unless it is ErrSecretsAway.
+// Secrets returns the keys and values of a secret that is granted to a namespace's workflows. name is in lower case. The function
+// is called concurrently, once for each workflow call that reads the secret, and its result is never modified. Its error is shown
+// to the workflow's callers, and fails the call unless it wraps ErrSecretsAway.
 type Secrets func(ctx context.Context, namespace, name string) (map[string]string, error)
 
-// ErrSecretsAway is in the error of Secrets that cannot be read for now.
+// ErrSecretsAway is wrapped by a Secrets function to report that secrets are temporarily unavailable.
 var ErrSecretsAway = errors.New("secrets cannot be read for now")
 
-// unsentError is why a call was not made, for a reason that may pass.
+// unsentError wraps a temporary error that prevented a call from being sent.
 type unsentError struct{ error }
 
 func (e unsentError) Unwrap() []error { return []error{e.error, egress.ErrNotSent} }
 
-// tokenDelayedError is the unsentError of a request for a token, with the times of its Result.
+// tokenDelayedError reports a temporary failure of a token request, with the RetryAfter and Waited values of its result.
 type tokenDelayedError struct {
 	unsentError
 	retryAfter, waited time.Duration
 }
 
-// failBefore ends a call that has failed before its request.
+// failBefore fails a call whose request was never sent.
 func (c *call) failBefore(why error) {
 	c.result, c.outcome = egress.Result{Err: why, Busy: errors.Is(why, egress.ErrNoPlace)}, workflow.Outcome{}
 	if delayed := (tokenDelayedError{}); errors.As(why, &delayed) {
@@ -46,7 +46,7 @@ func (c *call) failBefore(why error) {
 	}
 }
 
-// resolve computes the credentials of a request with the secrets as they are now.
+// resolve computes a request's credentials from the current values of its secrets.
 func (c *call) resolve(ctx context.Context, credentials *workflow.Credentials) (access *workflow.Access, err error) {
 	secrets := map[string]map[string]string{}
 	for _, name := range credentials.Secrets() {
@@ -77,12 +77,12 @@ func (c *call) secret(ctx context.Context, name string) (map[string]string, erro
 	}
 	trimmed := make(map[string]string, len(keys))
 	for key, value := range keys {
-		trimmed[key] = strings.TrimRight(value, "\r\n") // editors and echo end a file so
+		trimmed[key] = strings.TrimRight(value, "\r\n") // editors and echo add a trailing newline
 	}
 	return trimmed, nil
 }
 
-// tokens are the access tokens of workflows. The calls that need a token at the same time share one request.
+// tokens caches the access tokens of workflows. Concurrent calls that need the same token share one request.
 type tokens struct {
 	mu      sync.Mutex
 	fetches cache[tokenName, tokenFetch]
@@ -102,11 +102,11 @@ type tokenFetch struct {
 
 	token   string
 	renewAt time.Time
-	err     error // nil without a token: the call that has asked was cancelled
+	err     error // if both err and token are empty, the fetching call was cancelled
 }
 
-// fetch returns the request that has a token other than the refused one, or is about to. If there is none, the caller has to make
-// the request that it gets.
+// fetch returns a pending token request, or a finished one whose token is fresh and differs from refused. Otherwise it returns a
+// new tokenFetch with isNew set, and the caller must perform the request.
 func (t *tokens) fetch(name tokenName, refused string) (f *tokenFetch, isNew, isDone bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -125,7 +125,7 @@ func (t *tokens) fetch(name tokenName, refused string) (f *tokenFetch, isNew, is
 	return f, true, false
 }
 
-// token returns a token other than the refused one, and whether that is from before this call.
+// token returns an access token to use instead of refused, which may be "". isOld reports whether it came from the cache.
 func (c *call) token(ctx context.Context, access *workflow.Access, refused string) (token string, isOld bool, err error) {
 	for ctx.Err() == nil {
 		f, isNew, isDone := c.rt.tokens.fetch(tokenName{c.step.Channel.Namespace, c.step.UID, access.Identity()}, refused)
@@ -157,10 +157,10 @@ func (c *call) fetchToken(ctx context.Context, access *workflow.Access, f *token
 	}
 }
 
-// maxAuthorityAnswer needs no reservation of memory.
+// maxAuthorityAnswer limits an authorization server's response. It is small enough to need no memory reservation.
 const maxAuthorityAnswer = 64 << 10
 
-// askAuthority makes a request on the way to a token, under the rules of any call.
+// askAuthority sends a discovery or token request to an authorization server. The usual host restrictions apply.
 func (c *call) askAuthority(ctx context.Context, access *workflow.Access, r *workflow.Request) (*workflow.Outcome, error) {
 	if err := checkHost(c.hosts, r.URL); err != nil {
 		return nil, err
@@ -183,7 +183,7 @@ func (c *call) askAuthority(ctx context.Context, access *workflow.Access, r *wor
 	return nil, err
 }
 
-// maskedError is an error with another text.
+// maskedError wraps an error, and replaces its message with one that has no secrets.
 type maskedError struct {
 	text string
 	err  error
@@ -192,8 +192,8 @@ type maskedError struct {
 func (e maskedError) Error() string { return e.text }
 func (e maskedError) Unwrap() error { return e.err }
 
-// masked returns the error of a request without secrets. It ends before any quotation: a parser quotes the piece of a response
-// that it cannot read, which may have a piece of a secret.
+// masked removes secrets from an error's message. It also cuts the message at the first quote, because parsers quote malformed
+// input, which may contain part of a secret.
 func masked(err error, mask *workflow.Mask) error {
 	text, _, _ := strings.Cut(err.Error(), `"`)
 	return maskedError{mask.Text(strings.TrimRight(text, " :=")), err}
@@ -214,8 +214,8 @@ func (c *call) hide(mask *workflow.Mask) {
 	switch {
 	case res.Err == nil:
 	case res.Status != 0:
-		res.Body = slices.Clone(o.Data[:min(len(o.Data), egress.MaxErrorBody)])                    // the former body may end within a secret
-		if _, isOurs := res.Err.(*workflow.Error); !isOurs && res.Status < http.StatusBadRequest { // it may quote a chunk or a trailer
+		res.Body = slices.Clone(o.Data[:min(len(o.Data), egress.MaxErrorBody)])                    // rebuild from the masked data: the old body may be cut mid-secret
+		if _, isOurs := res.Err.(*workflow.Error); !isOurs && res.Status < http.StatusBadRequest { // the error may quote a chunk or trailer
 			res.Err = masked(res.Err, mask)
 		}
 	default:

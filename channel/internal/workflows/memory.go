@@ -21,19 +21,19 @@ type runMemory struct {
 	loggedTask
 	forRun *computer // nil before the first activation
 	input  takenInput
-	data   int64 // for the run's own data
-	// turn has an element from when a large input or answer is about to be read, until the run has taken it. So 64 calls at
-	// once do not hold 64 such answers. reserved belongs to the holder of the turn.
+	data   int64 // bytes charged for the run's own data
+	// turn is a lock that is held from before a large input or answer is read until the run has consumed it. It keeps 64
+	// concurrent calls from buffering 64 large answers. It also guards reserved.
 	turn     chan struct{}
 	reserved int64
 }
 
 const (
-	// textCopies of a large input or answer are in memory while it is read.
+	// textCopies is how many copies of a large input or answer are in memory while it is read.
 	textCopies = 2
-	// unchargedData is not worth the budget's lock.
+	// unchargedData is the size below which data is not charged, to avoid taking the budget's lock.
 	unchargedData = 32 << 10
-	// shortText is too short to become much more than that.
+	// shortText is the size up to which a text cannot decode to much more than unchargedData.
 	shortText = 1 << 10
 )
 
@@ -57,8 +57,8 @@ func (t runTask) Release() {
 
 func (m *runMemory) Release() { m.fit(0) }
 
-// expect waits for the memory of the data that a text is about to become, which may be a hundred times as large. It reports
-// whether that was worth a charge. The next fit corrects it.
+// expect reserves memory for decoding text, whose decoded form can be a hundred times larger. It reports whether it charged
+// anything. The next call to fit replaces the estimate with the real size.
 func (m *runMemory) expect(ctx context.Context, text []byte) (charged bool, _ error) {
 	if len(text) <= shortText {
 		return false, nil
@@ -74,14 +74,14 @@ func (m *runMemory) expect(ctx context.Context, text []byte) (charged bool, _ er
 	return true, nil
 }
 
-// fit sets the charge. That data is in memory already, so there is no waiting.
+// fit sets the memory charge to bytes. It never blocks, because the data is already in memory.
 func (m *runMemory) fit(bytes int) {
 	want := int64(bytes / unchargedData * unchargedData)
 	m.Grown(want - m.data)
 	m.data = want
 }
 
-// keep sets the charge to the events that are left of the run, which may be nil. They stay in memory until they are stored.
+// keep sets the memory charge to the size of the run's resulting events, which stay in memory until stored. Nil events are ignored.
 func (m *runMemory) keep(events ...*event.Event) {
 	size := 0
 	for _, e := range events {
@@ -98,7 +98,7 @@ type memoryReservation struct {
 	hasTurn bool
 }
 
-// take waits for the turn, and for the memory for a text of n more bytes.
+// take acquires runMemory.turn if necessary, and reserves the memory to read n more bytes. It may block.
 func (r *memoryReservation) take(ctx context.Context, n int) error {
 	m := r.of
 	if !r.hasTurn {

@@ -18,28 +18,28 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// MigrateOptions are those of Migrate.
+// MigrateOptions configures Migrate.
 type MigrateOptions struct {
-	// ID chooses runs as in a RunChoice; "": all.
+	// ID selects runs like runs.RunChoice.ID. Empty selects all runs.
 	ID string
-	// Renames have the new names of tasks, by their former names. Either may be a path.
+	// Renames maps old task names to new ones. Either may be a task path.
 	Renames map[string]string
-	// DryRun changes nothing.
+	// DryRun reports the decisions without applying them.
 	DryRun bool
-	// Calling has the entries of the runs that are known to make a call now; may be nil.
+	// Calling is the set of runs, by flow.Run.Entry, that are known to have a call in flight. It may be nil.
 	Calling map[string]bool
 }
 
-// MigratedRun is what Migrate has decided for one run. Unless it Moves or Stays it has the newest definition already.
+// MigratedRun is Migrate's decision for one run. If neither Moves nor Stays is set, the run already has the newest definition.
 type MigratedRun struct {
-	// ID is the sender's. Version is that of its former definition, and Tasks are the paths at which it stood there.
+	// ID is the id of the event that started the run. Version and Tasks give its old definition and its position there.
 	ID, Version string
 	Tasks       []string
 	Moves       bool
-	// Stays says why the run does not fit into the newest definition.
+	// Stays is the reason why the run cannot be migrated, or nil.
 	Stays error
-	// Busy: the run has yet to take the newest definition, and its wait is over. It may have gone on from Tasks, and may end, or
-	// reach a task that does not fit, before it looks for migrations.
+	// Busy is set if the run is no longer waiting and has not applied the migration yet. Before it next checks for migrations, it
+	// may move past Tasks, finish, or reach a task that cannot be migrated.
 	Busy bool
 }
 
@@ -47,40 +47,40 @@ type MigratedRun struct {
 var ErrRenames = errors.New("no run is moved")
 
 const (
-	// migratePage is how many runs are decided on at a time.
+	// migratePage is how many runs are processed per batch.
 	migratePage   = 4096
 	wakeUpsAtOnce = 32
-	// migrationKnown is how long it takes at most until all processes know a migration.
+	// migrationKnown is the maximum time for a migration to propagate to all processes.
 	migrationKnown = 10 * time.Minute
 )
 
-// migrator is one call of Migrate.
+// migrator holds the state of one Migrate call.
 type migrator struct {
 	MigrateOptions
 	rt       *Runtime
 	step     *flow.Step
 	newest   *workflow.Program
 	decision runs.Migration
-	tell     func(MigratedRun)
+	report   func(MigratedRun)
 
-	hasStored bool                     // the newest definition
-	seen      map[string]bool          // by $workflow.id
-	awaited   map[*runs.Migration]bool // earlier ones that some run has yet to apply
+	hasStored bool                     // the newest definition has been written to the payload store
+	seen      map[string]bool          // runs already processed, by $workflow.id
+	awaited   map[*runs.Migration]bool // earlier migrations that some run has yet to apply
 }
 
-// trial is a run that was moved in memory.
+// trial is the result of migrating an in-memory copy of a run.
 type trial struct {
 	MigratedRun
-	mailbox string            // "": it waits elsewhere
+	mailbox string            // "" if the run is not parked in a mailbox
 	paths   map[string]string // see runs.Migration
 	awaits  []*runs.Migration
-	// hasOldName says which keys of Renames its definition has; nil unless that is an older definition.
+	// hasOldName reports which keys of Renames are tasks in the run's definition. It is nil if the run is up to date.
 	hasOldName map[string]bool
 }
 
-// Migrate has the waiting runs of the workflow s go on by its present definition, and tells of each. After an error some may
-// have moved, and another call goes on with the rest.
-func (rt *Runtime) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions, tell func(MigratedRun)) error {
+// Migrate switches the waiting runs of workflow s to its current definition, and calls report for each run. After an error, some
+// runs may already be migrated; calling Migrate again handles the rest.
+func (rt *Runtime) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions, report func(MigratedRun)) error {
 	newest, err := rt.program(s.Workflow.Definition)
 	if err != nil {
 		return err
@@ -93,13 +93,13 @@ func (rt *Runtime) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions, 
 	}
 	earlier, at := slices.Clone(rt.Runs.Migrations(s)), rt.nextMove(s)
 	m := &migrator{
-		MigrateOptions: o, rt: rt, step: s, newest: newest, tell: tell, seen: map[string]bool{}, awaited: map[*runs.Migration]bool{},
+		MigrateOptions: o, rt: rt, step: s, newest: newest, report: report, seen: map[string]bool{}, awaited: map[*runs.Migration]bool{},
 		decision: runs.Migration{Definition: definitionName(s, s.Workflow.Definition), Time: at, Until: at.Add(migrationLasts), Renames: o.Renames},
 	}
 	if err := m.checkOldNames(ctx); err != nil {
 		return err
 	}
-	for range 2 { // a run may move to a log that was read already
+	for range 2 { // scan twice, because a run may move to a log that was already scanned
 		for after, more := "", true; more; more = after != "" {
 			if after, err = m.page(ctx, after); err != nil {
 				return err
@@ -134,7 +134,7 @@ func (m *migrator) checkOldNames(ctx context.Context) error {
 	return err
 }
 
-// find returns the stored runs behind a cursor that have yet to be decided on, and that fit.
+// find returns up to limit stored runs after the cursor that have not been processed yet and satisfy fits.
 func (m *migrator) find(ctx context.Context, after string, limit int, fits func(*runs.StoredRun) bool) ([]runs.StoredRun, error) {
 	return m.rt.Runs.Runs(ctx, runs.RunChoice{
 		Namespace: m.step.Channel.Namespace, ID: m.ID, Events: true, Limit: limit, After: after,
@@ -144,15 +144,15 @@ func (m *migrator) find(ctx context.Context, after string, limit int, fits func(
 				r.Progress != nil && r.Progress.Leg != flow.ToStep || m.seen[m.step.WorkflowID(r.Run)] || !fits(r) {
 				return false
 			}
-			r.Event, r.Key = nil, "" // the list needs neither the data nor the deadlines of links
+			r.Event, r.Key = nil, "" // free the data, and skip the lookup of link deadlines
 			return true
 		},
 	})
 }
 
-// page decides on the next runs behind a cursor, and returns the cursor of the last; "": there are no more.
+// page processes one batch of runs after the cursor. It returns the next cursor, or "" after the last batch.
 func (m *migrator) page(ctx context.Context, after string) (next string, _ error) {
-	var trials sync.Map // by cursor, also of records that turn out to have gone on
+	var trials sync.Map // cursor -> *trial; may include records that turn out to be consumed
 	found, err := m.find(ctx, after, migratePage, func(r *runs.StoredRun) bool {
 		trials.Store(r.Cursor, m.try(ctx, r))
 		return true
@@ -187,7 +187,7 @@ func (m *migrator) page(ctx context.Context, after string) (next string, _ error
 		}
 	}
 	for _, t := range all {
-		m.tell(t.MigratedRun)
+		m.report(t.MigratedRun)
 	}
 	if len(found) == migratePage {
 		next = found[len(found)-1].Cursor
@@ -195,7 +195,7 @@ func (m *migrator) page(ctx context.Context, after string) (next string, _ error
 	return next, nil
 }
 
-// try does with a copy of a run what the run will do when it wakes.
+// try applies all pending migrations and the new one to a copy of a run, just as the run will when it wakes.
 func (m *migrator) try(ctx context.Context, r *runs.StoredRun) *trial {
 	rt, c := m.rt, m.rt.computerOf(m.step)
 	rt.moving.Lock()
@@ -212,7 +212,7 @@ func (m *migrator) try(ctx context.Context, r *runs.StoredRun) *trial {
 			t.Stays = err
 			return t
 		case err == nil:
-			c.compute(func() { _ = rt.move(run, definition, moveOf(earlier)) }) // the run leaves out one that fails, too
+			c.compute(func() { _ = rt.move(run, definition, moveOf(earlier)) }) // the real run also skips a migration that fails
 		}
 	}
 	former, how := run.Program(), moveOf(&m.decision)
@@ -249,7 +249,7 @@ func (m *migrator) store(ctx context.Context, ids []string) error {
 	return nil
 }
 
-// wake has the runs in mailboxes apply their migrations at once. One whose listen was corrected would never wake by itself.
+// wake wakes parked runs so that they migrate immediately. A run that listens with a wrong filter would never wake on its own.
 func (m *migrator) wake(ctx context.Context, all []*trial) error {
 	sending, ctx := errgroup.WithContext(ctx)
 	sending.SetLimit(wakeUpsAtOnce)

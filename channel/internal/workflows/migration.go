@@ -18,10 +18,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// A log cannot replace a record, and a second record would be a second run. So Migrate (migrate.go) changes no run: it stores a
-// runs.Migration, and whoever next holds the run applies that.
+// Migrate (migrate.go) cannot rewrite a stored run: log records are immutable, and a second record would duplicate the run.
+// Instead it stores a runs.Migration, which the next task to load the run applies.
 
-// migrate gives a run that was just opened the definitions that operators have decided on.
+// migrate applies any pending migrations to the run.
 func (w *activation) migrate() engine.Outcome {
 	if w.At().Event.Type != flow.StoredRunType {
 		return engine.Outcome{}
@@ -50,7 +50,7 @@ func (w *activation) migrate() engine.Outcome {
 // tapedMove is a migration in the call log.
 type tapedMove struct {
 	workflow.Move
-	Sealed string `json:"sealed"` // the definition
+	Sealed string `json:"sealed"` // the new definition, signed
 }
 
 func (w *activation) move(definition string, how workflow.Move) error {
@@ -62,7 +62,7 @@ func (w *activation) move(definition string, how workflow.Move) error {
 	return err
 }
 
-// moveAgain replays the note of move.
+// moveAgain replays a migration that move wrote to the call log.
 func (w *activation) moveAgain(note []byte) error {
 	var m tapedMove
 	if err := json.Unmarshal(note, &m); err != nil {
@@ -79,7 +79,7 @@ func moveOf(m *runs.Migration) workflow.Move {
 	return workflow.Move{At: m.Time, Renames: m.Renames, Waiting: true}
 }
 
-// learnMigration has the process know of the migration that a run is woken for.
+// learnMigration reloads the migrations if this process does not yet know the one that the run was woken for.
 func (t runTask) learnMigration(s *flow.Step, run *event.Event, wakeUp *join.Piece) error {
 	if slices.ContainsFunc(t.rt.Runs.MigrationsOf(s, flow.RunOf(run)), func(m *runs.Migration) bool { return wakeUpID(m) == wakeUp.Event.ID }) {
 		return nil
@@ -92,14 +92,14 @@ func (t runTask) learnMigration(s *flow.Step, run *event.Event, wakeUp *join.Pie
 
 func wakeUpID(m *runs.Migration) string { return strconv.FormatInt(m.Time.UnixMilli(), 10) }
 
-// A workflow may be edited again before a run wakes, so the definition of a migration is stored too. It is in notes, which are signed
-// as a stored run is. Only small notes outlast a day.
+// A workflow may be edited again before a run wakes, so a migration's target definition is saved too. It is split into signed
+// notes (small objects in the payload store), because only small notes can be kept for longer than a day.
 const (
 	definitionPiece = 15 << 10
 	migrationLasts  = workflow.MaxLife + 24*time.Hour
 )
 
-// definitionName includes the workflow, so that no notice can give a run another workflow's definition.
+// definitionName hashes a definition with its workflow's name, so that a migration cannot refer to another workflow's definition.
 func definitionName(s *flow.Step, definition string) string {
 	return join.KeyOf(s.FullName(), definition).String()
 }
@@ -108,7 +108,7 @@ func pieceName(definition string, offset int) string {
 	return "definition-" + definition + "-" + strconv.Itoa(offset)
 }
 
-// putDefinition stores the present definition of s.
+// putDefinition saves the current definition of s in the payload store.
 func (rt *Runtime) putDefinition(ctx context.Context, s *flow.Step) error {
 	name, offset := definitionName(s, s.Workflow.Definition), 0
 	for piece := range slices.Chunk([]byte(s.Workflow.Definition), definitionPiece) {

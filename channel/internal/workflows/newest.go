@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// WithNewest returns a dead run of the step's workflow with the definition that this has now. Other events stay as they are.
+// WithNewest returns a dead-lettered run migrated to the current definition of workflow s. Other events are returned unchanged.
 func (rt *Runtime) WithNewest(ctx context.Context, s *flow.Step, e *event.Event, renames map[string]string) (*event.Event, error) {
 	if s.Workflow == nil || e.Type != flow.StoredRunType {
 		return e, nil
@@ -25,7 +25,7 @@ func (rt *Runtime) WithNewest(ctx context.Context, s *flow.Step, e *event.Event,
 	c := rt.computerOf(s)
 	c.compute(func() {
 		if err = rt.move(run, s.Workflow.Definition, workflow.Move{At: rt.nextMove(s), Renames: renames}); err == nil {
-			run.SetBookmark("") // a tape of the former definition would not fit
+			run.SetBookmark("") // call log entries from the old definition cannot be replayed
 			e = rt.Signer.StoreRun(s.Channel, e, run.Save())
 		}
 	})
@@ -67,7 +67,7 @@ func (rt *Runtime) move(run *workflow.Run, definition string, how workflow.Move)
 	return run.MoveTo(p, how)
 }
 
-// nextMove returns the time of a move that is decided now. It is after all earlier ones, whatever the clocks of their processes said.
+// nextMove returns the timestamp for a new migration. It is later than those of all earlier migrations, despite any clock skew.
 func (rt *Runtime) nextMove(s *flow.Step) time.Time {
 	at := time.Now().UTC().Truncate(time.Millisecond)
 	if all := rt.Runs.Migrations(s); len(all) > 0 && !at.After(all[len(all)-1].Time) {
@@ -76,7 +76,7 @@ func (rt *Runtime) nextMove(s *flow.Step) time.Time {
 	return at
 }
 
-// Inspect returns the data that a stored run has at a task. Each part is cut at maxBytes.
+// Inspect returns a stored run's data at the given task. Each value is truncated to maxBytes.
 func (rt *Runtime) Inspect(ctx context.Context, s *flow.Step, e *event.Event, task string, maxBytes int) (workflow.Inspected, error) {
 	rt.moving.Lock()
 	defer rt.moving.Unlock()

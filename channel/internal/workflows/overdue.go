@@ -9,11 +9,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// failedAttribute is when a run first became a dead letter. Such a run also gets the events whose time has been up since
-// then: see waits/overdue.go. A sender that sets it only has its own run hear older events.
+// failedAttribute records when a run was first dead-lettered. After a redrive, the run also receives the events that expired
+// since then (see waits/overdue.go). Forging it only makes the sender's own run receive older events.
 const failedAttribute = "sidestepfailed"
 
-// noteFailure puts the time on the dead letter of a run that may listen.
+// noteFailure sets failedAttribute on a failed run's dead letter, if the workflow listens for events.
 func (w *activation) noteFailure(o *engine.Outcome) {
 	if o.Verdict != engine.Failed || len(w.step.Workflow.Listens) == 0 || hasFailed(w.At().Event) {
 		return
@@ -28,7 +28,7 @@ func (w *activation) noteFailure(o *engine.Outcome) {
 
 func hasFailed(run *event.Event) bool { return run.Get(failedAttribute) != "" }
 
-// isStale reports whether the time of an event was up before a run failed: it has been kept for another dead letter.
+// isStale reports whether an event expired before the run failed, which means that it was kept for a different dead letter.
 func isStale(signal *join.Piece, run *event.Event) bool {
 	failed, _ := time.Parse(time.RFC3339, run.Get(failedAttribute))
 	return signal.Late && signal.Since.Add(workflow.EarlyEvent).Before(failed)

@@ -17,22 +17,22 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// No record says for certain whether it has been at work. An activation finds that out with its first commit, before any effect: it is
-// then overtaken, and begins again by reading the call log. A record that is likely to have been at work reads at once.
+// A record does not reliably show whether its run has executed before. If it has, the activation's first commit fails with
+// ErrOvertaken before any effect starts, and the activation restarts with a replay. Likely redeliveries are replayed right away.
 
 const (
-	// rivalTimeout is for how long a rival may be silent before a task takes the run from it. It doubles with each loss, so that
-	// two tasks do not take a slow call from each other for ever.
+	// rivalTimeout is how long another task may go without writing to the call log before this task takes over the run. It
+	// doubles each time this task loses the run, so that two tasks cannot steal a slow call from each other forever.
 	rivalTimeout = 5 * time.Second
 )
 
-// recover brings the run to where the call log has it. It is Undecided if the run goes on from there.
+// recover replays the call log to restore the run's latest state. It returns Undecided if the run should continue from there.
 func (w *activation) recover() engine.Outcome {
 	if w.log == nil {
 		return engine.Outcome{}
 	}
 	if w.suspect != nil {
-		w.memory.recovering = true // so that it computes as often after each death
+		w.memory.recovering = true // always replay, so that computations are numbered the same after each crash
 		w.suspect.setReplaying(true)
 		defer w.suspect.setReplaying(false)
 	}
@@ -51,7 +51,7 @@ func (w *activation) recover() engine.Outcome {
 	}
 	switch {
 	case errors.Is(err, event.ErrPayloadUnavailable):
-		return w.afterLogError(calllog.ErrOvertaken) // the next activation waits for the store
+		return w.afterLogError(calllog.ErrOvertaken) // restart the activation, which then waits for the payload store
 	case r.failure != nil && w.Context().Err() == nil:
 		return w.fail(fmt.Errorf("the run cannot go on after a crash: %w; a redrive repeats its calls since it was last stored", r.failure))
 	case err != nil:
@@ -61,7 +61,7 @@ func (w *activation) recover() engine.Outcome {
 		w.run.Record(true)
 		return engine.Outcome{}
 	}
-	if o := w.checkHold(); o.Verdict != engine.Undecided { // the entries may be those of another process that has slept as long
+	if o := w.checkHold(); o.Verdict != engine.Undecided { // the replayed entries may come from another process that was frozen too
 		return o
 	}
 	w.rt.CallLogs.recovered.Add(1)
@@ -74,8 +74,8 @@ func (w *activation) recover() engine.Outcome {
 	return r.endAgain()
 }
 
-// awaitRival waits while another copy of the run is at work. A task that has got the same record again need not wait: the backend
-// has taken it from its former holder.
+// awaitRival waits while another copy of the run is executing. It does not wait if the latest entry was written for this same
+// record, because a redelivery means that the backend took the record away from the previous task.
 func (w *activation) awaitRival() error {
 	timeout := sleep.Doubled(rivalTimeout, w.memory.losses, time.Hour)
 	for pauses := (sleep.Backoff{First: 10 * time.Millisecond, Max: time.Second}); ; {
@@ -89,13 +89,13 @@ func (w *activation) awaitRival() error {
 	}
 }
 
-// replay is an activation that reads its entries.
+// replay holds the state of an activation while it replays its call log entries.
 type replay struct {
 	*activation
 	workflow.Replayer
 	writes   int
-	gathered []byte // read, and not yet replayed
-	left     byte   // noteLeft or noteParked, once the tape has that
+	gathered []byte // tape that was read but not yet replayed
+	left     byte   // noteLeft or noteParked if the tape ends with one, else 0
 	failure  error
 }
 
@@ -112,7 +112,7 @@ func (r *replay) take(tape []byte) (err error) {
 	return r.replayGathered()
 }
 
-// maxGathered bytes are replayed in one turn: after a crash each turn costs two writes (crashwatch.go).
+// maxGathered is how much tape is batched into one CPU turn, because after a crash each turn costs two writes (crashwatch.go).
 const maxGathered = 64 << 10
 
 func (r *replay) replayGathered() (err error) {
@@ -126,7 +126,7 @@ func (r *replay) replayGathered() (err error) {
 
 var errNoDefinition = errors.New("its definition is gone, or was signed with another key")
 
-// restoreDefinition starts the run anew if it has begun with another definition, and returns the rest of its first write.
+// restoreDefinition reloads the run with its original definition if that has changed. It returns first without its definition header.
 func (r *replay) restoreDefinition(first []byte) (tape []byte, _ error) {
 	const size = len(calllog.Key{})
 	if len(first) < 2*size {
@@ -172,7 +172,7 @@ func (r *replay) noted(kind byte, text []byte) {
 			r.page.Retell(text)
 		}
 	case noteLeft, noteParked:
-		r.left, r.waitsTold = kind, true
+		r.left, r.waitsRecorded = kind, true
 	}
 }
 
@@ -181,8 +181,8 @@ func (r *replay) delivered(_ *workflow.Effect, o workflow.Outcome) {
 	r.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
 }
 
-// endAgain ends an activation as its tape does. Nobody knows whether that outcome was stored, so there may be two copies of it from now on.
-// They are equal, and the first to go on ends the other.
+// endAgain repeats the outcome of an activation that had already ended before the crash. That outcome may have been stored, so
+// two identical copies may now exist. Whichever continues first causes the other to be discarded.
 func (r *replay) endAgain() engine.Outcome {
 	step, until := r.Step, time.Now()
 	if r.left == noteLeft {
@@ -200,7 +200,7 @@ func (r *replay) endAgain() engine.Outcome {
 	switch o := r.end(step); {
 	case o.Verdict != engine.Undecided:
 		return o
-	case r.left == noteParked: // its twin may have taken the signals, and only a run that wakes asks the call log
+	case r.left == noteParked: // wake at once to check the call log, since a duplicate may have consumed the signals
 		return r.park(step, time.Now())
 	case len(step.Effects) == 0:
 		return r.sleep(step)
@@ -208,7 +208,7 @@ func (r *replay) endAgain() engine.Outcome {
 	return r.suspend(engine.Outcome{Verdict: engine.Moved})
 }
 
-// endAsCopy settles the record of a run that is further on elsewhere.
+// endAsCopy discards this copy of the run and acks its record, because another copy is further along.
 func (w *activation) endAsCopy() engine.Outcome {
 	if !w.returnSignals() {
 		return engine.EndAs(flow.GivenBack)
@@ -216,7 +216,7 @@ func (w *activation) endAsCopy() engine.Outcome {
 	return engine.EndAs(flow.Repeated)
 }
 
-// returnSignals leaves the signals that have woken this copy of the run to the copy that goes on.
+// returnSignals puts this copy's signals back into the mailbox for the surviving copy of the run. It reports whether it succeeded.
 func (w *activation) returnSignals() bool {
 	for attempt := 1; ; attempt++ {
 		err := waits.ReturnSignals(w.Input().Lease, w.step)
@@ -226,8 +226,8 @@ func (w *activation) returnSignals() bool {
 	}
 }
 
-// checkHold is Undecided unless this process has slept through all the rest of the run, of which the call log has no trace any more.
-// The backend knows: the record is settled then.
+// checkHold detects that another process finished the run while this one was frozen, so long ago that the call log has been
+// trimmed. It does so by asking the backend whether the record was acked. It returns Undecided if this task still owns the run.
 func (w *activation) checkHold() engine.Outcome {
 	since := w.Input().Origin().Due
 	if w.Input().Ahead || since.After(w.Input().Received) {

@@ -27,10 +27,10 @@ type fakeTask struct {
 	unused
 	shares    *engine.MemoryShares
 	workspace engine.Workspace
-	attempts  []int // their numbers
+	attempts  []int // the attempt number of each call
 }
 
-// unused has the methods that these runs do not need.
+// unused stands in for a TaskWriter whose methods these tests never call.
 type unused struct{ TaskWriter }
 
 func (t *fakeTask) Workspace() *engine.Workspace { return &t.workspace }

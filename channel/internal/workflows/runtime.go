@@ -27,8 +27,8 @@ import (
 // Runtime runs the workflows of one process.
 type Runtime struct {
 	Deps
-	now func() time.Time // the clock of the code that a Simulation shares
-	dry bool             // it is that of a DryRun
+	now func() time.Time // time.Now, or the simulated clock of a DryRun
+	dry bool             // this Runtime belongs to a DryRun
 
 	cpu           *cpuQueue
 	gate          workflow.Gate
@@ -41,9 +41,9 @@ type Runtime struct {
 	tokens        tokens
 	shortSleepers shortSleepers
 	starts        runfiles.Starts
-	// moving is held while an operator's command has a run in memory. The budget does not count its memory, so runs take turns.
+	// moving lets operator commands load only one run at a time, because their memory is not charged to the budget.
 	moving sync.Mutex
-	// definitions are those of migrations, by workflow and name.
+	// definitions caches the target definitions of migrations, keyed by workflow and definitionName.
 	definitions cache[[2]string, string]
 }
 
@@ -55,7 +55,7 @@ type Deps struct {
 	Observer flow.Observer
 	Logger   *engine.Warner
 
-	// These make calls. Secrets and Callers may be nil.
+	// Dependencies for making calls. Secrets and Callers may be nil.
 	Sender  egress.Sender
 	Timeout func(*flow.Step) time.Duration
 	Secrets Secrets
@@ -64,7 +64,7 @@ type Deps struct {
 	Limits  *limits.Limiter
 	Links   *waits.Links
 
-	// These store runs and their files. Claims may be nil.
+	// Dependencies for storing runs and their files. Claims may be nil.
 	Signer    *flow.Signer
 	Claims    *payload.Claims
 	Discards  *payload.Discards
@@ -75,7 +75,7 @@ type Deps struct {
 	LearnMigrations func(context.Context) error
 }
 
-// Mailboxes hold the runs that wait. Package waits describes the methods.
+// Mailboxes gives access to parked runs. See waits.Coordinator for the methods.
 type Mailboxes interface {
 	Leads(uid string) bool
 	WakeUp(ctx context.Context, s *flow.Step, mailbox join.Key, id string) error
@@ -101,7 +101,7 @@ type Runs interface {
 	RemoveMigrations(context.Context, []*runs.Migration)
 }
 
-// Task says where a task stands. The engine's types of the same names describe the methods of this and the next three interfaces.
+// Task exposes the current state of a task. This and the next three interfaces mirror the engine types of the same names.
 type Task interface {
 	Context() context.Context
 	Fetching() context.Context
@@ -112,7 +112,7 @@ type Task interface {
 	SetEvent(*event.Event)
 }
 
-// TaskBudget pays for the memory of a run.
+// TaskBudget accounts for the memory of a run.
 type TaskBudget interface {
 	Workspace() *engine.Workspace
 	Holder(*flow.Step) *engine.MemoryHolder
@@ -135,14 +135,14 @@ type TaskReporter interface {
 	Notes() engine.Notes
 }
 
-// runTask is a task that computes for a workflow. It implements waits.Recipient.
+// runTask wraps an engine task that executes a workflow. It implements waits.Recipient.
 type runTask struct {
 	Task
 	budget TaskBudget
 	rt     *Runtime
 }
 
-// New returns a Runtime, which has to be stopped.
+// New returns a Runtime. The caller must call Stop on shutdown.
 func New(deps Deps) *Runtime {
 	rt := &Runtime{Deps: deps, now: time.Now, cpu: newCPUQueue(min(2*runtime.GOMAXPROCS(0), maxComputing))}
 	rt.programs.maxBytes, rt.documents.maxBytes, rt.filters.maxBytes, rt.tokens.fetches.maxBytes = programsKept, documentsKept, filtersKept, tokensKept
@@ -154,14 +154,14 @@ func New(deps Deps) *Runtime {
 	return rt
 }
 
-// Stop is called when nothing computes any more.
+// Stop records a clean shutdown. Call it after all runs have stopped executing.
 func (rt *Runtime) Stop() {
 	if rt.crashes != nil {
 		rt.crashes.stop()
 	}
 }
 
-// program is programOf for what operators ask for, which has a share of the cache of its own.
+// program is like programOf, but charges the cache entry to no namespace. It is mainly for operator commands.
 func (rt *Runtime) program(definition string) (*workflow.Program, error) {
 	return rt.programOf("", definition)
 }
@@ -201,13 +201,13 @@ func (rt *Runtime) Outline(w *flow.Workflow) ([]workflow.Outlined, error) {
 
 var errNoWorkflow = fmt.Errorf("%w: the event is a run of a workflow, whose name another object has taken", flow.ErrStepRemoved)
 
-// Check is Undecided unless the event was stored by a workflow that has had the channel of s. Its data is not for s to see. A sink of
-// dead letters gets stored runs too, but of other channels.
+// Check fails a stored run whose workflow was replaced by the plain step s, which must not see the run's data. It returns
+// Undecided for all other events, including the stored runs of other channels that a dead letter sink receives.
 func (rt *Runtime) Check(at engine.LegState, s *flow.Step) engine.Outcome {
 	if at.Event.Type != flow.StoredRunType || s.Kind == flow.RunsWorkflow || at.Leg != flow.ToStep || at.Travel != flow.Stored {
 		return engine.Outcome{}
 	}
-	if s.StoppedHere() || engine.UntilDue(at.Event) > 0 || !rt.Signer.IsStoredRun(s.Channel, at.Event) { // its workflow may be back in time
+	if s.StoppedHere() || engine.UntilDue(at.Event) > 0 || !rt.Signer.IsStoredRun(s.Channel, at.Event) { // the workflow may be restored before the run is due
 		return engine.Outcome{}
 	}
 	return engine.FailedAt(s.Channel.URL, egress.Result{Err: errNoWorkflow})

@@ -10,17 +10,17 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
-// scheduledType is the type of the event that starts a scheduled run. Its id is the time.
+// scheduledType is the type of the event that starts a scheduled run. The event's id is the scheduled time.
 const scheduledType = "dev.sidestep.workflow.scheduled"
 
-// StartScheduled stores the event that starts the run of a workflow at a time of its schedule. Until the next time, any number
-// of dispatchers with one payload store may do so: the event that takes the time's name goes on. No sender can take that name.
+// StartScheduled publishes the event that starts the run scheduled for due. Until next, any dispatchers that share a payload
+// store may call it, and only one run starts. They deduplicate by reserving a name that external senders cannot use.
 func (rt *Runtime) StartScheduled(ctx context.Context, log string, due, next time.Time) error {
 	view := rt.Tables.Hold()
 	defer view.Release()
 	c := view.ByLog(log)
 	if c == nil || !c.IsWorkflow() {
-		return nil // it was removed just now
+		return nil // the workflow was just removed
 	}
 	at := due.UTC().Format(time.RFC3339Nano)
 	e := &event.Event{

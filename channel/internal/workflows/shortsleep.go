@@ -9,12 +9,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// A run that sleeps is saved, and restored when it wakes. A loop with a short wait would so pay for all its data in each
-// round. Therefore a large run takes a short sleep instead: it stays as it is, and keeps its slot in the window.
+// A sleeping run is normally serialized, and restored when it wakes. A loop with a short wait would then serialize all its data
+// in every iteration. So a large run spends short sleeps in memory instead, and keeps its slot in the window.
 const (
-	// largeRun is the size from which saving costs more than a call.
+	// largeRun is the size, in bytes, above which serializing a run costs more than a call.
 	largeRun = 4 << 10
-	// shortSleepShare is the share of the window that may sleep in memory. A sleep of up to negligibleSleep holds up less than saving would.
+	// At most 1/shortSleepShare of the window may sleep in memory. Sleeps up to negligibleSleep are exempt: saving would take longer.
 	shortSleepShare = 8
 	negligibleSleep = 10 * time.Millisecond
 )
@@ -25,7 +25,7 @@ type shortSleepers struct {
 	of map[string]int
 }
 
-// add returns the new count of a step.
+// add adjusts a step's count by runs, and returns the new count.
 func (n *shortSleepers) add(uid string, runs int) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -38,7 +38,7 @@ func (n *shortSleepers) add(uid string, runs int) int {
 	return n.of[uid]
 }
 
-// shortSleep waits until a time that is near, or until the process stops. It is Undecided unless the run sleeps instead.
+// shortSleep sleeps in memory until step.Wake or shutdown, and returns Undecided. Runs that do not qualify are stored instead.
 func (w *activation) shortSleep(step workflow.Step) engine.Outcome {
 	until := step.Wake
 	if w.stopping() || w.run.Size() < largeRun {
@@ -48,7 +48,7 @@ func (w *activation) shortSleep(step workflow.Step) engine.Outcome {
 	if w.rt.shortSleepers.add(w.step.UID, 1) > max(w.Input().Window/shortSleepShare, 1) && time.Until(until) > negligibleSleep {
 		return w.sleep(step)
 	}
-	w.unsaved = true // so a loop of nothing but short sleeps has its checkpoints, too
+	w.unsaved = true // ensures that a loop that only sleeps is still checkpointed
 	o := w.commit()
 	if o.Verdict == engine.Undecided {
 		sleep.For(w.Fetching(), time.Until(until))

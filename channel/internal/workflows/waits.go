@@ -21,16 +21,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// A run that waits for an answer or an event is stored in its mailbox, in the journal of the workflow's join: see
-// join/runs.go. It stays there for as long as it has such a wait, also to sleep or to try a call again, so that it misses nothing.
+// A run that waits for an answer or an event is parked in its mailbox, in the workflow's journal (see join/runs.go). While any
+// such wait is open, the run also spends its sleeps and retry delays there, so that it misses no signal.
 //
 //	activation --park--> mailbox --a signal, or its time--> Wake: the run gets its signals --> the next activation
 //
-// Package waits has the mailboxes, and brings the signals.
+// Package waits implements the mailboxes and delivers the signals.
 
 func (w *activation) mailbox() join.Key { return join.KeyOf(flow.RunOf(w.At().Event).Entry, w.key("")) }
 
-// waitInMailbox is interruption for a run that has Waits, or whose calls wait for a limit.
+// waitInMailbox parks a run that waits for signals or permits. It returns Undecided if the run should start its ready effects first.
 func (w *activation) waitInMailbox(step workflow.Step, ready []*workflow.Effect) engine.Outcome {
 	if len(ready) > 0 {
 		if !w.mustStore(ready) {
@@ -48,7 +48,7 @@ func (w *activation) waitInMailbox(step workflow.Step, ready []*workflow.Effect)
 	return w.park(step, until)
 }
 
-// park has the run wait in its mailbox.
+// park stores the run in its mailbox until a signal arrives or the given time is reached.
 func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
 	var listens join.Keys
 	for _, wait := range step.Waits {
@@ -61,7 +61,7 @@ func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
 	if listens != "" && w.step.Workflow.Broker == "" {
 		return w.faulted(workflow.ConfigurationError("listen needs a Broker: name one with sidestep.dev/broker in document.metadata"))
 	}
-	since := time.Now() // before the writes, which runs finish in any order
+	since := time.Now() // taken before the writes below, which concurrent runs finish in any order
 	if former, is := waits.InterruptedWait(w.Input().Lease); is && !w.unsaved && !w.hasCalled {
 		since = former
 	}
@@ -77,7 +77,7 @@ func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
 	if len(w.limited.queues) > 0 {
 		part.WaitIn(w.rt.Limits.Encode(w.limited.queues...))
 	}
-	if part.Deadline.After(part.Since) { // the journal gives an overdue part more time, the longer its wait was
+	if part.Deadline.After(part.Since) { // do not backdate an overdue part: the journal would extend its deadline further
 		part.Since = since
 	}
 	part.Reason = strconv.Itoa(w.Chain().RepliesLeft)
@@ -85,7 +85,7 @@ func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
 	return o
 }
 
-// Recipient returns the side of the mailboxes that knows workflows.
+// Recipient returns the waits.Recipient through which task t receives mailbox contents.
 func (rt *Runtime) Recipient(t Task, b TaskBudget) waits.Recipient { return runTask{t, b, rt} }
 
 // Wake gives a stored run its signals.
@@ -93,7 +93,7 @@ func (t runTask) Wake(s *flow.Step, run *event.Event, signals []join.Piece) engi
 	switch woken, err := t.withSignals(s, run, signals); {
 	case t.Context().Err() != nil:
 		return engine.Outcome{Verdict: engine.BackendAway}
-	case isStoreAway(err):
+	case isStoreDown(err):
 		t.rt.Logger.SayStoreAway(s.UID, "to wake", err)
 		return engine.Outcome{Verdict: engine.BackendAway}
 	case err != nil:
@@ -114,7 +114,7 @@ func (t runTask) withSignals(s *flow.Step, e *event.Event, signals []join.Piece)
 	if err := w.load(e, &reserved); err != nil {
 		return nil, err
 	}
-	w.run.SetBookmark(bookmarkOf(w.activationOf(e, strconv.Itoa(waits.WakesOf(e))))) // the same after a crash, whatever signals have come by then
+	w.run.SetBookmark(bookmarkOf(w.activationOf(e, strconv.Itoa(waits.WakesOf(e))))) // fix the activation's ID before adding signals, which may differ after a crash
 	for i := range signals {
 		if p := &signals[i]; waits.IsWakeUp(p) {
 			if err := t.learnMigration(s, e, p); err != nil {
@@ -137,7 +137,7 @@ func (t runTask) withSignals(s *flow.Step, e *event.Event, signals []join.Piece)
 	return w.save(e), err
 }
 
-// signalOf reads a part in a mailbox. The error says that the payload store is away.
+// signalOf converts a mailbox part into a signal for the run. It fails only if the payload store is unavailable or ctx ends.
 func (w *activation) signalOf(ctx context.Context, p *join.Piece, memory *memoryReservation) (workflow.Mail, error) {
 	l := workflow.Mail{For: string(p.Keys), At: p.Since}
 	if p.Role == join.LetterRole {
@@ -155,7 +155,7 @@ func (w *activation) signalOf(ctx context.Context, p *join.Piece, memory *memory
 		l.Failure = workflow.AnswerError(http.StatusInternalServerError, "Reported failure", p.Reason)
 	case p.Outcome == join.Failed:
 		var failure callers.Failure
-		_ = json.Unmarshal(data, &failure) // package waits has written it
+		_ = json.Unmarshal(data, &failure) // package waits produced this JSON
 		l.Failure = errorOfFlow(&failure)
 	case p.Outcome == join.Empty:
 	case p.Role == join.AnswerRole && p.Event.Type == waits.ChoiceType:
@@ -179,7 +179,7 @@ func (w *activation) readSignal(ctx context.Context, p *join.Piece, memory *memo
 	return data, file, err
 }
 
-// dropEndedLinks returns the links whose answers the run no longer wants: a timeout has ended, or another branch has won.
+// dropEndedLinks removes and returns the links that the run no longer waits on, e.g. after a timeout or when another branch won.
 func (w *activation) dropEndedLinks(step workflow.Step) (ended join.Keys) {
 	var open join.Keys
 	for key := range w.links.All() {

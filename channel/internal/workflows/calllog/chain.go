@@ -12,25 +12,25 @@ import (
 )
 
 var (
-	// ErrOvertaken says that the activation has gone on elsewhere. The caller must not act on the data that it tried to append.
+	// ErrOvertaken means that another task continued the activation. The caller must not act on the data it tried to append.
 	ErrOvertaken = errors.New("the run has gone on elsewhere")
-	// ErrDone says that the outcome of the activation is stored, so the caller's record is needed no more.
+	// ErrDone means that the activation's outcome is already stored, so the caller's record is no longer needed.
 	ErrDone = errors.New("the run is past this record")
 
 	errNotShown = fmt.Errorf("the call log does not show an entry yet: %w", backend.ErrUnavailable)
 )
 
-// Chain is the entries of one activation, as far as one task knows them. It belongs to one goroutine.
+// Chain is one task's view of the entries of one activation. It is not safe for concurrent use.
 type Chain struct {
 	Log *Log
 	Activation
 	// Holder names the record that the task works on.
 	Holder uint64
-	// Retry is asked after each error of the backend. It pauses and returns nil for another attempt, or else the error to return.
+	// Retry is called after each backend error. It either sleeps and returns nil to retry, or returns an error to give up.
 	Retry func(err error, attempt int) error
 
 	shared      bool
-	first, last uint64 // ids
+	first, last uint64 // IDs of the first and last entries written or read
 }
 
 // IsEmpty reports whether no entry has been written or read.
@@ -48,13 +48,13 @@ func (c *Chain) persist(try func() error) error {
 	}
 }
 
-// check returns nil while the entries that the task knows still count.
+// check returns an error if the activation has finished or the chain's entries are no longer valid.
 func (c *Chain) check(x *index) error {
 	if x.isDone(c.Activation) {
 		return ErrDone
 	}
 	if first, _ := x.after(c.Activation, 0); c.first != 0 && first.id != c.first {
-		return ErrOvertaken // so long ago that even the mark is gone
+		return ErrOvertaken // the activation finished so long ago that its marker has expired
 	}
 	return nil
 }
@@ -65,11 +65,11 @@ func (c *Chain) extend(id uint64) {
 	}
 }
 
-// Append returns nil once data is stored as the next write of the activation, and nothing else can take its place.
+// Append adds data to the chain. A nil error means that the data is durable and has won against any competing write.
 func (c *Chain) Append(ctx context.Context, data []byte) error {
 	for marks := beginsWrite; len(data) > 0; marks = 0 {
 		e := &entry{flags: marks, Activation: c.Activation, at: time.Now().UnixMilli(), id: rand.Uint64() | 1, after: c.last, holder: c.Holder}
-		if c.shared { // all who share a text write the same entries
+		if c.shared { // use deterministic IDs, so that all writers of a shared text produce the same chain
 			e.flags, e.id = e.flags|isShared, c.last+1
 		}
 		e.data = data[:min(len(data), c.Log.maxRecordBytes-headSize-1)]
@@ -117,7 +117,7 @@ func (c *Chain) Latest(ctx context.Context) (holder uint64, at time.Time, err er
 	return holder, at, err
 }
 
-// Read calls take with each write of the activation so far, in their order. Append goes on from there.
+// Read calls take with the data of each earlier Append, in order. Later calls to Append continue the chain from there.
 func (c *Chain) Read(ctx context.Context, take func([]byte) error) error {
 	var write []byte
 	var links []link
@@ -131,7 +131,7 @@ func (c *Chain) Read(ctx context.Context, take func([]byte) error) error {
 				entries, err = c.fetch(ctx, links)
 			}
 			if links = links[len(entries):]; err != nil {
-				links, entries = nil, nil // they may have been copied forward
+				links, entries = nil, nil // look up the positions again, since Trim may have moved the entries
 			}
 			return err
 		})
@@ -153,9 +153,9 @@ func (c *Chain) Read(ctx context.Context, take func([]byte) error) error {
 	}
 }
 
-// fetch returns the entry of the first link, and further entries that are near it in the log.
+// fetch reads the entry for links[0], and those for the following links if they are nearby in the log.
 func (c *Chain) fetch(ctx context.Context, links []link) (entries []entry, err error) {
-	const maxSkipped = 8 // records
+	const maxSkipped = 8 // stop after this many records without a match
 	skipped, bytes := 0, 0
 	err = c.Log.Backend.Browse(ctx, c.Log.Name, Before(*links[0].in), func(d *backend.Delivery) bool {
 		for e := range entriesOf(d.Data) {
@@ -172,7 +172,7 @@ func (c *Chain) fetch(ctx context.Context, links []link) (entries []entry, err e
 	return entries, err
 }
 
-// Before returns a position from which a backend.Browser shows the record at p.
+// Before returns a position from which a backend.Browser's scan includes the record at p.
 func Before(p backend.Position) backend.Position {
 	if p.Offset == 0 {
 		return backend.Position{}
@@ -181,12 +181,12 @@ func Before(p backend.Position) backend.Position {
 	return p
 }
 
-// Finish notes that the outcome of an activation is stored. The mark stays while an unsettled record has been due since the given time.
+// Finish writes the marker that ends an activation. The marker is kept while any record that was due at or before due is unacked.
 func (l *Log) Finish(ctx context.Context, s Activation, due time.Time) error {
-	return l.do(ctx, &entry{flags: isMark, Activation: s, at: time.Now().UnixMilli(), due: max(0, due.UnixMilli())}, nil)
+	return l.do(ctx, &entry{flags: isMarker, Activation: s, at: time.Now().UnixMilli(), due: max(0, due.UnixMilli())}, nil)
 }
 
-// sharing is the text that this process has shared last.
+// sharing caches the key of the text that this process most recently stored with Share.
 type sharing struct {
 	turn chan struct{}
 	name string
@@ -194,8 +194,8 @@ type sharing struct {
 	at   time.Time
 }
 
-// Share stores a text that the chain's first entry is about to refer to, unless that was done a moment ago. It stays for as long as
-// the chain does. Equal names mean equal texts.
+// Share stores a text that many chains refer to, unless it was stored recently. Call it just before the chain's first Append. The
+// text is kept as long as the chain. name must uniquely identify the text.
 func (c *Chain) Share(ctx context.Context, name string, text func() []byte) (Key, error) {
 	s := &c.Log.sharing
 	s.turn <- struct{}{}
@@ -203,7 +203,7 @@ func (c *Chain) Share(ctx context.Context, name string, text func() []byte) (Key
 	if s.name == name && time.Since(s.at) < gap/2 {
 		return s.key, nil
 	}
-	now, key := time.Now(), KeyOf(name, strconv.Itoa(c.Log.maxRecordBytes)) // with other records the text is cut elsewhere
+	now, key := time.Now(), KeyOf(name, strconv.Itoa(c.Log.maxRecordBytes)) // the record size determines how the text is split
 	if err := c.sharedChain(key).Append(ctx, text()); err != nil {
 		return key, err
 	}

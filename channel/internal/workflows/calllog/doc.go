@@ -1,18 +1,18 @@
-// Package calllog stores what the runs of a workflow learn between two checkpoints, so that a run goes on after a crash from where
-// it was. It is a side log of the workflow, and does not interpret the data of its entries.
+// Package calllog stores the call results of workflow runs between checkpoints, so that a run resumes where it was after a crash.
+// Each workflow has one call log, which is a side log. The package treats the data of entries as opaque.
 //
-// Each activation of a run has a chain of entries, in which each names the one before it. The order of the log decides between two
-// processes that work on one run: of the entries that name the same predecessor, the first counts.
+// Each activation of a run writes a chain of entries, each of which names its predecessor. If two processes execute the same run,
+// log order decides: among entries with the same predecessor, the first one wins.
 //
 //	a1 <- a2 <- b3 <- b4        process b has taken over after a2
 //	       ^--------------- a3  process a wakes up: its entry comes too late, and it does not act on it
 //
-// So a writer reads the log up to its own entry before it acts, and needs no lease. A mark says that the outcome of an activation is
-// stored elsewhere. It ends the activation's entries, and any copy of the run that stands there or earlier.
+// A writer therefore needs no lease: it reads the log up to its own entry before it acts. A marker records that an activation's
+// outcome is stored elsewhere. It makes the activation's entries obsolete, and stops any stale copy of the run.
 //
 //	entry.go  the stored format
-//	index.go  which entries count, and where they are
-//	log.go    many runs share one write, and one read
-//	chain.go  what an activation does with the log
-//	trim.go   which records are settled, and which entries are copied forward
+//	index.go  the winning entries and their positions
+//	log.go    batches the writes and reads of many runs
+//	chain.go  appends and reads the entries of one activation
+//	trim.go   acks old records, and copies live entries forward
 package calllog

@@ -9,7 +9,7 @@ import (
 // Key names a run, or a shared text.
 type Key [16]byte
 
-// KeyOf returns the key for some texts.
+// KeyOf hashes a sequence of strings into a Key.
 func KeyOf(texts ...string) Key {
 	all := make([]byte, 0, 256)
 	for _, text := range texts {
@@ -19,7 +19,7 @@ func KeyOf(texts ...string) Key {
 	return Key(sum[:])
 }
 
-// Activation names the work of a run from one checkpoint to the next. Their numbers rise.
+// Activation identifies the work of a run between two checkpoints. Number increases with each activation.
 type Activation struct {
 	Run    Key
 	Number uint32
@@ -28,30 +28,30 @@ type Activation struct {
 type flags byte
 
 const (
-	isMark flags = 1 << iota
-	// isCopy: the entry counts, and has been copied forward. A rival may now stand before it in the log.
+	isMarker flags = 1 << iota
+	// isCopy marks a winning entry that Trim copied forward. It still wins, even if a competing entry now precedes it.
 	isCopy
-	// isShared: the entry belongs to a text that many runs need, and that no mark ends.
+	// isShared marks an entry of a text stored by Chain.Share. Markers do not apply to such entries.
 	isShared
-	// A large write is cut into entries. A write that a crash has left without its end is skipped.
+	// beginsWrite and endsWrite delimit a write, which may span several entries. Readers skip a write that a crash left incomplete.
 	beginsWrite
 	endsWrite
 )
 
-// entry is a link of a chain, or a mark. Times are in Unix milliseconds.
+// entry is an element of a chain, or a marker that ends an activation. Times are in Unix milliseconds.
 type entry struct {
 	flags flags
 	Activation
 	at int64
-	// due is for a mark: it is needed while an unsettled record has been due since then.
+	// due is set only in markers. A marker is kept while any record that was due by this time is unacked.
 	due int64
 
-	id, after uint64 // the first of a chain is after 0
+	id, after uint64 // after is the predecessor's id, or 0 for the first entry
 	holder    uint64
 	data      []byte
 }
 
-// A record is a byte with its format, and then entries. Numbers are little-endian:
+// A record consists of a format byte followed by entries. Numbers are little-endian, and field sizes are in bytes:
 //
 //	flags:1 run:16 number:4 at:8, and for a mark due:8, or else id:8 after:8 holder:8 length:4 data
 const (
@@ -64,7 +64,7 @@ const (
 var order = binary.LittleEndian
 
 func (e *entry) size() int {
-	if e.flags&isMark != 0 {
+	if e.flags&isMarker != 0 {
 		return markSize
 	}
 	return headSize + len(e.data)
@@ -76,14 +76,14 @@ func (e *entry) appendTo(record []byte) []byte {
 	}
 	record = append(append(record, byte(e.flags)), e.Run[:]...)
 	record = order.AppendUint64(order.AppendUint32(record, e.Number), uint64(e.at))
-	if e.flags&isMark != 0 {
+	if e.flags&isMarker != 0 {
 		return order.AppendUint64(record, uint64(e.due))
 	}
 	record = order.AppendUint64(order.AppendUint64(order.AppendUint64(record, e.id), e.after), e.holder)
 	return append(order.AppendUint32(record, uint32(len(e.data))), e.data...)
 }
 
-// entriesOf yields the entries of a record, up to the first that is malformed. Their data is part of the record.
+// entriesOf yields the entries of a record, and stops at the first malformed one. Their data aliases record.
 func entriesOf(record []byte) iter.Seq[entry] {
 	return func(yield func(entry) bool) {
 		if len(record) == 0 || record[0] != format {
@@ -92,7 +92,7 @@ func entriesOf(record []byte) iter.Seq[entry] {
 		for rest := record[1:]; len(rest) >= markSize; {
 			e := entry{flags: flags(rest[0]), Activation: Activation{Key(rest[1:]), order.Uint32(rest[17:])}, at: int64(order.Uint64(rest[21:]))}
 			switch own := rest[commonSize:]; {
-			case e.flags&isMark != 0:
+			case e.flags&isMarker != 0:
 				e.due = int64(order.Uint64(own))
 			case len(rest) < headSize || int64(order.Uint32(own[24:])) > int64(len(rest)-headSize):
 				return

@@ -6,23 +6,23 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// index knows the entries that count, without their data. A record may be seen any number of times.
+// index tracks the winning entries, without their data. Indexing the same record again is harmless.
 type index struct {
 	runs  map[Key]*run
-	marks map[Key]mark
+	marks map[Key]marker
 	read  backend.Position
-	// bytes is about how much the log holds.
+	// bytes estimates the size of the log.
 	bytes int
 }
 
-// run has the chains of the activations that no mark has ended.
+// run holds the chains of one run's unfinished activations.
 type run struct {
 	next        map[slot]link
-	first, last int64 // when entries were written
+	first, last int64 // times of the oldest and newest entries
 	shared      bool
 }
 
-// slot is the place after an entry, which only one can take.
+// slot is a position in a chain, identified by activation number and predecessor ID. Only one entry can win it.
 type slot struct {
 	number uint32
 	after  uint64
@@ -35,20 +35,20 @@ type link struct {
 	in         *backend.Position
 }
 
-// mark is the latest of a run.
-type mark struct {
+// marker records the latest finished activation of a run.
+type marker struct {
 	number  uint32
 	at, due int64
 	in      *backend.Position
 }
 
-func newIndex() index { return index{runs: map[Key]*run{}, marks: map[Key]mark{}} }
+func newIndex() index { return index{runs: map[Key]*run{}, marks: map[Key]marker{}} }
 
 func (x *index) see(d *backend.Delivery) {
 	in := new(d.Position())
 	x.read, x.bytes = *in, x.bytes+len(d.Data)
 	for e := range entriesOf(d.Data) {
-		if e.flags&isMark != 0 {
+		if e.flags&isMarker != 0 {
 			x.seeMark(&e, in)
 		} else if !x.isDone(e.Activation) {
 			x.seeLink(&e, in)
@@ -58,7 +58,7 @@ func (x *index) see(d *backend.Delivery) {
 
 func (x *index) seeMark(e *entry, in *backend.Position) {
 	m := x.marks[e.Run]
-	if e.Number >= m.number && e.due >= m.due { // else the earlier record has something that this one lacks
+	if e.Number >= m.number && e.due >= m.due { // point to the new record only if it fully supersedes the old marker
 		m.in = in
 	}
 	m.number, m.at, m.due = max(m.number, e.Number), max(m.at, e.at), max(m.due, e.due)
@@ -88,7 +88,7 @@ func (x *index) isDone(s Activation) bool {
 	return has && m.number >= s.Number
 }
 
-// after returns the entry of an activation that follows the one with an id.
+// after returns the successor of entry id in an activation's chain.
 func (x *index) after(s Activation, id uint64) (l link, has bool) {
 	if r := x.runs[s.Run]; r != nil {
 		l, has = r.next[slot{s.Number, id}]
@@ -96,7 +96,7 @@ func (x *index) after(s Activation, id uint64) (l link, has bool) {
 	return l, has
 }
 
-// chain returns the entries of an activation that follow the one with an id, in their order.
+// chain returns all entries after entry id in an activation's chain, in order.
 func (x *index) chain(s Activation, id uint64) (links []link) {
 	for l, has := x.after(s, id); has && len(links) < len(x.runs[s.Run].next); l, has = x.after(s, l.id) {
 		links = append(links, l)

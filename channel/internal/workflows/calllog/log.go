@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// Linger is how long a mark stays at least, for records that come again and for processes that read late.
+	// Linger is the minimum time that a marker is kept, to cover redelivered records and slow readers.
 	Linger = time.Minute
-	// gap is the pause in reading after which a process may have missed a mark. The rest of Linger is for clocks that differ.
+	// gap is how long a process can go without reading before it may miss a marker. The other half of Linger allows for clock skew.
 	gap = Linger / 2
 	// recordBytes bounds a record, so that a large result holds up other runs only briefly.
 	recordBytes = 512 << 10
@@ -22,54 +22,54 @@ const (
 	timeout = 30 * time.Second
 )
 
-// Config of a Log.
+// Config configures a Log.
 type Config struct {
 	Backend   backend.Browser
 	Namespace string
-	// Name is that of the side log, and Append stores a record there.
+	// Name is the name of the side log, and Append writes a record to it.
 	Name   string
 	Append func(context.Context, *backend.Record) error
-	// OldestDue returns since when an unsettled record of the workflow has been due; zero: there is none.
+	// OldestDue returns the earliest due time among the workflow's unacked records, or the zero time if there are none.
 	OldestDue func(context.Context) (time.Time, error)
 }
 
-// Log is the call log of one workflow in one process. Any goroutine may use it.
+// Log is one process's handle on a workflow's call log. It is safe for concurrent use.
 type Log struct {
 	Config
-	maxRecordBytes int // bytes of a record
+	maxRecordBytes int
 
 	mu    sync.Mutex
 	queue []*request
 
-	// turn is held by the goroutine that writes and reads for all. It guards the fields below.
-	turn   chan struct{}
-	x      index
-	looked time.Time // when the log was last read
-	whole  bool      // the last reading has reached its end
+	// turn is a lock held by the goroutine that serves the current batch. It guards the fields below.
+	turn     chan struct{}
+	x        index
+	lastRead time.Time // when the log was last read
+	caughtUp bool      // the last read reached the end of the log
 
 	gapEnded atomic.Pointer[time.Time]
 	sharing  sharing
 	trimming trimming
 }
 
-// New returns a Log. It asks the backend nothing yet.
+// New returns a Log. It performs no I/O.
 func New(c Config) *Log {
-	const spare = 256 // for the key, and what a backend adds
+	const spare = 256 // bytes reserved for the record key and backend overhead
 	l := &Log{Config: c, maxRecordBytes: min(c.Backend.Limits().MaxRecordBytes-spare, recordBytes), turn: make(chan struct{}, 1), x: newIndex()}
 	l.sharing.turn = make(chan struct{}, 1)
 	return l
 }
 
-// request wants an entry written, unless that is nil, and the log read. Then it looks at the index.
+// request is a queued operation: write entry, read the log to its end, then call inspect on the index. Both are optional.
 type request struct {
-	entry *entry
-	look  func(*index) error
-	done  chan error
+	entry   *entry
+	inspect func(*index) error
+	done    chan error
 }
 
-// do serves a request together with all that have gathered while the last write lasted. No timer makes it wait for company.
-func (l *Log) do(ctx context.Context, e *entry, look func(*index) error) error {
-	r := &request{e, look, make(chan error, 1)}
+// do performs a request, batched with all others that were queued during the previous write. It never waits to fill a batch.
+func (l *Log) do(ctx context.Context, e *entry, inspect func(*index) error) error {
+	r := &request{e, inspect, make(chan error, 1)}
 	l.mu.Lock()
 	l.queue = append(l.queue, r)
 	l.mu.Unlock()
@@ -85,14 +85,14 @@ func (l *Log) do(ctx context.Context, e *entry, look func(*index) error) error {
 
 var errAbandoned = fmt.Errorf("the write was abandoned: %w", backend.ErrUnavailable)
 
-// serve has the turn, and gives it back.
+// serve processes one batch of requests. The caller must hold l.turn, which serve releases.
 func (l *Log) serve(ctx context.Context, own *request) {
 	defer func() { <-l.turn }()
 	if len(own.done) > 0 {
 		return
 	}
 	batch, record := l.take()
-	defer func() { // after a panic
+	defer func() { // after a panic, fail the remaining requests
 		for _, r := range batch {
 			r.done <- errAbandoned
 		}
@@ -102,15 +102,15 @@ func (l *Log) serve(ctx context.Context, own *request) {
 		err = l.catchUp(ctx)
 	}
 	for ; len(batch) > 0; batch = batch[1:] {
-		if r := batch[0]; err != nil || r.look == nil {
+		if r := batch[0]; err != nil || r.inspect == nil {
 			r.done <- err
 		} else {
-			r.done <- r.look(&l.x)
+			r.done <- r.inspect(&l.x)
 		}
 	}
 }
 
-// take returns the first requests whose entries fit into a record.
+// take dequeues as many requests as fit into one record, and encodes that record.
 func (l *Log) take() (batch []*request, record []byte) {
 	l.mu.Lock()
 	n, size := 0, 1
@@ -139,12 +139,12 @@ func (l *Log) write(ctx context.Context, record []byte) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return l.Append(ctx, &backend.Record{Key: "calls", Data: record}) // with one key they keep their order in a move
+	return l.Append(ctx, &backend.Record{Key: "calls", Data: record}) // a single key preserves order in a move to another backend
 }
 
-// catchUp reads the log to its end. After a gap it reads all anew, as entries in the index may have ended since.
+// catchUp reads the log to its end. After a long pause it rebuilds the index, because it may have missed markers.
 func (l *Log) catchUp(ctx context.Context) error {
-	for l.whole = false; !l.whole; {
+	for l.caughtUp = false; !l.caughtUp; {
 		inStep := true
 		err := l.Backend.Browse(ctx, l.Name, l.x.read, func(d *backend.Delivery) bool {
 			l.x.see(d)
@@ -154,25 +154,25 @@ func (l *Log) catchUp(ctx context.Context) error {
 		if err != nil && !errors.Is(err, backend.ErrNotFound) {
 			return err
 		}
-		l.whole = inStep && l.isInStep()
+		l.caughtUp = inStep && l.isInStep()
 	}
 	return nil
 }
 
-// isInStep notes that the backend has answered a reading. After a gap it empties the index, and reports false.
+// isInStep records a successful read. If the previous read was at least gap ago, it clears the index and returns false.
 func (l *Log) isInStep() bool {
-	was := l.looked
-	l.looked = time.Now()
-	if max(l.looked.Sub(was), l.looked.Round(0).Sub(was)) < gap { // the monotonic clock stands still while a machine is suspended
+	was := l.lastRead
+	l.lastRead = time.Now()
+	if max(l.lastRead.Sub(was), l.lastRead.Round(0).Sub(was)) < gap { // the monotonic clock stands still while a machine is suspended
 		return true
 	}
 	l.x = newIndex()
-	l.gapEnded.Store(new(l.looked))
+	l.gapEnded.Store(new(l.lastRead))
 	return false
 }
 
-// MayHaveMissed reports whether another process may have ended a record without a trace in the log, while this one had fetched it
-// and was frozen or cut off. since is the earliest time at which it can have been worked on.
+// MayHaveMissed reports whether this process was frozen or disconnected for so long that another process may have finished a
+// record, and its marker may have expired unseen. since is the earliest time at which work on the record could have started.
 func (l *Log) MayHaveMissed(since time.Time) bool {
 	ended := l.gapEnded.Load()
 	return ended != nil && time.Since(*ended) < Linger && ended.Sub(since) > gap

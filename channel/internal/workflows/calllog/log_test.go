@@ -19,12 +19,12 @@ import (
 
 var name = backend.SideLog("ns/c", "u", backend.CallLog)
 
-// broker has one call log, with small records.
+// broker is a test backend with one call log and a small record size limit.
 type broker struct {
 	*testing.T
 	backend   *membackend.Backend
 	oldestDue time.Time
-	before    func() error // each write
+	before    func() error // hook called before each write
 }
 
 func withBroker(t *testing.T, test func(*broker)) {
@@ -79,7 +79,7 @@ func (b *broker) records() int64 {
 	return lag.Records
 }
 
-// Rivals write, lose, take over and die in the middle of large writes, while the log is trimmed. The model is the confirmed writes.
+// Competing writers take over from each other and crash mid-write while the log is trimmed. Readers must see only confirmed writes.
 func TestEveryReaderFindsTheConfirmedWritesAndNoOthers(t *testing.T) {
 	for seed := range uint64(100) {
 		withBroker(t, func(b *broker) {
@@ -163,14 +163,14 @@ func TestNothingEndsByTheClockAloneAndNothingIsLeftAfterwards(t *testing.T) {
 }
 
 func FuzzARecordIsReadAsItWasWritten(f *testing.F) {
-	f.Add((&entry{flags: isMark, due: 1}).appendTo((&entry{id: 1, after: 1, data: []byte("a")}).appendTo(nil)))
+	f.Add((&entry{flags: isMarker, due: 1}).appendTo((&entry{id: 1, after: 1, data: []byte("a")}).appendTo(nil)))
 	f.Fuzz(func(t *testing.T, record []byte) {
 		var again []byte
 		x := newIndex()
 		x.see(&backend.Delivery{Record: backend.Record{Data: record}})
 		for e := range entriesOf(record) {
 			again = e.appendTo(again)
-			x.chain(e.Activation, e.after) // it ends, even in a circle
+			x.chain(e.Activation, e.after) // must terminate even if the entries form a cycle
 		}
 		if !bytes.HasPrefix(record, again) {
 			t.Errorf("%x is read as %x", record, again)

@@ -12,34 +12,34 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// The log is settled from its front, so that no broker has to keep holes. What is still needed there is copied to its end first,
-// but only when that frees as many bytes as it writes.
+// Records are acked oldest first, so that the broker does not have to track holes. Live entries in those records are first copied
+// to the end of the log. Trimming happens only when it frees at least as many bytes as it copies.
 const (
 	// TrimInterval is how often Trim is to be called.
 	TrimInterval = 10 * time.Second
-	// idleLook is how often an empty log is read, as another process may have died and left entries there.
-	idleLook = 10 * time.Minute
-	// orphanAge is when entries end whose record has gone without a mark: it has expired, or an older release has settled it.
+	// idlePollInterval is how often an empty log is read, in case another process crashed and left entries in it.
+	idlePollInterval = 10 * time.Minute
+	// orphanAge is the age at which entries without a marker are dropped. Their record expired, or an older release acked it.
 	orphanAge = 24 * time.Hour
-	// Remember is how long the mark of a run stays that has been stored on its way. A process may freeze while it copies such a run
-	// from one log to another, and store a stale copy when it wakes.
+	// Remember is how long the marker of a run with more than one activation is kept. A process may freeze while moving such a
+	// run between logs, and store a stale copy when it resumes.
 	Remember = time.Hour
-	// maxMarks is how many marks stay beyond Linger for that, or for a stuck record.
+	// maxMarks limits how many markers one log keeps beyond Linger, whether for Remember or because of a stuck record.
 	maxMarks = 200_000
-	// sharedMarks is the same for all workflows together, with the reserve of budget.Usage.
+	// sharedMarks is like maxMarks for all workflows combined. budget.Usage adds a reserve for small namespaces.
 	sharedMarks = 1_000_000
 )
 
-// trimming belongs to the caller of Trim.
+// trimming is the state kept between calls to Trim. Only Trim's caller may access it.
 type trimming struct {
-	last, running time.Time // when the log was last read for it, and since when without a break
-	// front is the last record of that reading. Later ones are mostly of runs that are still at work.
+	last, running time.Time // when Trim last read the log, and since when it has been running regularly
+	// front is the last record seen by the previous Trim. Later records mostly belong to runs that are still executing.
 	front   backend.Position
-	marks   int  // before the last Trim
+	marks   int  // number of markers at the start of the last Trim
 	crowded bool // the namespace has more than its share of sharedMarks
 }
 
-// ShareMarks decides for all logs of a process whether their next Trim keeps marks beyond Linger. No Trim may be under way.
+// ShareMarks decides which of a process's logs may keep markers beyond Linger in their next Trim. It must not run during a Trim.
 func ShareMarks(logs []*Log) {
 	var marks budget.Usage
 	for _, l := range logs {
@@ -50,13 +50,13 @@ func ShareMarks(logs []*Log) {
 	}
 }
 
-// Trim settles the records that nobody needs any more. It is called only while this process works on the workflow's records, and
-// nothing expires until that has lasted for Linger: so no pause and no outage ends a mark whose record has yet to come again.
+// Trim acks the records that are no longer needed. Call it only while this process consumes the workflow's records. Nothing
+// expires until Trim has run regularly for Linger, so a pause or outage cannot expire a marker before its record is redelivered.
 func (l *Log) Trim(ctx context.Context) error {
 	t := &l.trimming
 	var empty, expires bool
 	l.locked(func(x *index) { t.marks, empty = len(x.marks), x.bytes == 0 && len(x.marks)+len(x.runs) == 0 })
-	if empty && time.Since(t.last) < idleLook {
+	if empty && time.Since(t.last) < idlePollInterval {
 		return nil
 	}
 	front := t.front
@@ -77,7 +77,7 @@ func (l *Log) Trim(ctx context.Context) error {
 		}
 		l.locked(func(x *index) { x.expire(t.last, oldest, t.crowded) })
 	}
-	return l.settle(ctx, front)
+	return l.ackUpTo(ctx, front)
 }
 
 func (l *Log) locked(f func(*index)) {
@@ -86,7 +86,7 @@ func (l *Log) locked(f func(*index)) {
 	f(&l.x)
 }
 
-// expire forgets what no unsettled record can need. oldestDue is as in Config.
+// expire drops the markers and entries that no unacked record can need. oldestDue is the result of Config.OldestDue.
 func (x *index) expire(now, oldestDue time.Time, crowded bool) {
 	old := now.Add(-Linger).UnixMilli()
 	settled := old
@@ -94,7 +94,7 @@ func (x *index) expire(now, oldestDue time.Time, crowded bool) {
 		settled = min(old, oldestDue.UnixMilli())
 	}
 	tooMany := crowded || len(x.marks) > maxMarks
-	maps.DeleteFunc(x.marks, func(_ Key, m mark) bool {
+	maps.DeleteFunc(x.marks, func(_ Key, m marker) bool {
 		if tooMany {
 			return m.at < old && m.due < old
 		}
@@ -128,11 +128,11 @@ func isUpTo(p, front backend.Position) bool {
 
 var errPastFront = errors.New("the front is settled")
 
-// plan is what has to be copied forward before the front is settled.
+// plan lists the live markers and entries that must be copied forward before their records are acked.
 type plan struct {
 	marks []entry
-	links map[linkName]int64 // when each was written
-	bytes int                // of the whole log
+	links map[linkName]int64 // write time of each live entry
+	bytes int                // size of the entire log
 }
 
 type linkName struct {
@@ -140,7 +140,7 @@ type linkName struct {
 	id uint64
 }
 
-// planFor returns nil if settling is not worth it.
+// planFor returns the plan for trimming up to front, or nil if that would free too little.
 func (x *index) planFor(front backend.Position) *plan {
 	if front.Incarnation == "" || x.bytes <= 2*x.neededBytes() {
 		return nil
@@ -148,7 +148,7 @@ func (x *index) planFor(front backend.Position) *plan {
 	p := &plan{links: map[linkName]int64{}, bytes: x.bytes}
 	for key, m := range x.marks {
 		if m.in != nil && isUpTo(*m.in, front) {
-			p.marks = append(p.marks, entry{flags: isMark, Activation: Activation{key, m.number}, at: m.at, due: m.due})
+			p.marks = append(p.marks, entry{flags: isMarker, Activation: Activation{key, m.number}, at: m.at, due: m.due})
 		}
 	}
 	for key, r := range x.runs {
@@ -159,11 +159,11 @@ func (x *index) planFor(front backend.Position) *plan {
 	return p
 }
 
-// settle settles the records up to front.
-func (l *Log) settle(ctx context.Context, front backend.Position) error {
+// ackUpTo acks the records up to front, after copying their live entries forward.
+func (l *Log) ackUpTo(ctx context.Context, front backend.Position) error {
 	var p *plan
 	l.locked(func(x *index) {
-		if l.whole {
+		if l.caughtUp {
 			p = x.planFor(front)
 		}
 	})
@@ -183,7 +183,7 @@ func (l *Log) settle(ctx context.Context, front backend.Position) error {
 		return l.copyForward(ctx, p.take(d.Data))
 	})
 	if err == nil || front == l.trimming.front && errors.Is(err, errPastFront) {
-		freed = p.bytes // another process may have settled some
+		freed = p.bytes // count everything as freed, including records that another process acked
 	}
 	l.locked(func(x *index) { x.bytes = max(0, x.bytes-freed) })
 	if errors.Is(err, errPastFront) || errors.Is(err, records.ErrHeld) {
@@ -192,7 +192,7 @@ func (l *Log) settle(ctx context.Context, front backend.Position) error {
 	return err
 }
 
-// take returns copies of those entries of a record that are needed, and have not been taken yet.
+// take returns copies of a record's live entries, and removes them from the plan.
 func (p *plan) take(record []byte) (copies []entry) {
 	for e := range entriesOf(record) {
 		if at, needed := p.links[linkName{e.Activation, e.id}]; needed {

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// Body returns the body of a request with its Inserts in their places.
+// Body returns a request's body with the files in r.Inserts spliced in.
 func (s Store) Body(r *workflow.Request) (event.Payload, error) {
 	var all pieces
 	done := 0
@@ -32,7 +32,7 @@ func (t text) Open(context.Context) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(t)), nil
 }
 
-// pieces are payloads one after the other. Only one is open at a time.
+// pieces is a concatenation of payloads. Only one is open at a time.
 type pieces []event.Payload
 
 func (all pieces) Size() (size int64) {
@@ -49,7 +49,7 @@ func (all pieces) Open(ctx context.Context) (io.ReadCloser, error) {
 type piecesReader struct {
 	ctx  context.Context
 	rest pieces
-	open io.ReadCloser // rest[0], or nil
+	open io.ReadCloser // reader for rest[0], or nil if not opened yet
 }
 
 func (r *piecesReader) Read(p []byte) (n int, err error) {

@@ -4,6 +4,6 @@
 //	                                             ^
 //	                        the run's list of workflow.File, with their claims
 //
-// store.go puts and finds files, body.go makes a request's body of them, and life.go renews and deletes them; moved.go renews them
-// for a change of the backend.
+// store.go stores and resolves files, body.go builds request bodies from them, and life.go renews and deletes them. moved.go
+// renews them during a move to another backend, and starts.go delays new runs until the store has space.
 package runfiles

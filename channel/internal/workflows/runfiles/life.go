@@ -15,15 +15,15 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// The sweeper leaves a payload while a record is unsettled that was stored before the payload expired. So a file lives as long as its
-// run if it is renewed before each record of that run, as the payload of any event is.
+// The sweeper keeps an expired payload while any record stored before its expiry is unacked. So a file lives as long as its run,
+// provided that it is renewed each time the run is stored, just like an event's payload.
 
-// renewAttribute is on a stored run with files. It has the Unix time from which a new record has to renew them. Until then nobody needs
-// to look into the run.
+// renewAttribute is set on a stored run that has files. It holds the Unix time after which storing the run again must renew them.
+// Before that time, the run does not need to be parsed.
 const renewAttribute = "sidesteprenew"
 
-// Renew renews the files whose time runs short, and signs all with the current key. It returns their run's event with the time of the next
-// renewal, also after an error: that time is then now.
+// Renew extends the files that expire soon, and re-signs all files with the current key. It returns run with the next renewal
+// time set. After an error it still returns run, with the renewal due immediately.
 func (s Store) Renew(ctx context.Context, run *event.Event, files []*workflow.File) (_ *event.Event, err error) {
 	if s.Claims == nil {
 		return run, nil
@@ -33,7 +33,7 @@ func (s Store) Renew(ctx context.Context, run *event.Event, files []*workflow.Fi
 		claim, lost := s.claimOf(f)
 		if lost != nil {
 			_, header, _ := strings.Cut(f.Claim, " ")
-			_ = s.Claims.Room().RenewOfOtherKey(ctx, header) // its key may come back; else the task that needs it will say so
+			_ = s.Claims.Room().RenewOfOtherKey(ctx, header) // keep the file in case its signing key is restored; using it reports the error
 			continue
 		}
 		if claim, err = s.Claims.Room().Carry(ctx, claim, claim.Owner); err == nil {
@@ -48,10 +48,10 @@ func (s Store) Renew(ctx context.Context, run *event.Event, files []*workflow.Fi
 	return run.With(event.Attribute{Name: renewAttribute, Value: strconv.FormatInt(time.Now().Add(left/2).Unix(), 10)}), payload.Error(err)
 }
 
-// WithoutFiles returns a stored run whose files Renewer and Discarder leave alone.
+// WithoutFiles returns a copy of a stored run whose files Renewer and Discarder ignore.
 func WithoutFiles(run *event.Event) *event.Event { return run.Drop(renewAttribute) }
 
-// Owned returns the payloads of the files that nothing needs but their run, by their objects. Several files may have one.
+// Owned returns the payloads that only this run uses, keyed by object name. Several files may share one object.
 func (s Store) Owned(files []*workflow.File) map[string]event.Payload {
 	owned, others := map[string]event.Payload{}, []string{}
 	for _, f := range files {
@@ -67,7 +67,7 @@ func (s Store) Owned(files []*workflow.File) map[string]event.Payload {
 	return owned
 }
 
-// maxListed keeps an entry of history well within one record.
+// maxListed limits the files listed in a history entry, so that the entry fits easily in one record.
 const maxListed = 1000
 
 // ForHistory lists the files that may be erased with a run that has ended, and counts the others. Unlike Owned it includes those with
@@ -97,7 +97,7 @@ func (s Store) ForHistory(files []*workflow.File, ended bool, passedOn event.Pay
 	return out
 }
 
-// KeepLinked keeps the files of a run that has ended for as long as their signed URLs are valid.
+// KeepLinked keeps a finished run's files until their signed URLs expire.
 func (s Store) KeepLinked(ctx context.Context, files []*workflow.File) error {
 	for _, f := range files {
 		if claim, err := s.claimOf(f); err == nil && f.LinkedUntil.After(claim.Expires) {
@@ -121,7 +121,7 @@ func (r Renewer) RenewRun(ctx context.Context, c *flow.Channel, run *event.Event
 	if at, _ := strconv.ParseInt(due, 10, 64); time.Now().Unix() < at {
 		return run, nil
 	}
-	files, err := filesOf(ctx, run) // the run need not be ours: its claims are signed, and could only delay the sweeper
+	files, err := filesOf(ctx, run) // no need to verify the run: its claims are signed, and renewing only delays deletion
 	if len(files) == 0 {
 		return run, err
 	}
@@ -146,7 +146,7 @@ func (d Discarder) Cancelled(ctx context.Context, c *flow.Channel, run *event.Ev
 	}
 }
 
-// filesOf fails only if it is worth another attempt.
+// filesOf lists the files of a stored run. It returns only errors that are worth retrying.
 func filesOf(ctx context.Context, run *event.Event) (files []*workflow.File, _ error) {
 	if payload.Lost(run.Payload) != nil {
 		return nil, nil

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// RenewRecord is payload.RenewRecord that also renews the files of a stored run.
+// RenewRecord is like payload.RenewRecord, but also renews the files of a stored run.
 func RenewRecord(ctx context.Context, store *claimcheck.Checkroom, log string, rec *backend.Record) error {
 	saved, err := payload.RenewRecord(ctx, store, log, rec)
 	if err != nil {

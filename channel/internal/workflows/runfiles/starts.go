@@ -8,27 +8,27 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// A run frees its files only at its end. If a backlog of runs began at once, they could fill the store before any of them
-// ends. So a run begins when there is room for the files that it, and the runs at work, are expected to make.
+// A run frees its files only when it ends. If a backlog of runs started at once, they could fill the store before any of them
+// finished. So a run starts only if there is space for the files that it and all active runs are expected to create.
 
 const (
-	// freeShare is the part of the free space that one process counts on.
+	// One process may reserve 1/freeShare of the store's free space.
 	freeShare = 3
-	// aloneAfter is how long after its namespace's last work a run begins although it does not seem to fit: its answers may be small. By
-	// then the files of the runs before are deleted.
+	// aloneAfter is how long a namespace must be idle before a run starts even though it does not seem to fit. Its answers may be
+	// smaller than estimated, and the files of earlier runs have been deleted by then.
 	aloneAfter = time.Minute
-	// smallNeed is not worth a wait.
+	// smallNeed is the estimate, in bytes, below which a run starts without a reservation.
 	smallNeed = 1 << 20
 )
 
-// Starts counts the room that the runs of a process expect to need. Any goroutine may use it.
+// Starts tracks the payload store space reserved by this process's runs. It is safe for concurrent use.
 type Starts struct {
 	mu       sync.Mutex
 	expected budget.Usage
-	worked   map[string]time.Time // by namespace, for aloneAfter
+	worked   map[string]time.Time // time of each namespace's last activity; see aloneAfter
 }
 
-// Begin reports whether a new run may begin. If so, it is as Resume.
+// Begin reports whether a new run may start. If so, it reserves need bytes until Leave is called.
 func (s *Starts) Begin(namespace string, need, free int64) bool {
 	if need < smallNeed {
 		return true
@@ -44,10 +44,10 @@ func (s *Starts) Begin(namespace string, need, free int64) bool {
 	return true
 }
 
-// Resume counts the need of a run until Leave.
+// Resume unconditionally reserves need bytes until Leave is called.
 func (s *Starts) Resume(namespace string, need int64) { s.add(namespace, need) }
 
-// Leave says that a run has left memory.
+// Leave releases a run's reservation when the run leaves memory.
 func (s *Starts) Leave(namespace string, need int64) { s.add(namespace, -need) }
 
 func (s *Starts) add(namespace string, n int64) {

@@ -22,16 +22,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// Store has the files of one workflow's runs. Any goroutine may use it.
+// Store manages the files of one workflow's runs. It is safe for concurrent use.
 type Store struct {
-	Claims  *payload.Claims // nil: there is no payload store
+	Claims  *payload.Claims // nil if there is no payload store
 	Channel *flow.Channel
-	Memory  Memory // only for new files
-	// WaitsForQuota has Put fail with event.ErrPayloadFull beyond inputQuotas. It is for the input of a run that has not begun.
+	Memory  Memory // needed only to create files
+	// WaitsForQuota makes Put fail with event.ErrPayloadFull above the inputQuotas limit. It is set for the input of a new run.
 	WaitsForQuota bool
 }
 
-// Memory is charged for buffers, as a growth.Holder is.
+// Memory accounts for buffer memory. *engine.MemoryHolder implements it.
 type Memory interface {
 	Grow(ctx context.Context, n int64) error
 	Grown(n int64)
@@ -45,15 +45,15 @@ func (s Store) Usable() error {
 	return nil
 }
 
-// filesBeyondQuota is how many files a run may have before the quota can stop it. Accepted runs have to end, or a full
-// namespace would stay full; but no loop may fill the store.
+// filesBeyondQuota is how many files a run may create regardless of the quota. Accepted runs must be able to finish, or a full
+// namespace would stay full. The limit keeps a loop from filling the store.
 const filesBeyondQuota = 16
 
-// inputQuotas is how many times its quota a namespace may have with the files of inputs. The compressed inputs that wait may fill
-// the quota once, and the first of them must still find room to be inflated.
+// inputQuotas is the multiple of its quota that a namespace may use when it stores inputs as files. Waiting compressed inputs may
+// already fill the quota, and the first of them still needs space to be decompressed.
 const inputQuotas = 2
 
-// Admit returns a *workflow.Error if a run with so many files may not get another.
+// Admit returns a *workflow.Error if a run that has the given number of files may not create another.
 func (s Store) Admit(files int) error {
 	if files >= filesBeyondQuota {
 		if err := s.Claims.Admit(s.Channel.Namespace, -1); err != nil {
@@ -63,23 +63,23 @@ func (s Store) Admit(files int) error {
 	return s.Usable()
 }
 
-// Data is what becomes a file.
+// Data is the content of a new file.
 type Data struct {
 	io.Reader
 	// Length is negative if it is not known.
 	Length                int64
 	ContentType, Encoding string
-	// Partial is set for a range of the encoded data, which cannot be inflated.
+	// Partial is set if the data is only a byte range (HTTP 206), which cannot be decompressed.
 	Partial bool
 }
 
-// Put stores data, and inflates it if it is in gzip. Other compressions are a *workflow.Error, as a file has no encoding.
-// Without bytes and content type there is no file.
+// Put stores d as a file, and decompresses gzip. Other compressions yield a *workflow.Error, because files have no encoding. Put
+// returns a nil file if d has neither data nor a content type.
 func (s Store) Put(ctx context.Context, d Data) (*workflow.File, error) {
 	const gzipMagic = "\x1f\x8b"
 	from := bufio.NewReader(d)
 	head, err := from.Peek(len(gzipMagic))
-	inflates := gunzip.Is(d.Encoding) && string(head) == gzipMagic // else a proxy has inflated it
+	inflates := gunzip.Is(d.Encoding) && string(head) == gzipMagic // a proxy may have decompressed the data but kept the header
 	switch d.Reader = from; {
 	case err != nil && !errors.Is(err, io.EOF):
 		return nil, err
@@ -120,7 +120,7 @@ func (s Store) Put(ctx context.Context, d Data) (*workflow.File, error) {
 	return s.fileOf(p, d.ContentType)
 }
 
-// source remembers its failure, for which the store is not to blame.
+// source wraps a reader and records its error, so that read failures can be distinguished from store failures.
 type source struct {
 	io.Reader
 	n   int64
@@ -135,8 +135,8 @@ func (s *source) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Take returns the data of an event as a file. If that is stored already, it is not copied: the caller then has to keep the event's
-// record from deleting it.
+// Take returns an event's data as a file. Data that is already in the payload store is not copied, so the caller must prevent its
+// deletion when the event's record is acked.
 func (s Store) Take(ctx context.Context, e *event.Event) (*workflow.File, error) {
 	compressed := gunzip.Is(e.ContentEncoding()) || workflow.IsOtherCompression(e.ContentEncoding())
 	if claim, _, stored := payload.ClaimOf(e.Payload); stored && claim.Namespace() == s.Channel.Namespace && !compressed {
@@ -145,9 +145,9 @@ func (s Store) Take(ctx context.Context, e *event.Event) (*workflow.File, error)
 	return s.put(ctx, e)
 }
 
-// Copy is Take for an event whose record may delete its data at any time.
+// Copy is like Take, but copies the data, for an event whose payload may be deleted at any time.
 func (s Store) Copy(ctx context.Context, e *event.Event) (*workflow.File, error) {
-	if _, shared, _ := payload.ClaimOf(e.Payload); shared { // only the sweeper deletes that
+	if _, shared, _ := payload.ClaimOf(e.Payload); shared { // no copy needed: only the sweeper deletes shared payloads
 		return s.Take(ctx, e)
 	}
 	return s.put(ctx, e)
@@ -186,7 +186,7 @@ func (s Store) fileOf(p event.Payload, contentType string) (*workflow.File, erro
 	return f, s.setClaim(f, claim)
 }
 
-// setClaim writes the owner beside the claim, as the runs of a removed workflow are held in another channel.
+// setClaim stores the signed claim in f. It includes the owner, because a removed workflow's runs move to a different channel.
 func (s Store) setClaim(f *workflow.File, claim claimcheck.Claim) error {
 	header, err := s.Claims.Room().Header(claim)
 	if err == nil {
@@ -212,7 +212,7 @@ func Lost(why error) *workflow.Error {
 	return &workflow.Error{Type: workflow.ErrorType("runtime"), Status: 500, Title: "Data lost", Detail: fmt.Sprintf("%.400v", why)}
 }
 
-// Payload returns the data of a file. lent is as in Claims.Claimed.
+// Payload returns the data of a file. See payload.Claims.Claimed for the meaning of lent.
 func (s Store) Payload(f *workflow.File, lent bool) (event.Payload, error) {
 	claim, err := s.claimOf(f)
 	if err != nil {
@@ -221,7 +221,7 @@ func (s Store) Payload(f *workflow.File, lent bool) (event.Payload, error) {
 	return s.Claims.Claimed(claim, lent), nil
 }
 
-// Is reports whether a file, which may be nil, is the payload p.
+// Is reports whether f and p refer to the same stored object. f may be nil.
 func (s Store) Is(f *workflow.File, p event.Payload) bool {
 	if f == nil {
 		return false
@@ -230,7 +230,7 @@ func (s Store) Is(f *workflow.File, p event.Payload) bool {
 	return err == nil && claim.Object == payload.Object(p)
 }
 
-// SignedURL is that of workflow.FileStore. The run keeps the data meanwhile, and KeepLinked does so afterwards.
+// SignedURL implements workflow.FileStore.SignedURL. If the URL outlives the run, KeepLinked keeps the data available.
 func (s Store) SignedURL(f *workflow.File, from time.Time, life time.Duration) (url string, until time.Time, _ error) {
 	claim, err := s.claimOf(f)
 	switch {

@@ -1,4 +1,4 @@
-// What is looked at is in the address, so that it can be sent to others.
+// The current view is encoded in the URL fragment, so that it can be shared as a link.
 
 /** @returns {{page: string, query: URLSearchParams}} */
 export function here() {
@@ -7,8 +7,8 @@ export function here() {
 }
 
 /**
- * The address of what is looked at, with some changes.
- * @param {Record<string, string | string[]>} changes to its query; "" removes what is there
+ * Returns the current URL fragment with some query parameters changed.
+ * @param {Record<string, string | string[]>} changes new parameter values; "" removes a parameter
  */
 export function withQuery(changes) {
   const { page, query } = here()

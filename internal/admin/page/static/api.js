@@ -1,11 +1,11 @@
-// Calls of the routes under /api/v1/.
+// Client for the admin API under /api/v1/.
 
 /** @typedef {Record<string, string | string[] | number | boolean | undefined>} Choice */
 
 /** @type {Promise<Session> | undefined} */
 let session
 
-/** What the server says of itself, with the token that lets this page act. */
+/** Returns the cached session: the server's settings, and the token that authorizes commands. */
 export function about() {
   session ??= fetch("/page/session").then(async r => {
     if (!r.ok) throw new Error(await r.text())
@@ -64,15 +64,15 @@ export async function command(path, choice, how) {
   })
   const answer = await request()
   if (answer.status !== 403) return answer
-  session = undefined // the server was started anew, and has another token
+  session = undefined // the server may have restarted with a new token
   return request()
 }
 
 /**
- * Has something be done. tell gets each line of the answer as it comes.
+ * Runs a command, and calls tell with each line of the streamed response.
  * @param {string} path
  * @param {Choice} choice
- * @param {AbortSignal} [signal] ends it
+ * @param {AbortSignal} [signal] aborts the request
  * @param {(line: any) => void} [tell]
  */
 export async function act(path, choice, signal, tell = () => {}) {

@@ -1,4 +1,4 @@
-// What is looked at, how it is kept up to date, and what buttons do.
+// The page's routing, polling and button handlers.
 
 import { here, withQuery } from "./address.js"
 import { about, act, get } from "./api.js"
@@ -17,9 +17,9 @@ import { fates, thinOut, timeline } from "./timeline.js"
 import { clock, count, lastName, learn, percent, rateOf, short, ways } from "./words.js"
 import * as workflow from "./workflow.js"
 
-const every = 2000 // ms between two looks, at least
-const more = 40 // flows that are drawn at first, and with each step further down
-const few = 12 // so many flows are all drawn in full
+const every = 2000 // minimum poll interval, in ms
+const more = 40 // number of flows drawn initially, and added each time the list is extended
+const few = 12 // with at most this many flows, all are drawn expanded
 
 const view = byId("view")
 const finder = /** @type {HTMLInputElement} */ (byId("find"))
@@ -34,13 +34,13 @@ const now = {
   /** @type {Seen} */ seen: nothing,
   /** @type {DeadLetter[]} */ letters: [],
   /** @type {Session} */ session: { token: "", payloads: false, place: "" },
-  /** @type {import("./card.js").More} */ more: { subscription: "", shadows: [], joins: [] }, // of the chosen step
-  dead: -1, // dead letters that are kept, when letters were asked for
-  asked: "", // what letters were asked for
+  /** @type {import("./card.js").More} */ more: { subscription: "", shadows: [], joins: [] }, // details of the selected step
+  dead: -1, // the dead letter count when the list was last fetched
+  asked: "", // the filter with which the dead letters were last fetched
   shown: more,
-  scrolled: false, // to the step that the address names
+  scrolled: false, // whether the page has scrolled to the step named in the URL
   known: false,
-  counted: false, // how much waits for each step
+  counted: false, // whether the steps' backlog counts have been loaded
 }
 /** @type {Set<string>} */
 const picked = new Set()
@@ -48,10 +48,10 @@ const picked = new Set()
 const opened = new Set()
 /** @type {Set<string>} flows that show how to post an event */
 const posting = new Set()
-/** @type {Map<string, boolean>} workflows whose tasks somebody has shown or hidden */
+/** @type {Map<string, boolean>} the user's choice to show or hide each workflow's tasks */
 const tasksShown = new Map()
 
-// ---- where we are
+// ---- routing
 
 const pages = {
   flows: { title: "Flows", find: "Find a flow, step or pod", load: loadFlows, draw: drawFlows },
@@ -64,7 +64,7 @@ const pages = {
 const current = () => pages[/** @type {keyof typeof pages} */ (here().page)] ?? pages.flows
 
 /**
- * The list that a page belongs to.
+ * Returns the list page that a detail page belongs to.
  * @param {string} page
  */
 const listOf = page => (page !== "event" ? page : here().query.has("run") || now.seen.events?.[0]?.run ? "runs" : "events")
@@ -81,12 +81,12 @@ function arrive() {
 }
 
 /**
- * Keeps what is looked for in the address, so that it can be sent to others.
+ * Applies filter changes and stores them in the URL, so that the view can be shared.
  * @param {Record<string, string | string[]>} changes
  */
 function look(changes) {
   const { page } = here()
-  const other = { after: "" } // it is a cursor in another list
+  const other = { after: "" } // the pagination cursor is invalid once the filter changes
   history.replaceState(null, "", page === "event"
     ? withQuery({ ...other, id: "", source: "", run: "", task: "", ...changes }).replace("#event", `#${listOf(page)}`) : withQuery({ ...other, ...changes }))
   if (page !== "flows") return arrive()
@@ -97,10 +97,10 @@ function look(changes) {
 /** The subscription of the step whose details are shown, "" if none is. */
 const chosen = () => here().query.get("step") ?? ""
 
-// ---- what is known
+// ---- loading data
 
 let timer = 0
-let turn = 0 // of refresh: answers to an older one are late
+let turn = 0 // sequence number of the latest refresh; older responses are ignored
 
 async function refresh() {
   clearTimeout(timer)
@@ -123,14 +123,14 @@ async function refresh() {
 
 const namespace = () => here().query.get("namespace") ?? ""
 
-let census = { at: -Infinity, took: 0 } // when steps were asked for, and how long that took
+let census = { at: -Infinity, took: 0 } // when the steps were last fetched, and how long that took
 
 async function loadSteps() {
   const began = performance.now()
-  // The dispatcher asks its broker for each step: with thousands of them that has to be seldom.
+  // The dispatcher queries its broker once per step, so poll less often when there are many steps.
   const due = now.steps.length < 100 || began - census.at > Math.min(40 * census.took, 60e3)
-  if (!now.counted && !now.steps.length) { // to count what waits takes a while where there are thousands
-    now.steps = await get("flows", { "names-only": true }).catch(() => []) // older dispatchers cannot
+  if (!now.counted && !now.steps.length) { // show the names first, because counting thousands of backlogs is slow
+    now.steps = await get("flows", { "names-only": true }).catch(() => []) // older dispatchers do not support names-only
     learn(now.steps)
     now.flows = join(now.steps, [], [])
     draw()
@@ -146,7 +146,7 @@ async function loadSteps() {
   now.flows = calm() ? inOrderOf(now.flows, flows) : flows
 }
 
-/** Whether things should stay where they are: somebody is about to click on them. */
+/** Whether to keep the current order on screen, because the user may be about to click. */
 const calm = () => view.matches(":hover") || view.contains(document.activeElement)
 
 /**
@@ -166,7 +166,7 @@ async function loadFlows() {
   const [hours, shadows, joins] = await Promise.all([
     subscription ? get("hours", { subscription }) : [],
     subscription ? get("shadows", { subscription, data: now.session.payloads }) : [],
-    // All steps of a Parallel have one join. Older dispatchers have none.
+    // All steps of a Parallel share one join. Older dispatchers lack the joins route.
     subscription ? get("joins", { ...(step?.kind === "Parallel" ? { flow: step.flow } : { subscription }), limit: 10 }).catch(() => []) : [],
     loadSteps(),
   ])
@@ -176,7 +176,7 @@ async function loadFlows() {
 
 const foundFlows = () => find(now.flows, namespace(), here().query.get("find") ?? "")
 
-/** The subscriptions of the workflows whose tasks are drawn. A picture is long, so at first that is one. */
+/** Returns the subscriptions of the workflows whose diagrams are shown. Diagrams are tall, so at most one is shown by default. */
 function drawnWorkflows() {
   const flows = foundFlows()
   return flows.flatMap(flow => flow.steps.flatMap(s => (s.workflow && s.subscription ? [s.subscription] : [])))
@@ -199,12 +199,12 @@ async function loadEvent() {
   const data = now.session.payloads
   const [seen, kept] = await Promise.all([
     get("history/why", { ...choice, run: query.get("run") ?? "", after: query.get("after") ?? "", data }),
-    get("dead-letters", { ...choice, data }).catch(() => []), // history answers also while the backend is away
+    get("dead-letters", { ...choice, data }).catch(() => []), // history works even while the backend is down
     loadSteps(),
   ])
   /** @type {Seen} */
   const found = seen[0] ?? nothing
-  if ((query.has("run") || query.has("after")) && found.events?.some(way => way.run)) { // not the others with its id
+  if ((query.has("run") || query.has("after")) && found.events?.some(way => way.run)) { // hide other events with the same id
     found.events = found.events.filter(way => way.run)
     found.stored = []
   }
@@ -220,7 +220,7 @@ async function loadRuns() {
   await Promise.all([runlist.load(), loadSteps()])
 }
 
-/** The choice of dead letters that is looked at, as the routes take it. */
+/** Returns the current dead letter filter as API parameters. */
 function chosenLetters() {
   const { query } = here()
   return {
@@ -233,7 +233,7 @@ async function loadLetters() {
   await loadSteps()
   const choice = { ...chosenLetters(), after: here().query.get("after") ?? "", data: now.session.payloads }
   const asked = JSON.stringify(choice)
-  if (asked === now.asked && kept() === now.dead) return // to look at them costs the broker something
+  if (asked === now.asked && kept() === now.dead) return // avoid refetching: listing dead letters is expensive for the broker
   const dead = kept()
   now.letters = await get("dead-letters", choice)
   now.asked = asked
@@ -244,7 +244,7 @@ async function loadLetters() {
 
 const kept = () => now.steps.reduce((sum, s) => sum + s.deadLetters, 0)
 
-// ---- what is seen
+// ---- rendering
 
 function drawNavigation() {
   const { page } = here()
@@ -272,7 +272,7 @@ function draw() {
     spaces.value = namespace()
   }
   view.setAttribute("aria-busy", String(!now.known))
-  if (view.clientWidth) at.draw() // or else the window shows nothing yet
+  if (view.clientWidth) at.draw() // the width is 0 until the view is visible
 }
 
 /**
@@ -332,7 +332,7 @@ const legend = () => h("ul", { class: "legend", "data-key": "legend", "aria-labe
   [...Object.entries(ways), ["idle", "no call in the last minute"]].map(([how, text]) =>
     h("li", null, h("svg", { width: 34, height: 8, "aria-hidden": "true" }, h("path", { class: `way ${how}`, d: "M0 4H34" })), text)))
 
-/** Shows that events move: once for each look, and not to those who want no motion. */
+/** Animates the active lines once per refresh, unless the user prefers reduced motion. */
 function sparkle() {
   if (matchMedia("(prefers-reduced-motion: reduce)").matches || !now.known) return
   for (const line of [...view.querySelectorAll(".spark")].slice(0, 60)) {
@@ -393,14 +393,14 @@ function drawRuns() {
   show(view, parts)
 }
 
-/** How many dead letters there are: no more than 100 are listed. */
+/** Describes the number of listed dead letters. The list is capped at 100. */
 const listed = () => count(now.letters.length, "dead letter") + (now.letters.length === 100 ? " or more" : "")
 
 function drawLetters() {
   if (!now.known) return head("Dead letters", "Asking the dispatcher ...")
   const choice = chosenLetters()
   const narrow = Object.values(choice).some(Boolean)
-  const others = now.letters.length ? 0 : kept() // after what was found has been sent again, say
+  const others = now.letters.length ? 0 : kept() // dead letters outside the filter, e.g. after all matches were redriven
   head(now.letters.length ? listed() : others ? "No such dead letter" : "No dead letter",
     now.letters.length ? "They failed for good, and stay in the store for a while. Sent again, they go to the step that failed."
       : others ? "" : "Events that fail for good are here, if their step has no dead letter sink.")
@@ -418,7 +418,7 @@ function drawLetters() {
       now.letters.length === 100 && h("a", { href: withQuery({ after: now.letters[99].cursor }) }, "Next page")))
 }
 
-// ---- what can be done
+// ---- actions
 
 /** @type {AbortController | undefined} */
 let work
@@ -434,9 +434,9 @@ function note(text, button = "Close") {
 }
 
 /**
- * Sends dead letters again, or drops them: those that were picked, or else all that are looked at.
+ * Redrives or drops the checked dead letters or, if none is checked, all that match the filter.
  * @param {"redrive" | "drop"} what
- * @param {HTMLElement} from may name one dead letter, and ask for the newest definition
+ * @param {HTMLElement} from the button; its dataset may name one dead letter and request the newest definition
  */
 async function settle(what, { dataset: { letter, newest } }) {
   if (work) return
@@ -508,7 +508,7 @@ async function hold(from) {
   refresh()
 }
 
-/** @param {string} task whose attempts are shown; "" for none */
+/** @param {string} task the task whose attempts to show, or "" for none */
 function chooseTask(task) {
   history.replaceState(null, "", withQuery({ task }))
   draw()
@@ -538,7 +538,7 @@ const deeds = {
   copy,
   choose: from => {
     const { step = "" } = from.dataset
-    now.scrolled = true // it is where people look
+    now.scrolled = true // the user clicked the step, so it is already in view
     look({ step: chosen() === step ? "" : step })
   },
   pick: from => {
@@ -558,7 +558,7 @@ document.addEventListener("click", event => {
   const from = event.target instanceof Element && event.target.closest("[data-do]")
   if (from instanceof HTMLElement) deeds[from.dataset.do ?? ""]?.(from)
 })
-/** Closes what was opened last. */
+/** Closes the most recently opened section or panel. */
 function closeLast() {
   const from = document.activeElement
   const open = [...view.querySelectorAll("details[open]")]
@@ -585,7 +585,7 @@ function closeLast() {
 }
 
 document.addEventListener("keydown", event => {
-  // The browser itself ends a dialog, and empties the search field.
+  // The browser already handles Escape in a dialog and in a non-empty search field.
   const own = document.querySelector("dialog[open]") || (document.activeElement === finder && finder.value)
   if (event.key === "Escape" && !event.defaultPrevented && !own) closeLast()
   const typing = event.target instanceof HTMLInputElement || event.target instanceof HTMLSelectElement
@@ -600,7 +600,7 @@ finder.addEventListener("input", () => { now.shown = more; look({ find: finder.v
 view.addEventListener("change", event => {
   const field = event.target
   if (!(field instanceof HTMLInputElement || field instanceof HTMLSelectElement) || !field.dataset.look) return
-  // A flow may also be a channel of its own.
+  // A standalone channel is listed as a flow, but is filtered with the channel parameter.
   const flow = now.flows.find(f => f.name === field.value)
   if (field.dataset.look === "flow") look(flow?.kind === "Channel" ? { channel: flow.name, flow: "" } : { flow: field.value, channel: "" })
   else if (field.dataset.look === "period") look({ period: field.value, since: "", until: "" })
@@ -608,7 +608,7 @@ view.addEventListener("change", event => {
   else if (field.dataset.look !== "label") look({ [field.dataset.look]: field.value.replaceAll(" ", "") })
   else {
     const label = field.value.trim()
-    field.value = "" // it becomes a chip, in place of one with the same name
+    field.value = "" // the label becomes a chip, replacing any chip with the same name
     look({ label: [...here().query.getAll("label").filter(other => other.split("=")[0] !== label.split("=")[0]), label] })
   }
 })

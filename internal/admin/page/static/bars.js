@@ -4,8 +4,8 @@ import { h } from "./dom.js"
 import { short } from "./words.js"
 
 /**
- * One bar for each number, the newest one on the right. It says nothing that numbers beside it do
- * not say.
+ * Draws one bar per number, with the newest on the right. The chart is hidden from screen readers,
+ * because the figures next to it give the same information.
  * @param {number[]} of
  * @param {number} width
  * @param {number} height
@@ -20,7 +20,7 @@ export function bars(of, width, height) {
 }
 
 /**
- * What a step did in the last hour, a bar for each minute.
+ * Draws a step's activity in the last hour, with one bar per minute.
  * @param {Hour} hour
  */
 export const hourly = hour => h("ul", { class: "hour", "aria-label": "The last hour" },
@@ -29,7 +29,7 @@ export const hourly = hour => h("ul", { class: "hour", "aria-label": "The last h
 /**
  * @param {string} name
  * @param {string} unit
- * @param {number[]} of -1 where it is not known
+ * @param {number[]} of one value per minute; -1 if unknown
  * @param {string} [kind]
  */
 function chart(name, unit, of, kind = "") {
@@ -43,7 +43,7 @@ function chart(name, unit, of, kind = "") {
 }
 
 /**
- * Adds up numbers of several steps.
+ * Adds several series element by element.
  * @param {number[][]} of
  */
 export const sums = of => of.reduce((/** @type {number[]} */ all, some) => some.map((n, i) => n + (all[i] ?? 0)).concat(all.slice(some.length)), [])

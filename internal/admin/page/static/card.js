@@ -1,4 +1,4 @@
-// One flow: a line that opens, or all of it, with the details of the step that was chosen.
+// Draws the card of one flow, either collapsed to a line or expanded with the selected step's details.
 
 import { bars, hourly } from "./bars.js"
 import { h } from "./dom.js"
@@ -11,14 +11,14 @@ import { age, brief, count, lastName, percent, place, rateOf, since } from "./wo
 import { allRuns } from "./workflow.js"
 
 /**
- * What is known of the chosen step alone.
+ * Extra data that is loaded only for the selected step.
  * @typedef {{subscription: string, hour?: Hour, shadows: Shadow[], joins: Join[]}} More
  */
 
 /**
  * @param {Flow} flow
  * @param {{width: number, chosen: string, more: More, opened: boolean, full: boolean, posting: boolean, cluster: string, tasks: boolean}} how
- *   full: it is drawn in full, opened or not; posting: it says how to post an event; tasks: those of its workflow are drawn
+ *   full forces the expanded view, posting shows how to post an event, and tasks shows the workflow diagram
  */
 export function card(flow, how) {
   const busiest = flow.steps.reduce((a, b) => (b.rate > a.rate ? b : a))
@@ -99,7 +99,7 @@ function details(flow, s, more) {
 }
 
 /**
- * The steps that run in the same pod.
+ * Returns the names of the other steps that run in the same pod as s.
  * @param {Flow} flow
  * @param {BusyStep} s
  */

@@ -9,7 +9,7 @@ const statuses = ["completed", "faulted", "dead", "cancelled", "unfinished", "un
 /** @typedef {{from: number, to: number, every: number}} Periods in ms */
 
 /**
- * Round periods that cover a time in 30 to 90 bars.
+ * Divides a time range into 30 to 90 periods of a round length.
  * @param {number} from
  * @param {number} to
  * @returns {Periods}
@@ -23,13 +23,13 @@ export function periodsOf(from, to) {
 
 /**
  * @param {Count[]} counts
- * @param {string} [status] several with commas; none: all
+ * @param {string} [status] comma-separated statuses to count; all if omitted
  */
 export const total = (counts, status) => counts.reduce((sum, n) => sum + (!status || status.split(",").includes(n.status) ? n.runs : 0), 0)
 
 /**
- * A number for each status, which also chooses it.
- * @param {Count[] | undefined} counts undefined: they have not come yet
+ * Draws one tile per status, which shows the run count and filters by that status.
+ * @param {Count[] | undefined} counts undefined while loading
  * @param {string} chosen
  */
 export const tiles = (counts, chosen) => h("div", { class: "tiles", role: "group", "aria-label": "Runs by status" }, ["", ...statuses].map(status =>
@@ -38,10 +38,10 @@ export const tiles = (counts, chosen) => h("div", { class: "tiles", role: "group
     h("span", { class: status && `status ${status}` }, status || "all"), h("b", null, counts ? short(total(counts, status)) : "…"))))
 
 /**
- * A bar for each period, which leads to its runs.
+ * Draws one bar per period, which links to that period's runs.
  * @param {Count[]} counts
  * @param {Periods} periods
- * @param {string} chosen status
+ * @param {string} chosen the selected status
  * @param {Gap[]} gaps
  */
 export function chart(counts, { from, to, every }, chosen, gaps) {
@@ -67,7 +67,7 @@ export function chart(counts, { from, to, every }, chosen, gaps) {
 }
 
 /**
- * The unfinished runs by the definition that they follow. One version may have been edited without a new number.
+ * Draws the counts of unfinished runs per definition. Several definitions may share a version number.
  * @param {Count[]} counts
  */
 export function versions(counts) {

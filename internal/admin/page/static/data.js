@@ -26,7 +26,7 @@ function indented(text) {
 export function decoded(base64) {
   const bytes = Uint8Array.from(atob(base64), c => c.charCodeAt(0))
   try {
-    return { length: bytes.length, text: new TextDecoder("utf-8", { fatal: true }).decode(bytes, { stream: true }) } // the last letter may be cut
+    return { length: bytes.length, text: new TextDecoder("utf-8", { fatal: true }).decode(bytes, { stream: true }) } // tolerate a truncated last character
   } catch {
     return { length: bytes.length, text: "It is no text." }
   }

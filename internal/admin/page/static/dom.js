@@ -1,5 +1,5 @@
-// Elements are made anew from what is known, and what is on the page becomes like them. So focus,
-// selection and scroll positions stay, and texts of events can be nothing but texts.
+// Each render builds new elements and patches the live DOM to match. This preserves focus, selection and scroll
+// positions. Strings always become text nodes, so event data cannot inject HTML.
 
 const svg = new Set(["svg", "g", "path", "circle", "rect", "title"])
 
@@ -39,7 +39,7 @@ const keyOf = node => (node instanceof Element ? node.getAttribute("data-key") :
 const alike = (a, b) => a.nodeName === b.nodeName && keyOf(a) === keyOf(b)
 
 /**
- * Has the children of an element become like those given.
+ * Patches the children of parent to match the given ones.
  * @param {Element} parent
  * @param {...(Child | Child[])} children
  */
@@ -87,12 +87,12 @@ function update(old, next) {
     return
   }
   for (const { name } of [...old.attributes]) {
-    // Who has opened something closes it.
+    // Keep "open", so that a section that the user expanded stays expanded.
     if (!next.hasAttribute(name) && name !== "open") old.removeAttribute(name)
   }
   for (const { name, value } of next.attributes) {
     if (old.getAttribute(name) === value) continue
-    // The policy of the page allows styles that a script sets, but not the attribute.
+    // The Content Security Policy allows setting style.cssText, but not the style attribute.
     if (name === "style") /** @type {HTMLElement} */ (old).style.cssText = value
     else old.setAttribute(name, value)
   }

@@ -1,4 +1,4 @@
-// The last events, each with its way in small, and what chooses among them.
+// The list of recent events, each with a miniature timeline, and its filters.
 
 import { h } from "./dom.js"
 import { ended, failed, hopsOf, isCall } from "./fate.js"
@@ -6,16 +6,16 @@ import { kind, scale } from "./timeline.js"
 import { brief, clock, lastName, local, percent, size, ways as travels } from "./words.js"
 
 /**
- * Whether a failed attempt was made again. A workflow may also catch a failure, and go another way.
+ * Whether a failed attempt was retried. A workflow may instead catch the failure and take another path.
  * @param {Hop} hop
  * @param {Hop[]} hops
- * @param {number} i its index
+ * @param {number} i the index of hop in hops
  */
 const isRetried = (hop, hops, i) => failed(hop) && !hop.abandoned && (!hop.task || hops.slice(i + 1).some(later => later.task === hop.task && isCall(later)))
 
 /**
  * @param {Way} way
- * @param {Hop[]} hops its own
+ * @param {Hop[]} hops the event's hops
  */
 const worst = (way, hops) => {
   const states = new Set(way.now?.map(now => now.state))
@@ -31,7 +31,7 @@ const worst = (way, hops) => {
 export const addressOf = hop => `#event?${new URLSearchParams({ id: hop.runId ?? hop.id, source: hop.runSource ?? hop.source })}`
 
 /**
- * The buttons and fields that choose among events; what is chosen is in the address.
+ * Draws the filter controls of the event list. Their state is kept in the URL.
  * @param {URLSearchParams} query
  * @param {Flow[]} flows
  */
@@ -82,7 +82,7 @@ export function list(ways, steps) {
 }
 
 /**
- * What a list of events can have, and what it cannot.
+ * Describes which events the dispatcher still remembers.
  * @param {Seen} seen
  */
 export function memory(seen) {

@@ -1,4 +1,4 @@
-// What hops and dead letters say of themselves. Where an event is now, and why, the API says.
+// Helpers that classify and describe hops and dead letters. An event's current state comes from the API.
 
 import { age, clock, since } from "./words.js"
 
@@ -9,19 +9,19 @@ export const failed = hop => !hop.underWay && (Boolean(hop.error) || hop.status 
 export const ended = hop => Date.parse(hop.start) + hop.tookNs / 1e6
 
 /**
- * All hops of an event; those that are not over are the last ones.
+ * Returns all hops of an event, with those in flight last.
  * @param {Way} way
  */
 export const hopsOf = way => [...way.hops ?? [], ...way.underWay ?? []]
 
 /**
- * Whether the hop is no attempt, but says what an edit has done to the event.
+ * Whether the hop records the effect of a flow edit rather than a delivery attempt.
  * @param {Hop} hop
  */
 export const meetsEdit = hop => hop.ending === "left-out" || hop.ending === "way-ended"
 
 /**
- * Whether the hop is the failure of a workflow's run. A call that has led to that is a hop of its own.
+ * Whether the hop records the failure of a workflow run. The call that caused it is a separate hop.
  * @param {Hop} hop
  */
 const endsRun = hop => hop.leg === "step" && Boolean(hop.final && (hop.task || hop.workflowId))
@@ -36,13 +36,13 @@ export const isCall = hop => !hop.ending && !endsRun(hop) && (hop.dest.includes(
 export const stores = hop => !hop.dest.includes("://") && !meetsEdit(hop) && !isCall(hop) && !endsRun(hop)
 
 /**
- * Whether a dead letter was kept for want of a sink: in a log beside that of its channel.
+ * Whether the hop stored a dead letter in the channel's side log because there is no sink.
  * @param {Hop} hop
  */
 export const isKept = hop => hop.leg === "dead-letter" && stores(hop) && hop.dest.includes("//")
 
 /**
- * What belongs to where an event is now: why, and what comes next.
+ * Describes why an event is in its current state, and what happens next.
  * @param {Now} now
  */
 export const further = now => [
@@ -53,7 +53,7 @@ export const further = now => [
 ].filter(Boolean).join("")
 
 /**
- * Why a letter is dead, in a few words.
+ * Returns a short reason why an event was dead-lettered.
  * @param {DeadLetter} letter
  */
 export const reason = letter => letter.why || (letter.status ? `answered ${letter.status}` : letter.cause)

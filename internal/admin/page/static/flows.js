@@ -1,8 +1,8 @@
-// Flows out of steps and what these did of late, and how well each is.
+// Groups steps and their recent activity into flows, and rates the health of each flow.
 
 import { age, count, isHub, lastName, percent, place, since } from "./words.js"
 
-/** An event that has waited for so long, in ms, is late. */
+/** How long an event may wait, in ms, before its step counts as lagging. */
 const late = 60e3
 
 /** @param {Step} s */
@@ -16,7 +16,7 @@ function stepName(s) {
 }
 
 /**
- * How many events are at a step or wait for it, whichever step's log has them.
+ * Counts the events that a step is processing or that wait for it, including those stored in another step's log.
  * @param {Step} s
  */
 const here = s => Math.max(s.attempts ?? 0, s.lag - (s.passed ?? 0) + (s.arrived ?? 0))
@@ -25,7 +25,7 @@ const here = s => Math.max(s.attempts ?? 0, s.lag - (s.passed ?? 0) + (s.arrived
  * @param {Step[]} steps
  * @param {Activity[]} activity
  * @param {Attempt[]} attempts
- * @returns {Flow[]} the worst ones first
+ * @returns {Flow[]} sorted with the least healthy first
  */
 export function join(steps, activity, attempts) {
   const active = new Map(activity.map(a => [a.subscription, a]))
@@ -62,7 +62,7 @@ export function join(steps, activity, attempts) {
 const compare = (a, b) => (a < b ? -1 : a > b ? 1 : 0)
 
 /**
- * What a step does now, "" for nothing that takes long.
+ * Describes a step's long-running calls, or returns "" if there are none.
  * @param {BusyStep} s
  */
 export function atWork({ attempts }) {
@@ -72,20 +72,20 @@ export function atWork({ attempts }) {
 }
 
 /**
- * How many events wait at a step, also for a person or in a join.
+ * Counts the events waiting at a step, including those that wait for a late answer, a join or a limit.
  * @param {BusyStep} s
  */
 export const waiting = s => s.lag + (s.unanswered ?? 0) + (s.unjoined ?? 0) + (s.limited ?? 0)
 
 /**
- * The runs that wait for a late answer or in a join, in words; "" for none.
+ * Describes how many runs wait for a late answer, a join or a limit, or returns "" if none do.
  * @param {BusyStep} s
  */
 export const openWaits = s => (s.unanswered ? `${count(s.unanswered, "waits", "wait")} for an answer` : s.unjoined ? `${count(s.unjoined, "waits", "wait")} in the join`
   : s.limited ? `${count(s.limited, "waits", "wait")} for a limit` : "")
 
 /**
- * How a step does: the worst that can be said of it.
+ * Returns a step's health, determined by its most serious problem.
  * @param {BusyStep} s
  * @returns {{level: Level, note: string}}
  */
@@ -104,9 +104,9 @@ export function state(s) {
 }
 
 /**
- * Flows of which a name has all of the words.
+ * Returns the flows whose name, kind, steps or pods contain all the search words.
  * @param {Flow[]} flows
- * @param {string} namespace "": all
+ * @param {string} namespace "" for all namespaces
  * @param {string} words
  */
 export function find(flows, namespace, words) {

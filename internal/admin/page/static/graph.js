@@ -1,5 +1,5 @@
-// Draws a flow: where events enter, the steps in the order in which they get them, and how they
-// came to each. Where there is no room side by side, the steps stand below each other.
+// Draws a flow as a graph: its entrance, its steps in order, and how events reach each step.
+// If the steps do not fit side by side, they are stacked vertically.
 
 import { atWork, openWaits, state } from "./flows.js"
 import { h } from "./dom.js"
@@ -11,14 +11,14 @@ import { brief, isHub, percent, place, rateOf, ways } from "./words.js"
  * @property {Spot | null} from
  * @property {number} column
  * @property {number} row
- * @property {number} line how many spots are before it
- * @property {number} indent how many forks are before it
- * @property {string} next where its answers go, if no step here gets them
+ * @property {number} line the spot's index in drawing order
+ * @property {number} indent the number of forks on the path to this step
+ * @property {string} next the reply destination, if it is outside this flow
  */
 
 const gap = { x: 50, y: 18 }
 const box = { least: 150, most: 240, height: 60 }
-const door = 26 // room for the entrance
+const door = 26 // space for the flow's entrance, in px
 
 /**
  * @param {Flow} flow
@@ -56,7 +56,7 @@ function spots(flow) {
     })
   }
   put(first, null)
-  put(flow.steps, null) // what is left goes round in a circle
+  put(flow.steps, null) // any remaining steps form a cycle
   return all
 }
 
@@ -89,7 +89,7 @@ export function travels(s) {
 
 /**
  * @param {Flow} flow
- * @param {number} width there is for it
+ * @param {number} width the available width
  * @param {string} chosen subscription of the step whose details are shown
  */
 export function draw(flow, width, chosen) {
@@ -107,7 +107,7 @@ export function draw(flow, width, chosen) {
   const lines = all.flatMap((spot, i) => {
     const to = places[i]
     const from = spot.from && places[spot.from.line]
-    const hands = !spot.step.destination && all.some(s => s.from === spot && s.step.calls > 0) // on what it gets
+    const hands = !spot.step.destination && all.some(s => s.from === spot && s.step.calls > 0) // the step only forwards events
     const how = hands ? "stored" : travel(spot.step)
     const together = spot.from && how === "pod" && spot.from.step.pod === spot.step.pod && spot.from.step.inPod > 0
     if (from && together) {
@@ -134,7 +134,7 @@ export function draw(flow, width, chosen) {
 }
 
 /**
- * @param {{x: number, y: number, w: number} | null} from null: the entrance
+ * @param {{x: number, y: number, w: number} | null} from null for the flow's entrance
  * @param {{x: number, y: number, w: number}} to
  */
 function across(from, to) {
@@ -148,7 +148,7 @@ function across(from, to) {
 }
 
 /**
- * @param {{x: number, y: number, w: number} | null} from null: the entrance
+ * @param {{x: number, y: number, w: number} | null} from null for the flow's entrance
  * @param {{x: number, y: number, w: number}} to
  */
 function down(from, to) {
@@ -162,7 +162,7 @@ function down(from, to) {
 
 /**
  * The tip of the arrow to a step.
- * @param {{x: number, y: number, w: number} | null} from null: the entrance
+ * @param {{x: number, y: number, w: number} | null} from null for the flow's entrance
  * @param {{x: number, y: number, w: number}} to
  * @param {boolean} wide
  */

@@ -1,5 +1,5 @@
-// Where the tasks of a workflow stand in its picture. A list runs downwards. The lists within a task stand side by side in its
-// frame, or below each other where there is no room. Directives run to the right of their list, and loops to the left.
+// Lays out a workflow diagram. A task list runs downwards. Nested lists are drawn side by side in their task's frame, or
+// stacked if space is short. Jumps ("then" directives) are routed to the right of their list, and loops to the left.
 
 import { directives, indexOf, lineOf, loopOf, successors } from "./outline.js"
 
@@ -11,26 +11,26 @@ import { directives, indexOf, lineOf, loopOf, successors } from "./outline.js"
  * @typedef {object} Layout
  * @property {(Place & {node: TaskNode})[]} boxes
  * @property {Place[]} frames the outer ones first
- * @property {{name: string, points: Point[], tip: boolean, aside?: boolean}[]} lines aside: it is taken after an error
+ * @property {{name: string, points: Point[], tip: boolean, aside?: boolean}[]} lines aside marks an error path
  * @property {{at: Point, text: string}[]} labels
- * @property {(node: TaskNode) => number} heightOf a task's box
+ * @property {(node: TaskNode) => number} heightOf returns the height of a task's box
  */
 
 /** @typedef {{w: number, h: number, put: (middle: number, top: number) => void}} Block */
 
-/** Heights within a box: of its first line, and of each directive. style.css has the same. */
+/** Heights of a box's first line and of each directive row. Keep in sync with style.css. */
 export const rows = { first: 30, directive: 20 }
 
 const box = { least: 120, beside: 168, most: 264 }
 const gap = { x: 16, y: 24 }
-const pad = 12 // within a frame
-const rail = 10 // beside lists that stand below each other
+const pad = 12 // padding inside a frame
+const rail = 10 // margin for the lines beside stacked lists
 const lane = { width: 9, most: 5 }
 const door = 30
 
 /**
  * @param {TaskNode[]} top
- * @param {number} room the width that there is; very deep workflows take more
+ * @param {number} room the available width; deeply nested workflows may exceed it
  * @param {Layout["heightOf"]} heightOf
  */
 export function layOut(top, room, heightOf) {
@@ -48,13 +48,13 @@ export function layOut(top, room, heightOf) {
 }
 
 /**
- * Whether a run may go on behind the last task of a list.
+ * Whether a run can continue past the last task of a list.
  * @param {TaskNode[]} list
  */
 const leaves = list => successors(list, list.length - 1).includes(list.length)
 
 /**
- * The directives of a list that lead to another task than the next. Each has a lane outside of the shorter ones beside it.
+ * Returns the directives that jump to a task other than the next. Longer jumps get lanes outside the shorter ones they overlap.
  * @param {TaskNode[]} list
  */
 function jumpsOf(list) {
@@ -97,7 +97,7 @@ function listBlock(all, list, room) {
         const out = top + tops[from] + (list[from].lists.length ? blocks[from].h - 16 : firstRow(all, list[from]) + (row + 0.5) * rows.directive)
         const into = top + tops[to] + rows.first / 2
         const end = middle + (list[to].lists.length ? headWidth(blocks[to].w) : blocks[to].w) / 2
-        const passed = blocks.slice(first, to > from ? last : last + 1) // a line from above ends before the frame of its task
+        const passed = blocks.slice(first, to > from ? last : last + 1) // a forward jump does not pass its target's frame
         const x = Math.max(end, ...passed.map(block => middle + block.w / 2)) + gutter(lane)
         all.lines.push({ name: lineOf(list, from, to), points: [[middle + blocks[from].w / 2, out], [x, out], [x, into], [end, into]], tip: true })
       }
@@ -106,7 +106,7 @@ function listBlock(all, list, room) {
 }
 
 /**
- * Where the directives begin in the box of a task: they come last.
+ * Returns the vertical offset of the directive rows, which are at the bottom of a task's box.
  * @param {Layout} all
  * @param {TaskNode} node
  */
@@ -124,18 +124,18 @@ function boxBlock(all, node, room) {
   return { w, h, put: (middle, top) => { all.boxes.push({ node, x: middle - w / 2, y: top, w, h }) } }
 }
 
-/** @param {number} frame its width */
+/** @param {number} frame the frame's width */
 const headWidth = frame => Math.min(box.most, frame - 2 * pad - 12)
 
 /**
- * How many boxes a list has side by side, if there is room.
+ * Returns how many boxes wide a list is, given unlimited space.
  * @param {TaskNode[]} list
  * @returns {number}
  */
 const breadth = list => Math.max(1, ...list.map(node => node.lists.reduce((sum, inner) => sum + breadth(inner), 0)))
 
 /**
- * The room of each list if they stand side by side; null if there is too little.
+ * Returns the width of each list when drawn side by side, or null if they do not fit.
  * @param {TaskNode[][]} lists
  * @param {number} room
  */
@@ -148,7 +148,7 @@ function shares(lists, room) {
 }
 
 /**
- * A task with lists in it: its box stands on the upper edge of their frame.
+ * Lays out a task with nested lists. Its box sits on the top edge of the frame around them.
  * @param {Layout} all
  * @param {TaskNode} node
  * @param {number} room
@@ -159,7 +159,7 @@ function frameBlock(all, node, room) {
   const head = all.heightOf(node)
   const beside = shares(lists, room)
   const blocks = lists.map((list, i) => listBlock(all, list, beside ? beside[i] : room - 2 * (pad + rail)))
-  const fan = lists.length > 1 ? 14 : 0 // for lines that part, and for those that meet
+  const fan = lists.length > 1 ? 14 : 0 // vertical space for lines to split and to merge
   const between = 2 * fan + gap.y
   const inner = beside
     ? { w: blocks.reduce((sum, block) => sum + block.w + gap.x, -gap.x), h: Math.max(...blocks.map(block => block.h)) }

@@ -1,4 +1,4 @@
-// Dead letters: which there are, why, and what to do with them.
+// The list of dead letters, with their failure reasons and actions.
 
 import { block, decoded } from "./data.js"
 import { h } from "./dom.js"
@@ -11,7 +11,7 @@ export const keyOf = l => [l.subscription, l.source, l.id, l.time].join(" ")
 /**
  * @param {DeadLetter[]} letters
  * @param {Set<string>} picked
- * @param {boolean} payloads may be shown
+ * @param {boolean} payloads whether payloads may be shown
  */
 export function list(letters, picked, payloads) {
   return h("ul", { class: "letters" }, letters.map(l => {
@@ -43,7 +43,7 @@ function details(l, payloads) {
     ["channel", lastName(l.channel)],
     ["id", l.runId ? l.id : ""],
     ["source", l.source],
-    // What Knative adds to dead letters says the same as the lines above.
+    // Omit the attributes that repeat the rows above, such as Knative's error attributes.
     ...Object.entries(l.attributes ?? {}).filter(([name]) => !/^(id|source|type|sidesteptask|knativeerror.*)$/.test(name) && !(l.state && name.startsWith("sidestep"))),
     ["data", l.bytes === undefined || l.state ? "" : `${size(l.bytes)} ${l.contentType ?? ""}`],
   ]
@@ -55,7 +55,7 @@ function details(l, payloads) {
 }
 
 /**
- * The data of a dead letter. Of a workflow's run that is what its task got, and not how the run is stored.
+ * Draws a dead letter's data. For a workflow run it shows the failed task's input, not the serialized run.
  * @param {DeadLetter} l
  */
 function payload(l) {
@@ -66,13 +66,13 @@ function payload(l) {
   return h("pre", { tabindex: 0, "aria-label": "Payload" }, text, length < (l.bytes ?? 0) ? "\n..." : "")
 }
 
-/** @param {string} [letter] its key; none: those that are looked at */
+/** @param {string} [letter] the dead letter's key; if omitted, the button applies to the current selection */
 export const newestButton = letter => h("button", {
   type: "button", "data-do": "redrive", "data-letter": letter, "data-newest": "true", title: "As sidestep dead redrive --newest: it goes on at the task of the same name",
 }, "Send again by the newest definition")
 
 /**
- * What has broken a run, and the ways to go on with it.
+ * Draws the data that a run failed on, and the buttons to redrive it.
  * @param {DeadLetter} l
  */
 export const remedy = l => h("section", { class: "remedy", "data-key": keyOf(l) }, l.data && payload(l),

@@ -1,14 +1,14 @@
-// A workflow's tasks as a tree, and the lines between them that runs have taken.
+// Builds the tree of a workflow's tasks, and works out which transitions runs have taken.
 
 /**
  * @typedef {object} TaskNode
  * @property {Task} task
- * @property {TaskNode[][]} lists within it: one for each branch, or for its try and its catch
+ * @property {TaskNode[][]} lists the nested task lists: one per branch, or the try and catch blocks
  */
 
 /**
  * @param {Task[]} tasks
- * @returns {TaskNode[]} the list at the top
+ * @returns {TaskNode[]} the top-level task list
  */
 export function treeOf(tasks) {
   /** @type {TaskNode[][]} */
@@ -28,16 +28,16 @@ export function treeOf(tasks) {
 }
 
 /**
- * The directives of a task that a run may follow: those of its cases, and its own.
+ * Returns a task's flow directives: its switch cases and its own "then".
  * @param {Task} task
  * @returns {{name: string, then: string}[]}
  */
 export const directives = task => [...task.cases ?? [], ...(task.then && task.then !== "continue" ? [{ name: "then", then: task.then }] : [])]
 
 /**
- * Where in its list a run may go on after a task. The length of the list is its end.
+ * Returns the indexes of the tasks that can follow task i. list.length stands for the end of the list.
  * @param {TaskNode[]} list
- * @param {number} i -1: before the first
+ * @param {number} i -1 for the start of the list
  * @returns {number[]}
  */
 export function successors(list, i) {
@@ -51,13 +51,13 @@ export function successors(list, i) {
 
 /**
  * @param {TaskNode[]} list
- * @param {number} i the task that has the directive
+ * @param {number} i the index of the task with the directive
  * @param {string} then
  */
 export const indexOf = (list, i, then) => (then === "continue" ? i + 1 : then === "exit" ? list.length : list.findIndex(node => node.task.name === then))
 
 /**
- * The name of the line between two places of a list.
+ * Returns the ID of the line between two positions in a list.
  * @param {TaskNode[]} list
  * @param {number} from
  * @param {number} to
@@ -68,7 +68,7 @@ export const lineOf = (list, from, to) => `${from} ${to} ${list[0].task.path}`
 export const loopOf = task => `loop ${task.path}`
 
 /**
- * Visits each list, with the task around it.
+ * Calls visit for each list in the tree, along with its enclosing task.
  * @param {TaskNode[]} list
  * @param {(list: TaskNode[], around?: TaskNode) => void} visit
  * @param {TaskNode} [around]
@@ -79,7 +79,7 @@ function eachList(list, visit, around) {
 }
 
 /**
- * The lines from one task to the next one that has begun: conditional tasks between them were skipped.
+ * Returns the lines between two tasks that ran consecutively, passing through any skipped conditional tasks.
  * @param {TaskNode[]} list
  * @param {number} from
  * @param {number} to
@@ -91,7 +91,7 @@ function linesBetween(list, from, to) {
 }
 
 /**
- * The lines whose two ends are busy.
+ * Returns the lines that connect two busy tasks.
  * @param {TaskNode[]} top
  * @param {(task: Task) => boolean} busy
  */
@@ -115,7 +115,7 @@ export function busyLines(top, busy) {
 /**
  * The lines that one run has taken.
  * @param {TaskNode[]} top
- * @param {Begun[]} begun in their order
+ * @param {Begun[]} begun the tasks that the run started, in order
  * @param {(list: TaskNode[], around?: TaskNode) => boolean} isOver whether the run has come to the end of a list that it has entered
  */
 export function takenLines(top, begun, isOver) {

@@ -1,17 +1,17 @@
-// Beside the picture of a run: the attempts of the chosen task, or else the run's own input and output.
+// The panel next to a run's diagram. It shows the selected task's attempts, or the run's input and output.
 
 import { datum } from "./data.js"
 import { h } from "./dom.js"
 import { failed, hopsOf, isCall } from "./fate.js"
 import { brief, clock, count, times } from "./words.js"
 
-/** Of a task in a long loop so many of the first and of the last attempts are shown, and so many failures between them. */
+/** For a task with many attempts, how many to show from the start, from the end, and of the failures in between. */
 const most = 20
 
 /**
  * @param {Way} way
  * @param {string} task "" for none
- * @param {boolean} payloads may be shown
+ * @param {boolean} payloads whether payloads may be shown
  */
 export function panel(way, task, payloads) {
   const { run } = way
@@ -43,7 +43,7 @@ function attempts(way, task) {
 
 /**
  * @param {Hop} hop
- * @param {number} number among the task's calls; 0: it is none
+ * @param {number} number the position among the task's calls, or 0 if the hop is not a call
  */
 function attempt(hop, number) {
   const bad = (failed(hop) && !hop.abandoned) || hop.ending === "faulted" || hop.ending === "dead"

@@ -1,4 +1,4 @@
-// Draws a workflow. What is said of each task comes from workflow.js.
+// Draws a workflow diagram. workflow.js supplies the annotations for each task.
 
 import { h } from "./dom.js"
 import { layOut, rows } from "./layout.js"
@@ -8,22 +8,22 @@ import { directives } from "./outline.js"
 /** @typedef {import("./layout.js").Point} Point */
 
 /**
- * What is said of a task.
+ * The annotations shown on a task's box.
  * @typedef {object} Told
- * @property {boolean} lit runs come there
+ * @property {boolean} lit whether any run reached the task
  * @property {Level} level
  * @property {string[]} facts
- * @property {string} [badge] the runs that are there
- * @property {string} [link] to those runs
+ * @property {string} [badge] describes the runs currently at the task
+ * @property {string} [link] URL of the list of runs at the task
  * @property {string} [error]
- * @property {boolean} [chosen] whether its attempts are shown; undefined: they cannot be
+ * @property {boolean} [chosen] whether the task is selected; undefined if it is not selectable
  */
 
 const second = 16 // the height of a second line
 const errorHeight = 56
 
 /**
- * Tasks that need the world have more to say.
+ * Whether a task gets a taller box. Tasks that do I/O have more details to show.
  * @param {TaskNode} node
  */
 const isLarge = node => !node.lists.length && !["set", "switch", "raise", "wait"].includes(node.task.kind)
@@ -32,7 +32,7 @@ const isLarge = node => !node.lists.length && !["set", "switch", "raise", "wait"
  * @param {TaskNode[]} top
  * @param {number} room
  * @param {(task: Task) => Told} tell
- * @param {Set<string>} lit the names of lines
+ * @param {Set<string>} lit the IDs of the lines to highlight
  */
 export function picture(top, room, tell, lit) {
   const { width, height, middle, ends, boxes, frames, lines, labels } = layOut(top, room, node => {
@@ -68,7 +68,7 @@ function box(node, { lit, level, facts, badge, link, error, chosen }) {
     (task.conditional ? "if, " : "") + (task.calls ?? task.kind), task.competes && "first wins", task.retries && "retries", task.parallel && `${task.parallel} at once`,
     ...(lists.length ? jumps.map(({ name, then }) => `${name} → ${then}`) : []),
   ]
-  const about = (level ? [...facts, ...kind] : [...kind, ...facts]).filter(Boolean) // the last ones are left out where there is no room
+  const about = (level ? [...facts, ...kind] : [...kind, ...facts]).filter(Boolean) // most important first, since the rest may be cut off
   return h(link ? "a" : chosen === undefined ? "div" : "button", {
     ...(chosen !== undefined && { type: "button", "data-do": "task", "aria-expanded": String(chosen) }),
     class: `box task level${level}${isLarge(node) ? " large" : ""}${lists.length ? " head" : ""}${lit ? " lit" : ""}${badge ? " has-runs" : ""}`,
@@ -81,7 +81,7 @@ function box(node, { lit, level, facts, badge, link, error, chosen }) {
 }
 
 /**
- * The points of a line without those at which it does not turn.
+ * Reduces a line to its endpoints and corners.
  * @param {Point[]} points
  */
 function cornersOf(points) {
@@ -90,7 +90,7 @@ function cornersOf(points) {
 }
 
 /**
- * The point that is so far from one on the way to another, and half way at most.
+ * Returns the point at distance far along a segment, but no further than its midpoint.
  * @param {Point} from
  * @param {Point} to
  * @param {number} far
@@ -103,7 +103,7 @@ function towards([x, y], [toX, toY], far) {
 
 /**
  * @param {Point[]} corners
- * @param {number} short how much is left for a tip
+ * @param {number} short how much to shorten the line to make space for the arrowhead
  */
 function rounded(corners, short) {
   const last = corners.length - 1

@@ -1,4 +1,4 @@
-// Where events for a flow are posted, with a command that posts one.
+// Shows a flow's URL, and a curl command that posts an event to it.
 
 import { h } from "./dom.js"
 import { sendButton } from "./send.js"
@@ -11,7 +11,7 @@ const entrance = flow => flow.steps.find(isHub) ?? flow.steps[0]
 const quote = text => `'${text.replaceAll("'", "'\\''")}'`
 
 /**
- * An event that the flow takes: one for a Broker is what its first Trigger wants.
+ * Returns an example event for a flow. For a Broker, it matches the first Trigger's filter.
  * @param {Flow} flow
  */
 function example(flow) {
@@ -24,12 +24,12 @@ function example(flow) {
   return attributes
 }
 
-/** The command that was copied last, and until when its button says so. */
+/** The most recently copied command, and until when its button shows "Copied". */
 const copied = { command: "", until: 0 }
 
 /**
  * @param {Flow} flow
- * @param {string} cluster "": the flows are those of a process on this machine
+ * @param {string} cluster "" if the flows run in a local process
  */
 export function postTo(flow, cluster) {
   const { url, channel } = entrance(flow)
@@ -52,7 +52,7 @@ export async function copy(from) {
   const text = from.closest(".post")?.querySelector("pre")
   if (!text) return
   getSelection()?.selectAllChildren(text)
-  // Browsers have a clipboard for pages of this machine and with TLS alone.
+  // navigator.clipboard exists only on localhost and over HTTPS.
   if (navigator.clipboard) await navigator.clipboard.writeText(text.textContent ?? "").catch(() => document.execCommand("copy"))
   else document.execCommand("copy")
   Object.assign(copied, { command: text.textContent, until: Date.now() + 3000 })

@@ -1,4 +1,4 @@
-// How far back history reaches, and what it lacks. The command says the same.
+// Describes how far back history goes and where it has gaps, in the same words as the CLI.
 
 import { h } from "./dom.js"
 import { clock, count, size } from "./words.js"
@@ -10,7 +10,7 @@ const sentence = text => `${text[0].toUpperCase()}${text.slice(1)}.`
 export const warning = text => h("p", { class: "warning", role: "status" }, sentence(text))
 
 /**
- * What is missing of a time.
+ * Returns warnings about history that is missing in a time range.
  * @param {Reach | undefined} reach
  */
 export function warnings(reach, from = -Infinity, to = Infinity) {

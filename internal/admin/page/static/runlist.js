@@ -1,4 +1,4 @@
-// One list of runs. History has those that have ended; the store says why the others wait, also in flows without history.
+// The list of runs. It merges finished runs from history with waiting runs from the store, which also covers flows without history.
 
 import { here, withQuery } from "./address.js"
 import { get } from "./api.js"
@@ -60,7 +60,7 @@ export async function load() {
   const [recorded, stored] = await Promise.all([
     inHistory ? get("history/runs", { ...choice, ...pick("status", "after") }).catch(noted) : undefined,
     get("runs", { ...where, ...waiting, reason: waiting.reason === "any" ? "" : waiting.reason, id: choice.id, after: inHistory ? "" : asked("after") }).catch(noted),
-    // To count millions takes a while, and the list does not wait for it.
+    // Counting millions of runs is slow, so the list waits at most 500 ms for the counts.
     inHistory && Promise.race([recount(choice, Math.max(from, Date.parse(reach.oldest ?? "")), Math.min(to, Date.now())), new Promise(done => setTimeout(done, 500))]),
   ])
   if (address === location.hash) found = { reach, recorded, stored, problem }
@@ -95,7 +95,7 @@ async function recount(choice, from, to) {
 const flowOf = place => place.flow || place.channel
 
 /**
- * A row for each run in the store. When it started is not known there, so that is when its wait began.
+ * Returns one row per run in the store. The store has no start times, so the start of the wait is used instead.
  * @param {Run[]} stored
  * @returns {Row[]}
  */
@@ -109,7 +109,7 @@ function rowsOf(stored) {
 }
 
 /**
- * The runs in history, and among them those of flows without it.
+ * Merges the runs from history with the stored runs that history does not have.
  * @param {Summary[]} recorded
  * @param {Step[]} steps
  */
@@ -118,7 +118,7 @@ function merged(recorded, steps) {
     run, places: found.stored.filter(place => place.entry === run.run.split(".")[0] && flowOf(place) === `${run.namespace}/${run.flow}`),
   }))
   const [from, to] = span()
-  // Unless this is all of history, the runs of a flow that has some may be on another page.
+  // If this is only part of history, a stored run of a recorded flow may be on another page, so do not add it here.
   const whole = recorded.length < pageSize && !["status", "after", "period", "since", "until"].some(asked)
   const kept = new Set(steps.filter(s => s.history && !whole).map(s => s.flow || s.channel))
   const others = ["label", "slower-than", "definition"].some(asked) ? [] : rowsOf(found.stored.filter(place =>
@@ -163,7 +163,7 @@ export function draw(flows, steps) {
 /** @param {Flow[]} flows */
 function filters(flows) {
   const own = asked("flow") || asked("channel")
-  const removed = (found.recorded ?? []).map(run => `${run.namespace}/${run.flow}`) // history outlasts its flow
+  const removed = (found.recorded ?? []).map(run => `${run.namespace}/${run.flow}`) // history may include removed flows
   const between = asked("period") === "between" || Boolean(asked("since") || asked("until"))
   const labels = here().query.getAll("label")
   /** @type {(look: string, label: string, chosen: string, options: string[][]) => HTMLElement} */

@@ -1,4 +1,4 @@
-// Why an unfinished run waits. The command "sidestep runs" says the same.
+// Describes why an unfinished run is waiting, in the same words as "sidestep runs".
 
 import { h } from "./dom.js"
 

@@ -1,5 +1,5 @@
-// A dialog that posts an event to a flow, and shows what came back. It is outside of what the page draws anew, so
-// that what somebody types stays.
+// A dialog that posts an event to a flow and shows the response. It lives outside the re-rendered view, so that
+// a refresh does not discard what the user has typed.
 
 import { command } from "./api.js"
 import { h, show } from "./dom.js"
@@ -41,7 +41,7 @@ async function beginning(response) {
 }
 
 /**
- * Says what a response means.
+ * Describes a response for the user.
  * @param {Response} response
  * @param {number} took in milliseconds
  */
@@ -65,7 +65,7 @@ async function outcome(response, took) {
 
 /**
  * @param {string} channel "namespace/name"
- * @param {string} example the attributes to begin with
+ * @param {string} example the initial text of the attributes field
  */
 function open(channel, example) {
   const attributes = /** @type {HTMLTextAreaElement} */ (h("textarea", { rows: 4, spellcheck: "false", name: "attributes" }, example))
@@ -91,7 +91,7 @@ function open(channel, example) {
   })
   close.addEventListener("click", () => dialog.close())
   dialog.addEventListener("close", () => { closed.abort(); dialog.remove() })
-  dialog.addEventListener("keydown", event => event.stopPropagation()) // the page's own keys are letters here
+  dialog.addEventListener("keydown", event => event.stopPropagation()) // typing must not trigger the page's keyboard shortcuts
   document.body.append(dialog)
   dialog.showModal()
 }

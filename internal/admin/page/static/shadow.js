@@ -1,4 +1,4 @@
-// How the shadow of a step compares with it: the command "sidestep shadow" says the same.
+// Shows how a shadow service's answers compare with its step's, like "sidestep shadow".
 
 import { h } from "./dom.js"
 import { brief, clock, count, percent, place } from "./words.js"

@@ -1,4 +1,4 @@
-// The way of one event in time.
+// Draws the timeline of one event.
 
 import { h } from "./dom.js"
 import { ended, failed, further, hopsOf, isCall, isKept, meetsEdit, stores } from "./fate.js"
@@ -11,7 +11,7 @@ import { oneRun, waysOf } from "./workflow.js"
 /** @typedef {"failed" | "dead" | "log" | "direct" | "pod" | "stored"} Kind */
 
 /**
- * How an event came to where a hop took it.
+ * Classifies a hop by its outcome and by how the event travelled.
  * @param {Hop} hop
  * @returns {Kind}
  */
@@ -26,7 +26,7 @@ export function kind(hop) {
 const kinds = { failed: "failed", dead: "dead letter", log: "stored", direct: ways.direct, pod: ways.pod, stored: ways.stored }
 
 /**
- * Why an event was stored between two steps that call each other directly, by what the API says.
+ * Texts for the API's reasons why an event was stored between two steps that normally skip the store.
  * @type {Record<string, string>}
  */
 const reasons = {
@@ -35,11 +35,11 @@ const reasons = {
   "not-mine": "as the pod does not have the step", away: "as no pod was there for the step",
 }
 
-/** @typedef {{from: number, to: number}} Span of time, in ms */
+/** @typedef {{from: number, to: number}} Span a time range, in ms */
 
 /**
- * A scale from times to places between 0 and 100, in which nothing that goes on is left out, and
- * long pauses are short.
+ * Returns a scale that maps times to positions from 0 to 100. Busy periods are drawn to scale, and
+ * long pauses are compressed.
  * @param {Hop[]} hops
  */
 export function scale(hops) {
@@ -55,7 +55,7 @@ export function scale(hops) {
   const work = busy.reduce((sum, s) => sum + s.to - s.from, 0)
   const pauses = busy.slice(1).map((s, i) => ({ from: busy[i].to, to: s.from }))
   const cut = pauses.filter(p => p.to - p.from > work / 4)
-  const wide = Math.min(9, 45 / Math.max(1, cut.length)) // of a pause that is cut
+  const wide = Math.min(9, 45 / Math.max(1, cut.length)) // width of each compressed pause
   const rest = pauses.filter(p => !cut.includes(p)).reduce((sum, p) => sum + p.to - p.from, 0)
   const each = (100 - cut.length * wide) / (work + rest)
   /** @param {number} time */
@@ -71,7 +71,7 @@ export function scale(hops) {
 }
 
 /**
- * Times for the axis: round ones, where there is room for them.
+ * Returns axis ticks at round times, omitting those that do not fit.
  * @param {number} begin
  * @param {ReturnType<typeof scale>} on
  */
@@ -81,7 +81,7 @@ function ticks(begin, { at, cut, drawn }) {
   const step = [1, 2, 5, 10].map(n => n * power).find(n => n >= least) ?? least
   /** @type {{x: number, text: string}[]} */
   const all = [{ x: 0, text: "0" }]
-  const gaps = cut.map(p => (at(p.from) + at(p.to)) / 2) // which have a text of their own
+  const gaps = cut.map(p => (at(p.from) + at(p.to)) / 2) // centres of the compressed pauses, which have their own labels
   const parts = [begin, ...cut.map(p => p.to)]
   parts.forEach((from, i) => {
     const to = cut[i]?.from ?? Infinity
@@ -121,17 +121,17 @@ export const fates = all => h("ul", { class: "fates", "aria-label": "Where it is
     now.letter && ". ", now.letter && h("a", { href: `#dead?${new URLSearchParams({ id: now.letter })}` }, "See the dead letter")))))
 
 /**
- * @typedef {object} How a way is drawn
+ * @typedef {object} How options for drawing a timeline
  * @property {number} width
- * @property {string} task whose attempts are shown
- * @property {boolean} payloads may be shown
- * @property {DeadLetter[]} letters with its id
+ * @property {string} task the task whose attempts are shown
+ * @property {boolean} payloads whether payloads may be shown
+ * @property {DeadLetter[]} letters the dead letters with this event's id
  */
 
 const panelWidth = 440
 
 /**
- * A run in history on the definition that it has followed.
+ * Draws a recorded run on the diagram of the definition that it executed.
  * @param {Way} way
  * @param {How} how
  */
@@ -195,7 +195,7 @@ export function timeline(way, how) {
 }
 
 /**
- * Where a hop took its event. A task has its name first, as the end of its path would be cut.
+ * Labels a hop's destination. A task's name comes before its path, because long paths are truncated.
  * @param {Hop} hop
  * @param {ToldRun} [run]
  */
@@ -213,12 +213,12 @@ function where(hop, run) {
 }
 
 /**
- * What came of a hop, in words.
+ * Describes the outcome of a hop.
  * @param {Hop} hop
  */
 function said(hop) {
   if (meetsEdit(hop)) return hop.ending?.replace("-", " ")
-  if (hop.ending && hop.leg === "step") return hop.ending + (hop.due ? ` until ${clock(hop.due)}${hop.ending === "waits" ? " at most" : ""}` : "") // of a workflow's run
+  if (hop.ending && hop.leg === "step") return hop.ending + (hop.due ? ` until ${clock(hop.due)}${hop.ending === "waits" ? " at most" : ""}` : "") // a workflow run ended or began to wait
   if (hop.abandoned) return "cut off"
   return [
     hop.attempt > 1 && `attempt ${hop.attempt}`,

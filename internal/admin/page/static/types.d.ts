@@ -1,4 +1,4 @@
-// What the routes answer: see internal/admin/adminapi, whose comments say what each field means.
+// Response types of the admin API. The fields are documented in internal/admin/adminapi.
 
 interface Step {
   flow?: string
@@ -119,7 +119,7 @@ interface Workflow {
   activity?: Record<string, { begun?: number, calls?: number, failed?: number, tookNs?: number, faults?: number, underWay?: number }>
   stored?: Record<string, { waiting?: number, deadLetters?: number }>
   partly?: boolean
-  /** The page adds them. */
+  /** Filled in by the page, not by the API. */
   versions?: Count[]
 }
 
@@ -356,11 +356,11 @@ interface BusyStep extends Omit<Step, "attempts"> {
   direct: number
   pod: string
   lastFailure: string
-  /** What it does now, for a second or more; the longest first. */
+  /** Calls that have been in flight for at least a second, longest first. */
   attempts: Attempt[]
 }
 
-/** How bad it is: 0 is well, 1 is worth a look, 2 needs one. */
+/** Severity: 0 is healthy, 1 is a warning, and 2 needs attention. */
 type Level = 0 | 1 | 2
 
 interface Flow {

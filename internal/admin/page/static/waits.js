@@ -1,4 +1,4 @@
-// The events that wait in a join, or for a late answer. The command "sidestep joins list" says the same.
+// Lists the events that wait in a join or for a late answer, like "sidestep joins list".
 
 import { h } from "./dom.js"
 import { age, count, since } from "./words.js"

@@ -1,7 +1,7 @@
-// Numbers and names as people say them; the command sidestep says them in the same way.
+// Formats numbers, times and names for display, in the same way as the CLI.
 
 /**
- * A time in a few letters, which stay on one line.
+ * Formats a duration compactly, with a non-breaking space before the unit.
  * @param {number} ms
  */
 export function brief(ms) {
@@ -14,13 +14,13 @@ export function brief(ms) {
 }
 
 /**
- * How long ago something was, or how soon it will be: in whole seconds at least.
+ * Like brief, but with no precision finer than whole seconds.
  * @param {number} ms
  */
 export const age = ms => (ms < 100e3 ? `${Math.floor(Math.max(0, ms) / 1000)}\u00a0s` : brief(ms))
 
 /**
- * A round time, without a fraction that is 0.
+ * Formats a round duration without trailing zeros.
  * @param {number} ms
  */
 export const exact = ms => (ms < 1000 ? `${+ms.toPrecision(3)}\u00a0ms` : ms < 60e3 ? `${+(ms / 1000).toPrecision(3)}\u00a0s` : brief(ms))
@@ -51,7 +51,7 @@ export function short(n) {
 }
 
 /**
- * "1 event", "2 events".
+ * Formats a count with its noun: "1 event", "2 events".
  * @param {number} n
  * @param {string} one
  * @param {string} [many]
@@ -62,7 +62,7 @@ export const count = (n, one, many = one + "s") => `${n === 1 ? 1 : short(n)} ${
 export const times = n => (n === 1 ? "once" : n === 2 ? "twice" : `${short(n)} times`)
 
 /**
- * The calls of the last minute. A few are counted, so that one call is one.
+ * Formats the last minute's call rate. Low rates are shown per minute, so that a single call is visible.
  * @param {{calls: number, rate: number}} of
  */
 export function rateOf({ calls, rate }) {
@@ -80,7 +80,7 @@ export function percent(part, all) {
 }
 
 /**
- * What steps are called, by their subscriptions and by their addresses.
+ * Step names, keyed by subscription and by address.
  * @type {Map<string, string>}
  */
 const names = new Map()
@@ -96,7 +96,7 @@ export function learn(steps) {
 }
 
 /**
- * Where a hop took its event: several Triggers may call one address.
+ * Names a hop's destination. It prefers the step's name, because several Triggers may call one address.
  * @param {Hop} hop
  */
 export function target(hop) {
@@ -106,7 +106,7 @@ export function target(hop) {
 }
 
 /**
- * A channel in the words of its flow's author, who has not named it.
+ * Turns a generated channel name into a readable one, such as "step 2 of orders".
  * @param {string} name
  */
 function channelName(name) {
@@ -117,7 +117,7 @@ function channelName(name) {
 }
 
 /**
- * A destination in short: the name of a Service or of a channel, or else an address.
+ * Shortens a destination to a Service or channel name if possible, and otherwise to its address.
  * @param {string} dest
  */
 export function place(dest) {
@@ -128,14 +128,14 @@ export function place(dest) {
   if (!url) return dest.includes("//") ? "dead letters" : channelName(lastName(dest) || dest)
   const [, scheme, host, path] = url
   const rest = path.replace(/\/$/, "")
-  // On one machine the path tells steps apart better than the port.
+  // On localhost, the path identifies a step better than the port.
   if (/^(127\.|localhost|\[::1\])/.test(host)) return rest.slice(1) || host.slice(host.lastIndexOf(":"))
   if (host.includes(".svc")) return host.slice(0, host.indexOf(".")) + rest
   return (scheme === "https://" ? scheme : "") + host + rest
 }
 
 /**
- * How an event came to a step, and what a call of a pod came to: in the words of the legends.
+ * Legend texts for how an event reached a step.
  * @type {Record<string, string>}
  */
 export const ways = { direct: "called directly", pod: "in the same pod", stored: "stored first" }
@@ -144,13 +144,13 @@ export const ways = { direct: "called directly", pod: "in the same pod", stored:
 export const lastName = full => full.slice(full.indexOf("/") + 1)
 
 /**
- * Whether a step is a Broker's own, which hands events to the Triggers. A Trigger answers to the Broker.
+ * Whether a step is the Broker's internal fan-out to its Triggers. Unlike a Trigger, it has no reply destination.
  * @param {Step | BusyStep} s
  */
 export const isHub = s => s.kind === "Broker" && !s.reply
 
 /**
- * A time as fields for a time have it: here, and not in UTC.
+ * Formats a time in the local time zone, for a datetime-local input.
  * @param {string} time
  */
 export function local(time) {

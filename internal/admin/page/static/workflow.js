@@ -1,4 +1,4 @@
-// What the picture of a workflow says: of all its runs, or of one.
+// Computes the annotations of a workflow diagram, either for all runs or for a single run.
 
 import { get } from "./api.js"
 import { versions } from "./counts.js"
@@ -11,20 +11,20 @@ import { brief, count, lastName, percent, rateOf, short, times } from "./words.j
 /** @typedef {import("./picture.js").Told} Told */
 /** @typedef {import("./outline.js").TaskNode} TaskNode */
 
-/** @type {Map<string, {workflow: Workflow, countAgain: number}>} by subscription */
+/** @type {Map<string, {workflow: Workflow, countAgain: number}>} keyed by subscription */
 const known = new Map()
 
 /**
- * Asks for a workflow. To count its stored runs the dispatcher reads them all, so with many that is seldom.
+ * Fetches a workflow. Counting its stored runs makes the dispatcher read them all, so slow counts are refreshed less often.
  * @param {string} subscription
- * @param {boolean} counted whether the stored runs are wanted
+ * @param {boolean} counted whether to count the stored runs
  */
 export async function load(subscription, counted) {
   const before = known.get(subscription)
   const began = performance.now()
   const counts = counted && began >= (before?.countAgain ?? 0)
   /** @type {Workflow[]} */
-  const [workflow] = await get("workflows", { subscription, "names-only": !counts }).catch(() => []) // the page is of use without it
+  const [workflow] = await get("workflows", { subscription, "names-only": !counts }).catch(() => []) // the page still works without the diagram
   if (workflow) workflow.versions = counts ? await versionsOf(workflow) : before?.workflow.versions
   if (!workflow) known.delete(subscription)
   else if (counts) known.set(subscription, { workflow, countAgain: began + Math.min(20 * (performance.now() - began), 60e3) })
@@ -38,7 +38,7 @@ async function versionsOf({ channel, stored }) {
 }
 
 /**
- * A workflow with the rates of its tasks, and the runs that are at each.
+ * Draws a workflow with each task's rate and the number of runs currently at it.
  * @param {string} subscription
  * @param {number} room
  */
@@ -73,12 +73,12 @@ export function allRuns(subscription, room) {
 
 /**
  * @param {string} text
- * @param {string[]} paths that the present definition does not have
+ * @param {string[]} paths task paths that are missing from the current definition
  */
 const gone = (text, paths) => paths.length > 0 && h("p", { class: "hint" }, `${text} tasks that are no longer there: ${paths.slice(0, 10).join(", ")}${paths.length > 10 ? ", ..." : ""}.`)
 
 /**
- * The workflows that a run has been in. An emitted event has a task, and is no run.
+ * Returns the workflows that a run has passed through. The hop of an emitted event also names a task, but does not count.
  * @param {Hop[]} hops
  * @param {Now[]} places
  */
@@ -91,7 +91,7 @@ export const visited = (hops, places) => [...new Set([
 const subscriptionOf = hop => `${hop.namespace}/${hop.subscription}`
 
 /**
- * The way of one run through each workflow that it has been in.
+ * Draws a run's path through each workflow that it visited.
  * @param {Hop[]} hops
  * @param {Now[]} places
  * @param {number} room
@@ -107,11 +107,11 @@ export const waysOf = (hops, places, room) => visited(hops, places).map(subscrip
  * @param {Hop[]} hops
  * @param {Now[]} places
  * @param {number} room
- * @param {string} [chosen] the task whose attempts are shown, or ""; undefined: none can be chosen
+ * @param {string} [chosen] the selected task, "" for none, or undefined to disable selection
  */
 export function oneRun(w, hops, places, room, chosen) {
   const calls = hops.filter(hop => hop.leg === "step" && hop.task && !hop.ending && !hop.final)
-  const ofSteps = w.tasks[0]?.kind === "step" // a Sequence
+  const ofSteps = w.tasks[0]?.kind === "step" // true for a Sequence
   const begun = ofSteps ? calls.map(hop => ({ task: hop.task ?? "", times: 1 })) : hops.flatMap(hop => hop.began ?? [])
   const completed = hops.some(hop => hop.ending === "completed")
   const standing = new Map(places.flatMap(now => (now.tasks ?? (ofSteps && now.step ? [now.step] : [])).map(path => [path, now])))
@@ -157,7 +157,7 @@ export function oneRun(w, hops, places, room, chosen) {
 }
 
 /**
- * What is said of the task at which a run stands.
+ * Returns the annotations for the task that a run is currently at.
  * @param {Now} [now]
  * @returns {Partial<Told>}
  */

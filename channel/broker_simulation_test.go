@@ -13,10 +13,8 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// TestNoTriggerMissesAnEventInAnySimulatedHistory is as the histories beside, with a Broker: random
-// Triggers want random types of events and answer with others, while steps fail, the backend fails
-// and processes die. In the end each Trigger has got each event that it wants, and each answer, or
-// there is a dead letter that says why not.
+// Triggers with random filters answer with events of other types, while steps fail, the backend fails and processes die. In the
+// end, each Trigger must have received every matching event and answer, or have a dead letter for it.
 func TestNoTriggerMissesAnEventInAnySimulatedHistory(t *testing.T) {
 	n := uint64(seeds / 2)
 	if RaceEnabled || testing.Short() {
@@ -25,13 +23,13 @@ func TestNoTriggerMissesAnEventInAnySimulatedHistory(t *testing.T) {
 	Simulate(t, n, func(t *testing.T, seed uint64) { newBrokerSimulation(t, seed).run() })
 }
 
-// generations of events: a Trigger answers with an event of the next one.
+// generations limits the length of a cascade: a Trigger answers an event with one of the next generation.
 const generations = 4
 
 type brokerSimulation struct {
 	*simulation
-	wants [][]string // types, by Trigger
-	// got and dead events, by Trigger and id.
+	wants [][]string // the event types that each Trigger matches
+	// got counts deliveries, and dead counts dead letters. Both are keyed by Trigger number and event id.
 	got, dead map[string]int
 }
 
@@ -44,7 +42,7 @@ func newBrokerSimulation(t *testing.T, seed uint64) *brokerSimulation {
 	s.table[0].Broker = true
 	s.table[0].Subscriptions[0].Subscriber, s.table[0].Subscriptions[0].Reply = nil, nil
 	s.wants = make([][]string, s.length)
-	apart := s.r.Perm(2 * generations) // in half of the histories no two Triggers want the same
+	apart := s.r.Perm(2 * generations) // with an even seed, no two Triggers match the same type
 	for i := 1; i < s.length; i++ {
 		spec := s.want(i)
 		if seed%2 == 0 {
@@ -58,17 +56,17 @@ func newBrokerSimulation(t *testing.T, seed uint64) *brokerSimulation {
 		c := s.table[i]
 		c.Trigger, c.Ordered = &channel.Trigger{Broker: "ns/c0", Filter: f}, s.r.IntN(4) == 0
 		sub := c.Subscriptions[0]
-		s.dress(i, sub)
+		s.randomize(i, sub)
 		sub.DeadLetter, sub.Reply, sub.Unrepeatable = nil, &channel.Destination{Channel: "ns/c0"}, s.r.IntN(6) == 0
 		s.Step(fmt.Sprintf("http://s%d", i), s.trigger(i, rand.New(rand.NewPCG(seed, uint64(100+i)))))
 	}
 	return s
 }
 
-// typeOf is the type of events with a number from 0 to 2*generations-1.
+// typeOf returns event type number n, where n is below 2*generations.
 func typeOf(n int) string { return fmt.Sprint([]string{"a", "b"}[n%2], n/2) }
 
-// want has Trigger i want some types of events.
+// want picks random event types for Trigger i, and returns the filter that matches them.
 func (s *brokerSimulation) want(i int) filter.Spec {
 	var any []filter.Spec
 	for n := range 2 * generations {
@@ -83,7 +81,7 @@ func (s *brokerSimulation) want(i int) filter.Spec {
 	return filter.Spec{Any: any}
 }
 
-// answerOf is what Trigger i answers to an event: one of the next generation.
+// answerOf returns the id and type of Trigger i's answer to an event. The type is of the next generation.
 func answerOf(i int, id, eventType string) (string, string) {
 	generation := int(eventType[1]-'0') + 1
 	return fmt.Sprint(id, ">", i), fmt.Sprint([]string{"a", "b"}[(i+len(id))%2], generation)
@@ -117,7 +115,7 @@ func (s *brokerSimulation) run() {
 	for round := range 2 + s.r.IntN(3) {
 		s.post(round)
 		time.Sleep(time.Duration(s.r.IntN(6000)) * time.Millisecond)
-		if s.weather == NoFaults {
+		if s.faults == NoFaults {
 			continue
 		}
 		if s.r.IntN(3) == 0 {
@@ -143,7 +141,7 @@ func (s *brokerSimulation) run() {
 	for _, e := range s.accepted {
 		s.reached(e.ID, e.Type)
 	}
-	if s.weather == NoFaults {
+	if s.faults == NoFaults {
 		for key, n := range s.got {
 			if n != 1 {
 				s.T.Errorf("seed %d: Trigger and event %s: %d answers, though nothing failed but steps", s.seed, key, n)
@@ -165,7 +163,7 @@ func (s *brokerSimulation) post(round int) {
 	}
 }
 
-// reached checks an event that was accepted, or answered, and what came of it.
+// reached checks that an event has reached all matching Triggers, and does the same for their answers.
 func (s *brokerSimulation) reached(id, eventType string) {
 	for i, types := range s.wants {
 		if !strings.Contains(" "+strings.Join(types, " ")+" ", " "+eventType+" ") {
@@ -173,7 +171,7 @@ func (s *brokerSimulation) reached(id, eventType string) {
 		}
 		key := fmt.Sprint(i, " ", id)
 		switch {
-		case s.dead[key] > 0: // it may have answered before, in a process that died before that was safe
+		case s.dead[key] > 0: // an earlier answer may have been lost in a crash before it was stored
 		case s.got[key] > 0:
 			s.reached(answerOf(i, id, eventType))
 		default:

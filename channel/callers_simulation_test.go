@@ -15,12 +15,12 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// TestEachCallerFindsItsAnswerInAnySimulatedHistory adds callers to the histories with payloads. They wait for up
-// to 20 s, half of them with a token of their own, while steps answer with none of the attributes that they got.
+// This test adds callers to the simulation with payloads. Each caller waits for up to 20 s, and half of them choose their own
+// token. Steps drop the carried attributes from their answers.
 //
-//   - Each caller gets an answer, or finds it afterwards; with a token of its own it finds it in any case.
-//   - The answer is that of the last step to the caller's own event, or names a step at which the event has failed.
-//   - Each step gets the carried attribute, and for a large event a link to its data that can be read.
+//   - Each caller receives its answer, or can look it up later. A caller that chose its token can always look it up.
+//   - The answer is the last step's reply to the caller's own event, or names a step at which the event has failed.
+//   - Each step receives the carried attribute and, for a large event, a working link to the original data.
 func TestEachCallerFindsItsAnswerInAnySimulatedHistory(t *testing.T) {
 	Simulate(t, 2*PayloadSeeds(), func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
@@ -33,17 +33,17 @@ func TestEachCallerFindsItsAnswerInAnySimulatedHistory(t *testing.T) {
 	})
 }
 
-// simulatedCallers are the clients of a simulation that want answers. nil: there are none.
+// simulatedCallers are the clients that wait for answers in a simulation. A nil pointer means that there are none.
 type simulatedCallers struct {
 	s       *simulation
 	waiting sync.WaitGroup
 	origins sync.Map // the ids of the events that entered with a payload
 
 	mu     sync.Mutex
-	asking map[string]flow.Caller // by the event's id: callers that will ask for their answer in the end
+	asking map[string]flow.Caller // callers that look up their answer at the end, keyed by event id
 }
 
-// call returns e as a caller posts it. accepted is to be told how that has ended.
+// call attaches a caller to e. The function accepted must be called with the result of publishing the event.
 func (c *simulatedCallers) call(e *event.Event) (_ *event.Event, accepted func(error)) {
 	if c == nil {
 		return e, func(error) {}
@@ -53,19 +53,19 @@ func (c *simulatedCallers) call(e *event.Event) (_ *event.Event, accepted func(e
 	}
 	caller := callers.Of("ns", e.ID)
 	caller.Named = c.s.r.IntN(2) == 0
-	call, patience := c.s.Dispatcher.Calls().Expect(caller), time.Duration(c.s.r.IntN(20))*time.Second
+	call, timeout := c.s.Dispatcher.Calls().Expect(caller), time.Duration(c.s.r.IntN(20))*time.Second
 	return flow.Context{Caller: caller}.On(e.With(event.Attribute{Name: "order", Value: e.ID})), func(err error) {
 		if err != nil {
 			call.Close()
 			return
 		}
-		c.waiting.Go(func() { c.await(call, caller, e.ID, patience) })
+		c.waiting.Go(func() { c.await(call, caller, e.ID, timeout) })
 	}
 }
 
-func (c *simulatedCallers) await(call *callers.Call, caller flow.Caller, id string, patience time.Duration) {
+func (c *simulatedCallers) await(call *callers.Call, caller flow.Caller, id string, timeout time.Duration) {
 	defer call.Close()
-	a, answered := call.Await(context.Background(), time.Now().Add(patience))
+	a, answered := call.Await(context.Background(), time.Now().Add(timeout))
 	if !answered {
 		a, answered = call.Leave()
 	}
@@ -82,7 +82,7 @@ func (c *simulatedCallers) await(call *callers.Call, caller flow.Caller, id stri
 	}
 }
 
-// enters checks the context of an event that comes to step i.
+// enters checks the carried attributes of an event that arrives at step i.
 func (c *simulatedCallers) enters(i int, e *event.Event) {
 	if c == nil {
 		return
@@ -100,14 +100,14 @@ func (c *simulatedCallers) enters(i int, e *event.Event) {
 		c.s.T.Errorf("seed %d: step %d got event %s with a link that is not valid: %v", c.s.seed, i, e.ID, err)
 		return
 	}
-	// Not through the Checkroom, whose store fails now and then.
+	// List the store directly, because reads through the Checkroom fail at random.
 	names, _ := c.s.payloads.store.Payloads(context.Background())
 	if !strings.Contains(strings.Join(names, " "), claim.Object) {
 		c.s.T.Errorf("seed %d: step %d got event %s with a link to data that is gone", c.s.seed, i, e.ID)
 	}
 }
 
-// answer has a step answer as real steps do: with an event that knows nothing of the one that came.
+// answer strips the context and the carried attributes from a reply, because a real step would not copy them.
 func (c *simulatedCallers) answer(res egress.Result) egress.Result {
 	if c != nil && res.Reply != nil {
 		res.Reply = flow.Context{}.On(res.Reply.Without("order", flow.OriginAttribute))
@@ -115,7 +115,7 @@ func (c *simulatedCallers) answer(res egress.Result) egress.Result {
 	return res
 }
 
-// want checks that a is a true answer to the event id.
+// want checks that a is a correct answer to the event with the given id.
 func (c *simulatedCallers) want(id string, a callers.Answer) {
 	s := c.s
 	s.mu.Lock()
@@ -133,7 +133,7 @@ func (c *simulatedCallers) want(id string, a callers.Answer) {
 	}
 }
 
-// check has the callers ask for their answers, once nothing is left.
+// check looks up and verifies the callers' answers, after all events are done.
 func (c *simulatedCallers) check() {
 	c.waiting.Wait()
 	for id, caller := range c.asking {

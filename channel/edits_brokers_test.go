@@ -19,8 +19,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/kafkabroker"
 )
 
-// TestEventsFindTheirStepAfterEditsOnRealBrokers is TestEventsFindTheirStepInAnySimulatedEdit on NATS and on Kafka.
-// SIDESTEP_SEEDS=N runs N histories on each broker.
+// This test runs the scenario of TestEdits_EventsFindTheirStepInAnySimulatedEdit on NATS and on Kafka. SIDESTEP_SEEDS=N runs N
+// seeds on each broker.
 func TestEventsFindTheirStepAfterEditsOnRealBrokers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long: it starts brokers")
@@ -40,7 +40,7 @@ func TestEventsFindTheirStepAfterEditsOnRealBrokers(t *testing.T) {
 		},
 	} {
 		for i := range histories {
-			seed := 2 + i // a Parallel, a Sequence, a Sequence with the order of keys, and so on
+			seed := 2 + i // seed 2 is a Parallel, 3 a Sequence, and 4 an ordered Sequence
 			t.Run(fmt.Sprint(name, " ", seed), func(t *testing.T) {
 				t.Parallel()
 				b, err := connect(t, "e"+strings.ToLower(rand.Text()[:8]))
@@ -55,7 +55,7 @@ func TestEventsFindTheirStepAfterEditsOnRealBrokers(t *testing.T) {
 						t.Error(err)
 					}
 				}()
-				e := newEdits(w, seed, 1100*time.Millisecond) // too long to wait in memory
+				e := newEdits(w, seed, 1100*time.Millisecond) // a retry delay long enough to send events to a side log
 				for range 3 {
 					e.round()
 				}
@@ -65,8 +65,8 @@ func TestEventsFindTheirStepAfterEditsOnRealBrokers(t *testing.T) {
 	}
 }
 
-// round has events wait at a step that is down, at one that is paused, and for their time, and be dead letters. Then it edits
-// the flow twice. The pauses only spread the events: the rule holds wherever they are.
+// round posts events that are delayed, wait at a failing or paused step, or become dead letters. Then it edits the flow twice.
+// The sleeps only spread the events over the flow; the checks do not depend on them.
 func (e *edits) round() {
 	for _, code := range []int{0, 400, 500} {
 		e.makeTrouble(code)

@@ -16,10 +16,9 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// TestEventsFindTheirStepInAnySimulatedEdit edits a Sequence or Parallel at random, while its events are at a slow step,
-// wait for one that is down or paused, are delayed, are dead letters, are redriven and replayed. The judge knows only
-// the rule of docs/flows.md: an event meets each step that the flow had all along once, under one key, in the order of a
-// version that it has seen.
+// This test edits a Sequence or Parallel at random while its events are in slow calls, wait for a failing or paused step, or are
+// delayed, dead-lettered, redriven or replayed. It checks only the rule of docs/flows.md: an event passes each step that stayed
+// in the flow exactly once, with one idempotency key. The steps' order must match a version that was in force during the run.
 func TestEventsFindTheirStepInAnySimulatedEdit(t *testing.T) {
 	n := uint64(200)
 	if RaceEnabled || testing.Short() {
@@ -42,7 +41,7 @@ func TestEventsFindTheirStepInAnySimulatedEdit(t *testing.T) {
 	})
 }
 
-// branch is a step of a Sequence, or a branch of a Parallel. A new address does not change its role.
+// branch is a step of a Sequence, or a branch of a Parallel. Its role is a letter that identifies it even if its address changes.
 type branch struct {
 	filter  string
 	role    byte
@@ -52,16 +51,16 @@ type branch struct {
 func (b branch) String() string { return fmt.Sprintf("%s%c%d", b.filter, b.role, b.address) }
 
 const (
-	roles        = "abcdefghijklmnopqrstuvwxyz"
-	mostReplaced = 4
-	slowStep     = -1 // in place of a status
+	roles       = "abcdefghijklmnopqrstuvwxyz"
+	maxReplaced = 4
+	slowStep    = -1 // a pseudo status that makes a step slow
 )
 
 // journey is what has happened to a posted event.
 type journey struct {
-	first, last int               // the versions that were in force when it was posted, and when it ended
-	ways        []string          // of the events at the reply, as the roles that they have met
-	keys        map[byte][]string // by role
+	first, last int               // the flow versions in force when the event was posted and when it ended
+	paths       []string          // for each arrival at the reply, the roles of the steps passed
+	keys        map[byte][]string // idempotency keys, by role
 }
 
 // edits is a flow that is edited, and what has happened to its events.
@@ -69,23 +68,23 @@ type edits struct {
 	*World
 	r        *rand.Rand
 	seed     uint64
-	pause    time.Duration // before the first retry
+	pause    time.Duration // delay before the first retry
 	parallel bool
 	ordered  bool
 	mode     channel.ShortCircuit
 	flow     []branch
-	roles    int                     // that were used
-	removed  []*channel.Subscription // by number, of steps and then of filters
+	roles    int                     // number of roles used so far
+	removed  []*channel.Subscription // the latest subscription at each position, needed to drain it
 	filters  []*channel.Subscription
 	table    *channel.Table
-	paused   map[int]bool // by number
-	did      []string     // what has happened, for who reads a failure
+	paused   map[int]bool // keyed by position
+	did      []string     // log of actions, printed on failure
 
-	// These are guarded by world.mu.
+	// World.Mu guards the fields below.
 	versions [][]branch
-	trouble  map[byte]int // what a step answers, if that is no success
+	trouble  map[byte]int // the failure status of each failing step, by role
 	journeys map[string]*journey
-	replays  int // that have yet to reach the reply of a Sequence
+	replays  int // replayed events that have not yet reached a Sequence's reply
 }
 
 func newEdits(w *World, seed uint64, pause time.Duration) *edits {
@@ -95,7 +94,7 @@ func newEdits(w *World, seed uint64, pause time.Duration) *edits {
 	}
 	e.mode = []channel.ShortCircuit{channel.Always, channel.Never}[e.r.IntN(2)]
 	for _, role := range []byte(roles) {
-		for address := range mostReplaced {
+		for address := range maxReplaced {
 			e.Step("http://"+branch{role: role, address: address}.String(), e.behave(role))
 		}
 	}
@@ -144,7 +143,7 @@ func (e *edits) end(q *egress.Request) egress.Result {
 	e.Mu.Lock()
 	defer e.Mu.Unlock()
 	if j := e.journeys[q.Event.ID]; q.Event.Get(channel.ReplayAttribute) == "" {
-		j.ways, j.last = append(j.ways, q.Event.Type[1:]), len(e.versions)-1
+		j.paths, j.last = append(j.paths, q.Event.Type[1:]), len(e.versions)-1
 	} else {
 		e.replays--
 	}
@@ -162,7 +161,7 @@ func (e *edits) edit() {
 		now = slices.Insert(now, e.r.IntN(len(now)+1), e.fresh())
 	case op <= 5 && len(now) > 1:
 		now = slices.Delete(now, at, at+1)
-	case op == 6 && now[at].address+1 < mostReplaced:
+	case op == 6 && now[at].address+1 < maxReplaced:
 		now[at].address++
 	default:
 		i := e.r.IntN(len(now))
@@ -179,7 +178,7 @@ func (e *edits) note(format string, args ...any) {
 	e.did = append(e.did, time.Now().Format("2 15:04:05 ")+fmt.Sprintf(format, args...))
 }
 
-// use applies the flow as files do: a position that it has lost stays in the table for its events.
+// use applies the flow as a reload from files does: removed channels stay in the table to drain.
 func (e *edits) use() {
 	e.T.Helper()
 	front := &channel.Channel{Namespace: "ns", Name: "p", URL: "http://p", Retain: 1000 * time.Hour, KeepDeadLetters: 1000 * time.Hour, Ordered: e.ordered, ShortCircuit: e.mode}
@@ -236,7 +235,7 @@ func (e *edits) filter(n int) *channel.Subscription {
 	return f
 }
 
-// something happens to the events of the flow, or to its steps.
+// something performs one random action, such as a redrive, a restart, a pause or a post.
 func (e *edits) something() {
 	switch e.r.IntN(10) {
 	case 0:
@@ -271,7 +270,7 @@ func (e *edits) pauseOne() {
 	e.use()
 }
 
-// makeTrouble has one more step answer with a status; 0 heals all.
+// makeTrouble makes a random step answer with the given status. The code 0 heals all steps.
 func (e *edits) makeTrouble(code int) {
 	e.Mu.Lock()
 	defer e.Mu.Unlock()
@@ -282,7 +281,7 @@ func (e *edits) makeTrouble(code int) {
 	e.note("%c answers %d", role, code)
 }
 
-// post posts an event that is due so much later.
+// post posts an event that is due after the given delay.
 func (e *edits) post(later time.Duration) {
 	e.Mu.Lock()
 	id := fmt.Sprint(len(e.journeys))
@@ -309,14 +308,14 @@ func (e *edits) replaySome() {
 	e.replays += int(p.Done)
 }
 
-// finish heals and resumes all steps, redrives their dead letters, waits until no event is left, and judges the ways.
-func (e *edits) finish(poll, patience time.Duration) {
+// finish heals and resumes all steps, redrives their dead letters, waits until no event is left, and checks the events' paths.
+func (e *edits) finish(poll, timeout time.Duration) {
 	e.T.Helper()
 	e.makeTrouble(0)
 	clear(e.paused)
 	e.use()
 	// A list of runs may miss an event that is between two logs.
-	for end, quiet := time.Now().Add(patience), 0; time.Now().Before(end) && (quiet < 2 || e.judge() != nil); time.Sleep(poll) {
+	for end, quiet := time.Now().Add(timeout), 0; time.Now().Before(end) && (quiet < 2 || e.judge() != nil); time.Sleep(poll) {
 		for _, l := range e.AllLetters() {
 			if l.Status != 400 {
 				e.T.Errorf("no step has refused this dead letter: %s", l.Reason)
@@ -333,7 +332,7 @@ func (e *edits) finish(poll, patience time.Duration) {
 	}
 }
 
-// judge returns the first breach of the rule.
+// judge returns an error if an event has skipped or repeated a step, changed its key, or passed steps out of order.
 func (e *edits) judge() error {
 	e.Mu.Lock()
 	defer e.Mu.Unlock()
@@ -341,24 +340,24 @@ func (e *edits) judge() error {
 		return fmt.Errorf("%d replayed events have not reached the reply", e.replays)
 	}
 	for id, j := range e.journeys {
-		way, seen := strings.Join(j.ways, ""), e.versions[j.first:]
-		if !e.parallel && len(j.ways) != 1 {
-			return fmt.Errorf("event %s has ended %d times: %q", id, len(j.ways), j.ways)
+		path, seen := strings.Join(j.paths, ""), e.versions[j.first:]
+		if !e.parallel && len(j.paths) != 1 {
+			return fmt.Errorf("event %s has ended %d times: %q", id, len(j.paths), j.paths)
 		}
 		if !e.parallel {
 			seen = e.versions[j.first : j.last+1]
 		}
 		for _, role := range []byte(roles) {
 			lacks := func(version []branch) bool { return numberOf(version, role) < 0 }
-			if met := strings.Count(way, string(role)); met > 1 || met == 0 && !slices.ContainsFunc(seen, lacks) {
-				return fmt.Errorf("event %s has met %c %d times: %q, of %v", id, role, met, way, seen)
+			if met := strings.Count(path, string(role)); met > 1 || met == 0 && !slices.ContainsFunc(seen, lacks) {
+				return fmt.Errorf("event %s has met %c %d times: %q, of %v", id, role, met, path, seen)
 			}
 			if len(j.keys[role]) > 1 && !slices.ContainsFunc(seen, lacks) {
 				return fmt.Errorf("event %s has had %d keys at %c", id, len(j.keys[role]), role)
 			}
 		}
-		if !e.parallel && !slices.ContainsFunc(seen, func(version []branch) bool { return inOrderOf(version, way) }) {
-			return fmt.Errorf("event %s has gone the way %q, which is in the order of none of %v", id, way, seen)
+		if !e.parallel && !slices.ContainsFunc(seen, func(version []branch) bool { return inOrderOf(version, path) }) {
+			return fmt.Errorf("event %s has gone the way %q, which is in the order of none of %v", id, path, seen)
 		}
 	}
 	return nil
@@ -368,8 +367,8 @@ func numberOf(version []branch, role byte) int {
 	return slices.IndexFunc(version, func(b branch) bool { return b.role == role })
 }
 
-// inOrderOf reports whether those steps of a way that a version has are in its order.
-func inOrderOf(version []branch, way string) bool {
-	met := slices.DeleteFunc([]byte(way), func(role byte) bool { return numberOf(version, role) < 0 })
+// inOrderOf reports whether the steps of path are in the order of version. Steps that the version lacks are ignored.
+func inOrderOf(version []branch, path string) bool {
+	met := slices.DeleteFunc([]byte(path), func(role byte) bool { return numberOf(version, role) < 0 })
 	return slices.IsSortedFunc(met, func(a, b byte) int { return cmp.Compare(numberOf(version, a), numberOf(version, b)) })
 }

@@ -15,8 +15,8 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// sharedHost has all steps of a simulation, each at a path of its own, and one more that hangs while anything
-// may fail. It is called by the real client, over connections in memory.
+// sharedHost is one HTTP server for all steps of a simulation, plus an extra step that hangs until faults are turned off. The
+// real client calls it over in-memory connections.
 type sharedHost struct {
 	s      *simulation
 	client *egress.Client
@@ -24,9 +24,9 @@ type sharedHost struct {
 	closed chan struct{}
 
 	mu      sync.Mutex
-	calls   map[string]*hostCall // under way, by id
+	calls   map[string]*hostCall // calls in flight, keyed by id
 	number  int
-	longest time.Duration // that an event for another step had to wait for a place
+	longest time.Duration // the longest wait for a slot, at any step but the hanging one
 	owed    map[string]bool
 }
 
@@ -37,11 +37,11 @@ type hostCall struct {
 
 const hangs = "http://hangs"
 
-// longestWait is how long an event may wait for a place beside a step that hangs, in simulated time. Its own
-// step may take 4 s for the events before it.
+// longestWait is how long, in simulated time, an event may wait for a slot while another step of its host hangs. It allows for
+// earlier calls to the event's own step, which may take 4 s.
 const longestWait = 5 * time.Second
 
-// shareHost has the simulation's steps share a host.
+// shareHost puts all steps of the simulation on one host.
 func (s *simulation) shareHost() {
 	h := &sharedHost{s: s, conns: make(chan net.Conn), closed: make(chan struct{}), calls: map[string]*hostCall{}, owed: map[string]bool{}}
 	h.client = egress.New(egress.Config{Dial: h.dial})
@@ -50,7 +50,7 @@ func (s *simulation) shareHost() {
 	s.T.Cleanup(func() {
 		h.client.Close()
 		server.Close()
-		time.Sleep(time.Minute) // a slow step goes on after the process that called it has crashed
+		time.Sleep(time.Minute) // a slow step keeps running after the process that called it has crashed
 	})
 	extra := Sequence(1, channel.Never, nil)[0]
 	extra.Name, extra.Subscriptions[0].UID, extra.Subscriptions[0].Subscriber.URL = "hangs", "hangs", hangs
@@ -74,7 +74,7 @@ func (h *sharedHost) configure(c *channel.Config) {
 	}
 }
 
-// occupy posts more events for the step that hangs than its host has places at first.
+// occupy posts enough events for the hanging step to fill the host's initial slots.
 func (h *sharedHost) occupy() {
 	if h == nil {
 		return
@@ -91,7 +91,7 @@ func (h *sharedHost) occupy() {
 	}
 }
 
-// check wants the others not to have waited, and the events of the step that hung to have come in the end.
+// check verifies that the hanging step has not delayed the other steps, and has received all its events in the end.
 func (h *sharedHost) check() {
 	if h == nil {
 		return
@@ -109,7 +109,7 @@ func (h *sharedHost) check() {
 	}
 }
 
-// Send implements egress.Sender. The world's step makes the result; the client, whether and when it is called.
+// Send implements egress.Sender. The real client decides whether and when the call is sent; the World's step supplies the result.
 func (h *sharedHost) Send(ctx context.Context, r *egress.Request, _ egress.Format, _ time.Duration) egress.Result {
 	c := &hostCall{request: r}
 	h.mu.Lock()
@@ -140,7 +140,7 @@ func (h *sharedHost) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c := h.calls[r.Header.Get("Ce-Id")]
 	h.mu.Unlock()
 	if c == nil {
-		return // its process has ended
+		return // the calling process has ended
 	}
 	res := h.s.Send(r.Context(), c.request, egress.Binary, 0)
 	h.mu.Lock()

@@ -12,14 +12,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 )
 
-// Every other step is of a kind that the engine's files do not know.
+// Every second step is of a kind that only a hook adds to the engine.
 func TestANewKindOfStepKeepsAllPromisesInAnySimulatedHistory(t *testing.T) {
 	Simulate(t, PayloadSeeds(), func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
 		s.New = channel.NewWith(func(hooks *engine.Hooks) { addLocalKind(s.World, hooks) })
 		for i, c := range s.table {
 			if sub := c.Subscriptions[0]; (i+int(seed/3))%2 == 0 {
-				c.URL = fmt.Sprint("http://s", i) // which its dead letters name
+				c.URL = fmt.Sprint("http://s", i) // dead letters name this URL as their destination
 				sub.Builtin, sub.Step, sub.Subscriber = local, c.URL, nil
 			}
 		}

@@ -10,16 +10,16 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 )
 
-// This file is all that a new kind of step takes. The kind exists only in tests.
+// This file is a complete example of adding a kind of step. The kind exists only in tests.
 
-// local is the kind of a step that is a function of the world.
+// local is a kind of step that calls one of the World's functions directly.
 const local flow.Kind = "local"
 
 func addLocalKind(w *World, hooks *engine.Hooks) {
 	hooks.Kinds[local] = func(t engine.Task, s *flow.Step) engine.Outcome { return runLocal(w, t, s) }
 }
 
-// runLocal answers by itself, fails, or has the event wait first.
+// runLocal makes one attempt at a local step. At random, it postpones the event instead.
 func runLocal(w *World, t engine.Task, s *flow.Step) engine.Outcome {
 	if o := t.BeforeAttempt(s); o.Verdict != engine.Undecided {
 		return o

@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 )
 
-// This file has what an operator does to a modelSystem. Pauses and moves last while the history goes on, and so meet its
-// edits and kills.
+// This file holds an operator's actions on a modelSystem. Pauses and moves run in the background, so they overlap with the
+// simulation's edits and kills.
 
 // pauseSome pauses a third of the subscriptions for a while.
 func (s *modelSystem) pauseSome(r *rand.Rand, lasts time.Duration) {
@@ -41,7 +41,7 @@ func (s *modelSystem) pauseSome(r *rand.Rand, lasts time.Duration) {
 	})
 }
 
-// moveAll has all logs move to the other backend, or back.
+// moveAll starts moving all logs to the other backend.
 func (s *modelSystem) moveAll() {
 	s.control.Lock()
 	defer s.control.Unlock()
@@ -59,11 +59,11 @@ func (s *modelSystem) moveAll() {
 	})
 }
 
-// moveOn takes each log one step further, and reports whether all have arrived.
+// moveOn advances the move of each log by one step, and reports whether all moves are complete.
 func (s *modelSystem) moveOn() (done bool) {
 	s.control.Lock()
 	channels, home := s.served.Channels, s.home
-	done = !s.removal.held // else some logs are not in the table
+	done = !s.removal.held // the logs of held flows are missing from the table
 	s.control.Unlock()
 	for _, c := range channels {
 		if at := s.admin.Place(c.LogName()); at.Home != home || at.Moving() {
@@ -99,7 +99,7 @@ func (s *modelSystem) moveLog(c *channel.Channel, to string) {
 	}
 }
 
-// place tells all processes where a log is. s.control is held.
+// place notifies all processes of a log's placement. The caller must hold s.control.
 func (s *modelSystem) place(log string, p swapbackend.Place) {
 	s.places[log] = p
 	s.must(s.admin.Set(log, p))
@@ -110,14 +110,14 @@ func (s *modelSystem) place(log string, p swapbackend.Place) {
 	}
 }
 
-// modelRemoval says which flows are deleted, and how far that has come.
+// modelRemoval describes which flows are being deleted, and the stage of their deletion.
 type modelRemoval struct {
 	draining, held bool
-	outermost      bool // the flows that it calls stay
+	outermost      bool // delete only the flows that no other flow calls
 }
 
-// from takes the removal into a table.
-func (m modelRemoval) from(t *channel.Table) {
+// applyTo marks the deleted flows in t as draining, or takes them out if they are held.
+func (m modelRemoval) applyTo(t *channel.Table) {
 	called := make(map[string]bool)
 	for _, outer := range t.Channels {
 		for _, sub := range outer.Subscriptions {
@@ -138,19 +138,19 @@ func (m modelRemoval) from(t *channel.Table) {
 	})
 }
 
-// deleteFlows deletes flows, and applies them again, at times with other steps, when they have drained for a moment and have
-// been held for a while.
+// deleteFlows deletes flows, lets them drain briefly, and holds their events for a while. Then it applies the flows again,
+// sometimes with different steps.
 func (s *modelSystem) deleteFlows(r *rand.Rand, lasts time.Duration) {
 	removal, onCluster := modelRemoval{draining: true, outermost: r.IntN(2) == 0}, false
 	s.set(func() { s.deleted = true })
 	defer s.set(func() { s.deleted = false })
 	var former *channel.Table
 	s.change(func() {
-		// A deleted Trigger gets no further answers, so only flows without one have the same effects when they drain.
+		// Skip draining if there is a Broker: a deleted Trigger receives no further answers, so the result would differ.
 		removal.held = slices.ContainsFunc(s.served.Channels, func(c *channel.Channel) bool { return c.Broker })
 		s.readUpTo(len(s.versions))
 		former, s.removal = s.served, removal
-		onCluster = r.IntN(2) == 0 && !removal.outermost && !s.moving && !s.storeWasAway && lasts > time.Second
+		onCluster = r.IntN(2) == 0 && !removal.outermost && !s.moving && !s.storeWasDown && lasts > time.Second
 	})
 	s.tell("deleted: %+v; on a cluster: %v", removal, onCluster)
 	time.Sleep(time.Duration(r.IntN(3)) * time.Second)
@@ -171,8 +171,8 @@ func (s *modelSystem) deleteFlows(r *rand.Rand, lasts time.Duration) {
 	s.tell("applied again")
 }
 
-// returnWithNewUIDs does what the controller does: the records of a deleted flow move to logs of their own, and from there
-// to the subscriptions of the same names.
+// returnWithNewUIDs recreates deleted flows as the controller does. It moves their records to holding logs, and from there to the
+// new subscriptions with the same names.
 func (s *modelSystem) returnWithNewUIDs(former *channel.Table) {
 	ctx, held := s.t.Context(), make(map[string]records.Group)
 	for _, c := range former.Channels {
@@ -207,8 +207,8 @@ func (s *modelSystem) returnWithNewUIDs(former *channel.Table) {
 	}
 }
 
-// believes reports false if a request is to be sent again when its flow is back. A link whose wait has ended may say 410
-// meanwhile; one that still takes an answer must not. wasDeleted is as at the beginning of the request.
+// believes reports whether a response is final, or must be retried once the deleted flow is back. It fails the test if a link
+// accepts an answer after responding 410. wasDeleted is the value of s.deleted when the request began.
 func (s *modelSystem) believes(path string, status int, wasDeleted bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -216,7 +216,7 @@ func (s *modelSystem) believes(path string, status int, wasDeleted bool) bool {
 	if !strings.HasPrefix(path, channel.LateAnswerPath) {
 		return !deleted || status != http.StatusNotFound
 	}
-	if status == http.StatusAccepted && s.gone[path] && !s.storeWasAway {
+	if status == http.StatusAccepted && s.gone[path] && !s.storeWasDown {
 		s.t.Errorf("a link has answered 410 while its flow was deleted, and takes an answer now")
 	}
 	if status == http.StatusGone && deleted {

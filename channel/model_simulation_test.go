@@ -35,9 +35,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Random trees of Sequences, Parallels, joins, Triggers, late answers and nested flows do what a sequential interpreter
-// says, with one or two dispatchers, while those are killed and stopped, flows are edited, orders are posted twice and
-// cancelled, the backend or the payload store is away, and an operator does what model_operator_test.go has.
+// Random trees of Sequences, Parallels, joins, Triggers, late answers and nested flows must behave like a sequential interpreter.
+// Meanwhile one or two dispatchers are killed and stopped, flows are edited, orders are posted twice and cancelled, the backend
+// or the payload store is down, and an operator intervenes (see model_operator_test.go).
 func TestFlowsDoWhatTheModelSays(t *testing.T) {
 	n := uint64(200)
 	if RaceEnabled || testing.Short() {
@@ -61,7 +61,7 @@ func TestFlowsDoWhatTheModelSays(t *testing.T) {
 	}
 }
 
-// modelSystem is dispatchers with their ingress, on a backend and a payload store in memory.
+// modelSystem is a set of dispatchers, each with its ingress, on in-memory backends and an in-memory payload store.
 type modelSystem struct {
 	t              *testing.T
 	history        *flowmodel.History
@@ -69,35 +69,35 @@ type modelSystem struct {
 	stores         map[string]*membackend.Store
 	admin          *swapbackend.Backend
 	memoryPayloads *MemoryPayloads
-	beside         sync.WaitGroup // pauses and moves
-	storesTables   bool           // as outside a cluster: else only the payload store tells a new process of former versions
+	beside         sync.WaitGroup // pauses, moves and edits in the background
+	storesTables   bool           // true as outside a cluster; if false, only the payload store remembers former versions
 
-	control    sync.Mutex     // guards the next fields, and is held while processes learn of them
-	versions   []modelVersion // of the flows, the newest last
-	read       []int          // how many of them each process has read
-	generation int            // of the UIDs
+	control    sync.Mutex     // guards the fields below, and is held while changes are applied to the processes
+	versions   []modelVersion // all versions of the flows, the newest last
+	read       []int          // how many versions each process has read
+	generation int            // part of each UID; grows when flows are recreated
 	served     *channel.Table
 	removal    modelRemoval
-	paused     map[string]int // by the full name of a subscription
-	home       string         // the backend that is wanted
+	paused     map[string]int // keyed by the subscription's full name
+	home       string         // the backend on which all logs should be
 	places     map[string]swapbackend.Place
 	moving     bool
 
-	mu        sync.Mutex
-	processes []*modelProcess // nil while it is away
-	requests  int
-	away      bool // the backend
-	dropsAcks bool
-	deleted   bool            // some flows
-	gone      map[string]bool // links that have answered 410 meanwhile
-	// storeWasAway: some links may have no note, and as the manual says do not know that their flow may return.
-	storeWasAway bool
+	mu          sync.Mutex
+	processes   []*modelProcess // an entry is nil while its process is down
+	requests    int
+	backendDown bool // whether the backend refuses writes
+	dropsAcks   bool
+	deleted     bool            // whether some flows are deleted right now
+	gone        map[string]bool // links that responded 410 while their flow was deleted
+	// storeWasDown is set by an outage of the payload store. After one, an open link of a deleted flow may respond 410, as documented.
+	storeWasDown bool
 }
 
-// modelVersion is the flows after an edit, with what a program that stores its table remembers of the versions before.
+// modelVersion holds the flows after an edit, and the earlier versions that a stored table would remember.
 type modelVersion struct {
 	*manifest.Set
-	former map[string][]flow.Version // by log
+	former map[string][]flow.Version // keyed by log
 }
 
 type modelProcess struct {
@@ -133,7 +133,7 @@ func (s *modelSystem) must(err error) {
 	}
 }
 
-// tell prints the story of a history that SIDESTEP_SEED has chosen.
+// tell logs a line, but only if SIDESTEP_SEED has selected a single seed.
 func (s *modelSystem) tell(format string, args ...any) {
 	if os.Getenv("SIDESTEP_SEED") != "" {
 		s.t.Log(time.Now().Format("04:05.00"), fmt.Sprintf(format, args...))
@@ -151,7 +151,7 @@ func (o modelObserver) Hop(h *channel.Hop) {
 
 func (o modelObserver) End(e *channel.End) { o.tell("%d: %s, %v", o.process, e.Log, e.Ending) }
 
-// connect returns both backends as one, and each by itself.
+// connect connects to both backends, and returns the combined backend and its members.
 func (s *modelSystem) connect(plan faultbackend.Plan) (all *swapbackend.Backend, members []*membackend.Backend) {
 	all = swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
 	for name, store := range s.stores {
@@ -206,7 +206,7 @@ func (s *modelSystem) fault(c faultbackend.Call) (f faultbackend.Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case s.away && c.Op == faultbackend.Publish:
+	case s.backendDown && c.Op == faultbackend.Publish:
 		f = faultbackend.Fault{Do: faultbackend.Fail, Err: backend.ErrUnavailable}
 	case s.dropsAcks && c.Op == faultbackend.Ack:
 		f.Do = faultbackend.Drop
@@ -240,10 +240,10 @@ func (s *modelSystem) stop() {
 	for i := range s.processes {
 		s.end(i, false)
 	}
-	time.Sleep(2 * time.Minute) // for notes that are stored in the background
+	time.Sleep(2 * time.Minute) // let background writes to the payload store finish
 }
 
-// table returns the table of the newest flows, with the channels that only former versions had as draining. s.control is held.
+// table returns the table of the newest flows, in which removed channels are draining. The caller must hold s.control.
 func (s *modelSystem) table() *channel.Table { return s.tableOf(s.versions) }
 
 func (s *modelSystem) tableOf(versions []modelVersion) *channel.Table {
@@ -259,7 +259,7 @@ func (s *modelSystem) tableOf(versions []modelVersion) *channel.Table {
 			}
 		}
 	}
-	s.removal.from(all)
+	s.removal.applyTo(all)
 	for _, c := range all.Channels {
 		for _, sub := range c.Subscriptions {
 			sub.Paused = s.paused[sub.FullName()] > 0
@@ -268,7 +268,7 @@ func (s *modelSystem) tableOf(versions []modelVersion) *channel.Table {
 	return all
 }
 
-// Apply has a second process read an edit up to 40 s after the first.
+// Apply applies an edit to the first process at once, and to the second up to 40 s later.
 func (s *modelSystem) Apply(yaml string) {
 	lag := []time.Duration{0, time.Second, 3 * time.Second, 40 * time.Second}[len(yaml)%4]
 	read := 0
@@ -314,7 +314,7 @@ func (s *modelSystem) addVersion(yaml string) {
 	}
 }
 
-// change serves the table that follows from an edit of the fields under s.control.
+// change calls edit under s.control, and applies the resulting table to all processes.
 func (s *modelSystem) change(edit func()) {
 	s.control.Lock()
 	defer s.control.Unlock()
@@ -331,7 +331,7 @@ func (s *modelSystem) change(edit func()) {
 	}
 }
 
-// ensure makes the log of a channel, and its groups. s.control is held.
+// ensure creates a channel's log and groups. The caller must hold s.control.
 func (s *modelSystem) ensure(c *channel.Channel) {
 	if _, placed := s.places[c.LogName()]; !placed {
 		s.place(c.LogName(), swapbackend.Place{Home: s.home})
@@ -366,11 +366,11 @@ func (s *modelSystem) Disturb(r *rand.Rand) {
 	how := r.IntN(10)
 	switch s.tell("disturbance %d for %v", how, pause); how {
 	case 0:
-		s.set(func() { s.away = true })
+		s.set(func() { s.backendDown = true })
 		time.Sleep(min(pause, 20*time.Second))
-		s.set(func() { s.away = false })
+		s.set(func() { s.backendDown = false })
 	case 1:
-		s.set(func() { s.storeWasAway = true })
+		s.set(func() { s.storeWasDown = true })
 		s.memoryPayloads.Blobs.Down(claimcheck.ErrUnavailable)
 		time.Sleep(min(pause, 20*time.Second))
 		s.memoryPayloads.Blobs.Down(nil)
@@ -381,7 +381,7 @@ func (s *modelSystem) Disturb(r *rand.Rand) {
 	case 8, 9:
 		s.deleteFlows(r, pause)
 	default:
-		if how > 3 { // records come again whose outcomes are stored
+		if how > 3 { // drop acks, so that finished records are redelivered
 			s.set(func() { s.dropsAcks = true })
 			time.Sleep(time.Second)
 			s.set(func() { s.dropsAcks = false })
@@ -464,6 +464,6 @@ func (m modelSender) Send(ctx context.Context, r *egress.Request, _ egress.Forma
 	for name := range w.Header() {
 		fields = append(fields, event.Attribute{Name: name, Value: w.Header().Get(name)})
 	}
-	answer, _ := event.FromFields(fields, w.Body.Bytes()) // nil if there is none
+	answer, _ := event.FromFields(fields, w.Body.Bytes()) // nil if the response is not an event
 	return egress.Result{Status: w.Code, Reply: answer}
 }

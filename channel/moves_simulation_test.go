@@ -16,8 +16,8 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// The promises of TestNoEventIsLostInAnySimulatedHistory hold while all logs and their side logs move between
-// two backends. A second dispatcher, which is never killed, works on the same channels.
+// The guarantees that simulation_test.go checks must also hold while all logs and their side logs move between two backends. A
+// second dispatcher, which is never killed, works on the same channels.
 func TestNoEventIsLostInMovesInAnySimulatedHistory(t *testing.T) {
 	n := uint64(600)
 	if RaceEnabled || testing.Short() {
@@ -46,17 +46,17 @@ type simulatedMoves struct {
 	moving sync.WaitGroup
 
 	mu      sync.Mutex
-	places  map[string]swapbackend.Place // where each log is, for processes that start
-	present *swapbackend.Backend         // of the process that the simulation kills
-	lasting *swapbackend.Backend         // of the second dispatcher
+	places  map[string]swapbackend.Place // each log's placement, for new processes
+	present *swapbackend.Backend         // backend of the process that the simulation kills
+	lasting *swapbackend.Backend         // backend of the second dispatcher
 }
 
-// join connects a process that starts to both backends, and tells it where each log is. m.mu is held.
+// join connects a new process to both backends, and sets each log's placement. The caller must hold m.mu.
 func (m *simulatedMoves) join(b backend.Backend) *swapbackend.Backend {
 	all := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
 	for name, b := range map[string]backend.Backend{"a": b, "b": m.other.Connect()} {
 		keeper, _ := b.(backend.SideKeeper)
-		if err := all.Add(name, &hesitant{keeper}); err != nil {
+		if err := all.Add(name, &yieldingBackend{keeper}); err != nil {
 			m.s.T.Error(err)
 		}
 	}
@@ -72,10 +72,10 @@ func (m *simulatedMoves) join(b backend.Backend) *swapbackend.Backend {
 	return all
 }
 
-// hesitant lets others publish between the making of a log and the making of its group.
-type hesitant struct{ backend.SideKeeper }
+// yieldingBackend lets other goroutines publish between the creation of a log and the creation of its group.
+type yieldingBackend struct{ backend.SideKeeper }
 
-func (h *hesitant) EnsureGroup(ctx context.Context, log string, g backend.Group) error {
+func (h *yieldingBackend) EnsureGroup(ctx context.Context, log string, g backend.Group) error {
 	for range 50 {
 		runtime.Gosched()
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// JetStream shows what somebody has looked at after all else.
+// JetStream redelivers a record that was received and returned after all other records, which could reorder the list.
 func TestTheOldestDeadLettersComeFirstHoweverOftenTheyAreLookedAt(t *testing.T) {
 	t.Parallel()
 	b, err := natsbackend.Connect(t.Context(), natsbackend.Config{URL: "nats://" + brokertest.Start(t).Address})

@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// Panics come in the sender, the pods, the observer and the backend, on top of all other faults.
+// This simulation adds panics in the sender, the pods, the observer and the backend to all other faults.
 func TestPanicsCostOnlyTheirOwnEventsInAnySimulatedHistory(t *testing.T) {
 	before := panics.Count()
 	t.Cleanup(func() {
@@ -28,7 +28,7 @@ func TestPanicsCostOnlyTheirOwnEventsInAnySimulatedHistory(t *testing.T) {
 	Simulate(t, PayloadSeeds(), func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
 		b := &buggy{s: s, r: rand.New(rand.NewPCG(seed, 11))}
-		s.weather = AllFaults
+		s.faults = AllFaults
 		s.between = func(inner backend.Backend) backend.Backend { return faultbackend.New(inner, b.plan) }
 		var budgets []*budget.Budget
 		s.adjust = func(c *channel.Config) {
@@ -44,11 +44,11 @@ func TestPanicsCostOnlyTheirOwnEventsInAnySimulatedHistory(t *testing.T) {
 	})
 }
 
-// buggy is the surroundings of the engine, with a panic here and there.
+// buggy wraps the engine's dependencies, and panics at random.
 type buggy struct {
 	s *simulation
 	r *rand.Rand
-	// hit has the ids of the events that have met a panic, and the other places of panics.
+	// hit records what has panicked: an event's id, or an operation such as "a write".
 	hit sync.Map
 }
 
@@ -61,7 +61,7 @@ func (b *buggy) maybe(about string) {
 
 func (b *buggy) plan(c faultbackend.Call) faultbackend.Fault {
 	switch {
-	// A plan does not see whose event is written, so only half of the histories have that. The test itself writes to c0.
+	// Writes panic only with even seeds, because such a panic cannot be traced to an event. The test itself writes to c0.
 	case c.Op == faultbackend.Publish && c.Log != "ns/c0" && b.s.seed%2 == 0:
 		b.maybe("a write")
 	case c.Op == faultbackend.Ack, c.Op == faultbackend.Subscribe, c.Op == faultbackend.Receive:

@@ -8,8 +8,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// The promises of TestNoEventIsLostInAnySimulatedHistory hold where the channels' logs have several
-// partitions, the order of a key included.
+// The guarantees that simulation_test.go checks, including per-key order, must also hold for logs with several partitions.
 func TestNoEventIsLostInPartitionsInAnySimulatedHistory(t *testing.T) {
 	n := uint64(600)
 	if RaceEnabled || testing.Short() {

@@ -19,12 +19,11 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
-// simulatedTTL is so short that payloads have to be renewed all the time, while
-// somebody sweeps.
+// simulatedTTL is so short that payloads must be renewed constantly to survive the sweeper.
 const simulatedTTL = time.Minute
 
-// simulatedPayloads outlive the processes of a simulation: a store whose calls fail now
-// and then, which is swept all the time. nil: there are none.
+// simulatedPayloads is a payload store that outlives a simulation's processes. It fails at random and is swept constantly. A nil
+// pointer means that the simulation has no payloads.
 type simulatedPayloads struct {
 	s     *simulation
 	store *faultstore.Store
@@ -34,12 +33,11 @@ type simulatedPayloads struct {
 	random  *rand.Rand
 	healthy bool
 	claims  *channel.Claims
-	strange []string // dead letters whose payload was lost
+	strange []string // ids of dead letters whose payload was lost
 }
 
-// TestNoPayloadIsLostInAnySimulatedHistory: as the histories beside, with large events,
-// and a store that fails, too. In the end each event that was accepted has arrived
-// somewhere with the data that it was sent with, and the store is empty.
+// This test adds large events and a failing payload store to the basic simulation. In the end, each accepted event must have
+// arrived somewhere with its original data, and the store must be empty.
 func TestNoPayloadIsLostInAnySimulatedHistory(t *testing.T) {
 	Simulate(t, PayloadSeeds(), func(t *testing.T, seed uint64) {
 		newSimulation(t, seed).runWithPayloads()
@@ -47,9 +45,9 @@ func TestNoPayloadIsLostInAnySimulatedHistory(t *testing.T) {
 }
 
 func (s *simulation) runWithPayloads() {
-	s.weather = AllFaults // whatever fails in a store counts as that
+	s.faults = AllFaults // the stricter checks of the other levels do not allow for a failing store
 	for _, c := range s.table {
-		c.Subscriptions[0].Policy.Delay %= 3 * time.Second // payloads are swept all the time
+		c.Subscriptions[0].Policy.Delay %= 3 * time.Second // long delays would cost too many sweeps
 	}
 	s.payloads = newSimulatedPayloads(s)
 	sweeping, stop := context.WithCancel(s.T.Context())
@@ -105,7 +103,7 @@ func (p *simulatedPayloads) configure(c *channel.Config) {
 	}
 }
 
-// dataFor is what an event has, whichever step it comes from.
+// dataFor returns the data of a large event, which is the same at every step.
 func dataFor(id string) []byte { return bytes.Repeat([]byte(id), 3*Threshold) }
 
 // enlarge gives half of the events a payload, as ingress does.
@@ -130,11 +128,10 @@ func (p *simulatedPayloads) keep(e *event.Event, owner string, same event.Payloa
 	return &large, nil
 }
 
-// isLarge reports whether an event has a payload, wherever that is.
+// isLarge reports whether an event's data exceeds the threshold, whether it is in memory or in the store.
 func isLarge(e *event.Event) bool { return e.Payload != nil || len(e.Data) > Threshold }
 
-// read reads the data as a receiver does. It returns false if a receiver would not have got all
-// of it.
+// read reads and checks the event's data, as a step would. It returns false if the data could not be read completely.
 func (p *simulatedPayloads) read(q *egress.Request) (egress.Result, bool) {
 	if p == nil || !isLarge(q.Event) {
 		return egress.Result{}, true
@@ -149,7 +146,7 @@ func (p *simulatedPayloads) read(q *egress.Request) (egress.Result, bool) {
 	return egress.Result{}, true
 }
 
-// answer has a step pass the payload on, unchanged or as if it were another.
+// answer attaches the large data to a step's reply. At random, it reuses the payload, or puts a copy in memory, the spool or the store.
 func (p *simulatedPayloads) answer(res egress.Result, q *egress.Request) egress.Result {
 	if p == nil || !isLarge(q.Event) {
 		return res
@@ -184,8 +181,7 @@ func (p *simulatedPayloads) answer(res egress.Result, q *egress.Request) egress.
 	return egress.Result{Status: res.Status, Reply: reply}
 }
 
-// lost reports whether a dead letter came without the data it should have. The
-// simulation's lock is held.
+// lost reports whether a dead letter arrived without its data. The caller must hold the simulation's lock.
 func (p *simulatedPayloads) lost(q *egress.Request) bool {
 	if p == nil || q.Event.Payload != nil || len(q.Event.Data) > 0 {
 		return false
@@ -219,15 +215,14 @@ func (p *simulatedPayloads) oldest(ctx context.Context, b backend.Backend) (time
 func (p *simulatedPayloads) check() {
 	t := p.s.T
 	t.Helper()
-	// A record that comes back late, when its event has come to its end, may come
-	// without its payload. No other may.
+	// Only a record that is redelivered after its event has finished may lack its payload.
 	for _, id := range p.strange {
 		if p.s.arrived[id]+p.s.dead[id] == 0 {
 			t.Errorf("seed %d: the payload of event %s was lost", p.s.seed, id)
 		}
 	}
 	if time.Sleep(10 * simulatedTTL); p.s.callers != nil {
-		time.Sleep(time.Hour) // until the marks of links are over
+		time.Sleep(time.Hour) // until the markers that protect linked payloads have expired
 	}
 	nobody := func(context.Context, string) (time.Time, error) { return time.Time{}, nil }
 	if _, err := p.room.Sweep(context.Background(), nobody); err != nil {

@@ -19,8 +19,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// ingressOf publishes to channel ns/c0 as ingress does.
-func ingressOf(w *World, ctx context.Context, id string) error {
+// publishAsIngress publishes an event to channel ns/c0, and returns the error that ingress would see.
+func publishAsIngress(w *World, ctx context.Context, id string) error {
 	v := w.Dispatcher.Hold()
 	defer v.Release()
 	return w.Dispatcher.Publish(ctx, v.ByName("ns", "c0"), NewEvent(id))
@@ -29,8 +29,8 @@ func ingressOf(w *World, ctx context.Context, id string) error {
 func TestAStoreThatIsAwayForSecondsRefusesNoEvent(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
-		away, gone time.Duration // 0: it does not come back, nor does the client leave
-		least      time.Duration // until there is an answer
+		away, gone time.Duration // when the store recovers, and when the client gives up; 0 means never
+		least      time.Duration // minimum time until the response
 		most       time.Duration
 		stored     int
 	}{
@@ -56,7 +56,7 @@ func TestAStoreThatIsAwayForSecondsRefusesNoEvent(t *testing.T) {
 					time.AfterFunc(tt.gone, leave)
 				}
 				start := time.Now()
-				err := ingressOf(w, ctx, "1")
+				err := publishAsIngress(w, ctx, "1")
 				if took := time.Since(start); took < tt.least || took > tt.most {
 					t.Errorf("the answer came after %v, want %v to %v", took, tt.least, tt.most)
 				}
@@ -73,7 +73,7 @@ func TestAStoreThatIsAwayForSecondsRefusesNoEvent(t *testing.T) {
 	}
 }
 
-// hangingBackend confirms records of the log ns/first after 5 s, and records of other logs never.
+// hangingBackend confirms writes to the log ns/first after 5 s, and never confirms writes to other logs.
 type hangingBackend struct{ backend.Backend }
 
 func (b hangingBackend) Publish(ctx context.Context, log string, r *backend.Record) error {
@@ -108,8 +108,8 @@ func TestTheSenderWaitsNoLongerForAStoreThatHangs(t *testing.T) {
 	}
 }
 
-// A broker comes back empty while events flow. New events are stored, and reach every subscription of several
-// dispatchers, also from a chain that was under way.
+// A broker restarts without its data while events are in flight. New events must still be stored and delivered, and so must the
+// answer of a call that was in flight.
 func TestLogsThatTheBrokerHasLostAreMadeAnew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -127,7 +127,7 @@ func TestLogsThatTheBrokerHasLostAreMadeAnew(t *testing.T) {
 		w.Publish("c0", NewEvent("under way"))
 		time.Sleep(100 * time.Millisecond) // the event is at step 1
 		w.Store.Empty()
-		if err := ingressOf(w, t.Context(), "after"); err != nil {
+		if err := publishAsIngress(w, t.Context(), "after"); err != nil {
 			t.Errorf("the first event after the loss is refused: %v", err)
 		}
 		time.Sleep(time.Minute)
@@ -154,13 +154,13 @@ func TestAFullStoreRefusesAtOnce(t *testing.T) {
 		}
 		w.Publish("c0", NewEvent("0"))
 		start := time.Now()
-		if err := ingressOf(w, t.Context(), "1"); !errors.Is(err, backend.ErrFull) || time.Since(start) > 0 {
+		if err := publishAsIngress(w, t.Context(), "1"); !errors.Is(err, backend.ErrFull) || time.Since(start) > 0 {
 			t.Errorf("got %v after %v, want %v at once", err, time.Since(start), backend.ErrFull)
 		}
 	})
 }
 
-// outage of the server in the next test: longer than a publish was once tried for.
+// outage is how long restartServer leaves the server down. A publish must keep retrying for longer than this.
 const outage = 3500 * time.Millisecond
 
 func TestARestartOfTheServerRefusesNoEvent(t *testing.T) {
@@ -181,9 +181,9 @@ func TestARestartOfTheServerRefusesNoEvent(t *testing.T) {
 	w.Step("http://s0", Accept)
 	w.Apply(Sequence(1, channel.Never, nil)...)
 	for round := range 5 {
-		took, failed := restartWorld(w, t, server, round)
+		took, failed := restartServer(w, t, server, round)
 		if took > 6*time.Second {
-			continue // the machine was too busy to start a server in the time that a client waits
+			continue // the machine was too busy to restart the server before the clients' timeout
 		}
 		for id, err := range failed {
 			t.Errorf("event %s: %v", id, err)
@@ -193,9 +193,9 @@ func TestARestartOfTheServerRefusesNoEvent(t *testing.T) {
 	t.Skip("a server takes longer to start here than clients wait")
 }
 
-// restartWorld kills the server and starts it again while clients send. It returns how long
-// the server was away, and what was refused.
-func restartWorld(w *World, t *testing.T, server *brokertest.Broker, round int) (took time.Duration, failed map[string]error) {
+// restartServer kills and restarts the server while clients publish. It returns the length of the outage, and the errors of the
+// refused events by id.
+func restartServer(w *World, t *testing.T, server *brokertest.Broker, round int) (took time.Duration, failed map[string]error) {
 	var clients sync.WaitGroup
 	var mu sync.Mutex
 	failed = make(map[string]error)
@@ -204,7 +204,7 @@ func restartWorld(w *World, t *testing.T, server *brokertest.Broker, round int) 
 		clients.Go(func() {
 			for n := 0; ; n++ {
 				id := fmt.Sprintf("%d-%d-%d", round, c, n)
-				if err := ingressOf(w, t.Context(), id); err != nil {
+				if err := publishAsIngress(w, t.Context(), id); err != nil {
 					mu.Lock()
 					failed[id] = err
 					mu.Unlock()

@@ -12,8 +12,8 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// Where nothing goes wrong, all that the first step was delivered is kept, and nothing else. Whatever goes
-// wrong, it can be sent again, and no event is lost by that.
+// Without faults, exactly the events delivered to the first step are retained. With faults, all retained events can still be
+// replayed, and the replay loses no event.
 func TestWhatEndedWellCanBeReplayedInAnySimulatedHistory(t *testing.T) {
 	n := uint64(300)
 	if RaceEnabled || testing.Short() {
@@ -33,14 +33,14 @@ func TestWhatEndedWellCanBeReplayedInAnySimulatedHistory(t *testing.T) {
 			s.mu.Lock()
 			for _, e := range s.accepted {
 				answered := s.at[0].answered[e.ID] > 0
-				if !answered && kept[e.ID] > 0 || s.weather == NoFaults && answered && kept[e.ID] != 1 {
+				if !answered && kept[e.ID] > 0 || s.faults == NoFaults && answered && kept[e.ID] != 1 {
 					t.Errorf("seed %d: event %s is kept %d times; answered: %t", seed, e.ID, kept[e.ID], answered)
 				}
 			}
-			s.again += 1 << 20 // these are to come twice
+			s.again += 1 << 20 // replayed events are expected to arrive twice
 			s.mu.Unlock()
-			if s.weather == NoFaults {
-				return // in which each step is to run once
+			if s.faults == NoFaults {
+				return // without faults, the final check expects each step to run once
 			}
 			if p := s.Replay(first, nil, 0); int(p.Done) != sum(kept) || p.Failed > 0 {
 				t.Errorf("seed %d: %d are kept, and the replay ended with %+v", seed, sum(kept), p)
@@ -51,7 +51,7 @@ func TestWhatEndedWellCanBeReplayedInAnySimulatedHistory(t *testing.T) {
 	})
 }
 
-// Whatever dies while dead letters are sent again, each of them is delivered, or is still kept.
+// If processes die during a redrive, each dead letter is either delivered or still stored.
 func TestNoDeadLetterIsLostWhileItIsSentAgain(t *testing.T) {
 	n := uint64(300)
 	if RaceEnabled || testing.Short() {
@@ -65,14 +65,14 @@ func TestNoDeadLetterIsLostWhileItIsSentAgain(t *testing.T) {
 	})
 	Simulate(t, n, func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
-		s.weather = Faults(seed % 2) // never calm, in which each event has its attempts once
+		s.faults = Faults(seed % 2) // never NoFaults, whose check of attempts a redrive would break
 		s.settled = func() {
 			for range 1 + s.r.IntN(3) {
 				ctx, cancel := context.WithCancel(t.Context())
 				over := make(chan struct{})
 				go func() {
 					defer close(over)
-					// It is stopped, one way or another.
+					// An error is expected: the redrive is cancelled, or its process is killed.
 					_ = s.Dispatcher.Redrive(ctx, channel.LetterChoice{}, float64(s.seed%3*50), func(p channel.LetterProgress) {
 						sent.Add(p.Done)
 					})
@@ -87,7 +87,7 @@ func TestNoDeadLetterIsLostWhileItIsSentAgain(t *testing.T) {
 				cancel()
 				<-over
 				s.mu.Lock()
-				s.again += 1000 // letters that were under way may come twice
+				s.again += 1000 // dead letters that were in flight may arrive twice
 				s.mu.Unlock()
 			}
 			s.settle()

@@ -49,8 +49,7 @@ func newMovingDispatchers(t *testing.T, channels int) *movingDispatchers {
 			m.must(err)
 			m.must(all.Add(name, &slowGroups{b}))
 		}
-		// Each dispatcher has one event of a channel at a time, so the two events of a pair go to both
-		// dispatchers.
+		// With a window of 1, the two events of a pair go to different dispatchers.
 		w := NewWorld(t, func(c *channel.Config) { c.Backend, c.Window = all, 1 })
 		w.Backend = all
 		m.worlds, m.swaps = append(m.worlds, w), append(m.swaps, all)
@@ -73,7 +72,7 @@ func newMovingDispatchers(t *testing.T, channels int) *movingDispatchers {
 	return m
 }
 
-// slowGroups waits between the making of a side log and the making of its group, as a busy broker does.
+// slowGroups pauses between creating a side log and creating its group, as a busy broker does.
 type slowGroups struct{ *natsbackend.Backend }
 
 func (b *slowGroups) EnsureGroup(ctx context.Context, log string, g backend.Group) error {
@@ -90,8 +89,7 @@ func (m *movingDispatchers) must(err error) {
 	}
 }
 
-// behave plays every step. It answers the two events of a pair when both have arrived, one shortly after the
-// other.
+// behave implements every step. It waits until both events of a pair have arrived, and answers one shortly after the other.
 func (m *movingDispatchers) behave(q *egress.Request) egress.Result {
 	pair, _, _ := strings.Cut(q.Event.ID, "/")
 	m.mu.Lock()
@@ -154,8 +152,8 @@ func (m *movingDispatchers) move(to string) {
 	}
 }
 
-// fail publishes pairs of events to each channel. Both events of a pair are set aside at the same moment: for
-// good, for their next attempt, or until their time. It returns when nothing is left to deliver.
+// fail publishes pairs of events to each channel. Both events of a pair go to a side log at the same moment, as dead letters,
+// retries or delayed events. It returns when nothing is left to deliver.
 func (m *movingDispatchers) fail(round string) {
 	m.Helper()
 	var posting sync.WaitGroup
@@ -184,7 +182,7 @@ func (m *movingDispatchers) fail(round string) {
 	}
 }
 
-// want checks that none of the events of all rounds is lost.
+// want checks that no event of any round so far is lost.
 func (m *movingDispatchers) want(round string, rounds int) {
 	m.Helper()
 	pairs := 2 * len(m.table)
@@ -204,7 +202,7 @@ func (m *movingDispatchers) want(round string, rounds int) {
 	if len(arrived) != pairs {
 		m.Errorf("%s: %d events came at their time, want %d", round, len(arrived), pairs)
 	}
-	await.For(m, round, func() error { // NATS counts a record after it has confirmed it
+	await.For(m, round, func() error { // NATS may count a record only after confirming it
 		retained := int64(0)
 		for _, c := range m.table {
 			retained += m.worlds[0].Backlog(c.Name, c.Subscriptions[0].UID).Retained.Records
@@ -216,8 +214,8 @@ func (m *movingDispatchers) want(round string, rounds int) {
 	})
 }
 
-// After a move, a dispatcher may still remember a side log as it was before. The first dispatcher that needs
-// the side log makes it anew, and the other dispatcher's events must get there as well.
+// After a move, a dispatcher may have stale knowledge of a side log. The first dispatcher that needs the side log recreates it,
+// and the other dispatcher's events must reach it as well.
 func TestEventsAreSetAsideByAllDispatchersAfterAMove(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {

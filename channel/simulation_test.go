@@ -25,33 +25,27 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 )
 
-// seeds of a normal run. SIDESTEP_SEED=N runs that one alone, and
-// SIDESTEP_SEEDS=N the first N.
+// The default numbers of seeds. SIDESTEP_SEED=N runs only seed N, and SIDESTEP_SEEDS=N runs the first N seeds.
 const (
 	seeds      = 2_000
 	seedsShort = 300
 )
 
-// TestNoEventIsLostInAnySimulatedHistory runs seeded histories in simulated
-// time: sequences of random shape, steps that fail, hang and answer late, pods
-// that are busy, full or die before or after any step, sinks that refuse for long, a
-// backend that fails, delays, loses confirmations and repeats, is full or away, and processes
-// that are killed and started again while events wait for seconds or for hours, more of
-// them than the window has room for, steps that are paused and go on, shadows that fail and
-// hang, channels that keep delivered events, and steps that share a host with a step that hangs.
+// This test runs random Sequences in simulated time. Steps fail, hang, answer slowly, are paused, or share a host with a step
+// that hangs. Pods are busy, full, or die before or after any step. Sinks and shadows fail. The backend fails, delays,
+// duplicates, loses confirmations, or is full or down. Processes are killed and restarted while more events wait than the window
+// holds, for seconds or hours. Some channels retain delivered events.
 //
-// The promises in quotes are those of docs/guarantees.md:
+// It checks these guarantees, quoted from docs/guarantees.md:
 //
-//   - Whatever happens, each event that was accepted ends at its last step, at a dead
-//     letter sink or among those that are kept ("Settled means safe", "kill -9 loses
-//     nothing"). Each step gets the event as the step before it answered it ("The short
-//     circuit changes nothing but the time"), and nothing is left over.
-//   - Where processes only die or lose their backend, an event is delivered once, and once
-//     again for each record that was in flight then ("kill -9 loses nothing"). The events
-//     of a key start, and are answered, in the order of their log ("ordering: PerKey keeps the order of a
-//     partitionkey").
-//   - Where not even that happens, each step runs once, with exactly the attempts that its
-//     policy allows ("The short circuit changes nothing but the time").
+//   - With any faults, each accepted event ends at its last step, at a dead letter sink, or as a stored dead letter ("Settled
+//     means safe", "kill -9 loses nothing"). Each step receives the previous step's answer ("The short circuit changes nothing
+//     but the time"), and no record is left over.
+//   - If processes only die or lose their backend, there is at most one extra delivery for each record that was in flight at that
+//     time ("kill -9 loses nothing"). The events of a key start, and are answered, in log order ("ordering: PerKey keeps the
+//     order of a partitionkey").
+//   - If only steps fail, each step runs once, with exactly the attempts that its policy allows ("The short circuit changes
+//     nothing but the time").
 func TestNoEventIsLostInAnySimulatedHistory(t *testing.T) {
 	n := uint64(seeds)
 	if RaceEnabled || testing.Short() {
@@ -65,7 +59,7 @@ func TestNoEventIsLostInAnySimulatedHistory(t *testing.T) {
 	})
 	Simulate(t, n, func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
-		s.New = channel.NewWith(func(hooks *engine.Hooks) { *hooks = engine.Hooks{} }) // the engine keeps these promises by itself
+		s.New = channel.NewWith(func(hooks *engine.Hooks) { *hooks = engine.Hooks{} }) // the guarantees must hold without any subsystem
 		if seed%8 == 5 {
 			s.shareHost()
 		}
@@ -78,60 +72,60 @@ func TestNoEventIsLostInAnySimulatedHistory(t *testing.T) {
 	})
 }
 
-// simulation is one history.
+// simulation is the state of one seeded run of a simulation test.
 type simulation struct {
 	*World
-	r       *rand.Rand
-	seed    uint64
-	weather Faults
-	length  int
-	window  int
-	table   []*channel.Channel
-	starts  int
-	// payloads has half of the events be large; may be nil.
+	r      *rand.Rand
+	seed   uint64
+	faults Faults
+	length int
+	window int
+	table  []*channel.Channel
+	starts int
+	// payloads, if set, makes half of the events large.
 	payloads *simulatedPayloads
-	// callers want the answers of the flow; may be nil.
+	// callers, if set, wait for the flow's answers.
 	callers *simulatedCallers
 	// host is the server that all steps share with a step that hangs; may be nil.
 	host *sharedHost
-	// began, if set, is called once the logs are there.
+	// began, if set, is called once the logs exist.
 	began func()
-	// settled, if set, is what happens when nothing fails any more and nothing is left.
+	// settled, if set, is called once the faults have stopped and all records are acked.
 	settled func()
-	inner   *membackend.Backend // of the present process
-	// between, if set, puts something between a process and its backend.
+	inner   *membackend.Backend // the current process's connection, without injected faults
+	// between, if set, wraps each process's backend.
 	between func(backend.Backend) backend.Backend
-	// adjust, if set, has the last word on each process's configuration.
+	// adjust, if set, makes final changes to each process's configuration.
 	adjust func(*channel.Config)
 
 	mu       sync.Mutex
-	healthy  bool // nothing fails any more
+	healthy  bool // whether fault injection has stopped
 	accepted []*event.Event
-	arrived  map[string]int // at the last step
-	dead     map[string]int // at a dead letter sink, or kept
-	at       []stepLog      // by step
-	again    int            // records that crashes may have brought back
+	arrived  map[string]int // deliveries to the last step, by event id
+	dead     map[string]int // dead letters, stored or sent to a sink, by event id
+	at       []stepLog      // indexed by step
+	again    int            // upper bound on the redeliveries caused by crashes
 }
 
 // stepLog is what a step saw.
 type stepLog struct {
-	first    map[string]int // in which order events came for the first time
-	done     map[string]int // and were answered for the first time
+	first    map[string]int // each event's rank by first arrival
+	done     map[string]int // each event's rank by first successful answer
 	answered map[string]int
 	failed   map[string][]egress.Result
-	buried   map[string]bool // dead-lettered from here
+	buried   map[string]bool // events that became dead letters at this step
 }
 
 func newSimulation(t *testing.T, seed uint64) *simulation {
 	s := &simulation{
-		r: rand.New(rand.NewPCG(seed, 1)), seed: seed, weather: Faults(seed % 3),
+		r: rand.New(rand.NewPCG(seed, 1)), seed: seed, faults: Faults(seed % 3),
 		arrived: map[string]int{}, dead: map[string]int{},
 	}
 	s.World = &World{T: t, Store: membackend.NewStore(membackend.Options{}), Steps: map[string]func(*egress.Request) egress.Result{}}
 	s.length = 1 + s.r.IntN(6)
 	s.window = []int{0, 1, 8}[s.r.IntN(3)]
 	modes := []channel.ShortCircuit{channel.Colocated, channel.Colocated, channel.Always, channel.Never}
-	s.table = Sequence(s.length, channel.Colocated, s.dress)
+	s.table = Sequence(s.length, channel.Colocated, s.randomize)
 	for _, c := range s.table {
 		c.ShortCircuit = modes[s.r.IntN(len(modes))]
 		c.Ordered = s.r.IntN(5) == 0
@@ -151,8 +145,7 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 	return s
 }
 
-// colocate puts the steps into pods: neighbours mostly share one, and some pods
-// are there twice.
+// colocate puts the steps into pods. Neighbouring steps mostly share a pod, and with an even seed pods have replicas.
 func (s *simulation) colocate() {
 	p := &Pods{World: s.World, Hold: map[string][]string{}}
 	for i, pod := 0, 0; i < s.length; i++ {
@@ -170,16 +163,16 @@ func (s *simulation) colocate() {
 	r := rand.New(rand.NewPCG(s.seed, 3))
 	p.Trouble = func(_ string, _ int, answered bool) Trouble {
 		switch {
-		case s.weather != NoFaults && s.flip(r, 4):
+		case s.faults != NoFaults && s.flip(r, 4):
 			s.mu.Lock()
 			s.again++
 			s.mu.Unlock()
-			s.pause(r, 3000) // until that is noticed
+			s.pause(r, 3000) // the time to notice the pod's death
 			return PodDies
 		case answered:
 			return NoTrouble
 		case s.flip(r, 10):
-			s.pause(r, 300) // it waited for a place
+			s.pause(r, 300) // the time spent waiting for a slot
 			return PodBusy
 		case s.flip(r, 2):
 			return TooLarge
@@ -196,9 +189,8 @@ func (s *simulation) pause(r *rand.Rand, most int) {
 	time.Sleep(d)
 }
 
-// dress gives a subscription a random policy. Without a dead letter sink its failed events are
-// kept.
-func (s *simulation) dress(i int, sub *channel.Subscription) {
+// randomize gives a subscription a random retry policy, and perhaps a shadow and a dead letter sink.
+func (s *simulation) randomize(i int, sub *channel.Subscription) {
 	if s.seed%4 == 3 && i%2 == 1 {
 		sub.Shadow = &channel.Shadow{Target: egress.Target{URL: "http://shadow"}, Share: 0.9}
 	}
@@ -215,10 +207,10 @@ func (s *simulation) dress(i int, sub *channel.Subscription) {
 	}
 }
 
-// headStart reports whether chains begin before their record is safe.
+// headStart reports whether chains begin before their record is stored.
 func (s *simulation) headStart() bool { return s.seed%7 < 3 }
 
-// configure is for each process.
+// configure sets up the configuration of each new process.
 func (s *simulation) configure(c *channel.Config) {
 	c.Window = s.window
 	c.ShadowSender = &ShadowCalls{Do: s.shadow}
@@ -239,7 +231,7 @@ func (s *simulation) flip(r *rand.Rand, percent int) bool {
 	return r.IntN(100) < percent && !s.healthy
 }
 
-// behave is a step: mostly it passes the event on.
+// behave returns step i, which usually passes its event on and sometimes fails.
 func (s *simulation) behave(i int, r *rand.Rand) func(*egress.Request) egress.Result {
 	last := i == s.length-1
 	return func(q *egress.Request) egress.Result {
@@ -249,7 +241,7 @@ func (s *simulation) behave(i int, r *rand.Rand) func(*egress.Request) egress.Re
 		res := egress.Result{}
 		switch {
 		case s.flip(r, 3):
-			time.Sleep(4 * time.Second) // longer than checkpointAfter, and some timeouts
+			time.Sleep(4 * time.Second) // longer than CheckpointAfter, and than some timeouts
 			res = egress.Result{Err: context.DeadlineExceeded}
 		case s.flip(r, 10):
 			res = Status([]int{500, 503, 429, 404, 400, 302}[q.Event.ID[0]%6], "no")(q)
@@ -285,7 +277,7 @@ func (s *simulation) behave(i int, r *rand.Rand) func(*egress.Request) egress.Re
 	}
 }
 
-// shadow is that of some steps. Whatever it does, none of the promises changes.
+// shadow implements the steps' shadows. It hangs, fails or answers, none of which may affect the guarantees.
 func (s *simulation) shadow(ctx context.Context, q *egress.Request) egress.Result {
 	switch q.Event.ID[0] % 3 {
 	case 0:
@@ -299,7 +291,7 @@ func (s *simulation) shadow(ctx context.Context, q *egress.Request) egress.Resul
 	return PassOn(0)(q)
 }
 
-// enters checks an event that comes to step i.
+// enters checks and records an event that arrives at step i.
 func (s *simulation) enters(i int, e *event.Event) {
 	want := "t"
 	for k := range i {
@@ -323,7 +315,7 @@ func (s *simulation) sink(r *rand.Rand) func(*egress.Request) egress.Result {
 		switch {
 		case s.flip(r, 30):
 			return Status(503, "sink down")(q)
-		case s.weather != AllFaults && s.flip(r, 30):
+		case s.faults != AllFaults && s.flip(r, 30):
 			return Status(400, "not that one")(q)
 		}
 		if res, ok := s.payloads.read(q); !ok {
@@ -349,16 +341,16 @@ func (s *simulation) sink(r *rand.Rand) func(*egress.Request) egress.Result {
 	}
 }
 
-// connectFirst is for the process that makes logs and groups: it has no faults.
+// connectFirst connects the first process, which creates the logs and groups, without injected faults.
 func (s *simulation) connectFirst() {
 	s.inner = s.Store.Connect()
 	s.reach(s.inner)
 }
 
-// connect is a process that starts: a connection of its own, with faults.
+// connect opens a new process's connection, with injected faults, and returns the underlying connection.
 func (s *simulation) connect() *membackend.Backend {
 	inner := s.Store.Connect()
-	if s.weather != AllFaults {
+	if s.faults != AllFaults {
 		var b backend.Backend = inner
 		if s.headStart() {
 			b = faultbackend.New(inner, faultbackend.Random(s.seed, faultbackend.Chance{
@@ -384,9 +376,9 @@ func (s *simulation) connect() *membackend.Backend {
 	return inner
 }
 
-// withFullDisks has the disk be full for 4 of 16 seconds, so that nothing can be stored. The plan decides
-// about all other faults. There are no faults once the simulation is healthy: the store in memory never delivers a record
-// again whose ack was dropped, so a member with a window of one would get nothing more.
+// withFullDisks wraps plan so that all writes fail with ErrFull for 4 of every 16 seconds. All faults stop once the simulation is
+// healthy. The in-memory store never redelivers a record whose ack was dropped, so a consumer with a window of 1 would otherwise
+// be stuck.
 func (s *simulation) withFullDisks(plan faultbackend.Plan) faultbackend.Plan {
 	return func(c faultbackend.Call) faultbackend.Fault {
 		s.mu.Lock()
@@ -402,7 +394,7 @@ func (s *simulation) withFullDisks(plan faultbackend.Plan) faultbackend.Plan {
 	}
 }
 
-// reach has the process that starts work with b.
+// reach makes b the backend of the next process.
 func (s *simulation) reach(b backend.Backend) {
 	if s.between != nil {
 		b = s.between(b)
@@ -424,7 +416,7 @@ func (s *simulation) run() {
 		s.pauseSome()
 		s.post(round, 5+s.r.IntN(20))
 		time.Sleep(time.Duration(s.r.IntN(6000)) * time.Millisecond)
-		if s.weather == NoFaults {
+		if s.faults == NoFaults {
 			continue
 		}
 		if s.r.IntN(3) == 0 {
@@ -436,7 +428,7 @@ func (s *simulation) run() {
 		}
 		if s.r.IntN(3) > 0 {
 			s.crash()
-			inner.Kill() // the broker hears nothing more of it
+			inner.Kill() // no further ack or write of this process reaches the broker
 		}
 		inner = s.next()
 	}
@@ -455,8 +447,8 @@ func (s *simulation) run() {
 	s.check()
 }
 
-// crash counts what may come back: the records that the process holds, be it that their steps run or
-// that they are not due yet, and those that it has a head start on.
+// crash adds to s.again the records that a crash now could redeliver: all records that the process has received and not acked,
+// and those whose steps began before the record was stored.
 func (s *simulation) crash() {
 	synctest.Wait()
 	back := s.inner.Held()
@@ -469,13 +461,13 @@ func (s *simulation) crash() {
 	s.again += back
 }
 
-// next ends the process, giving it little time, and starts another.
+// next stops the current process with a short grace period, and starts another.
 func (s *simulation) next() *membackend.Backend {
 	s.T.Helper()
 	s.crash()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(s.r.IntN(3000))*time.Millisecond)
 	defer cancel()
-	_ = s.Dispatcher.Close(ctx) // what was in flight may be given back
+	_ = s.Dispatcher.Close(ctx) // a timeout only returns the records in flight to the broker
 	_ = s.Backend.Close(context.Background())
 	s.starts++
 	inner := s.connect()
@@ -493,20 +485,20 @@ func (s *simulation) use(table []*channel.Channel) {
 	}
 }
 
-// pauseSome has some steps be paused from now on, and the others go on.
+// pauseSome pauses random steps, and resumes all others.
 func (s *simulation) pauseSome() {
 	s.T.Helper()
 	var uids []string
 	for i := range s.length {
-		// What waits behind its key is given back, and its attempts begin anew.
-		if s.r.IntN(4) == 0 && !(s.weather == NoFaults && s.table[i].Ordered) {
+		// Pausing an ordered step nacks its waiting events and resets their attempts, which would fail checkAttempts.
+		if s.r.IntN(4) == 0 && !(s.faults == NoFaults && s.table[i].Ordered) {
 			uids = append(uids, fmt.Sprint("u", i))
 		}
 	}
 	s.use(Pausing(s.table, uids...))
 }
 
-// post publishes as clients do: what is not accepted is not owed.
+// post publishes n random events. Only the accepted ones must be delivered.
 func (s *simulation) post(round, n int) {
 	for i := range n {
 		e := NewEvent(fmt.Sprintf("%c-%d-%d", 'a'+rune(s.r.IntN(6)), round, i))
@@ -534,11 +526,10 @@ func (s *simulation) post(round, n int) {
 	}
 }
 
-// settle starts a process for which nothing fails, and waits until nothing is
-// left.
+// settle waits until all records are acked. If faults were injected, it first starts a new process.
 func (s *simulation) settle() {
 	s.T.Helper()
-	if s.weather != NoFaults {
+	if s.faults != NoFaults {
 		s.next()
 	}
 	const long = 48 * time.Hour
@@ -557,7 +548,7 @@ func (s *simulation) settle() {
 	}
 }
 
-// collect counts the dead letters that are kept.
+// collect counts the stored dead letters.
 func (s *simulation) collect() {
 	s.T.Helper()
 	for i := range s.length {
@@ -578,13 +569,13 @@ func (s *simulation) check() {
 			s.T.Errorf("seed %d: event %s was accepted and lost", s.seed, e.ID)
 		}
 	}
-	if s.weather != AllFaults {
+	if s.faults != AllFaults {
 		if more > s.again {
 			s.T.Errorf("seed %d: %d deliveries too many, but %d records at most were in flight in a crash", s.seed, more, s.again)
 		}
 		s.checkOrder()
 	}
-	if s.weather == NoFaults {
+	if s.faults == NoFaults {
 		for i := range s.at {
 			s.checkAttempts(i)
 		}
@@ -595,9 +586,8 @@ func (s *simulation) check() {
 	}
 }
 
-// checkOrder wants the first deliveries of a key in the order of the log, where
-// the first channel is PerKey, and their answers too: except for those that became dead letters, which
-// may have come again after a crash, or have been sent again.
+// checkOrder checks that an ordered first channel has delivered each key's events in log order, and got their answers in that
+// order. The answers of dead letters are exempt, because a crash or a redrive may have delivered them again.
 func (s *simulation) checkOrder() {
 	if !s.table[0].Ordered {
 		return
@@ -619,8 +609,7 @@ func (s *simulation) checkOrder() {
 	}
 }
 
-// checkAttempts wants each event to have had exactly the attempts at step i that
-// the policy says.
+// checkAttempts checks that each event had exactly the attempts at step i that the policy allows.
 func (s *simulation) checkAttempts(i int) {
 	log, retry := s.at[i], s.table[i].Subscriptions[0].Policy.Retry
 	for id := range log.first {

@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// stories are the scenarios of TestStories. Each has its transcript in testdata/stories.
+// stories are the scenarios of TestStories_MatchTheirTranscripts. The transcripts are in testdata/stories.
 var stories = map[string]func(s *story){
 	"a-chain-stores-nothing-between-its-steps": func(s *story) {
 		s.Apply(s.three(channel.Always)...)
@@ -251,7 +251,7 @@ var stories = map[string]func(s *story){
 	},
 }
 
-// three returns a Sequence of s0, s1 and s2, each of which answers with an event of its name.
+// three returns a Sequence of s0, s1 and s2. Each step answers with an event whose id is the step's name.
 func (s *story) three(mode channel.ShortCircuit) []*channel.Channel {
 	return AsSequence("flow", Sequence(3, mode, func(i int, sub *channel.Subscription) {
 		s.serve(fmt.Sprint("s", i), FreshReply(fmt.Sprint("s", i)))
@@ -282,7 +282,7 @@ func (s *story) nested() []*channel.Channel {
 	return c
 }
 
-// inPodWith returns the story of three steps in two pods, of which the first has trouble before one step.
+// inPodWith returns a story with three steps and two pods. The first pod hits the given trouble before the given step.
 func inPodWith(step int, wrong Trouble) func(*story) {
 	return func(s *story) {
 		s.pod.Hold["pod"], s.pod.Hold["pod2"] = []string{"u0", "u1", "u2"}, []string{"u1", "u2"}
@@ -297,7 +297,7 @@ func inPodWith(step int, wrong Trouble) func(*story) {
 	}
 }
 
-// The step's answer cannot be stored at first, so that it is called again, with the same link.
+// The step's first answer is lost before it is stored, so the step is called again with the same link.
 func TestALinkOpensAgainIfItsStepIsCalledAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStory(t)

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// workflowStories are scenarios of TestStories, like stories.
+// workflowStories are the stories about workflows.
 var workflowStories = map[string]func(s *story){
 	"a-run-makes-its-calls-in-memory": func(s *story) {
 		s.Apply(s.workflow(CallsA + ", " + CallsB)...)
@@ -24,7 +24,7 @@ var workflowStories = map[string]func(s *story){
 	},
 	"a-run-is-stored-around-an-unrepeatable-call": func(s *story) {
 		table := s.workflow(CallsA + `, once: {metadata: {sidestep.dev/repeatable: "false"}, do: [` + CallsB + "]}, c: " + CallOf("a"))
-		table[len(table)-2].Durability = flow.DurableStart // a call log needs no such stores
+		table[len(table)-2].Durability = flow.DurableStart // with a call log, the run would not need to be stored
 		s.startRun(table)
 	},
 	"a-run-repeats-a-call-after-503": func(s *story) {

@@ -27,7 +27,7 @@ import (
 
 var update = flag.Bool("update", false, "write the transcripts of the stories anew")
 
-// TestStories compares each attempt, each stored record and each ending of a scenario with its transcript.
+// This test compares the attempts, stored records and endings of each scenario with its golden transcript.
 func TestStories(t *testing.T) {
 	all := maps.Clone(stories)
 	maps.Copy(all, workflowStories)
@@ -48,23 +48,23 @@ func TestStories(t *testing.T) {
 	}
 }
 
-// story is a world that writes down what happens in it. Calls and writes take a moment, so that time gives the order.
+// story is a world that records a transcript. Calls and writes take a little time, so that timestamps order the lines.
 type story struct {
 	*PayloadWorld
 	pod *Pods
 
 	mu       sync.Mutex
 	lines    []storyLine
-	refusals map[string]error // for the next write to a log
+	refusals map[string]error // the error of the next write, keyed by log
 }
 
 type storyLine struct {
 	at   time.Time
-	rank int // among the lines of one instant
+	rank int // orders lines with equal timestamps
 	text string
 }
 
-// The ranks of lines.
+// Lines with equal timestamps are sorted in this order.
 const (
 	narrated = iota
 	recorded
@@ -89,7 +89,7 @@ func (s *story) note(rank int, text string) {
 	s.lines = append(s.lines, storyLine{time.Now(), rank, text})
 }
 
-// madeUpID matches the ids of joined events, which differ from run to run, and those of a workflow's calls.
+// madeUpID matches the generated ids of joined events, which differ between test runs, and of a workflow's calls.
 var madeUpID = regexp.MustCompile(`[0-9a-f]{24,32}`)
 
 func (s *story) transcript() string {
@@ -108,7 +108,7 @@ func (s *story) tell(format string, args ...any) {
 	time.Sleep(time.Second)
 }
 
-// serve has the step http://NAME give the answers in turn, and the last one from then on.
+// serve makes the step http://NAME give the answers in turn, and then repeat the last one.
 func (s *story) serve(name string, answers ...func(*egress.Request) egress.Result) {
 	s.World.Step("http://"+name, After(10*time.Millisecond, func(r *egress.Request) egress.Result {
 		return answers[min(len(s.Called("http://"+name)), len(answers))-1](r)
@@ -148,7 +148,7 @@ func (s *story) refuseOnce(log string, err error) {
 
 func (s *story) Hop(h *channel.Hop) {
 	if h.Subscription.Workflow != nil && h.Late && h.Result.Reply != nil {
-		time.Sleep(100 * time.Millisecond) // a run wakes while the task that has brought its mail ends, in either order
+		time.Sleep(100 * time.Millisecond) // otherwise the waking run races with the end of the task that delivered its signal
 	}
 	text := fmt.Sprintf("%s, %s: %s to %s (%s), attempt %d: %d", h.Subscription.UID, h.Leg, h.Event.ID, h.Dest, h.Travel, h.Attempt, h.Result.Status)
 	add := func(is bool, format string, args ...any) {
@@ -179,14 +179,14 @@ func (s *story) End(e *channel.End) {
 	s.note(ended, "= "+text)
 }
 
-// storyBackend tells the story of each record that is stored.
+// storyBackend adds a line to the transcript for each stored record.
 type storyBackend struct {
 	*membackend.Backend
 	s *story
 }
 
 func (b storyBackend) Publish(ctx context.Context, log string, r *backend.Record) error {
-	if strings.HasSuffix(log, backend.CallLog) { // runs share its records as it happens; workflowcrashes_test.go is about it
+	if strings.HasSuffix(log, backend.CallLog) { // its batching is not deterministic; see internal/workflows/recovery_test.go
 		return b.Backend.Publish(ctx, log, r)
 	}
 	b.s.mu.Lock()
@@ -207,12 +207,12 @@ func (b storyBackend) Publish(ctx context.Context, log string, r *backend.Record
 	return nil
 }
 
-// internalHeaders lists the headers of a record that are ours, with the values that are the same in each run.
+// internalHeaders lists a record's sidestep-* headers. It includes only values that are the same in every test run.
 func internalHeaders(r *backend.Record) (all string) {
 	for _, h := range r.Header {
 		name, ours := strings.CutPrefix(h.Name, "sidestep-")
 		switch {
-		case !ours, strings.HasPrefix(name, "answer-ce"), name == "run", name == "answer-sidestep-run", name == "record": // these only name it
+		case !ours, strings.HasPrefix(name, "answer-ce"), name == "run", name == "answer-sidestep-run", name == "record": // these only identify the event
 			continue
 		case name == "steps", name == "cause", name == "replies-left":
 			name += "=" + h.Value

@@ -19,13 +19,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// Asks returns a task that tells a target all that the run knows, and the time. The run then knows the answer, too.
+// Asks returns a task that sends the run's data and the current time to target, and adds the answer to the run's data.
 func Asks(target string, fields ...string) string {
 	return "{" + strings.Join(append(fields, "call: event"), ", ") + ", with: {target: " + target +
 		", event: {type: t, data: '${ [., now] }'}}, output: {as: '[$input, .] | flatten | unique'}}"
 }
 
-// CrashedWorkflows are tasks, with the number of calls that a run makes.
+// CrashedWorkflows are the workflows that crash trials run, each with the number of calls that its tasks make.
 var CrashedWorkflows = map[string]struct {
 	Tasks string
 	Calls int
@@ -42,32 +42,33 @@ var CrashedWorkflows = map[string]struct {
 
 var AsksLate = Asks("late", "metadata: {sidestep.dev/answers-within: 1h}")
 
-// ordeal is one run whose processes are killed or frozen just before or after some of their writes.
-type ordeal struct {
+// crashTrial is one workflow run whose processes are killed or frozen just before or after some of their writes.
+type crashTrial struct {
 	*PayloadWorld
 	t       *testing.T
 	Table   []*channel.Channel
 	History history.Source // may be nil
-	// Strikes are the numbers of these moments. The next process starts after outage, and a frozen one wakes after freeze.
+	// Strikes selects the moments at which a process is killed or, if Freeze is set, frozen for that long. Moments are numbered
+	// from 1: one before and one after each write. The next process starts after Outage.
 	Strikes        map[int64]bool
 	Outage, Freeze time.Duration
 	Moments        atomic.Int64
 	struck         chan *victim
 
 	judging sync.Mutex
-	bodies  map[string]string    // by key
-	answers map[string][]string  // likewise
-	byWoken map[string]time.Time // when a woken process has last made each call
-	links   []string             // that are to be answered
+	bodies  map[string]string    // keyed by idempotency key
+	answers map[string][]string  // keyed by idempotency key
+	byWoken map[string]time.Time // when a process last made each call after waking from a freeze
+	links   []string             // links that still await their late answer
 	faults  []string
 }
 
-// victim is the backend and the sender of one process.
+// victim is the backend and the sender of one process that may be killed or frozen.
 type victim struct {
 	*membackend.Backend
-	o     *ordeal
+	o     *crashTrial
 	d     *channel.Dispatcher
-	wakes atomic.Pointer[time.Time] // nil until it is struck
+	wakes atomic.Pointer[time.Time] // nil until the process is killed or frozen
 }
 
 func (v *victim) thaw() {
@@ -95,7 +96,7 @@ func (v *victim) Publish(ctx context.Context, log string, r *backend.Record) err
 	return v.Backend.Publish(ctx, log, r)
 }
 
-// Send answers differently each time.
+// Send returns a different answer to each call, and records a fault if a call is repeated wrongly.
 func (v *victim) Send(_ context.Context, q *egress.Request, _ egress.Format, _ time.Duration) egress.Result {
 	v.thaw()
 	o, key, body := v.o, q.IdempotencyKey, string(q.Event.Data)
@@ -104,11 +105,11 @@ func (v *victim) Send(_ context.Context, q *egress.Request, _ egress.Format, _ t
 	}
 	o.judging.Lock()
 	defer o.judging.Unlock()
-	wasStruck := v.wakes.Load() != nil // only now: the strike may have come while this call was under way
+	wasStruck := v.wakes.Load() != nil // read under the lock, as the process may be struck during the call
 	if wasStruck && o.Freeze > 0 {
 		o.byWoken[key] = time.Now()
 	}
-	// A woken process may repeat a call that its successor has under way. Within one instant either can arrive first.
+	// A woken process may repeat a call that its successor has in flight. At the same instant, either may arrive first.
 	mayBeLate := wasStruck || o.byWoken[key].Equal(time.Now())
 	if first, known := o.bodies[key]; known && first != body {
 		o.faults = append(o.faults, fmt.Sprintf("one key has the bodies %s and %s", first, body))
@@ -130,8 +131,8 @@ func (v *victim) Send(_ context.Context, q *egress.Request, _ egress.Format, _ t
 	return egress.Result{Status: 200, Reply: InputOf("a", answer)}
 }
 
-func NewCrashTrial(t *testing.T, tasks string) *ordeal {
-	o := &ordeal{PayloadWorld: NewPayloadWorld(t), t: t, struck: make(chan *victim, 9), bodies: map[string]string{}, answers: map[string][]string{}}
+func NewCrashTrial(t *testing.T, tasks string) *crashTrial {
+	o := &crashTrial{PayloadWorld: NewPayloadWorld(t), t: t, struck: make(chan *victim, 9), bodies: map[string]string{}, answers: map[string][]string{}}
 	o.byWoken = map[string]time.Time{}
 	o.Stop()
 	c := WorkflowChannel(t, "ns", "c", tasks+", end: "+Asks("quick"), "quick", "slow", "flaky", "late")
@@ -141,7 +142,7 @@ func NewCrashTrial(t *testing.T, tasks string) *ordeal {
 	return o
 }
 
-func (o *ordeal) StartProcess() *victim {
+func (o *crashTrial) StartProcess() *victim {
 	v := &victim{Backend: o.Store.Connect(), o: o}
 	o.Backend = v.Backend
 	o.Start(func(c *channel.Config) {
@@ -154,8 +155,8 @@ func (o *ordeal) StartProcess() *victim {
 	return v
 }
 
-// Undergo returns what has gone wrong. edit, unless nil, is called before each further process starts.
-func (o *ordeal) Undergo(calls int, edit func()) []string {
+// Undergo runs the trial and returns the violations that it found. If edit is not nil, it is called before each restart.
+func (o *crashTrial) Undergo(calls int, edit func()) []string {
 	all := []*victim{o.StartProcess()}
 	dead, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -174,7 +175,7 @@ func (o *ordeal) Undergo(calls int, edit func()) []string {
 			o.answerOne()
 		}
 	}
-	runs, _ := o.Dispatcher.Runs(o.t.Context(), channel.RunChoice{}) // it fails only if the last process was struck just now
+	runs, _ := o.Dispatcher.Runs(o.t.Context(), channel.RunChoice{}) // fails only if the last process was just struck
 	for _, run := range runs {
 		if run.Waits == channel.ForAnswer {
 			o.faults = append(o.faults, "a copy of the run still waits for an answer")
@@ -190,7 +191,7 @@ func (o *ordeal) Undergo(calls int, edit func()) []string {
 	return o.faults
 }
 
-func (o *ordeal) answerOne() {
+func (o *crashTrial) answerOne() {
 	o.judging.Lock()
 	links := o.links
 	o.judging.Unlock()
@@ -201,7 +202,7 @@ func (o *ordeal) answerOne() {
 	}
 }
 
-// FirstMoment is the first after the run was accepted.
+// FirstMoment is the number of the first moment at which a trial can strike a run that is already accepted.
 const FirstMoment = 3
 
 type CutOffStore struct {

@@ -12,7 +12,7 @@ func NewEvent(id string) *event.Event {
 	return &event.Event{SpecVersion: "1.0", ID: id, Source: "test", Type: "t", Data: []byte("data of " + id)}
 }
 
-// Typed is an event of a type.
+// Typed returns an event with the given type.
 func Typed(id, eventType string) *event.Event {
 	e := NewEvent(id)
 	e.Type = eventType
@@ -42,7 +42,7 @@ func PartsOf(t *testing.T, data []byte) []joinedPart {
 	return whole.Parts
 }
 
-// Summary is a joined event in a line: its subject, and the id or else the outcome of each part.
+// Summary formats a joined event as one line: its subject, then each part's id, or its outcome if the part did not arrive.
 func Summary(t *testing.T, e *event.Event) string {
 	t.Helper()
 	text := e.Get("subject")
@@ -56,7 +56,7 @@ func Summary(t *testing.T, e *event.Event) string {
 	return text
 }
 
-// DelayedEvent is an event that is to be delivered so much later.
+// DelayedEvent returns an event that is due after the given delay.
 func DelayedEvent(id string, later time.Duration) *event.Event {
 	return NewEvent(id).With(event.Attribute{Name: "deliverat", Value: time.Now().Add(later).UTC().Format(time.RFC3339Nano)})
 }

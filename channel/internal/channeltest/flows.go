@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// Sequence is n steps at http://s0, http://s1 … in channels c0, c1 …
+// Sequence returns the channels c0, c1 … of a chain of n steps at http://s0, http://s1 …
 func Sequence(n int, mode channel.ShortCircuit, edit func(i int, s *channel.Subscription)) []*channel.Channel {
 	var out []*channel.Channel
 	for i := range n {
@@ -35,8 +35,8 @@ func Sequence(n int, mode channel.ShortCircuit, edit func(i int, s *channel.Subs
 	return out
 }
 
-// Broker is the channel of a Broker, ns/b, and those of its Triggers: each wants events of one
-// type, calls http://NAME, and answers to the Broker.
+// Broker returns the channels of the Broker ns/b and its Triggers, given as {NAME, TYPE}. Each Trigger filters for TYPE, calls
+// http://NAME, and replies to the Broker.
 func Broker(t testing.TB, mode channel.ShortCircuit, triggers ...[2]string) []*channel.Channel {
 	t.Helper()
 	all := []*channel.Channel{{
@@ -65,7 +65,7 @@ func PausedStep(paused bool) []*channel.Channel {
 	return Sequence(1, channel.Always, func(_ int, s *channel.Subscription) { s.Paused = paused })
 }
 
-// AsSequence returns the channels of sequence as those of a Sequence with a name.
+// AsSequence marks the channels as the steps of the named Sequence, and returns them.
 func AsSequence(name string, channels []*channel.Channel) []*channel.Channel {
 	for i, c := range channels {
 		c.Subscriptions[0].Part = channel.Part{Flow: name, Number: i}
@@ -80,7 +80,7 @@ func Carrying(names string, channels []*channel.Channel) []*channel.Channel {
 	return channels
 }
 
-// Steps is a Sequence of steps at http://<letter>.
+// Steps returns a Sequence with a step at http://<letter> for each letter.
 func Steps(letters string, policy egress.Policy) []*channel.Channel {
 	return Sequence(len(letters), channel.Never, func(i int, s *channel.Subscription) {
 		s.Subscriber.URL, s.Policy = "http://"+letters[i:i+1], policy
@@ -88,8 +88,8 @@ func Steps(letters string, policy egress.Policy) []*channel.Channel {
 	})
 }
 
-// Joining is a Parallel at the channel p, with branches at http://b0, http://b1 … and its reply at http://reply. The
-// filters of the branches named are at http://f0 ….
+// Joining returns a Parallel at the channel p, with branches at http://b0, http://b1 … and its reply at http://reply. Each branch
+// whose number N is in filtered has a filter at http://fN.
 func Joining(branches int, spec *join.Spec, filtered ...int) []*channel.Channel {
 	front := &channel.Channel{Namespace: "ns", Name: "p", URL: "http://p", ShortCircuit: channel.Always, Join: spec}
 	all := []*channel.Channel{front}
@@ -115,7 +115,7 @@ func Joining(branches int, spec *join.Spec, filtered ...int) []*channel.Channel 
 	return all
 }
 
-// JoiningTrigger is a Broker at the channel broker, with a Trigger that joins paid and packed by order for http://reply.
+// JoiningTrigger returns a Broker whose Trigger joins "paid" and "packed" events by their "order", and calls http://reply.
 func JoiningTrigger(spec join.Spec) []*channel.Channel {
 	spec.Types, spec.By = []string{"paid", "packed"}, "order"
 	return []*channel.Channel{
@@ -129,8 +129,8 @@ func JoiningTrigger(spec join.Spec) []*channel.Channel {
 
 func EveryStep(*channel.Channel, *channel.Subscription) bool { return true }
 
-// LetteredJoin returns a Parallel that joins, with a branch at http://<letter> for each letter. The steps v and w answer
-// late, n is a nested flow, and p passes its events on. A capital letter is a paused step, or flow.
+// LetteredJoin returns a Parallel with a join, and a branch at http://<letter> for each letter. The steps v and w answer late, n
+// is a nested flow, and p forwards its events. A capital letter pauses the step or nested flow.
 func LetteredJoin(letters string) []*channel.Channel {
 	c := Joining(len(letters), &join.Spec{Within: time.Hour})
 	for i, letter := range strings.ToLower(letters) {
@@ -163,7 +163,7 @@ func Nested(w *PayloadWorld, mode channel.ShortCircuit) []*channel.Channel {
 	return c
 }
 
-// Pausing is a table in which the subscriptions of these UIDs are paused, and no others.
+// Pausing returns a copy of table in which exactly the subscriptions with the given UIDs are paused.
 func Pausing(table []*channel.Channel, uids ...string) []*channel.Channel {
 	out := make([]*channel.Channel, len(table))
 	for i, c := range table {
@@ -209,8 +209,8 @@ func Lettered(letters string) []*channel.Channel {
 	}})
 }
 
-// Shortened returns the table of a flow that was edited from one list of letters to a shorter one, while its last
-// channels drain.
+// Shortened returns the table of a Lettered flow after an edit has shortened it. The channels that the flow has lost are still in
+// the table, marked as draining.
 func Shortened(from, to string) []*channel.Channel {
 	table := Lettered(to)
 	for _, c := range Lettered(from)[len(to):len(from)] {

@@ -25,17 +25,17 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
-// Settings of the worlds with payloads.
+// Settings of a PayloadWorld.
 const (
 	Threshold  = 1 << 10
 	PayloadTTL = 24 * time.Hour
 	LinkTTL    = time.Hour
 	LinkBase   = "http://dispatcher"
-	// Discarded is after how long payloads that can be deleted early are gone.
+	// Discarded is how long a test must wait until unneeded payloads are deleted without a sweep.
 	Discarded = 35 * time.Second
 )
 
-// MemoryPayloads is a store in memory, and what keeps payloads in it.
+// MemoryPayloads is an in-memory payload store, with the Checkroom and Claims that use it.
 type MemoryPayloads struct {
 	t         testing.TB
 	Blobs     *faultstore.Store
@@ -48,7 +48,7 @@ func NewMemoryPayloads(t testing.TB, edit ...func(*channel.ClaimsConfig)) *Memor
 	return NewCachedMemoryPayloads(t, 0, edit...)
 }
 
-// NewCachedMemoryPayloads keeps so many bytes of payloads in memory as well.
+// NewCachedMemoryPayloads is like NewMemoryPayloads, but adds a payload cache of keep bytes.
 func NewCachedMemoryPayloads(t testing.TB, keep int, edit ...func(*channel.ClaimsConfig)) *MemoryPayloads {
 	t.Helper()
 	d := &MemoryPayloads{t: t, Blobs: faultstore.New(blobstore.Memory())}
@@ -82,7 +82,7 @@ func (d *MemoryPayloads) Payload(owner string, data []byte) event.Payload {
 	return p
 }
 
-// Objects are the names of the payloads in the store.
+// Objects returns the names of the payloads in the store.
 func (d *MemoryPayloads) Objects() []string {
 	d.t.Helper()
 	names, err := d.Blobs.Payloads(context.Background())
@@ -99,7 +99,7 @@ func (d *MemoryPayloads) WantObjects(n int, when string) {
 	}
 }
 
-// PayloadWorld is a world whose events may have large payloads.
+// PayloadWorld is a World with a payload store.
 type PayloadWorld struct {
 	*World
 	*MemoryPayloads
@@ -113,7 +113,7 @@ func NewPayloadWorld(t *testing.T, edit ...func(*channel.Config)) *PayloadWorld 
 	return w
 }
 
-// Large is an event with a payload, for channel ns/c0.
+// Large returns an event for channel ns/c0 whose data is in the payload store.
 func (w *PayloadWorld) Large(id string, data []byte) *event.Event {
 	w.World.T.Helper()
 	e := NewEvent(id)
@@ -122,7 +122,7 @@ func (w *PayloadWorld) Large(id string, data []byte) *event.Event {
 	return e
 }
 
-// oldest is claimcheck.Oldest, of the groups of the channels.
+// oldest returns a claimcheck.Oldest that finds the oldest record of the channels' groups.
 func (w *PayloadWorld) oldest(channels ...*channel.Channel) claimcheck.Oldest {
 	return func(ctx context.Context, namespace string) (time.Time, error) {
 		var groups []channel.Group
@@ -138,7 +138,7 @@ func (w *PayloadWorld) oldest(channels ...*channel.Channel) claimcheck.Oldest {
 	}
 }
 
-// Step is called once at a time: what it keeps needs no lock.
+// Step is like World.Step, but serializes the calls, so f needs no lock for its own state.
 func (w *PayloadWorld) Step(url string, f func(*egress.Request) egress.Result) {
 	w.World.Step(url, func(r *egress.Request) egress.Result {
 		w.Serial.Lock()
@@ -160,7 +160,7 @@ func (w *PayloadWorld) Sweep(channels ...*channel.Channel) {
 	}
 }
 
-// DataOf reads an event's data, wherever it is.
+// DataOf returns an event's data, whether it is inline or in a payload.
 func DataOf(e *event.Event) ([]byte, error) {
 	if e.Payload == nil {
 		return e.Data, nil
@@ -173,8 +173,7 @@ func DataOf(e *event.Event) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-// Reading is a step that gets all of the data before it does what then does, as a
-// receiver over HTTP would.
+// Reading returns a step that first reads all of the event's data, as an HTTP server would, and passes it to then.
 func Reading(then func(r *egress.Request, data []byte) egress.Result) func(*egress.Request) egress.Result {
 	return func(r *egress.Request) egress.Result {
 		data, err := DataOf(r.Event)
@@ -185,7 +184,7 @@ func Reading(then func(r *egress.Request, data []byte) egress.Result) func(*egre
 	}
 }
 
-// Keeping is a last step that keeps what it got.
+// Keeping returns a step that accepts each event and appends its data to got.
 func Keeping(got *[][]byte) func(*egress.Request) egress.Result {
 	return Reading(func(_ *egress.Request, data []byte) egress.Result {
 		*got = append(*got, data)
@@ -211,13 +210,13 @@ func RandomBytes(seed byte, n int) []byte {
 	return b
 }
 
-// ClaimsConfig sets the limits as programs of the first release do, which still has to work.
+// ClaimsConfig returns a configuration that sets the limits through deprecated fields, which must keep working.
 func ClaimsConfig(room *claimcheck.Checkroom, ttl time.Duration) channel.ClaimsConfig {
 	//lint:ignore SA1019 the deprecated fields are under test
 	return channel.ClaimsConfig{Room: room, Threshold: Threshold, LinkBase: LinkBase, LinkTTL: ttl}
 }
 
-// WantRuns checks the stored runs of a choice, each as "id step reason missing".
+// WantRuns checks the stored runs that c selects, each formatted as "id step reason missing".
 func (w *PayloadWorld) WantRuns(c channel.RunChoice, want ...string) {
 	w.World.T.Helper()
 	w.Sleep(time.Second)
@@ -255,7 +254,7 @@ func (w *PayloadWorld) WantCalls(url string, n int) {
 	}
 }
 
-// Ask posts e to ns/c0 for a caller with a token of its own, and returns what finds its answer.
+// Ask posts e to ns/c0 as a caller that chose its own token, and returns a function that looks up the answer.
 func (w *PayloadWorld) Ask(e *event.Event) (answer func() string) {
 	w.World.T.Helper()
 	caller := callers.Of("ns", e.ID)
@@ -295,7 +294,7 @@ func (w *PayloadWorld) BesideOn(b backend.Backend, table []*channel.Channel) *ch
 	return d
 }
 
-// LateWorld has a Sequence of three steps, of which the second answers within half an hour.
+// LateWorld returns a world with a Sequence of three steps. The second step answers late, within half an hour.
 func LateWorld(t *testing.T, edit ...func([]*channel.Channel)) (*PayloadWorld, []*channel.Channel) {
 	w := NewPayloadWorld(t)
 	w.Step("http://s0", PassOn(0))
@@ -310,7 +309,7 @@ func LateWorld(t *testing.T, edit ...func([]*channel.Channel)) (*PayloadWorld, [
 	return w, c
 }
 
-// Links returns the links that a step has got so far.
+// Links waits a minute, and returns the late-answer links that the step at url has received.
 func (w *PayloadWorld) Links(url string) (all []string) {
 	w.Sleep(time.Minute)
 	for _, c := range w.Called(url) {
@@ -328,7 +327,7 @@ func (w *PayloadWorld) Open(link string) *channel.Link {
 	return l
 }
 
-// Answer posts to a link, whatever its state is: another dispatcher may not know that yet.
+// Answer posts e to a link without checking its state, as a dispatcher with stale knowledge would.
 func (w *PayloadWorld) Answer(link string, e *event.Event) {
 	w.World.T.Helper()
 	if err := w.Dispatcher.Answer(w.World.T.Context(), w.Open(link), e); err != nil {
@@ -336,7 +335,7 @@ func (w *PayloadWorld) Answer(link string, e *event.Event) {
 	}
 }
 
-// WantAt checks the events that a step has got so far, by their ids and attributes.
+// WantAt waits a minute, and checks the ids and attributes of all events that the step at url has received.
 func (w *PayloadWorld) WantAt(url string, want ...string) {
 	w.World.T.Helper()
 	w.Sleep(time.Minute)
@@ -349,7 +348,7 @@ func (w *PayloadWorld) WantAt(url string, want ...string) {
 	}
 }
 
-// wantNoneLeft: nothing is left of what was needed on the way.
+// WantNoneLeft checks that all payloads get deleted, and that the memory budget is released.
 func (w *PayloadWorld) WantNoneLeft() {
 	w.World.T.Helper()
 	w.Sleep(Discarded)

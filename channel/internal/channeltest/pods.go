@@ -13,14 +13,13 @@ import (
 	conditions "github.com/sidestep-dev/sidestep/channel/filter/plain"
 )
 
-// Pods is the model of pods: what the engine may expect of whoever implements
-// channel.Pods. Its steps are those of a world.
+// Pods is a fake channel.Pods that models what the engine may expect of any implementation. It calls the steps of a World.
 type Pods struct {
 	World *World
-	// Hold has the UIDs of the steps in each pod.
+	// Hold maps each pod's name to the UIDs of its steps.
 	Hold map[string][]string
-	// trouble, unless nil, is called before step k of a run in a pod and after its answer, and
-	// says what goes wrong.
+	// Trouble, if not nil, returns the fault to inject. It is called twice for step k of a run in a pod: before the call, and
+	// after the answer.
 	Trouble func(pod string, k int, answered bool) Trouble
 	// Runs lists the runs that the engine has offered, as "pod:steps".
 	Runs []string
@@ -30,10 +29,10 @@ type Trouble uint8
 
 const (
 	NoTrouble Trouble = iota
-	PodDies           // there is no answer
-	PodBusy           // no place
-	TooLarge          // no room
-	PodDown           // nobody is there
+	PodDies           // the pod never answers
+	PodBusy           // the step has no free slot
+	TooLarge          // the event does not fit in the pod
+	PodDown           // the step is unreachable
 )
 
 var ErrDied = errors.New("connection reset")
@@ -49,9 +48,9 @@ func (p *Pods) Run(ctx context.Context, r *channel.PodRun) channel.PodResult {
 	return p.run(ctx, r, pod, n)
 }
 
-// choose is the pod that holds most of the steps, and how many.
+// choose returns the pod that can run the most steps of the chain, and their number.
 func (p *Pods) choose(r *channel.PodRun) (pod string, most int) {
-	least := 2 // one step by itself gains nothing
+	least := 2 // running a single step in a pod gains nothing
 	if r.Spilled != "" {
 		least = 1
 	}
@@ -75,7 +74,7 @@ func (p *Pods) choose(r *channel.PodRun) (pod string, most int) {
 	return pod, most
 }
 
-// followers are those of a chain that are in a pod.
+// followers returns the chain's followers whose steps are in pod.
 func (p *Pods) followers(pod string, c *channel.Chain) (in []channel.Follower) {
 	for _, f := range c.Followers {
 		if f.Step != c.Steps[0] && slices.Contains(p.Hold[pod], f.Step.UID) {
@@ -85,7 +84,7 @@ func (p *Pods) followers(pod string, c *channel.Chain) (in []channel.Follower) {
 	return in
 }
 
-// next is the follower that wants e, or nil.
+// next returns the first follower in pod that matches e and has not run yet, or nil.
 func (p *Pods) next(r *channel.PodRun, pod string, ran []*channel.Subscription, e *event.Event) *channel.Subscription {
 	for _, f := range p.followers(pod, r.Chain) {
 		if conditions.All(f.If, e) && !slices.Contains(ran, f.Step) {
@@ -125,7 +124,7 @@ func (p *Pods) run(ctx context.Context, r *channel.PodRun, pod string, n int) ch
 			return lost
 		case t != NoTrouble && k == 0:
 			return channel.PodResult{}
-		case t == PodDown, t == PodBusy && r.Event.ID[0]%2 == 0: // in a simulation, too
+		case t == PodDown, t == PodBusy && r.Event.ID[0]%2 == 0: // simulations never inject PodDown, but must reach this case
 			return spill(k, channel.Away)
 		case t == PodBusy:
 			return spill(k, channel.Overloaded)

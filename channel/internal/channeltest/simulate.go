@@ -9,10 +9,11 @@ import (
 	"testing/synctest"
 )
 
-// DaysOfTicks is why a test is skipped with -short or -race.
+// DaysOfTicks is the skip message of tests that are too slow for -short or -race.
 const DaysOfTicks = "its simulated days are millions of ticks: hack/test-without-race runs it"
 
-// Simulate runs n histories, or what the environment says.
+// Simulate runs history in simulated time, once for each of n seeds. SIDESTEP_SEEDS overrides n, and SIDESTEP_SEED selects a
+// single seed.
 func Simulate(t *testing.T, n uint64, history func(t *testing.T, seed uint64)) {
 	t.Helper()
 	number := func(name string, otherwise uint64) uint64 {
@@ -41,20 +42,20 @@ func Simulate(t *testing.T, n uint64, history func(t *testing.T, seed uint64)) {
 		t.Run(fmt.Sprint("every ", workers, " from ", worker), func(t *testing.T) {
 			t.Parallel()
 			for seed := worker; seed < n && !t.Failed(); seed += workers {
-				// As a subtest, a history that never ends is named by -v and by the timeout.
+				// Each seed is a subtest, so that -v and the test timeout name a seed that hangs.
 				Bubble(t, fmt.Sprint("seed ", seed), func(t *testing.T) { history(t, seed) })
 			}
 		})
 	}
 }
 
-// Faults says what may go wrong besides the steps.
+// Faults selects the faults that a simulation injects in addition to failing steps.
 type Faults uint8
 
 const (
-	AllFaults Faults = iota // everything
-	crashes                 // processes die, and the backend is away
-	NoFaults                // nothing
+	AllFaults   Faults = iota // like CrashFaults, and single backend operations fail too
+	CrashFaults               // processes die, and the backend has outages
+	NoFaults                  // only steps fail
 )
 
 func Bubble(t *testing.T, name string, f func(t *testing.T)) {
@@ -62,7 +63,7 @@ func Bubble(t *testing.T, name string, f func(t *testing.T)) {
 	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
 }
 
-// PayloadSeeds are those of a run: they take longer than those without payloads.
+// PayloadSeeds returns the number of seeds for simulations with payloads, which are slower than the others.
 func PayloadSeeds() uint64 {
 	if os.Getenv("SIDESTEP_LONG") == "1" {
 		return 1000

@@ -18,7 +18,7 @@ func Reply(f func(in *event.Event) *event.Event) func(*egress.Request) egress.Re
 	}
 }
 
-// PassOn answers with an event that says which step it comes from.
+// PassOn returns a step that echoes its event, with ">" and the step's number appended to the type.
 func PassOn(step int) func(*egress.Request) egress.Result {
 	return Reply(func(in *event.Event) *event.Event {
 		out := *in
@@ -35,7 +35,7 @@ func Status(code int, body string) func(*egress.Request) egress.Result {
 
 func Accept(*egress.Request) egress.Result { return egress.Result{Status: 202} }
 
-// Answering is a step that answers with an event of a type.
+// Answering returns a step that echoes its event with the given type.
 func Answering(eventType string) func(*egress.Request) egress.Result {
 	return func(r *egress.Request) egress.Result {
 		e := *r.Event
@@ -44,12 +44,12 @@ func Answering(eventType string) func(*egress.Request) egress.Result {
 	}
 }
 
-// FreshReply is a step whose answer has nothing of the event that it got, and the attributes given.
+// FreshReply returns a step that ignores its input, and answers with a new event with the given id and attributes.
 func FreshReply(id string, attributes ...event.Attribute) func(*egress.Request) egress.Result {
 	return Reply(func(*event.Event) *event.Event { return NewEvent(id).With(attributes...) })
 }
 
-// AnswerAs answers with an event that has nothing in common with the one that came.
+// AnswerAs returns a step that answers with a new JSON event whose id is name, a colon, and the input's id.
 func AnswerAs(name string) func(*egress.Request) egress.Result {
 	return Reply(func(in *event.Event) *event.Event {
 		return &event.Event{SpecVersion: "1.0", ID: name + ":" + in.ID, Source: name, Type: name, DataContentType: "application/json", Data: []byte(`{"n":1}`)}
@@ -63,7 +63,7 @@ func After(pause time.Duration, f func(*egress.Request) egress.Result) func(*egr
 	}
 }
 
-// AtWork is a step that ends its first call with first, and then says 409 for a while, as it still works on the key.
+// AtWork returns a step that handles its first call with first. It then answers 409, as if still busy, until takes has elapsed.
 func AtWork(first func(*egress.Request) egress.Result, takes time.Duration) func(*egress.Request) egress.Result {
 	var done atomic.Pointer[time.Time]
 	return func(q *egress.Request) egress.Result {
@@ -87,7 +87,7 @@ func ConflictAfterResending(q *egress.Request) egress.Result {
 	return r
 }
 
-// ShadowCalls is a Sender for shadows, which all do the same.
+// ShadowCalls is a Sender that records the calls to shadows, and answers all of them with Do.
 type ShadowCalls struct {
 	Do func(ctx context.Context, r *egress.Request) egress.Result
 
@@ -106,7 +106,7 @@ func (s *ShadowCalls) Send(ctx context.Context, r *egress.Request, _ egress.Form
 
 func (s *ShadowCalls) Configure(c *channel.Config) { c.ShadowSender = s }
 
-// Hang answers when nobody wants to know any more.
+// Hang blocks until the call is cancelled or times out.
 func Hang(ctx context.Context, _ *egress.Request) egress.Result {
 	<-ctx.Done()
 	return egress.Result{Err: ctx.Err()}

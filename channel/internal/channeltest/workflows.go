@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// The tasks that the stories of workflows are made of.
+// Tasks from which tests build their workflows.
 var (
 	CallsA      = "a: " + CallOf("a")
 	CallsB      = "b: " + CallOf("b")
@@ -27,12 +27,12 @@ func WithRetry(task string) string {
 // WithFields adds fields to a task.
 func WithFields(fields, task string) string { return "{" + fields + ", " + task[1:] }
 
-// WithCatch puts a task into a try, whose catch has some fields and calls the target "caught".
+// WithCatch wraps task in a try whose catch has the given fields and calls the target "caught".
 func WithCatch(task, fields string) string {
 	return "{try: [a: " + task + "], catch: {do: [c: " + CallOf("caught") + "], " + fields + "}}"
 }
 
-// WorkflowChannel is a workflow with the Broker ns/b. Its targets are itself, and steps at http://NAME.
+// WorkflowChannel returns the channel of a workflow with the Broker ns/b. It can call itself, and each of steps at http://NAME.
 func WorkflowChannel(t *testing.T, namespace, name, tasks string, steps ...string) *channel.Channel {
 	t.Helper()
 	p, err := workflow.Parse([]byte("document: {dsl: 1.0.3, namespace: " + namespace + ", name: " + name + ", version: 1.0.0}\ndo: [" + tasks + "]"))
@@ -48,7 +48,7 @@ func WorkflowChannel(t *testing.T, namespace, name, tasks string, steps ...strin
 	}}}
 }
 
-// CallOf is a task that calls a target with an empty object.
+// CallOf returns a task that calls target with an empty object.
 func CallOf(target string) string {
 	return "{call: event, with: {target: " + target + ", event: {type: t, data: {}}}}"
 }

@@ -17,28 +17,28 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// World is a dispatcher on a backend in memory, with steps that are functions.
+// World is a dispatcher on an in-memory backend, with functions as steps.
 type World struct {
 	T          *testing.T
 	Store      *membackend.Store
 	Backend    backend.Backend
 	Dispatcher *channel.Dispatcher
-	Pods       channel.Pods                                      // nil: none
-	New        func(channel.Config) (*channel.Dispatcher, error) // replaces channel.New, unless it is nil
+	Pods       channel.Pods                                      // may be nil
+	New        func(channel.Config) (*channel.Dispatcher, error) // replaces channel.New if set
 
 	Mu     sync.Mutex
-	Steps  map[string]func(*egress.Request) egress.Result // by URL
+	Steps  map[string]func(*egress.Request) egress.Result // keyed by URL
 	Calls  []call
 	ends   []channel.Ending
-	Failed []string         // the steps that events failed at for good, and why
-	hops   []channel.Travel // to steps
-	Waits  []time.Duration  // before the next attempt, as the Observer is told
-	// UnwantedEvents events were sent to a Broker that has no Trigger for them.
+	Failed []string         // "step: cause" for each permanent failure
+	hops   []channel.Travel // how each event reached its step
+	Waits  []time.Duration  // the retry delays reported to the Observer
+	// UnwantedEvents counts the events that matched no Trigger of their Broker.
 	UnwantedEvents int
 }
 
 type call struct {
-	Url   string
+	URL   string
 	Event *event.Event
 	At    time.Time
 }
@@ -103,7 +103,7 @@ func (w *World) Hop(h *channel.Hop) {
 	w.hops = append(w.hops, h.Travel)
 }
 
-// Travels is how the steps' events came to them.
+// Travels lists, for each call of a step, how the event got there: stored, short-circuited or colocated.
 func (w *World) Travels() string {
 	w.Mu.Lock()
 	defer w.Mu.Unlock()
@@ -140,21 +140,21 @@ func (w *World) Called(url string) []call {
 	defer w.Mu.Unlock()
 	var out []call
 	for _, c := range w.Calls {
-		if c.Url == url {
+		if c.URL == url {
 			out = append(out, c)
 		}
 	}
 	return out
 }
 
-// Endings are sorted: a record that a chain has stored may end before the chain's own record does.
+// Endings returns how the records ended. It sorts them, because a record that a chain stores may end before the chain's first one.
 func (w *World) Endings() []channel.Ending {
 	w.Mu.Lock()
 	defer w.Mu.Unlock()
 	return slices.Sorted(slices.Values(w.ends))
 }
 
-// Apply makes logs and groups, and applies the table.
+// Apply creates the channels' logs and groups, applies them as the table, and returns its epoch.
 func (w *World) Apply(channels ...*channel.Channel) uint64 {
 	w.T.Helper()
 	ctx := w.T.Context()
@@ -188,7 +188,7 @@ func (w *World) Publish(name string, e *event.Event) {
 	}
 }
 
-// Lag is what a group has yet to settle, what was set aside included.
+// Lag returns the number of a group's unacked records, including those that wait in side logs.
 func (w *World) Lag(name, uid string) int64 { return w.Backlog(name, uid).Unsettled.Records }
 
 func (w *World) Backlog(name, uid string) channel.Backlog {
@@ -209,8 +209,8 @@ func (w *World) Letters(q channel.DeadLetterQuery) []channel.DeadLetter {
 	return all
 }
 
-// EditWorld has the steps a to e, x and y, which add their letter to an event's type. The step b fails with a status until
-// heal is called. ways returns the types of the events that have reached the reply.
+// EditWorld has the steps a to e, x and y, which append their letter to an event's type. The step b fails until Heal is called
+// for it. The flow replies to http://end.
 type EditWorld struct{ *World }
 
 func NewEditWorld(t *testing.T, failure int) EditWorld {
@@ -231,7 +231,7 @@ func (w EditWorld) Heal(letters string) {
 	}
 }
 
-// Edit applies versions one after the other. Positions that the flow has lost stay in the table.
+// Edit applies versions of the flow in order, each given as its steps' letters. Removed channels stay in the table to drain.
 func (w EditWorld) Edit(versions ...string) {
 	for _, letters := range versions {
 		table := Steps(letters, egress.Policy{Retry: 100, Delay: time.Minute, Backoff: egress.Linear})
@@ -253,7 +253,7 @@ func Check(err error) {
 	}
 }
 
-// WantJoined lets some time pass, and checks all that the reply has got so far.
+// WantJoined sleeps for pause, and checks the Summary of each event that http://reply has received.
 func (w *World) WantJoined(pause time.Duration, want ...string) {
 	w.T.Helper()
 	time.Sleep(pause)
@@ -297,7 +297,7 @@ func JoinTest(t *testing.T, test func(w *World)) {
 	})
 }
 
-// Status is that of the only subscription with a name.
+// Status returns the status of the named subscription, which must be unique.
 func (w *World) Status(name string) channel.Status {
 	w.T.Helper()
 	all, err := w.Dispatcher.Statuses(w.T.Context(), func(_ *channel.Channel, s *channel.Subscription) bool { return s != nil && s.Name == name })
@@ -307,7 +307,7 @@ func (w *World) Status(name string) channel.Status {
 	return all[0]
 }
 
-// Redrive sends letters again, and returns how it ended.
+// Redrive redrives the chosen dead letters, and returns the final progress report.
 func (w *World) Redrive(c channel.LetterChoice, rate float64) channel.LetterProgress {
 	w.T.Helper()
 	var last channel.LetterProgress
@@ -317,7 +317,7 @@ func (w *World) Redrive(c channel.LetterChoice, rate float64) channel.LetterProg
 	return last
 }
 
-// Replay sends events again, and returns how it ended.
+// Replay replays the chosen events, and returns the final progress report.
 func (w *World) Replay(c channel.ReplayChoice, to *egress.Target, rate float64) channel.LetterProgress {
 	w.T.Helper()
 	var last channel.LetterProgress
@@ -327,7 +327,7 @@ func (w *World) Replay(c channel.ReplayChoice, to *egress.Target, rate float64) 
 	return last
 }
 
-// Delivered is what a choice means, of all subscriptions together.
+// Delivered returns the totals, over all subscriptions, of the retained events that c selects.
 func (w *World) Delivered(c channel.ReplayChoice) (all channel.Delivered) {
 	w.T.Helper()
 	each, err := w.Dispatcher.Delivered(w.T.Context(), c)
@@ -346,7 +346,7 @@ func (w *World) Delivered(c channel.ReplayChoice) (all channel.Delivered) {
 	return all
 }
 
-// AllLetters returns the dead letters that are kept, with their events and causes.
+// AllLetters returns the stored dead letters, with their events and causes.
 func (w *World) AllLetters() []channel.Letter {
 	w.T.Helper()
 	all, err := w.Dispatcher.Letters(w.T.Context(), channel.LetterChoice{})

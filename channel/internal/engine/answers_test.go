@@ -38,7 +38,7 @@ func TestAnswers_AnswersWaitForAPayloadStoreThatIsFull(t *testing.T) {
 	}
 }
 
-// A 404 tells the caller to post the event again.
+// The answer's URL must not respond 404, because the caller would then post the event again.
 func TestAnswers_AnEventThatIsAcceptedWhileThePayloadStoreIsFullIsKnownAtItsLocation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -50,7 +50,7 @@ func TestAnswers_AnEventThatIsAcceptedWhileThePayloadStoreIsFullIsKnownAtItsLoca
 		post.Close()
 		w.Sleep(3 * time.Second)
 		w.Blobs.Down(nil)
-		for _, pause := range []time.Duration{0, time.Hour} { // the note is in memory, and then in the store
+		for _, pause := range []time.Duration{0, time.Hour} { // the acceptance is first known from memory, and later from the store
 			w.Sleep(pause)
 			get := w.Dispatcher.Calls().Resume(caller)
 			if _, err := get.Look(t.Context()); !errors.Is(err, callers.ErrPending) {

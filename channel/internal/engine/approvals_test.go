@@ -11,7 +11,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// forwarder returns a channel that hands its events to the channel with a log.
+// forwarder returns a channel that forwards its events to the given log.
 func forwarder(namespace, log string) *channel.Channel {
 	return &channel.Channel{Namespace: namespace, Name: "forwarder", Subscriptions: []*channel.Subscription{{
 		UID: namespace, Namespace: namespace, Name: "forwarder", Reply: &channel.Destination{Channel: log},

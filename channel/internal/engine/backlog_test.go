@@ -17,7 +17,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// moving is a backend whose one event moves to another side log just when it would be seen.
+// moving is a backend that moves its one event to another side log right after that log's lag was read.
 type moving struct {
 	*membackend.Backend
 	t        *testing.T
@@ -94,7 +94,7 @@ func TestBacklog_HasWhatWasSetAside(t *testing.T) {
 	if left := ask(b, u); left.Unsettled.Records != 0 || !left.Oldest().Equal(left.Kept.Oldest) {
 		t.Errorf("left are %+v, want the dead letter alone", left)
 	}
-	// Whichever is asked first, an event that moves meanwhile is seen.
+	// An event that moves between two side logs is counted, whichever log is queried first.
 	put(t, b, long)
 	take(t, b, long)
 	for _, move := range [][2]string{{short, long}, {long, short}} {
@@ -106,8 +106,8 @@ func TestBacklog_HasWhatWasSetAside(t *testing.T) {
 	}
 }
 
-// A channel with a limit takes nothing from outside while its slowest subscription has as many events
-// left, those that wait for another attempt included. Others go on.
+// A channel refuses new events once its slowest subscription has MaxBacklog events left, including retries. Other channels are
+// not affected.
 func TestBacklog_AChannelTakesNoMoreEventsThanItMayHaveLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -149,7 +149,7 @@ func TestBacklog_AChannelTakesNoMoreEventsThanItMayHaveLeft(t *testing.T) {
 			t.Errorf("after all was delivered: %v", err)
 		}
 
-		// Who takes the limit away is not held to it any more.
+		// Removing the limit takes effect at once.
 		up.Store(false)
 		for i := range 6 {
 			w.Publish("c0", NewEvent(fmt.Sprint("more", i)))
@@ -172,7 +172,7 @@ type unreachable struct{ *membackend.Backend }
 
 func (unreachable) SideLogs(context.Context) ([]string, error) { return nil, backend.ErrUnavailable }
 
-// A broker that is away keeps nobody from the logs that are on another one.
+// An unavailable broker does not block queries about logs on another broker.
 func TestBacklog_IsAskedOnlyWhereTheLogIs(t *testing.T) {
 	b := swapbackend.New(swapbackend.Config{Home: func(log string) string {
 		if log == "n/theirs" {

@@ -50,8 +50,7 @@ func TestBroker_AnEventGoesToTheTriggersThatWantIt(t *testing.T) {
 	})
 }
 
-// Triggers that answer one another are a chain: stored once, where it begins, unless every hop is
-// to be stored.
+// Triggers that answer one another form a chain. The event is stored only at its start, unless the short circuit is off.
 func TestBroker_ACascadeIsStoredOnce(t *testing.T) {
 	for mode, want := range map[channel.ShortCircuit]string{
 		channel.Always: "stored short-circuited short-circuited",
@@ -79,7 +78,7 @@ func TestBroker_ACascadeIsStoredOnce(t *testing.T) {
 	}
 }
 
-// Where events wait for a place at a step, they are stored: as in a chain of channels.
+// As in a chain of channels, an event is stored before a step at which it may have to wait for a slot.
 func TestBroker_ACascadeIsStoredBeforeALimitedStep(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -97,7 +96,7 @@ func TestBroker_ACascadeIsStoredBeforeALimitedStep(t *testing.T) {
 	})
 }
 
-// One Trigger's trouble is its own: the others get the event once, and it gets its retries.
+// The failing Trigger gets its retries, and the other Triggers still receive the event only once.
 func TestBroker_OneOfSeveralTriggersFails(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -123,7 +122,7 @@ func TestBroker_OneOfSeveralTriggersFails(t *testing.T) {
 	})
 }
 
-// What a Trigger refuses at once is counted as a dead letter of that Trigger, with its cause.
+// A permanent failure is reported to the Observer with the failing Trigger's name and the cause.
 func TestBroker_ADeadLetterOfATriggerIsExplained(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -169,13 +168,13 @@ func TestBroker_TriggersInACircleEnd(t *testing.T) {
 			if got, all := w.Dispatcher.CircleOf(one), w.Dispatcher.Circles(); got != "" || len(all) > 0 {
 				t.Errorf("a circle that has ended is still named: %q, %v", got, all)
 			}
-			w.Publish("b", Typed("2", "c")) // no news
+			w.Publish("b", Typed("2", "c")) // the same cycle must not be reported twice
 			time.Sleep(time.Minute)
 			synctest.Wait()
 			if want := []string{"ns/b[ns/one ns/two]"}; !slices.Equal(told, want) || strings.Count(log.String(), `triggers="ns/one, ns/two"`) != 1 {
 				t.Errorf("told of circles %q, want %q; the log is\n%s", told, want, log)
 			}
-			if n := len(w.Called("http://one")) + len(w.Called("http://two")); n != 509 { // 255 for each event, one of them by "before"
+			if n := len(w.Called("http://one")) + len(w.Called("http://two")); n != 509 { // 255 calls for each event, minus the one call of "before"
 				t.Errorf("%d steps ran, want 509", n)
 			}
 			l := w.Letters(channel.DeadLetterQuery{})
@@ -184,7 +183,7 @@ func TestBroker_TriggersInACircleEnd(t *testing.T) {
 			}
 		})
 	}
-	// What another Broker sends on says how far it has come.
+	// An event forwarded by another Broker carries its remaining hop count.
 	w := NewWorld(t)
 	defer w.Stop()
 	w.Apply(Broker(t, channel.Always)...)
@@ -196,7 +195,7 @@ func TestBroker_TriggersInACircleEnd(t *testing.T) {
 	}
 }
 
-// A Broker that may refuse an answer is sent it, and has to know how far that has come.
+// A reply that is sent to a Broker's URL must carry the remaining hop count, so that cycles still end.
 func TestBroker_AnAnswerToABrokersAddressSaysHowFarItHasCome(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -209,7 +208,7 @@ func TestBroker_AnAnswerToABrokersAddressSaysHowFarItHasCome(t *testing.T) {
 		for id, ttl := range map[string]string{"1": "9", "2": "2"} {
 			w.Publish("b", Typed(id, "a").With(event.Attribute{Name: "knativebrokerttl", Value: ttl}))
 		}
-		time.Sleep(time.Hour) // its dead letter is kept once there is a log for it
+		time.Sleep(time.Hour) // the dead letter is stored only after its side log is created
 		synctest.Wait()
 		if calls := w.Called("http://b.ns"); len(calls) != 1 || calls[0].Event.ID != "1" || calls[0].Event.Get("knativebrokerttl") != "8" {
 			t.Errorf("the Broker was sent %+v", calls)
@@ -220,7 +219,6 @@ func TestBroker_AnAnswerToABrokersAddressSaysHowFarItHasCome(t *testing.T) {
 	})
 }
 
-// A Trigger whose step hangs does not keep the others from their events.
 func TestBroker_ASlowTriggerHoldsUpNoOther(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -247,8 +245,7 @@ func TestBroker_ASlowTriggerHoldsUpNoOther(t *testing.T) {
 	})
 }
 
-// What was accepted for a Trigger reaches it although its filter has changed since, and does not
-// wait for one that is gone.
+// An event reaches the Triggers that matched when it was accepted, even if a filter has changed since. Deleted Triggers are skipped.
 func TestBroker_EventsGoToTheTriggersThatTheyWereAcceptedFor(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -272,7 +269,7 @@ func TestBroker_EventsGoToTheTriggersThatTheyWereAcceptedFor(t *testing.T) {
 	})
 }
 
-// A Trigger that cannot be used just now is in the table as one that is paused and wants nothing new.
+// A temporarily unusable Trigger appears in the table as paused, and matches no new events.
 func TestBroker_WhatWasAcceptedForATriggerWaitsUntilItCanBeUsed(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -299,7 +296,7 @@ func TestBroker_WhatWasAcceptedForATriggerWaitsUntilItCanBeUsed(t *testing.T) {
 	})
 }
 
-// Its events that are under way when it is paused do not stay with the Broker, whose window they would fill.
+// When a Trigger is paused, its events in flight must leave the Broker's log, or they would fill the Broker's window.
 func TestBroker_ATriggerThatIsPausedStopsNoOthers(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t, func(c *channel.Config) { c.Window = 8 })
@@ -336,7 +333,7 @@ func TestBroker_ATriggerThatIsPausedStopsNoOthers(t *testing.T) {
 	})
 }
 
-// Triggers that ask for it get the events of a key in order, whatever the others do.
+// An ordered Trigger receives the events of a key in order, even if the other Triggers are unordered.
 func TestBroker_ATriggerMayHaveItsEventsInOrder(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -372,14 +369,14 @@ func TestBroker_ATriggerMayHaveItsEventsInOrder(t *testing.T) {
 	})
 }
 
-// When the process stops while one Trigger waits, the others do not get the event again.
+// If the process stops while one Trigger waits for a retry, the other Triggers do not receive the event again.
 func TestBroker_StoppingRepeatsNoTrigger(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
 		w.Step("http://well", Accept)
 		w.Step("http://ill", Status(503, "away"))
 		table := Broker(t, channel.Always, [2]string{"well", "a"}, [2]string{"ill", "a"})
-		table[2].Subscriptions[0].Policy.Delay = 500 * time.Millisecond // waits in memory
+		table[2].Subscriptions[0].Policy.Delay = 500 * time.Millisecond // short enough to wait in memory
 		w.Apply(table...)
 		w.Publish("b", Typed("1", "a"))
 		synctest.Wait()
@@ -399,7 +396,7 @@ func TestBroker_StoppingRepeatsNoTrigger(t *testing.T) {
 	})
 }
 
-// All Triggers get a large payload, also one that is done long after the others.
+// Every Trigger can read a large payload, even one that succeeds long after the others.
 func TestBroker_TriggersShareAPayload(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -426,7 +423,7 @@ func TestBroker_TriggersShareAPayload(t *testing.T) {
 	})
 }
 
-// circleObserver notes the circles that it is told of.
+// circleObserver records the Trigger cycles that the engine reports.
 type circleObserver struct {
 	channel.Observer
 	told *[]string
@@ -436,7 +433,7 @@ func (o circleObserver) Circled(broker string, triggers []string) {
 	*o.told = append(*o.told, fmt.Sprint(broker, triggers))
 }
 
-// withPods gives a world pods with the steps that are named.
+// withPods restarts w with pods. hold maps each pod's name to the UIDs of its steps.
 func withPods(w *World, hold map[string][]string) *Pods {
 	p := &Pods{World: w, Hold: hold}
 	w.Pods = p
@@ -445,8 +442,8 @@ func withPods(w *World, hold map[string][]string) *Pods {
 	return p
 }
 
-// Triggers whose steps share a pod follow one another there, whatever the order that the table
-// has them in. What the pod cannot decide, or does not hold, is decided here.
+// Triggers whose steps share a pod run one after another in that pod, whatever their order in the table. The dispatcher takes
+// over where the pod cannot evaluate a filter or run a step.
 func TestBroker_ACascadeGoesOnWithinAPod(t *testing.T) {
 	for name, tt := range map[string]struct {
 		mode          channel.ShortCircuit
@@ -467,7 +464,7 @@ func TestBroker_ACascadeGoesOnWithinAPod(t *testing.T) {
 		"one with an order": {channel.Colocated, func(table []*channel.Channel) { table[1].Ordered = true }, "[p:2 p:3]", "stored colocated stored"},
 		"one that an expression chooses": {channel.Always, func(table []*channel.Channel) {
 			table[1].Trigger.Filter, _ = filter.New(filter.Spec{CESQL: "type = 'c'"})
-		}, "[]", "stored short-circuited short-circuited"}, // it may want what the others want
+		}, "[]", "stored short-circuited short-circuited"}, // a CESQL filter might overlap with the other filters
 	} {
 		Bubble(t, name, func(t *testing.T) {
 			w := NewWorld(t)
@@ -496,7 +493,7 @@ func TestBroker_ACascadeGoesOnWithinAPod(t *testing.T) {
 	}
 }
 
-// Two Triggers that answer one another in a pod do so as often as elsewhere.
+// A cycle of two Triggers reaches the same hop limit in a pod as outside.
 func TestBroker_ACircleWithinAPodEnds(t *testing.T) {
 	var calls []int
 	for _, hold := range [][]string{nil, {"one", "two"}} {
@@ -520,7 +517,7 @@ func TestBroker_ACircleWithinAPodEnds(t *testing.T) {
 			calls = append(calls, len(w.Called("http://one")), len(w.Called("http://two")))
 		})
 	}
-	// In a pod the last two steps run again, for the event that entered the last one.
+	// In a pod the last two steps run again, to recover the last step's input for the dead letter.
 	if n := calls[0] + calls[1]; n != 255 || calls[2]+calls[3] < n || calls[2]+calls[3] > n+2 {
 		t.Errorf("calls %v, want 255 together, and up to 2 more in a pod", calls)
 	}
@@ -552,7 +549,7 @@ func TestBroker_TriggersGetTheSameHoweverEventsTravel(t *testing.T) {
 					return Answering(fmt.Sprint("type", i+1+len(r.Event.ID)%2))(r)
 				})
 			}
-			table := Broker(t, tt.mode, append(triggers, [2]string{"t5", "type3"})...) // wants what another one wants
+			table := Broker(t, tt.mode, append(triggers, [2]string{"t5", "type3"})...) // t5 matches the same type as t3
 			w.Step("http://t5", Accept)
 			w.Apply(table...)
 			for i := range 20 {
@@ -587,7 +584,7 @@ func TestBroker_ThatIsHeldKeepsTheEventThatItWasReading(t *testing.T) {
 		w.Step("http://two", Accept)
 		apply := func() {
 			all := Broker(t, channel.Always, [2]string{"one", "a"}, [2]string{"two", "a"})
-			all[0].Deduplicate = time.Hour // so that the slow store holds the event up before its Triggers are looked for
+			all[0].Deduplicate = time.Hour // so that the slow store delays the event before its Triggers are looked up
 			w.Apply(all...)
 		}
 		apply()

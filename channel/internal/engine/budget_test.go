@@ -43,6 +43,6 @@ func TestBudget_LargeEventsOfStepsThatHangLeaveRoomForOthers(t *testing.T) {
 		if n := len(w.Called(fmt.Sprintf("http://s%d", hanging))); n != events {
 			t.Errorf("beside steps that hang %d of %d events have arrived", n, events)
 		}
-		time.Sleep(4 * time.Hour) // until the others have answered, too
+		time.Sleep(4 * time.Hour) // until the hanging steps have answered too
 	})
 }

@@ -79,14 +79,14 @@ func TestChain_ALongChainIsCheckpointed(t *testing.T) {
 		w.Apply(Sequence(4, channel.Always, nil)...)
 		w.Publish("c0", NewEvent("1"))
 		time.Sleep(10 * time.Second)
-		// 0 and 1 run in one chain, 1.2 s; the hop to 2 is stored.
+		// Steps 0 and 1 take 1.2 s together, so the event is stored before step 2.
 		if got := fmt.Sprint(w.Endings()); got != "[completed replied]" {
 			t.Errorf("records ended %s", got)
 		}
 	})
 }
 
-// To store a large event would take as long as to pass it on: only the steps' own work counts.
+// Only the steps' own work counts towards a checkpoint, because storing a large event takes as long as transferring it.
 func TestChain_TheTimeInWhichDataMovesIsNoReasonToStoreTheNextHop(t *testing.T) {
 	for _, together := range []int{0, 2} {
 		Bubble(t, fmt.Sprint(together, " steps in a pod"), func(t *testing.T) {
@@ -114,7 +114,7 @@ func TestChain_TheTimeInWhichDataMovesIsNoReasonToStoreTheNextHop(t *testing.T) 
 	}
 }
 
-// Before the first step has a place nothing is at risk.
+// While the event waits for a slot at the first step, a crash would lose no work.
 func TestChain_WaitingForAPlaceAtTheFirstStepIsNoReasonToStoreTheNextHop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -178,7 +178,7 @@ func TestChain_AttemptsAndDeadLettersAreTheSameWithAndWithoutShortCircuit(t *tes
 				if never != always {
 					t.Errorf("Never:\n%s\nAlways:\n%s", never, always)
 				}
-				// Also with pods, whichever steps they hold.
+				// The same holds with pods, whichever steps they run.
 				for _, hold := range []map[string][]string{
 					{"p0": {"u0", "u1", "u2"}}, {"p0": {"u0", "u1"}}, {"p0": {"u1", "u2"}},
 				} {
@@ -188,7 +188,7 @@ func TestChain_AttemptsAndDeadLettersAreTheSameWithAndWithoutShortCircuit(t *tes
 						}
 					}
 				}
-				// The last step's reply goes nowhere, so it cannot be a bad one.
+				// The last step's reply is discarded, so an invalid reply there is not a failure.
 				if dead := strings.Contains(never, "http://dls"); dead != (name != "bad reply is final" || k < 2) {
 					t.Errorf("dead letter: %t\n%s", dead, never)
 				}
@@ -224,7 +224,7 @@ func transcript(t *testing.T, mode channel.ShortCircuit, k int, failing func(*eg
 		defer w.Mu.Unlock()
 		for _, c := range w.Calls {
 			e := c.Event
-			fmt.Fprintf(&out, "%s %s %s %s %v %q\n", c.Url, e.ID, e.Source, e.Type, e.Attributes, e.Data)
+			fmt.Fprintf(&out, "%s %s %s %s %v %q\n", c.URL, e.ID, e.Source, e.Type, e.Attributes, e.Data)
 		}
 	})
 	return out.String()
@@ -246,7 +246,7 @@ func TestChain_ASpilledEventKeepsItsBackoff(t *testing.T) {
 			t.Fatalf("%d attempts, want 3", len(calls))
 		}
 		for i, least := range []time.Duration{10 * time.Second, 20 * time.Second} {
-			// The header has milliseconds.
+			// The due time in the record's header has millisecond precision.
 			if got := calls[i+1].At.Sub(calls[i].At); got < least-time.Millisecond {
 				t.Errorf("pause %d was %v, want at least %v", i+1, got, least)
 			}
@@ -300,7 +300,7 @@ func TestChain_ParkedRecordsStopFetchingBeforeTheyFillTheWindow(t *testing.T) {
 			w.Publish("c0", NewEvent(fmt.Sprint(i)))
 		}
 		time.Sleep(time.Hour)
-		// What was on its way when the limit was reached may exceed it.
+		// Records that were already fetched when the limit was reached may exceed the limit.
 		if s, _ := w.Dispatcher.State("u0"); s.Parked < 4 || s.Parked > 16 {
 			t.Errorf("%d parked, want a quarter of the window", s.Parked)
 		}
@@ -455,7 +455,7 @@ func TestChain_ClosingGivesBackWhatWaits(t *testing.T) {
 		})...)
 		w.Publish("c0", NewEvent("1"))
 		synctest.Wait()
-		w.Stop() // must not wait for the hour
+		w.Stop() // must not wait for the retry delay of an hour
 		if n := w.Lag("c0", "u0"); n != 1 {
 			t.Errorf("%d records left, want 1", n)
 		}

@@ -36,7 +36,7 @@ func TestContext_CarriedAttributesReachEveryStepAndAStepsOwnWins(t *testing.T) {
 	}
 }
 
-// The payload outlives its record, and several times its own time to live.
+// The original payload must outlive its record, and last several times its TTL.
 func TestContext_TheLinkToTheOriginIsValidAfterARedriveAndInAReplay(t *testing.T) {
 	if RaceEnabled || testing.Short() {
 		t.Skip(DaysOfTicks)
@@ -45,7 +45,7 @@ func TestContext_TheLinkToTheOriginIsValidAfterARedriveAndInAReplay(t *testing.T
 		w := NewPayloadWorld(t)
 		defer w.Stop()
 		refuses, reads := true, 0
-		w.Step("http://s0", PassOn(0)) // which copies the link
+		w.Step("http://s0", PassOn(0)) // this step copies the link into its answer
 		w.Step("http://s1", FreshReply("small"))
 		w.Step("http://s2", func(r *egress.Request) egress.Result {
 			if refuses {
@@ -181,7 +181,7 @@ func TestContext_TheFlowOfADeadLetterSinkDoesNotAnswerTheCaller(t *testing.T) {
 	})
 }
 
-// Where an EventPolicy has to be asked, an answer reaches the next channel by a request.
+// If an EventPolicy must be checked, an answer reaches the next channel by an HTTP request.
 func TestContext_TheContextFollowsAnAnswerThroughTheDoorOfTheNextChannel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)

@@ -116,7 +116,7 @@ func TestDeadLetters_ADeadLetterIsKeptIfItsEventFitsARecord(t *testing.T) {
 	})
 }
 
-// fullOfLetters returns a world with one step, which refuses events for good while refuse is true.
+// fullOfLetters returns a world with one step, which answers 400 while refuse is true.
 func fullOfLetters(t *testing.T, limit int64, edit func([]*channel.Channel)) (w *World, refuse *atomic.Bool) {
 	w = NewWorld(t)
 	w.Stop()
@@ -139,9 +139,8 @@ func fullOfLetters(t *testing.T, limit int64, edit func([]*channel.Channel)) (w 
 	return w, refuse
 }
 
-// sendTo publishes n events with 500 KB of data each, and returns how many dead letters are kept a minute
-// later.
-func sendTo(w *World, round string, n int) (kept int64) {
+// sendLarge publishes n events of 500 KB each, and returns the number of stored dead letters a minute later.
+func sendLarge(w *World, round string, n int) (kept int64) {
 	for i := range n {
 		e := NewEvent(fmt.Sprint(round, i))
 		e.Data = make([]byte, 500_000)
@@ -162,7 +161,7 @@ func TestDeadLetters_AStepIsPausedWhileItsDeadLettersFillTheirRoom(t *testing.T)
 			w, refuse := fullOfLetters(t, 0, edit)
 			defer func() { w.Stop() }()
 			const n = 300
-			kept := sendTo(w, "", n)
+			kept := sendLarge(w, "", n)
 			left := w.Backlog("c0", "u0").Unsettled.Records
 			if kept+left != n || kept < 260 || kept > 290 {
 				t.Fatalf("%d are kept and %d wait, want all %d, and some 270 kept", kept, left, n)
@@ -176,7 +175,7 @@ func TestDeadLetters_AStepIsPausedWhileItsDeadLettersFillTheirRoom(t *testing.T)
 				w.Start()
 				table := Sequence(1, channel.Never, nil)
 				w.Apply(table...)
-				if again := sendTo(w, "again", 50); again != kept {
+				if again := sendLarge(w, "again", 50); again != kept {
 					t.Errorf("%d are kept after a start, and %d before", again, kept)
 				}
 			}
@@ -195,7 +194,7 @@ func TestDeadLetters_AStepIsPausedWhileItsDeadLettersFillTheirRoom(t *testing.T)
 	}
 }
 
-// Each process finds out by itself that the room is full, also from dead letters that others have stored.
+// Each process detects on its own that the dead letters have used up their space, even if other processes stored them.
 func TestDeadLetters_AllProcessesPauseAStepWhoseDeadLettersFillTheirRoom(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w, refuse := fullOfLetters(t, 0, nil)
@@ -204,7 +203,7 @@ func TestDeadLetters_AllProcessesPauseAStepWhoseDeadLettersFillTheirRoom(t *test
 		other.Start()
 		defer other.Stop()
 		other.Apply(Sequence(1, channel.Never, nil)...)
-		if kept := sendTo(w, "", 400); kept < 250 || kept > 300 {
+		if kept := sendLarge(w, "", 400); kept < 250 || kept > 300 {
 			t.Errorf("%d are kept, want some 270", kept)
 		}
 		if a, b := len(w.Called("http://s0")), len(other.Called("http://s0")); a < 5 || b < 5 {
@@ -238,7 +237,7 @@ func TestDeadLetters_ALogMovesWhileItsStepIsPausedForDeadLetters(t *testing.T) {
 		table := Sequence(1, channel.Never, nil)
 		w.Apply(table...)
 		const n = 400
-		kept := sendTo(w, "", n)
+		kept := sendLarge(w, "", n)
 		log, began := table[0].Log(), time.Now()
 		for p := swap.Place(log.Name); p.Home != "b" || p.Moving(); time.Sleep(time.Second) {
 			if w.Backlog("c0", "u0").Kept.Records == n || time.Since(began) > 2*time.Hour {
@@ -266,12 +265,12 @@ func TestDeadLetters_ALogMovesWhileItsStepIsPausedForDeadLetters(t *testing.T) {
 	})
 }
 
-// Dead letters are removed when they are too old, which makes room for others.
+// Expired dead letters are deleted, which frees space for new ones.
 func TestDeadLetters_AStepGoesOnWhenItsDeadLettersAreTooOld(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w, refuse := fullOfLetters(t, 0, func(c []*channel.Channel) { c[0].KeepDeadLetters = 24 * time.Hour })
 		defer w.Stop()
-		sendTo(w, "", 300)
+		sendLarge(w, "", 300)
 		refuse.Store(false)
 		time.Sleep(12 * time.Hour)
 		if left := w.Backlog("c0", "u0").Unsettled.Records; left == 0 {
@@ -284,13 +283,12 @@ func TestDeadLetters_AStepGoesOnWhenItsDeadLettersAreTooOld(t *testing.T) {
 	})
 }
 
-// Beyond a limit that was set the oldest dead letters are removed, and no more than necessary, however their
-// sizes differ.
+// Above a configured limit, the oldest dead letters are deleted. No more are deleted than necessary, even if their sizes differ.
 func TestDeadLetters_TheOldestDeadLettersGoBeyondALimit(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w, _ := fullOfLetters(t, 40_000_000, nil)
 		defer w.Stop()
-		if kept := sendTo(w, "", 60); kept != 60 {
+		if kept := sendLarge(w, "", 60); kept != 60 {
 			t.Errorf("%d of 60 are kept within the limit", kept)
 		}
 		for i := range 5000 {
@@ -300,7 +298,7 @@ func TestDeadLetters_TheOldestDeadLettersGoBeyondALimit(t *testing.T) {
 		if kept := w.Backlog("c0", "u0").Kept.Records; kept != 5060 {
 			t.Errorf("%d of 5060 are kept within the limit", kept)
 		}
-		sendTo(w, "more", 60)
+		sendLarge(w, "more", 60)
 		time.Sleep(2 * time.Hour)
 		if kept := w.Backlog("c0", "u0").Kept.Records; kept < 5060 || kept > 5080 {
 			t.Errorf("%d are kept, want 5000 small ones and some 75 large ones", kept)
@@ -314,7 +312,7 @@ func TestDeadLetters_AnEstimateNeitherRemovesDeadLettersNorPausesTheirStep(t *te
 		Bubble(t, fmt.Sprint("limit ", limit), func(t *testing.T) {
 			w, _ := fullOfLetters(t, limit, nil)
 			defer func() { w.Stop() }()
-			sendTo(w, "", 140)
+			sendLarge(w, "", 140)
 			for i := range 2000 {
 				w.Publish("c0", NewEvent(fmt.Sprint("small", i)))
 			}
@@ -323,7 +321,7 @@ func TestDeadLetters_AnEstimateNeitherRemovesDeadLettersNorPausesTheirStep(t *te
 			w.Start(func(c *channel.Config) { c.Tuning.DeadLetters.Bytes = limit })
 			w.Apply(Sequence(1, channel.Never, nil)...)
 			time.Sleep(2 * time.Hour)
-			if kept := sendTo(w, "more", 1); kept != 2141 {
+			if kept := sendLarge(w, "more", 1); kept != 2141 {
 				t.Errorf("%d of 2141 are kept", kept)
 			}
 		})
@@ -334,7 +332,7 @@ func TestDeadLetters_ThatAnotherProcessHasDroppedTakeNoRoom(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w, _ := fullOfLetters(t, 40_000_000, nil)
 		defer w.Stop()
-		sendTo(w, "", 78)
+		sendLarge(w, "", 78)
 		other := &World{T: t, Store: w.Store, Backend: w.Store.Connect(), Steps: w.Steps}
 		other.Start()
 		other.Apply(Sequence(1, channel.Never, nil)...)
@@ -370,7 +368,7 @@ func TestDeadLetters_ADeadLetterWithoutASinkIsKeptWithItsReason(t *testing.T) {
 				w.Publish("c0", NewEvent(fmt.Sprint(i)))
 			}
 			time.Sleep(time.Hour)
-			for range 2 { // looking takes nothing away
+			for range 2 { // listing must not consume the dead letters
 				all := w.Letters(channel.DeadLetterQuery{Channel: "ns/c1", Subscription: "ns/seq-1"})
 				if len(all) != 100 {
 					t.Fatalf("%d dead letters are listed, want the first 100", len(all))
@@ -404,7 +402,7 @@ func TestDeadLetters_ADeadLetterWithoutASinkIsKeptWithItsReason(t *testing.T) {
 	}
 }
 
-// withoutBrowser is a backend that shows records to those alone who receive them.
+// withoutBrowser hides backend.Browser, so records can be listed only by receiving them.
 type withoutBrowser struct{ backend.SideKeeper }
 
 func TestDeadLetters_DeadLettersAreListedInPages(t *testing.T) {
@@ -514,12 +512,12 @@ func TestDeadLetters_ADeadLetterThatCannotBeKeptIsDropped(t *testing.T) {
 	}
 }
 
-// What a channel says of its dead letters goes before the settings.
+// A channel's KeepDeadLetters overrides the dispatcher's setting.
 func TestDeadLetters_AChannelSaysHowLongItsDeadLettersAreKept(t *testing.T) {
 	for _, tt := range []struct {
 		settings, says time.Duration
 		ending         string
-		left           int64 // after a day
+		left           int64 // dead letters left after a day
 	}{
 		{0, -1, "[dropped]", 0},
 		{-1, 48 * time.Hour, "[kept]", 1},
@@ -545,7 +543,7 @@ func TestDeadLetters_AChannelSaysHowLongItsDeadLettersAreKept(t *testing.T) {
 	}
 }
 
-// One that waited for a sink is kept when the sink is taken away.
+// A dead letter that waits for its sink is stored when the sink is removed.
 func TestDeadLetters_ADeadLetterWhoseSinkIsTakenAwayIsKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -567,7 +565,7 @@ func TestDeadLetters_ADeadLetterWhoseSinkIsTakenAwayIsKept(t *testing.T) {
 	})
 }
 
-// behindAnother returns the step of fullOfLetters, and a step in front whose chains go on to it.
+// behindAnother returns a table with the step of fullOfLetters, and a second step that replies to it.
 func behindAnother() []*channel.Channel {
 	table := Sequence(2, channel.Always, nil)
 	full, front := table[0], table[1]
@@ -575,7 +573,7 @@ func behindAnother() []*channel.Channel {
 	return table
 }
 
-// slowLag takes a second to tell the lag of a log.
+// slowLag is a backend whose Lag takes a second.
 type slowLag struct{ *membackend.Backend }
 
 func (b slowLag) Lag(ctx context.Context, log, group string) (backend.Lag, error) {
@@ -595,7 +593,7 @@ func TestDeadLetters_AStepThatIsPausedForItsDeadLettersIsNotCalledAfterAStart(t 
 	Bubble(t, "", func(t *testing.T) {
 		w, refuse := fullOfLetters(t, 0, nil)
 		defer func() { w.Stop() }()
-		sendTo(w, "", 300)
+		sendLarge(w, "", 300)
 		refuse.Store(false)
 		before := len(w.Called("http://s0"))
 		for _, start := range []string{"in the first table", "in a later table"} {

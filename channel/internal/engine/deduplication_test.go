@@ -28,7 +28,7 @@ func pausedDeduplicating() []*channel.Channel {
 	return c
 }
 
-// acceptRequest stores e in the first channel as ingress does, which takes the event's name at once.
+// acceptRequest stores e in the first channel as ingress does, which reserves the event's source and id at once.
 func acceptRequest(w *PayloadWorld, e *event.Event) {
 	w.World.T.Helper()
 	v := w.Dispatcher.Hold()
@@ -60,7 +60,7 @@ func TestDeduplication_AnIDIsRememberedForItsWindowFromTheFirstPost(t *testing.T
 	})
 }
 
-// The records are read days later, when the notes of their names are gone or have been replaced.
+// The records are read hours later, when the reservations of their ids have expired or been replaced.
 func TestDeduplication_RepeatsAreToldByWhenTheyWereAccepted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := deduplicatingWorld(t)

@@ -21,7 +21,7 @@ func TestDelay_EventsAreDeliveredWhenTheyAreToBe(t *testing.T) {
 		defer w.Stop()
 		w.Step("http://s0", Accept)
 		w.Apply(Sequence(1, channel.Always, nil)...)
-		time.Sleep(2 * time.Second) // the backend has said that it knows side logs
+		time.Sleep(2 * time.Second) // let the engine discover that the backend supports side logs
 		want := make(map[string]time.Time)
 		for i, later := range []time.Duration{
 			20 * 24 * time.Hour, time.Hour + time.Minute, 10 * time.Minute, 15 * time.Second, time.Second, 300 * time.Millisecond, 0, -time.Hour,
@@ -56,8 +56,7 @@ func TestDelay_EventsAreDeliveredWhenTheyAreToBe(t *testing.T) {
 	})
 }
 
-// A step may answer with an event for later: the next one gets it then, also if it would have got
-// it without a store.
+// A step may answer with a delayed event. The next step receives it when it is due, even with the short circuit on.
 func TestDelay_AnAnswerForLaterWaits(t *testing.T) {
 	for _, mode := range []channel.ShortCircuit{channel.Always, channel.Never} {
 		Bubble(t, fmt.Sprint(mode), func(t *testing.T) {
@@ -95,7 +94,7 @@ func TestDelay_WhatIsForLaterOutlivesTheProcess(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		_ = w.Dispatcher.Close(ctx) // at once, as if it were killed
+		_ = w.Dispatcher.Close(ctx) // no grace period, as in a kill
 		time.Sleep(time.Second)
 		w.Start()
 		defer w.Stop()

@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
-// The event waits in memory for its next attempt, or in a side log.
+// Depending on the delay, the event waits for its next attempt in memory or in a side log.
 func TestEdits_AnEventKeepsItsAttemptsWhenItsStepMoves(t *testing.T) {
 	for _, pause := range []time.Duration{time.Second / 2, time.Minute} {
 		Bubble(t, fmt.Sprint(pause), func(t *testing.T) {
@@ -29,7 +29,7 @@ func TestEdits_AnEventKeepsItsAttemptsWhenItsStepMoves(t *testing.T) {
 			p := egress.Policy{Retry: 4, Delay: pause, Backoff: egress.Linear}
 			w.Apply(Steps("ab", p)...)
 			w.Publish("c0", NewEvent("1"))
-			time.Sleep(pause * 4) // two attempts more, after 1 and 3 pauses
+			time.Sleep(pause * 4) // time for two retries, at 1 and 3 times the delay
 			w.Apply(Steps("xab", p)...)
 			time.Sleep(pause * 100)
 			if n := len(w.Called("http://b")); n != 5 {
@@ -57,7 +57,7 @@ func routesOf(w EditWorld) string {
 	return strings.Join(all, " ")
 }
 
-// The event waits for another attempt at b, or is a dead letter there and is redriven, when the flow is edited.
+// When the flow is edited, the event is either waiting for a retry at b, or is a dead letter of b that is redriven later.
 func TestEdits_AnEventKeepsItsWay(t *testing.T) {
 	for _, tt := range []struct{ name, versions, want string }{
 		{"its step is removed", "abc ac", "ac"},
@@ -177,7 +177,7 @@ func TestEdits_ACallThatOutlastsAnEditGoesOnByTheNewVersion(t *testing.T) {
 	}
 }
 
-// In another order a step would get the same key with other data, and answer with what it has made of the first.
+// If the order changed, a step would receive the same idempotency key with different data, and repeat its earlier answer.
 func TestEdits_AnEventThatBeginsAgainAfterACrashKeepsItsOrder(t *testing.T) {
 	for name, tt := range map[string]struct{ before, during, after, want string }{
 		"steps are swapped during the call":                {"abc", "abc", "cba", "abc"},
@@ -192,7 +192,7 @@ func TestEdits_AnEventThatBeginsAgainAfterACrashKeepsItsOrder(t *testing.T) {
 			w.Publish("c0", NewEvent("1"))
 			w.Edit(tt.during)
 			time.Sleep(time.Second)
-			w.Apply() // the call is cut off, and its record comes again
+			w.Apply() // the call is cut off, and its record is redelivered
 			w.Heal(tt.during[:1])
 			w.Edit(tt.after)
 			if got := routesOf(w); got != tt.want {
@@ -228,7 +228,7 @@ func TestEdits_ADeadLetterKeepsItsKeyIfItsStepIsRemovedWhileTheSinkFails(t *test
 	})
 }
 
-// On a cluster the channels of a Sequence come and go one by one.
+// On a cluster, the channels of a Sequence are created and deleted one at a time.
 func TestEdits_AHalfAppliedVersionRemovesNoStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewEditWorld(t, 500)
@@ -278,7 +278,7 @@ func TestEdits_WaitingEventsLeaveTheLogOfARemovedStepAtOnce(t *testing.T) {
 	})
 }
 
-// The flow has one number less, and the last step has another one.
+// The edit removes the flow's last channel, and moves the last step to an earlier one.
 func TestEdits_DeadLettersLeaveTheLogOfARemovedStep(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -308,7 +308,7 @@ func TestEdits_DeadLettersLeaveTheLogOfARemovedStep(t *testing.T) {
 	})
 }
 
-// Another dispatcher has got the edit a moment sooner, and has stored an event for the step that it adds.
+// Another dispatcher has applied the edit a moment earlier, and has stored an event for the new step.
 func TestEdits_AnEventForANewStepWaitsForTheEditToArrive(t *testing.T) {
 	for name, arrives := range map[string]bool{"it arrives": true, "it was undone": false} {
 		Bubble(t, name, func(t *testing.T) {
@@ -339,7 +339,7 @@ func TestEdits_AnEventForANewStepWaitsForTheEditToArrive(t *testing.T) {
 	}
 }
 
-// The task has held its table since before the edit, in which the outer step's subscription goes to another step.
+// The task still uses the table from before the edit, while the edit gives the calling step's subscription to another step.
 func TestEdits_AFlowThatReturnsDuringAnEditDoesNotGetItsOwnAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -387,8 +387,8 @@ func TestEdits_ABranchIsCalledInPlaceForAnEventOfAnUnknownVersion(t *testing.T) 
 	})
 }
 
-// A chain with a head start takes the newest table before it stores an answer. On a cluster that table may have
-// half of an edit: a reply that leads to a new channel, whose subscription is yet to come.
+// A chain with a head start switches to the newest table before it stores an answer. On a cluster that table may hold half an
+// edit: a reply to a new channel whose subscription does not exist yet.
 func TestEdits_NoAnswerIsStoredByHalfOfAnEdit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := onSlowStore(t, faultbackend.Fault{Delay: time.Millisecond})

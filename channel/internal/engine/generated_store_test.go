@@ -14,13 +14,12 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// pattern yields the bytes of a payload from offset to size. The first one is its
-// seed.
+// pattern returns the bytes of a generated payload from offset to size. The payload's first byte is the seed.
 func pattern(seed byte, offset, size int64) io.Reader {
 	return io.LimitReader(&repeated{block: blockOf(seed), at: offset}, size-offset)
 }
 
-// blockOf is what a pattern repeats: a length that is none of anybody's buffers.
+// blockOf returns the block that a pattern repeats. Its odd length matches no buffer size.
 func blockOf(seed byte) []byte {
 	b, _ := blocks.LoadOrStore(seed, append([]byte{seed}, RandomBytes(seed, 1<<20+6)...))
 	block, _ := b.([]byte)
@@ -40,8 +39,7 @@ func (e *repeated) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// generated is a store for payloads of one size and of a pattern: it makes them anew
-// instead of keeping them.
+// generated is a store for pattern payloads of one size. It regenerates them on each read, so they take no memory.
 type generated struct {
 	size    int64
 	mu      sync.Mutex
@@ -50,7 +48,7 @@ type generated struct {
 
 type object struct {
 	seed byte
-	tail []byte // what follows the payload
+	tail []byte // the object's bytes after the payload
 }
 
 func newGenerated(size int64) *generated {
@@ -59,7 +57,7 @@ func newGenerated(size int64) *generated {
 
 func (g *generated) Put(_ context.Context, name string, r io.Reader) error {
 	if !strings.HasPrefix(name, "payload/") {
-		return nil // a mark
+		return nil // markers need not be stored
 	}
 	var first [1]byte
 	if _, err := io.ReadFull(r, first[:]); err != nil {

@@ -16,7 +16,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// sharingDispatchers are processes that read the same logs, and begin with what comes to them before it is stored.
+// sharingDispatchers are processes that read the same logs, and start on each posted event before it is stored.
 type sharingDispatchers struct {
 	*World
 	r     *rand.Rand
@@ -43,7 +43,7 @@ func newSharingDispatchers(t *testing.T, seed uint64) *sharingDispatchers {
 		})
 	}
 	n.Apply(Sequence(n.steps, channel.Always, nil)...)
-	n.World.Stop() // it has made the logs, and that was all
+	n.World.Stop() // this dispatcher was needed only to create the logs
 	for range 2 + n.r.IntN(3) {
 		n.join()
 	}
@@ -71,7 +71,7 @@ func (n *sharingDispatchers) join() {
 	n.all = append(n.all, &neighbour{d, inner})
 }
 
-// leave ends the first process: in order, or at once.
+// leave stops the first process gracefully, or kills it.
 func (n *sharingDispatchers) leave(kill bool) {
 	n.T.Helper()
 	first := n.all[0]
@@ -119,8 +119,8 @@ func (n *sharingDispatchers) deliveries() []map[string]int {
 	return count
 }
 
-// Whichever process receives the record of an event, its steps run once: where they have begun. If
-// processes die, nothing is lost, and only what was under way there runs again.
+// An event's steps run once, in the process that began them, even if another process receives the record. If a process dies, no
+// event is lost.
 func TestHeadStart_StepsRunOnceWhicheverProcessReceivesTheirRecord(t *testing.T) {
 	n := uint64(300)
 	if RaceEnabled || testing.Short() {

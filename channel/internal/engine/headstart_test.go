@@ -13,7 +13,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// onSlowStore is a world whose chains have a head start, on a store that does what f says to each publish.
+// onSlowStore returns a world with head starts enabled, whose backend applies the fault f to every publish.
 func onSlowStore(t *testing.T, f faultbackend.Fault) *World {
 	w := NewWorld(t)
 	w.Stop()
@@ -55,8 +55,7 @@ func TestHeadStart_StepsRunWhileTheRecordIsWritten(t *testing.T) {
 	})
 }
 
-// What leaves a chain for good waits for the record: an answer that is stored, a dead letter, and each
-// further attempt.
+// Storing an answer, sending a dead letter and retrying must all wait until the event's own record is stored.
 func TestHeadStart_NothingButStepsIsAheadOfTheRecord(t *testing.T) {
 	dead := func(_ int, s *channel.Subscription) {
 		s.Policy.Retry = 1
@@ -65,7 +64,7 @@ func TestHeadStart_NothingButStepsIsAheadOfTheRecord(t *testing.T) {
 	for name, tt := range map[string]struct {
 		mode  channel.ShortCircuit
 		step  func(*egress.Request) egress.Result
-		after string // is called when the record is written, and not before
+		after string // a URL that must not be called before the record is stored
 	}{
 		"stored answer": {channel.Never, PassOn(0), "http://s1"},
 		"dead letter":   {channel.Always, Status(400, "no"), "http://dead"},
@@ -139,7 +138,7 @@ func TestHeadStart_WhoHasNoHeadStart(t *testing.T) {
 	}
 }
 
-// A step that is paused while it runs ahead of its record gets the event once, if that is written soon.
+// A step that is paused during a head start receives the event only once, provided that the record is stored soon.
 func TestHeadStart_PauseDuringAHeadStart(t *testing.T) {
 	for written, want := range map[time.Duration]int{lastRecords / 2: 1, 2 * lastRecords: 2} {
 		synctest.Test(t, func(t *testing.T) {
@@ -173,5 +172,5 @@ func TestHeadStart_PauseDuringAHeadStart(t *testing.T) {
 	}
 }
 
-// lastRecords is how long a subscription waits for them when it is closed.
+// lastRecords is how long a closing subscription waits for the records of its head starts.
 const lastRecords = time.Second

@@ -116,7 +116,7 @@ func TestNamespaces_ACallerDoesNotFollowAFilterIntoAnotherNamespace(t *testing.T
 	})
 }
 
-// calledElsewhere returns the flows of nested, with the inner one in the namespace other.
+// calledElsewhere returns the flows of Nested, with the inner flow in the namespace "other".
 func calledElsewhere(w *PayloadWorld) []*channel.Channel {
 	c := Nested(w, channel.Always)
 	for _, inner := range c[3:] {
@@ -166,7 +166,7 @@ func TestNamespaces_AFlowOfAnotherNamespaceReturnsOnceForEachCall(t *testing.T) 
 			w.Publish("c0", NewEvent("1"))
 			w.Sleep(time.Minute)
 			seen := w.Called("http://s4")
-			for range 3 { // as its author can, with the header that a request between two steps has
+			for range 3 { // the inner flow's author could resend the event, with its context header
 				if err := w.Dispatcher.Publish(t.Context(), c[4], seen[len(seen)-1].Event); err != nil {
 					t.Fatal(err)
 				}

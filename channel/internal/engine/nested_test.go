@@ -29,7 +29,7 @@ func TestNested_TheAnswerOfANestedSequenceGoesOnInTheOuterOne(t *testing.T) {
 			w.WantAt("http://s4", "s3[]")
 			w.WantAt("http://s2", "s4[{order 7}]")
 
-			w.Publish("c3", NewEvent("2")) // to the inner flow alone
+			w.Publish("c3", NewEvent("2")) // posted directly to the inner flow
 			w.Step("http://s3", Accept)
 			if got := w.Ask(WithOrder("3"))(); got != "none" {
 				t.Errorf("the inner flow has ended without an event, and the caller has %q", got)
@@ -108,7 +108,7 @@ func TestNested_AFlowThatWasCalledByADrainingOneReturnsToItsSuccessorOfTheSameNa
 	})
 }
 
-// On a cluster a deleted flow returns with new UIDs.
+// On a cluster, a flow that is deleted and recreated has new UIDs.
 func TestNested_AnAnswerThatWaitsForItsReplyGoesOnUnderANewUID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)

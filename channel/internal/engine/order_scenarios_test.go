@@ -16,15 +16,14 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// ordered is a step on an ordered channel that refuses events with a bad key for as long as it is
-// told to.
+// ordered is a world with one ordered step. While refuse is set, the step fails events whose key starts with "bad".
 type ordered struct {
 	*World
 	table  []*channel.Channel
 	refuse bool
-	last   map[string]int // by key
+	last   map[string]int // number of the last accepted event, by key
 	done   int
-	// killed: processes died before they had settled all that they had done, so events may come again.
+	// killed allows duplicates, because killed processes may not have acked their finished events.
 	killed bool
 }
 
@@ -44,7 +43,7 @@ func newOrdered(t *testing.T, edit ...func(*channel.Config)) *ordered {
 			if !o.killed {
 				t.Errorf("event %d of key %s came after %d", n, key, o.last[key])
 			}
-			return Accept(q) // not counted: an event that came late for the first time is missing in the end
+			return Accept(q) // not counted, so a first delivery out of order shows up as a missing event
 		}
 		o.last[key] = n
 		o.done++
@@ -56,7 +55,7 @@ func newOrdered(t *testing.T, edit ...func(*channel.Config)) *ordered {
 	o.table[0].Ordered = true
 	o.Apply(o.table...)
 	time.Sleep(2 * time.Second)
-	o.Publish("c0", Keyed("1", "first")) // with it the backend is asked what waits
+	o.Publish("c0", Keyed("1", "first")) // makes the engine query the backend for waiting events
 	time.Sleep(time.Second)
 	o.Mu.Lock()
 	o.done = 0
@@ -64,7 +63,7 @@ func newOrdered(t *testing.T, edit ...func(*channel.Config)) *ordered {
 	return o
 }
 
-// count returns how many events were taken.
+// count returns the number of events that the step has accepted.
 func (o *ordered) count() int {
 	o.Mu.Lock()
 	defer o.Mu.Unlock()
@@ -77,8 +76,8 @@ func (o *ordered) accept() {
 	o.refuse = false
 }
 
-// On an ordered channel, too, events that wait hold up none of other keys, however many they are,
-// and are not in memory. When the step takes them they come in order.
+// On an ordered channel, any number of waiting events neither block other keys nor stay in memory. Once the step recovers, they
+// arrive in order.
 func TestOrder_EventsThatWaitHoldUpNoOtherKey(t *testing.T) {
 	n, keys := 100_000, 1000
 	if RaceEnabled || testing.Short() {
@@ -117,8 +116,7 @@ func TestOrder_EventsThatWaitHoldUpNoOtherKey(t *testing.T) {
 	})
 }
 
-// Processes come and go while events wait, of which one after the other gets the records. Neither
-// loses an event or its place.
+// Processes replace one another while events wait. No handover may lose or reorder an event.
 func TestOrder_OutlivesTheProcessThatKeptIt(t *testing.T) {
 	for _, kill := range []bool{false, true} {
 		Bubble(t, fmt.Sprint("killed: ", kill), func(t *testing.T) {
@@ -134,7 +132,7 @@ func TestOrder_OutlivesTheProcessThatKeptIt(t *testing.T) {
 				former, connection := o.Dispatcher, o.Backend
 				o.Backend = o.Store.Connect()
 				o.Start(func(c *channel.Config) { c.Window = 8 })
-				o.Apply(o.table...) // beside the former one, for a while
+				o.Apply(o.table...) // the old and the new process overlap for a while
 				time.Sleep(time.Duration(round%4) * time.Second)
 				if kill {
 					connection.(*membackend.Backend).Kill()
@@ -153,8 +151,8 @@ func TestOrder_OutlivesTheProcessThatKeptIt(t *testing.T) {
 	}
 }
 
-// Beside an older program, which knows no side logs, events with a key wait for none that was set
-// aside; nor does a process that starts then wait to know these.
+// While an older release without side logs is running, an event does not wait for earlier events of its key in a side log. A
+// process that starts during that time does not wait to read the side log either.
 func TestOrder_NoKeyWaitsBesideAnOlderProgram(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newOrdered(t)
@@ -183,14 +181,14 @@ func TestOrder_NoKeyWaitsBesideAnOlderProgram(t *testing.T) {
 	})
 }
 
-// What waits goes back to plain logs for an older program, in the order of each key.
+// A rollback moves waiting events to plain logs for an older release, and preserves each key's order.
 func TestOrder_WhatWaitsForItsKeyIsLeftInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newOrdered(t, func(c *channel.Config) { c.Window = 8 })
 		const n = 500
 		for i := range n {
 			o.Publish("c0", Keyed(fmt.Sprint(i+1), fmt.Sprint("bad", i*i%7)))
-			time.Sleep(time.Second) // meanwhile the side log is read, and stored anew
+			time.Sleep(time.Second) // meanwhile the side log's records are read and stored again
 		}
 		o.Dispatcher.SetBesideOlderRelease(true)
 		time.Sleep(time.Second)
@@ -218,15 +216,15 @@ func TestOrder_WhatWaitsForItsKeyIsLeftInOrder(t *testing.T) {
 	})
 }
 
-// breakable is a connection whose subscriptions to the logs of channels can be broken, and no others.
+// breakable is a connection on which a test can break the subscriptions to channel logs, but not those to side logs.
 type breakable struct {
 	*membackend.Backend
-	end atomic.Pointer[context.CancelFunc] // of the last one
+	end atomic.Pointer[context.CancelFunc] // breaks the latest subscription
 }
 
 type breakableSubscription struct {
 	backend.Leader
-	life context.Context // until it is broken
+	life context.Context // cancelled to break the subscription
 }
 
 func (b *breakable) Subscribe(ctx context.Context, log, group string, o backend.Options) (backend.Subscription, error) {
@@ -250,8 +248,8 @@ func (s *breakableSubscription) Receive(ctx context.Context) (*backend.Delivery,
 	return d, err
 }
 
-// The records go from one process to the other and back while both go on. Events that wait do not
-// keep those of other keys from the step meanwhile, nor lose their order.
+// Leadership of the log passes back and forth between two running processes. Waiting events must keep their order, and must not
+// block other keys.
 func TestOrder_OrderMovesBetweenProcessesThatGoOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newOrdered(t)
@@ -317,8 +315,8 @@ func TestOrder_OrderMovesBetweenProcessesThatGoOn(t *testing.T) {
 	})
 }
 
-// An attempt fails just when its process has lost the records, so that the event waits in memory, and those
-// behind it fill the window. The process still leaves the side log to the next one.
+// An attempt fails just as its process loses leadership, so the event waits in memory and later events fill the window. The
+// process must still hand the side log over to the next leader.
 func TestOrder_AFullWindowDoesNotKeepTheWaitingEventsFromTheNextProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newOrdered(t)

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// panicsFor is a step that panics with the events whose ids begin with "bad", and else is f.
+// panicsFor returns a step that panics if the event's id begins with "bad", and otherwise calls f.
 func panicsFor(f func(*egress.Request) egress.Result) func(*egress.Request) egress.Result {
 	return func(r *egress.Request) egress.Result {
 		if strings.HasPrefix(r.Event.ID, "bad") {

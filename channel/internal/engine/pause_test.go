@@ -42,7 +42,7 @@ func TestPause_APausedStepHoldsWhatComesAndNothingElseWaits(t *testing.T) {
 				t.Errorf("state is %+v, %t, %v", s, known, w.Dispatcher.Err())
 			}
 			w.Stop()
-			w.Start() // another process knows it from its table
+			w.Start() // the new process learns of the pause from its table
 			defer w.Stop()
 			w.Apply(Pausing(table, "u1")...)
 			time.Sleep(time.Minute)
@@ -58,7 +58,7 @@ func TestPause_APausedStepHoldsWhatComesAndNothingElseWaits(t *testing.T) {
 	}
 }
 
-// Chains and pods would go past the place where events wait for a step that takes few at a time.
+// Events for a step with MaxInFlight must queue in its log, which a short circuit or a pod would bypass.
 func TestPause_EventsForALimitedStepWaitInItsLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -79,7 +79,7 @@ func TestPause_EventsForALimitedStepWaitInItsLog(t *testing.T) {
 	})
 }
 
-// An event that was tried keeps its attempts through a pause, and what a step has answered.
+// A pause preserves an event's attempt count, and the answer that its step has already given.
 func TestPause_WhatWasTriedIsKeptThroughAPause(t *testing.T) {
 	for name, retry := range map[string]time.Duration{"in memory": 500 * time.Millisecond, "set aside": time.Minute} {
 		Bubble(t, name, func(t *testing.T) {
@@ -109,7 +109,7 @@ func TestPause_WhatWasTriedIsKeptThroughAPause(t *testing.T) {
 	}
 }
 
-// What is under way at the step is not broken off, and the order of a key is kept.
+// A pause lets calls in flight finish, and preserves the order of each key.
 func TestPause_KeepsTheOrderOfAKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)

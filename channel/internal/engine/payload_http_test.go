@@ -26,8 +26,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// patience is for what must happen.
-const patience = time.Minute
+// arrivalTimeout limits the wait for a request that must arrive.
+const arrivalTimeout = time.Minute
 
 // wire is a dispatcher whose steps are reached over HTTP.
 type wire struct {
@@ -35,7 +35,7 @@ type wire struct {
 	arrived chan arrival
 }
 
-// arrival is what came to a step, read to its end or as far as it came.
+// arrival is a request that a step has received, possibly with a truncated body.
 type arrival struct {
 	header http.Header
 	length int64
@@ -67,7 +67,7 @@ func (w *wire) server(h http.HandlerFunc) string {
 	return s.URL
 }
 
-// taking is a step that reads the whole event, and then answers.
+// taking returns a handler that reads and records the whole request, and then calls answer.
 func (w *wire) taking(answer http.HandlerFunc) http.HandlerFunc {
 	return func(rw http.ResponseWriter, r *http.Request) {
 		b, err := io.ReadAll(r.Body)
@@ -82,7 +82,7 @@ type bodyKey struct{}
 
 func accepted(rw http.ResponseWriter, _ *http.Request) { rw.WriteHeader(http.StatusAccepted) }
 
-// echo answers with the event that came, unchanged.
+// echo answers with the received event, unchanged.
 func echo(rw http.ResponseWriter, r *http.Request) {
 	for name, values := range r.Header {
 		if strings.HasPrefix(name, "Ce-") || name == "Content-Type" {
@@ -98,7 +98,7 @@ func (w *wire) next(what string) arrival {
 	select {
 	case a := <-w.arrived:
 		return a
-	case <-time.After(patience):
+	case <-time.After(arrivalTimeout):
 		w.World.T.Fatalf("waited in vain for %s", what)
 		return arrival{}
 	}
@@ -114,7 +114,7 @@ func (w *wire) settled(n int) {
 	})
 }
 
-// httpFlow is n steps at these URLs.
+// httpFlow returns a Sequence with one step for each URL.
 func httpFlow(edit func(i int, s *channel.Subscription), urls ...string) []*channel.Channel {
 	return Sequence(len(urls), channel.Always, func(i int, s *channel.Subscription) {
 		s.Subscriber.URL = urls[i]
@@ -125,7 +125,7 @@ func httpFlow(edit func(i int, s *channel.Subscription), urls ...string) []*chan
 	})
 }
 
-// storing has each answer be stored before it goes on.
+// storing turns off the short circuit, so that each answer is stored.
 func storing(table []*channel.Channel) []*channel.Channel {
 	for _, c := range table {
 		c.ShortCircuit = channel.Never
@@ -175,7 +175,7 @@ func TestPayload_IsDeliveredAsAnyOtherDataIs(t *testing.T) {
 	}
 }
 
-// By value, a wrong object never makes a complete request.
+// A step that receives data by value must never see a corrupted payload as a complete request.
 func TestPayload_CorruptedPayloadIsNeverACompleteRequest(t *testing.T) {
 	t.Parallel()
 	data := RandomBytes(1, 3<<20)
@@ -207,7 +207,7 @@ func TestPayload_CorruptedPayloadIsNeverACompleteRequest(t *testing.T) {
 				if h.Get("Ce-Id") != "1" || h.Get("Ce-Knativeerrorcode") != "500" || h.Get("Ce-Knativeerrordata") == "" {
 					t.Errorf("the dead letter's header is %v", h)
 				}
-			case <-time.After(patience):
+			case <-time.After(arrivalTimeout):
 				t.Fatal("there is no dead letter")
 			}
 		})
@@ -260,7 +260,7 @@ func TestPayload_AnswerGoesToTheStoreAndAnUnchangedOneDoesNot(t *testing.T) {
 	})
 }
 
-// An answer that is cut short is no answer, and nothing of it is kept.
+// A truncated answer counts as a failure, and no part of it stays in the store.
 func TestPayload_AnswerThatIsCutShortIsAFailure(t *testing.T) {
 	t.Parallel()
 	w := newWire(t)
@@ -287,7 +287,7 @@ func TestPayload_AnswerThatIsCutShortIsAFailure(t *testing.T) {
 		if !bytes.Equal(a.data, other) {
 			t.Errorf("the second step got %d bytes, %v", len(a.data), a.err)
 		}
-	case <-time.After(patience):
+	case <-time.After(arrivalTimeout):
 		t.Fatal("the second step got nothing")
 	}
 	w.settled(2)
@@ -324,8 +324,7 @@ func TestPayload_StepThatDoesNotReadAllIsHeeded(t *testing.T) {
 				w.Publish("c0", w.Large(fmt.Sprint(i), data))
 			}
 			w.settled(n)
-			// The other side may be too late to say it, and then it is asked again; but
-			// whatever it said was taken for what it is.
+			// If the step's status arrives too late, the call is retried. Any dead letter must still carry the step's real status.
 			want := fmt.Sprint(code, " ", len(data), " <nil>")
 			for len(sink) > 0 {
 				if got := <-sink; got != want {
@@ -358,8 +357,7 @@ func TestPayload_StepThatCutsTheConnectionGetsTheWholePayloadAgain(t *testing.T)
 	w.settled(1)
 }
 
-// The store is down when the step answers: it is called again when the store is
-// back, and nothing is lost.
+// The store is down when the step answers. The step is called again until the store is back, and nothing is lost.
 func TestPayload_AnswerThatCannotBeStoredWaitsForTheStore(t *testing.T) {
 	t.Parallel()
 	for _, cause := range []error{claimcheck.ErrUnavailable, claimcheck.ErrFull} {
@@ -518,8 +516,7 @@ func TestPayload_ByReferenceTheLinkYieldsThePayload(t *testing.T) {
 	}
 }
 
-// 256 MiB go in, to a step, and 256 others come back from it and go to the next.
-// What is in memory meanwhile is a few buffers.
+// A step receives 256 MiB, and answers with a different 256 MiB for the next step. Only a few buffers may be in memory.
 func TestPayload_LargePayloadPassesInConstantMemory(t *testing.T) {
 	const size = 256 << 20
 	w := newWire(t)
@@ -587,15 +584,15 @@ func TestPayload_LargePayloadPassesInConstantMemory(t *testing.T) {
 	w.settled(1)
 	close(stop)
 	<-done
-	const most64 = 64 << 20 // a quarter of one payload, of which there were four transfers
-	if grown := int64(most) - int64(before); grown > most64 {
+	const maxGrowth = 64 << 20 // a quarter of one payload; the test transfers four
+	if grown := int64(most) - int64(before); grown > maxGrowth {
 		t.Errorf("the heap grew by %d MiB", grown>>20)
 	} else {
 		t.Logf("the heap grew by %d KiB", grown>>10)
 	}
 }
 
-// comparing compares what is written to it with what it should be.
+// comparing is a writer that fails if the written bytes differ from want.
 type comparing struct {
 	want io.Reader
 	b    [32 << 10]byte

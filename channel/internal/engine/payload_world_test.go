@@ -20,8 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
-// A golden test: what the steps and the sinks see is the same, whether the data
-// travels in the record or in the store, and whether hops skip the log or not.
+// Steps and sinks must see the same requests whether the data is in the record or in the store, and with or without the short circuit.
 func TestPayload_AttemptsAndDeadLettersAreTheSameForSmallAndLargePayloads(t *testing.T) {
 	failures := map[string]func(*egress.Request) egress.Result{
 		"400 is final":         Status(400, "bad"),
@@ -85,7 +84,7 @@ func payloadTranscript(
 		defer w.Mu.Unlock()
 		for _, c := range w.Calls {
 			d, err := DataOf(c.Event)
-			fmt.Fprintf(&out, "%s %s %s %s %v %v %v\n", c.Url, c.Event.ID, c.Event.Source, c.Event.Type, c.Event.Attributes, bytes.Equal(d, data), err)
+			fmt.Fprintf(&out, "%s %s %s %s %v %v %v\n", c.URL, c.Event.ID, c.Event.Source, c.Event.Type, c.Event.Attributes, bytes.Equal(d, data), err)
 		}
 	})
 	return out.String()
@@ -163,7 +162,7 @@ func TestPayload_PayloadHandedOverByReferenceIsSweptAfterItsLinkAndNotBefore(t *
 		w.Step("http://s0", Accept)
 		c := Sequence(1, channel.Never, func(_ int, s *channel.Subscription) { s.Subscriber.Reference = true })
 		w.Apply(c...)
-		// Its last hour has begun when it is handed over.
+		// The payload is about to expire when the step receives the link.
 		e := w.Large("1", RandomBytes(1, 10*Threshold))
 		w.Sleep(PayloadTTL - time.Minute)
 		w.Publish("c0", e)
@@ -176,7 +175,7 @@ func TestPayload_PayloadHandedOverByReferenceIsSweptAfterItsLinkAndNotBefore(t *
 	})
 }
 
-// A record that waits for days is renewed when it moves on, and kept until then.
+// A payload stays while its record waits for days, and is renewed when the event moves to the next channel.
 func TestPayload_OutlivesItsTimeWhileARecordRefersToIt(t *testing.T) {
 	if RaceEnabled || testing.Short() {
 		t.Skip(DaysOfTicks)
@@ -198,7 +197,7 @@ func TestPayload_OutlivesItsTimeWhileARecordRefersToIt(t *testing.T) {
 			w.Sweep(c...)
 			w.WantObjects(1, "while its record is stuck")
 		}
-		w.Step("http://s0", PassOn(0)) // it moves on to the second channel
+		w.Step("http://s0", PassOn(0)) // the event moves on to the second channel
 		w.Sleep(10 * PayloadTTL)
 		w.Sweep(c...)
 		w.WantObjects(1, "while its record is stuck in the next channel")
@@ -279,7 +278,7 @@ func TestPayload_StoreThatIsDownHoldsUpLargeEventsAndLosesNone(t *testing.T) {
 	}
 }
 
-// The store fails in the middle of the chain, and in the middle of a stream.
+// The store fails in the middle of reading a payload.
 func TestPayload_StreamThatBreaksOffIsOpenedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -424,7 +423,7 @@ func TestPayload_ReferenceIsALinkWithoutDataAndAnUnchangedAnswerIsNotStoredAgain
 	}
 }
 
-// A step that fails is tried again with a link that is valid then.
+// Each retry carries a fresh link with its full lifetime.
 func TestPayload_LinkIsMadeAnewForEachAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -529,7 +528,7 @@ func TestPayload_ClaimThatIsNotTheRecordsOwnIsNotFollowed(t *testing.T) {
 	})
 }
 
-// Objects have readers of one namespace only.
+// A stored object may be read from only one namespace.
 func TestPayload_ThatGoesToAnotherNamespaceIsStoredAnewThere(t *testing.T) {
 	for _, mode := range []channel.ShortCircuit{channel.Never, channel.Always} {
 		Bubble(t, fmt.Sprint(mode), func(t *testing.T) {
@@ -562,7 +561,7 @@ func TestPayload_ThatGoesToAnotherNamespaceIsStoredAnewThere(t *testing.T) {
 	}
 }
 
-// A record that could not be settled comes back, and needs its payload then.
+// A record whose ack failed will be redelivered, and still needs its payload.
 func TestPayload_OfARecordThatCouldNotBeSettledIsKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t, func(c *channel.Config) {
@@ -602,7 +601,7 @@ func TestPayload_StoppingDeletesWhatWasSettledAfterAWhile(t *testing.T) {
 	})
 }
 
-// An event for a channel without subscriptions is in no log.
+// An event for a channel without subscriptions is not stored in any log.
 func TestPayload_ThatNobodySubscribesToIsDeleted(t *testing.T) {
 	late := &channel.Subscription{UID: "late", Namespace: "ns", Name: "late", Subscriber: &egress.Target{URL: "http://late"}}
 	for name, tt := range map[string]struct {
@@ -632,9 +631,8 @@ func TestPayload_ThatNobodySubscribesToIsDeleted(t *testing.T) {
 	}
 }
 
-// Before the process dies the step passes the payload on unchanged; when the record
-// comes back it answers with another. What the first answer's record refers to must
-// not be deleted with the record that came back.
+// The step first passes the payload on unchanged, and the process dies before the ack. After redelivery, the step answers with
+// different data. Acking the redelivered record must not delete the payload, because the first answer still refers to it.
 func TestPayload_ThatAFormerRunPassedOnIsKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t, func(c *channel.Config) {
@@ -652,7 +650,7 @@ func TestPayload_ThatAFormerRunPassedOnIsKept(t *testing.T) {
 		w.Apply(c...)
 		w.Publish("c0", w.Large("1", data))
 		synctest.Wait()
-		w.Stop() // the broker has not heard of any ack
+		w.Stop() // no ack has reached the broker
 		_ = w.Backend.Close(context.Background())
 
 		w.Step("http://s0", Reply(func(in *event.Event) *event.Event {
@@ -681,8 +679,7 @@ func TestPayload_ThatAFormerRunPassedOnIsKept(t *testing.T) {
 	})
 }
 
-// The branches of a Parallel share a payload: one that is done does not delete what another
-// still waits to deliver.
+// The branches of a Parallel share a payload. A finished branch must not delete it while another branch still needs it.
 func TestPayload_OutlivesTheFirstOfSeveralWhoGotIt(t *testing.T) {
 	Bubble(t, "branches", func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -719,8 +716,7 @@ func TestPayload_OutlivesTheFirstOfSeveralWhoGotIt(t *testing.T) {
 	})
 }
 
-// What was delivered is kept with its payload, and both go together. Only where a record refers to the
-// same payload it is left to the sweeper.
+// A retained event and its payload are deleted together. If another record has shared the payload, the sweeper deletes it instead.
 func TestPayload_LivesAsLongAsWhatWasDeliveredIsKept(t *testing.T) {
 	for name, left := range map[string]int{"the last step": 0, "passed on": 1} {
 		Bubble(t, name, func(t *testing.T) {

@@ -12,8 +12,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// A step may answer with a link that it was given another time: with the attempt before, of
-// which it has kept the answer, or with another event.
+// A step may answer with a link that it received in an earlier attempt, or with another event. That link must not reach the next step.
 func TestPayloadLinks_ALinkOfAnotherTimeEndsWithItsStepAsWell(t *testing.T) {
 	for _, beside := range []string{"", "data of its own"} {
 		Bubble(t, fmt.Sprintf("beside %q", beside), func(t *testing.T) {
@@ -44,7 +43,7 @@ func TestPayloadLinks_ALinkOfAnotherTimeEndsWithItsStepAsWell(t *testing.T) {
 			one, two := RandomBytes(1, 10*Threshold), RandomBytes(2, 20*Threshold)
 			w.Publish("c0", w.Large("1", one))
 			w.Sleep(LinkTTL / 2)
-			w.Publish("c0", w.Large("2", two)) // is answered with what the link of event 1 leads to
+			w.Publish("c0", w.Large("2", two)) // the step answers with the link of event 1
 			w.Sleep(LinkTTL / 4)
 			if beside != "" {
 				one = []byte(beside)
@@ -54,8 +53,7 @@ func TestPayloadLinks_ALinkOfAnotherTimeEndsWithItsStepAsWell(t *testing.T) {
 	}
 }
 
-// Where the payload behind such a link is out of reach there is no event to go on with: that
-// is a failure of the step, and its dead letter has what the step was sent.
+// An answer with an expired link and no data is a failure of the step. The dead letter holds the step's input.
 func TestPayloadLinks_AnExpiredLinkInPlaceOfDataIsAFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -84,7 +82,7 @@ func TestPayloadLinks_AnExpiredLinkInPlaceOfDataIsAFailure(t *testing.T) {
 	})
 }
 
-// Where links are served may change while they are handed out.
+// The base URL of links may change while the dispatcher runs.
 func TestPayloadLinks_ALinkLeadsToWhereItIsServedNow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		base := "http://dispatcher"

@@ -147,7 +147,7 @@ func TestPods_ABusyPodsEventIsHandedToAnotherPodAndNotStored(t *testing.T) {
 		delete(p.Hold, "p1")
 		w.Publish("c0", NewEvent("2"))
 		synctest.Wait()
-		// Nobody else has room: stored, and the step before is not run again.
+		// No other pod can run the step, so the event is stored. The previous step does not run again.
 		if got := fmt.Sprint(w.Endings()); got != "[completed completed spilled]" {
 			t.Errorf("records ended %s", got)
 		}
@@ -157,7 +157,7 @@ func TestPods_ABusyPodsEventIsHandedToAnotherPodAndNotStored(t *testing.T) {
 	})
 }
 
-// While pods are replaced, some of a pod's steps have ended and others run still.
+// During a rollout, some steps of a pod have already stopped while others still run.
 func TestPods_AStepThatIsAwayUsesUpNoAttemptAndAnotherPodRunsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -182,7 +182,7 @@ func TestPods_AStepThatIsAwayUsesUpNoAttemptAndAnotherPodRunsIt(t *testing.T) {
 		delete(p.Hold, "p1")
 		w.Publish("c0", NewEvent("2"))
 		synctest.Wait()
-		// It is stored in front of the step, which is called by its address.
+		// The event is stored in the step's log, and the dispatcher calls the step by its URL.
 		if got := fmt.Sprint(w.Endings()); got != "[completed completed replied spilled]" {
 			t.Errorf("records ended %s", got)
 		}
@@ -287,7 +287,7 @@ func TestPods_TheStepsOfAPodThatDiedRunAgainWithoutUsingUpAPolicy(t *testing.T) 
 	}
 }
 
-// Pods die with whatever they run, and nobody knows which of their steps have run.
+// When a pod dies, the dispatcher cannot know which of its steps have run.
 func TestPods_AStepThatMustNotRunTwiceIsLeftToNoPod(t *testing.T) {
 	for at := range 4 {
 		Bubble(t, fmt.Sprint(at), func(t *testing.T) {
@@ -319,7 +319,7 @@ func TestPods_AStepThatMustNotRunTwiceIsLeftToNoPod(t *testing.T) {
 	}
 }
 
-// The event for a dead letter is made again if the pod did not send it back.
+// A dead letter needs the step's input. If the pod did not return it, the earlier steps run again to recreate it.
 func TestPods_ADeadLetterOfAReplyThatWentMissingInAPodIsMadeAnew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)

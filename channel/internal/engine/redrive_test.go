@@ -149,7 +149,7 @@ func TestRedrive_OnlyTheDeadLettersChosenAreTouched(t *testing.T) {
 	})
 }
 
-// Letters that cannot be sent again stay, however many they are, and are all looked at.
+// Dead letters that cannot be redriven stay stored, and the redrive still visits every one.
 func TestRedrive_LettersThatCannotBeSentAgainHoldUpNoOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -173,7 +173,7 @@ func TestRedrive_LettersThatCannotBeSentAgainHoldUpNoOthers(t *testing.T) {
 	})
 }
 
-// Dead letters that were not asked for are not taken from others who may want them, if they come later.
+// A redrive receives no dead letters beyond the last chosen one, so these stay available to other readers.
 func TestRedrive_OneDeadLetterIsSentAgainWithoutReceivingAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var received atomic.Int64
@@ -194,7 +194,7 @@ func TestRedrive_OneDeadLetterIsSentAgainWithoutReceivingAll(t *testing.T) {
 		time.Sleep(time.Minute)
 		w.Step("http://s0", Accept)
 		id := w.Letters(channel.DeadLetterQuery{Limit: 10})[9].ID
-		for done := range int64(2) { // first it is there, and then it is not
+		for done := range int64(2) { // the second round no longer finds the dead letter
 			received.Store(0)
 			p := w.Redrive(channel.LetterChoice{Fits: func(l *channel.Letter) bool { return l.ID == id }}, 0)
 			if want := (channel.LetterProgress{Of: 999 + 1 - done, Looked: 999 + 1 - done, Done: 1 - done}); p != want {
@@ -232,8 +232,7 @@ func TestRedrive_KeepsItsPaceAndCanBeStopped(t *testing.T) {
 		if n := len(w.Called("http://s0")) - 1000; n != int(last.Done) {
 			t.Errorf("%d arrived, after %d were sent", n, last.Done)
 		}
-		// Where letters have to be received to be seen, others are told that they have to wait, rather than of a
-		// part.
+		// On a backend that cannot browse, a listing during a redrive fails with advice to retry, rather than returning a partial list.
 		go func() {
 			_ = w.Dispatcher.Redrive(t.Context(), channel.LetterChoice{}, 1, func(channel.LetterProgress) {})
 		}()

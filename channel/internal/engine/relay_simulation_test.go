@@ -16,23 +16,22 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
-// TestRelay_NoEventIsLostWhileAnswersAreComing simulates steps that break off, stall, fail and answer while they read, a payload
-// store that fails, pauses, and dispatchers that die. Each event has to reach the last step or the sink, and no
-// step may ever get a complete request with other data than was answered (see checkedBody).
+// Steps abort, stall, fail, are paused, or answer while they read. The payload store fails, and dispatchers die. Each event must
+// reach the last step or the sink, and no step may receive a complete request with wrong data (see checkedBody).
 func TestRelay_NoEventIsLostWhileAnswersAreComing(t *testing.T) {
 	n := uint64(60)
 	if RaceEnabled || testing.Short() {
 		n = 16
 	}
 	Simulate(t, n, func(t *testing.T, seed uint64) {
-		size := answerSizes[min(1, seed%4)] // kept answers are large, and take long
+		size := answerSizes[min(1, seed%4)] // the first size is large and slow, so only every fourth seed uses it
 		s := &relaySimulation{relayWorld: newRelayWorld(t, size), random: rand.New(rand.NewPCG(seed, 11)), ended: map[string]int{}}
 		defer s.close()
 		s.run(seed)
 	})
 }
 
-// The same with a spool: large events come through ingress, and some steps are behind a proxy.
+// This is the relay simulation with a spool: large events arrive through ingress, and some steps are behind a proxy.
 func TestRelay_NoEventIsLostInTheSpool(t *testing.T) {
 	Simulate(t, PayloadSeeds(), func(t *testing.T, seed uint64) {
 		s := &relaySimulation{relayWorld: newSpoolWorld(t), proxied: seed, random: rand.New(rand.NewPCG(seed, 12)), ended: map[string]int{}}
@@ -49,7 +48,7 @@ type relaySimulation struct {
 	dice    sync.Mutex
 	random  *rand.Rand
 	healthy bool
-	ended   map[string]int // events that the last step or the sink has taken
+	ended   map[string]int // deliveries to the last step or the sink, by event id
 }
 
 const relaySteps = 4
@@ -174,12 +173,12 @@ func (s *relaySimulation) run(seed uint64) {
 	}
 }
 
-// die ends the dispatcher without a moment to finish anything, and starts another one.
+// die kills the dispatcher without a grace period, and starts another one.
 func (s *relaySimulation) die() {
 	_ = s.Backend.Close(context.Background())
 	now, cancel := context.WithCancel(context.Background())
 	cancel()
-	_ = s.Dispatcher.Close(now) // it says that attempts were cut off
+	_ = s.Dispatcher.Close(now) // the error only reports that attempts were cut off
 	s.Backend = s.Store.Connect()
 	s.Start(s.configure)
 	s.Apply(s.table(-1)...)

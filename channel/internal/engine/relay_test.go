@@ -29,7 +29,7 @@ func withEachSize(t *testing.T, test func(w *relayWorld)) {
 	}
 }
 
-// overlap has a step stop in the middle of its answer, and notes whether the next one has begun to read by then.
+// overlap pauses a step in the middle of its answer, and records whether the next step has begun to read by then.
 type overlap struct{ reading, seen atomic.Bool }
 
 func (o *overlap) writer(w *relayWorld) http.HandlerFunc {
@@ -150,7 +150,7 @@ func TestRelay_AnAnswerThatBreaksOffIsAFailedAttemptOfItsStep(t *testing.T) {
 	})
 }
 
-// If the answer was not kept, the chain runs once more, and the first attempt does not count.
+// If the answer was not kept in memory, the chain runs once more, and the first attempt does not count.
 func TestRelay_AStepThatFailsAfterReadingEarlyGetsTheWholeEventAgain(t *testing.T) {
 	t.Run("with its retry", func(t *testing.T) {
 		withEachSize(t, func(w *relayWorld) {
@@ -209,11 +209,11 @@ func TestRelay_AStepMayAnswerBeforeItHasReadAll(t *testing.T) {
 
 func TestRelay_AStepThatTakesOneEventAtATimeMayBeInAFlowTwice(t *testing.T) {
 	withEachSize(t, func(w *relayWorld) {
-		place := make(chan struct{}, 1)
+		slot := make(chan struct{}, 1)
 		alone := func(h http.HandlerFunc) http.HandlerFunc {
 			return func(rw http.ResponseWriter, r *http.Request) {
-				place <- struct{}{}
-				defer func() { <-place }()
+				slot <- struct{}{}
+				defer func() { <-slot }()
 				h(rw, r)
 			}
 		}
@@ -300,7 +300,7 @@ func TestRelay_ATimeoutDoesNotCountTheWritingOfTheStepBefore(t *testing.T) {
 	})
 }
 
-// A Broker's table is not held during a call, so the Trigger that reads early may be paused by the end of it.
+// A Broker's table can change during a call, so a Trigger may be paused while its step is already reading the answer.
 func TestRelay_AStepThatIsPausedWhileItReadsEarlyNeverGetsTheWholeEvent(t *testing.T) {
 	withEachSize(t, func(w *relayWorld) {
 		table := func(paused bool) []*channel.Channel {

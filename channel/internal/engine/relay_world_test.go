@@ -18,7 +18,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// answerSize is a size of answers, with the memory of a dispatcher that keeps them whole or does not.
+// answerSize pairs an answer's data with a memory budget. kept is true if the complete answer fits in memory.
 type answerSize struct {
 	name   string
 	data   []byte
@@ -31,8 +31,8 @@ var answerSizes = []answerSize{
 	{"not kept", RandomBytes(2, 500<<10+3), 1 << 20, false},
 }
 
-// relayWorld is a dispatcher with the real client, whose steps are HTTP servers at the other end of pipes. So time can be
-// simulated. Each step expects the data of the answerSize, but for the first one.
+// relayWorld is a dispatcher with the real HTTP client. It reaches its steps over in-memory pipes, so that time can be simulated.
+// Every step except the first expects the data of the answerSize.
 type relayWorld struct {
 	*PayloadWorld
 	answerSize
@@ -44,9 +44,9 @@ type relayWorld struct {
 	beginsEarly bool
 
 	seen     sync.Mutex
-	handlers map[string]http.HandlerFunc // by host
-	whole    map[string]int              // requests that a host has read completely
-	cut      map[string]int              // and that broke off
+	handlers map[string]http.HandlerFunc // keyed by host
+	whole    map[string]int              // number of completely read requests, by host
+	cut      map[string]int              // number of aborted requests, by host
 }
 
 func newRelayWorld(t *testing.T, size answerSize, edit ...func(*channel.ClaimsConfig)) *relayWorld {
@@ -70,7 +70,7 @@ func (w *relayWorld) close() {
 	w.Stop()
 	w.client.Close()
 	_ = w.server.Close()
-	time.Sleep(time.Hour) // for steps that take their time
+	time.Sleep(time.Hour) // let slow steps finish
 	if n := w.Claims.Spool().Used(); n != 0 {
 		w.t.Errorf("%d bytes are left in the spool", n)
 	}
@@ -118,13 +118,13 @@ func (w *relayWorld) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	w.seen.Lock()
 	h := w.handlers[r.Host]
 	w.seen.Unlock()
-	// The server would else read the rest of the request before it sends an answer.
+	// Without full duplex, the server would read the rest of the request before it sends an answer.
 	_ = http.NewResponseController(rw).EnableFullDuplex()
 	r.Body = &checkedBody{ReadCloser: r.Body, w: w, host: r.Host, large: r.ContentLength > Threshold}
 	h(rw, r)
 }
 
-// checkedBody compares a request's data with the answer of the steps, and counts how it ends.
+// checkedBody compares a request's body with the expected data, and counts the request as complete or aborted.
 type checkedBody struct {
 	io.ReadCloser
 	w            *relayWorld
@@ -155,14 +155,14 @@ func (b *checkedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// readAll reads the rest of a request. If that breaks off, so does the answer.
+// readAll reads the rest of a request, and aborts the handler if that fails.
 func readAll(r *http.Request) {
 	if _, err := io.Copy(io.Discard, r.Body); err != nil {
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// beginAnswer sets the header of an answer with the data.
+// beginAnswer sets the headers for an answer whose body will be w.data.
 func (w *relayWorld) beginAnswer(rw http.ResponseWriter, r *http.Request) {
 	for name, values := range r.Header {
 		if strings.HasPrefix(name, "Ce-") {
@@ -173,7 +173,7 @@ func (w *relayWorld) beginAnswer(rw http.ResponseWriter, r *http.Request) {
 	rw.Header().Set("Content-Length", strconv.Itoa(len(w.data)))
 }
 
-// inHalves is a step that reads the event, and calls between in the middle of its answer.
+// inHalves returns a step that reads the event, and calls the function between after writing half of its answer.
 func (w *relayWorld) inHalves(between func()) http.HandlerFunc {
 	return func(rw http.ResponseWriter, r *http.Request) {
 		readAll(r)
@@ -184,7 +184,7 @@ func (w *relayWorld) inHalves(between func()) http.HandlerFunc {
 	}
 }
 
-// answering is a step that reads the event, and answers with the data.
+// answering returns a step that reads the event, and answers with w.data.
 func (w *relayWorld) answering() http.HandlerFunc { return w.inHalves(func() {}) }
 
 func breakOff() { panic(http.ErrAbortHandler) }
@@ -197,7 +197,7 @@ func (w *relayWorld) piping(rw http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// ending is a step that reads the event, and answers with a status.
+// ending returns a step that reads the event, and answers with only a status.
 func ending(status int) http.HandlerFunc {
 	return func(rw http.ResponseWriter, r *http.Request) {
 		readAll(r)
@@ -205,18 +205,18 @@ func ending(status int) http.HandlerFunc {
 	}
 }
 
-// unread is a step that answers with a status at once.
+// unread returns a step that answers with a status without reading the request.
 func unread(status int) http.HandlerFunc {
 	return func(rw http.ResponseWriter, r *http.Request) {
 		rw.Header().Set("Content-Length", "0")
 		rw.Header().Set("Connection", "close")
 		rw.WriteHeader(status)
 		_ = http.NewResponseController(rw).Flush()
-		time.Sleep(time.Millisecond) // a pipe has no buffer in which the answer would outlast the connection
+		time.Sleep(time.Millisecond) // pipes are unbuffered, so closing at once would lose the answer
 	}
 }
 
-// afterReading is a step that reads n bytes, calls f, and goes on as then.
+// afterReading returns a step that reads n bytes, calls f, and passes the request to the handler then.
 func afterReading(n int, f func(), then http.HandlerFunc) http.HandlerFunc {
 	return func(rw http.ResponseWriter, r *http.Request) {
 		_, _ = io.CopyN(io.Discard, r.Body, int64(n))
@@ -227,7 +227,7 @@ func afterReading(n int, f func(), then http.HandlerFunc) http.HandlerFunc {
 
 func pauseFor(d time.Duration) func() { return func() { time.Sleep(d) } }
 
-// inTurn is a step that is each of some steps once, and then the last one.
+// inTurn returns a step that uses the given handlers for one request each, and the last one for all further requests.
 func inTurn(steps ...http.HandlerFunc) http.HandlerFunc {
 	var mu sync.Mutex
 	return func(rw http.ResponseWriter, r *http.Request) {
@@ -241,14 +241,14 @@ func inTurn(steps ...http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// run takes one event through the steps that are served, with the sink for dead letters.
+// run sends one event through the served steps, and waits an hour.
 func (w *relayWorld) run(retry int, edit ...func(table []*channel.Channel)) {
 	w.connect(retry, edit...)
 	w.Publish("c0", NewEvent("1"))
 	w.Sleep(time.Hour)
 }
 
-// connect applies the table of run.
+// connect applies a Sequence of the served steps, with a dead letter sink.
 func (w *relayWorld) connect(retry int, edit ...func(table []*channel.Channel)) {
 	table := Sequence(len(w.handlers), channel.Always, func(_ int, s *channel.Subscription) {
 		s.Policy = egress.Policy{Retry: retry, Timeout: time.Minute}
@@ -262,7 +262,7 @@ func (w *relayWorld) connect(retry int, edit ...func(table []*channel.Channel)) 
 	w.Sleep(0) // until the subscriptions are open
 }
 
-// want compares the requests so far: "s0 1, s1 1 cut 2" for one whole request to each step, and two more to the second that broke off.
+// want checks the request counts. "s0 1, s1 1 cut 2" means one complete request to each step, and two aborted ones to s1.
 func (w *relayWorld) want(want string) {
 	w.t.Helper()
 	w.seen.Lock()

@@ -20,7 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/letters"
 )
 
-// retaining is a sequence whose first channel keeps what was delivered.
+// retaining returns a Sequence whose first channel retains delivered events.
 func retaining(n int, mode channel.ShortCircuit, keep time.Duration) []*channel.Channel {
 	table := Sequence(n, mode, nil)
 	table[0].Retain = keep
@@ -51,7 +51,7 @@ func TestReplay_WhatWasDeliveredGoesThroughTheFlowAgain(t *testing.T) {
 			if got := w.Delivered(first); got.Events != 10 || got.Bytes != 90 || got.First.Sub(began) > time.Second || got.Last.Sub(began) < 9*time.Hour {
 				t.Errorf("kept are %+v", got)
 			}
-			for range 2 { // they stay
+			for range 2 { // a replay does not consume the retained events
 				before := len(w.Called("http://s0"))
 				some := first
 				some.Since, some.Until = began.Add(150*time.Minute), began.Add(330*time.Minute)
@@ -207,13 +207,13 @@ func TestReplay_WhatWasDeliveredGoesWhenItIsTooOldOrTooMuch(t *testing.T) {
 	})
 }
 
-// unkeeping is a backend that does not take what was delivered.
-type unkeeping struct {
+// failingRetention is a backend that passes writes of retained events to publish, and stores none of them.
+type failingRetention struct {
 	backend.SideKeeper
 	publish func(context.Context) error
 }
 
-func (u unkeeping) Publish(ctx context.Context, log string, r *backend.Record) error {
+func (u failingRetention) Publish(ctx context.Context, log string, r *backend.Record) error {
 	if backend.IsRetained(log) {
 		return u.publish(ctx)
 	}
@@ -230,7 +230,7 @@ func TestReplay_WhatCannotBeKeptHoldsUpNothing(t *testing.T) {
 	} {
 		Bubble(t, name, func(t *testing.T) {
 			w := NewWorld(t, func(c *channel.Config) {
-				c.Backend = unkeeping{c.Backend.(backend.SideKeeper), publish}
+				c.Backend = failingRetention{c.Backend.(backend.SideKeeper), publish}
 			})
 			defer w.Stop()
 			w.Step("http://s0", Accept)
@@ -253,7 +253,7 @@ func TestReplay_WhatCannotBeKeptHoldsUpNothing(t *testing.T) {
 	}
 }
 
-// When the store is full, what was delivered makes room for what is to be delivered.
+// When the store is full, retained events are deleted to free space for new events.
 func TestReplay_WhatWasDeliveredGivesWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -282,7 +282,7 @@ func TestReplay_WhatWasDeliveredGivesWay(t *testing.T) {
 	})
 }
 
-// An older release would never remove what was delivered. So a rollback does.
+// A rollback deletes retained events, because an older release would never delete them.
 func TestReplay_ARollbackRemovesWhatWasDelivered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -304,7 +304,7 @@ func TestReplay_ARollbackRemovesWhatWasDelivered(t *testing.T) {
 	})
 }
 
-// editRetaining is edit for a Sequence that retains at each step. Positions that it has lost leave after a minute.
+// editRetaining is like EditWorld.Edit, but every step retains its events. Removed channels leave the table after a minute.
 func editRetaining(w EditWorld, letters string, paused bool) {
 	table := Steps(letters, egress.Policy{Retry: 100, Delay: time.Hour, Backoff: egress.Linear})
 	table[len(table)-1].Subscriptions[0].Reply, table[0].Subscriptions[0].Paused = ToURL("end"), paused
@@ -340,7 +340,7 @@ func TestReplay_AReplayAfterAnEditSendsEachEventOnceFromTheNamedStep(t *testing.
 		{"ab", "xab", delivered, "x", ""},
 		{"abc", "bc", delivered, "", "bc"},
 		{"abcd", "bcd", delivered, "c", "abcd"},
-		{"abc", "bc", delivered, "c", "abc"}, // its position is gone
+		{"abc", "bc", delivered, "c", "abc"}, // the edit removes the channel that c had
 		{"abc", "c", delivered, "c", "abc"},
 		{"abc", "c", delivered, "", "c"},
 		{"abc", "ab", delivered, "a", "ab"},
@@ -375,10 +375,10 @@ func TestMoveRetained_KeepsThePayloadForAReplay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
-		ways := EditWorld{w.World}
-		ways.Heal("a")
+		edits := EditWorld{World: w.World}
+		edits.Heal("a")
 		w.Step("http://b", Accept)
-		editRetaining(ways, "ab", false)
+		editRetaining(edits, "ab", false)
 		w.Publish("c0", w.Large("1", make([]byte, 1<<20)))
 		w.Sleep(time.Minute)
 		names, _ := w.Store.Connect().SideLogs(t.Context())

@@ -14,8 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
-// growing is a step whose answer has the data that came, and one more byte. It is in memory if there is
-// room, as a client reads it.
+// growing returns a step that echoes its data plus one byte. Like the real client, it keeps the answer in memory if the budget allows.
 func growing(w *PayloadWorld, i int) func(*egress.Request) egress.Result {
 	return Reading(func(r *egress.Request, data []byte) egress.Result {
 		res := PassOn(i)(r)
@@ -51,10 +50,10 @@ func TestReplies_LargeAnswersAreStoredOnlyIfSomebodyNeedsThemLater(t *testing.T)
 		}, 2},
 		"the next step wants a link": {channel.Always, func(_ *PayloadWorld, i int, s *channel.Subscription) {
 			s.Subscriber.Reference = i == 2
-		}, 3}, // and the mark of the link
+		}, 3}, // one put is the link's marker
 		"the next step must not run twice": {channel.Always, func(_ *PayloadWorld, i int, s *channel.Subscription) {
 			s.Unrepeatable = i == 3
-		}, 4}, // two of them for the intent
+		}, 4}, // two puts are for the intent
 	} {
 		Bubble(t, name, func(t *testing.T) {
 			w := NewPayloadWorld(t)
@@ -74,13 +73,13 @@ func TestReplies_LargeAnswersAreStoredOnlyIfSomebodyNeedsThemLater(t *testing.T)
 			data := RandomBytes(1, 100*Threshold)
 			w.Publish("c0", w.Large("1", data))
 			w.Sleep(Discarded / 10)
-			if c[2].Subscriptions[0].Subscriber.Reference { // it gets no data, and answers with one byte
+			if c[2].Subscriptions[0].Subscriber.Reference { // step 2 receives no data, so it answers with one byte
 				WantData(t, got, []byte{2})
 			} else {
 				WantData(t, got, append(bytes.Clone(data), 0, 1, 2))
 			}
 			wantPuts(w, tt.puts)
-			if !c[2].Subscriptions[0].Subscriber.Reference { // a link may be used for longer
+			if !c[2].Subscriptions[0].Subscriber.Reference { // a linked payload stays until the link expires
 				w.WantNoneLeft()
 			}
 		})
@@ -119,8 +118,7 @@ func TestReplies_LargeAnswersAreStoredWhereMemoryIsShort(t *testing.T) {
 	})
 }
 
-// An answer in memory is a dead letter with all of its data, and one that several Triggers want is
-// stored once.
+// An in-memory answer reaches a dead letter sink with all its data. If several Triggers match it, it is stored only once.
 func TestReplies_LargeAnswersInMemoryAreWholeWhereverTheyGo(t *testing.T) {
 	data := RandomBytes(1, 100*Threshold)
 	Bubble(t, "to a dead letter sink", func(t *testing.T) {
@@ -159,7 +157,7 @@ func TestReplies_LargeAnswersInMemoryAreWholeWhereverTheyGo(t *testing.T) {
 	})
 }
 
-// Over HTTP, with and without an announced length.
+// The steps answer with and without a Content-Length.
 func TestReplies_LargeAnswersOverHTTPStayInMemory(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{1 << 20, 5 << 20} {

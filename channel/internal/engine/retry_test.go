@@ -24,8 +24,8 @@ func busyStep(q *egress.Request) egress.Result {
 func TestRetry_ARefusalForWantOfRoomIsNoAttempt(t *testing.T) {
 	for _, mode := range []channel.ShortCircuit{channel.Never, channel.Always} {
 		for name, tt := range map[string]struct {
-			room time.Duration // until the step has some
-			dead int
+			busyFor time.Duration // how long the step is busy
+			dead    int
 		}{
 			"for a while":      {9 * time.Minute, 0},
 			"for ten minutes":  {time.Hour, 1},
@@ -38,13 +38,13 @@ func TestRetry_ARefusalForWantOfRoomIsNoAttempt(t *testing.T) {
 				began := time.Now()
 				w.Step("http://s0", PassOn(0))
 				w.Step("http://s1", func(q *egress.Request) egress.Result {
-					if time.Since(began) < tt.room {
+					if time.Since(began) < tt.busyFor {
 						return busyStep(q)
 					}
 					return Accept(q)
 				})
 				w.Step("http://dls", Accept)
-				w.Apply(Sequence(2, mode, func(_ int, s *channel.Subscription) { ToSink(s) })...) // one attempt
+				w.Apply(Sequence(2, mode, func(_ int, s *channel.Subscription) { ToSink(s) })...) // no retries
 				w.Publish("c0", NewEvent("1"))
 				time.Sleep(2 * time.Hour)
 				if n := len(w.Called("http://dls")); n != tt.dead {
@@ -54,7 +54,7 @@ func TestRetry_ARefusalForWantOfRoomIsNoAttempt(t *testing.T) {
 				if n := len(calls); n > 100 {
 					t.Errorf("the step was called %d times", n)
 				}
-				if last := calls[len(calls)-1].At.Sub(began); last < min(tt.room, 10*time.Minute) || last > 11*time.Minute {
+				if last := calls[len(calls)-1].At.Sub(began); last < min(tt.busyFor, 10*time.Minute) || last > 11*time.Minute {
 					t.Errorf("the last attempt was made after %v", last)
 				}
 				if n := len(w.Called("http://s0")); n != 1 {
@@ -80,7 +80,7 @@ func TestRetry_AStepThatMustNotRunTwiceIsNotCalledAgainWithoutAnAnswer(t *testin
 		Bubble(t, name, func(t *testing.T) {
 			w := NewWorld(t)
 			p := inOnePod(w, 2)
-			p.Trouble = func(string, int, bool) Trouble { return PodDies } // with all that was sent there
+			p.Trouble = func(string, int, bool) Trouble { return PodDies } // a pod would die with every event sent to it
 			defer w.Stop()
 			w.Step("http://s0", func(*egress.Request) egress.Result {
 				return egress.Result{Err: tt.err, Busy: tt.err != egress.ErrDial}
@@ -118,7 +118,7 @@ func TestRetry_AStepThatMustNotRunTwiceIsNotCalledAgainForItsAnswersSake(t *test
 		}
 		w.Publish("c0", NewEvent("1"))
 		time.Sleep(time.Hour)
-		w.Apply(seq...) // makes the log anew
+		w.Apply(seq...) // recreates the log
 		time.Sleep(time.Hour)
 		if a, b := len(w.Called("http://s0")), len(w.Called("http://s1")); a != 1 || b != 1 {
 			t.Errorf("the steps were called %d and %d times, want once each", a, b)
@@ -186,7 +186,7 @@ func TestRetry_ObserversAreToldHowLongAnEventWaits(t *testing.T) {
 	})
 }
 
-// While a step is restarted nobody has called it: that uses up no attempt.
+// A failed dial cannot have reached the step, so it does not count as an attempt.
 func TestRetry_AStepThatMustNotRunTwiceIsWaitedForWhileItIsAway(t *testing.T) {
 	for away, want := range map[time.Duration]struct{ taken, dead int }{5 * time.Minute: {1, 0}, time.Hour: {0, 1}} {
 		Bubble(t, away.String(), func(t *testing.T) {

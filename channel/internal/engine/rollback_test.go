@@ -16,8 +16,8 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// While a program of an older release is about to run beside it, a dispatcher leaves to it what
-// waits, and goes on to deliver and to keep dead letters.
+// During a rollback, a dispatcher leaves waiting events where the older release can find them. It continues to deliver events and
+// to store dead letters.
 func TestRollback_WhatWaitsIsLeftToAnOlderProgramThatRunsBeside(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -68,12 +68,12 @@ func TestRollback_WhatWaitsIsLeftToAnOlderProgramThatRunsBeside(t *testing.T) {
 			t.Errorf("%d waited, %d letters, %v; want none and 1", waited, letters, err)
 		}
 
-		// What fails now waits where an older program sees it, which is in no side log.
+		// Events that fail now must not wait in side logs, which the older release does not read.
 		w.Publish("c0", NewEvent("bad-late"))
 		w.Publish("c0", NewEvent("good"))
 		w.Publish("c1", NewEvent("dead-late"))
 		time.Sleep(time.Minute)
-		if n := setAsideOf(w); n != 0 {
+		if n := countRetries(w); n != 0 {
 			t.Errorf("%d events were set aside", n)
 		}
 		if left := w.Backlog("c1", "u1"); left.Kept.Records != 2 {
@@ -82,7 +82,7 @@ func TestRollback_WhatWaitsIsLeftToAnOlderProgramThatRunsBeside(t *testing.T) {
 		w.Dispatcher.SetBesideOlderRelease(false)
 		w.Publish("c0", NewEvent("bad-last"))
 		time.Sleep(time.Minute)
-		if n := setAsideOf(w); n != 1 {
+		if n := countRetries(w); n != 1 {
 			t.Errorf("%d events are set aside again, want 1", n)
 		}
 		well.Store(true)
@@ -102,8 +102,8 @@ func TestRollback_WhatWaitsIsLeftToAnOlderProgramThatRunsBeside(t *testing.T) {
 	})
 }
 
-// setAsideOf counts the events in all side logs that are for those that wait.
-func setAsideOf(w *World) (n int64) {
+// countRetries counts the events in all retry side logs.
+func countRetries(w *World) (n int64) {
 	w.T.Helper()
 	keeper, _ := w.Backend.(backend.SideKeeper)
 	names, err := keeper.SideLogs(w.T.Context())

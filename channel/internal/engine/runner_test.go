@@ -18,7 +18,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// idle is n channels with a subscription each.
+// idle returns n channels with one subscription each.
 func idle(n int) []*channel.Channel {
 	var out []*channel.Channel
 	for i := range n {
@@ -33,14 +33,14 @@ func idle(n int) []*channel.Channel {
 	return out
 }
 
-// goroutines counts those that there are. While some of them end, runtime.NumGoroutine may count up
-// to 33 that have ended: the runtime frees them in batches, and is done when it has stopped the world.
+// goroutines returns the number of live goroutines. It runs the GC first, because runtime.NumGoroutine may otherwise count up to
+// 33 that have ended: the runtime frees them in batches.
 func goroutines() int {
 	runtime.GC()
 	return runtime.NumGoroutine()
 }
 
-// Subscriptions that wait must not have a goroutine each: thousands of stacks take much memory.
+// Idle subscriptions must not have a goroutine each, because thousands of stacks take a lot of memory.
 func TestRunner_ASubscriptionThatWaitsHasNoGoroutine(t *testing.T) {
 	const n = 200
 	Bubble(t, "rest", func(t *testing.T) {
@@ -73,10 +73,10 @@ func TestRunner_ASubscriptionThatWaitsHasNoGoroutine(t *testing.T) {
 	})
 }
 
-// closings counts subscriptions that were closed.
+// closings is a backend that reports each closed subscription.
 type closings struct {
 	backend.Backend
-	closed chan string // groups
+	closed chan string // receives the subscription's group
 }
 
 type closing struct {
@@ -128,7 +128,7 @@ func values(c <-chan string) iter.Seq[string] {
 	}
 }
 
-// anHour is how long each attempt takes.
+// anHour is a Sender whose calls take an hour.
 type anHour struct{}
 
 func (anHour) Send(ctx context.Context, _ *egress.Request, _ egress.Format, _ time.Duration) egress.Result {

@@ -23,7 +23,7 @@ func callsOf(s *ShadowCalls) []*egress.Request {
 	return s.All
 }
 
-// withShadow is a sequence whose step i has a shadow that gets all events.
+// withShadow returns a Sequence of n steps, in which step i has a shadow that receives all events.
 func withShadow(n, i int, mode channel.ShortCircuit) []*channel.Channel {
 	return Sequence(n, mode, func(k int, s *channel.Subscription) {
 		if k == i {
@@ -82,7 +82,7 @@ func TestShadow_GetsWhatItsStepGetsAndIsCompared(t *testing.T) {
 	}
 }
 
-// A shadow that hangs gets no more than there is room for, and that is free again when it goes.
+// A hanging shadow holds only a bounded number of events, and removing it frees their memory.
 func TestShadow_ThatHangsHoldsUpNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		shadow := &ShadowCalls{Do: Hang}
@@ -156,7 +156,7 @@ func TestShadow_TheReportBeginsAnewWithAnotherShadow(t *testing.T) {
 	})
 }
 
-// An event that its step gets several times is the shadow's once, with what came of the first attempt.
+// The shadow receives a retried event only once, and its answer is compared with the step's first attempt.
 func TestShadow_IsCalledOnceForAnEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		shadow := &ShadowCalls{Do: func(context.Context, *egress.Request) egress.Result { return egress.Result{Status: 202} }}
@@ -180,7 +180,7 @@ func TestShadow_IsCalledOnceForAnEvent(t *testing.T) {
 	})
 }
 
-// What enters a step within a pod is not seen, so the dispatcher calls one with a shadow itself.
+// The dispatcher cannot see a step's input inside a pod, so it calls a step with a shadow directly.
 func TestShadow_AStepWithAShadowIsNotCalledWithinAPod(t *testing.T) {
 	for mode, travels := range map[channel.ShortCircuit]string{
 		channel.Always:    "stored short-circuited short-circuited colocated",
@@ -210,7 +210,7 @@ func TestShadow_AStepWithAShadowIsNotCalledWithinAPod(t *testing.T) {
 	}
 }
 
-// A payload is not copied for the shadow, and is there for as long as that needs it.
+// The shadow reads the step's payload, not a copy, so the payload must stay until the shadow is done.
 func TestShadow_APayloadStaysUntilTheShadowHasReadIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		data := RandomBytes(1, 100*Threshold)
@@ -236,7 +236,7 @@ func TestShadow_APayloadStaysUntilTheShadowHasReadIt(t *testing.T) {
 	})
 }
 
-// A shadow that is sent a link may answer with it, as the step may.
+// Like its step, a shadow may answer with the link that it received.
 func TestShadow_GetsTheSameReference(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex

@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
-// newSpoolWorld has answers beyond memory, a spool, and chains that begin early.
+// newSpoolWorld returns a relayWorld with a spool, head starts, and answers too large for memory.
 func newSpoolWorld(t *testing.T) *relayWorld {
 	size := answerSizes[1]
 	size.budget = 3 << 20
@@ -51,7 +51,7 @@ func (w *relayWorld) wantUpload(data []byte, length, want int) {
 	}
 }
 
-// slowPuts has each put take longer than a task waits for a lost record. Then it wants some requests, and ends with err.
+// slowPuts makes each put outlast a task's timeout for a lost record. The put then checks the request counts, and returns err.
 func (w *relayWorld) slowPuts(meanwhile string, err error) {
 	w.Blobs.SetPlan(func(op faultstore.Op, _ string) error {
 		if op != faultstore.Put {

@@ -16,43 +16,43 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-var errAway = errors.New("the former broker is away")
+var errDown = errors.New("the former broker is away")
 
-// halfAway is a backend of two brokers, one of which is away: what is left of a log is there.
-type halfAway struct {
+// halfDown simulates two brokers, one of which is down. That broker holds the remaining records of log.
+type halfDown struct {
 	backend.SideKeeper
 	log string
 }
 
-func (b *halfAway) SideLogs(ctx context.Context) ([]string, error) {
+func (b *halfDown) SideLogs(ctx context.Context) ([]string, error) {
 	names, err := b.SideKeeper.SideLogs(ctx)
-	return names, errors.Join(err, errAway)
+	return names, errors.Join(err, errDown)
 }
 
-func (b *halfAway) SideLogsOf(ctx context.Context, logs []string) ([]string, error) {
+func (b *halfDown) SideLogsOf(ctx context.Context, logs []string) ([]string, error) {
 	names, err := b.SideKeeper.SideLogs(ctx)
 	if slices.Contains(logs, b.log) {
-		err = errors.Join(err, errAway)
+		err = errors.Join(err, errDown)
 	}
 	return names, err
 }
 
-func (b *halfAway) Lag(ctx context.Context, log, group string) (backend.Lag, error) {
+func (b *halfDown) Lag(ctx context.Context, log, group string) (backend.Lag, error) {
 	if backend.MainLog(log) == b.log {
-		return backend.Lag{}, errAway
+		return backend.Lag{}, errDown
 	}
 	return b.SideKeeper.Lag(ctx, log, group)
 }
 
-// silentBackend answers nothing that is asked about its logs.
+// silentBackend fails every query about its logs.
 type silentBackend struct{ backend.SideKeeper }
 
-func (silentBackend) SideLogs(context.Context) ([]string, error) { return nil, errAway }
+func (silentBackend) SideLogs(context.Context) ([]string, error) { return nil, errDown }
 
-func (silentBackend) SideLogsOf(context.Context, []string) ([]string, error) { return nil, errAway }
+func (silentBackend) SideLogsOf(context.Context, []string) ([]string, error) { return nil, errDown }
 
 func (silentBackend) Lag(context.Context, string, string) (backend.Lag, error) {
-	return backend.Lag{}, errAway
+	return backend.Lag{}, errDown
 }
 
 func TestStatus_StepsAreListedWhileTheBackendIsAway(t *testing.T) {
@@ -66,18 +66,17 @@ func TestStatus_StepsAreListedWhileTheBackendIsAway(t *testing.T) {
 			t.Fatalf("told is %+v, %v", all, err)
 		}
 		for _, s := range all {
-			if !errors.Is(s.Unknown, errAway) {
+			if !errors.Is(s.Unknown, errDown) {
 				t.Errorf("%s: its numbers are unknown because of %v", s.Channel.Name, s.Unknown)
 			}
 		}
 	})
 }
 
-// A broker that some channels have left is away, perhaps for ever: the others' flows and dead letters are
-// shown all the same.
+// While one broker is down, perhaps for ever, the status and dead letters of channels on other brokers are still shown.
 func TestStatus_ABrokerThatIsAwayHidesOnlyWhatIsOnIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := NewWorld(t, func(c *channel.Config) { c.Backend = &halfAway{c.Backend.(backend.SideKeeper), "ns/c1"} })
+		w := NewWorld(t, func(c *channel.Config) { c.Backend = &halfDown{c.Backend.(backend.SideKeeper), "ns/c1"} })
 		defer w.Stop()
 		w.Step("http://s0", Status(400, ""))
 		w.Apply(Sequence(2, channel.Never, nil)...)
@@ -88,7 +87,7 @@ func TestStatus_ABrokerThatIsAwayHidesOnlyWhatIsOnIt(t *testing.T) {
 			t.Fatalf("told is %+v, %v", all, err)
 		}
 		for _, s := range all {
-			if s.Channel.Name == "c0" && (s.Unknown != nil || s.Kept.Records != 1) || s.Channel.Name == "c1" && !errors.Is(s.Unknown, errAway) {
+			if s.Channel.Name == "c0" && (s.Unknown != nil || s.Kept.Records != 1) || s.Channel.Name == "c1" && !errors.Is(s.Unknown, errDown) {
 				t.Errorf("%s: %d dead letters, unknown: %v", s.Channel.Name, s.Kept.Records, s.Unknown)
 			}
 		}
@@ -98,13 +97,13 @@ func TestStatus_ABrokerThatIsAwayHidesOnlyWhatIsOnIt(t *testing.T) {
 		if letters, err := w.Dispatcher.Letters(t.Context(), of("ns/c0")); err != nil || len(letters) != 1 {
 			t.Errorf("dead letters of c0 are %+v, %v", letters, err)
 		}
-		if _, err := w.Dispatcher.Letters(t.Context(), of("ns/c1")); !errors.Is(err, errAway) {
+		if _, err := w.Dispatcher.Letters(t.Context(), of("ns/c1")); !errors.Is(err, errDown) {
 			t.Errorf("dead letters of c1: %v; want that some cannot be seen", err)
 		}
 	})
 }
 
-// Each retry stores an event anew. For how long a step has been down is told from when its first event was due.
+// Each retry stores the event again, but its age must still count from the time when it was first due.
 func TestStatus_TheAgeOfTheOldestEventGoesOnThroughRetries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -130,7 +129,7 @@ func TestStatus_TheAgeOfTheOldestEventGoesOnThroughRetries(t *testing.T) {
 				t.Fatalf("after %v the oldest event is due %v later than it is", time.Since(due), late)
 			}
 		}
-		// Another process learns it from the records, when each has been due once.
+		// A new process learns the age from the records, once each of them has come up for a retry.
 		w.Stop()
 		w.Start()
 		w.Apply(table...)
@@ -148,7 +147,7 @@ func TestStatus_TheAgeOfTheOldestEventGoesOnThroughRetries(t *testing.T) {
 	})
 }
 
-// The record of an event stays in the log of the first step while a later one has the event.
+// An event counts for the step that is processing it, although its record is still in the first step's log.
 func TestStatus_TheStepThatHasAnEventIsBusyWithIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -179,7 +178,7 @@ func TestStatus_TheStepThatHasAnEventIsBusyWithIt(t *testing.T) {
 	})
 }
 
-// A step that hangs is told of while it does, though no hop says so yet.
+// A hanging call is visible while it is in flight, before any hop is reported for it.
 func TestStatus_AttemptsUnderWayAreKnown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -214,7 +213,7 @@ func TestStatus_AttemptsUnderWayAreKnown(t *testing.T) {
 	})
 }
 
-// routes notes what a RouteObserver is told.
+// routes is a RouteObserver that records the reported routes.
 type routes struct {
 	*World
 	mu    sync.Mutex
@@ -248,7 +247,7 @@ func TestStatus_WhichTriggersGetAnEventIsTold(t *testing.T) {
 			w.Publish("b", Typed(eventType, eventType))
 			synctest.Wait()
 		}
-		// Sorted: a step may answer before the ingress has told of the event that it got.
+		// Compare in sorted order, because a step may answer before the route of its input is reported.
 		want := []string{"none from x for ", "one from outside for ns/x", "other from outside for ", "two from outside for ns/y,ns/z"}
 		if told.mu.Lock(); !slices.Equal(slices.Sorted(slices.Values(told.found)), want) {
 			t.Errorf("told was %q, want %q", told.found, want)
@@ -260,7 +259,7 @@ func TestStatus_WhichTriggersGetAnEventIsTold(t *testing.T) {
 	})
 }
 
-// Of each step it is told which one could follow it in a pod, whether or not there is one with both.
+// Each step's status names the step that could follow it in a pod, even if no pod runs both.
 func TestStatus_TheStatusTellsWhatCouldFollowInAPod(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {

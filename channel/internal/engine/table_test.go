@@ -11,7 +11,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// slowly is a step that does as f does, and takes a minute.
+// slowly returns a step that waits a minute and then calls f.
 func slowly(f func(*egress.Request) egress.Result) func(*egress.Request) egress.Result {
 	return func(r *egress.Request) egress.Result {
 		time.Sleep(time.Minute)
@@ -19,8 +19,8 @@ func slowly(f func(*egress.Request) egress.Result) func(*egress.Request) egress.
 	}
 }
 
-// wantObserved compares the tables by which channels may still be reached: the first one for those
-// in old, and the current one for the others.
+// wantObserved checks the oldest table epoch still in use for each channel. It must be first for the channels in old, and the
+// current epoch for those in others.
 func wantObserved(w *World, first uint64, old, others []string) {
 	w.T.Helper()
 	want := make(map[string]uint64)
@@ -77,7 +77,7 @@ func TestTable_AChainHoldsTheTableForTheChannelsThatItMayReach(t *testing.T) {
 	}
 }
 
-// A Trigger is ready while another one's step is at work, and gets what that answers.
+// A new Trigger becomes ready while another Trigger's call is in flight, and receives that call's answer.
 func TestTable_ACallHoldsUpNoNewTrigger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -100,13 +100,13 @@ func TestTable_ACallHoldsUpNoNewTrigger(t *testing.T) {
 	})
 }
 
-// What the step of a Trigger answers is wanted by others, also if that Trigger is deleted meanwhile.
+// A Trigger's answer reaches the other Triggers even if the Trigger is deleted during the call.
 func TestTable_TheAnswerForADeletedTriggerGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
 		w.Step("http://slow", slowly(Answering("done")))
-		w.Step("http://beside", Accept) // so that the record is the Broker's
+		w.Step("http://beside", Accept) // with two matching Triggers, the event is stored in the Broker's log
 		w.Step("http://other", Accept)
 		rest := [][2]string{{"beside", "asked"}, {"other", "done"}}
 		w.Apply(Broker(t, channel.Always, append(rest, [2]string{"slow", "asked"})...)...)

@@ -11,8 +11,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// Each event that waits is tried once, at once, however often that is asked for; one that fails again waits as
-// before.
+// Each call of TryNow retries every waiting event once, immediately. An event that fails again goes back to waiting.
 func TestTryNow_WaitingEventsAreTriedNowIfSomebodyAsks(t *testing.T) {
 	const events = 50
 	for name, delay := range map[string]time.Duration{"soon": 10 * time.Second, "late": time.Hour} {
@@ -29,7 +28,7 @@ func TestTryNow_WaitingEventsAreTriedNowIfSomebodyAsks(t *testing.T) {
 			w.Apply(Sequence(1, channel.Never, func(_ int, s *channel.Subscription) {
 				s.Policy = egress.Policy{Retry: 9, Delay: delay}
 			})...)
-			time.Sleep(2 * time.Second) // the backend has said that it knows side logs
+			time.Sleep(2 * time.Second) // let the engine discover that the backend supports side logs
 			for i := range events {
 				w.Publish("c0", NewEvent(fmt.Sprint(i)))
 			}

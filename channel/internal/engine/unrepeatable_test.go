@@ -16,8 +16,8 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// The step does its work and drops the connection, once. Its proxy makes a status of that, and has just answered
-// another event, so that it looks busy rather than gone.
+// The step does its work and drops the connection once, which its proxy turns into an error status. The proxy has just answered
+// another event, so the step looks busy rather than down.
 func TestUnrepeatable_AProxysStatusDoesNotProveThatAStepDidNothing(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -99,8 +99,7 @@ func TestUnrepeatable_OtherRefusalsOfABusyStepUseNoAttempt(t *testing.T) {
 	}
 }
 
-// An event makes the step crash on a connection that was kept from the event before. That must not be taken
-// for an idle connection that the server has closed.
+// The step crashes on a reused connection. The client must not mistake that for a closed idle connection, and resend the event.
 func TestUnrepeatable_AStepThatMustNotRunTwiceAndDiesGetsNoSecondTry(t *testing.T) {
 	t.Parallel()
 	w := newWire(t)

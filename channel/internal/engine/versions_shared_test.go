@@ -12,8 +12,8 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// In a history, "ab" applies these steps, "old:ab" does so as a release that notes nothing, "|" starts another process without
-// any state, and "!" stores an event for the step x of the version axb.
+// Each history is a list of actions. "ab" applies a flow with these steps, and "old:ab" does so without sharing the version, like
+// an older release. "|" starts a new process without state, and "!" stores an event for step x of the version axb.
 func TestShareVersions_OnlyEventsOfANewerVersionWait(t *testing.T) {
 	for name, tt := range map[string]struct{ history, calls string }{
 		"the files are late":               {"ab axb | ab !", ""},

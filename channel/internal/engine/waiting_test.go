@@ -16,7 +16,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// refusing takes all events but bad ones.
+// refusing returns a step that fails events whose id starts with "bad", and accepts all others.
 func refusing(code int) func(*egress.Request) egress.Result {
 	return func(q *egress.Request) egress.Result {
 		if strings.HasPrefix(q.Event.ID, "bad") {
@@ -26,8 +26,7 @@ func refusing(code int) func(*egress.Request) egress.Result {
 	}
 }
 
-// However many events wait, and whatever for, others of the same step go on at once, and
-// what waits is not in memory.
+// Any number of waiting events, whatever they wait for, neither delay other events of their step nor stay in memory.
 func TestWaiting_WaitingEventsHoldUpNoOthers(t *testing.T) {
 	n := 20_000
 	if RaceEnabled || testing.Short() {
@@ -51,7 +50,7 @@ func TestWaiting_WaitingEventsHoldUpNoOthers(t *testing.T) {
 			w.Step("http://reply", refusing(503))
 			w.Step("http://dls", refusing(400))
 			w.Apply(Sequence(1, channel.Never, func(_ int, s *channel.Subscription) { edit(s) })...)
-			time.Sleep(2 * time.Second) // the backend has said that it knows side logs
+			time.Sleep(2 * time.Second) // let the engine discover that the backend supports side logs
 			before := runtime.NumGoroutine()
 			for i := range n {
 				w.Publish("c0", NewEvent(fmt.Sprint("bad", i)))
@@ -83,8 +82,7 @@ func TestWaiting_WaitingEventsHoldUpNoOthers(t *testing.T) {
 	}
 }
 
-// Processes are restarted while an event waits, and its attempts go on as if nothing had
-// happened.
+// Restarts while an event waits change neither the number nor the schedule of its attempts.
 func TestWaiting_WhatWaitsOutlivesTheProcessThatSetItAside(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -110,7 +108,7 @@ func TestWaiting_WhatWaitsOutlivesTheProcessThatSetItAside(t *testing.T) {
 		}
 		last := began
 		for i, c := range calls {
-			// Pauses are up to a tenth longer than the policy's, and nobody may be there when one is over.
+			// Delays have up to 10% jitter, and may end while no process is running.
 			least := time.Duration(i) * time.Hour
 			if pause := c.At.Sub(last); pause < least || pause > least+least/10+6*time.Minute {
 				t.Errorf("attempt %d came %v after the one before, want %v", i+1, pause, least)
@@ -124,8 +122,7 @@ func TestWaiting_WhatWaitsOutlivesTheProcessThatSetItAside(t *testing.T) {
 	})
 }
 
-// A step is not called again for a reply address that is down, and what entered it is not
-// lost meanwhile.
+// While the reply address is down, the step is not called again, and its input is preserved for a dead letter.
 func TestWaiting_AReplyThatWaitsTakesWhatEnteredTheStepAlong(t *testing.T) {
 	for _, large := range []bool{false, true} {
 		Bubble(t, fmt.Sprint("large: ", large), func(t *testing.T) {
@@ -213,7 +210,6 @@ func TestWaiting_EventsOfAKeyWaitBehindOneThatWaits(t *testing.T) {
 	})
 }
 
-// What is stored for an event that waits lives as long as it does.
 func TestWaiting_APayloadLivesAsLongAsItsEventWaits(t *testing.T) {
 	if RaceEnabled || testing.Short() {
 		t.Skip(DaysOfTicks)
@@ -243,8 +239,7 @@ func TestWaiting_APayloadLivesAsLongAsItsEventWaits(t *testing.T) {
 	})
 }
 
-// What an older program stored in front of a step is read, and what this one stores there
-// is written so that an older one can read it.
+// The sidestep-tried header of a spilled event must use its first format, so that older releases can read it.
 func TestWaiting_WhatWasTriedIsReadFromFormerPrograms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -253,7 +248,7 @@ func TestWaiting_WhatWasTriedIsReadFromFormerPrograms(t *testing.T) {
 		w.Step("http://s1", Status(503, "later"))
 		seq := Sequence(2, channel.Always, func(_ int, s *channel.Subscription) { s.Policy.Retry = 3 })
 		w.Apply(seq...)
-		// Only this test reads the second channel's log.
+		// Add a group through which the test can read the second channel's log.
 		if err := w.Backend.EnsureGroup(t.Context(), "ns/c1", backend.Group{Name: "watch"}); err != nil {
 			t.Fatal(err)
 		}

@@ -24,16 +24,16 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// limitWorld has the real Sender, and a server that notes the calls of each subject at the host a.
+// limitWorld uses the real Sender, with an in-memory server that records the calls to the host "a" by subject.
 type limitWorld struct {
 	*PayloadWorld
 	client *egress.Client
 	takes  time.Duration
-	// refuses returns the status line and fields of a refusal, or "". n counts the subject's calls from 1.
+	// refuses returns the status line and headers with which to refuse a subject's nth call, or "" to accept it. n starts at 1.
 	refuses func(subject string, n int) string
 
 	served       sync.Mutex
-	times        map[string][]time.Time // by subject, or by another host
+	times        map[string][]time.Time // call times, keyed by subject, or by host for hosts other than "a"
 	active, most map[string]int
 	sent         int
 }
@@ -52,7 +52,7 @@ func newLimitWorld(t *testing.T) *limitWorld {
 	return w
 }
 
-// startAnother starts a further process, which becomes w.d.
+// startAnother starts an additional process, which becomes w.Dispatcher.
 func (w *limitWorld) startAnother(c *channel.Channel) {
 	w.Backend = w.Store.Connect()
 	w.Start(func(c *channel.Config) { c.Claims, c.Sender, c.Window = w.Claims, w.client, 64 })
@@ -95,7 +95,7 @@ func (w *limitWorld) post(name, subject string, n int, more ...event.Attribute) 
 	}
 }
 
-// want checks how many calls a subject has had, and the least time between two.
+// want checks the number of calls for a subject, and the minimum interval between them.
 func (w *limitWorld) want(subject string, least, most int, apart time.Duration) {
 	w.World.T.Helper()
 	w.served.Lock()
@@ -120,7 +120,7 @@ func (w *limitWorld) wantWaiting(key string, n int) {
 	}
 }
 
-// wantDrained also checks that there is no dead letter.
+// wantDrained waits, and checks that c has neither unacked records nor dead letters.
 func (w *limitWorld) wantDrained(c *channel.Channel) {
 	w.World.T.Helper()
 	w.Sleep(3 * time.Minute)
@@ -131,34 +131,34 @@ func (w *limitWorld) wantDrained(c *channel.Channel) {
 
 const callForCustomer = "{call: event, with: {target: a, event: {type: t, subject: '${ .customer }'}}}"
 
-func limitedTask(rate float64, places int) string {
+func limitedTask(rate float64, slots int) string {
 	fields := "name: api, by: '${ .customer }'"
 	if rate > 0 {
 		fields += fmt.Sprint(", rate: ", rate)
 	}
-	if places > 0 {
-		fields += fmt.Sprint(", max-in-flight: ", places)
+	if slots > 0 {
+		fields += fmt.Sprint(", max-in-flight: ", slots)
 	}
 	return WithFields("metadata: {sidestep.dev/limit: {"+fields+"}}", callForCustomer)
 }
 
-// limitedKind makes a channel whose calls are limited for each subject.
-type limitedKind func(t *testing.T, name string, rate float64, places int) *channel.Channel
+// limitedKind builds a channel whose calls are limited per subject.
+type limitedKind func(t *testing.T, name string, rate float64, slots int) *channel.Channel
 
-func limitedStep(_ *testing.T, name string, rate float64, places int) *channel.Channel {
+func limitedStep(_ *testing.T, name string, rate float64, slots int) *channel.Channel {
 	return &channel.Channel{Namespace: "ns", Name: name, Subscriptions: []*channel.Subscription{{
 		UID: name + "-step", Namespace: "ns", Name: name,
-		Subscriber: &egress.Target{URL: "http://a", PerKey: egress.KeyLimit{By: "subject", Rate: rate, MaxInFlight: places}},
+		Subscriber: &egress.Target{URL: "http://a", PerKey: egress.KeyLimit{By: "subject", Rate: rate, MaxInFlight: slots}},
 	}}}
 }
 
-func limitedWorkflow(t *testing.T, name string, rate float64, places int) *channel.Channel {
-	return WorkflowChannel(t, "ns", name, "t: "+limitedTask(rate, places), "a")
+func limitedWorkflow(t *testing.T, name string, rate float64, slots int) *channel.Channel {
+	return WorkflowChannel(t, "ns", name, "t: "+limitedTask(rate, slots), "a")
 }
 
-func limitedTarget(t *testing.T, name string, rate float64, places int) *channel.Channel {
+func limitedTarget(t *testing.T, name string, rate float64, slots int) *channel.Channel {
 	c := WorkflowChannel(t, "ns", name, "t: "+callForCustomer, "a")
-	c.Subscriptions[0].Workflow.Targets["a"] = channel.Destination{Target: *limitedStep(t, name, rate, places).Subscriptions[0].Subscriber}
+	c.Subscriptions[0].Workflow.Targets["a"] = channel.Destination{Target: *limitedStep(t, name, rate, slots).Subscriptions[0].Subscriber}
 	return c
 }
 
@@ -191,9 +191,9 @@ func TestLimitByKey_GivesEachKeyItsRate(t *testing.T) {
 }
 
 func TestLimitByKey_LeavesPlacesForANewKey(t *testing.T) {
-	for places, most := range map[int]int{0: 32, 5: 5} {
+	for slots, most := range map[int]int{0: 32, 5: 5} {
 		eachLimitedKind(t, func(t *testing.T, w *limitWorld, kind limitedKind) {
-			c := kind(t, "c0", 0, places)
+			c := kind(t, "c0", 0, slots)
 			w.takes = 7 * time.Second
 			w.Apply(c)
 			w.post("c0", "large", 200)
@@ -241,7 +241,7 @@ func TestLimitByKey_HoldsForTwoProcessesAndAcrossCrashes(t *testing.T) {
 	eachLimitedKind(t, func(t *testing.T, w *limitWorld, kind limitedKind) {
 		c := kind(t, "c0", 1, 0)
 		w.Apply(c)
-		w.post("c0", "first", 1) // so the process that will crash leads
+		w.post("c0", "first", 1) // makes the process that will crash the leader
 		w.Sleep(time.Second)
 		first, itsBackend := w.Dispatcher, w.Backend
 		w.startAnother(kind(t, "c0", 1, 0))
@@ -418,7 +418,7 @@ func TestLimitByKey_LetsEventsFollowTheirStepThroughEdits(t *testing.T) {
 	}
 }
 
-// slowLeadership is a backend on which it takes seconds to lead a journal.
+// slowLeadership is a backend on which becoming a journal's leader takes seconds.
 type slowLeadership struct{ *membackend.Backend }
 
 func (b slowLeadership) Subscribe(ctx context.Context, log, group string, o backend.Options) (backend.Subscription, error) {
@@ -435,7 +435,7 @@ func (w *limitWorld) leadSlowly() {
 	})
 }
 
-// waitingSince returns since when runs wait, by their ids.
+// waitingSince returns the time at which each run began to wait, keyed by run id.
 func (w *limitWorld) waitingSince() map[string]time.Time {
 	all, err := w.Dispatcher.Runs(w.World.T.Context(), channel.RunChoice{})
 	if err != nil {
@@ -448,7 +448,7 @@ func (w *limitWorld) waitingSince() map[string]time.Time {
 	return since
 }
 
-// wantServedInOrder watches a line that moves less often than once a second until it is empty.
+// wantServedInOrder checks that runs leave the queue in posting order. It polls once a second, so the rate must be lower.
 func (w *limitWorld) wantServedInOrder(calls int) {
 	w.World.T.Helper()
 	var served []int

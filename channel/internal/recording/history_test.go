@@ -25,12 +25,12 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// historyWorld is a dispatcher with a history on SQLite, which can be cut off.
+// historyWorld is a dispatcher that records history in SQLite. Tests can make the database unreachable.
 type historyWorld struct {
 	*World
-	db   history.Store
-	away atomic.Bool
-	// backlogFails is the error of each write to history's backlog.
+	db     history.Store
+	dbDown atomic.Bool
+	// backlogFails, if set, is returned by each write to history's backlog.
 	backlogFails atomic.Pointer[error]
 	configure    func(*channel.Config)
 	channels     []*channel.Channel
@@ -46,7 +46,7 @@ func historyTest(t *testing.T, name, yaml string, test func(*historyWorld)) {
 		w, payloads := &historyWorld{db: historytest.New(t)}, NewMemoryPayloads(t)
 		w.configure = func(c *channel.Config) {
 			c.Claims, c.OwnerOf = payloads.Claims, flownames.OwnerOf
-			c.RunHistory = func(string) (history.Store, error) { return CutOffStore{Store: w.db, Down: &w.away}, nil }
+			c.RunHistory = func(string) (history.Store, error) { return CutOffStore{Store: w.db, Down: &w.dbDown}, nil }
 			c.Backend = smallBackend{faultbackend.New(c.Backend, func(call faultbackend.Call) (f faultbackend.Fault) {
 				if err := w.backlogFails.Load(); err != nil && call.Op == faultbackend.Publish && strings.HasSuffix(call.Log, sidelog.History) {
 					f = faultbackend.Fault{Do: faultbackend.Fail, Err: *err}
@@ -77,7 +77,7 @@ func (w *historyWorld) check(err error) {
 	}
 }
 
-// run returns the only run with the id 1, after a pause.
+// run sleeps for pause, and returns the only recorded run with the id 1.
 func (w *historyWorld) run(pause time.Duration) history.Run {
 	w.T.Helper()
 	time.Sleep(pause)
@@ -88,7 +88,7 @@ func (w *historyWorld) run(pause time.Duration) history.Run {
 	return runs[0]
 }
 
-// wantStory compares the steps of that run, but for its tasks, and its end.
+// wantStory checks the recorded steps and the status of the run with the id 1. It ignores steps of the kind history.Task.
 func (w *historyWorld) wantStory(pause time.Duration, want string) history.Run {
 	w.T.Helper()
 	r, story := w.run(pause), ""
@@ -146,7 +146,7 @@ func TestHistory_TellsTheWayOfAWorkflow(t *testing.T) {
 	}
 	historyTest(t, "a busy server", orderWorkflow("", "a: "+CallOf("down")), func(w *historyWorld) {
 		w.Step("http://down", func(q *egress.Request) egress.Result {
-			if time.Sleep(time.Millisecond); len(w.Called("http://down")) < 3 { // entries are ordered by their times
+			if time.Sleep(time.Millisecond); len(w.Called("http://down")) < 3 { // the sleep gives the entries distinct times to sort by
 				return egress.Result{Status: 503, Err: egress.ErrStatus, Busy: true}
 			}
 			return Accept(q)
@@ -293,7 +293,7 @@ func TestHistory_NeverHoldsUpAFlow(t *testing.T) {
 		}
 	}
 	historyTest(t, "the database is away through a restart", yaml, func(w *historyWorld) {
-		w.away.Store(true)
+		w.dbDown.Store(true)
 		w.order("1")
 		wantSettled(w)
 		w.Stop()
@@ -302,20 +302,20 @@ func TestHistory_NeverHoldsUpAFlow(t *testing.T) {
 		if time.Sleep(5 * time.Minute); w.Dispatcher.HistoryCounts().Backlog == 0 || w.Dispatcher.HistoryCounts().WriteErrors == 0 {
 			w.T.Errorf("got %+v", w.Dispatcher.HistoryCounts())
 		}
-		w.away.Store(false)
+		w.dbDown.Store(false)
 		if w.wantStory(time.Minute, "a#1=200, completed"); w.Dispatcher.HistoryCounts().Backlog != 0 {
 			w.T.Errorf("afterwards: %+v", w.Dispatcher.HistoryCounts())
 		}
 	})
 	historyTest(t, "the backlog is full", yaml, func(w *historyWorld) {
 		const runs = 600
-		w.away.Store(true)
+		w.dbDown.Store(true)
 		for i := range runs {
 			w.order(fmt.Sprint(i))
 			time.Sleep(100 * time.Millisecond)
 		}
 		wantSettled(w)
-		w.away.Store(false)
+		w.dbDown.Store(false)
 		time.Sleep(time.Minute)
 		extent, err := w.db.Extent(w.T.Context(), history.Query{})
 		w.check(err)
@@ -494,11 +494,11 @@ func TestHistory_DoesNotLengthenARunAfterItsEnd(t *testing.T) {
 		historyTest(t, "a crash when it has "+string(end), orderWorkflow("", "a: "+CallOf("ok")+more), func(w *historyWorld) {
 			w.Step("http://ok", After(time.Second, Accept))
 			w.backlogFails.Store(&backend.ErrUnavailable)
-			w.away.Store(true)
+			w.dbDown.Store(true)
 			w.order("1")
 			time.Sleep(3 * time.Second)
 			w.restart(w.configure)
-			w.away.Store(false)
+			w.dbDown.Store(false)
 			wantOneSecond(w, end)
 		})
 	}
@@ -576,7 +576,7 @@ func TestHistory_ACallUnderWayIsShownAtItsStepAfterAnEdit(t *testing.T) {
 	}
 }
 
-// The edit gives the unfinished branch b a number that a finished branch has had, or that the run never had.
+// The edit moves the unfinished branch b to the position of a finished branch, or to a position that the run never had.
 func TestHistory_FollowsABranchThroughEdits(t *testing.T) {
 	for _, waitsFor := range []string{"its filter", "a pause", "a retry", "a redrive"} {
 		for _, versions := range []string{"abc xabc", "abc bac", "abc acb abc", "acb cb", "ab xab"} {

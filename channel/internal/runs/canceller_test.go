@@ -189,7 +189,7 @@ func TestCanceller_WaitsThatWereCancelledWithoutALeaderEndWhenOneComes(t *testin
 	})
 }
 
-// A process that dies between the mark and the notes leaves the same behind.
+// The cancellation is stored, but the writes for the link and the caller fail. A crash between them leaves the same state.
 func TestCanceller_TheLinkAndTheCallerHearOfACancellationThatWasCutShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, table := LateWorld(t)

@@ -67,7 +67,7 @@ func TestEdits_AJoinThatRunsOutAfterItsHostWasEditedIsADeadLetter(t *testing.T) 
 	}
 }
 
-// An edit may put a step that an event has passed behind the step at which it waits.
+// An edit may move a step that the event has already passed to a position after the step at which the event waits.
 func TestEdits_AnEventDoesNotComeToAWaitAgainAfterAnEdit(t *testing.T) {
 	for name, passed := range map[string]string{"a join": "n", "a late answer": "v"} {
 		Bubble(t, name, func(t *testing.T) {

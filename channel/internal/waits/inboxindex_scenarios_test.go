@@ -15,7 +15,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// slowBrowser shows one record at a time to all its callers together, as a busy broker does, and counts the records.
+// slowBrowser simulates a busy broker: it serves one record at a time across all Browse calls, and counts the records.
 type slowBrowser struct {
 	backend.Browser
 	perRecord time.Duration
@@ -41,13 +41,13 @@ func (b *slowBrowser) Browse(ctx context.Context, log string, after backend.Posi
 	return err
 }
 
-// besideSlowly starts a second process, whose broker takes a time for each record that it shows.
+// besideSlowly starts a second process, whose broker takes perRecord to browse each record.
 func besideSlowly(w *PayloadWorld, table []*channel.Channel, perRecord time.Duration) (*channel.Dispatcher, *slowBrowser) {
 	broker := &slowBrowser{Browser: w.World.Store.Connect(), perRecord: perRecord, turn: make(chan struct{}, 1)}
 	return w.BesideOn(broker, table), broker
 }
 
-// pausedWaits lets events wait in a lateWorld, and pauses their step, so that answers stay in the inbox.
+// pausedWaits makes events wait for late answers in a LateWorld, and pauses their step, so that answers stay in the inbox.
 func pausedWaits(w *PayloadWorld, table []*channel.Channel, events int) (links []string, paused []*channel.Channel) {
 	for i := range events {
 		w.Publish("c0", NewEvent(fmt.Sprint(i)))

@@ -54,7 +54,7 @@ func TestJoin_ALargePartKeepsItsPayloadWhileItWaitsOrIsNamedAsLost(t *testing.T)
 	}
 }
 
-// Where an EventPolicy has to be asked, events enter their branches by requests to a dispatcher.
+// If an EventPolicy must be checked, events enter their branches by HTTP requests to a dispatcher.
 func TestJoin_BranchesThatAreEnteredOverHTTPAreJoined(t *testing.T) {
 	JoinTest(t, func(w *World) {
 		table := Joining(2, &join.Spec{Within: time.Hour}, 1)

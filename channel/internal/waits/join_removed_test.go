@@ -21,7 +21,7 @@ func TestJoin_ADeletedParallelJoinsWhileItDrains(t *testing.T) {
 		}
 		w.Apply(table...)
 		v := w.Dispatcher.Hold()
-		err := w.Dispatcher.Publish(w.T.Context(), v.ByLog("ns/p"), NewEvent("1")) // as an outer flow does
+		err := w.Dispatcher.Publish(w.T.Context(), v.ByLog("ns/p"), NewEvent("1")) // publish by log name, as an outer flow does
 		if v.Release(); err != nil {
 			w.T.Fatal(err)
 		}
@@ -37,7 +37,7 @@ func TestJoin_PartsThatGoOnAsTheirFlowIsDeletedDoNotWaitAgainWhenItReturns(t *te
 		w.Apply(table()...)
 		w.Publish("p", NewEvent("1"))
 		time.Sleep(7 * time.Second)
-		w.Apply(table()[2]) // the host goes first
+		w.Apply(table()[2]) // the branch that hosts the join is deleted first
 		time.Sleep(time.Minute)
 		w.Apply(table()...)
 		w.WantJoined(2*time.Hour, "1 b0:1 b1:1")
@@ -68,7 +68,7 @@ func TestJoin_TheRecordsOfABrokerReachTheirTriggersFromASideLog(t *testing.T) {
 		table[1].Join = nil
 		other := *table[1]
 		other.Name, other.Subscriptions = "bill", []*channel.Subscription{{UID: "bill", Namespace: "ns", Name: "bill", Subscriber: table[1].Subscriptions[0].Subscriber}}
-		table = append(table, &other) // the event of a single Trigger is not stored in the Broker
+		table = append(table, &other) // with only one Trigger, the event would skip the Broker's log
 		w.Apply(Pausing(table, "broker")...)
 		w.Publish("broker", OfOrder("1", "paid", "7"))
 		table[0].Subscriptions[0].UID = "new"

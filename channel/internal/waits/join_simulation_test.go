@@ -21,12 +21,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// TestJoin_EachJoinFiresOnceInAnySimulatedHistory has two dispatchers run a Parallel or a Trigger whose parts come twice,
-// late or never, while dispatchers are killed, the backend fails and repeats, and logs move between two backends.
+// Two dispatchers run a join, in a Parallel or a Trigger, whose parts arrive twice, late or never. Meanwhile dispatchers are
+// killed, the backend fails and duplicates records, and logs move between two backends.
 //
-//   - Each key goes on as one event, with all parts that came in time. That event may be delivered again after a
-//     kill or a fault, with the same id; in calm weather it is not.
-//   - A part that came too late is in a dead letter (Parallel) or in an event of its own (Trigger).
+//   - Each key produces one joined event, with all parts that arrived in time. Only a kill, a fault or a move may cause that
+//     event to be redelivered, with the same id.
+//   - A part that arrives too late ends up in a dead letter (Parallel) or in a joined event of its own (Trigger).
 //   - Nothing is left in any log.
 func TestJoin_EachJoinFiresOnceInAnySimulatedHistory(t *testing.T) {
 	n := uint64(120)
@@ -36,7 +36,7 @@ func TestJoin_EachJoinFiresOnceInAnySimulatedHistory(t *testing.T) {
 	Simulate(t, n, func(t *testing.T, seed uint64) {
 		s := &joinSimulation{
 			World: &World{T: t, Steps: map[string]func(*egress.Request) egress.Result{}},
-			seed:  seed, r: rand.New(rand.NewPCG(seed, 7)), weather: Faults(seed % 3), trigger: seed%2 == 1,
+			seed:  seed, r: rand.New(rand.NewPCG(seed, 7)), faults: Faults(seed % 3), trigger: seed%2 == 1,
 			stores: [2]*membackend.Store{membackend.NewStore(membackend.Options{}), membackend.NewStore(membackend.Options{})},
 			places: map[string]swapbackend.Place{},
 		}
@@ -49,23 +49,23 @@ const (
 	simulatedLate   = 12 * time.Minute
 )
 
-// fate is what becomes of the second part of a key. It is the first letter of the key.
+// The first letter of a key determines what happens to the key's second part.
 const (
 	comes   = 'c'
-	slow    = 's' // after some minutes
+	slow    = 's' // arrives after some minutes
 	tooLate = 'l'
-	refused = 'r' // its branch fails for good; to a Trigger it never comes
+	refused = 'r' // fails permanently in a Parallel, and is never sent to a Trigger
 )
 
 type joinSimulation struct {
 	*World
 	seed    uint64
 	r       *rand.Rand
-	weather Faults
+	faults  Faults
 	trigger bool
 	table   []*channel.Channel
 	stores  [2]*membackend.Store
-	// reposted has the ids of events whose sender got an error. A Parallel may have got them twice, as two events.
+	// reposted holds the ids of events that were posted again after an error. A Parallel may have accepted them twice.
 	reposted sync.Map
 
 	changing  sync.Mutex // guards what follows
@@ -87,7 +87,7 @@ func (s *joinSimulation) must(err error) {
 	}
 }
 
-// replace kills a process, if there is one, and starts another. The first has no faults, as it moves the logs.
+// replace kills process i, if it exists, and starts another. The very first process has no faults, as it creates the logs.
 func (s *joinSimulation) replace(i int) {
 	if old := s.process(i); old != nil {
 		old.inner[0].Kill()
@@ -101,7 +101,7 @@ func (s *joinSimulation) replace(i int) {
 	for k, name := range []string{"a", "b"} {
 		p.inner[k] = s.stores[k].Connect()
 		var b backend.Backend = p.inner[k]
-		if s.weather == AllFaults && s.starts > 1 {
+		if s.faults == AllFaults && s.starts > 1 {
 			chance := func(op faultbackend.Op, f faultbackend.Fault) faultbackend.Chance {
 				return faultbackend.Chance{Op: op, Probability: 0.05, Fault: f}
 			}
@@ -136,7 +136,7 @@ func (s *joinSimulation) replace(i int) {
 func (p *joinProcess) stop() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 	defer cancel()
-	_ = p.d.Close(ctx) // what is in flight is given back
+	_ = p.d.Close(ctx) // a timeout only returns the records in flight to the broker
 	_ = p.all.Close(context.Background())
 }
 
@@ -146,7 +146,7 @@ func (s *joinSimulation) process(i int) *joinProcess {
 	return s.processes[i]
 }
 
-// move takes all logs to a backend. Every process learns of each step before the next.
+// move moves all logs to a backend. Every process learns of each stage of the move before the next stage.
 func (s *joinSimulation) move(to string) {
 	for _, c := range s.table {
 		var groups []string
@@ -168,7 +168,7 @@ func (s *joinSimulation) move(to string) {
 			s.changing.Lock()
 			s.places[c.LogName()] = next
 			for _, p := range s.processes {
-				_ = p.all.Set(c.LogName(), next) // it may have been killed
+				_ = p.all.Set(c.LogName(), next) // the process may have been killed
 			}
 			s.changing.Unlock()
 			if next.Home == to && !next.Moving() {
@@ -205,7 +205,7 @@ func (s *joinSimulation) setUp() {
 	s.Step("http://b0", After(30*time.Millisecond, AnswerAs("b0")))
 	s.Step("http://b1", func(r *egress.Request) egress.Result {
 		time.Sleep(time.Duration(len(r.Event.ID)%3*30) * time.Millisecond)
-		posted, _ := time.Parse(time.RFC3339, r.Event.Get("time")) // see send
+		posted, _ := time.Parse(time.RFC3339, r.Event.Get("time")) // send sets this attribute
 		switch fate, age := r.Event.ID[0], time.Since(posted); {
 		case fate == refused:
 			return Status(400, "no")(r)
@@ -257,8 +257,8 @@ func (s *joinSimulation) run() {
 			}
 		})
 	}
-	for i := 0; s.weather != NoFaults && i < 12; i++ {
-		// Events come at whole seconds, so many kills hit them under way.
+	for i := 0; s.faults != NoFaults && i < 12; i++ {
+		// Events are posted at whole seconds, so a kill just after one often catches an event in flight.
 		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Duration(1+s.r.IntN(2+i*i/2))*time.Second + time.Duration(s.r.IntN(90))*time.Millisecond)))
 		s.replace(s.r.IntN(2))
 	}
@@ -272,7 +272,7 @@ func (s *joinSimulation) run() {
 func (s *joinSimulation) check(keys []string) {
 	got, ids := map[string][]string{}, map[string]bool{}
 	note := func(e *event.Event, prefix string) {
-		if ids[e.ID] && s.weather == NoFaults && s.seed%5 >= 2 {
+		if ids[e.ID] && s.faults == NoFaults && s.seed%5 >= 2 {
 			s.T.Errorf("seed %d: %s came twice in calm weather", s.seed, Summary(s.T, e))
 		}
 		if key := e.Get("subject"); !ids[e.ID] {

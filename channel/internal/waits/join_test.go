@@ -22,7 +22,7 @@ func TestJoin_NamesWhatHasBecomeOfEachBranch(t *testing.T) {
 		w.Step("http://f5", AnswerAs("f5"))
 		w.Step("http://b5", After(time.Second, AnswerAs("b5")))
 		table := Joining(7, &join.Spec{Within: time.Hour}, 1, 4, 5)
-		table[7].Subscriptions[0].Subscriber = nil // its subscriber is a channel
+		table[7].Subscriptions[0].Subscriber = nil // this branch forwards to a channel
 		table[7].Subscriptions[0].Reply = &channel.Destination{Target: egress.Target{URL: "http://channel"}}
 		w.Step("http://channel", Accept)
 		w.Apply(table...)
@@ -87,7 +87,7 @@ func TestJoin_WhenTimeIsUpThePartsAreADeadLetterThatCanBeRedriven(t *testing.T) 
 }
 
 func TestJoin_AnAnswerThatComesAfterTheJoinHasGoneOnIsADeadLetter(t *testing.T) {
-	for _, late := range []time.Duration{2 * time.Minute, time.Hour} { // the join remembers its key, or does not
+	for _, late := range []time.Duration{2 * time.Minute, time.Hour} { // the join still remembers the key after 2 minutes, but not after an hour
 		t.Run(late.String(), func(t *testing.T) {
 			JoinTest(t, func(w *World) {
 				w.Step("http://b1", After(late, AnswerAs("b1")))

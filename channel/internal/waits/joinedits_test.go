@@ -11,7 +11,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// editedJoin returns a world in which one event has entered a letteredJoin, which was then edited.
+// editedJoin returns a world in which one event has entered a LetteredJoin, which was then edited.
 func editedJoin(t *testing.T, before, edited string, inner func(*egress.Request) egress.Result) *PayloadWorld {
 	w := NewPayloadWorld(t)
 	for _, name := range []string{"a", "b", "x"} {
@@ -90,7 +90,7 @@ func TestJoin_ARunNamesTheBranchThatItWaitsForAfterAnEdit(t *testing.T) {
 	}
 }
 
-// The answer of the first branch waits for its reply, or is yet to come by its link, when that branch is removed.
+// The first branch is removed while its answer waits for the reply address, or before its late answer has arrived.
 func TestJoin_TheAnswerOfARemovedBranchReachesNoOtherReplyThanItsOwn(t *testing.T) {
 	for name, tt := range map[string]struct {
 		branches, otherReply string

@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// packedPayload publishes n parts of an order. Their data fits into a record, and is dataOfPart.
-func packedPayload(w *PayloadWorld, order string, n int) {
+// publishParts publishes n "packed" parts of an order. Their data, from dataOfPart, fits into a record.
+func publishParts(w *PayloadWorld, order string, n int) {
 	for i := range n {
 		e := OfOrder(fmt.Sprint(order, "-", i), "packed", order)
 		e.Data = dataOfPart(e.ID)
@@ -42,7 +42,7 @@ func TestJoin_KeysWithManyPartsAreJoinedWithinTheBudget(t *testing.T) {
 			})
 			w.Apply(JoiningTrigger(join.Spec{Within: time.Minute, Continue: true})...)
 			for k := range keys {
-				packedPayload(w, fmt.Sprint(k), parts)
+				publishParts(w, fmt.Sprint(k), parts)
 			}
 			waits, err := w.Dispatcher.Joins(EveryStep)[0].Waits(t.Context(), channel.WaitChoice{})
 			if err != nil || len(waits) != keys || waits[0].First.Event.Data != nil {
@@ -111,7 +111,7 @@ func TestJoin_ManyPartsAreJoinedWithoutAPartWhosePayloadIsLost(t *testing.T) {
 		var got [][]byte
 		w.Step("http://reply", Keeping(&got))
 		w.Apply(JoiningTrigger(join.Spec{Within: time.Hour})...)
-		packedPayload(w, "a", 50)
+		publishParts(w, "a", 50)
 		large := OfOrder("large", "packed", "a")
 		large.Data, large.Payload = nil, w.Payload("ns/broker", RandomBytes(1, 100*Threshold))
 		w.Publish("broker", large)

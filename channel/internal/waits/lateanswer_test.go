@@ -78,7 +78,7 @@ func TestLateAnswer_AChoiceLetsTheEventGoOnAndItsSenderCannotMakeIt(t *testing.T
 		w, _ := LateWorld(t)
 		defer w.Stop()
 		for i, choice := range []string{"refused", ""} {
-			// The same event twice is two events, with a link each.
+			// Posting the same event twice starts two runs, each with its own link.
 			w.Publish("c0", NewEvent("1").With(event.Attribute{Name: channel.ChoiceAttribute, Value: "approved"}))
 			link := w.Links("http://s1")[i]
 			w.Answer(link, w.Open(link).Choice(choice))
@@ -233,7 +233,7 @@ func TestLateAnswer_TheBranchesOfAJoinMayAnswerLate(t *testing.T) {
 	})
 }
 
-// promising is a step that says 202 with the values of Sidestep-Answer-Within, -Choices and -Text.
+// promising returns a step that answers 202, with fields as the values of Sidestep-Answer-Within, -Choices and -Text.
 func promising(fields ...string) func(*egress.Request) egress.Result {
 	return func(*egress.Request) egress.Result { return egress.Result{Status: 202, Fields: fields} }
 }
@@ -435,7 +435,7 @@ func TestLateAnswer_AWaitThatWasGivenTimeLastsThroughARestart(t *testing.T) {
 		w.Publish("c0", NewEvent("2"))
 		links := w.Links("http://s1")
 		w.Sleep(19 * time.Minute)
-		want := time.Now().Add(30 * time.Minute) // the step's limit
+		want := time.Now().Add(30 * time.Minute) // the step's AnswersWithin caps the extension
 		for _, link := range links {
 			if until, err := w.Dispatcher.GiveTime(t.Context(), w.Open(link), time.Hour); err != nil || !until.Equal(want) {
 				t.Fatalf("got %v, %v; want %v", until, err, want)
@@ -481,7 +481,7 @@ func TestLateAnswer_ADeadLetterSaysThatItsJoinHasHeardOfIt(t *testing.T) {
 	})
 }
 
-// retrying has the steps of a table tried again after some minutes.
+// retrying gives every step in table three retries, some minutes apart.
 func retrying(table []*channel.Channel) []*channel.Channel {
 	for _, c := range table {
 		c.Subscriptions[0].Policy = egress.Policy{Retry: 3, Delay: 3 * time.Minute, Backoff: egress.Linear}
@@ -521,8 +521,8 @@ func TestLateAnswer_AnEarlyAnswerMeetsItsEventWhenTheFlowIsShortened(t *testing.
 	}
 }
 
-// The answer is accepted while nobody leads. The next leader takes the wait in order to move it, and reads the answer before a
-// slow store says where the wait has gone.
+// The answer is accepted while the step has no leader. The next leader starts to move the wait, and reads the answer before the
+// slow store has recorded the wait's new position.
 func TestLateAnswer_AnAnswerMeetsAWaitThatIsBeingMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -544,7 +544,7 @@ func TestLateAnswer_AnAnswerMeetsAWaitThatIsBeingMoved(t *testing.T) {
 	})
 }
 
-// The task that has ended the wait dies while the next step has the answer, and so the late step is called again.
+// The process dies after the wait has ended, during the next step's call. So the step that answers late is called again.
 func TestLateAnswer_AnEarlyAnswerGoesOnFromItsOwnStepAfterAnEditAndACrash(t *testing.T) {
 	Bubble(t, "a step in front", func(t *testing.T) {
 		w := NewPayloadWorld(t)

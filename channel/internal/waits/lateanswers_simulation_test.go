@@ -14,15 +14,15 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// TestLateAnswer_EachLateAnswerGoesOnInAnySimulatedHistory has answers come before the 202, late, twice or never, while the
-// process is killed now and then. Each event ends at the last step with its own answer if one was accepted, and else
-// as a dead letter. All calls of the step for one event have one link, and without a kill nothing happens twice.
+// Answers arrive before the 202, late, twice or never, while the process is killed at random. Each event must reach the last step
+// with its own answer, or become a dead letter if no answer was accepted. All calls for one event carry the same link, and only a
+// kill may cause duplicates.
 func TestLateAnswer_EachLateAnswerGoesOnInAnySimulatedHistory(t *testing.T) {
 	Simulate(t, PayloadSeeds(), func(t *testing.T, seed uint64) {
 		const events, never = 40, 0
 		r := rand.New(rand.NewPCG(seed, 9))
 		w, table := LateWorld(t, func(c []*channel.Channel) { c[1].Subscriptions[0].AnswersWithin = 10 * time.Minute })
-		var process sync.RWMutex // held for writing while there is none
+		var process sync.RWMutex // write-locked while no process is running
 		var answering sync.WaitGroup
 		post := func(link, id string) bool {
 			if !process.TryRLock() {
@@ -67,7 +67,7 @@ func TestLateAnswer_EachLateAnswerGoesOnInAnySimulatedHistory(t *testing.T) {
 			w.Backend.(interface{ Kill() }).Kill()
 			gone, cancel := context.WithCancel(t.Context())
 			cancel()
-			_ = w.Dispatcher.Close(gone) // its records come back
+			_ = w.Dispatcher.Close(gone) // unacked records will be redelivered
 			w.Backend = w.World.Store.Connect()
 			w.Start(func(c *channel.Config) { c.Claims = w.Claims })
 			w.Apply(table...)

@@ -81,7 +81,7 @@ func TestLink_ASenderCannotHaveItsOwnChoiceCarriedPastAnApproval(t *testing.T) {
 	})
 }
 
-// A small order needs no person, so the step answers at once. A choice that an earlier approval has made is still carried.
+// An approval step may answer at once, say for a small order. The sender's choice is dropped, but an earlier approval's is carried.
 func TestLink_AStepThatAnswersAtOnceCarriesNoChoiceOfTheSender(t *testing.T) {
 	for name, want := range map[string]string{"the first approval": "at once[]", "the second approval": "at once[{answer refused}]"} {
 		Bubble(t, name, func(t *testing.T) {
@@ -125,8 +125,8 @@ func TestLink_AClickAtATriggerDoesNotAskForTheSameApprovalAgain(t *testing.T) {
 	})
 }
 
-// A process has stored an answer, and dies before it has settled the record. The next one comes when the backend no
-// longer knows the answer for a repeat, and its chain is stored at other places.
+// A process stores an answer, and dies before it acks the record. The next process starts after the backend's deduplication
+// window has passed, and checkpoints the chain at different steps.
 func TestLink_AnEventThatIsStoredTwiceHasOneLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t, func(c *channel.Config) {
@@ -150,7 +150,7 @@ func TestLink_AnEventThatIsStoredTwiceHasOneLink(t *testing.T) {
 		w.Backend.(interface{ Kill() }).Kill()
 		gone, cancel := context.WithCancel(t.Context())
 		cancel()
-		_ = w.Dispatcher.Close(gone) // its record comes back
+		_ = w.Dispatcher.Close(gone) // the unacked record will be redelivered
 		w.Sleep(3 * time.Minute)
 		w.Step("http://a", FreshReply("a again"))
 		w.Backend = w.World.Store.Connect()
@@ -327,7 +327,7 @@ func TestLink_AStepThatFailsAfterItsLinkWasAnsweredIsRedrivenWithANewLink(t *tes
 			return Status(400, "no")(r)
 		})
 		w.Publish("c0", NewEvent("1"))
-		w.Sleep(62 * time.Minute) // the early answer waits no longer
+		w.Sleep(62 * time.Minute) // until the early answer has expired
 		w.Step("http://s1", Accept)
 		w.RedriveAll()
 		link := w.Links("http://s1")[1]
@@ -339,7 +339,7 @@ func TestLink_AStepThatFailsAfterItsLinkWasAnsweredIsRedrivenWithANewLink(t *tes
 	})
 }
 
-// A JobSink starts one Job for each source and id: a retry must start none, and a redrive one.
+// A JobSink starts one Job for each source and id. A retry must not start a new Job, but a redrive must.
 func TestLink_ARedriveReachesAJobSinkWithANewID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := LateWorld(t, func(c []*channel.Channel) { c[1].Subscriptions[0].Subscriber.IDPerLink = true })

@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// joiningAs is joining with names of its own: each channel and subscription begins with prefix, and has no reply.
+// joiningAs returns a two-branch Joining without a reply, whose channel and subscription names begin with prefix.
 func joiningAs(prefix string, spec *join.Spec) []*channel.Channel {
 	all := Joining(2, spec)
 	for _, c := range all {
@@ -43,7 +43,7 @@ func TestNestedJoin_JoinsNestAsDeepAsFlowsDo(t *testing.T) {
 			branch := table[len(table)-2].Subscriptions[0]
 			branch.Subscriber, branch.Calls = nil, fmt.Sprintf("ns/%d-p", depth)
 			table = append(table, joiningAs(fmt.Sprint(depth, "-"), spec)...)
-			// The nested branch is the faster one, so that each joined event has the context of the innermost.
+			// The nested branch is the faster one, so that each joined event has the context of the innermost flow.
 			own := table[len(table)-1].Subscriptions[0].Subscriber
 			own.URL += fmt.Sprint("/", depth)
 			w.Step(own.URL, After(time.Minute/time.Duration(depth+2), AnswerAs("b1")))
@@ -59,7 +59,7 @@ func TestNestedJoin_JoinsNestAsDeepAsFlowsDo(t *testing.T) {
 	})
 }
 
-// outerJoin returns an outer Sequence of s0, a Parallel that joins b0 and b1, and s2. The Sequence of s3 and s4 is there too.
+// outerJoin returns an outer Sequence of s0, a Parallel that joins b0 and b1, and s2. The table also has a Sequence of s3 and s4.
 func outerJoin(w *PayloadWorld, spec join.Spec) (table []*channel.Channel, second *channel.Subscription) {
 	c, parallel := Nested(w, channel.Always), Joining(2, &spec)
 	c[1].Subscriptions[0].Calls = "ns/p"

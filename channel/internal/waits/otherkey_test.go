@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	formerKey = "0123456789abcdef0123456789abcdef" // of each world
+	formerKey = "0123456789abcdef0123456789abcdef" // the default key of every World
 	otherKey  = "another key, which knows nothing of the former one"
 )
 
-// restartWith starts another process with a key, and lets it work for a minute.
+// restartWith restarts the dispatcher with the given signing key, and lets it work for a minute.
 func restartWith(w *PayloadWorld, key string, table []*channel.Channel) {
 	w.Sleep(time.Minute)
 	w.Stop()
@@ -80,7 +80,7 @@ func TestOtherKey_PartsOfAnotherKeyMeetOnceTheKeyIsBack(t *testing.T) {
 	})
 }
 
-// The context is that of a part, and is stored again with the joined event, which has another id.
+// The signed context comes from a part, and is stored again with the joined event, which has a different id.
 func TestOtherKey_ANestedJoinOfAnotherKeyReturnsOnceTheKeyIsBack(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -114,7 +114,7 @@ func TestOtherKey_AJoinOfAnotherKeyAnswersItsCallerAndNotThroughItsReply(t *test
 		c[0].Name = "c0"
 		c = Pausing(c, "b1")
 		w.Apply(c...)
-		// The ticket of an outer Parallel makes the context one that is needed.
+		// With an outer join in its context, the event cannot continue without that context.
 		caller := callers.Of("ns", "1")
 		w.Publish("c0", flow.Context{Caller: caller, Joins: "outer"}.On(NewEvent("1")))
 		restartWith(w, otherKey, c)
@@ -163,13 +163,13 @@ func TestOtherKey_AnEventThatHasOnlyACallerGoesOnWithAnotherKey(t *testing.T) {
 	})
 }
 
-// restartWithKeys is restartWith for the key of claims and links too, as after a new data folder.
+// restartWithKeys is like restartWith, but also replaces the key of claims and links, as a new data folder would.
 func restartWithKeys(w *PayloadWorld, key string, table []*channel.Channel) {
 	t := w.World.T
 	t.Helper()
 	claimKey := key
 	if key == formerKey {
-		claimKey = strings.Repeat("k", 32) // of each memoryPayloads
+		claimKey = strings.Repeat("k", 32) // the key of every MemoryPayloads
 	}
 	keys, err := claimcheck.NewKeys([]byte(claimKey))
 	if err == nil {
@@ -201,7 +201,7 @@ func TestOtherKey_ALargeEventOfAnotherKeyIsRedrivenWithItsData(t *testing.T) {
 			w.Publish("c0", w.Large("1", data))
 			w.Sleep(time.Minute)
 			w.Stop()
-			time.Sleep(3 * PayloadTTL) // from now on only a record keeps the payload
+			time.Sleep(3 * PayloadTTL) // past its TTL, the payload stays only because a record refers to it
 			w.Start()
 			restartWithKeys(w, otherKey, c)
 			wantLettersThatNameTheKey(w, 1)

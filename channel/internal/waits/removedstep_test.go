@@ -11,7 +11,7 @@ import (
 )
 
 func TestRemovedStep_AWaitGoesOnWhenItsStepIsRemoved(t *testing.T) {
-	// The flow loses the position of w, whose wait has to move.
+	// This edit removes the channel that w had, so the wait has to move.
 	without := func() []*channel.Channel {
 		lost := Lettered("awz")[2]
 		lost.Draining, lost.Subscriptions[0].Subscriber.URL, lost.Subscriptions[0].AnswersWithin = true, "http://w", 10*time.Minute

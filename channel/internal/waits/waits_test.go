@@ -227,7 +227,7 @@ func TestWaits_AnEventThatOnlyLooksJoinedIsNotTakenForOne(t *testing.T) {
 			w.Publish("broker", forged("/ns/ship"))
 			w.WantJoined(time.Minute)
 			w.Publish("broker", OfOrder("1", "paid", "7"))
-			w.WantJoined(10*time.Minute, "7 1 forged", "7 1 forged") // the true one is known after its wait in a side log
+			w.WantJoined(10*time.Minute, "7 1 forged", "7 1 forged") // the real joined event is still recognised when it is retried
 			w.RedriveAll()
 			w.WantJoined(time.Second, "7 1 forged", "7 1 forged", "7 1 forged")
 		})
@@ -291,7 +291,7 @@ func TestWaits_ALinkNeverOpensAgain(t *testing.T) {
 	}
 }
 
-// afterDays lets days pass without a process, whose ticks would take long, and sweeps the payload store.
+// afterDays stops the process, lets days pass, sweeps the payload store, and restarts. Days of a process's ticks would be slow.
 func afterDays(w *PayloadWorld, days time.Duration, table []*channel.Channel) {
 	w.Stop()
 	w.Sleep(days * 24 * time.Hour)
@@ -323,7 +323,7 @@ func TestWaits_ALocationIsTrueForAsLongAsItsRunLasts(t *testing.T) {
 			t.Errorf("after the answer has expired the caller has %q", got)
 		}
 		for o := range w.Blobs.List(t.Context(), "") {
-			if !strings.Contains(o.Name, "/joined-") { // the memo of the new process
+			if !strings.Contains(o.Name, "/joined-") { // the new process stores its own note of finished joins
 				t.Errorf("%s is left", o.Name)
 			}
 		}

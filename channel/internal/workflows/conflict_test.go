@@ -11,10 +11,10 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// bank charges once for each key, and says 409 while it does.
+// bank is a step that charges once for each idempotency key, and answers 409 while that charge is in progress.
 type bank struct {
-	first func(*egress.Request) egress.Result // ends its very first request
-	takes time.Duration                       // that request's work
+	first func(*egress.Request) egress.Result // handles the very first request
+	takes time.Duration                       // how long the first charge stays in progress
 
 	mu        sync.Mutex
 	done      map[string]time.Time
@@ -44,7 +44,7 @@ func (b *bank) charges() (keys, conflicts int) {
 	return len(b.done), b.conflicts
 }
 
-// bankWorld runs a workflow with the targets bank, quick and end, of which it calls the last after the tasks.
+// bankWorld starts a run that executes tasks and then calls "end". The tasks may call the targets "bank" and "quick".
 func bankWorld(t *testing.T, b *bank, tasks string) (*PayloadWorld, *channel.Channel) {
 	w := NewPayloadWorld(t)
 	w.World.Step("http://bank", b.serve)

@@ -36,7 +36,7 @@ func newHaltsWorld(t *testing.T) (*PayloadWorld, *halts) {
 	return w, h
 }
 
-// It runs on the real clock, as a simulated one stands still while a run computes.
+// This test uses the real clock, because simulated time stands still while a run computes.
 func TestCPUQueue_RunawaysInAllPlacesGiveWayToASmallRun(t *testing.T) {
 	w, h := newHaltsWorld(t)
 	defer w.Crash()

@@ -19,20 +19,20 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
-// mortalWorld is a world whose process dies: it loses its backend and its payload store at once.
+// mortalWorld is a world whose process can be killed, which cuts off both its backend and its payload store.
 type mortalWorld struct {
 	*World
 	payloads *MemoryPayloads
 	channels []*channel.Channel
 	dead     atomic.Bool
-	noted    atomic.Int64 // computings, in this life
-	diesIn   atomic.Int64 // the computing that it does not survive; 0: none
+	noted    atomic.Int64 // computations that the crash watch has recorded in this process
+	diesIn   atomic.Int64 // number of the computation that kills the process, or 0
 }
 
 func newMortalWorld(t *testing.T, channels ...*channel.Channel) *mortalWorld {
 	p := NewPayloadWorld(t)
 	w := &mortalWorld{World: p.World, payloads: p.MemoryPayloads, channels: channels}
-	var open sync.Map // the notes that are written, and not taken back
+	var open sync.Map // names of the notes that mark a computation in progress
 	p.Blobs.SetPlan(func(op faultstore.Op, name string) error {
 		if strings.Contains(name, "/computing-") && !strings.HasSuffix(name, "stopped") && (op == faultstore.Put || op == faultstore.Delete) {
 			if _, ends := open.LoadAndDelete(name); !ends && !w.dead.Load() {
@@ -55,7 +55,7 @@ func (w *mortalWorld) die() {
 	w.Backend.(*membackend.Backend).Kill()
 }
 
-// again starts the next process a minute later, and lets it work for a while.
+// again starts the next process a minute later, and lets it run for the given duration.
 func (w *mortalWorld) again(works time.Duration) {
 	ended, end := context.WithCancel(context.Background())
 	end()
@@ -103,7 +103,7 @@ func TestCrashWatch_ARunThatEndsThreeProcessesBecomesADeadLetterAndIsRedriven(t 
 					t.Fatalf("got the dead letters %+v", letters)
 				}
 				w.diesIn.Store(0)
-				before := len(w.Called("http://last")) // a dead process could still call
+				before := len(w.Called("http://last")) // the killed processes may have called it too
 				w.RedriveAll()
 				time.Sleep(time.Minute)
 				if w.WantLetters(); len(w.Called("http://last")) != before+1 {
@@ -114,7 +114,7 @@ func TestCrashWatch_ARunThatEndsThreeProcessesBecomesADeadLetterAndIsRedriven(t 
 	}
 }
 
-// Each process has more to replay than the last, so the deadly computing has another number each time.
+// Each process replays more than the previous one, so the fatal computation has a different number each time.
 func TestCrashWatch_AnAnswerThatEndsEachProcessCondemnsItsRunHoweverMuchIsReplayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newMortalWorld(t, WorkflowChannel(t, "ns", "w", "a: "+CallOf("quick")+", b: "+CallOf("dies"), "quick", "dies"))
@@ -123,7 +123,7 @@ func TestCrashWatch_AnAnswerThatEndsEachProcessCondemnsItsRunHoweverMuchIsReplay
 		w.Step("http://quick", Accept)
 		w.Step("http://dies", func(r *egress.Request) egress.Result {
 			first()
-			w.diesIn.Store(w.noted.Load() + 2) // the answer is delivered, and then the run advances
+			w.diesIn.Store(w.noted.Load() + 2) // one computation takes the answer, and the next advances the run
 			return Accept(r)
 		})
 		w.Publish("w", InputOf("a", "{}"))

@@ -27,7 +27,8 @@ const (
 		"b: {call: event, with: {target: show, event: {type: t, data: '${ $workflow.input }'}}}"
 )
 
-// filmWorld has a workflow that keeps its input. The step cut answers with the first half of its data, and show remembers the data that it gets.
+// filmWorld has a workflow that keeps its input as a file. The step "cut" returns the first half of its data, and the step "show"
+// records the data that it receives.
 type filmWorld struct {
 	*PayloadWorld
 	c     *channel.Channel
@@ -57,7 +58,7 @@ func (w *filmWorld) begin(others ...*channel.Channel) {
 	w.Sleep(time.Minute)
 }
 
-// pass lets 27 hours, and so the time of payloads, go by, with a sweeper at work.
+// pass lets 27 hours pass, which exceeds the payload TTL, and sweeps the store every hour.
 func (w *filmWorld) pass(others ...*channel.Channel) {
 	for range 27 {
 		w.Sleep(time.Hour)
@@ -164,7 +165,7 @@ func TestFiles_FilesLiveAsLongAsTheirRun(t *testing.T) {
 	}
 }
 
-// smallStore says how much of its size is free, and fails the test when it has too much.
+// smallStore reports its free space from a fixed size, and fails the test if its payloads exceed that size.
 type smallStore struct {
 	claimcheck.Store
 	t    *testing.T
@@ -240,7 +241,7 @@ func TestFiles_AnOldDeadLetterKeepsItsPayloadsOnAnotherBackend(t *testing.T) {
 	})
 }
 
-// same stores the data of e as the HTTP client does with an answer.
+// same returns an answer with e's data, stored as the HTTP client stores an unchanged answer.
 func (w *filmWorld) same(e *event.Event) *event.Event {
 	answer := NewEvent("same")
 	p, err := w.Claims.Store(w.World.T.Context(), event.Incoming{Owner: "ns/c0", ContentType: "image/png", Head: w.film, Length: e.Size(), Same: e.Payload})
@@ -250,7 +251,7 @@ func (w *filmWorld) same(e *event.Event) *event.Event {
 	return answer
 }
 
-// wantNoFiles leaves out the stored runs, which are payloads too at so low a threshold.
+// wantNoFiles checks that no file is left. It ignores small payloads, which at this low threshold include stored runs.
 func (w *filmWorld) wantNoFiles() {
 	w.World.T.Helper()
 	for o, err := range w.Blobs.List(w.World.T.Context(), "payload/") {
@@ -285,7 +286,7 @@ func TestFiles_CountAgainstTheQuotaAsTheyAreInflated(t *testing.T) {
 		if w.Sleep(15 * time.Minute); len(w.Called("http://show")) != 2 {
 			t.Errorf("%d runs have begun at once, want the 2 that fit", len(w.Called("http://show")))
 		}
-		w.Payload("ns/c0", make([]byte, 200_000)) // Nothing frees this one.
+		w.Payload("ns/c0", make([]byte, 200_000)) // exceeds the quota, and is never freed
 		w.Sleep(time.Hour)
 		if letters := w.AllLetters(); len(w.shown) != 5 || len(letters) != 1 || !strings.Contains(letters[0].Reason, "quotas.payloads") {
 			t.Errorf("%d runs have completed, and the dead letters are %+v", len(w.shown), letters)
@@ -314,7 +315,7 @@ func TestQuota_ThrottlesSmallEventsWithLargeAnswers(t *testing.T) {
 				t.Fatal(err)
 			}
 			for i := range events {
-				w.Sleep(121 * time.Second) // until an answer that was read is deleted: waiting events would take its room all at once
+				w.Sleep(121 * time.Second) // until the last answer that was read is deleted; queued events would all take its space at once
 				w.Publish("c0", NewEvent(strconv.Itoa(i)))
 			}
 			if w.Sleep(10 * time.Minute); len(w.Called("http://cut")) > 4 || w.Dispatcher.Room(c0) == nil {

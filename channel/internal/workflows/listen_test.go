@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// hearOrder listens for an event with the run's order, and tells the step "end" of its id.
+// hearOrder listens for an event that matches the run's order number, and sends that event's id to the step "end".
 const hearOrder = `{do: [hear: {listen: {read: envelope, to: {one: {with: {type: 't|u'}, correlate: {it: {from: .data.order, expect: '${ $workflow.input.order }'}}}}}},
   tell: {call: event, with: {target: end, event: {type: t, data: '${ .[0].id }'}}}]}`
 
@@ -53,7 +53,7 @@ func listeningTest(t *testing.T, name, tasks string, test func(*listeningWorld))
 	})
 }
 
-// order starts a run at "w", or sends an event to "b".
+// order posts an event with an order number: to "w" to start a run, or to the Broker "b".
 func (w *listeningWorld) order(to, id, order string) {
 	w.Publish(to, InputOf(id, `{"order":`+order+"}"))
 	time.Sleep(5 * time.Second)
@@ -80,7 +80,7 @@ func (w *listeningWorld) wantHeard(want ...string) {
 }
 
 func TestListen_AnEventThatComesTwiceDoesNotWakeTheNextRun(t *testing.T) {
-	// r is a new run, e the same event, and - a crash.
+	// In each history, "r" starts a run, "e" posts the same event, and "-" crashes the process.
 	for _, history := range []string{"reer", "rere", "erre", "erer", "eerr", "re-er", "er-re"} {
 		for _, spelling := range []string{"7", "7.0"} {
 			listeningTest(t, history+" "+spelling, "a: "+hearOrder, func(w *listeningWorld) {

@@ -90,7 +90,7 @@ func TestRetry_AWaitForAPlaceFailsNoCall(t *testing.T) {
 	a := CallOf("a")
 	for name, tt := range map[string]struct {
 		task         string
-		runs, places int
+		runs, slots  int
 		takes        time.Duration
 		sent, caught int64
 	}{
@@ -104,7 +104,7 @@ func TestRetry_AWaitForAPlaceFailsNoCall(t *testing.T) {
 		Bubble(t, name, func(t *testing.T) {
 			var sent, caught atomic.Int64
 			client := egress.New(egress.Config{
-				MaxConnsPerHost: tt.places,
+				MaxConnsPerHost: tt.slots,
 				Proxy:           func(*http.Request) (*url.URL, error) { return nil, nil },
 				Dial: func(_ context.Context, _, address string) (net.Conn, error) {
 					if strings.HasPrefix(address, "caught") {

@@ -62,7 +62,7 @@ func TestShares_TheRunsOfOneWorkflowLeaveRoomForItsNeighboursAndOtherNamespaces(
 	}
 }
 
-// faults counts the runs that have failed at the limit of breadth.
+// faults counts the runs that have failed by exceeding MaxBreadth.
 type faults struct {
 	*World
 	n atomic.Int64

@@ -16,23 +16,23 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// While the payload store is away, work that needs it waits and says so. Other work goes on.
+// While the payload store is down, work that needs it waits and logs the reason. Other work continues.
 
-// sayings is a log that several goroutines may write.
-type sayings struct {
+// syncLog is a log buffer that is safe for concurrent use.
+type syncLog struct {
 	mu   sync.Mutex
 	text strings.Builder
 }
 
-func (s *sayings) Write(p []byte) (int, error) {
+func (s *syncLog) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.text.Write(p)
 }
 
-func (s *sayings) configure(c *channel.Config) { c.Logger = slog.New(slog.NewTextHandler(s, nil)) }
+func (s *syncLog) configure(c *channel.Config) { c.Logger = slog.New(slog.NewTextHandler(s, nil)) }
 
-func (s *sayings) wantWaiting(t *testing.T) {
+func (s *syncLog) wantWaiting(t *testing.T) {
 	t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -46,7 +46,7 @@ func (s *sayings) wantWaiting(t *testing.T) {
 
 func TestStoreOutage_AnInnerWorkflowRunsOnceHoweverLongThePayloadStoreIsAway(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
-		var log sayings
+		var log syncLog
 		w := NewPayloadWorld(t, log.configure)
 		defer w.Stop()
 		Check(w.Dispatcher.Tune(channel.Tuning{Threshold: 64 << 10}))
@@ -78,7 +78,7 @@ func TestStoreOutage_NoLinkIsHandedOutWhileThePayloadStoreIsAway(t *testing.T) {
 		"by a run":  WorkflowChannel(t, "ns", "c0", AsksA, "a"),
 	} {
 		Bubble(t, name, func(t *testing.T) {
-			var log sayings
+			var log syncLog
 			w := NewPayloadWorld(t, log.configure)
 			defer w.Stop()
 			w.Step("http://a", Accept)
@@ -121,7 +121,7 @@ func TestStoreOutage_OnlyNamespacesWithCancellationsWaitForThePayloadStoreAtTheS
 			}
 			w.Blobs.Down(claimcheck.ErrUnavailable)
 			w.Stop()
-			var log sayings
+			var log syncLog
 			w.Start(log.configure, func(c *channel.Config) { c.Claims = w.Claims })
 			w.Apply(table(false)...)
 			w.Sleep(5 * time.Second)

@@ -522,30 +522,6 @@ func TestChain_AReplyToAChannelThatIsGoneRunsAgainByTheNewTable(t *testing.T) {
 	})
 }
 
-func TestChain_ObservedFollowsTheOldestTableHeld(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := NewWorld(t)
-		defer w.Stop()
-		release := make(chan struct{})
-		w.Step("http://s0", func(*egress.Request) egress.Result {
-			<-release
-			return egress.Result{Status: 202}
-		})
-		first := w.Apply(Sequence(1, channel.Never, nil)...)
-		w.Publish("c0", NewEvent("1"))
-		synctest.Wait()
-		second := w.Apply(Sequence(1, channel.Never, nil)...)
-		if got := w.Dispatcher.Observed(); got != first {
-			t.Errorf("observed %d while an attempt by table %d is under way", got, first)
-		}
-		close(release)
-		synctest.Wait()
-		if got := w.Dispatcher.Observed(); got != second {
-			t.Errorf("observed %d, want %d", got, second)
-		}
-	})
-}
-
 func TestChain_EventsOfOneKeyStartInLogOrderAndOthersPassThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)

@@ -147,37 +147,6 @@ func TestStatus_TheAgeOfTheOldestEventGoesOnThroughRetries(t *testing.T) {
 	})
 }
 
-// An event counts for the step that is processing it, although its record is still in the first step's log.
-func TestStatus_TheStepThatHasAnEventIsBusyWithIt(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := NewWorld(t)
-		defer w.Stop()
-		answer := make(chan struct{})
-		w.Step("http://s0", PassOn(0))
-		w.Step("http://s1", func(r *egress.Request) egress.Result {
-			r.Called.Store(time.Now().UnixNano())
-			<-answer
-			return egress.Result{Status: 202}
-		})
-		w.Apply(Sequence(2, channel.Always, nil)...)
-		w.Publish("c0", NewEvent("a"))
-		synctest.Wait()
-		began := time.Now()
-		time.Sleep(12 * time.Second)
-		first, second := w.Status("seq-0"), w.Status("seq-1")
-		if first.Here() != 0 || !first.Unsettled.Oldest.IsZero() {
-			t.Errorf("the first step has %d events, since %v", first.Here(), first.Unsettled.Oldest)
-		}
-		if second.Here() != 1 || second.Attempts != 1 || !second.Since.Equal(began) || !second.Unsettled.Oldest.Equal(began) ||
-			!second.Until.Equal(began.Add(channel.DefaultAttemptTimeout)) {
-			t.Errorf("the second step has %d events: %+v", second.Here(), second)
-		}
-		close(answer)
-		synctest.Wait()
-	})
-}
-
 // A hanging call is visible while it is in flight, before any hop is reported for it.
 func TestStatus_AttemptsUnderWayAreKnown(t *testing.T) {
 	t.Parallel()
@@ -197,6 +166,15 @@ func TestStatus_AttemptsUnderWayAreKnown(t *testing.T) {
 		synctest.Wait()
 		began := time.Now()
 		time.Sleep(12 * time.Second)
+		// The events count for the step that is processing them, although their records are in the first step's log.
+		first, second := w.Status("seq-0"), w.Status("seq-1")
+		if first.Here() != 0 || !first.Unsettled.Oldest.IsZero() {
+			t.Errorf("the first step has %d events, since %v", first.Here(), first.Unsettled.Oldest)
+		}
+		if second.Here() != 2 || second.Attempts != 2 || !second.Since.Equal(began) || !second.Unsettled.Oldest.Equal(began) ||
+			!second.Until.Equal(began.Add(channel.DefaultAttemptTimeout)) {
+			t.Errorf("the second step has %d events: %+v", second.Here(), second)
+		}
 		var at []string
 		w.Dispatcher.UnderWay(func(u *channel.UnderWay) {
 			at = append(at, u.Event.ID+" at "+u.Subscription.Name)

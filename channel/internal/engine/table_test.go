@@ -73,6 +73,9 @@ func TestTable_AChainHoldsTheTableForTheChannelsThatItMayReach(t *testing.T) {
 			}
 			time.Sleep(time.Hour)
 			wantObserved(w, 0, nil, append(tt.old, tt.others...))
+			if got, want := w.Dispatcher.Observed(), w.Dispatcher.Epoch(); got != want {
+				t.Errorf("observed %d in the end, want %d", got, want)
+			}
 		})
 	}
 }

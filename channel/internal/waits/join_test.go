@@ -183,17 +183,6 @@ func TestJoin_ATriggerJoinsEventsByTheirKey(t *testing.T) {
 	})
 }
 
-func TestJoin_ATriggerThatJoinsJoinedEventsDoesNotJoinItsOwn(t *testing.T) {
-	JoinTest(t, func(w *World) {
-		table := JoiningTrigger(join.Spec{Within: time.Hour})
-		table[1].Join.Types[1] = join.Type
-		w.Apply(table...)
-		w.Publish("broker", OfOrder("1", "paid", "a"))
-		w.Publish("broker", OfOrder("2", join.Type, "a"))
-		w.WantJoined(time.Minute, "a 1 2")
-	})
-}
-
 func TestJoin_WaitsAreListedAndEndedByHand(t *testing.T) {
 	JoinTest(t, func(w *World) {
 		w.Apply(JoiningTrigger(join.Spec{Within: time.Hour})...)

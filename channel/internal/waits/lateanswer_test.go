@@ -136,18 +136,6 @@ func TestLateAnswer_AWaitForALateAnswerIsEndedByHand(t *testing.T) {
 	})
 }
 
-func TestLateAnswer_TheLinkOfAStepThatHasFailedForGoodIsOver(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w, _ := LateWorld(t)
-		defer w.Stop()
-		w.Step("http://s1", Status(400, "no"))
-		w.Publish("c0", NewEvent("1"))
-		if state := w.Open(w.Links("http://s1")[0]).State; state != channel.LinkOver {
-			t.Errorf("the link is %q", state)
-		}
-	})
-}
-
 func TestLateAnswer_AnswersThatCameInTimeCountHoweverLongTheyWaitInTheInbox(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const events = 3 * channel.DefaultWindow

@@ -20,8 +20,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-func TestLink_TheLinkOfAStepThatHasAnsweredAtOnceIsOver(t *testing.T) {
-	for name, step := range map[string]func(*egress.Request) egress.Result{"with an event": FreshReply("now"), "without": Reply(func(*event.Event) *event.Event { return nil })} {
+func TestLink_IsOverIfItsStepAnswersAtOnceOrFails(t *testing.T) {
+	for name, step := range map[string]func(*egress.Request) egress.Result{
+		"an event":  FreshReply("now"),
+		"no event":  Reply(func(*event.Event) *event.Event { return nil }),
+		"a failure": Status(400, "no"),
+	} {
 		Bubble(t, name, func(t *testing.T) {
 			w, _ := LateWorld(t)
 			defer w.Stop()
@@ -32,21 +36,6 @@ func TestLink_TheLinkOfAStepThatHasAnsweredAtOnceIsOver(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestLink_AStepsErrorDoesNotGiveItsLinkAway(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w, _ := LateWorld(t)
-		defer w.Stop()
-		w.Step("http://s1", func(r *egress.Request) egress.Result {
-			return Status(400, "cannot mail "+r.Event.Get(channel.LinkAttribute))(r)
-		})
-		w.Publish("c0", NewEvent("1"))
-		w.Sleep(time.Minute)
-		if l := w.AllLetters(); len(l) != 1 || l[0].Answer != "cannot mail "+LinkBase+channel.LateAnswerPath+"xxxxx" {
-			t.Errorf("the dead letters are %+v", l)
-		}
-	})
 }
 
 func endWaits(w *PayloadWorld, why join.Reason) {
@@ -294,13 +283,15 @@ func TestLink_ARunThatWorksOutsideItsMailboxIsNotLost(t *testing.T) {
 	})
 }
 
-func TestLink_AStepsErrorDoesNotGivePiecesOfItsLinkAway(t *testing.T) {
+func TestLink_IsRedactedFromItsStepsError(t *testing.T) {
+	const beforeToken = "cannot mail " + LinkBase + channel.LateAnswerPath
 	for name, c := range map[string]struct {
 		quote func(token string) string
 		want  string
 	}{
-		"cut off": {func(token string) string { return "no " + token[:len(token)-2] }, "no xxxxx"},
-		"wrapped": {func(token string) string { return token[:40] + "=" + token[40:] + " bounced" }, "xxxxx=xxxxx bounced"},
+		"complete": {func(token string) string { return beforeToken + token }, beforeToken + "xxxxx"},
+		"cut off":  {func(token string) string { return "no " + token[:len(token)-2] }, "no xxxxx"},
+		"wrapped":  {func(token string) string { return token[:40] + "=" + token[40:] + " bounced" }, "xxxxx=xxxxx bounced"},
 	} {
 		Bubble(t, name, func(t *testing.T) {
 			w, _ := LateWorld(t)

@@ -15,7 +15,7 @@ import (
 
 // Triggers with random filters answer with events of other types, while steps fail, the backend fails and processes die. In the
 // end, each Trigger must have received every matching event and answer, or have a dead letter for it.
-func TestNoTriggerMissesAnEventInAnySimulatedHistory(t *testing.T) {
+func TestBroker_NoTriggerMissesAnEventInAnySimulatedHistory(t *testing.T) {
 	n := uint64(seeds / 2)
 	if RaceEnabled || testing.Short() {
 		n = seedsShort / 2

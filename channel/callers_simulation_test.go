@@ -21,7 +21,7 @@ import (
 //   - Each caller receives its answer, or can look it up later. A caller that chose its token can always look it up.
 //   - The answer is the last step's reply to the caller's own event, or names a step at which the event has failed.
 //   - Each step receives the carried attribute and, for a large event, a working link to the original data.
-func TestEachCallerFindsItsAnswerInAnySimulatedHistory(t *testing.T) {
+func TestCaller_FindsItsAnswerInAnySimulatedHistory(t *testing.T) {
 	Simulate(t, 2*PayloadSeeds(), func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
 		s.callers = &simulatedCallers{s: s}

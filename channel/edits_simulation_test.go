@@ -19,7 +19,7 @@ import (
 // This test edits a Sequence or Parallel at random while its events are in slow calls, wait for a failing or paused step, or are
 // delayed, dead-lettered, redriven or replayed. It checks only the rule of docs/flows.md: an event passes each step that stayed
 // in the flow exactly once, with one idempotency key. The steps' order must match a version that was in force during the run.
-func TestEventsFindTheirStepInAnySimulatedEdit(t *testing.T) {
+func TestEdits_EventsFindTheirStepInAnySimulatedEdit(t *testing.T) {
 	n := uint64(200)
 	if RaceEnabled || testing.Short() {
 		n = 30

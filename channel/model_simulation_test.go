@@ -38,7 +38,7 @@ import (
 // Random trees of Sequences, Parallels, joins, Triggers, late answers and nested flows must behave like a sequential interpreter.
 // Meanwhile one or two dispatchers are killed and stopped, flows are edited, orders are posted twice and cancelled, the backend
 // or the payload store is down, and an operator intervenes (see model_operator_test.go).
-func TestFlowsDoWhatTheModelSays(t *testing.T) {
+func TestDispatcher_FlowsDoWhatTheModelSays(t *testing.T) {
 	n := uint64(200)
 	if RaceEnabled || testing.Short() {
 		n = 30

@@ -18,7 +18,7 @@ import (
 
 // The guarantees that simulation_test.go checks must also hold while all logs and their side logs move between two backends. A
 // second dispatcher, which is never killed, works on the same channels.
-func TestNoEventIsLostInMovesInAnySimulatedHistory(t *testing.T) {
+func TestLogMove_LosesNoEventInAnySimulatedHistory(t *testing.T) {
 	n := uint64(600)
 	if RaceEnabled || testing.Short() {
 		n = 120

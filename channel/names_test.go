@@ -13,7 +13,7 @@ import (
 )
 
 // hack/check-api does not look into packages under internal/, so it would miss a change to a released type that is defined there.
-func TestReleasedTypesKeepTheirFieldsAndMethods(t *testing.T) {
+func TestReleasedTypes_KeepTheirFieldsAndMethods(t *testing.T) {
 	var members []string
 	for _, pointer := range []any{
 		new(channel.Cancellation), new(channel.CancelledWait), new(channel.DropNotice), new(channel.JoinObserver), new(channel.JoinStatus),

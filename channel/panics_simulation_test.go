@@ -18,7 +18,7 @@ import (
 )
 
 // This simulation adds panics in the sender, the pods, the observer and the backend to all other faults.
-func TestPanicsCostOnlyTheirOwnEventsInAnySimulatedHistory(t *testing.T) {
+func TestPanics_AffectOnlyTheirOwnEventsInAnySimulatedHistory(t *testing.T) {
 	before := panics.Count()
 	t.Cleanup(func() {
 		if panics.Count() == before {

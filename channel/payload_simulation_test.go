@@ -38,7 +38,7 @@ type simulatedPayloads struct {
 
 // This test adds large events and a failing payload store to the basic simulation. In the end, each accepted event must have
 // arrived somewhere with its original data, and the store must be empty.
-func TestNoPayloadIsLostInAnySimulatedHistory(t *testing.T) {
+func TestPayload_IsNotLostInAnySimulatedHistory(t *testing.T) {
 	Simulate(t, PayloadSeeds(), func(t *testing.T, seed uint64) {
 		newSimulation(t, seed).runWithPayloads()
 	})

@@ -26,7 +26,7 @@ func publishAsIngress(w *World, ctx context.Context, id string) error {
 	return w.Dispatcher.Publish(ctx, v.ByName("ns", "c0"), NewEvent(id))
 }
 
-func TestAStoreThatIsAwayForSecondsRefusesNoEvent(t *testing.T) {
+func TestPublish_RetriesThroughAShortOutage(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
 		away, gone time.Duration // when the store recovers, and when the client gives up; 0 means never
@@ -85,7 +85,7 @@ func (b hangingBackend) Publish(ctx context.Context, log string, r *backend.Reco
 	return errors.Join(ctx.Err(), backend.ErrUnavailable)
 }
 
-func TestTheSenderWaitsNoLongerForAStoreThatHangs(t *testing.T) {
+func TestPublish_TimesOutIfTheBackendHangs(t *testing.T) {
 	for _, name := range []string{"c0", "b"} {
 		synctest.Test(t, func(t *testing.T) {
 			w := NewWorld(t, func(c *channel.Config) { c.Backend = hangingBackend{c.Backend} })
@@ -110,7 +110,7 @@ func TestTheSenderWaitsNoLongerForAStoreThatHangs(t *testing.T) {
 
 // A broker restarts without its data while events are in flight. New events must still be stored and delivered, and so must the
 // answer of a call that was in flight.
-func TestLogsThatTheBrokerHasLostAreMadeAnew(t *testing.T) {
+func TestPublish_RecreatesLogsThatTheBrokerHasLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -142,7 +142,7 @@ func TestLogsThatTheBrokerHasLostAreMadeAnew(t *testing.T) {
 	})
 }
 
-func TestAFullStoreRefusesAtOnce(t *testing.T) {
+func TestPublish_FailsAtOnceIfTheBackendIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		full := membackend.New(membackend.Options{MaxBytes: 1})
 		w := NewWorld(t, func(c *channel.Config) { c.Backend = full })
@@ -163,7 +163,7 @@ func TestAFullStoreRefusesAtOnce(t *testing.T) {
 // outage is how long restartServer leaves the server down. A publish must keep retrying for longer than this.
 const outage = 3500 * time.Millisecond
 
-func TestARestartOfTheServerRefusesNoEvent(t *testing.T) {
+func TestPublish_RetriesThroughANATSRestart(t *testing.T) {
 	t.Parallel()
 	server := brokertest.Start(t)
 	b, err := natsbackend.Connect(t.Context(), natsbackend.Config{URL: "nats://" + server.Address})

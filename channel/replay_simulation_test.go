@@ -14,7 +14,7 @@ import (
 
 // Without faults, exactly the events delivered to the first step are retained. With faults, all retained events can still be
 // replayed, and the replay loses no event.
-func TestWhatEndedWellCanBeReplayedInAnySimulatedHistory(t *testing.T) {
+func TestReplay_ResendsDeliveredEventsInAnySimulatedHistory(t *testing.T) {
 	n := uint64(300)
 	if RaceEnabled || testing.Short() {
 		n = 60
@@ -52,7 +52,7 @@ func TestWhatEndedWellCanBeReplayedInAnySimulatedHistory(t *testing.T) {
 }
 
 // If processes die during a redrive, each dead letter is either delivered or still stored.
-func TestNoDeadLetterIsLostWhileItIsSentAgain(t *testing.T) {
+func TestRedrive_LosesNoDeadLetterInAnySimulatedHistory(t *testing.T) {
 	n := uint64(300)
 	if RaceEnabled || testing.Short() {
 		n = 60

@@ -19,6 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
+	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
@@ -46,7 +47,7 @@ const (
 //     order of a partitionkey").
 //   - If only steps fail, each step runs once, with exactly the attempts that its policy allows ("The short circuit changes
 //     nothing but the time").
-func TestNoEventIsLostInAnySimulatedHistory(t *testing.T) {
+func TestEngine_NoEventIsLostInAnySimulatedHistory(t *testing.T) {
 	n := uint64(seeds)
 	if RaceEnabled || testing.Short() {
 		n = seedsShort
@@ -630,4 +631,50 @@ func sum(m map[string]int) (n int) {
 		n += c
 	}
 	return n
+}
+
+func TestIntent_NoSimulatedHistoryRepeatsACallOrLosesAnEvent(t *testing.T) {
+	Simulate(t, 60, func(t *testing.T, seed uint64) {
+		s, payloads := newSimulation(t, seed), NewMemoryPayloads(t)
+		s.adjust = func(c *channel.Config) { c.Claims = payloads.Claims }
+		for _, c := range s.table {
+			c.Subscriptions[0].Policy.Delay %= 3 * time.Second // copies of an event are recognised for an hour
+		}
+		at := s.r.IntN(s.length)
+		step := s.table[at].Subscriptions[0]
+		step.Unrepeatable, step.Policy.Retry = true, int(seed/3%2)
+		s.run()
+		for id := range s.at[at].first {
+			if calls := s.at[at].answered[id] + len(s.at[at].failed[id]); calls > 1+step.Policy.Retry {
+				t.Errorf("seed %d: step %d has %d retries, and has got event %s %d times", seed, at, step.Policy.Retry, id, calls)
+			}
+		}
+	})
+}
+
+// The guarantees of the basic simulation, including per-key order, must also hold for logs with several partitions.
+func TestPartitions_LoseNoEventInAnySimulatedHistory(t *testing.T) {
+	n := uint64(600)
+	if RaceEnabled || testing.Short() {
+		n = 120
+	}
+	Simulate(t, n, func(t *testing.T, seed uint64) {
+		s := newSimulation(t, seed)
+		for i, c := range s.table {
+			c.Partitions = 1 + (int(seed)+i)%4
+		}
+		s.between = func(b backend.Backend) backend.Backend {
+			all := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
+			if err := all.Add("a", b); err != nil {
+				t.Error(err)
+			}
+			for _, c := range s.table {
+				if err := all.Set(c.Log().Name, swapbackend.Place{Home: "a", Ordered: c.Ordered, Partitions: c.Partitions}); err != nil {
+					t.Error(err)
+				}
+			}
+			return all
+		}
+		s.run()
+	})
 }

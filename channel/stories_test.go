@@ -298,7 +298,7 @@ func inPodWith(step int, wrong Trouble) func(*story) {
 }
 
 // The step's first answer is lost before it is stored, so the step is called again with the same link.
-func TestALinkOpensAgainIfItsStepIsCalledAgain(t *testing.T) {
+func TestLink_ReopensIfItsStepIsCalledAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStory(t)
 		defer s.Stop()

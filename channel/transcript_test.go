@@ -28,7 +28,7 @@ import (
 var update = flag.Bool("update", false, "write the transcripts of the stories anew")
 
 // This test compares the attempts, stored records and endings of each scenario with its golden transcript.
-func TestStories(t *testing.T) {
+func TestStories_MatchTheirTranscripts(t *testing.T) {
 	all := maps.Clone(stories)
 	maps.Copy(all, workflowStories)
 	for name, scenario := range all {

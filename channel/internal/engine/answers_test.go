@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-func TestAnswers_AnswersWaitForAPayloadStoreThatIsFull(t *testing.T) {
+func TestAnswers_WaitForAFullPayloadStore(t *testing.T) {
 	for want, step := range map[string]func(*egress.Request) egress.Result{"good": FreshReply("good"), "s0 answered 400": Status(400, "no")} {
 		Bubble(t, want, func(t *testing.T) {
 			w := NewPayloadWorld(t)
@@ -39,7 +39,7 @@ func TestAnswers_AnswersWaitForAPayloadStoreThatIsFull(t *testing.T) {
 }
 
 // The answer's URL must not respond 404, because the caller would then post the event again.
-func TestAnswers_AnEventThatIsAcceptedWhileThePayloadStoreIsFullIsKnownAtItsLocation(t *testing.T) {
+func TestAnswers_ArePendingIfAcceptedWhileThePayloadStoreIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -61,7 +61,7 @@ func TestAnswers_AnEventThatIsAcceptedWhileThePayloadStoreIsFullIsKnownAtItsLoca
 	})
 }
 
-func TestAnswers_ARequestAtTheLocationGetsTheAnswerOfItsOwnProcessAtOnce(t *testing.T) {
+func TestAnswers_ReachARequestInTheSameProcessAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const call = 12345 * time.Millisecond
 		w := NewPayloadWorld(t)

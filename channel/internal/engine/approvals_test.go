@@ -18,7 +18,7 @@ func forwarder(namespace, log string) *channel.Channel {
 	}}}
 }
 
-func TestBroker_DropsASendersAnswerOnlyIfATriggerAnswersLate(t *testing.T) {
+func TestApproval_ABrokerDropsASendersChoiceOnlyIfATriggerAnswersLate(t *testing.T) {
 	for name, tt := range map[string]struct {
 		within  time.Duration
 		through string // the namespace of a forwarder
@@ -55,7 +55,7 @@ func TestBroker_DropsASendersAnswerOnlyIfATriggerAnswersLate(t *testing.T) {
 	}
 }
 
-func TestSequence_AFlowOfAnotherNamespaceCannotSkipItsApproval(t *testing.T) {
+func TestApproval_CannotBeSkippedFromAnotherNamespace(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -69,7 +69,7 @@ func TestSequence_AFlowOfAnotherNamespaceCannotSkipItsApproval(t *testing.T) {
 	})
 }
 
-func TestSequence_CarriesNoSendersAnswerPastAnInnerApproval(t *testing.T) {
+func TestApproval_InAnInnerFlowDropsTheSendersCarriedChoice(t *testing.T) {
 	for within, want := range map[time.Duration]string{0: "s4[{answer approved}]", time.Hour: "s4[]"} {
 		Bubble(t, within.String(), func(t *testing.T) {
 			w := NewPayloadWorld(t)

@@ -62,7 +62,7 @@ func take(t *testing.T, b backend.Backend, log string) {
 	}
 }
 
-func TestBacklog_HasWhatWasSetAside(t *testing.T) {
+func TestBacklog_IncludesSideLogs(t *testing.T) {
 	const log = "ns/c"
 	b := membackend.New(membackend.Options{})
 	defer b.Close(context.Background())
@@ -108,7 +108,7 @@ func TestBacklog_HasWhatWasSetAside(t *testing.T) {
 
 // A channel refuses new events once its slowest subscription has MaxBacklog events left, including retries. Other channels are
 // not affected.
-func TestBacklog_AChannelTakesNoMoreEventsThanItMayHaveLeft(t *testing.T) {
+func TestBacklog_AChannelRefusesEventsAtItsLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -173,7 +173,7 @@ type unreachable struct{ *membackend.Backend }
 func (unreachable) SideLogs(context.Context) ([]string, error) { return nil, backend.ErrUnavailable }
 
 // An unavailable broker does not block queries about logs on another broker.
-func TestBacklog_IsAskedOnlyWhereTheLogIs(t *testing.T) {
+func TestBacklog_QueriesOnlyTheLogsOwnBackend(t *testing.T) {
 	b := swapbackend.New(swapbackend.Config{Home: func(log string) string {
 		if log == "n/theirs" {
 			return "away"

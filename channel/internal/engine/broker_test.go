@@ -11,10 +11,12 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/backend/records"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/filter"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
+	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
@@ -97,7 +99,7 @@ func TestBroker_ACascadeIsStoredBeforeALimitedStep(t *testing.T) {
 }
 
 // The failing Trigger gets its retries, and the other Triggers still receive the event only once.
-func TestBroker_OneOfSeveralTriggersFails(t *testing.T) {
+func TestBroker_RetriesOnlyTheTriggerThatFails(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -123,7 +125,7 @@ func TestBroker_OneOfSeveralTriggersFails(t *testing.T) {
 }
 
 // A permanent failure is reported to the Observer with the failing Trigger's name and the cause.
-func TestBroker_ADeadLetterOfATriggerIsExplained(t *testing.T) {
+func TestBroker_ReportsTheTriggerAndCauseOfADeadLetter(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -141,7 +143,7 @@ func TestBroker_ADeadLetterOfATriggerIsExplained(t *testing.T) {
 	})
 }
 
-func TestBroker_TriggersInACircleEnd(t *testing.T) {
+func TestBroker_StopsAndReportsACycleOfTriggers(t *testing.T) {
 	for _, mode := range []channel.ShortCircuit{channel.Always, channel.Never} {
 		Bubble(t, fmt.Sprint(mode), func(t *testing.T) {
 			var told []string
@@ -196,7 +198,7 @@ func TestBroker_TriggersInACircleEnd(t *testing.T) {
 }
 
 // A reply that is sent to a Broker's URL must carry the remaining hop count, so that cycles still end.
-func TestBroker_AnAnswerToABrokersAddressSaysHowFarItHasCome(t *testing.T) {
+func TestBroker_AReplyToItsURLCarriesTheRemainingTTL(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -219,7 +221,7 @@ func TestBroker_AnAnswerToABrokersAddressSaysHowFarItHasCome(t *testing.T) {
 	})
 }
 
-func TestBroker_ASlowTriggerHoldsUpNoOther(t *testing.T) {
+func TestBroker_ASlowTriggerBlocksNoOther(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -270,7 +272,7 @@ func TestBroker_EventsGoToTheTriggersThatTheyWereAcceptedFor(t *testing.T) {
 }
 
 // A temporarily unusable Trigger appears in the table as paused, and matches no new events.
-func TestBroker_WhatWasAcceptedForATriggerWaitsUntilItCanBeUsed(t *testing.T) {
+func TestBroker_AcceptedEventsWaitForAnUnusableTrigger(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -444,7 +446,7 @@ func withPods(w *World, hold map[string][]string) *Pods {
 
 // Triggers whose steps share a pod run one after another in that pod, whatever their order in the table. The dispatcher takes
 // over where the pod cannot evaluate a filter or run a step.
-func TestBroker_ACascadeGoesOnWithinAPod(t *testing.T) {
+func TestBroker_ACascadeRunsWithinAPod(t *testing.T) {
 	for name, tt := range map[string]struct {
 		mode          channel.ShortCircuit
 		edit          func(table []*channel.Channel)
@@ -494,7 +496,7 @@ func TestBroker_ACascadeGoesOnWithinAPod(t *testing.T) {
 }
 
 // A cycle of two Triggers reaches the same hop limit in a pod as outside.
-func TestBroker_ACircleWithinAPodEnds(t *testing.T) {
+func TestBroker_StopsACycleWithinAPod(t *testing.T) {
 	var calls []int
 	for _, hold := range [][]string{nil, {"one", "two"}} {
 		Bubble(t, fmt.Sprint(hold), func(t *testing.T) {
@@ -576,7 +578,7 @@ func TestBroker_TriggersGetTheSameHoweverEventsTravel(t *testing.T) {
 	}
 }
 
-func TestBroker_ThatIsHeldKeepsTheEventThatItWasReading(t *testing.T) {
+func TestBroker_LosesNoEventInFlightWhenItIsRemovedAndRestored(t *testing.T) {
 	Bubble(t, "with its Triggers", func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -601,6 +603,31 @@ func TestBroker_ThatIsHeldKeepsTheEventThatItWasReading(t *testing.T) {
 		w.Sleep(time.Minute)
 		if one, two := len(w.Called("http://one")), len(w.Called("http://two")); one != 1 || two != 1 {
 			t.Errorf("the Triggers have got %d and %d events", one, two)
+		}
+	})
+}
+
+func TestBroker_MovedRecordsReachTheirTriggersFromASideLog(t *testing.T) {
+	JoinTest(t, func(w *World) {
+		table := JoiningTrigger(join.Spec{Within: time.Hour})
+		table[1].Join = nil
+		other := *table[1]
+		other.Name, other.Subscriptions = "bill", []*channel.Subscription{{UID: "bill", Namespace: "ns", Name: "bill", Subscriber: table[1].Subscriptions[0].Subscriber}}
+		table = append(table, &other) // with only one Trigger, the event would skip the Broker's log
+		w.Apply(Pausing(table, "broker")...)
+		w.Publish("broker", OfOrder("1", "paid", "7"))
+		table[0].Subscriptions[0].UID = "new"
+		move := records.Move{From: records.Group{Log: "ns/broker", Name: "broker"}, To: records.Group{Log: "ns/broker", Name: "new"}, Purpose: channel.HeldPurpose}
+		if lag := w.Lag("broker", "broker"); lag != 1 {
+			w.T.Fatalf("the Broker has %d records", lag)
+		}
+		w.Apply(table...)
+		if err := move.Run(w.T.Context(), w.Backend); err != nil {
+			w.T.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if n := len(w.Called("http://reply")); n != 2 {
+			w.T.Errorf("two Triggers have made %d calls", n)
 		}
 	})
 }

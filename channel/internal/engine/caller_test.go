@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
-func TestCaller_ACallerElsewhereDoesNotWaitForTheFlowsReplyOrSink(t *testing.T) {
+func TestCaller_DoesNotWaitForTheFlowsReplyOrSink(t *testing.T) {
 	for want, step := range map[string]func(*egress.Request) egress.Result{"end": FreshReply("end"), "s0 answered 400": Status(400, "no")} {
 		Bubble(t, want, func(t *testing.T) {
 			w := NewPayloadWorld(t)
@@ -35,7 +35,7 @@ func TestCaller_ACallerElsewhereDoesNotWaitForTheFlowsReplyOrSink(t *testing.T) 
 	}
 }
 
-func TestCaller_ALocationHasNoAnswerYetWhileARedrivenEventIsUnderWay(t *testing.T) {
+func TestCaller_TheAnswerIsPendingAgainDuringARedrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var faults *faultbackend.Backend
 		w := NewPayloadWorld(t, func(c *channel.Config) { faults = faultbackend.New(c.Backend, nil); c.Backend = faults })

@@ -87,7 +87,7 @@ func TestChain_ALongChainIsCheckpointed(t *testing.T) {
 }
 
 // Only the steps' own work counts towards a checkpoint, because storing a large event takes as long as transferring it.
-func TestChain_TheTimeInWhichDataMovesIsNoReasonToStoreTheNextHop(t *testing.T) {
+func TestChain_TransferTimeCausesNoCheckpoint(t *testing.T) {
 	for _, together := range []int{0, 2} {
 		Bubble(t, fmt.Sprint(together, " steps in a pod"), func(t *testing.T) {
 			w := NewWorld(t)
@@ -115,7 +115,7 @@ func TestChain_TheTimeInWhichDataMovesIsNoReasonToStoreTheNextHop(t *testing.T) 
 }
 
 // While the event waits for a slot at the first step, a crash would lose no work.
-func TestChain_WaitingForAPlaceAtTheFirstStepIsNoReasonToStoreTheNextHop(t *testing.T) {
+func TestChain_WaitingForTheFirstSlotCausesNoCheckpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -135,7 +135,7 @@ func TestChain_WaitingForAPlaceAtTheFirstStepIsNoReasonToStoreTheNextHop(t *test
 	})
 }
 
-func TestChain_ACycleIsStoredOnceAround(t *testing.T) {
+func TestChain_ACycleIsStoredOncePerRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -257,7 +257,7 @@ func TestChain_ASpilledEventKeepsItsBackoff(t *testing.T) {
 	})
 }
 
-func TestChain_AFailingDeadLetterSinkDoesNotSettleTheRecord(t *testing.T) {
+func TestChain_ARecordStaysWhileItsDeadLetterSinkFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -287,30 +287,6 @@ func TestChain_AFailingDeadLetterSinkDoesNotSettleTheRecord(t *testing.T) {
 
 // plain is a backend that does not implement backend.SideKeeper.
 type plain struct{ backend.Backend }
-
-func TestChain_ParkedRecordsStopFetchingBeforeTheyFillTheWindow(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := NewWorld(t, func(c *channel.Config) { c.Window, c.Backend = 16, plain{c.Backend} })
-		defer w.Stop()
-		w.Step("http://s0", Status(400, "no"))
-		w.Apply(Sequence(1, channel.Never, func(_ int, s *channel.Subscription) {
-			s.DeadLetter = &channel.Destination{Target: egress.Target{URL: "http://nobody"}}
-		})...)
-		for i := range 100 {
-			w.Publish("c0", NewEvent(fmt.Sprint(i)))
-		}
-		time.Sleep(time.Hour)
-		// Records that were already fetched when the limit was reached may exceed the limit.
-		if s, _ := w.Dispatcher.State("u0"); s.Parked < 4 || s.Parked > 16 {
-			t.Errorf("%d parked, want a quarter of the window", s.Parked)
-		}
-		w.Step("http://nobody", Accept)
-		time.Sleep(time.Hour)
-		if n := w.Lag("c0", "u0"); n != 0 {
-			t.Errorf("%d records left after the sink recovered", n)
-		}
-	})
-}
 
 func TestChain_AFailedReplyDeadLettersTheOriginalAndDoesNotCallTheStepAgain(t *testing.T) {
 	for _, mode := range []channel.ShortCircuit{channel.Never, channel.Always, channel.Colocated} {
@@ -445,7 +421,7 @@ func TestChain_AForgedTriedHeaderIsIgnored(t *testing.T) {
 	})
 }
 
-func TestChain_ClosingGivesBackWhatWaits(t *testing.T) {
+func TestClose_ReturnsWaitingRecordsToTheBroker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inMemory := func(c *channel.Config) { c.Backend = plain{c.Backend} }
 		w := NewWorld(t, inMemory)
@@ -470,7 +446,7 @@ func TestChain_ClosingGivesBackWhatWaits(t *testing.T) {
 	})
 }
 
-func TestChain_CloseCancelsWhatDoesNotEndInTime(t *testing.T) {
+func TestClose_CancelsCallsAtItsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		hang := &hangingSender{}
@@ -522,44 +498,6 @@ func TestChain_AReplyToAChannelThatIsGoneRunsAgainByTheNewTable(t *testing.T) {
 	})
 }
 
-func TestChain_EventsOfOneKeyStartInLogOrderAndOthersPassThem(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := NewWorld(t)
-		defer w.Stop()
-		w.Step("http://s0", func(r *egress.Request) egress.Result {
-			if r.Event.Get("partitionkey") == "slow" {
-				time.Sleep(time.Second)
-			}
-			return egress.Result{Status: 202}
-		})
-		seq := Sequence(1, channel.Never, nil)
-		seq[0].Ordered = true
-		w.Apply(seq...)
-		for i := range 5 {
-			for _, key := range []string{"slow", "quick"} {
-				w.Publish("c0", NewEvent(fmt.Sprintf("%s%d", key, i)).With(event.Attribute{Name: "partitionkey", Value: key}))
-			}
-		}
-		time.Sleep(time.Minute)
-		got := map[string]string{}
-		last := map[string]time.Time{}
-		for _, c := range w.Called("http://s0") {
-			key := c.Event.Get("partitionkey")
-			got[key] += strings.TrimPrefix(c.Event.ID, key)
-			if key == "slow" && c.At.Before(last[key].Add(time.Second)) {
-				t.Errorf("event %s of the slow key began before the one before it had ended", c.Event.ID)
-			}
-			last[key] = c.At
-		}
-		if got["slow"] != "01234" || got["quick"] != "01234" {
-			t.Errorf("orders %v", got)
-		}
-		if !last["quick"].Before(last["slow"].Add(-3 * time.Second)) {
-			t.Error("the quick key waited for the slow one")
-		}
-	})
-}
-
 func TestChain_ASubscriptionWithoutSubscriberForwardsToItsReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -599,4 +537,48 @@ func TestChain_AReplyTooLargeForTheLogIsAFailureOfTheReply(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestChain_RestartsAtItsFirstStepIfItsReplyChannelIsMissing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewWorld(t, func(c *channel.Config) { c.Window = 8 })
+		defer w.Stop()
+		w.Step("http://s0", PassOn(0))
+		w.Step("http://s1", PassOn(1))
+		w.Apply(Sequence(2, channel.Always, func(i int, s *channel.Subscription) {
+			if i == 1 {
+				s.Reply = &channel.Destination{Channel: "ns/missing"}
+			}
+		})...)
+		for _, id := range []string{"1", "2", "3", "4", "5"} {
+			w.Publish("c0", NewEvent(id))
+		}
+		time.Sleep(time.Minute)
+		for _, c := range w.Called("http://s1") {
+			if c.Event.Type != "t>0" {
+				t.Fatalf("step 1 got event %s of type %s, which step 0 has not seen", c.Event.ID, c.Event.Type)
+			}
+		}
+	})
+}
+
+// Events for a step with MaxInFlight must queue in its log, which a short circuit or a pod would bypass.
+func TestChain_EventsForALimitedStepWaitInItsLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewWorld(t)
+		defer w.Stop()
+		w.Step("http://s0", PassOn(0))
+		w.Step("http://s1", PassOn(1))
+		w.Step("http://s2", Accept)
+		w.Apply(Sequence(3, channel.Always, func(i int, s *channel.Subscription) {
+			if i == 1 {
+				s.Subscriber.MaxInFlight = 1
+			}
+		})...)
+		w.Publish("c0", NewEvent("1"))
+		time.Sleep(time.Minute)
+		if got := w.Travels(); got != "stored stored short-circuited" {
+			t.Errorf("the event came to the steps %s", got)
+		}
+	})
 }

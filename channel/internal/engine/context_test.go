@@ -182,7 +182,7 @@ func TestContext_TheFlowOfADeadLetterSinkDoesNotAnswerTheCaller(t *testing.T) {
 }
 
 // If an EventPolicy must be checked, an answer reaches the next channel by an HTTP request.
-func TestContext_TheContextFollowsAnAnswerThroughTheDoorOfTheNextChannel(t *testing.T) {
+func TestContext_FollowsAnAnswerToTheNextChannelOverHTTP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()

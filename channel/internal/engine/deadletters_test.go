@@ -22,7 +22,7 @@ import (
 )
 
 // A dead letter that cannot be stored now waits, whatever the reason, and its step is not called again.
-func TestDeadLetters_ThatCannotBeStoredNowWait(t *testing.T) {
+func TestDeadLetters_WaitUntilTheyCanBeStored(t *testing.T) {
 	for name, fault := range map[string]faultbackend.Fault{
 		"the disk is full":    {Do: faultbackend.Fail, Err: backend.ErrFull},
 		"the backend is away": {Do: faultbackend.Fail, Err: backend.ErrUnavailable},
@@ -65,7 +65,7 @@ func TestDeadLetters_ThatCannotBeStoredNowWait(t *testing.T) {
 }
 
 // A process may start before it can reach any of its brokers.
-func TestDeadLetters_ADeadLetterIsKeptOnABrokerThatHasJustComeBack(t *testing.T) {
+func TestDeadLetters_AreStoredOnABrokerThatJustBecameAvailable(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
 		w.Stop()
@@ -88,7 +88,7 @@ func TestDeadLetters_ADeadLetterIsKeptOnABrokerThatHasJustComeBack(t *testing.T)
 }
 
 // The cause of a dead letter may make it too large for a record. Then the event is kept without the cause.
-func TestDeadLetters_ADeadLetterIsKeptIfItsEventFitsARecord(t *testing.T) {
+func TestDeadLetters_AreStoredWithoutACauseThatDoesNotFit(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
 		w.Stop()
@@ -151,7 +151,7 @@ func sendLarge(w *World, round string, n int) (kept int64) {
 	return w.Backlog("c0", "u0").Kept.Records
 }
 
-func TestDeadLetters_AStepIsPausedWhileItsDeadLettersFillTheirRoom(t *testing.T) {
+func TestDeadLetters_PauseTheirStepWhenTheirSpaceIsFull(t *testing.T) {
 	for name, edit := range map[string]func([]*channel.Channel){
 		"in any order":  nil,
 		"in key order":  func(c []*channel.Channel) { c[0].Ordered = true },
@@ -195,7 +195,7 @@ func TestDeadLetters_AStepIsPausedWhileItsDeadLettersFillTheirRoom(t *testing.T)
 }
 
 // Each process detects on its own that the dead letters have used up their space, even if other processes stored them.
-func TestDeadLetters_AllProcessesPauseAStepWhoseDeadLettersFillTheirRoom(t *testing.T) {
+func TestDeadLetters_PauseTheirStepInAllProcesses(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w, refuse := fullOfLetters(t, 0, nil)
 		defer w.Stop()
@@ -266,7 +266,7 @@ func TestDeadLetters_ALogMovesWhileItsStepIsPausedForDeadLetters(t *testing.T) {
 }
 
 // Expired dead letters are deleted, which frees space for new ones.
-func TestDeadLetters_AStepGoesOnWhenItsDeadLettersAreTooOld(t *testing.T) {
+func TestDeadLetters_APausedStepResumesWhenTheyExpire(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w, refuse := fullOfLetters(t, 0, func(c []*channel.Channel) { c[0].KeepDeadLetters = 24 * time.Hour })
 		defer w.Stop()
@@ -284,7 +284,7 @@ func TestDeadLetters_AStepGoesOnWhenItsDeadLettersAreTooOld(t *testing.T) {
 }
 
 // Above a configured limit, the oldest dead letters are deleted. No more are deleted than necessary, even if their sizes differ.
-func TestDeadLetters_TheOldestDeadLettersGoBeyondALimit(t *testing.T) {
+func TestDeadLetters_TheOldestAreDroppedAboveTheLimit(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w, _ := fullOfLetters(t, 40_000_000, nil)
 		defer w.Stop()
@@ -328,7 +328,7 @@ func TestDeadLetters_AnEstimateNeitherRemovesDeadLettersNorPausesTheirStep(t *te
 	}
 }
 
-func TestDeadLetters_ThatAnotherProcessHasDroppedTakeNoRoom(t *testing.T) {
+func TestDeadLetters_ADropByAnotherProcessFreesTheirSpace(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w, _ := fullOfLetters(t, 40_000_000, nil)
 		defer w.Stop()
@@ -352,7 +352,7 @@ func TestDeadLetters_ThatAnotherProcessHasDroppedTakeNoRoom(t *testing.T) {
 	})
 }
 
-func TestDeadLetters_ADeadLetterWithoutASinkIsKeptWithItsReason(t *testing.T) {
+func TestDeadLetters_AreStoredWithTheirReasonIfThereIsNoSink(t *testing.T) {
 	for _, mode := range []channel.ShortCircuit{channel.Never, channel.Always} {
 		Bubble(t, fmt.Sprint(mode), func(t *testing.T) {
 			var said bytes.Buffer
@@ -405,7 +405,7 @@ func TestDeadLetters_ADeadLetterWithoutASinkIsKeptWithItsReason(t *testing.T) {
 // withoutBrowser hides backend.Browser, so records can be listed only by receiving them.
 type withoutBrowser struct{ backend.SideKeeper }
 
-func TestDeadLetters_DeadLettersAreListedInPages(t *testing.T) {
+func TestDeadLetters_AreListedInPages(t *testing.T) {
 	for _, browses := range []bool{true, false} {
 		Bubble(t, fmt.Sprint("browser ", browses), func(t *testing.T) {
 			w := NewWorld(t, func(c *channel.Config) {
@@ -453,7 +453,7 @@ func TestDeadLetters_DeadLettersAreListedInPages(t *testing.T) {
 	}
 }
 
-func TestDeadLetters_KeptDeadLettersAreBounded(t *testing.T) {
+func TestDeadLetters_AreLimitedByAgeAndSize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t, func(c *channel.Config) {
 			c.DeadLetters = channel.DeadLetterLimits{Keep: 10 * time.Hour, Bytes: 50_000}
@@ -493,7 +493,7 @@ func TestDeadLetters_KeptDeadLettersAreBounded(t *testing.T) {
 	})
 }
 
-func TestDeadLetters_ADeadLetterThatCannotBeKeptIsDropped(t *testing.T) {
+func TestDeadLetters_AreDroppedIfStoringIsOffOrUnsupported(t *testing.T) {
 	for name, edit := range map[string]func(*channel.Config){
 		"by the settings":              func(c *channel.Config) { c.DeadLetters.Keep = -1 },
 		"the backend has no side logs": func(c *channel.Config) { c.Backend = plain{c.Backend} },
@@ -513,7 +513,7 @@ func TestDeadLetters_ADeadLetterThatCannotBeKeptIsDropped(t *testing.T) {
 }
 
 // A channel's KeepDeadLetters overrides the dispatcher's setting.
-func TestDeadLetters_AChannelSaysHowLongItsDeadLettersAreKept(t *testing.T) {
+func TestDeadLetters_AChannelOverridesTheirRetention(t *testing.T) {
 	for _, tt := range []struct {
 		settings, says time.Duration
 		ending         string
@@ -544,7 +544,7 @@ func TestDeadLetters_AChannelSaysHowLongItsDeadLettersAreKept(t *testing.T) {
 }
 
 // A dead letter that waits for its sink is stored when the sink is removed.
-func TestDeadLetters_ADeadLetterWhoseSinkIsTakenAwayIsKept(t *testing.T) {
+func TestDeadLetters_AreStoredWhenTheirSinkIsRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -620,7 +620,7 @@ func TestDeadLetters_AStepThatIsPausedForItsDeadLettersIsNotCalledAfterAStart(t 
 	})
 }
 
-func TestDeadLetters_AStepWithManySmallDeadLettersGoesOnAfterAStart(t *testing.T) {
+func TestDeadLetters_ManySmallOnesDoNotPauseTheirStepAfterARestart(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w, refuse := fullOfLetters(t, 0, nil)
 		defer func() { w.Stop() }()

@@ -61,7 +61,7 @@ func TestDeduplication_AnIDIsRememberedForItsWindowFromTheFirstPost(t *testing.T
 }
 
 // The records are read hours later, when the reservations of their ids have expired or been replaced.
-func TestDeduplication_RepeatsAreToldByWhenTheyWereAccepted(t *testing.T) {
+func TestDeduplication_ComparesTheTimesOfAcceptance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := deduplicatingWorld(t)
 		defer w.Stop()
@@ -75,7 +75,7 @@ func TestDeduplication_RepeatsAreToldByWhenTheyWereAccepted(t *testing.T) {
 	})
 }
 
-func TestDeduplication_RedrivesAndReplaysAreNoRepeats(t *testing.T) {
+func TestDeduplication_LetsRedrivesAndReplaysPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := deduplicatingWorld(t)
 		defer w.Stop()
@@ -101,7 +101,7 @@ func TestDeduplication_RedrivesAndReplaysAreNoRepeats(t *testing.T) {
 	})
 }
 
-func TestDeduplication_RepeatsThatWaitAtAPausedStepAreNoRunsOfTheirOwn(t *testing.T) {
+func TestDeduplication_DuplicatesAtAPausedStepCountAsOneRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := deduplicatingWorld(t)
 		defer w.Stop()

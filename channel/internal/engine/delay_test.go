@@ -12,7 +12,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-func TestDelay_EventsAreDeliveredWhenTheyAreToBe(t *testing.T) {
+func TestDelay_EventsAreDeliveredWhenDue(t *testing.T) {
 	if RaceEnabled || testing.Short() {
 		t.Skip(DaysOfTicks)
 	}
@@ -57,7 +57,7 @@ func TestDelay_EventsAreDeliveredWhenTheyAreToBe(t *testing.T) {
 }
 
 // A step may answer with a delayed event. The next step receives it when it is due, even with the short circuit on.
-func TestDelay_AnAnswerForLaterWaits(t *testing.T) {
+func TestDelay_AppliesToAStepsAnswer(t *testing.T) {
 	for _, mode := range []channel.ShortCircuit{channel.Always, channel.Never} {
 		Bubble(t, fmt.Sprint(mode), func(t *testing.T) {
 			w := NewWorld(t)
@@ -82,7 +82,7 @@ func TestDelay_AnAnswerForLaterWaits(t *testing.T) {
 	}
 }
 
-func TestDelay_WhatIsForLaterOutlivesTheProcess(t *testing.T) {
+func TestDelay_SurvivesARestart(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
 		w.Step("http://s0", Accept)

@@ -58,7 +58,7 @@ func routesOf(w EditWorld) string {
 }
 
 // When the flow is edited, the event is either waiting for a retry at b, or is a dead letter of b that is redriven later.
-func TestEdits_AnEventKeepsItsWay(t *testing.T) {
+func TestEdits_AWaitingEventKeepsItsRoute(t *testing.T) {
 	for _, tt := range []struct{ name, versions, want string }{
 		{"its step is removed", "abc ac", "ac"},
 		{"its step and all behind it are removed", "abc a", "a"},
@@ -99,7 +99,7 @@ func TestEdits_AnEventKeepsItsWay(t *testing.T) {
 	}
 }
 
-func TestEdits_AnEventIsADeadLetterIfOneEditLeavesOpenWhichStepIsWhich(t *testing.T) {
+func TestEdits_AnAmbiguousEditCausesADeadLetter(t *testing.T) {
 	for name, tt := range map[string]struct{ before, after, want string }{
 		"the step that it has called":                   {"abc", "axyc", "axyc"},
 		"its step, which may have moved":                {"abc", "xac", "axc"},
@@ -143,7 +143,7 @@ func TestEdits_ADeadLetterOfAnUnclearEditKeepsTheAnswerOfItsStep(t *testing.T) {
 	})
 }
 
-func TestEdits_ACallThatOutlastsAnEditGoesOnByTheNewVersion(t *testing.T) {
+func TestEdits_ACallThatOutlastsAnEditContinuesWithTheNewVersion(t *testing.T) {
 	for name, tt := range map[string]struct {
 		status     int
 		edit, want string
@@ -389,7 +389,7 @@ func TestEdits_ABranchIsCalledInPlaceForAnEventOfAnUnknownVersion(t *testing.T) 
 
 // A chain with a head start switches to the newest table before it stores an answer. On a cluster that table may hold half an
 // edit: a reply to a new channel whose subscription does not exist yet.
-func TestEdits_NoAnswerIsStoredByHalfOfAnEdit(t *testing.T) {
+func TestEdits_AHalfAppliedEditLosesNoAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := onSlowStore(t, faultbackend.Fault{Delay: time.Millisecond})
 		defer w.Stop()

@@ -56,7 +56,7 @@ func TestHeadStart_StepsRunWhileTheRecordIsWritten(t *testing.T) {
 }
 
 // Storing an answer, sending a dead letter and retrying must all wait until the event's own record is stored.
-func TestHeadStart_NothingButStepsIsAheadOfTheRecord(t *testing.T) {
+func TestHeadStart_AnswersRetriesAndDeadLettersWaitForTheRecord(t *testing.T) {
 	dead := func(_ int, s *channel.Subscription) {
 		s.Policy.Retry = 1
 		s.DeadLetter = &channel.Destination{Target: egress.Target{URL: "http://dead"}}
@@ -108,7 +108,7 @@ func TestHeadStart_NothingButStepsIsAheadOfTheRecord(t *testing.T) {
 	}
 }
 
-func TestHeadStart_WhoHasNoHeadStart(t *testing.T) {
+func TestHeadStart_IsOffWhereItIsUnsafe(t *testing.T) {
 	for name, edit := range map[string]func(*channel.Channel){
 		"ordered":            func(c *channel.Channel) { c.Ordered = true },
 		"must not run twice": func(c *channel.Channel) { c.Subscriptions[0].Unrepeatable = true },
@@ -139,7 +139,7 @@ func TestHeadStart_WhoHasNoHeadStart(t *testing.T) {
 }
 
 // A step that is paused during a head start receives the event only once, provided that the record is stored soon.
-func TestHeadStart_PauseDuringAHeadStart(t *testing.T) {
+func TestHeadStart_APauseRepeatsTheStepOnlyIfTheWriteIsSlow(t *testing.T) {
 	for written, want := range map[time.Duration]int{lastRecords / 2: 1, 2 * lastRecords: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			w := onSlowStore(t, faultbackend.Fault{Delay: written})

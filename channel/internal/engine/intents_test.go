@@ -98,7 +98,7 @@ func TestIntent_ALostAckMakesNoCallAndNoDeadLetter(t *testing.T) {
 	})
 }
 
-func TestIntent_ACopyWaitsForTheCallOfItsTwin(t *testing.T) {
+func TestIntent_ADuplicateWaitsForTheCallInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()

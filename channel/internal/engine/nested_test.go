@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-func TestNested_TheAnswerOfANestedSequenceGoesOnInTheOuterOne(t *testing.T) {
+func TestNested_TheAnswerOfANestedSequenceContinuesInTheOuterOne(t *testing.T) {
 	for _, mode := range []channel.ShortCircuit{channel.Never, channel.Always, channel.Colocated} {
 		Bubble(t, fmt.Sprint(mode), func(t *testing.T) {
 			inPod := &Pods{Hold: map[string][]string{"pod": {"u0", "u2", "u3", "u4"}}}
@@ -39,7 +39,7 @@ func TestNested_TheAnswerOfANestedSequenceGoesOnInTheOuterOne(t *testing.T) {
 	}
 }
 
-func TestNested_TheOuterFlowGoesOnAfterTheInnerOnesRetriesRedriveAndReply(t *testing.T) {
+func TestNested_TheOuterFlowContinuesAfterTheInnerOnesRetriesRedriveAndReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -66,7 +66,7 @@ func TestNested_TheOuterFlowGoesOnAfterTheInnerOnesRetriesRedriveAndReply(t *tes
 	})
 }
 
-func TestNested_AnInnerFlowThatEndsWhileItsOuterFlowIsAwayIsNotCalledAgain(t *testing.T) {
+func TestNested_AnInnerFlowThatEndsWhileItsOuterFlowIsRemovedIsNotCalledAgain(t *testing.T) {
 	for want, last := range map[string]func(*egress.Request) egress.Result{"s2": FreshReply("s4"), "none": Accept} {
 		Bubble(t, want, func(t *testing.T) {
 			w := NewPayloadWorld(t)
@@ -109,7 +109,7 @@ func TestNested_AFlowThatWasCalledByADrainingOneReturnsToItsSuccessorOfTheSameNa
 }
 
 // On a cluster, a flow that is deleted and recreated has new UIDs.
-func TestNested_AnAnswerThatWaitsForItsReplyGoesOnUnderANewUID(t *testing.T) {
+func TestNested_AnAnswerThatWaitsForItsReplyContinuesUnderANewUID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -179,4 +179,39 @@ func TestNested_SequencesAreBranchesOfAJoinThatIsAStepOfASequence(t *testing.T) 
 			}
 		})
 	}
+}
+
+// outerEdited runs a slow inner flow as the third of four steps, and edits the outer flow meanwhile.
+func outerEdited(t *testing.T, edited string, change func(*channel.Subscription)) *PayloadWorld {
+	w := NewPayloadWorld(t)
+	for _, letter := range []string{"x", "y", "z"} {
+		w.Step("http://"+letter, FreshReply(letter))
+	}
+	w.World.Step("http://inner", After(5*time.Minute, FreshReply("inner")))
+	w.Apply(Lettered("xynz")...)
+	w.Publish("c0", NewEvent("1"))
+	w.Sleep(time.Minute)
+	table := Lettered(edited)
+	change(table[strings.IndexByte(edited, 'n')].Subscriptions[0])
+	w.Apply(table...)
+	w.Sleep(time.Hour)
+	return w
+}
+
+func TestNested_AnInnerFlowReturnsToItsStepInAShorterFlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := outerEdited(t, "nz", func(*channel.Subscription) {})
+		defer w.Stop()
+		w.WantAt("http://z", "inner[]")
+		w.WantLetters()
+	})
+}
+
+func TestNested_AnInnerFlowDoesNotGetItsOwnAnswerOnceItIsNoLongerAwaited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := outerEdited(t, "xynz", func(s *channel.Subscription) { s.Calls, s.Reply = "", &channel.Destination{Channel: "ns/inner"} })
+		defer w.Stop()
+		w.WantAt("http://inner", "y[]")
+		w.WantAt("http://z", "inner[]")
+	})
 }

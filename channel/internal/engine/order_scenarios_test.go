@@ -13,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 	"github.com/sidestep-dev/sidestep/channel/backend/membackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
@@ -78,7 +79,7 @@ func (o *ordered) accept() {
 
 // On an ordered channel, any number of waiting events neither block other keys nor stay in memory. Once the step recovers, they
 // arrive in order.
-func TestOrder_EventsThatWaitHoldUpNoOtherKey(t *testing.T) {
+func TestOrder_EventsThatWaitBlockNoOtherKey(t *testing.T) {
 	n, keys := 100_000, 1000
 	if RaceEnabled || testing.Short() {
 		n, keys = 3_000, 100
@@ -117,7 +118,7 @@ func TestOrder_EventsThatWaitHoldUpNoOtherKey(t *testing.T) {
 }
 
 // Processes replace one another while events wait. No handover may lose or reorder an event.
-func TestOrder_OutlivesTheProcessThatKeptIt(t *testing.T) {
+func TestOrder_SurvivesRestartsAndKills(t *testing.T) {
 	for _, kill := range []bool{false, true} {
 		Bubble(t, fmt.Sprint("killed: ", kill), func(t *testing.T) {
 			o := newOrdered(t, func(c *channel.Config) { c.Window = 8 })
@@ -153,7 +154,7 @@ func TestOrder_OutlivesTheProcessThatKeptIt(t *testing.T) {
 
 // While an older release without side logs is running, an event does not wait for earlier events of its key in a side log. A
 // process that starts during that time does not wait to read the side log either.
-func TestOrder_NoKeyWaitsBesideAnOlderProgram(t *testing.T) {
+func TestOrder_IgnoresSideLogsBesideAnOlderRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newOrdered(t)
 		for i := range 20 {
@@ -182,7 +183,7 @@ func TestOrder_NoKeyWaitsBesideAnOlderProgram(t *testing.T) {
 }
 
 // A rollback moves waiting events to plain logs for an older release, and preserves each key's order.
-func TestOrder_WhatWaitsForItsKeyIsLeftInOrder(t *testing.T) {
+func TestOrder_SurvivesARollback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newOrdered(t, func(c *channel.Config) { c.Window = 8 })
 		const n = 500
@@ -250,7 +251,7 @@ func (s *breakableSubscription) Receive(ctx context.Context) (*backend.Delivery,
 
 // Leadership of the log passes back and forth between two running processes. Waiting events must keep their order, and must not
 // block other keys.
-func TestOrder_OrderMovesBetweenProcessesThatGoOn(t *testing.T) {
+func TestOrder_SurvivesHandoversBetweenRunningProcesses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newOrdered(t)
 		o.Stop()
@@ -379,6 +380,44 @@ func TestOrder_AnEventThatHasWaitedBehindItsKeyMayStillAnswerToItsBroker(t *test
 		w.WantLetters()
 		if n := len(w.Called("http://second")); n != 2 {
 			t.Errorf("%d of 2 answers have gone on", n)
+		}
+	})
+}
+
+func TestOrder_EventsOfOneKeyStartInLogOrderAndOthersPassThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewWorld(t)
+		defer w.Stop()
+		w.Step("http://s0", func(r *egress.Request) egress.Result {
+			if r.Event.Get("partitionkey") == "slow" {
+				time.Sleep(time.Second)
+			}
+			return egress.Result{Status: 202}
+		})
+		seq := Sequence(1, channel.Never, nil)
+		seq[0].Ordered = true
+		w.Apply(seq...)
+		for i := range 5 {
+			for _, key := range []string{"slow", "quick"} {
+				w.Publish("c0", NewEvent(fmt.Sprintf("%s%d", key, i)).With(event.Attribute{Name: "partitionkey", Value: key}))
+			}
+		}
+		time.Sleep(time.Minute)
+		got := map[string]string{}
+		last := map[string]time.Time{}
+		for _, c := range w.Called("http://s0") {
+			key := c.Event.Get("partitionkey")
+			got[key] += strings.TrimPrefix(c.Event.ID, key)
+			if key == "slow" && c.At.Before(last[key].Add(time.Second)) {
+				t.Errorf("event %s of the slow key began before the one before it had ended", c.Event.ID)
+			}
+			last[key] = c.At
+		}
+		if got["slow"] != "01234" || got["quick"] != "01234" {
+			t.Errorf("orders %v", got)
+		}
+		if !last["quick"].Before(last["slow"].Add(-3 * time.Second)) {
+			t.Error("the quick key waited for the slow one")
 		}
 	})
 }

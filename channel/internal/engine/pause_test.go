@@ -12,7 +12,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-func TestPause_APausedStepHoldsWhatComesAndNothingElseWaits(t *testing.T) {
+func TestPause_StopsOnlyThePausedStep(t *testing.T) {
 	for _, mode := range []channel.ShortCircuit{channel.Never, channel.Always} {
 		Bubble(t, fmt.Sprint(mode), func(t *testing.T) {
 			w := NewWorld(t, func(c *channel.Config) { c.Window = 8 })
@@ -58,29 +58,8 @@ func TestPause_APausedStepHoldsWhatComesAndNothingElseWaits(t *testing.T) {
 	}
 }
 
-// Events for a step with MaxInFlight must queue in its log, which a short circuit or a pod would bypass.
-func TestPause_EventsForALimitedStepWaitInItsLog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := NewWorld(t)
-		defer w.Stop()
-		w.Step("http://s0", PassOn(0))
-		w.Step("http://s1", PassOn(1))
-		w.Step("http://s2", Accept)
-		w.Apply(Sequence(3, channel.Always, func(i int, s *channel.Subscription) {
-			if i == 1 {
-				s.Subscriber.MaxInFlight = 1
-			}
-		})...)
-		w.Publish("c0", NewEvent("1"))
-		time.Sleep(time.Minute)
-		if got := w.Travels(); got != "stored stored short-circuited" {
-			t.Errorf("the event came to the steps %s", got)
-		}
-	})
-}
-
 // A pause preserves an event's attempt count, and the answer that its step has already given.
-func TestPause_WhatWasTriedIsKeptThroughAPause(t *testing.T) {
+func TestPause_PreservesAttemptsAndAnswers(t *testing.T) {
 	for name, retry := range map[string]time.Duration{"in memory": 500 * time.Millisecond, "set aside": time.Minute} {
 		Bubble(t, name, func(t *testing.T) {
 			w := NewWorld(t)

@@ -296,7 +296,7 @@ func TestPayload_AnswerThatIsCutShortIsAFailure(t *testing.T) {
 
 // If a step closes the connection, or answers before it has read everything, that counts as its
 // answer, and not as a failure of the payload.
-func TestPayload_StepThatDoesNotReadAllIsHeeded(t *testing.T) {
+func TestPayload_AStatusCountsEvenIfTheStepHasNotReadEverything(t *testing.T) {
 	t.Parallel()
 	data := RandomBytes(1, 8<<20)
 	for _, code := range []int{http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusAccepted} {

@@ -13,7 +13,7 @@ import (
 )
 
 // A step may answer with a link that it received in an earlier attempt, or with another event. That link must not reach the next step.
-func TestPayloadLinks_ALinkOfAnotherTimeEndsWithItsStepAsWell(t *testing.T) {
+func TestPayloadLinks_AnEarlierLinkInAnAnswerIsNotPassedOn(t *testing.T) {
 	for _, beside := range []string{"", "data of its own"} {
 		Bubble(t, fmt.Sprintf("beside %q", beside), func(t *testing.T) {
 			w := NewPayloadWorld(t)
@@ -83,7 +83,7 @@ func TestPayloadLinks_AnExpiredLinkInPlaceOfDataIsAFailure(t *testing.T) {
 }
 
 // The base URL of links may change while the dispatcher runs.
-func TestPayloadLinks_ALinkLeadsToWhereItIsServedNow(t *testing.T) {
+func TestPayloadLinks_UseTheCurrentBaseURL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		base := "http://dispatcher"
 		d := NewMemoryPayloads(t, func(c *channel.ClaimsConfig) { c.LinkAt = func() string { return base } })

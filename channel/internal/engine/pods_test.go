@@ -24,7 +24,7 @@ func inOnePod(w *World, n int) *Pods {
 	return p
 }
 
-func TestPods_ColocatedStepsRunInOneExchangeAndOneRecordIsSettled(t *testing.T) {
+func TestPods_ColocatedStepsNeedOneExchangeAndOneRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		p := inOnePod(w, 4)
@@ -158,7 +158,7 @@ func TestPods_ABusyPodsEventIsHandedToAnotherPodAndNotStored(t *testing.T) {
 }
 
 // During a rollout, some steps of a pod have already stopped while others still run.
-func TestPods_AStepThatIsAwayUsesUpNoAttemptAndAnotherPodRunsIt(t *testing.T) {
+func TestPods_AStepThatIsDownRunsInAnotherPodWithoutUsingAnAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		p := inOnePod(w, 3)
@@ -194,7 +194,7 @@ func TestPods_AStepThatIsAwayUsesUpNoAttemptAndAnotherPodRunsIt(t *testing.T) {
 	})
 }
 
-func TestPods_AStepThatIsAwayEverywhereHasItsAttemptsAndThenADeadLetter(t *testing.T) {
+func TestPods_AStepThatIsDownEverywhereIsRetriedAndThenDeadLettered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		p := inOnePod(w, 3)
@@ -226,7 +226,7 @@ func TestPods_AStepThatIsAwayEverywhereHasItsAttemptsAndThenADeadLetter(t *testi
 	})
 }
 
-func TestPods_WorkAtRiskInAPodIsBounded(t *testing.T) {
+func TestPods_ALongChainIsCheckpointed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		inOnePod(w, 4)
@@ -247,7 +247,7 @@ func TestPods_WorkAtRiskInAPodIsBounded(t *testing.T) {
 	})
 }
 
-func TestPods_TheStepsOfAPodThatDiedRunAgainWithoutUsingUpAPolicy(t *testing.T) {
+func TestPods_TheStepsOfADeadPodRunAgainWithoutUsingAnAttempt(t *testing.T) {
 	for _, k := range []int{0, 1, 2} {
 		for _, answered := range []bool{false, true} {
 			Bubble(t, fmt.Sprint(k, answered), func(t *testing.T) {
@@ -288,7 +288,7 @@ func TestPods_TheStepsOfAPodThatDiedRunAgainWithoutUsingUpAPolicy(t *testing.T) 
 }
 
 // When a pod dies, the dispatcher cannot know which of its steps have run.
-func TestPods_AStepThatMustNotRunTwiceIsLeftToNoPod(t *testing.T) {
+func TestPods_NeverRunAnUnrepeatableStep(t *testing.T) {
 	for at := range 4 {
 		Bubble(t, fmt.Sprint(at), func(t *testing.T) {
 			w := NewWorld(t)
@@ -320,7 +320,7 @@ func TestPods_AStepThatMustNotRunTwiceIsLeftToNoPod(t *testing.T) {
 }
 
 // A dead letter needs the step's input. If the pod did not return it, the earlier steps run again to recreate it.
-func TestPods_ADeadLetterOfAReplyThatWentMissingInAPodIsMadeAnew(t *testing.T) {
+func TestPods_AFailedReplyDeadLettersTheStepsInput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		p := inOnePod(w, 2)

@@ -18,7 +18,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-func TestRedrive_WhatIsSentAgainEntersTheStepThatFailed(t *testing.T) {
+func TestRedrive_ResumesAtTheFailedStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -150,7 +150,7 @@ func TestRedrive_OnlyTheDeadLettersChosenAreTouched(t *testing.T) {
 }
 
 // Dead letters that cannot be redriven stay stored, and the redrive still visits every one.
-func TestRedrive_LettersThatCannotBeSentAgainHoldUpNoOthers(t *testing.T) {
+func TestRedrive_LettersThatCannotBeSentAgainBlockNoOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -207,7 +207,7 @@ func TestRedrive_OneDeadLetterIsSentAgainWithoutReceivingAll(t *testing.T) {
 	})
 }
 
-func TestRedrive_KeepsItsPaceAndCanBeStopped(t *testing.T) {
+func TestRedrive_ObeysItsRateAndCanBeStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t, func(c *channel.Config) { c.Backend = withoutBrowser{c.Backend.(backend.SideKeeper)} })
 		defer w.Stop()

@@ -18,7 +18,7 @@ import (
 
 // Steps abort, stall, fail, are paused, or answer while they read. The payload store fails, and dispatchers die. Each event must
 // reach the last step or the sink, and no step may receive a complete request with wrong data (see checkedBody).
-func TestRelay_NoEventIsLostWhileAnswersAreComing(t *testing.T) {
+func TestRelay_LosesNoEventInAnySimulatedHistory(t *testing.T) {
 	n := uint64(60)
 	if RaceEnabled || testing.Short() {
 		n = 16
@@ -32,7 +32,7 @@ func TestRelay_NoEventIsLostWhileAnswersAreComing(t *testing.T) {
 }
 
 // This is the relay simulation with a spool: large events arrive through ingress, and some steps are behind a proxy.
-func TestRelay_NoEventIsLostInTheSpool(t *testing.T) {
+func TestSpool_LosesNoEventInAnySimulatedHistory(t *testing.T) {
 	Simulate(t, PayloadSeeds(), func(t *testing.T, seed uint64) {
 		s := &relaySimulation{relayWorld: newSpoolWorld(t), proxied: seed, random: rand.New(rand.NewPCG(seed, 12)), ended: map[string]int{}}
 		defer s.close()

@@ -225,7 +225,7 @@ func TestRelay_AStepThatTakesOneEventAtATimeMayBeInAFlowTwice(t *testing.T) {
 	})
 }
 
-func TestRelay_ASlowReaderDoesNotHoldUpTheStepBefore(t *testing.T) {
+func TestRelay_ASlowReaderDoesNotBlockTheStepBefore(t *testing.T) {
 	trickle := func(rw http.ResponseWriter, r *http.Request) {
 		for n := int64(1); n > 0; time.Sleep(20 * time.Millisecond) {
 			n, _ = io.CopyN(io.Discard, r.Body, 8<<10)

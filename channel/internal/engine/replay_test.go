@@ -27,7 +27,7 @@ func retaining(n int, mode channel.ShortCircuit, keep time.Duration) []*channel.
 	return table
 }
 
-func TestReplay_WhatWasDeliveredGoesThroughTheFlowAgain(t *testing.T) {
+func TestReplay_SendsRetainedEventsThroughTheFlowAgain(t *testing.T) {
 	for _, mode := range []channel.ShortCircuit{channel.Always, channel.Never} {
 		Bubble(t, fmt.Sprint(mode), func(t *testing.T) {
 			w := NewWorld(t)
@@ -84,7 +84,7 @@ func TestReplay_WhatWasDeliveredGoesThroughTheFlowAgain(t *testing.T) {
 	}
 }
 
-func TestReplay_AnObserverHearsOfAReplayedEventBeforeItsStepHasIt(t *testing.T) {
+func TestReplay_IsReportedBeforeTheStepReceivesTheEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -101,7 +101,7 @@ func TestReplay_AnObserverHearsOfAReplayedEventBeforeItsStepHasIt(t *testing.T) 
 	})
 }
 
-func TestReplay_AReplayToAnAddressPassesTheFlowBy(t *testing.T) {
+func TestReplay_ToAnAddressBypassesTheFlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -139,7 +139,7 @@ func TestReplay_AReplayToAnAddressPassesTheFlowBy(t *testing.T) {
 	})
 }
 
-func TestReplay_KeepsItsPaceAndCanBeStopped(t *testing.T) {
+func TestReplay_ObeysItsRateAndCanBeStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -168,7 +168,7 @@ func TestReplay_KeepsItsPaceAndCanBeStopped(t *testing.T) {
 	})
 }
 
-func TestReplay_WhatWasDeliveredGoesWhenItIsTooOldOrTooMuch(t *testing.T) {
+func TestRetain_IsLimitedByAgeAndSize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t, func(c *channel.Config) { c.Tuning.RetainBytes = 100_000 })
 		defer w.Stop()
@@ -220,7 +220,7 @@ func (u failingRetention) Publish(ctx context.Context, log string, r *backend.Re
 	return u.SideKeeper.Publish(ctx, log, r)
 }
 
-func TestReplay_WhatCannotBeKeptHoldsUpNothing(t *testing.T) {
+func TestRetain_AFailedWriteDoesNotBlockDelivery(t *testing.T) {
 	for name, publish := range map[string]func(context.Context) error{
 		"it is refused": func(context.Context) error { return backend.ErrFull },
 		"nobody answers": func(ctx context.Context) error {
@@ -254,7 +254,7 @@ func TestReplay_WhatCannotBeKeptHoldsUpNothing(t *testing.T) {
 }
 
 // When the store is full, retained events are deleted to free space for new events.
-func TestReplay_WhatWasDeliveredGivesWay(t *testing.T) {
+func TestRetain_FreesSpaceForNewEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		w.Stop()
@@ -283,7 +283,7 @@ func TestReplay_WhatWasDeliveredGivesWay(t *testing.T) {
 }
 
 // A rollback deletes retained events, because an older release would never delete them.
-func TestReplay_ARollbackRemovesWhatWasDelivered(t *testing.T) {
+func TestRetain_ARollbackDeletesRetainedEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()

@@ -18,7 +18,7 @@ import (
 
 // During a rollback, a dispatcher leaves waiting events where the older release can find them. It continues to deliver events and
 // to store dead letters.
-func TestRollback_WhatWaitsIsLeftToAnOlderProgramThatRunsBeside(t *testing.T) {
+func TestRollback_HandsWaitingEventsToTheOlderRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()

@@ -41,7 +41,7 @@ func goroutines() int {
 }
 
 // Idle subscriptions must not have a goroutine each, because thousands of stacks take a lot of memory.
-func TestRunner_ASubscriptionThatWaitsHasNoGoroutine(t *testing.T) {
+func TestRunner_AnIdleSubscriptionHasNoGoroutine(t *testing.T) {
 	const n = 200
 	Bubble(t, "rest", func(t *testing.T) {
 		w := NewWorld(t)
@@ -97,7 +97,7 @@ func (c *closing) Close() error {
 	return c.Rester.Close()
 }
 
-func TestRunner_ASubscriptionThatWaitsLeavesItsGroupWhenItIsRemoved(t *testing.T) {
+func TestRunner_AnIdleSubscriptionLeavesItsGroupWhenItIsRemoved(t *testing.T) {
 	const n = 20
 	Bubble(t, "rest", func(t *testing.T) {
 		closed := make(chan string, n)
@@ -139,7 +139,7 @@ func (anHour) Send(ctx context.Context, _ *egress.Request, _ egress.Format, _ ti
 	return egress.Result{Status: 202}
 }
 
-func TestRunner_AWindowIsUsedByWhatIsUnderWay(t *testing.T) {
+func TestRunner_WindowUsageCountsEventsInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := membackend.NewStore(membackend.Options{}).Connect()
 		d, err := channel.New(channel.Config{Backend: store, Sender: anHour{}, Key: make([]byte, 32), Window: 10})
@@ -191,6 +191,66 @@ func TestRunner_AWindowIsUsedByWhatIsUnderWay(t *testing.T) {
 		time.Sleep(3 * time.Hour)
 		if got := used(0.1); len(got) > 0 {
 			t.Errorf("when all is delivered %v are used", got)
+		}
+	})
+}
+
+// Steps that hang keep their events in memory until their timeout, which may be minutes away.
+func TestBudget_HangingStepsLeaveMemoryForOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const hanging, events = 6, 200
+		w := NewWorld(t, func(c *channel.Config) { c.Tuning.ByteBudget = 64 << 20 })
+		defer w.Stop()
+		for i := range hanging {
+			w.Step(fmt.Sprintf("http://s%d", i), func(*egress.Request) egress.Result {
+				time.Sleep(5 * time.Minute)
+				return egress.Result{Status: 202}
+			})
+		}
+		w.Step(fmt.Sprintf("http://s%d", hanging), Accept)
+		w.Apply(Sequence(hanging+1, channel.Never, nil)...)
+		large := func(i int) {
+			e := NewEvent(fmt.Sprint(i))
+			e.Data = make([]byte, 250<<10)
+			w.Publish(fmt.Sprintf("c%d", i%(hanging+1)), e)
+		}
+		for i := range events * (hanging + 1) {
+			if i%(hanging+1) != hanging {
+				large(i)
+			}
+		}
+		time.Sleep(time.Second)
+		for i := range events {
+			large(hanging + i*(hanging+1))
+		}
+		time.Sleep(time.Minute)
+		if n := len(w.Called(fmt.Sprintf("http://s%d", hanging))); n != events {
+			t.Errorf("beside steps that hang %d of %d events have arrived", n, events)
+		}
+		time.Sleep(4 * time.Hour) // until the hanging steps have answered too
+	})
+}
+
+func TestRunner_ParkedRecordsStopFetchingBeforeTheyFillTheWindow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewWorld(t, func(c *channel.Config) { c.Window, c.Backend = 16, plain{c.Backend} })
+		defer w.Stop()
+		w.Step("http://s0", Status(400, "no"))
+		w.Apply(Sequence(1, channel.Never, func(_ int, s *channel.Subscription) {
+			s.DeadLetter = &channel.Destination{Target: egress.Target{URL: "http://nobody"}}
+		})...)
+		for i := range 100 {
+			w.Publish("c0", NewEvent(fmt.Sprint(i)))
+		}
+		time.Sleep(time.Hour)
+		// Records that were already fetched when the limit was reached may exceed the limit.
+		if s, _ := w.Dispatcher.State("u0"); s.Parked < 4 || s.Parked > 16 {
+			t.Errorf("%d parked, want a quarter of the window", s.Parked)
+		}
+		w.Step("http://nobody", Accept)
+		time.Sleep(time.Hour)
+		if n := w.Lag("c0", "u0"); n != 0 {
+			t.Errorf("%d records left after the sink recovered", n)
 		}
 	})
 }

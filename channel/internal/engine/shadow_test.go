@@ -83,7 +83,7 @@ func TestShadow_GetsWhatItsStepGetsAndIsCompared(t *testing.T) {
 }
 
 // A hanging shadow holds only a bounded number of events, and removing it frees their memory.
-func TestShadow_ThatHangsHoldsUpNothing(t *testing.T) {
+func TestShadow_DoesNotBlockTheFlowIfItHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		shadow := &ShadowCalls{Do: Hang}
 		w := NewWorld(t, shadow.Configure)
@@ -133,7 +133,7 @@ func TestShadow_EventsOfAShadowTakeASmallPartOfTheBudget(t *testing.T) {
 	})
 }
 
-func TestShadow_TheReportBeginsAnewWithAnotherShadow(t *testing.T) {
+func TestShadow_TheReportIsResetWhenTheShadowChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		shadow := &ShadowCalls{Do: func(context.Context, *egress.Request) egress.Result { return egress.Result{Status: 202} }}
 		w := NewWorld(t, shadow.Configure)

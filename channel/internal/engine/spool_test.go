@@ -87,7 +87,7 @@ func TestSpool_StepsGetALargeEventWhileItIsStored(t *testing.T) {
 	}
 }
 
-func TestSpool_TroubleWhileALargeEventIsStored(t *testing.T) {
+func TestSpool_HandlesFailuresWhileALargeEventIsStored(t *testing.T) {
 	withSpool(t, "the sender breaks off", func(w *relayWorld) {
 		w.serve(ending(http.StatusAccepted))
 		w.connect(0)

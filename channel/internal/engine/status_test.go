@@ -55,7 +55,7 @@ func (silentBackend) Lag(context.Context, string, string) (backend.Lag, error) {
 	return backend.Lag{}, errDown
 }
 
-func TestStatus_StepsAreListedWhileTheBackendIsAway(t *testing.T) {
+func TestStatus_ListsStepsWhileTheBackendIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t, func(c *channel.Config) { c.Backend = silentBackend{c.Backend.(backend.SideKeeper)} })
 		defer w.Stop()
@@ -74,7 +74,7 @@ func TestStatus_StepsAreListedWhileTheBackendIsAway(t *testing.T) {
 }
 
 // While one broker is down, perhaps for ever, the status and dead letters of channels on other brokers are still shown.
-func TestStatus_ABrokerThatIsAwayHidesOnlyWhatIsOnIt(t *testing.T) {
+func TestStatus_AnUnavailableBrokerHidesOnlyItsOwnLogs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t, func(c *channel.Config) { c.Backend = &halfDown{c.Backend.(backend.SideKeeper), "ns/c1"} })
 		defer w.Stop()
@@ -104,7 +104,7 @@ func TestStatus_ABrokerThatIsAwayHidesOnlyWhatIsOnIt(t *testing.T) {
 }
 
 // Each retry stores the event again, but its age must still count from the time when it was first due.
-func TestStatus_TheAgeOfTheOldestEventGoesOnThroughRetries(t *testing.T) {
+func TestStatus_RetriesDoNotResetTheAgeOfTheOldestEvent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -148,7 +148,7 @@ func TestStatus_TheAgeOfTheOldestEventGoesOnThroughRetries(t *testing.T) {
 }
 
 // A hanging call is visible while it is in flight, before any hop is reported for it.
-func TestStatus_AttemptsUnderWayAreKnown(t *testing.T) {
+func TestStatus_ShowsCallsInFlightAtTheirStep(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -208,7 +208,7 @@ func (r *routes) Routed(route *channel.Route) {
 	r.found = append(r.found, route.Event.Type+" from "+from+" for "+route.For)
 }
 
-func TestStatus_WhichTriggersGetAnEventIsTold(t *testing.T) {
+func TestRouteObserver_ReceivesTheTriggersOfEachEvent(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var told *routes
@@ -238,7 +238,7 @@ func TestStatus_WhichTriggersGetAnEventIsTold(t *testing.T) {
 }
 
 // Each step's status names the step that could follow it in a pod, even if no pod runs both.
-func TestStatus_TheStatusTellsWhatCouldFollowInAPod(t *testing.T) {
+func TestStatus_NamesTheStepThatCouldFollowInAPod(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name string
@@ -277,5 +277,28 @@ func TestStatus_TheStatusTellsWhatCouldFollowInAPod(t *testing.T) {
 			t.Errorf("%s: after the steps come %s, want %s", tt.name, got, tt.want)
 		}
 		w.Stop()
+	}
+}
+
+func TestStatus_ShowsACallInFlightAtItsStepAfterAnEdit(t *testing.T) {
+	for _, edited := range []string{"xabc", "acb", "bc"} {
+		Bubble(t, edited, func(t *testing.T) {
+			w := NewEditWorld(t, 500)
+			defer w.Stop()
+			w.Step("http://b", After(10*time.Second, Accept))
+			w.Edit("abc")
+			w.Publish("c0", NewEvent("1"))
+			time.Sleep(time.Second)
+			w.Edit(edited)
+			all, err := w.Dispatcher.Statuses(t.Context(), EveryStep)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, s := range all {
+				if url := s.Subscription.Subscriber.URL; (s.Here() > 0) != (url == "http://b") {
+					t.Errorf("%s has %d events", url, s.Here())
+				}
+			}
+		})
 	}
 }

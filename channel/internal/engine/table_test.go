@@ -81,7 +81,7 @@ func TestTable_AChainHoldsTheTableForTheChannelsThatItMayReach(t *testing.T) {
 }
 
 // A new Trigger becomes ready while another Trigger's call is in flight, and receives that call's answer.
-func TestTable_ACallHoldsUpNoNewTrigger(t *testing.T) {
+func TestTable_ACallBlocksNoNewTrigger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -104,7 +104,7 @@ func TestTable_ACallHoldsUpNoNewTrigger(t *testing.T) {
 }
 
 // A Trigger's answer reaches the other Triggers even if the Trigger is deleted during the call.
-func TestTable_TheAnswerForADeletedTriggerGoesOn(t *testing.T) {
+func TestTable_TheAnswerForADeletedTriggerContinues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,7 +28,7 @@ func refusing(code int) func(*egress.Request) egress.Result {
 }
 
 // Any number of waiting events, whatever they wait for, neither delay other events of their step nor stay in memory.
-func TestWaiting_WaitingEventsHoldUpNoOthers(t *testing.T) {
+func TestWaiting_EventsBlockNoOthers(t *testing.T) {
 	n := 20_000
 	if RaceEnabled || testing.Short() {
 		n = 2_000
@@ -83,7 +84,7 @@ func TestWaiting_WaitingEventsHoldUpNoOthers(t *testing.T) {
 }
 
 // Restarts while an event waits change neither the number nor the schedule of its attempts.
-func TestWaiting_WhatWaitsOutlivesTheProcessThatSetItAside(t *testing.T) {
+func TestWaiting_RetriesSurviveRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		began := time.Now()
@@ -123,7 +124,7 @@ func TestWaiting_WhatWaitsOutlivesTheProcessThatSetItAside(t *testing.T) {
 }
 
 // While the reply address is down, the step is not called again, and its input is preserved for a dead letter.
-func TestWaiting_AReplyThatWaitsTakesWhatEnteredTheStepAlong(t *testing.T) {
+func TestWaiting_AReplyKeepsTheStepsInputForADeadLetter(t *testing.T) {
 	for _, large := range []bool{false, true} {
 		Bubble(t, fmt.Sprint("large: ", large), func(t *testing.T) {
 			w := NewPayloadWorld(t)
@@ -240,7 +241,7 @@ func TestWaiting_APayloadLivesAsLongAsItsEventWaits(t *testing.T) {
 }
 
 // The sidestep-tried header of a spilled event must use its first format, so that older releases can read it.
-func TestWaiting_WhatWasTriedIsReadFromFormerPrograms(t *testing.T) {
+func TestWaiting_TheTriedHeaderIsReadableByOlderReleases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
 		defer w.Stop()
@@ -270,4 +271,47 @@ func TestWaiting_WhatWasTriedIsReadFromFormerPrograms(t *testing.T) {
 		}
 		t.Errorf("no header in the first version: %v", rec.Header)
 	})
+}
+
+// Each call of TryNow retries every waiting event once, immediately. An event that fails again goes back to waiting.
+func TestTryNow_RetriesWaitingEventsAtOnce(t *testing.T) {
+	const events = 50
+	for name, delay := range map[string]time.Duration{"soon": 10 * time.Second, "late": time.Hour} {
+		Bubble(t, name, func(t *testing.T) {
+			w := NewWorld(t)
+			defer w.Stop()
+			var well atomic.Bool
+			w.Step("http://s0", func(q *egress.Request) egress.Result {
+				if well.Load() {
+					return Accept(q)
+				}
+				return Status(500, "not today")(q)
+			})
+			w.Apply(Sequence(1, channel.Never, func(_ int, s *channel.Subscription) {
+				s.Policy = egress.Policy{Retry: 9, Delay: delay}
+			})...)
+			time.Sleep(2 * time.Second) // let the engine discover that the backend supports side logs
+			for i := range events {
+				w.Publish("c0", NewEvent(fmt.Sprint(i)))
+			}
+			time.Sleep(delay / 5)
+			tryNow := func(want int) {
+				t.Helper()
+				n, err := w.Dispatcher.TryNow(t.Context(), func(_ *channel.Channel, s *channel.Subscription) bool { return s != nil })
+				if err != nil || n != events {
+					t.Errorf("%d events are tried, %v; want %d", n, err, events)
+				}
+				time.Sleep(delay / 5)
+				if calls := len(w.Called("http://s0")); calls != want {
+					t.Errorf("the step was called %d times, want %d", calls, want)
+				}
+			}
+			tryNow(2 * events)
+			well.Store(true)
+			tryNow(3 * events)
+			if left := w.Lag("c0", "u0"); left != 0 {
+				t.Errorf("%d events still wait", left)
+			}
+		})
+	}
 }

@@ -190,7 +190,7 @@ func TestLimitByKey_GivesEachKeyItsRate(t *testing.T) {
 	})
 }
 
-func TestLimitByKey_LeavesPlacesForANewKey(t *testing.T) {
+func TestLimitByKey_LeavesSlotsForANewKey(t *testing.T) {
 	for slots, most := range map[int]int{0: 32, 5: 5} {
 		eachLimitedKind(t, func(t *testing.T, w *limitWorld, kind limitedKind) {
 			c := kind(t, "c0", 0, slots)
@@ -287,7 +287,7 @@ func TestLimitByKey_ListsCancelsPausesAndFollowsEdits(t *testing.T) {
 	})
 }
 
-func TestLimitByKey_OfAStep(t *testing.T) {
+func TestLimitByKey_WorksWithAStepsOtherSettings(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *limitWorld, *channel.Channel){
 		"is turned off": func(t *testing.T, w *limitWorld, c *channel.Channel) {
 			w.Apply(c)
@@ -354,7 +354,7 @@ func TestLimitByKey_OfAStep(t *testing.T) {
 	}
 }
 
-func TestLimitByKey_WithinARun(t *testing.T) {
+func TestLimitByKey_WorksWithLoopsForksAndTimeouts(t *testing.T) {
 	task := limitedTask(1, 0)
 	loop := func(task string) string {
 		return "{metadata: {sidestep.dev/parallel: 8}, for: {in: '[range(10)]'}, do: [a: " + task + "]}"
@@ -485,7 +485,7 @@ func TestLimitByKey_IsReadyForItsFirstCall(t *testing.T) {
 	})
 }
 
-func TestLimitByKey_KeepsTheOrderOfCallsThatCameBeforeItsLeader(t *testing.T) {
+func TestLimitByKey_KeepsTheOrderOfCallsThatArrivedBeforeItsLeader(t *testing.T) {
 	eachLimitedKind(t, func(t *testing.T, w *limitWorld, kind limitedKind) {
 		w.leadSlowly()
 		w.Apply(kind(t, "c0", 0.1, 0))
@@ -495,7 +495,7 @@ func TestLimitByKey_KeepsTheOrderOfCallsThatCameBeforeItsLeader(t *testing.T) {
 	})
 }
 
-func TestLimitByKey_KeepsThePlaceOfAMigratedRun(t *testing.T) {
+func TestLimitByKey_KeepsTheQueuePositionOfAMigratedRun(t *testing.T) {
 	Bubble(t, "task", func(t *testing.T) {
 		w := newLimitWorld(t)
 		defer w.close()
@@ -517,7 +517,7 @@ func TestLimitByKey_KeepsThePlaceOfAMigratedRun(t *testing.T) {
 	})
 }
 
-func TestLimitByKey_TakesEqualNumbersForOneKey(t *testing.T) {
+func TestLimitByKey_TreatsEqualNumbersAsOneKey(t *testing.T) {
 	eachLimitedKind(t, func(t *testing.T, w *limitWorld, kind limitedKind) {
 		w.Apply(kind(t, "c0", 0.01, 0))
 		for _, number := range []string{"1040", "1040.0", "1040.00", "104", "1040.01"} {

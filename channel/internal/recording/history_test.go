@@ -17,6 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/history"
@@ -122,7 +123,7 @@ func (w *historyWorld) order(id string) { w.Publish("order", InputOf(id, `{"cust
 
 const raisesDeclined = "{raise: {error: {type: 'https://shop/declined', status: 402, title: Declined}}}"
 
-func TestHistory_TellsTheWayOfAWorkflow(t *testing.T) {
+func TestHistory_RecordsTheTimelineOfAWorkflow(t *testing.T) {
 	for name, tt := range map[string]struct{ tasks, want string }{
 		"calls and emits":    {"a: " + CallOf("ok") + ", e: {emit: {event: {with: {source: /s, type: t}}}}", "a#1=200, emit e, completed"},
 		"a raised error":     {"a: " + CallOf("ok") + ", r: " + raisesDeclined, "a#1=200, faulted 402 at r"},
@@ -187,7 +188,7 @@ func TestHistory_TellsTheWayOfAWorkflow(t *testing.T) {
 	})
 }
 
-func TestHistory_HasDataOnlyIfAsked(t *testing.T) {
+func TestHistory_RecordsDataOnlyIfEnabled(t *testing.T) {
 	const labels = "sidestep.dev/labels: {customer: '${ .customer }', broken: '${ .customer.name }', absent: '${ .nothing }'}"
 	for _, data := range []bool{false, true} {
 		metadata := fmt.Sprintf("%s, sidestep.dev/channel: {history: {data: %v}}", labels, data)
@@ -284,7 +285,7 @@ func TestHistory_ARunOfABrokerEndsWithItsLastTrigger(t *testing.T) {
 	})
 }
 
-func TestHistory_NeverHoldsUpAFlow(t *testing.T) {
+func TestHistory_NeverBlocksAFlow(t *testing.T) {
 	yaml := orderWorkflow("", "a: "+CallOf("ok"))
 	wantSettled := func(w *historyWorld) {
 		w.T.Helper()
@@ -342,7 +343,7 @@ func TestHistory_NeverHoldsUpAFlow(t *testing.T) {
 	})
 }
 
-func TestHistory_LifecycleEventsReachTheirSink(t *testing.T) {
+func TestLifecycle_EventsReachTheirSink(t *testing.T) {
 	const sink = "sidestep.dev/lifecycle: {uri: 'http://sink'}, sidestep.dev/channel: {history: {keep: 0s}}"
 	for name, tt := range map[string]struct{ task, end, has string }{
 		"completed": {CallOf("ok"), "completed", `"output":{"paid":true}`},
@@ -504,7 +505,7 @@ func TestHistory_DoesNotLengthenARunAfterItsEnd(t *testing.T) {
 	}
 }
 
-func TestHistory_OfAForgottenDeadLetter(t *testing.T) {
+func TestHistory_AForgottenRunReappearsOnRedriveButNotOnDrop(t *testing.T) {
 	yaml := orderWorkflow("", "a: "+CallOf("ok")+", b: "+CallOf("no"))
 	forget := func(w *historyWorld) {
 		w.order("1")
@@ -529,7 +530,7 @@ func TestHistory_OfAForgottenDeadLetter(t *testing.T) {
 	})
 }
 
-func TestHistory_DoesNotClaimThatAVanishedRunGoesOn(t *testing.T) {
+func TestHistory_DoesNotClaimThatAVanishedRunContinues(t *testing.T) {
 	for name, tt := range map[string]struct{ task, want string }{
 		"it has completed": {CallOf("ok"), "unknown 0 at "},
 		"it has died":      {CallOf("no"), "unknown 0 at "},
@@ -547,29 +548,6 @@ func TestHistory_DoesNotClaimThatAVanishedRunGoesOn(t *testing.T) {
 				w.RedriveAll()
 				if r := w.run(time.Minute); r.Status != history.Completed {
 					w.T.Errorf("after a redrive: %+v", r.Summary)
-				}
-			}
-		})
-	}
-}
-
-func TestHistory_ACallUnderWayIsShownAtItsStepAfterAnEdit(t *testing.T) {
-	for _, edited := range []string{"xabc", "acb", "bc"} {
-		Bubble(t, edited, func(t *testing.T) {
-			w := NewEditWorld(t, 500)
-			defer w.Stop()
-			w.Step("http://b", After(10*time.Second, Accept))
-			w.Edit("abc")
-			w.Publish("c0", NewEvent("1"))
-			time.Sleep(time.Second)
-			w.Edit(edited)
-			all, err := w.Dispatcher.Statuses(t.Context(), EveryStep)
-			if err != nil {
-				t.Fatal(err)
-			}
-			for _, s := range all {
-				if url := s.Subscription.Subscriber.URL; (s.Here() > 0) != (url == "http://b") {
-					t.Errorf("%s has %d events", url, s.Here())
 				}
 			}
 		})
@@ -626,4 +604,45 @@ func TestHistory_FollowsABranchThroughEdits(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestSenderAttributes_CannotDisableLifecycleEventsRetentionOrLabels(t *testing.T) {
+	historyTest(t, "lifecycle events", orderWorkflow("sidestep.dev/lifecycle: {uri: 'http://sink'}", "a: {wait: PT10S}"), func(w *historyWorld) {
+		w.order("1")
+		time.Sleep(time.Minute)
+		ours := w.Called("http://sink")[0].Event
+		for name, tt := range map[string]struct {
+			change func(*event.Event)
+			want   int
+		}{
+			"as it was sent":      {func(*event.Event) {}, 0},
+			"without a signature": {func(e *event.Event) { e.Attributes = nil }, 2},
+			"with other data":     {func(e *event.Event) { e.Data = []byte(`{"total":1}`) }, 2},
+			"with another type":   {func(e *event.Event) { e.Type = "order" }, 2},
+		} {
+			e, before := *ours, len(w.Called("http://sink"))
+			tt.change(&e)
+			w.Publish("order", &e)
+			if time.Sleep(time.Minute); len(w.Called("http://sink"))-before != tt.want {
+				w.T.Errorf("a lifecycle event %s has led to %d more, want %d", name, len(w.Called("http://sink"))-before, tt.want)
+			}
+		}
+	})
+	const steps = `{apiVersion: flows.knative.dev/v1, kind: Sequence, metadata: {namespace: ns, name: s}, spec: {steps: [uri: "http://sink"],
+  channelTemplate: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel, spec: {retain: 1h, history: {labels: [id]}}}}}`
+	historyTest(t, "retain", steps, func(w *historyWorld) {
+		w.Publish("s-kn-sequence-0", NewEvent("1").With(event.Attribute{Name: channel.ReplayAttribute, Value: "yes"}))
+		for range 2 { // the real replay must not retain it again
+			time.Sleep(time.Minute)
+			if p := w.Replay(channel.ReplayChoice{}, nil, 0); p.Done != 1 {
+				w.T.Fatalf("%d events were retained, want 1", p.Done)
+			}
+		}
+	})
+	historyTest(t, "labels", steps, func(w *historyWorld) {
+		w.Publish("s-kn-sequence-0", Typed("1", flow.StoredRunType))
+		if r := w.run(time.Minute); r.Labels["id"] != "1" {
+			w.T.Errorf("got %+v", r.Summary)
+		}
+	})
 }

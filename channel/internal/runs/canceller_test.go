@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -77,7 +76,7 @@ func TestCanceller_ARunIsFoundAndCancelledByItsSendersIDWhereverItWaits(t *testi
 	}
 }
 
-func TestCanceller_TheAnswerOfACallUnderWayGoesNowhereOnceItsRunIsCancelled(t *testing.T) {
+func TestCanceller_DiscardsTheAnswerOfACallInFlight(t *testing.T) {
 	for _, slow := range []string{"s0", "s3", "s2"} { // in the outer flow, in the inner one, and the last step
 		Bubble(t, slow, func(t *testing.T) {
 			w := NewPayloadWorld(t)
@@ -125,7 +124,7 @@ func TestCanceller_CancellingEndsAllBranchesAndTheirJoin(t *testing.T) {
 	})
 }
 
-func TestCanceller_ThePartsOfOtherRunsWaitOnAtATrigger(t *testing.T) {
+func TestCanceller_RemovesOnlyItsOwnRunsPartFromATriggersJoin(t *testing.T) {
 	for name, led := range map[string]bool{"at its leader": true, "while nobody leads": false} {
 		Bubble(t, name, func(t *testing.T) {
 			w := NewPayloadWorld(t)
@@ -154,7 +153,7 @@ func TestCanceller_ThePartsOfOtherRunsWaitOnAtATrigger(t *testing.T) {
 	}
 }
 
-func TestCanceller_WaitsThatWereCancelledWithoutALeaderEndWhenOneComes(t *testing.T) {
+func TestCanceller_TheNextLeaderEndsCancelledWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -190,7 +189,7 @@ func TestCanceller_WaitsThatWereCancelledWithoutALeaderEndWhenOneComes(t *testin
 }
 
 // The cancellation is stored, but the writes for the link and the caller fail. A crash between them leaves the same state.
-func TestCanceller_TheLinkAndTheCallerHearOfACancellationThatWasCutShort(t *testing.T) {
+func TestCanceller_AnInterruptedCancellationStillReachesLinkAndCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, table := LateWorld(t)
 		defer w.Stop()
@@ -221,7 +220,7 @@ func TestCanceller_TheLinkAndTheCallerHearOfACancellationThatWasCutShort(t *test
 	})
 }
 
-func TestCanceller_AnIDOfSeveralRunsCancelsNone(t *testing.T) {
+func TestCanceller_RefusesAnAmbiguousID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -243,39 +242,6 @@ func TestCanceller_AnIDOfSeveralRunsCancelsNone(t *testing.T) {
 		}
 		w.Apply(PausedStep(false)...)
 		w.WantAt("http://s0", "1[]")
-	})
-}
-
-func TestCanceller_RunsAreListedInPages(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w, _ := LateWorld(t)
-		defer w.Stop()
-		var want, got []string
-		for i := range 7 {
-			if want = append(want, fmt.Sprint(i)); i == 4 {
-				w.Step("http://s1", Status(400, "no"))
-			}
-			w.Publish("c0", NewEvent(want[i]))
-			w.Sleep(time.Second)
-		}
-		for c := (channel.RunChoice{Limit: 2}); ; {
-			page, err := w.Dispatcher.Runs(t.Context(), c)
-			if err != nil || len(got) > len(want) {
-				t.Fatal(got, err)
-			}
-			if len(page) == 0 {
-				break
-			}
-			for _, r := range page {
-				got, c.After = append(got, r.Run.ID), r.Cursor
-			}
-		}
-		if slices.Sort(got); !slices.Equal(got, want) {
-			t.Errorf("the pages have %q, want %q", got, want)
-		}
-		if _, err := w.Dispatcher.Runs(t.Context(), channel.RunChoice{After: "x"}); !errors.Is(err, channel.ErrRunCursor) {
-			t.Errorf("with a wrong cursor: %v", err)
-		}
 	})
 }
 
@@ -348,7 +314,7 @@ func TestCanceller_AnOldCancellationStaysWhileItsRunHasARecord(t *testing.T) {
 	})
 }
 
-func TestCanceller_ACancelledEventHoldsUpItsKeyNoLonger(t *testing.T) {
+func TestCanceller_UnblocksTheKeyOfACancelledEvent(t *testing.T) {
 	for name, cancel := range map[string]func(*PayloadWorld, []*channel.Channel){
 		"here": func(w *PayloadWorld, _ []*channel.Channel) { w.CancelRun("stuck") },
 		"after a start": func(w *PayloadWorld, table []*channel.Channel) {

@@ -1,8 +1,12 @@
 package runs_test
 
 import (
+	"errors"
+	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
@@ -50,5 +54,38 @@ func TestSearch_TheDeadLettersOfAFlowIncludeThoseOfItsRunsInAnInnerFlow(t *testi
 			t.Errorf("the redrive says %+v, and the caller has %q", p, answer())
 		}
 		w.WantRuns(channel.RunChoice{}, "direct s4 dead-letter")
+	})
+}
+
+func TestSearch_RunsAreListedInPages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := LateWorld(t)
+		defer w.Stop()
+		var want, got []string
+		for i := range 7 {
+			if want = append(want, fmt.Sprint(i)); i == 4 {
+				w.Step("http://s1", Status(400, "no"))
+			}
+			w.Publish("c0", NewEvent(want[i]))
+			w.Sleep(time.Second)
+		}
+		for c := (channel.RunChoice{Limit: 2}); ; {
+			page, err := w.Dispatcher.Runs(t.Context(), c)
+			if err != nil || len(got) > len(want) {
+				t.Fatal(got, err)
+			}
+			if len(page) == 0 {
+				break
+			}
+			for _, r := range page {
+				got, c.After = append(got, r.Run.ID), r.Cursor
+			}
+		}
+		if slices.Sort(got); !slices.Equal(got, want) {
+			t.Errorf("the pages have %q, want %q", got, want)
+		}
+		if _, err := w.Dispatcher.Runs(t.Context(), channel.RunChoice{After: "x"}); !errors.Is(err, channel.ErrRunCursor) {
+			t.Errorf("with a wrong cursor: %v", err)
+		}
 	})
 }

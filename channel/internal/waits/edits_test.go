@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-func TestEdits_AWaitThatRunsOutAfterAnEditIsADeadLetterOfItsStep(t *testing.T) {
+func TestEdits_AWaitThatTimesOutAfterAnEditIsADeadLetterOfItsStep(t *testing.T) {
 	for edited, want := range map[string]string{
 		"xawz": "ns/seq-2 http://w timeout: no answer within 10m0s",
 		"waz":  "ns/seq-0 http://w timeout: no answer within 10m0s",
@@ -38,7 +38,7 @@ func TestEdits_AWaitThatRunsOutAfterAnEditIsADeadLetterOfItsStep(t *testing.T) {
 	}
 }
 
-func TestEdits_AJoinThatRunsOutAfterItsHostWasEditedIsADeadLetter(t *testing.T) {
+func TestEdits_AJoinThatTimesOutAfterItsHostWasEditedIsADeadLetter(t *testing.T) {
 	for name, edit := range map[string]func(c []*channel.Channel){
 		"the host is a flow": func(c []*channel.Channel) {
 			c[1].Subscriptions[0].Subscriber, c[1].Subscriptions[0].Calls = nil, "ns/p-1"
@@ -68,7 +68,7 @@ func TestEdits_AJoinThatRunsOutAfterItsHostWasEditedIsADeadLetter(t *testing.T) 
 }
 
 // An edit may move a step that the event has already passed to a position after the step at which the event waits.
-func TestEdits_AnEventDoesNotComeToAWaitAgainAfterAnEdit(t *testing.T) {
+func TestEdits_AnEventDoesNotRepeatAWaitThatItHasPassed(t *testing.T) {
 	for name, passed := range map[string]string{"a join": "n", "a late answer": "v"} {
 		Bubble(t, name, func(t *testing.T) {
 			w := NewPayloadWorld(t)

@@ -29,7 +29,7 @@ func TestJoin_ADeletedParallelJoinsWhileItDrains(t *testing.T) {
 	})
 }
 
-func TestJoin_PartsThatGoOnAsTheirFlowIsDeletedDoNotWaitAgainWhenItReturns(t *testing.T) {
+func TestJoin_FinishedPartsDoNotWaitAgainWhenTheirDeletedFlowReturns(t *testing.T) {
 	JoinTest(t, func(w *World) {
 		table := func() []*channel.Channel { return Joining(2, &join.Spec{Within: time.Hour}) }
 		w.Step("http://b1", After(5*time.Second, AnswerAs("b1")))
@@ -45,7 +45,7 @@ func TestJoin_PartsThatGoOnAsTheirFlowIsDeletedDoNotWaitAgainWhenItReturns(t *te
 	})
 }
 
-func TestJoin_ABranchWhoseRecordWasMovedMeetsTheOthers(t *testing.T) {
+func TestJoin_IncludesABranchWhoseRecordWasMoved(t *testing.T) {
 	JoinTest(t, func(w *World) {
 		table := Joining(2, &join.Spec{Within: time.Hour})
 		filter := table[0].Subscriptions[1]
@@ -59,31 +59,6 @@ func TestJoin_ABranchWhoseRecordWasMovedMeetsTheOthers(t *testing.T) {
 			w.T.Fatal(err)
 		}
 		w.WantJoined(time.Minute, "1 b0:1 b1:1")
-	})
-}
-
-func TestJoin_TheRecordsOfABrokerReachTheirTriggersFromASideLog(t *testing.T) {
-	JoinTest(t, func(w *World) {
-		table := JoiningTrigger(join.Spec{Within: time.Hour})
-		table[1].Join = nil
-		other := *table[1]
-		other.Name, other.Subscriptions = "bill", []*channel.Subscription{{UID: "bill", Namespace: "ns", Name: "bill", Subscriber: table[1].Subscriptions[0].Subscriber}}
-		table = append(table, &other) // with only one Trigger, the event would skip the Broker's log
-		w.Apply(Pausing(table, "broker")...)
-		w.Publish("broker", OfOrder("1", "paid", "7"))
-		table[0].Subscriptions[0].UID = "new"
-		move := records.Move{From: records.Group{Log: "ns/broker", Name: "broker"}, To: records.Group{Log: "ns/broker", Name: "new"}, Purpose: channel.HeldPurpose}
-		if lag := w.Lag("broker", "broker"); lag != 1 {
-			w.T.Fatalf("the Broker has %d records", lag)
-		}
-		w.Apply(table...)
-		if err := move.Run(w.T.Context(), w.Backend); err != nil {
-			w.T.Fatal(err)
-		}
-		time.Sleep(time.Minute)
-		if n := len(w.Called("http://reply")); n != 2 {
-			w.T.Errorf("two Triggers have made %d calls", n)
-		}
 	})
 }
 

@@ -1,9 +1,11 @@
 package waits_test
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
@@ -13,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-func TestJoin_NamesWhatHasBecomeOfEachBranch(t *testing.T) {
+func TestJoin_ReportsTheOutcomeOfEachBranch(t *testing.T) {
 	JoinTest(t, func(w *World) {
 		w.Step("http://f1", Accept)
 		w.Step("http://b2", Accept)
@@ -51,7 +53,7 @@ func TestJoin_TheSameEventPostedTwiceIsJoinedTwice(t *testing.T) {
 	})
 }
 
-func TestJoin_TheLastPartGoesOnWithoutBeingStored(t *testing.T) {
+func TestJoin_TheLastPartContinuesWithoutBeingStored(t *testing.T) {
 	JoinTest(t, func(w *World) {
 		w.Step("http://b1", After(100*time.Millisecond, AnswerAs("b1")))
 		table := Joining(2, &join.Spec{Within: time.Hour})
@@ -86,7 +88,7 @@ func TestJoin_WhenTimeIsUpThePartsAreADeadLetterThatCanBeRedriven(t *testing.T) 
 	})
 }
 
-func TestJoin_AnAnswerThatComesAfterTheJoinHasGoneOnIsADeadLetter(t *testing.T) {
+func TestJoin_AnAnswerThatArrivesAfterTheJoinHasFiredIsADeadLetter(t *testing.T) {
 	for _, late := range []time.Duration{2 * time.Minute, time.Hour} { // the join still remembers the key after 2 minutes, but not after an hour
 		t.Run(late.String(), func(t *testing.T) {
 			JoinTest(t, func(w *World) {
@@ -233,5 +235,138 @@ func TestJoin_ARollbackIsRefusedWhileAJoinWaits(t *testing.T) {
 		if _, _, err := other.RollBack(w.T.Context(), channel.Rollback{}); err != nil {
 			w.T.Errorf("two minutes after the last wait: %v", err)
 		}
+	})
+}
+
+func TestJoin_APartThatArrivesAgainIsRecognisedForTenMinutesAcrossRestarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewPayloadWorld(t)
+		defer w.Stop()
+		w.Step("http://reply", Accept)
+		post := func() {
+			w.Apply(JoiningTrigger(join.Spec{Within: time.Hour})...)
+			w.Publish("broker", OfOrder("1", "paid", "a"))
+			w.Publish("broker", OfOrder("2", "packed", "a"))
+		}
+		restartAndPost := func() {
+			w.Stop()
+			w.Start(func(c *channel.Config) { c.Claims = w.Claims })
+			post()
+		}
+		post()
+		w.WantJoined(4*time.Minute, "a 1 2")
+		restartAndPost()
+		w.WantJoined(4*time.Minute, "a 1 2")
+		restartAndPost()
+		w.WantJoined(4*time.Minute, "a 1 2")
+		restartAndPost()
+		w.WantJoined(time.Minute, "a 1 2", "a 1 2")
+	})
+}
+
+func TestJoin_ASendersRetryGivesAJoinedEventWithTheSameID(t *testing.T) {
+	JoinTest(t, func(w *World) {
+		w.Apply(Joining(2, &join.Spec{Within: time.Hour})...)
+		for _, id := range []string{"1", "1", "2"} {
+			w.Publish("p", NewEvent(id))
+			time.Sleep(time.Minute)
+		}
+		got := w.Called("http://reply")
+		if len(got) != 3 || got[0].Event.ID != got[1].Event.ID || got[0].Event.ID == got[2].Event.ID {
+			w.T.Errorf("the reply has got %+v", got)
+		}
+	})
+}
+
+func TestJoin_WaitingPartsAreCountedWithoutALeader(t *testing.T) {
+	JoinTest(t, func(w *World) {
+		w.Apply(JoiningTrigger(join.Spec{Within: time.Hour})...)
+		for i, typ := range []string{"paid", "paid", "paid", "packed"} {
+			w.Publish("broker", OfOrder(fmt.Sprint(i), typ, fmt.Sprint(i%3)))
+			time.Sleep(time.Second)
+		}
+		w.Apply()
+		if n, err := channel.WaitingParts(w.T.Context(), w.Backend, channel.Group{Log: "ns/ship", UID: "ship"}); n != 2 || err != nil {
+			w.T.Errorf("%d parts wait: %v", n, err)
+		}
+	})
+}
+
+func TestJoin_ABranchsDeadLetterIsMarkedInJoin(t *testing.T) {
+	JoinTest(t, func(w *World) {
+		w.Step("http://b1", Status(400, "no"))
+		w.Step("http://reply", Status(400, "no"))
+		w.Apply(Joining(2, &join.Spec{Within: time.Hour})...)
+		w.Publish("p", NewEvent("1"))
+		time.Sleep(time.Minute)
+		if l := w.AllLetters(); len(l) != 2 || l[0].InJoin || !l[1].InJoin {
+			w.T.Errorf("want the joined event, and the branch's event in its join; got %+v", l)
+		}
+	})
+}
+
+func TestJoin_ACarriedSubjectSurvivesAJoin(t *testing.T) {
+	JoinTest(t, func(w *World) {
+		w.Apply(Carrying("subject", Joining(2, &join.Spec{Within: time.Hour}))...)
+		w.Publish("p", NewEvent("1").With(event.Attribute{Name: "subject", Value: "order-7"}))
+		w.Publish("p", NewEvent("2"))
+		time.Sleep(time.Minute)
+		var got []string
+		for _, c := range w.Called("http://reply") {
+			got = append(got, c.Event.Get("subject"))
+		}
+		if slices.Sort(got); !slices.Equal(got, []string{"2", "order-7"}) {
+			w.T.Errorf("the subjects are %q", got)
+		}
+	})
+}
+
+func TestJoin_TheCallerGetsTheAnswerOfARedriveAfterATimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewPayloadWorld(t)
+		defer w.Stop()
+		w.Step("http://b0", AnswerAs("b0"))
+		w.Step("http://reply", Accept)
+		c := Joining(2, &join.Spec{Within: 10 * time.Second})
+		c[0].Name = "c0"
+		w.Apply(Pausing(c, "b1")...)
+		answer := w.Ask(NewEvent("1"))
+		if got := answer(); !strings.Contains(got, "in vain") {
+			t.Errorf("the caller has %q", got)
+		}
+		w.RedriveAll()
+		if got, replies := answer(), w.Called("http://reply"); len(replies) != 1 || got != replies[0].Event.ID {
+			t.Errorf("the caller has %q, and the reply %+v", got, replies)
+		}
+	})
+}
+
+func TestJoin_DistinguishesItsOwnJoinedEventsFromLookalikes(t *testing.T) {
+	forged := func(source string) *event.Event {
+		e := OfOrder("forged", join.Type, "7").With(event.Attribute{Name: join.CompleteAttribute, Value: "true"})
+		e.Source, e.Data = source, []byte(`{"parts":[]}`)
+		return e
+	}
+	t.Run("at a branch", func(t *testing.T) {
+		JoinTest(t, func(w *World) {
+			w.Apply(Joining(2, &join.Spec{Within: time.Hour})...)
+			w.Publish("p-0", forged("/ns/p"))
+			w.WantJoined(time.Minute)
+		})
+	})
+	t.Run("at a Trigger", func(t *testing.T) {
+		JoinTest(t, func(w *World) {
+			table := JoiningTrigger(join.Spec{Within: time.Hour})
+			table[1].Join.Types[1] = join.Type
+			table[1].Subscriptions[0].Policy = egress.Policy{Retry: 1, Delay: time.Minute}
+			w.Step("http://reply", Status(503, "later"))
+			w.Apply(table...)
+			w.Publish("broker", forged("/ns/ship"))
+			w.WantJoined(time.Minute)
+			w.Publish("broker", OfOrder("1", "paid", "7"))
+			w.WantJoined(10*time.Minute, "7 1 forged", "7 1 forged") // the real joined event is still recognised when it is retried
+			w.RedriveAll()
+			w.WantJoined(time.Second, "7 1 forged", "7 1 forged", "7 1 forged")
+		})
 	})
 }

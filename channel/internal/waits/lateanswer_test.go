@@ -24,7 +24,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
-func TestLateAnswer_GoesOnOnceWithTheContextOfItsEvent(t *testing.T) {
+func TestLateAnswer_ContinuesOnceWithTheContextOfItsEvent(t *testing.T) {
 	for name, ordered := range map[string]bool{"Unordered": false, "PerKey": true} {
 		Bubble(t, name, func(t *testing.T) {
 			w, _ := LateWorld(t, func(c []*channel.Channel) { Carrying("partitionkey", c)[1].Ordered = ordered })
@@ -59,7 +59,7 @@ func TestLateAnswer_GoesOnOnceWithTheContextOfItsEvent(t *testing.T) {
 	}
 }
 
-func TestLateAnswer_AnAnswerThatComesBeforeThe202IsNotMissed(t *testing.T) {
+func TestLateAnswer_AnAnswerThatArrivesBeforeThe202IsNotMissed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := LateWorld(t)
 		defer w.Stop()
@@ -73,7 +73,7 @@ func TestLateAnswer_AnAnswerThatComesBeforeThe202IsNotMissed(t *testing.T) {
 	})
 }
 
-func TestLateAnswer_AChoiceLetsTheEventGoOnAndItsSenderCannotMakeIt(t *testing.T) {
+func TestLateAnswer_AChoiceContinuesTheEventAndOverridesTheSenders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := LateWorld(t)
 		defer w.Stop()
@@ -136,7 +136,7 @@ func TestLateAnswer_AWaitForALateAnswerIsEndedByHand(t *testing.T) {
 	})
 }
 
-func TestLateAnswer_AnswersThatCameInTimeCountHoweverLongTheyWaitInTheInbox(t *testing.T) {
+func TestLateAnswer_AnswersThatArrivedInTimeCountHoweverLongTheyWaitInTheInbox(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const events = 3 * channel.DefaultWindow
 		w, _ := LateWorld(t)
@@ -178,7 +178,7 @@ func TestLateAnswer_AReplayedEventGetsANewLink(t *testing.T) {
 	})
 }
 
-func TestLateAnswer_GoesOnBehindItsStepAfterAnEdit(t *testing.T) {
+func TestLateAnswer_ContinuesAfterItsStepAfterAnEdit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := LateWorld(t)
 		defer w.Stop()
@@ -226,7 +226,7 @@ func promising(fields ...string) func(*egress.Request) egress.Result {
 	return func(*egress.Request) egress.Result { return egress.Result{Status: 202, Fields: fields} }
 }
 
-func TestLateAnswer_OfAnswersAtTheSameTimeOnlyTheOneThatGoesOnIsToldSo(t *testing.T) {
+func TestLateAnswer_OnlyTheWinnerOfConcurrentAnswersIsConfirmed(t *testing.T) {
 	for _, when := range []string{"in the wait", "before the 202", "while nobody leads"} {
 		Bubble(t, when, func(t *testing.T) {
 			const events, clicks = 10, 6
@@ -281,7 +281,7 @@ func TestLateAnswer_OfAnswersAtTheSameTimeOnlyTheOneThatGoesOnIsToldSo(t *testin
 	}
 }
 
-func TestLateAnswer_AnAnswerAtTheEndOfItsWaitIsToldTheTruth(t *testing.T) {
+func TestLateAnswer_AtTheDeadlineIsConfirmedOnlyIfItCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := LateWorld(t)
 		defer w.Stop()
@@ -313,7 +313,7 @@ func TestLateAnswer_AnAnswerAtTheEndOfItsWaitIsToldTheTruth(t *testing.T) {
 	})
 }
 
-func TestLateAnswer_ALinkPromisesNothingWithoutThePayloadStore(t *testing.T) {
+func TestLateAnswer_IsNotConfirmedWithoutThePayloadStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := LateWorld(t)
 		defer w.Stop()
@@ -347,7 +347,7 @@ func TestLateAnswer_ALinkPromisesNothingWithoutThePayloadStore(t *testing.T) {
 	})
 }
 
-func TestLateAnswer_NamedChoicesHoldForAnAnswerThatComesBeforeThe202(t *testing.T) {
+func TestLateAnswer_NamedChoicesHoldForAnAnswerThatArrivesBeforeThe202(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := LateWorld(t)
 		defer w.Stop()
@@ -370,7 +370,7 @@ func TestLateAnswer_NamedChoicesHoldForAnAnswerThatComesBeforeThe202(t *testing.
 	})
 }
 
-func TestLateAnswer_TermsThatCannotBeReadAreSaid(t *testing.T) {
+func TestLateAnswer_InvalidAnswerHeadersAreReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		w := NewPayloadWorld(t, func(c *channel.Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
@@ -394,7 +394,7 @@ func TestLateAnswer_TermsThatCannotBeReadAreSaid(t *testing.T) {
 	})
 }
 
-func TestLateAnswer_AReportedFailureIsADeadLetterAndItsRedriveANewRound(t *testing.T) {
+func TestLateAnswer_AReportedFailureIsRedrivenWithANewLinkAndKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := LateWorld(t)
 		defer w.Stop()
@@ -415,7 +415,7 @@ func TestLateAnswer_AReportedFailureIsADeadLetterAndItsRedriveANewRound(t *testi
 	})
 }
 
-func TestLateAnswer_AWaitThatWasGivenTimeLastsThroughARestart(t *testing.T) {
+func TestLateAnswer_AnExtendedDeadlineSurvivesARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := LateWorld(t)
 		defer func() { w.Stop() }()
@@ -442,33 +442,6 @@ func TestLateAnswer_AWaitThatWasGivenTimeLastsThroughARestart(t *testing.T) {
 	})
 }
 
-func TestLateAnswer_WaitingPartsAreCountedWithoutALeader(t *testing.T) {
-	JoinTest(t, func(w *World) {
-		w.Apply(JoiningTrigger(join.Spec{Within: time.Hour})...)
-		for i, typ := range []string{"paid", "paid", "paid", "packed"} {
-			w.Publish("broker", OfOrder(fmt.Sprint(i), typ, fmt.Sprint(i%3)))
-			time.Sleep(time.Second)
-		}
-		w.Apply()
-		if n, err := channel.WaitingParts(w.T.Context(), w.Backend, channel.Group{Log: "ns/ship", UID: "ship"}); n != 2 || err != nil {
-			w.T.Errorf("%d parts wait: %v", n, err)
-		}
-	})
-}
-
-func TestLateAnswer_ADeadLetterSaysThatItsJoinHasHeardOfIt(t *testing.T) {
-	JoinTest(t, func(w *World) {
-		w.Step("http://b1", Status(400, "no"))
-		w.Step("http://reply", Status(400, "no"))
-		w.Apply(Joining(2, &join.Spec{Within: time.Hour})...)
-		w.Publish("p", NewEvent("1"))
-		time.Sleep(time.Minute)
-		if l := w.AllLetters(); len(l) != 2 || l[0].InJoin || !l[1].InJoin {
-			w.T.Errorf("want the joined event, and the branch's event in its join; got %+v", l)
-		}
-	})
-}
-
 // retrying gives every step in table three retries, some minutes apart.
 func retrying(table []*channel.Channel) []*channel.Channel {
 	for _, c := range table {
@@ -477,7 +450,7 @@ func retrying(table []*channel.Channel) []*channel.Channel {
 	return table
 }
 
-func TestLateAnswer_AnEarlyAnswerMeetsItsEventWhenTheFlowIsShortened(t *testing.T) {
+func TestLateAnswer_AnEarlyAnswerFindsItsEventWhenTheFlowIsShortened(t *testing.T) {
 	slowly := After(70*time.Second, Accept)
 	for name, c := range map[string]struct {
 		first func(*egress.Request) egress.Result
@@ -511,7 +484,7 @@ func TestLateAnswer_AnEarlyAnswerMeetsItsEventWhenTheFlowIsShortened(t *testing.
 
 // The answer is accepted while the step has no leader. The next leader starts to move the wait, and reads the answer before the
 // slow store has recorded the wait's new position.
-func TestLateAnswer_AnAnswerMeetsAWaitThatIsBeingMoved(t *testing.T) {
+func TestLateAnswer_FindsAWaitThatIsBeingMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -533,7 +506,7 @@ func TestLateAnswer_AnAnswerMeetsAWaitThatIsBeingMoved(t *testing.T) {
 }
 
 // The process dies after the wait has ended, during the next step's call. So the step that answers late is called again.
-func TestLateAnswer_AnEarlyAnswerGoesOnFromItsOwnStepAfterAnEditAndACrash(t *testing.T) {
+func TestLateAnswer_AnEarlyAnswerContinuesFromItsOwnStepAfterAnEditAndACrash(t *testing.T) {
 	Bubble(t, "a step in front", func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer func() { w.Stop() }()
@@ -565,6 +538,40 @@ func TestLateAnswer_AnEarlyAnswerGoesOnFromItsOwnStepAfterAnEditAndACrash(t *tes
 		for _, c := range w.Called("http://w") {
 			if c.Event.ID != "1" {
 				t.Errorf("the late step has got %s", c.Event.ID)
+			}
+		}
+	})
+}
+
+func TestLateAnswer_DroppingAWaitNotifiesItsCaller(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := LateWorld(t)
+		defer w.Stop()
+		answer := w.Ask(NewEvent("1"))
+		endWaits(w, join.Dropped)
+		if got := answer(); got != "s1 dropped by hand while it waited" {
+			t.Errorf("the caller has %q", got)
+		}
+		w.WantLetters()
+	})
+}
+
+func TestLateAnswer_ARunThatIsAnsweredDuringAPauseWaitsForTheResume(t *testing.T) {
+	Bubble(t, "one of two", func(t *testing.T) {
+		w := NewPayloadWorld(t)
+		defer w.Stop()
+		w.Step("http://w", Accept)
+		w.Apply(Lettered("wz")...)
+		w.Publish("c0", NewEvent("answered"))
+		link := w.Links("http://w")[0]
+		w.Publish("c0", NewEvent("open"))
+		w.Sleep(time.Second)
+		w.Apply(Pausing(Lettered("wz"), "u0")...)
+		w.Answer(link, NewEvent("late"))
+		for id, want := range map[string]channel.Wait{"answered": channel.ForResume, "open": channel.ForAnswer} {
+			runs, err := w.Dispatcher.Runs(t.Context(), channel.RunChoice{Fits: func(r *channel.StoredRun) bool { return r.Waits == want }})
+			if err != nil || len(runs) != 1 || runs[0].Run.ID != id || runs[0].Until.IsZero() != (want == channel.ForResume) {
+				t.Errorf("for %s wait %+v, want %s: %v", want, runs, id, err)
 			}
 		}
 	})

@@ -17,7 +17,7 @@ import (
 // Answers arrive before the 202, late, twice or never, while the process is killed at random. Each event must reach the last step
 // with its own answer, or become a dead letter if no answer was accepted. All calls for one event carry the same link, and only a
 // kill may cause duplicates.
-func TestLateAnswer_EachLateAnswerGoesOnInAnySimulatedHistory(t *testing.T) {
+func TestLateAnswer_IsDeliveredInAnySimulatedHistory(t *testing.T) {
 	Simulate(t, PayloadSeeds(), func(t *testing.T, seed uint64) {
 		const events, never = 40, 0
 		r := rand.New(rand.NewPCG(seed, 9))

@@ -3,6 +3,7 @@ package waits_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -45,19 +46,6 @@ func endWaits(w *PayloadWorld, why join.Reason) {
 			w.World.T.Fatal(err)
 		}
 	}
-}
-
-func TestLink_TheCallerOfADroppedWaitHearsOfIt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w, _ := LateWorld(t)
-		defer w.Stop()
-		answer := w.Ask(NewEvent("1"))
-		endWaits(w, join.Dropped)
-		if got := answer(); got != "s1 dropped by hand while it waited" {
-			t.Errorf("the caller has %q", got)
-		}
-		w.WantLetters()
-	})
 }
 
 func TestLink_ASenderCannotHaveItsOwnChoiceCarriedPastAnApproval(t *testing.T) {
@@ -156,7 +144,7 @@ func TestLink_AnEventThatIsStoredTwiceHasOneLink(t *testing.T) {
 	})
 }
 
-func TestLink_EachWayOfOneEventToAStepHasItsOwnLink(t *testing.T) {
+func TestLink_DiffersForEachPathOfAnEventToItsStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -210,7 +198,7 @@ func TestLink_TwoTriggersThatAskForApprovalDoNotAskEachOtherForEver(t *testing.T
 	})
 }
 
-func TestLink_TheLinkOfALostRunIsOverBesideThoseOfNewRuns(t *testing.T) {
+func TestLink_OfALostRunIsOverWhileNewLinksWork(t *testing.T) {
 	for _, entry := range []string{"c0", "order"} {
 		Bubble(t, entry, func(t *testing.T) {
 			w, table := LateWorld(t)
@@ -357,4 +345,85 @@ func TestLink_ARedriveReachesAJobSinkWithANewID(t *testing.T) {
 		w.Answer(links[2], w.Open(links[2]).Choice(""))
 		w.WantAt("http://s2", id+"[]")
 	})
+}
+
+func TestLink_OutlastsTheRemovalOfItsPositionInTheFlow(t *testing.T) {
+	for _, answered := range []bool{true, false} {
+		Bubble(t, fmt.Sprint("answered: ", answered), func(t *testing.T) {
+			w := NewPayloadWorld(t)
+			defer w.Stop()
+			for _, url := range []string{"http://a", "http://b", "http://c"} {
+				w.Step(url, PassOn(0))
+			}
+			var got [][]byte
+			w.Step("http://w", Accept)
+			w.Step("http://z", Keeping(&got))
+			w.Apply(Lettered("abcwz")...)
+			data := RandomBytes(1, 10*Threshold)
+			e := NewEvent("1")
+			e.Data, e.Payload = nil, w.Payload("ns/c3", data)
+			w.Publish("c3", e)
+			link := w.Links("http://w")[0]
+			for _, edit := range [][2]string{{"abcwz", "abw"}, {"abw", "wz"}} {
+				w.Apply(Shortened(edit[0], edit[1])...)
+				w.Sleep(30 * time.Second)
+				w.Apply(Lettered(edit[1])...)
+			}
+			if !answered {
+				w.Sleep(8*time.Minute + 10*time.Second)
+				w.WantLetters("no answer within 10m0s")
+				return
+			}
+			if l := w.Open(link); l.Step != "w" || l.State != channel.LinkOpen {
+				t.Fatalf("the link is %q, at %s", l.State, l.Step)
+			}
+			w.Answer(link, w.Open(link).Choice("yes"))
+			w.Sleep(time.Hour)
+			if state := w.Open(link).State; state != channel.LinkAnswered {
+				t.Errorf("after its answer the link is %q", state)
+			}
+			WantData(t, got, data)
+			w.WantLetters()
+			w.WantObjects(0, "in the end")
+		})
+	}
+}
+
+func TestLink_NamesItsOwnStepAfterAnEdit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewPayloadWorld(t)
+		defer w.Stop()
+		w.Step("http://w", Accept)
+		w.Apply(Lettered("wz")...)
+		w.Publish("c0", NewEvent("1"))
+		link := w.Links("http://w")[0]
+		w.Apply(Lettered("xwz")...)
+		if l := w.Open(link); l.Step != "w" {
+			t.Errorf("the link is said to be of %s", l.Step)
+		}
+		w.Apply(Lettered("z")...)
+		if l := w.Open(link); l.Step != "w" || l.State != channel.LinkOpen {
+			t.Errorf("the link of the removed step is said to be of %s, and %q", l.Step, l.State)
+		}
+	})
+}
+
+func TestLink_StaysClosedAfterASweepAndARestart(t *testing.T) {
+	for name, step := range map[string]func(*egress.Request) egress.Result{"answered": Accept, "timed out": Accept, "not used": FreshReply("now")} {
+		Bubble(t, name, func(t *testing.T) {
+			w, c := LateWorld(t, func(c []*channel.Channel) { c[1].Subscriptions[0].AnswersWithin = 2 * time.Minute })
+			w.Step("http://s1", step)
+			w.Publish("c0", NewEvent("1"))
+			link := w.Links("http://s1")[0]
+			if name == "answered" {
+				w.Answer(link, NewEvent("late"))
+			}
+			w.Sleep(2 * time.Minute)
+			afterDays(w, 3, c)
+			defer w.Stop()
+			if state := w.Open(link).State; state != channel.LinkOver {
+				t.Errorf("the link is %q", state)
+			}
+		})
+	}
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
-	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 	"github.com/sidestep-dev/sidestep/channel/join"
@@ -83,7 +82,7 @@ func TestNestedJoin_ABranchThatHandsItsEventOverDoesNotContinueTheOuterFlow(t *t
 	})
 }
 
-func TestNestedJoin_AHeldParallelHearsOfAFailureInItsInnerFlow(t *testing.T) {
+func TestNestedJoin_ARestoredParallelReceivesTheFailureOfItsInnerFlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -127,76 +126,5 @@ func TestNestedJoin_ARedrivenStragglerDoesNotContinueTheOuterFlowAgain(t *testin
 		if replies, outer := len(w.Called("http://reply")), len(w.Called("http://s2")); replies != 2 || outer != 1 {
 			t.Errorf("the Parallel's reply got %d events and the outer step %d, want 2 and 1", replies, outer)
 		}
-	})
-}
-
-func TestNestedJoin_ACarriedSubjectSurvivesAJoin(t *testing.T) {
-	JoinTest(t, func(w *World) {
-		w.Apply(Carrying("subject", Joining(2, &join.Spec{Within: time.Hour}))...)
-		w.Publish("p", NewEvent("1").With(event.Attribute{Name: "subject", Value: "order-7"}))
-		w.Publish("p", NewEvent("2"))
-		time.Sleep(time.Minute)
-		var got []string
-		for _, c := range w.Called("http://reply") {
-			got = append(got, c.Event.Get("subject"))
-		}
-		if slices.Sort(got); !slices.Equal(got, []string{"2", "order-7"}) {
-			w.T.Errorf("the subjects are %q", got)
-		}
-	})
-}
-
-func TestNestedJoin_TheCallerOfAJoinThatTimedOutHearsOfItsRedrive(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := NewPayloadWorld(t)
-		defer w.Stop()
-		w.Step("http://b0", AnswerAs("b0"))
-		w.Step("http://reply", Accept)
-		c := Joining(2, &join.Spec{Within: 10 * time.Second})
-		c[0].Name = "c0"
-		w.Apply(Pausing(c, "b1")...)
-		answer := w.Ask(NewEvent("1"))
-		if got := answer(); !strings.Contains(got, "in vain") {
-			t.Errorf("the caller has %q", got)
-		}
-		w.RedriveAll()
-		if got, replies := answer(), w.Called("http://reply"); len(replies) != 1 || got != replies[0].Event.ID {
-			t.Errorf("the caller has %q, and the reply %+v", got, replies)
-		}
-	})
-}
-
-// outerEdited runs a slow inner flow as the third of four steps, and edits the outer flow meanwhile.
-func outerEdited(t *testing.T, edited string, change func(*channel.Subscription)) *PayloadWorld {
-	w := NewPayloadWorld(t)
-	for _, letter := range []string{"x", "y", "z"} {
-		w.Step("http://"+letter, FreshReply(letter))
-	}
-	w.World.Step("http://inner", After(5*time.Minute, FreshReply("inner")))
-	w.Apply(Lettered("xynz")...)
-	w.Publish("c0", NewEvent("1"))
-	w.Sleep(time.Minute)
-	table := Lettered(edited)
-	change(table[strings.IndexByte(edited, 'n')].Subscriptions[0])
-	w.Apply(table...)
-	w.Sleep(time.Hour)
-	return w
-}
-
-func TestNestedJoin_AnInnerFlowReturnsToItsStepInAShorterFlow(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := outerEdited(t, "nz", func(*channel.Subscription) {})
-		defer w.Stop()
-		w.WantAt("http://z", "inner[]")
-		w.WantLetters()
-	})
-}
-
-func TestNestedJoin_AnInnerFlowDoesNotGetItsOwnAnswerOnceItIsNoLongerAwaited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := outerEdited(t, "xynz", func(s *channel.Subscription) { s.Calls, s.Reply = "", &channel.Destination{Channel: "ns/inner"} })
-		defer w.Stop()
-		w.WantAt("http://inner", "y[]")
-		w.WantAt("http://z", "inner[]")
 	})
 }

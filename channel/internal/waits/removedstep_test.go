@@ -3,6 +3,7 @@ package waits_test
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
@@ -10,7 +11,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-func TestRemovedStep_AWaitGoesOnWhenItsStepIsRemoved(t *testing.T) {
+func TestRemovedStep_AWaitContinuesWhenItsStepIsRemoved(t *testing.T) {
 	// This edit removes the channel that w had, so the wait has to move.
 	without := func() []*channel.Channel {
 		lost := Lettered("awz")[2]
@@ -55,7 +56,7 @@ func TestRemovedStep_AWaitGoesOnWhenItsStepIsRemoved(t *testing.T) {
 	}
 }
 
-func TestRemovedStep_TheLinkOfADroppedEventIsGone(t *testing.T) {
+func TestLink_OfADroppedEventIsGone(t *testing.T) {
 	Bubble(t, "its flow is deleted", func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -92,23 +93,19 @@ func TestRemovedStep_AWaitOutlastsAMomentWithoutItsStep(t *testing.T) {
 	})
 }
 
-func TestRemovedStep_ARunThatIsAnsweredDuringAPauseWaitsForTheResume(t *testing.T) {
-	Bubble(t, "one of two", func(t *testing.T) {
+func TestRemovedStep_AnAnswerAcceptedBeforeTheRemovalCounts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
 		w.Step("http://w", Accept)
+		w.Step("http://z", Accept)
 		w.Apply(Lettered("wz")...)
-		w.Publish("c0", NewEvent("answered"))
+		w.Publish("c0", NewEvent("1"))
 		link := w.Links("http://w")[0]
-		w.Publish("c0", NewEvent("open"))
-		w.Sleep(time.Second)
 		w.Apply(Pausing(Lettered("wz"), "u0")...)
-		w.Answer(link, NewEvent("late"))
-		for id, want := range map[string]channel.Wait{"answered": channel.ForResume, "open": channel.ForAnswer} {
-			runs, err := w.Dispatcher.Runs(t.Context(), channel.RunChoice{Fits: func(r *channel.StoredRun) bool { return r.Waits == want }})
-			if err != nil || len(runs) != 1 || runs[0].Run.ID != id || runs[0].Until.IsZero() != (want == channel.ForResume) {
-				t.Errorf("for %s wait %+v, want %s: %v", want, runs, id, err)
-			}
-		}
+		w.Answer(link, NewEvent("first"))
+		w.Apply(Lettered("z")...)
+		w.WantAt("http://z", "first[]")
+		w.WantLetters()
 	})
 }

@@ -2,7 +2,6 @@ package waits_test
 
 import (
 	"errors"
-	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -19,84 +18,6 @@ import (
 
 func tryOpen(w *PayloadWorld, link string) (*channel.Link, error) {
 	return w.Dispatcher.OpenLink(w.World.T.Context(), strings.TrimPrefix(link, LinkBase))
-}
-
-func TestWaits_ALinkOutlastsTheRemovalOfItsPositionInTheFlow(t *testing.T) {
-	for _, answered := range []bool{true, false} {
-		Bubble(t, fmt.Sprint("answered: ", answered), func(t *testing.T) {
-			w := NewPayloadWorld(t)
-			defer w.Stop()
-			for _, url := range []string{"http://a", "http://b", "http://c"} {
-				w.Step(url, PassOn(0))
-			}
-			var got [][]byte
-			w.Step("http://w", Accept)
-			w.Step("http://z", Keeping(&got))
-			w.Apply(Lettered("abcwz")...)
-			data := RandomBytes(1, 10*Threshold)
-			e := NewEvent("1")
-			e.Data, e.Payload = nil, w.Payload("ns/c3", data)
-			w.Publish("c3", e)
-			link := w.Links("http://w")[0]
-			for _, edit := range [][2]string{{"abcwz", "abw"}, {"abw", "wz"}} {
-				w.Apply(Shortened(edit[0], edit[1])...)
-				w.Sleep(30 * time.Second)
-				w.Apply(Lettered(edit[1])...)
-			}
-			if !answered {
-				w.Sleep(8*time.Minute + 10*time.Second)
-				w.WantLetters("no answer within 10m0s")
-				return
-			}
-			if l := w.Open(link); l.Step != "w" || l.State != channel.LinkOpen {
-				t.Fatalf("the link is %q, at %s", l.State, l.Step)
-			}
-			w.Answer(link, w.Open(link).Choice("yes"))
-			w.Sleep(time.Hour)
-			if state := w.Open(link).State; state != channel.LinkAnswered {
-				t.Errorf("after its answer the link is %q", state)
-			}
-			WantData(t, got, data)
-			w.WantLetters()
-			w.WantObjects(0, "in the end")
-		})
-	}
-}
-
-func TestWaits_ALinkNamesItsOwnStepAfterAnEdit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := NewPayloadWorld(t)
-		defer w.Stop()
-		w.Step("http://w", Accept)
-		w.Apply(Lettered("wz")...)
-		w.Publish("c0", NewEvent("1"))
-		link := w.Links("http://w")[0]
-		w.Apply(Lettered("xwz")...)
-		if l := w.Open(link); l.Step != "w" {
-			t.Errorf("the link is said to be of %s", l.Step)
-		}
-		w.Apply(Lettered("z")...)
-		if l := w.Open(link); l.Step != "w" || l.State != channel.LinkOpen {
-			t.Errorf("the link of the removed step is said to be of %s, and %q", l.Step, l.State)
-		}
-	})
-}
-
-func TestWaits_AnAnswerCountsThatIsReadAfterItsStepWasRemoved(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := NewPayloadWorld(t)
-		defer w.Stop()
-		w.Step("http://w", Accept)
-		w.Step("http://z", Accept)
-		w.Apply(Lettered("wz")...)
-		w.Publish("c0", NewEvent("1"))
-		link := w.Links("http://w")[0]
-		w.Apply(Pausing(Lettered("wz"), "u0")...)
-		w.Answer(link, NewEvent("first"))
-		w.Apply(Lettered("z")...)
-		w.WantAt("http://z", "first[]")
-		w.WantLetters()
-	})
 }
 
 // On a cluster a flow that is applied again has new UIDs, and the controller moves its records to them.
@@ -141,100 +62,7 @@ func TestWaits_LinksAndWaitsReturnWithAFlowThatWasDeleted(t *testing.T) {
 	})
 }
 
-func TestWaits_WaitingPartsFollowEditsOfTheirTriggersTypes(t *testing.T) {
-	for name, c := range map[string]struct {
-		edits   []string
-		then    string
-		want    string
-		letters []string
-	}{
-		"reordered":       {[]string{"c b a"}, "c", "7 c b a", nil},
-		"one added":       {[]string{"a d b c"}, "c d", "7 a d b c", nil},
-		"missing removed": {[]string{"a b"}, "", "7 a b", nil},
-		"arrived removed": {[]string{"a c"}, "c", "7 a c", []string{"the Trigger was edited, and no longer joins b"}},
-		"undone":          {[]string{"c b a", "a b c", "c b a"}, "c", "7 c b a", nil},
-	} {
-		t.Run(name, func(t *testing.T) {
-			JoinTest(t, func(w *World) {
-				edit := func(types string) {
-					table := JoiningTrigger(join.Spec{Within: time.Hour})
-					table[1].Join.Types = strings.Fields(types)
-					w.Apply(table...)
-					time.Sleep(2 * time.Second)
-				}
-				post := func(types string) {
-					for typ := range strings.FieldsSeq(types) {
-						w.Publish("broker", OfOrder(typ, typ, "7"))
-						time.Sleep(time.Second)
-					}
-				}
-				edit("a b c")
-				post("a b")
-				for _, types := range c.edits {
-					edit(types)
-				}
-				post(c.then)
-				w.WantJoined(0, c.want)
-				w.WantJoined(2*time.Hour, c.want)
-				w.WantLetters(c.letters...)
-			})
-		})
-	}
-}
-
-func TestWaits_AMissingBranchKeepsItsNameAfterAnEdit(t *testing.T) {
-	for _, order := range []string{"b1 b0", "b2 b0 b1"} {
-		t.Run(order, func(t *testing.T) {
-			JoinTest(t, func(w *World) {
-				spec := &join.Spec{Within: time.Minute}
-				w.Step("http://b1", After(5*time.Minute, Accept))
-				w.Apply(Joining(2, spec)...)
-				w.Publish("p", NewEvent("1"))
-				time.Sleep(time.Second)
-				edited := Joining(len(strings.Fields(order)), spec)
-				for i, name := range strings.Fields(order) {
-					s := edited[1+i].Subscriptions[0]
-					s.Step, s.Subscriber.URL = name, "http://"+name
-				}
-				w.Apply(edited...)
-				time.Sleep(10 * time.Minute)
-				w.WantLetters("the join waited 1m0s in vain for b1")
-			})
-		})
-	}
-}
-
-func TestWaits_AnEventThatOnlyLooksJoinedIsNotTakenForOne(t *testing.T) {
-	forged := func(source string) *event.Event {
-		e := OfOrder("forged", join.Type, "7").With(event.Attribute{Name: join.CompleteAttribute, Value: "true"})
-		e.Source, e.Data = source, []byte(`{"parts":[]}`)
-		return e
-	}
-	t.Run("at a branch", func(t *testing.T) {
-		JoinTest(t, func(w *World) {
-			w.Apply(Joining(2, &join.Spec{Within: time.Hour})...)
-			w.Publish("p-0", forged("/ns/p"))
-			w.WantJoined(time.Minute)
-		})
-	})
-	t.Run("at a Trigger", func(t *testing.T) {
-		JoinTest(t, func(w *World) {
-			table := JoiningTrigger(join.Spec{Within: time.Hour})
-			table[1].Join.Types[1] = join.Type
-			table[1].Subscriptions[0].Policy = egress.Policy{Retry: 1, Delay: time.Minute}
-			w.Step("http://reply", Status(503, "later"))
-			w.Apply(table...)
-			w.Publish("broker", forged("/ns/ship"))
-			w.WantJoined(time.Minute)
-			w.Publish("broker", OfOrder("1", "paid", "7"))
-			w.WantJoined(10*time.Minute, "7 1 forged", "7 1 forged") // the real joined event is still recognised when it is retried
-			w.RedriveAll()
-			w.WantJoined(time.Second, "7 1 forged", "7 1 forged", "7 1 forged")
-		})
-	})
-}
-
-func TestWaits_ThePayloadsOfPartsAreDeletedOnceTheyHaveGoneOn(t *testing.T) {
+func TestWaits_DeleteThePayloadsOfFinishedParts(t *testing.T) {
 	large := func(w *PayloadWorld, owner string, e *event.Event) *event.Event {
 		e.Data, e.Payload = nil, w.Payload(owner, RandomBytes(e.ID[0], 10*Threshold))
 		return e
@@ -271,26 +99,6 @@ func TestWaits_ThePayloadsOfPartsAreDeletedOnceTheyHaveGoneOn(t *testing.T) {
 	}
 }
 
-func TestWaits_ALinkNeverOpensAgain(t *testing.T) {
-	for name, step := range map[string]func(*egress.Request) egress.Result{"answered": Accept, "timed out": Accept, "not used": FreshReply("now")} {
-		Bubble(t, name, func(t *testing.T) {
-			w, c := LateWorld(t, func(c []*channel.Channel) { c[1].Subscriptions[0].AnswersWithin = 2 * time.Minute })
-			w.Step("http://s1", step)
-			w.Publish("c0", NewEvent("1"))
-			link := w.Links("http://s1")[0]
-			if name == "answered" {
-				w.Answer(link, NewEvent("late"))
-			}
-			w.Sleep(2 * time.Minute)
-			afterDays(w, 3, c)
-			defer w.Stop()
-			if state := w.Open(link).State; state != channel.LinkOver {
-				t.Errorf("the link is %q", state)
-			}
-		})
-	}
-}
-
 // afterDays stops the process, lets days pass, sweeps the payload store, and restarts. Days of a process's ticks would be slow.
 func afterDays(w *PayloadWorld, days time.Duration, table []*channel.Channel) {
 	w.Stop()
@@ -301,7 +109,7 @@ func afterDays(w *PayloadWorld, days time.Duration, table []*channel.Channel) {
 	w.Sleep(time.Second)
 }
 
-func TestWaits_ALocationIsTrueForAsLongAsItsRunLasts(t *testing.T) {
+func TestWaits_ACallersAnswerStaysPendingAsLongAsItsRunWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := LateWorld(t, func(c []*channel.Channel) { c[1].Subscriptions[0].AnswersWithin = 7 * 24 * time.Hour })
 		defer func() { w.Stop() }()
@@ -330,43 +138,7 @@ func TestWaits_ALocationIsTrueForAsLongAsItsRunLasts(t *testing.T) {
 	})
 }
 
-func TestWaits_AnAnswerToAWaitOfAnotherKeyGoesOnOnceTheKeyIsBack(t *testing.T) {
-	Bubble(t, "a step", func(t *testing.T) {
-		w, c := LateWorld(t)
-		defer func() { w.Stop() }()
-		answer := w.Ask(NewEvent("1"))
-		link := w.Links("http://s1")[0]
-		restartWith(w, otherKey, c)
-		w.Answer(link, NewEvent("late"))
-		w.Sleep(time.Minute)
-		wantLettersThatNameTheKey(w, 1)
-		restartWith(w, formerKey, c)
-		w.RedriveAll()
-		w.WantAt("http://s2", "late[]")
-		if got := answer(); got != "end" {
-			t.Errorf("the caller has %q", got)
-		}
-	})
-	Bubble(t, "a branch", func(t *testing.T) {
-		w := NewPayloadWorld(t)
-		defer func() { w.Stop() }()
-		c := Joining(2, &join.Spec{Within: time.Hour})
-		c[2].Subscriptions[0].AnswersWithin = time.Hour
-		w.Step("http://b0", AnswerAs("b0"))
-		w.Step("http://b1", Accept)
-		w.Step("http://reply", Accept)
-		w.Apply(c...)
-		w.Publish("p", NewEvent("1"))
-		link := w.Links("http://b1")[0]
-		restartWith(w, otherKey, c)
-		w.Answer(link, NewEvent("late"))
-		restartWith(w, formerKey, c)
-		w.RedriveAll()
-		w.WantJoined(time.Minute, "1 b0:1 late")
-	})
-}
-
-func TestWaits_WaitsAreNotCountedAsNoneBeforeTheirJournalIsRead(t *testing.T) {
+func TestWaits_TheCountIsUnknownUntilTheJournalIsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := LateWorld(t)
 		defer func() { w.Stop() }()

@@ -57,7 +57,7 @@ func bankWorld(t *testing.T, b *bank, tasks string) (*PayloadWorld, *channel.Cha
 	return w, c
 }
 
-func TestConflict_ARunWaitsForAKeyOnlyIfAnAttemptMayBeAtWork(t *testing.T) {
+func TestConflict_ARunRetriesA409OnlyIfAnEarlierCallMayStillRun(t *testing.T) {
 	charge := CallOf("bank")
 	for name, tt := range map[string]struct {
 		task       string
@@ -91,7 +91,7 @@ func TestConflict_ARunWaitsForAKeyOnlyIfAnAttemptMayBeAtWork(t *testing.T) {
 	}
 }
 
-func TestConflict_ARunWaitsForAKeyThatWasAtWorkInACrash(t *testing.T) {
+func TestConflict_ARunRetriesA409AfterACrash(t *testing.T) {
 	for name, before := range map[string]string{
 		"at its first call": "",
 		"at a later call":   "a: " + CallOf("quick") + ", ",
@@ -121,7 +121,7 @@ func TestConflict_ARunWaitsForAKeyThatWasAtWorkInACrash(t *testing.T) {
 	}
 }
 
-func TestConflict_ARedrivenRunWaitsForAKeyThatHasTimedOut(t *testing.T) {
+func TestConflict_ARedrivenRunRetriesA409AfterATimeout(t *testing.T) {
 	slow := func(q *egress.Request) egress.Result {
 		time.Sleep(2 * time.Second)
 		return HangsUp(q)
@@ -145,7 +145,7 @@ func TestConflict_ARedrivenRunWaitsForAKeyThatHasTimedOut(t *testing.T) {
 	}
 }
 
-func TestConflict_AMinuteAfterACrashA409IsAnAnswerAgain(t *testing.T) {
+func TestConflict_A409IsFinalAMinuteAfterACrash(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		b := &bank{first: Status(409, ""), takes: time.Hour}
 		w, c := bankWorld(t, b, "a: {wait: PT0.5S}, b: {wait: PT2M}, charge: "+CallOf("bank"))
@@ -157,7 +157,7 @@ func TestConflict_AMinuteAfterACrashA409IsAnAnswerAgain(t *testing.T) {
 	})
 }
 
-func TestConflict_AStepWithoutRetriesWaitsForAKeyThatWasAtWorkInACrash(t *testing.T) {
+func TestConflict_AStepWithoutRetriesStillRetriesA409AfterACrash(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer func() { w.Stop() }()
@@ -178,7 +178,7 @@ func TestConflict_AStepWithoutRetriesWaitsForAKeyThatWasAtWorkInACrash(t *testin
 	})
 }
 
-func TestConflict_ARecordThatHasOnlySleptIsNotInDoubt(t *testing.T) {
+func TestConflict_A409AfterAMereSleepGetsNoExtraRetries(t *testing.T) {
 	Bubble(t, "a run", func(t *testing.T) {
 		w, _ := bankWorld(t, &bank{first: Status(409, ""), takes: time.Hour}, "a: {wait: PT10S}, b: {wait: PT5M}, charge: "+CallOf("bank"))
 		defer w.Stop()

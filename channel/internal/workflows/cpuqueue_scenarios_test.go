@@ -37,7 +37,7 @@ func newHaltsWorld(t *testing.T) (*PayloadWorld, *halts) {
 }
 
 // This test uses the real clock, because simulated time stands still while a run computes.
-func TestCPUQueue_RunawaysInAllPlacesGiveWayToASmallRun(t *testing.T) {
+func TestCPUQueue_RunawaysInAllSlotsYieldToASmallRun(t *testing.T) {
 	w, h := newHaltsWorld(t)
 	defer w.Crash()
 	all := []*channel.Channel{WorkflowChannel(t, "ns", "small", "a: "+CallOf("end"), "end")}
@@ -57,7 +57,7 @@ func TestCPUQueue_RunawaysInAllPlacesGiveWayToASmallRun(t *testing.T) {
 	}
 }
 
-func TestCPUQueue_RunsThatWaitForTheGateAndForMemoryAllEnd(t *testing.T) {
+func TestCPUQueue_RunsThatWaitForCPUAndMemoryAllFinish(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const runs = 16
 		b := budget.New(48 << 20)
@@ -74,7 +74,7 @@ func TestCPUQueue_RunsThatWaitForTheGateAndForMemoryAllEnd(t *testing.T) {
 	})
 }
 
-func TestCPUQueue_ALargeRunIsNotSavedForEachShortWait(t *testing.T) {
+func TestShortSleep_ALargeRunIsNotSavedForEachShortWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const rounds = 600
 		w, h := newHaltsWorld(t)

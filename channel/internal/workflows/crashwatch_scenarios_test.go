@@ -69,7 +69,7 @@ func (w *mortalWorld) again(works time.Duration) {
 	time.Sleep(works)
 }
 
-func TestCrashWatch_ARunThatEndsThreeProcessesBecomesADeadLetterAndIsRedriven(t *testing.T) {
+func TestCrashWatch_ARunThatCrashesThreeProcessesBecomesADeadLetterAndIsRedriven(t *testing.T) {
 	listen := "a: {listen: {to: {one: {with: {type: never}}}}, timeout: {after: PT30S}}"
 	for name, c := range map[string]struct {
 		before    string // the tasks before the first death
@@ -115,7 +115,7 @@ func TestCrashWatch_ARunThatEndsThreeProcessesBecomesADeadLetterAndIsRedriven(t 
 }
 
 // Each process replays more than the previous one, so the fatal computation has a different number each time.
-func TestCrashWatch_AnAnswerThatEndsEachProcessCondemnsItsRunHoweverMuchIsReplayed(t *testing.T) {
+func TestCrashWatch_DetectsAFatalAnswerHoweverMuchIsReplayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newMortalWorld(t, WorkflowChannel(t, "ns", "w", "a: "+CallOf("quick")+", b: "+CallOf("dies"), "quick", "dies"))
 		defer func() { w.Stop() }()
@@ -138,7 +138,7 @@ func TestCrashWatch_AnAnswerThatEndsEachProcessCondemnsItsRunHoweverMuchIsReplay
 	})
 }
 
-func TestCrashWatch_NoNumberOfDeathsDuringCallsCondemnsARun(t *testing.T) {
+func TestCrashWatch_DoesNotBlameARunForCrashesDuringItsCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const runs, kills = 20, 10
 		w := newMortalWorld(t, WorkflowChannel(t, "ns", "w", "a: "+CallOf("quick")+", b: "+CallOf("slow"), "quick", "slow"))
@@ -167,7 +167,7 @@ func TestCrashWatch_NoNumberOfDeathsDuringCallsCondemnsARun(t *testing.T) {
 	})
 }
 
-func TestCrashWatch_NothingIsNotedAfterAnOrderlyStop(t *testing.T) {
+func TestCrashWatch_RecordsNothingAfterAGracefulStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newMortalWorld(t, WorkflowChannel(t, "ns", "w", "a: {for: {in: [1, 2]}, do: [b: {wait: PT30S}, c: {wait: PT10M}]}, z: "+CallOf("last"), "last"))
 		defer func() { w.Stop() }()

@@ -72,7 +72,7 @@ func (w *filmWorld) wantShown() {
 	WantData(w.World.T, w.shown, w.film[:len(w.film)/2], w.film)
 }
 
-func TestFiles_FilesLiveAsLongAsTheirRun(t *testing.T) {
+func TestFiles_LiveAsLongAsTheirRun(t *testing.T) {
 	for name, durability := range map[string]flow.Durability{"calls": flow.DurableCalls, "start": flow.DurableStart} {
 		Bubble(t, "in one go, "+name, func(t *testing.T) {
 			w := newFilmWorld(t, cutTask+", "+showTasks)

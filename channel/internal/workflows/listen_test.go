@@ -79,7 +79,7 @@ func (w *listeningWorld) wantHeard(want ...string) {
 	}
 }
 
-func TestListen_AnEventThatComesTwiceDoesNotWakeTheNextRun(t *testing.T) {
+func TestListen_AnEventThatArrivesTwiceDoesNotWakeTheNextRun(t *testing.T) {
 	// In each history, "r" starts a run, "e" posts the same event, and "-" crashes the process.
 	for _, history := range []string{"reer", "rere", "erre", "erer", "eerr", "re-er", "er-re"} {
 		for _, spelling := range []string{"7", "7.0"} {
@@ -104,7 +104,7 @@ func TestListen_AnEventThatComesTwiceDoesNotWakeTheNextRun(t *testing.T) {
 	}
 }
 
-func TestListen_AnEventThatNoRunHasHeardMayBeSentAgain(t *testing.T) {
+func TestListen_AnUnconsumedEventMayBeSentAgain(t *testing.T) {
 	listeningTest(t, "", "a: "+hearOrder, func(w *listeningWorld) {
 		w.order("b", "paid", "7")
 		time.Sleep(workflow.EarlyEvent + time.Minute)
@@ -115,7 +115,7 @@ func TestListen_AnEventThatNoRunHasHeardMayBeSentAgain(t *testing.T) {
 	})
 }
 
-func TestListen_AnEventForADeadLetterIsThereAfterItsRedrive(t *testing.T) {
+func TestListen_ADeadLetteredRunReceivesItsEventAfterARedrive(t *testing.T) {
 	for name, tasks := range map[string]string{
 		"it begins anew":        "a: " + CallOf("flaky") + ", b: " + hearOrder,
 		"it goes on":            "z: {wait: PT2S}, a: " + CallOf("flaky") + ", b: " + hearOrder,

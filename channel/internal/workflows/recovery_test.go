@@ -113,7 +113,7 @@ func (b *refusingCallLogs) EnsureLog(ctx context.Context, l backend.Log) (backen
 	return b.Backend.EnsureLog(ctx, l)
 }
 
-func TestRecovery_RunsGoOnWithoutACallLogOnlyWhileTheBackendRefusesIt(t *testing.T) {
+func TestRecovery_RunsContinueWithoutACallLogOnlyWhileTheBackendRefusesIt(t *testing.T) {
 	Bubble(t, "a quota", func(t *testing.T) {
 		b := new(refusingCallLogs)
 		w := NewPayloadWorld(t, func(c *channel.Config) { b.Backend, c.Backend = c.Backend.(*membackend.Backend), b })
@@ -162,7 +162,7 @@ func (b *weighingBackend) Publish(ctx context.Context, log string, r *backend.Re
 	return b.Backend.Publish(ctx, log, r)
 }
 
-func TestRecovery_ARunThatIsMigratedDuringACallGoesOnByTheNewDefinition(t *testing.T) {
+func TestRecovery_ARunThatIsMigratedDuringACallContinuesWithTheNewDefinition(t *testing.T) {
 	Bubble(t, "with a crash afterwards", func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer func() { w.Stop() }()
@@ -187,7 +187,7 @@ func TestRecovery_ARunThatIsMigratedDuringACallGoesOnByTheNewDefinition(t *testi
 	})
 }
 
-func TestRecovery_NoCatchTakesACallThatACrashHasCutOffAndAnEditForbids(t *testing.T) {
+func TestRecovery_AnInterruptedCallToARemovedTargetIsNotCaught(t *testing.T) {
 	Bubble(t, "a removed target", func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer func() { w.Stop() }()

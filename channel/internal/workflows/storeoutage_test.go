@@ -44,7 +44,7 @@ func (s *syncLog) wantWaiting(t *testing.T) {
 	}
 }
 
-func TestStoreOutage_AnInnerWorkflowRunsOnceHoweverLongThePayloadStoreIsAway(t *testing.T) {
+func TestStoreOutage_AnInnerWorkflowRunsOnlyOnce(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		var log syncLog
 		w := NewPayloadWorld(t, log.configure)
@@ -72,7 +72,7 @@ func TestStoreOutage_AnInnerWorkflowRunsOnceHoweverLongThePayloadStoreIsAway(t *
 	})
 }
 
-func TestStoreOutage_NoLinkIsHandedOutWhileThePayloadStoreIsAway(t *testing.T) {
+func TestStoreOutage_NoLinkIsHandedOut(t *testing.T) {
 	for name, c := range map[string]*channel.Channel{
 		"to a step": Sequence(1, channel.Always, func(_ int, s *channel.Subscription) { s.Subscriber.URL, s.AnswersWithin = "http://a", time.Hour })[0],
 		"by a run":  WorkflowChannel(t, "ns", "c0", AsksA, "a"),

@@ -155,7 +155,7 @@ func TestPayload_EarlyDeletionSparesWhatSomebodyMayNeed(t *testing.T) {
 }
 
 // A step may use a link that it was given for as long as the link is valid.
-func TestPayload_PayloadHandedOverByReferenceIsSweptAfterItsLinkAndNotBefore(t *testing.T) {
+func TestPayload_IsSweptOnlyAfterItsLinkExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -176,7 +176,7 @@ func TestPayload_PayloadHandedOverByReferenceIsSweptAfterItsLinkAndNotBefore(t *
 }
 
 // A payload stays while its record waits for days, and is renewed when the event moves to the next channel.
-func TestPayload_OutlivesItsTimeWhileARecordRefersToIt(t *testing.T) {
+func TestPayload_OutlivesItsTTLWhileARecordRefersToIt(t *testing.T) {
 	if RaceEnabled || testing.Short() {
 		t.Skip(DaysOfTicks)
 	}
@@ -210,7 +210,7 @@ func TestPayload_OutlivesItsTimeWhileARecordRefersToIt(t *testing.T) {
 }
 
 // A crash between storing a payload and publishing its event leaves a payload without an event.
-func TestPayload_ThatNoRecordRefersToIsSweptAfterItsTime(t *testing.T) {
+func TestPayload_AnOrphanIsSweptAfterItsTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -226,7 +226,7 @@ func TestPayload_ThatNoRecordRefersToIsSweptAfterItsTime(t *testing.T) {
 	})
 }
 
-func TestPayload_StoreThatIsDownHoldsUpLargeEventsAndLosesNone(t *testing.T) {
+func TestPayload_StoreThatIsDownBlocksLargeEventsAndLosesNone(t *testing.T) {
 	for _, mode := range []channel.ShortCircuit{channel.Never, channel.Always} {
 		for _, op := range []faultstore.Op{faultstore.Open, faultstore.Read} {
 			Bubble(t, fmt.Sprint(mode, " ", op), func(t *testing.T) {
@@ -303,7 +303,7 @@ func TestPayload_StreamThatBreaksOffIsOpenedAgain(t *testing.T) {
 	})
 }
 
-func TestPayload_ThatIsLostIsADeadLetterThatSaysSo(t *testing.T) {
+func TestPayload_ALostPayloadCausesADeadLetterWithTheReason(t *testing.T) {
 	data := RandomBytes(1, 100*Threshold)
 	for name, lose := range map[string]func(*PayloadWorld, string) error{
 		"deleted behind our back": func(w *PayloadWorld, name string) error {
@@ -424,7 +424,7 @@ func TestPayload_ReferenceIsALinkWithoutDataAndAnUnchangedAnswerIsNotStoredAgain
 }
 
 // Each retry carries a fresh link with its full lifetime.
-func TestPayload_LinkIsMadeAnewForEachAttempt(t *testing.T) {
+func TestPayload_EachAttemptGetsAFreshLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -482,7 +482,7 @@ func TestPayload_DatarefOfAClientIsNeitherFollowedNorReplaced(t *testing.T) {
 }
 
 // A claim is valid only in a record of its own channel.
-func TestPayload_ClaimThatIsNotTheRecordsOwnIsNotFollowed(t *testing.T) {
+func TestPayload_AForeignOrForgedClaimIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -529,7 +529,7 @@ func TestPayload_ClaimThatIsNotTheRecordsOwnIsNotFollowed(t *testing.T) {
 }
 
 // A stored object may be read from only one namespace.
-func TestPayload_ThatGoesToAnotherNamespaceIsStoredAnewThere(t *testing.T) {
+func TestPayload_IsCopiedWhenItEntersAnotherNamespace(t *testing.T) {
 	for _, mode := range []channel.ShortCircuit{channel.Never, channel.Always} {
 		Bubble(t, fmt.Sprint(mode), func(t *testing.T) {
 			w := NewPayloadWorld(t)
@@ -562,7 +562,7 @@ func TestPayload_ThatGoesToAnotherNamespaceIsStoredAnewThere(t *testing.T) {
 }
 
 // A record whose ack failed will be redelivered, and still needs its payload.
-func TestPayload_OfARecordThatCouldNotBeSettledIsKept(t *testing.T) {
+func TestPayload_StaysIfTheAckFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t, func(c *channel.Config) {
 			c.Backend = faultbackend.New(c.Backend, faultbackend.Script(faultbackend.Rule{
@@ -582,7 +582,7 @@ func TestPayload_OfARecordThatCouldNotBeSettledIsKept(t *testing.T) {
 }
 
 // When the dispatcher stops, its last acks may not be stored yet.
-func TestPayload_StoppingDeletesWhatWasSettledAfterAWhile(t *testing.T) {
+func TestPayload_IsDeletedAtShutdownOnceItsAckIsSafe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		w.Step("http://s0", Accept)
@@ -602,7 +602,7 @@ func TestPayload_StoppingDeletesWhatWasSettledAfterAWhile(t *testing.T) {
 }
 
 // An event for a channel without subscriptions is not stored in any log.
-func TestPayload_ThatNobodySubscribesToIsDeleted(t *testing.T) {
+func TestPayload_IsDeletedIfItsChannelHasNoSubscription(t *testing.T) {
 	late := &channel.Subscription{UID: "late", Namespace: "ns", Name: "late", Subscriber: &egress.Target{URL: "http://late"}}
 	for name, tt := range map[string]struct {
 		then func(*channel.Channel)
@@ -633,7 +633,7 @@ func TestPayload_ThatNobodySubscribesToIsDeleted(t *testing.T) {
 
 // The step first passes the payload on unchanged, and the process dies before the ack. After redelivery, the step answers with
 // different data. Acking the redelivered record must not delete the payload, because the first answer still refers to it.
-func TestPayload_ThatAFormerRunPassedOnIsKept(t *testing.T) {
+func TestPayload_StaysIfAnEarlierDeliveryPassedItOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t, func(c *channel.Config) {
 			c.Backend = faultbackend.New(c.Backend, faultbackend.Script(faultbackend.Rule{
@@ -680,7 +680,7 @@ func TestPayload_ThatAFormerRunPassedOnIsKept(t *testing.T) {
 }
 
 // The branches of a Parallel share a payload. A finished branch must not delete it while another branch still needs it.
-func TestPayload_OutlivesTheFirstOfSeveralWhoGotIt(t *testing.T) {
+func TestPayload_StaysUntilAllBranchesAreDone(t *testing.T) {
 	Bubble(t, "branches", func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer w.Stop()
@@ -717,7 +717,7 @@ func TestPayload_OutlivesTheFirstOfSeveralWhoGotIt(t *testing.T) {
 }
 
 // A retained event and its payload are deleted together. If another record has shared the payload, the sweeper deletes it instead.
-func TestPayload_LivesAsLongAsWhatWasDeliveredIsKept(t *testing.T) {
+func TestPayload_LivesAsLongAsItsRetainedEvent(t *testing.T) {
 	for name, left := range map[string]int{"the last step": 0, "passed on": 1} {
 		Bubble(t, name, func(t *testing.T) {
 			w := NewPayloadWorld(t)
@@ -752,4 +752,55 @@ func TestPayload_LivesAsLongAsWhatWasDeliveredIsKept(t *testing.T) {
 			w.WantObjects(0, "after a sweep")
 		})
 	}
+}
+
+func TestPayload_IsDeletedEvenAfterItsChannelIsDeleted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewPayloadWorld(t)
+		defer w.Stop()
+		w.Step("http://a", Accept)
+		table := Steps("a", egress.Policy{})
+		w.Apply(Pausing(table, "u0")...)
+		w.Publish("c0", w.Large("1", make([]byte, 1<<20)))
+		removed := *table[0]
+		removed.Draining = true
+		w.Apply(&removed)
+		w.Sleep(time.Second)
+		w.WantCalls("http://a", 1)
+		w.Apply()
+		if err := w.Backend.DeleteLog(t.Context(), "ns/c0"); err != nil {
+			t.Fatal(err)
+		}
+		w.WantNoneLeft()
+	})
+}
+
+func TestPayload_ADeadLetterKeepsItsLargeAnswerWhenItsPositionIsLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, data := NewPayloadWorld(t), RandomBytes(1, 1<<20)
+		defer w.Stop()
+		echo := func(r *egress.Request) egress.Result { return egress.Result{Status: 200, Reply: r.Event} }
+		w.Step("http://a", echo)
+		w.Step("http://b", echo)
+		w.Step("http://reply", Status(400, "no"))
+		withReply := func(letters string) []*channel.Channel {
+			table := Steps(letters, egress.Policy{})
+			table[len(table)-1].Subscriptions[0].Reply = ToURL("reply")
+			return table
+		}
+		w.Apply(withReply("ab")...)
+		w.Publish("c0", w.Large("1", data))
+		w.Sleep(time.Minute)
+		lost := withReply("ab")[1]
+		lost.Draining = true
+		w.Apply(append(withReply("b"), lost)...)
+		w.Sleep(time.Minute)
+		w.Apply(withReply("b")...)
+		var got [][]byte
+		w.Step("http://reply", Keeping(&got))
+		w.Redrive(channel.LetterChoice{}, 0)
+		w.Sleep(time.Minute)
+		WantData(t, got, data)
+		w.WantCalls("http://b", 1)
+	})
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-func TestShares_TheRunsOfOneWorkflowLeaveRoomForItsNeighboursAndOtherNamespaces(t *testing.T) {
+func TestMemory_OneWorkflowLeavesSpaceForOtherWorkflowsAndNamespaces(t *testing.T) {
 	const runs, size = 40, 400_000
 	for name, grows := range map[string]string{
 		"by an answer":  CallOf("large"),
@@ -74,7 +74,7 @@ func (f *faults) Hop(h *channel.Hop) {
 	}
 }
 
-func TestShares_AWorkflowThatStartsItselfTwiceComesToAnEnd(t *testing.T) {
+func TestBreadth_StopsAWorkflowThatStartsItselfTwice(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes long: it has ten thousand runs")

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
-func TestTraps_TheLogNamesATrapOnceWhenEventsMeetIt(t *testing.T) {
+func TestWarnings_AreLoggedOnceWhenEventsHitAMisconfiguration(t *testing.T) {
 	plainBody := func(*egress.Request) egress.Result { return egress.Result{Status: 200, Discarded: true} }
 	late := func(w *PayloadWorld, c []*channel.Channel) {
 		c[0].Subscriptions[0].AnswersWithin = time.Hour

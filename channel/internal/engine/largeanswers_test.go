@@ -34,7 +34,7 @@ func wantPuts(w *PayloadWorld, n int) {
 	}
 }
 
-func TestReplies_LargeAnswersAreStoredOnlyIfSomebodyNeedsThemLater(t *testing.T) {
+func TestLargeAnswers_AreStoredOnlyIfNeededLater(t *testing.T) {
 	const steps = 4
 	for name, tt := range map[string]struct {
 		mode channel.ShortCircuit
@@ -97,7 +97,7 @@ func failingOnce(step func(*egress.Request) egress.Result) func(*egress.Request)
 	}
 }
 
-func TestReplies_LargeAnswersAreStoredWhereMemoryIsShort(t *testing.T) {
+func TestLargeAnswers_AreStoredIfMemoryIsShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t, func(c *channel.Config) { c.Tuning.ByteBudget = 1 << 20 })
 		defer w.Stop()
@@ -119,7 +119,7 @@ func TestReplies_LargeAnswersAreStoredWhereMemoryIsShort(t *testing.T) {
 }
 
 // An in-memory answer reaches a dead letter sink with all its data. If several Triggers match it, it is stored only once.
-func TestReplies_LargeAnswersInMemoryAreWholeWhereverTheyGo(t *testing.T) {
+func TestLargeAnswers_ReachSinksAndTriggersComplete(t *testing.T) {
 	data := RandomBytes(1, 100*Threshold)
 	Bubble(t, "to a dead letter sink", func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -158,7 +158,7 @@ func TestReplies_LargeAnswersInMemoryAreWholeWhereverTheyGo(t *testing.T) {
 }
 
 // The steps answer with and without a Content-Length.
-func TestReplies_LargeAnswersOverHTTPStayInMemory(t *testing.T) {
+func TestLargeAnswers_StayInMemoryOverHTTP(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{1 << 20, 5 << 20} {
 		for _, announced := range []bool{true, false} {

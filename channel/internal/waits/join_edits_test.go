@@ -3,12 +3,15 @@ package waits_test
 import (
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
+	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
 // editedJoin returns a world in which one event has entered a LetteredJoin, which was then edited.
@@ -145,6 +148,105 @@ func TestJoin_TheAnswerOfARemovedBranchReachesNoOtherReplyThanItsOwn(t *testing.
 			if n := len(w.Called("http://reply")) - failed; n != 1 {
 				t.Errorf("its reply has got %d events, want one", n)
 			}
+		})
+	}
+}
+
+func TestJoin_AnEventThatEnteredWithoutAJoinContinuesWithoutOne(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		paused []string
+	}{{"a branch waits", []string{"b1"}}, {"a filter waits", []string{"f1"}}, {"all wait", []string{"b0", "f1"}}} {
+		t.Run(tt.name, func(t *testing.T) {
+			JoinTest(t, func(w *World) {
+				var keys []string
+				var mu sync.Mutex
+				w.Step("http://reply", func(r *egress.Request) egress.Result {
+					mu.Lock()
+					defer mu.Unlock()
+					keys = append(keys, r.IdempotencyKey)
+					return Accept(r)
+				})
+				w.Apply(Pausing(Joining(2, nil), tt.paused...)...)
+				w.Publish("p", NewEvent("1"))
+				time.Sleep(time.Second)
+				w.Apply(Joining(2, &join.Spec{Within: time.Minute})...)
+				time.Sleep(time.Hour)
+				w.WantLetters()
+				synctest.Wait()
+				got := w.Called("http://reply")
+				if len(got) != 2 || got[0].Event.Type == join.Type || keys[0] == keys[1] {
+					t.Fatalf("the reply has got %+v, want each answer with a key of its own", got)
+				}
+				w.Publish("p", NewEvent("2"))
+				time.Sleep(time.Second)
+				if got = w.Called("http://reply"); len(got) != 3 || got[2].Event.Type != join.Type {
+					t.Errorf("after a new event the reply has got %+v, want a joined one more", got)
+				}
+			})
+		})
+	}
+}
+
+func TestJoin_WaitingPartsFollowEditsOfTheirTriggersTypes(t *testing.T) {
+	for name, c := range map[string]struct {
+		edits   []string
+		then    string
+		want    string
+		letters []string
+	}{
+		"reordered":       {[]string{"c b a"}, "c", "7 c b a", nil},
+		"one added":       {[]string{"a d b c"}, "c d", "7 a d b c", nil},
+		"missing removed": {[]string{"a b"}, "", "7 a b", nil},
+		"arrived removed": {[]string{"a c"}, "c", "7 a c", []string{"the Trigger was edited, and no longer joins b"}},
+		"undone":          {[]string{"c b a", "a b c", "c b a"}, "c", "7 c b a", nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			JoinTest(t, func(w *World) {
+				edit := func(types string) {
+					table := JoiningTrigger(join.Spec{Within: time.Hour})
+					table[1].Join.Types = strings.Fields(types)
+					w.Apply(table...)
+					time.Sleep(2 * time.Second)
+				}
+				post := func(types string) {
+					for typ := range strings.FieldsSeq(types) {
+						w.Publish("broker", OfOrder(typ, typ, "7"))
+						time.Sleep(time.Second)
+					}
+				}
+				edit("a b c")
+				post("a b")
+				for _, types := range c.edits {
+					edit(types)
+				}
+				post(c.then)
+				w.WantJoined(0, c.want)
+				w.WantJoined(2*time.Hour, c.want)
+				w.WantLetters(c.letters...)
+			})
+		})
+	}
+}
+
+func TestJoin_AMissingBranchKeepsItsNameAfterAnEdit(t *testing.T) {
+	for _, order := range []string{"b1 b0", "b2 b0 b1"} {
+		t.Run(order, func(t *testing.T) {
+			JoinTest(t, func(w *World) {
+				spec := &join.Spec{Within: time.Minute}
+				w.Step("http://b1", After(5*time.Minute, Accept))
+				w.Apply(Joining(2, spec)...)
+				w.Publish("p", NewEvent("1"))
+				time.Sleep(time.Second)
+				edited := Joining(len(strings.Fields(order)), spec)
+				for i, name := range strings.Fields(order) {
+					s := edited[1+i].Subscriptions[0]
+					s.Step, s.Subscriber.URL = name, "http://"+name
+				}
+				w.Apply(edited...)
+				time.Sleep(10 * time.Minute)
+				w.WantLetters("the join waited 1m0s in vain for b1")
+			})
 		})
 	}
 }

@@ -42,7 +42,7 @@ func wantLettersThatNameTheKey(w *PayloadWorld, n int) {
 	}
 }
 
-func TestOtherKey_ANestedEventOfAnotherKeyIsADeadLetterUntilItIsRedriven(t *testing.T) {
+func TestSigningKey_ANestedEventOfAnotherKeyIsADeadLetterUntilItIsRedriven(t *testing.T) {
 	for key, returned := range map[string][]string{formerKey: {"s4[{order 7}]"}, otherKey: nil} {
 		Bubble(t, fmt.Sprint("the key is back: ", key == formerKey), func(t *testing.T) {
 			w := NewPayloadWorld(t)
@@ -62,7 +62,7 @@ func TestOtherKey_ANestedEventOfAnotherKeyIsADeadLetterUntilItIsRedriven(t *test
 	}
 }
 
-func TestOtherKey_PartsOfAnotherKeyMeetOnceTheKeyIsBack(t *testing.T) {
+func TestSigningKey_PartsAreJoinedOnceTheKeyIsRestored(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer func() { w.Stop() }()
@@ -81,7 +81,7 @@ func TestOtherKey_PartsOfAnotherKeyMeetOnceTheKeyIsBack(t *testing.T) {
 }
 
 // The signed context comes from a part, and is stored again with the joined event, which has a different id.
-func TestOtherKey_ANestedJoinOfAnotherKeyReturnsOnceTheKeyIsBack(t *testing.T) {
+func TestSigningKey_ANestedJoinOfAnotherKeyReturnsOnceTheKeyIsBack(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer func() { w.Stop() }()
@@ -104,7 +104,7 @@ func TestOtherKey_ANestedJoinOfAnotherKeyReturnsOnceTheKeyIsBack(t *testing.T) {
 	})
 }
 
-func TestOtherKey_AJoinOfAnotherKeyAnswersItsCallerAndNotThroughItsReply(t *testing.T) {
+func TestSigningKey_AJoinOfAnotherKeyAnswersItsCallerAndNotThroughItsReply(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer func() { w.Stop() }()
@@ -134,7 +134,7 @@ func TestOtherKey_AJoinOfAnotherKeyAnswersItsCallerAndNotThroughItsReply(t *test
 	})
 }
 
-func TestOtherKey_AWaitOfAnotherKeyNamesTheKeyAndIsRedrivenWithANewLink(t *testing.T) {
+func TestSigningKey_AWaitOfAnotherKeyNamesTheKeyAndIsRedrivenWithANewLink(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w, c := LateWorld(t)
 		defer func() { w.Stop() }()
@@ -149,7 +149,7 @@ func TestOtherKey_AWaitOfAnotherKeyNamesTheKeyAndIsRedrivenWithANewLink(t *testi
 	})
 }
 
-func TestOtherKey_AnEventThatHasOnlyACallerGoesOnWithAnotherKey(t *testing.T) {
+func TestSigningKey_AnEventThatHasOnlyACallerContinuesWithAnotherKey(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer func() { w.Stop() }()
@@ -188,7 +188,7 @@ func deadLettersToSink(_ int, s *channel.Subscription) {
 	s.DeadLetter = &channel.Destination{Target: egress.Target{URL: "http://sink"}}
 }
 
-func TestOtherKey_ALargeEventOfAnotherKeyIsRedrivenWithItsData(t *testing.T) {
+func TestSigningKey_ALargeEventOfAnotherKeyIsRedrivenWithItsData(t *testing.T) {
 	for name, edit := range map[string]func(int, *channel.Subscription){"no sink": nil, "a sink": deadLettersToSink} {
 		Bubble(t, name, func(t *testing.T) {
 			w := NewPayloadWorld(t)
@@ -217,7 +217,7 @@ func TestOtherKey_ALargeEventOfAnotherKeyIsRedrivenWithItsData(t *testing.T) {
 	}
 }
 
-func TestOtherKey_ALargeEventOfAnotherKeyReachesTheSinkIfNoLettersAreKept(t *testing.T) {
+func TestSigningKey_ALargeEventOfAnotherKeyReachesTheSinkIfNoLettersAreKept(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer func() { w.Stop() }()
@@ -233,7 +233,7 @@ func TestOtherKey_ALargeEventOfAnotherKeyReachesTheSinkIfNoLettersAreKept(t *tes
 	})
 }
 
-func TestOtherKey_ALargeEventOfAnotherKeyIsRedrivenToEachTrigger(t *testing.T) {
+func TestSigningKey_ALargeEventOfAnotherKeyIsRedrivenToEachTrigger(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer func() { w.Stop() }()
@@ -254,7 +254,7 @@ func TestOtherKey_ALargeEventOfAnotherKeyIsRedrivenToEachTrigger(t *testing.T) {
 	})
 }
 
-func TestOtherKey_ADeadLetterOfAnotherKeyKeepsItsReason(t *testing.T) {
+func TestSigningKey_ADeadLetterOfAnotherKeyKeepsItsReason(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewPayloadWorld(t)
 		defer func() { w.Stop() }()
@@ -271,7 +271,7 @@ func TestOtherKey_ADeadLetterOfAnotherKeyKeepsItsReason(t *testing.T) {
 	})
 }
 
-func TestOtherKey_ALateAnswerToAWaitOfAnotherKeyIsRedriven(t *testing.T) {
+func TestSigningKey_ALateAnswerToAWaitOfAnotherKeyIsRedriven(t *testing.T) {
 	for _, size := range []int{1, 10 * Threshold} {
 		for name, edit := range map[string]func(int, *channel.Subscription){"no sink": func(int, *channel.Subscription) {}, "a sink": deadLettersToSink} {
 			Bubble(t, fmt.Sprint(size, " bytes, ", name), func(t *testing.T) {
@@ -298,4 +298,40 @@ func TestOtherKey_ALateAnswerToAWaitOfAnotherKeyIsRedriven(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestSigningKey_ALateAnswerIsDeliveredOnceTheKeyIsRestored(t *testing.T) {
+	Bubble(t, "a step", func(t *testing.T) {
+		w, c := LateWorld(t)
+		defer func() { w.Stop() }()
+		answer := w.Ask(NewEvent("1"))
+		link := w.Links("http://s1")[0]
+		restartWith(w, otherKey, c)
+		w.Answer(link, NewEvent("late"))
+		w.Sleep(time.Minute)
+		wantLettersThatNameTheKey(w, 1)
+		restartWith(w, formerKey, c)
+		w.RedriveAll()
+		w.WantAt("http://s2", "late[]")
+		if got := answer(); got != "end" {
+			t.Errorf("the caller has %q", got)
+		}
+	})
+	Bubble(t, "a branch", func(t *testing.T) {
+		w := NewPayloadWorld(t)
+		defer func() { w.Stop() }()
+		c := Joining(2, &join.Spec{Within: time.Hour})
+		c[2].Subscriptions[0].AnswersWithin = time.Hour
+		w.Step("http://b0", AnswerAs("b0"))
+		w.Step("http://b1", Accept)
+		w.Step("http://reply", Accept)
+		w.Apply(c...)
+		w.Publish("p", NewEvent("1"))
+		link := w.Links("http://b1")[0]
+		restartWith(w, otherKey, c)
+		w.Answer(link, NewEvent("late"))
+		restartWith(w, formerKey, c)
+		w.RedriveAll()
+		w.WantJoined(time.Minute, "1 b0:1 late")
+	})
 }

@@ -216,7 +216,7 @@ func (m *movingDispatchers) want(round string, rounds int) {
 
 // After a move, a dispatcher may have stale knowledge of a side log. The first dispatcher that needs the side log recreates it,
 // and the other dispatcher's events must reach it as well.
-func TestEventsAreSetAsideByAllDispatchersAfterAMove(t *testing.T) {
+func TestLogMove_AllDispatchersReachTheNewSideLogs(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes long: it has six dispatchers")
@@ -231,7 +231,7 @@ func TestEventsAreSetAsideByAllDispatchersAfterAMove(t *testing.T) {
 	}
 }
 
-func TestLimitByKeyKeepsItsLinesThroughAMove(t *testing.T) {
+func TestLogMove_KeepsTheQueuesOfALimitByKey(t *testing.T) {
 	t.Parallel()
 	const events = 10
 	m, hold := newMovingDispatchers(t, 1), make(chan struct{})
@@ -262,7 +262,7 @@ func TestLimitByKeyKeepsItsLinesThroughAMove(t *testing.T) {
 	}
 }
 
-func TestWaitsAreListedAfterAChangeOfTheBackend(t *testing.T) {
+func TestLogMove_WaitsAreStillListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
 		defer all.Close(t.Context())
@@ -285,7 +285,7 @@ func TestWaitsAreListedAfterAChangeOfTheBackend(t *testing.T) {
 }
 
 // The empty inbox of a paused step does not move with the journal.
-func TestAWaitEndsAfterItsLogsHaveMovedDuringAPause(t *testing.T) {
+func TestLogMove_AWaitMovedDuringAPauseStillTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
 		defer all.Close(t.Context())

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// Constants that package [engine] describes.
+// These constants are documented in package [engine].
 const (
 	DefaultBudget          = engine.DefaultBudget
 	DefaultWindow          = engine.DefaultWindow
@@ -28,13 +28,13 @@ const (
 	PodLost                = engine.PodLost
 )
 
-// Errors that package [engine] describes.
+// These errors are documented in package [engine].
 var (
 	ErrStopped   = engine.ErrStopped
 	ErrUndecided = engine.ErrUndecided
 )
 
-// Types that package [engine] describes.
+// These types are documented in package [engine].
 type (
 	Tracer       = engine.Tracer
 	Span         = engine.Span
@@ -54,7 +54,7 @@ type (
 	Rollback     = engine.Rollback
 )
 
-// Constants that package [waits] describes.
+// These constants are documented in package [waits].
 const (
 	LinkOpen        = waits.LinkOpen
 	LinkAnswered    = waits.LinkAnswered
@@ -66,7 +66,7 @@ const (
 	PlainAnswerType = waits.PlainAnswerType
 )
 
-// Errors that package [waits] describes.
+// These errors are documented in package [waits].
 var (
 	ErrNoLink        = waits.ErrNoLink
 	ErrLinkGone      = waits.ErrLinkGone
@@ -78,7 +78,7 @@ var (
 	ErrNoDeadline    = waits.ErrNoDeadline
 )
 
-// Types that package [waits] describes.
+// These types are documented in package [waits].
 type (
 	Link         = waits.Link
 	LinkState    = waits.LinkState
@@ -88,19 +88,19 @@ type (
 	WaitChoice   = waits.WaitChoice
 )
 
-// WaitingParts returns how many parts wait in the journal of a group. It reads the journal once through.
+// WaitingParts returns the number of events waiting in a group's join. It scans the join's entire journal.
 func WaitingParts(ctx context.Context, b backend.Backend, g Group) (int64, error) {
 	return waits.WaitingParts(ctx, b, g)
 }
 
-// Errors that package [runs] describes.
+// These errors are documented in package [runs].
 var (
 	ErrNoRun                = runs.ErrNoRun
 	ErrTooManyCancellations = runs.ErrTooManyCancellations
 	ErrRunCursor            = runs.ErrRunCursor
 )
 
-// Types that package [runs] describes.
+// These types are documented in package [runs].
 type (
 	SeveralRunsError = runs.SeveralRunsError
 	Cancellation     = runs.Cancellation
@@ -110,7 +110,7 @@ type (
 	StoredRun        = runs.StoredRun
 )
 
-// Constants that package [runs] describes.
+// These constants are documented in package [runs].
 const (
 	CancellationsPoll = runs.CancellationsPoll
 	MaxCancellations  = runs.MaxCancellations
@@ -126,36 +126,36 @@ const (
 	AsDeadLetter      = runs.AsDeadLetter
 )
 
-// Constants that package [workflows] describes.
+// These constants are documented in package [workflows].
 const (
 	WorkflowCompleted = workflows.WorkflowCompleted
 	WorkflowFaulted   = workflows.WorkflowFaulted
 	LinkHeader        = workflows.LinkHeader
 )
 
-// Types that package [workflows] describes.
+// These types are documented in package [workflows].
 type (
 	MigrateOptions = workflows.MigrateOptions
 	MigratedRun    = workflows.MigratedRun
 	Secrets        = workflows.Secrets
 )
 
-// Errors that package [workflows] describes.
+// These errors are documented in package [workflows].
 var (
 	ErrRenames     = workflows.ErrRenames
 	ErrSecretsAway = workflows.ErrSecretsAway
 )
 
-// DryRun makes the calls of a workflow's run for "sidestep test". Its types are internal, so other programs cannot use it.
+// DryRun makes a workflow run's calls for "sidestep test". Its API uses internal types, so other programs cannot use it.
 type DryRun = workflows.DryRun
 
-// NewDryRun starts a run of the workflow of c, whose definition is p.
+// NewDryRun starts a dry run of the workflow in channel c. p is the workflow's definition.
 func NewDryRun(c *Channel, p *workflow.Program, id string, input workflow.Message, clock func() time.Time) (*DryRun, error) {
 	return workflows.NewDryRun(c, p, id, input, clock)
 }
 
-// KeepPayloads returns a swapbackend.Config.Copying that renews the payloads of each record. Without it, a record that has waited for longer
-// than their time loses them to the sweeper once it has moved. store returns nil until the payload store is open.
+// KeepPayloads returns a swapbackend.Config.Copying hook that renews the payloads of each copied record. Otherwise the sweeper
+// would delete the payloads of old records after a move to another backend. store returns nil until the payload store is open.
 func KeepPayloads(store func() *claimcheck.Checkroom) func(ctx context.Context, log string, r *backend.Record) error {
 	return func(ctx context.Context, log string, r *backend.Record) error {
 		return runfiles.RenewRecord(ctx, store(), log, r)

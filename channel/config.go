@@ -16,62 +16,58 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// Config of a Dispatcher. Backend, Sender and Key are required; for all else
-// the zero value is a sound default.
+// Config configures a Dispatcher. Backend, Sender and Key are required. All other fields have usable zero values.
 type Config struct {
 	Backend backend.Backend
 	Sender  egress.Sender
-	// ShadowSender calls the shadows of steps; nil: they are not called. It is separate from Sender,
-	// so that steps do not wait for their shadows.
+	// ShadowSender calls the steps' shadow services. It is separate from Sender so that a slow shadow cannot delay a step. If it
+	// is nil, shadows are not called.
 	ShadowSender egress.Sender
-	// Key signs internal headers on the log (HMAC-SHA256): at least 16
-	// bytes, the same for all dispatchers that share the log.
+	// Key signs internal record headers (HMAC-SHA256). It needs at least 16 bytes. Dispatchers that share a log must share the key.
 	Key []byte
-	// Budget bounds the bytes of events in memory; nil: the Dispatcher makes one.
-	// Tuning.ByteBudget, if set, is its size.
+	// Budget limits the bytes of events in memory. If nil, the Dispatcher creates one. Tuning.ByteBudget, if set, resizes it.
 	Budget *budget.Budget
-	// Claims keeps payloads that are too large for the log; nil: there are
-	// none.
+	// Claims stores payloads that are too large for the log. It is nil if there is no payload store.
 	Claims *Claims
-	// Pods runs steps that share a pod; nil: none do.
+	// Pods runs steps that share a pod. If nil, every step is called by its address.
 	Pods Pods
-	// Secrets are for the calls of workflows; nil: there are none.
+	// Secrets provides the secrets that workflows use in their calls. It may be nil.
 	Secrets Secrets
-	// RunHistory gives the database in which runs are remembered; nil: none are.
+	// RunHistory provides the run history database. If nil, no history is recorded.
 	RunHistory history.Source
-	// OwnerOf is sequence.OwnerOf, by which history knows the names of flows; nil: a flow has the name of its first channel.
+	// OwnerOf maps a channel to its flow for run history: pass sequence.OwnerOf. If nil, a flow is named after its first channel.
 	OwnerOf func(channel string) (name, kind string)
-	// Tuning has the settings that Dispatcher.Tune can change later.
+	// Tuning holds the settings that Dispatcher.Tune can change later.
 	Tuning Tuning
-	// Window is the most records of one subscription in flight. 0: 256.
+	// Window is the maximum number of records in flight per subscription. The default is 256.
 	Window int
-	// AttemptTimeout limits an attempt whose policy has no timeout. 0: 10 min.
+	// AttemptTimeout limits an attempt whose delivery policy has no timeout. The default is 10 minutes.
 	AttemptTimeout time.Duration
-	// Observer is told the outcome of each event; nil: nobody is.
+	// Observer, if not nil, is notified of the outcome of each event.
 	Observer Observer
-	// HeadStart reports whether chains of a log ("namespace/name") may begin while their record is
-	// being written. They must not where another process reads the log, which would run them, too. It
-	// is called for each event from outside. nil: none may.
+	// HeadStart reports whether delivery from a log ("namespace/name") may begin while the event is still being stored. It is
+	// called for each incoming event, and must return false if another process that reads the log would deliver the event too. If
+	// nil, events are always stored first.
 	HeadStart func(log string) bool
-	// Tracer makes a span of each hop; nil: there are none.
+	// Tracer, if not nil, creates a span for each hop.
 	Tracer Tracer
 	Logger *slog.Logger
 
-	// Entered is used in place of the Observer's method of that name.
+	// Entered, if set, is called instead of the Observer's Entered method.
 	//
 	// Deprecated: have the Observer implement flow.EntryObserver.
 	Entered func(c *Channel, e *event.Event)
-	// CheckpointAfter is used where Tuning has none.
+	// CheckpointAfter applies if Tuning.CheckpointAfter is zero.
 	//
 	// Deprecated: use Tuning.CheckpointAfter.
 	CheckpointAfter time.Duration
-	// DeadLetters are used where Tuning has none.
+	// DeadLetters applies if Tuning.DeadLetters is zero.
 	//
 	// Deprecated: use Tuning.DeadLetters.
 	DeadLetters DeadLetterLimits
 }
 
-// Validate checks c, and reports all its faults.
+// Validate returns an error that lists every problem in c, or nil.
 func (c *Config) Validate() error {
 	var errs []error
 	if c.Backend == nil {
@@ -114,7 +110,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// tuning returns c.Tuning, with its zeros filled from the fields that older programs set.
+// tuning returns c.Tuning, with unset values taken from the older Config fields that it replaces.
 func (c *Config) tuning() Tuning {
 	t := c.Tuning
 	t.CheckpointAfter = cmp.Or(t.CheckpointAfter, c.CheckpointAfter)

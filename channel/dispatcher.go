@@ -16,9 +16,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows/runfiles"
 )
 
-// Dispatcher moves events: it publishes the events that ingress accepts, and runs the subscriptions
-// of the current table. Its methods may be called from any goroutine. The logs and groups of a
-// table must exist before it is applied. The Dispatcher makes only side logs, and logs that the broker has lost.
+// Dispatcher stores the events that ingress accepts, and delivers them to the subscriptions of the current table. It is safe for
+// concurrent use. A table's logs and groups must exist before the table is applied: the Dispatcher only creates side logs, and
+// recreates logs that the broker has lost.
 type Dispatcher struct {
 	Config
 	engine    *engine.Engine
@@ -29,13 +29,13 @@ type Dispatcher struct {
 	recording *recording.Recorder
 	canceller *runs.Canceller
 	workflows *workflows.Runtime
-	applied   chan struct{} // capacity 1: the table has changed
+	applied   chan struct{} // signals a table change; capacity 1
 }
 
-// New makes a Dispatcher with an empty table. Close frees it.
+// New returns a Dispatcher with an empty table. Call Close to release it.
 func New(c Config) (*Dispatcher, error) { return assemble(c, (*Dispatcher).hooks) }
 
-// assemble builds the engine and then the subsystems, each from those before it. The engine calls back only through its hooks.
+// assemble builds the engine and then the subsystems, in dependency order. The engine calls the subsystems only through hooks.
 func assemble(c Config, hooks func(*Dispatcher) engine.Hooks) (*Dispatcher, error) {
 	if err := c.Validate(); err != nil {
 		return nil, fmt.Errorf("configure dispatcher: %w", err)
@@ -85,7 +85,7 @@ func assemble(c Config, hooks func(*Dispatcher) engine.Hooks) (*Dispatcher, erro
 	return d, nil
 }
 
-// hooks lists where the engine calls a subsystem. Each function passes on only the views of the task that are needed.
+// hooks returns the engine's callbacks into the subsystems. Each passes on only the views of the task that its subsystem needs.
 func (d *Dispatcher) hooks() engine.Hooks {
 	return engine.Hooks{
 		Kinds: map[flow.Kind]engine.Work{
@@ -125,10 +125,9 @@ func (d *Dispatcher) checkWaits(t engine.Task, s *flow.Step) engine.Outcome {
 	return d.waits.Detour(t, t.Budget(), t.Writer(), t.Reporter(), d.workflows.Recipient(t, t.Budget()), s)
 }
 
-// Close stops in order: no more records are fetched; tasks in flight are finished until ctx ends
-// (retries and waiting records do not wait: they come back); the rest is cancelled with ErrStopped.
-// It returns when no goroutine is left, with an error if something had to be cancelled. The Backend
-// and the Sender stay open: they are the caller's.
+// Close stops fetching and lets in-flight deliveries finish until ctx ends. It then cancels the rest with ErrStopped, and returns
+// an error if there were any. Records that are only waiting, for example for a retry, are left for redelivery. Close returns once
+// all goroutines have exited. It does not close the Backend or the Sender.
 func (d *Dispatcher) Close(ctx context.Context) error {
 	defer d.workflows.Stop()
 	defer d.recording.Stop()

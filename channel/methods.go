@@ -13,16 +13,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// The methods of a Dispatcher are those of the engine and the subsystems.
+// The methods in this file delegate to the engine and the subsystems.
 
-// Calls returns the requests that wait for the answers of flows; nil if there is no payload store for answers.
+// Calls returns the registry of requests that wait for a flow's answer, or nil if there is no payload store.
 func (d *Dispatcher) Calls() *callers.Calls { return d.engine.Callers }
 
 // AnswersLost returns how many answers could not be stored for their callers.
 func (d *Dispatcher) AnswersLost() uint64 { return d.engine.AnswersLost() }
 
-// Apply makes t the current table and returns its epoch. New subscriptions are started, and removed
-// subscriptions are closed; their records stay in their groups. An error leaves the table as it was.
+// Apply makes t the current table and returns its epoch. It starts new subscriptions and closes removed ones, whose records stay
+// in the backend. On error, the current table is unchanged.
 func (d *Dispatcher) Apply(t *Table) (uint64, error) {
 	epoch, err := d.engine.Apply(t)
 	select {
@@ -32,29 +32,27 @@ func (d *Dispatcher) Apply(t *Table) (uint64, error) {
 	return epoch, err
 }
 
-// Hold pins the current table until Release.
+// Hold returns the current table, and pins it until the caller calls Release on the View.
 func (d *Dispatcher) Hold() *View { return d.engine.Tables.Hold() }
 
-// Observed returns the epoch of the oldest table that a publish or a chain still works from. Once
-// it has reached the epoch that Apply returned, nothing is routed by an older table any more.
+// Observed returns the epoch of the oldest table that a publish or a delivery still uses. Once it reaches the epoch that Apply
+// returned, no event is routed by an older table.
 func (d *Dispatcher) Observed() uint64 { return d.engine.Tables.Observed() }
 
-// ObservedOf returns Observed for single channels, by "namespace/name": the epoch of the oldest table by
-// which something may still reach the channel.
+// ObservedOf is like Observed, but per channel ("namespace/name"). It counts only tables that may still route events to the channel.
 func (d *Dispatcher) ObservedOf(logs ...string) map[string]uint64 {
 	return d.engine.Tables.ObservedOf(logs...)
 }
 
-// SetKeys replaces Config.Key while events flow. The first key signs from now on; signatures of all
-// of them are accepted, so that records in logs stay readable: see package signing. An error
-// changes nothing.
+// SetKeys replaces Config.Key at run time. The first key is used for signing. All keys are used for verifying, so that existing
+// records stay readable (see internal/dispatcher/signing). On error, nothing changes.
 func (d *Dispatcher) SetKeys(keys ...[]byte) error { return d.engine.Signer.SetKeys(keys...) }
 
-// Epoch returns the epoch of the current table, 0 before the first.
+// Epoch returns the epoch of the current table, or 0 before the first Apply.
 func (d *Dispatcher) Epoch() uint64 { return d.engine.Tables.Current().Epoch() }
 
-// Edits returns when this process saw the flow of a subscription being edited. Events that waited then may have
-// moved to another subscription, of which no Observer is told.
+// Edits returns when this process saw edits to a subscription's flow. An edit can move waiting events to another subscription
+// without notifying the Observer.
 func (d *Dispatcher) Edits(uid string) flow.Edits { return d.engine.Edits(uid) }
 
 // DeadLetters lists dead letters that are kept because they have no sink: see [letters.Store.DeadLetters].
@@ -77,7 +75,7 @@ func (d *Dispatcher) DropLetters(ctx context.Context, c LetterChoice, tell func(
 	return d.engine.Letters.DropLetters(ctx, c, tell)
 }
 
-// Delivered sums up the delivered events that are kept: see [letters.Store.Delivered].
+// Delivered summarizes the delivered events that are retained for replay: see [letters.Store.Delivered].
 func (d *Dispatcher) Delivered(ctx context.Context, c ReplayChoice) ([]Delivered, error) {
 	return d.engine.Letters.Delivered(ctx, c)
 }
@@ -87,14 +85,12 @@ func (d *Dispatcher) Replay(ctx context.Context, c ReplayChoice, to *egress.Targ
 	return d.engine.Letters.Replay(ctx, c, to, rate, tell)
 }
 
-// UnderWay calls f for each attempt that is under way. f must be quick, must not call the
-// Dispatcher, and must not keep the values behind the pointers. An attempt that ends meanwhile was
-// told to the Observer before.
+// UnderWay calls f for each attempt in flight. f must be quick, must not call the Dispatcher, and must not retain any pointer
+// that it receives. An attempt is reported to the Observer before it disappears from this list.
 func (d *Dispatcher) UnderWay(f func(*UnderWay)) { d.engine.UnderWay(f) }
 
-// Publish stores e, which came from outside, in channel c of a View that the
-// caller holds. nil: it is durable. Errors are the backend's. The payload of an
-// event that was not stored, for certain, is deleted.
+// Publish stores the incoming event e in channel c, which must belong to a View that the caller holds. It returns nil once e is
+// durable, or else the backend's error. If e was definitely not stored, its payload is deleted.
 func (d *Dispatcher) Publish(ctx context.Context, c *Channel, e *event.Event) error {
 	return d.engine.Publish(ctx, c, e)
 }
@@ -102,7 +98,7 @@ func (d *Dispatcher) Publish(ctx context.Context, c *Channel, e *event.Event) er
 // Discard deletes the payload of an event that is not going to be published.
 func (d *Dispatcher) Discard(e *event.Event) { d.engine.Discard(e) }
 
-// Room reports why ingress should take no events for a channel now, or nil.
+// Room returns an error if ingress should currently refuse events for c.
 func (d *Dispatcher) Room(c *Channel) error {
 	for _, s := range c.Subscriptions {
 		if err := d.engine.CapacityForAnswers(c, s.UID); err != nil {
@@ -112,85 +108,79 @@ func (d *Dispatcher) Room(c *Channel) error {
 	return d.engine.Capacity(c)
 }
 
-// Full counts the channels that have no room for more events.
+// Full returns the number of channels that have no capacity for more events.
 func (d *Dispatcher) Full() (n int) { return d.engine.Full() }
 
-// Continue returns an event from a request to c with the Context that another dispatcher has sent in the header
-// flow.ContextHeader. The error wraps event.ErrInvalid.
+// Continue attaches to e the flow.Context that another dispatcher sent in flow.ContextHeader. Its errors wrap event.ErrInvalid.
 func (d *Dispatcher) Continue(c *Channel, e *event.Event, header string) (*event.Event, error) {
 	return d.engine.Continue(c, e, header)
 }
 
-// TryNow has the events that wait for another attempt at some subscriptions be tried at once, and returns how many
-// they are. Events of an Ordered channel wait for their turn, and events that are to be delivered later for their
-// time.
+// TryNow immediately retries the events that are backing off at the subscriptions selected by want, and returns their number. It
+// does not affect events in the key queues of an Ordered channel, or events scheduled for later delivery.
 func (d *Dispatcher) TryNow(ctx context.Context, want func(*Channel, *Subscription) bool) (events int64, err error) {
 	return d.engine.TryNow(ctx, want)
 }
 
-// SetBesideOlderRelease tells the Dispatcher whether programs of an older release deliver from the
-// same logs, or will soon. Then events wait in memory alone, and nothing is read from the side logs
-// in which they would wait otherwise: RollBack can bring back the events that are there. Dead
-// letters are kept as ever.
+// SetBesideOlderRelease sets whether an older release reads the same logs, or soon will. While that is true, events wait only in
+// memory and the retry side logs are not read; RollBack recovers the events in them. Dead letters are stored as usual.
 func (d *Dispatcher) SetBesideOlderRelease(is bool) { d.engine.SetBesideOlderRelease(is) }
 
-// Accept is Publish for a request. sender is the identity that it has shown, or "". The Repeat is nil for an event that
-// begins a run.
+// Accept is like Publish, but returns a Repeat if e is a duplicate. sender is the request's authenticated identity, or "".
 func (d *Dispatcher) Accept(ctx context.Context, c *Channel, e *event.Event, sender string) (*Repeat, error) {
 	return d.engine.Accept(ctx, c, e, sender)
 }
 
-// BeginsEarly reports whether the first step of c could get the large event e while its data is being stored. Claims.Begin
-// then gains time over Claims.Store.
+// BeginsEarly reports whether the first step of c could receive the large event e while its data is still being stored. If so,
+// Claims.Begin is faster than Claims.Store.
 func (d *Dispatcher) BeginsEarly(c *Channel, e *event.Event) bool { return d.engine.BeginsEarly(c, e) }
 
 // State returns the state of the subscription uid, or false if it is not in the current table.
 func (d *Dispatcher) State(uid string) (State, bool) { return d.engine.State(uid) }
 
-// Err tells which subscriptions cannot receive just now, or nil.
+// Err returns an error that lists the subscriptions that currently cannot receive records, or nil.
 func (d *Dispatcher) Err() error { return d.engine.Err() }
 
-// Totals returns the records in flight over all subscriptions, and how many of them are Parked, as in State.
+// Totals returns the sums of State.InFlight and State.Parked over all subscriptions.
 func (d *Dispatcher) Totals() (inFlight, parked int) { return d.engine.Totals() }
 
-// Statuses returns the status of each subscription that is wanted, in no particular order. It asks the
-// backend for each, and lists them also if that does not answer.
+// Statuses returns the status of each subscription selected by want, in no particular order. It queries the backend for each one,
+// and sets Status.Unknown if the query fails.
 func (d *Dispatcher) Statuses(ctx context.Context, want func(*Channel, *Subscription) bool) ([]Status, error) {
 	return d.engine.Statuses(ctx, want)
 }
 
-// Windows returns the windows whose used share is at least minShare. It does not count events that wait for
-// a sink, for their next attempt, or for their turn at a step that takes few events at a time.
+// Windows returns the subscriptions that use at least the fraction minShare of their in-flight window. It ignores events that
+// wait for a sink, for a retry, or for a step's rate or concurrency limit.
 func (d *Dispatcher) Windows(minShare float64) (all []Window) { return d.engine.Windows(minShare) }
 
 // Shadows returns all steps that have a shadow, in no particular order.
 func (d *Dispatcher) Shadows() []Shadowed { return d.engine.Shadows() }
 
-// CircleOf returns the Triggers that answer each other in a circle just now, if s is one of them, else "".
+// CircleOf returns the comma-separated names of the Triggers that currently form a reply loop with s, or "" if there is no loop.
 func (d *Dispatcher) CircleOf(s *Subscription) string { return d.engine.CircleOf(s) }
 
-// Circles returns the Triggers that answer each other in a circle just now, by the log of their Broker.
+// Circles returns the Triggers that currently form reply loops, keyed by their Broker's log name.
 func (d *Dispatcher) Circles() map[string][]string { return d.engine.Circles() }
 
-// Tune changes the settings of a running Dispatcher, for events that come and the next step of
-// each chain. New does the same with Config.Tuning. An error changes nothing.
+// Tune changes the settings at run time. They apply to new events and to the next step of each chain. On error, nothing changes.
 func (d *Dispatcher) Tune(t Tuning) error { return d.engine.Tune(t) }
 
-// PayloadRoom reports why ingress should take no payload for a channel now, or nil; length is
-// negative if it is not known. Events already in a flow are not subject to it.
+// PayloadRoom returns an error if ingress should currently refuse a payload for c. length is negative if unknown. The check does
+// not apply to events that are already in a flow.
 func (d *Dispatcher) PayloadRoom(c *Channel, length int64) error {
 	return d.engine.Claims.Admit(c.Namespace, length)
 }
 
-// Spent returns the quotas that are used up now.
+// Spent returns the quotas that are currently exhausted.
 func (d *Dispatcher) Spent() (all []Spent) { return d.engine.Spent() }
 
-// OpenLink returns the Link of a path that begins with LateAnswerPath.
+// OpenLink resolves a URL path that begins with LateAnswerPath to its Link.
 func (d *Dispatcher) OpenLink(ctx context.Context, path string) (*Link, error) {
 	return d.waits.OpenLink(ctx, path)
 }
 
-// Answer is TryAnswer, but it returns nil for an answer that comes too late, too.
+// Answer is like TryAnswer, but also returns nil if the link was already answered or its wait has ended.
 func (d *Dispatcher) Answer(ctx context.Context, l *Link, e *event.Event) error {
 	if err := d.TryAnswer(ctx, l, e); !errors.Is(err, ErrLinkAnswered) && !errors.Is(err, ErrLinkOver) {
 		return err
@@ -198,41 +188,40 @@ func (d *Dispatcher) Answer(ctx context.Context, l *Link, e *event.Event) error 
 	return nil
 }
 
-// TryAnswer stores e as the late answer that a link stands for. nil: e is durable, and is the answer that counts. After
-// ErrLinkUnknown, or one of the errors of Publish, it may or may not count.
+// TryAnswer stores e as the late answer for link l. A nil error means that e is durable and was accepted as the answer. After
+// ErrLinkUnknown or a Publish error, e may or may not have been accepted.
 func (d *Dispatcher) TryAnswer(ctx context.Context, l *Link, e *event.Event) error {
 	return d.waits.TryAnswer(ctx, l, e)
 }
 
-// ReportFailure is TryAnswer for a step whose work has failed: its event becomes a dead letter with that reason.
+// ReportFailure is like TryAnswer, but reports that the step failed. The waiting event becomes a dead letter with the given reason.
 func (d *Dispatcher) ReportFailure(ctx context.Context, l *Link, reason string) error {
 	return d.waits.ReportFailure(ctx, l, reason)
 }
 
-// GiveTime has the wait of a link last for a time from now, at most the step's AnswersWithin, and returns its end. It
-// never shortens a wait.
+// GiveTime extends the deadline of link l to the given duration from now, capped at the step's AnswersWithin, and returns the new
+// deadline. It never shortens a wait.
 func (d *Dispatcher) GiveTime(ctx context.Context, l *Link, within time.Duration) (until time.Time, err error) {
 	return d.waits.GiveTime(ctx, l, within)
 }
 
-// DropNotice returns the DropNotice with the backend, payload store and keys of d.
+// DropNotice returns a DropNotice that uses d's backend, payload store and keys.
 func (d *Dispatcher) DropNotice() DropNotice {
 	return DropNotice{Backend: d.engine.Backend, Claims: d.engine.Claims, Signer: &d.engine.Signer}
 }
 
-// Joins returns the joins whose hosts are wanted, in no particular order. It asks the backend nothing.
+// Joins returns the joins of the subscriptions selected by want, in no particular order. It does not query the backend.
 func (d *Dispatcher) Joins(want func(*Channel, *Subscription) bool) (all []JoinStatus) {
 	return d.waits.Joins(want)
 }
 
-// Cancel cancels the one run that has the Namespace, ID, Source and Entry of c. From then on this process begins no
-// step for it; other processes learn of that by LearnCancellation or WatchCancellations. If the run is cancelled
-// already, Cancel does again what an error may have left undone.
+// Cancel cancels the single run that matches c's Namespace, ID, Source and Entry. This process starts no more steps for the run;
+// others find out through LearnCancellation or WatchCancellations. Cancelling again finishes any cleanup that failed.
 func (d *Dispatcher) Cancel(ctx context.Context, c RunChoice) (Cancellation, error) {
 	return d.canceller.Cancel(ctx, c)
 }
 
-// LearnCancellation has this process know at once of a cancellation that another one has made. ErrNoRun: there is none.
+// LearnCancellation immediately loads a cancellation made by another process. It returns ErrNoRun if there is none.
 func (d *Dispatcher) LearnCancellation(ctx context.Context, namespace, entry string) error {
 	return d.canceller.LearnCancellation(ctx, namespace, entry)
 }
@@ -240,57 +229,56 @@ func (d *Dispatcher) LearnCancellation(ctx context.Context, namespace, entry str
 // Cancellations returns the cancellations that this process knows, the oldest first.
 func (d *Dispatcher) Cancellations() (all []Cancellation) { return d.runs.Cancellations() }
 
-// WatchCancellations learns the cancellations of other processes, and removes old ones, until ctx ends.
+// WatchCancellations polls for cancellations made by other processes, and prunes old ones, until ctx ends.
 func (d *Dispatcher) WatchCancellations(ctx context.Context) { d.canceller.WatchCancellations(ctx) }
 
-// Runs returns the places at which the chosen runs are stored, step by step, the oldest of each log first. A run that
-// is in several branches has several. Of a cancelled run only dead letters are returned.
+// Runs returns the stored records of the runs that match c, ordered by step and, within a log, oldest first. A run that is in
+// several branches appears once per branch. For a cancelled run, only dead letters are returned.
 func (d *Dispatcher) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error) {
 	return d.runs.Runs(ctx, c)
 }
 
-// StartScheduled stores the event that starts the run of a workflow at a time of its schedule. Until the next time, any number
-// of dispatchers with one payload store may do so: the event that takes the time's name goes on. No sender can take that name.
+// StartScheduled stores the event that starts the workflow run scheduled for the time due. Until the time next, dispatchers that
+// share a payload store may all call it: the events are deduplicated under a name that outside senders cannot use.
 func (d *Dispatcher) StartScheduled(ctx context.Context, log string, due, next time.Time) error {
 	return d.workflows.StartScheduled(ctx, log, due, next)
 }
 
-// Outline returns the tasks of a workflow's present definition.
+// Outline returns the tasks of a workflow's current definition.
 func (d *Dispatcher) Outline(w *flow.Workflow) ([]workflow.Outlined, error) {
 	return d.workflows.Outline(w)
 }
 
-// Stalled returns an error while a workflow's run has been computing for a minute, and others have waited as long for their
-// turn. Nothing but the end of the process ends that computing.
+// Stalled returns an error while a workflow run has been computing for a minute and other runs have waited that long for the CPU.
+// Only ending the process stops such a computation.
 func (d *Dispatcher) Stalled() error { return d.workflows.Stalled() }
 
-// RunsHeldUp returns how many runs of workflows wait for their turn to compute, and how many for their share of the budget.
+// RunsHeldUp returns how many workflow runs are waiting for the CPU, and how many are waiting for memory.
 func (d *Dispatcher) RunsHeldUp() (forTurn, forMemory int) {
 	return d.workflows.WaitingForCPU(), d.engine.Shares.Waiting()
 }
 
-// CallLogCounts returns how often a run has gone on from its call log, and how often one has worked without the call log that it wants.
+// CallLogCounts returns how often a workflow run was recovered from its call log, and how often a run had to work without that log.
 func (d *Dispatcher) CallLogCounts() (recovered, unlogged uint64) {
 	return d.workflows.CallLogs.Counts()
 }
 
-// RollBack empties the side logs as to says. It returns how many events waited there, and how many
-// dead letters were written. Dispatchers that run subscriptions meanwhile have to be told: see
-// SetBesideOlderRelease. After an error it may be called again, and goes on from there.
+// RollBack empties the side logs for a downgrade, and returns the numbers of waiting events moved and dead letters exported. Call
+// SetBesideOlderRelease on running Dispatchers first. After an error, calling RollBack again resumes the work.
 func (d *Dispatcher) RollBack(ctx context.Context, to Rollback) (waited, letters int, err error) {
 	return d.engine.RollBack(ctx, to)
 }
 
-// HasHistory reports whether the runs that pass a channel go into history now.
+// HasHistory reports whether runs that pass through c are currently recorded in the run history.
 func (d *Dispatcher) HasHistory(c *Channel) bool { return d.recording.HasHistory(c) }
 
-// HistoryCounts say how much waits for history's database, and what was lost.
+// HistoryCounts reports how much run history is waiting to be written to the database, and how much was lost.
 type HistoryCounts = recording.Counts
 
-// HistoryCounts returns the numbers of this process.
+// HistoryCounts returns this process's run history counters.
 func (d *Dispatcher) HistoryCounts() HistoryCounts { return d.recording.Counts() }
 
-// ForgetAnswer erases the answer that is kept for a caller, and returns it; nil: there was none.
+// ForgetAnswer deletes the answer stored for a caller and returns it, or nil if there was none.
 func (d *Dispatcher) ForgetAnswer(ctx context.Context, c flow.Caller) (*callers.Answer, error) {
 	if d.engine.Answers == nil {
 		return nil, nil
@@ -298,33 +286,34 @@ func (d *Dispatcher) ForgetAnswer(ctx context.Context, c flow.Caller) (*callers.
 	return d.engine.Answers.Forget(ctx, c)
 }
 
-// Inspect returns the data that a workflow's stored run has at a task. Each part is cut at maxBytes.
+// Inspect returns the data of a stored workflow run at the given task. Each value is truncated to maxBytes.
 func (d *Dispatcher) Inspect(ctx context.Context, s *flow.Step, run *event.Event, task string, maxBytes int) (workflow.Inspected, error) {
 	return d.workflows.Inspect(ctx, s, run, task, maxBytes)
 }
 
-// Migrate has the waiting runs of a step that is a workflow go on by its present definition, and tells of each. Other processes
-// learn of that by LearnMigrations or WatchCancellations. After an error another call goes on with the rest.
+// Migrate switches the waiting runs of the workflow s to its current definition, and calls tell for each run. Other processes
+// find out through LearnMigrations or WatchCancellations. After an error, calling it again migrates the remaining runs.
 func (d *Dispatcher) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions, tell func(MigratedRun)) error {
 	return d.workflows.Migrate(ctx, s, o, tell)
 }
 
-// LearnMigrations has this process know at once of the migrations that others have made.
+// LearnMigrations immediately loads the migrations made by other processes.
 func (d *Dispatcher) LearnMigrations(ctx context.Context) error {
 	return d.canceller.LearnMigrations(ctx)
 }
 
-// ShareVersions is for processes that share their groups and payload store, and may get an edit at very different times. Each
-// calls it before it applies a table, with its former table. From then on an event of a newer version of its flow than this
-// process has waits for a process that has that version.
+// ShareVersions coordinates processes that share groups and a payload store, but may see a flow edit at very different times.
+// Each process calls it before replacing the table former with next. From then on, an event of a flow version that is too new for
+// this process waits for a process that has that version.
 func (d *Dispatcher) ShareVersions(ctx context.Context, former, next *Table) {
 	d.engine.ShareVersions(ctx, former, next)
 }
 
-// ReleaseVersions has such events of some flows go on by the versions of this process. It reports whether it shares any of the flows.
+// ReleaseVersions unblocks events that wait for a newer flow version (see ShareVersions), by declaring this process's version the
+// newest. It reports whether want selected any flow whose versions are shared.
 func (d *Dispatcher) ReleaseVersions(ctx context.Context, want func(*Channel, *Subscription) bool) (found bool, _ error) {
 	return d.engine.ReleaseVersions(ctx, want)
 }
 
-// FlowsBehind counts the flows in which this process has had such an event wait within the last minute.
+// FlowsBehind counts the flows in which, during the last minute, an event waited because this process's version is outdated.
 func (d *Dispatcher) FlowsBehind() int { return d.engine.Versions.Behind() }

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// The types of a Table and an Observer are in package flow. Programs have them under these names too.
+// These are aliases of the table and observer types in package flow.
 type (
 	Table        = flow.Table
 	Channel      = flow.Channel
@@ -27,7 +27,7 @@ type (
 	Chain    = flow.Chain
 	Follower = flow.Follower
 
-	// Deprecated: a RouteObserver is told of the event as well.
+	// Deprecated: use RouteObserver, which also receives the event.
 	BrokerObserver = flow.BrokerObserver
 
 	Observer      = flow.Observer
@@ -42,7 +42,7 @@ type (
 	Cause         = flow.Cause
 )
 
-// When a hop to the next step may skip the store.
+// The values of ShortCircuit, which says when an answer may go to the next step without being stored.
 const (
 	Colocated = flow.Colocated
 	Always    = flow.Always
@@ -50,7 +50,7 @@ const (
 	Unsaid    = flow.Unsaid
 )
 
-// The legs of an event's way.
+// The values of Leg, the kind of destination that an attempt is for.
 const (
 	ToStep       = flow.ToStep
 	ToReply      = flow.ToReply
@@ -59,14 +59,14 @@ const (
 	FromOutside  = flow.FromOutside
 )
 
-// How an event came to its step.
+// The values of Travel, which says how an event reached its step.
 const (
 	Stored         = flow.Stored
 	ShortCircuited = flow.ShortCircuited
 	InPod          = flow.InPod
 )
 
-// Why an event was given back from the middle of a chain.
+// The values of SpillReason, which says why a chain of steps was interrupted.
 const (
 	NoSpill    = flow.NoSpill
 	Failed     = flow.Failed
@@ -79,7 +79,7 @@ const (
 	Away       = flow.Away
 )
 
-// The endings of a record.
+// The values of Ending, which says how the processing of a record ended.
 const (
 	Completed    = flow.Completed
 	Replied      = flow.Replied
@@ -99,7 +99,7 @@ const (
 	Repeated     = flow.Repeated
 )
 
-// Why an event failed for good.
+// The values of Cause, which says why an event failed permanently.
 const (
 	Unreachable   = flow.Unreachable
 	Late          = flow.Late
@@ -112,13 +112,13 @@ const (
 	OtherCause    = flow.OtherCause
 )
 
-// The store of large payloads is in package payload. Programs have it under these names too.
+// These are aliases of the payload store types in package payload.
 type (
 	Claims       = payload.Claims
 	ClaimsConfig = payload.ClaimsConfig
 )
 
-// NewClaims is payload.NewClaims.
+// NewClaims calls [payload.NewClaims].
 func NewClaims(c ClaimsConfig) (*Claims, error) { return payload.NewClaims(c) }
 
 // Defaults of Tuning for payloads.
@@ -128,19 +128,19 @@ const (
 	DefaultLinkTTL       = payload.DefaultLinkTTL
 )
 
-// Backlogs are counted by package sidelog. Programs have its types under these names too.
+// These are aliases of the backlog types in package sidelog.
 type (
 	Backlog      = sidelog.Backlog
 	BacklogError = sidelog.BacklogError
 	Group        = sidelog.Group
 )
 
-// BacklogOf is sidelog.BacklogOf.
+// BacklogOf calls [sidelog.BacklogOf].
 func BacklogOf(ctx context.Context, b backend.Admin, groups ...Group) (Backlog, error) {
 	return sidelog.BacklogOf(ctx, b, groups...)
 }
 
-// Dead letters and delivered events are in package letters. Programs have its types under these names too.
+// These are aliases of the dead letter and replay types in package letters.
 type (
 	DeadLetter       = letters.DeadLetter
 	DeadLetterLimits = letters.DeadLetterLimits
@@ -156,7 +156,7 @@ type (
 // ReplayAttribute marks the events of a replay.
 const ReplayAttribute = letters.ReplayAttribute
 
-// ErrCursor says that a text is not the Cursor of a dead letter.
+// ErrCursor is returned for an invalid dead letter cursor.
 var ErrCursor = letters.ErrCursor
 
 // Defaults of Tuning for dead letters and delivered events.
@@ -169,10 +169,10 @@ const (
 // Shadowed is a step with a shadow, and the report of their comparison.
 type Shadowed = shadow.Shadowed
 
-// ShadowHeader is in each request to a shadow, with the value "true".
+// ShadowHeader is set to "true" on each request to a shadow service.
 const ShadowHeader = shadow.Header
 
-// ShadowOf is shadow.Of.
+// ShadowOf calls [shadow.Of].
 func ShadowOf(step *egress.Target, address string, share float64) (*Shadow, error) {
 	return shadow.Of(step, address, share)
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// Senders must not skip an approval. A flow of another namespace counts as a sender, although its events do not pass ingress.
+// errBehindApproval keeps flows in other namespaces from bypassing an approval step. Their events skip the checks at ingress.
 
 var errBehindApproval = fmt.Errorf("%w, which takes no events from other namespaces, as they would skip a step that answers late: "+
 	"send to the flow's own address", errNoCapacity)
 
-// withoutSendersAnswer returns a sender's event as c may get it: only an approval may tell a Broker's Triggers of its answer.
+// withoutSendersAnswer strips the approval decision from e if c is a Broker with an approval step, so that senders cannot forge it.
 func (eng *Engine) withoutSendersAnswer(c *flow.Channel, e *event.Event) *event.Event {
 	if !c.Broker {
 		return e
@@ -26,7 +26,7 @@ func (eng *Engine) withoutSendersAnswer(c *flow.Channel, e *event.Event) *event.
 
 func hasAnswer(e *event.Event) bool { return e.Get(notation.ChoiceAttribute) != "" }
 
-// forwardsSendersAnswer reports whether the event that s hands to a Broker may still have the answer that its sender wrote.
+// forwardsSendersAnswer reports whether e, which s passes to a Broker, may still carry an approval decision written by its sender.
 func (eng *Engine) forwardsSendersAnswer(s *flow.Step, broker *flow.Channel, e *event.Event) bool {
 	if !flow.ContextIn(e).Run.SenderAnswer || isTriggerOf(s, broker) {
 		return false
@@ -35,7 +35,7 @@ func (eng *Engine) forwardsSendersAnswer(s *flow.Step, broker *flow.Channel, e *
 	return !v.IsApproval(s) && !v.BehindApproval(v.ByLog(s.Channel.LogName()))
 }
 
-// carriedPast returns the attributes that wait while s calls a flow. An approval in that flow replaces the answer, even by none.
+// carriedPast returns the attributes to restore when the flow called by s returns. An approval flow clears any earlier decision.
 func carriedPast(v *flow.View, s *flow.Step, e *event.Event) []event.Attribute {
 	if hasAnswer(e) && v.IsApproval(s) {
 		e = e.Drop(notation.ChoiceAttribute)
@@ -47,7 +47,7 @@ func isTriggerOf(s *flow.Step, broker *flow.Channel) bool {
 	return s.Channel.Trigger != nil && s.Channel.Trigger.Broker == broker.LogName()
 }
 
-// isOutsider reports whether s is in another namespace than c, and is none of its Triggers.
+// isOutsider reports whether s is in a different namespace from c and is not one of c's Triggers.
 func isOutsider(s *flow.Step, c *flow.Channel) bool {
 	return s.Channel.Namespace != c.Namespace && !isTriggerOf(s, c)
 }

@@ -13,27 +13,27 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A process whose files are late does not run an event of a newer version of its flow, since it would leave out the steps that
-// it lacks. The event waits like a retry, and so comes to a process that has the version sooner or later.
+// A process with outdated flow files must not run an event of a newer flow version, because it would skip the new steps. The
+// event is requeued like a retry, so it eventually reaches a process that has the new version.
 
 const (
-	// shareWait is how long the payload store may hold up an edit or a start.
-	shareWait = 3 * time.Second
-	// maxBehindPause limits the pauses of such an event, and so how long it takes to notice an edit or a release.
+	// shareTimeout is how long the payload store may delay an edit or startup.
+	shareTimeout = 3 * time.Second
+	// maxBehindPause caps the backoff of an event that waits for a newer version, so that it soon notices an edit or ReleaseVersions.
 	maxBehindPause = 8 * time.Second
-	// behindPauseEarly limits them for the first behindEarly. Each pause is only a chance that another process takes the event,
-	// and growing pauses would lead it into new side logs, which the others take some seconds to find.
+	// behindPauseEarly caps the backoff during the initial period behindEarly. Each retry is a chance for another process to take
+	// the event, and longer pauses would move it to new side logs, which other processes need several seconds to discover.
 	behindPauseEarly = 2 * time.Second
 	behindEarly      = 2 * time.Minute
 )
 
-// ShareVersions tells other processes of the versions in a table that is about to replace another.
+// ShareVersions announces the flow versions in next to other processes. Call it before next replaces former.
 func (eng *Engine) ShareVersions(ctx context.Context, former, next *flow.Table) {
 	if eng.Claims == nil {
 		return
 	}
 	eng.Versions.Edit(eng.Claims.Room(), former, next)
-	ctx, cancel := context.WithTimeout(ctx, shareWait)
+	ctx, cancel := context.WithTimeout(ctx, shareTimeout)
 	defer cancel()
 	err := eng.Versions.Flush(ctx)
 	eng.mu.Lock()
@@ -51,12 +51,12 @@ func (eng *Engine) ShareVersions(ctx context.Context, former, next *flow.Table) 
 	})
 }
 
-// ReleaseVersions makes this process's versions of some flows the newest, and reports whether it shares any of them.
+// ReleaseVersions declares this process's versions of the selected flows the newest. It reports whether any shared flow was selected.
 func (eng *Engine) ReleaseVersions(ctx context.Context, want func(*flow.Channel, *flow.Subscription) bool) (found bool, _ error) {
 	v := eng.Tables.Current()
 	for s := range v.Steps() {
 		wanted := want(s.Channel, s.Subscription)
-		if first := v.ByName(s.Namespace, s.Part.Flow); s.IsBranch() && first != nil { // filters and branches have a version each
+		if first := v.ByName(s.Namespace, s.Part.Flow); s.IsBranch() && first != nil { // filters and branches are versioned separately
 			wanted = wanted || slices.ContainsFunc(first.Subscriptions, func(filter *flow.Subscription) bool { return want(first, filter) })
 		}
 		if !eng.Versions.InUse() || s.Part.Number > 0 || !wanted || eng.Versions.Own(v, s) == "" {
@@ -70,7 +70,7 @@ func (eng *Engine) ReleaseVersions(ctx context.Context, want func(*flow.Channel,
 	return found, nil
 }
 
-// awaitVersion is undecided unless the event is of a newer version of its flow than this process has.
+// awaitVersion makes the event wait if its flow version is newer than this process's. Otherwise it returns Undecided.
 func (t *task) awaitVersion(s *flow.Step) Outcome {
 	if !t.r.eng.Versions.InUse() {
 		return Outcome{}
@@ -80,14 +80,14 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 	case at.Leg == flow.ToDeadLetter, at.Leg == flow.ToSpill, at.Leg == flow.ToStep && s.StoppedHere():
 		return Outcome{}
 	case s.Workflow != nil && (at.Leg != flow.ToStep || t.workspace != nil || at.Event.Type == flow.StoredRunType):
-		return Outcome{} // a run that has begun has its definition with it
+		return Outcome{} // a started run carries its own definition
 	}
 	e := lineage.Event{Steps: at.Steps, Received: t.in.received}
 	if s.Workflow == nil {
 		e.Follows = flow.WayOf(at.Event).Order()
 		e.Steps = cmp.Or(e.Steps, e.Follows)
 	}
-	// A record that an edit has moved to the first step names only the rest of its version.
+	// If an edit moved the record to the first step's log, its Steps lists only the remaining steps of its version.
 	isRest := e.Steps != e.Follows && s.Part.Number == 0 && strings.HasSuffix(string(e.Follows), string(e.Steps))
 	if t.in.lease == nil && at.Steps == t.in.steps && !isRest && !t.in.view().IsRedriven() {
 		e.Stored = t.in.due
@@ -106,7 +106,7 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 	if left := UntilDue(at.Event); left > 0 && at.Leg == flow.ToStep {
 		pause = sidelog.NextPause(left)
 	}
-	// The calls that a run has finished before a crash are known by its record, so that record must not be replaced.
+	// Keep a redelivered workflow record in place: it identifies the calls that the run completed before a crash.
 	stays := s.Workflow != nil && t.in.view().Origin().Again
 	return waitFor(action{wait: max(pause, time.Until(at.Tried.NotBefore)), stuck: true, stays: stays})
 }

@@ -17,8 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// An event for a Broker, sent from outside or answered by a step, is matched with the filters of
-// all Triggers before it is stored:
+// An event for a Broker, whether from outside or from a step, is matched against all Trigger filters before it is stored:
 //
 //	wanted by none      counted, and stored nowhere
 //	wanted by one       stored in that Trigger's log, like an event for any channel;
@@ -26,32 +25,30 @@ import (
 //	wanted by several   stored once, in the Broker's log, with the names of the Triggers:
 //	                    see fanOut
 //
-// A Trigger whose channel is PerKey gets all its events through its own log, in the order in which they came. A workflow
-// that listens gets them in its inbox: see package waits.
+// A Trigger with PerKey ordering always receives events through its own log, in arrival order. A workflow that listens for events
+// receives them in its inbox: see package waits.
 
 const (
 	// triggersHeader names the channels of the Triggers that a record is for.
 	triggersHeader = "sidestep-triggers"
-	// maxTriggersHeader bounds it, in bytes. A record without it is matched when it is read.
+	// maxTriggersHeader limits triggersHeader, in bytes. A longer header is omitted, and the filters are applied again on read.
 	maxTriggersHeader = 4 << 10
 
-	// Each time that an event goes back to a Broker uses up one of MaxReplies: Triggers may answer
-	// each other in a circle. The remaining number is in a header of the record, as steps are not to
-	// see it. Knative's own brokers have it in an attribute.
+	// Triggers can form a reply loop, so an event may return to a Broker only MaxReplies times. We keep the remaining count in a
+	// record header, where steps cannot see it. Knative's own brokers keep it in an event attribute.
 	repliesHeader    = "sidestep-replies-left"
 	repliesAttribute = "knativebrokerttl"
 	MaxReplies       = 255
 )
 
-// delivery is a log that gets an event for a Broker.
+// delivery is one log in which a Broker's event is to be stored.
 type delivery struct {
 	channel *flow.Channel
 	headers []backend.Header
-	names   string // of the Triggers, as Hop.For has them
+	names   string // the Triggers' names, in the format of Hop.For
 }
 
-// deliveries returns the logs that get e for the Triggers of b that want it. If there are several, their
-// records share its payload.
+// deliveries returns the logs in which to store e for the matching Triggers of b. The resulting records share e's payload.
 func (eng *Engine) deliveries(b *flow.Broker, e *event.Event) []delivery {
 	var all []delivery
 	var together []*flow.Step
@@ -137,17 +134,17 @@ func (eng *Engine) acceptFor(
 ) error {
 	moved, err := eng.Claims.Rehome(ctx, to.channel, e, nil)
 	if err != nil {
-		return err // the payload is left to the sweeper
+		return err // the sweeper deletes the payload later
 	}
 	return eng.acceptIn(ctx, left, to.channel, moved, first || moved != e, append(to.headers, repliesLeftHeader(replies)...)...)
 }
 
-// RepliesLeft returns how often an event that comes from outside may go back to a Broker.
+// repliesLeft returns how many more times an incoming event may return to a Broker.
 func repliesLeft(e *event.Event) (int, error) {
 	n, err := strconv.Atoi(e.Get(repliesAttribute))
 	switch {
 	case err != nil:
-		return MaxReplies, nil // without a number it is a new event, as to Knative's own brokers
+		return MaxReplies, nil // like Knative's brokers, treat an event without a count as new
 	case n <= 1:
 		return 0, fmt.Errorf("%w: %s is %d: the event went through Brokers too often", event.ErrInvalid, repliesAttribute, n)
 	}
@@ -156,7 +153,7 @@ func repliesLeft(e *event.Event) (int, error) {
 
 func repliesLeftHeader(n int) []backend.Header {
 	if n >= MaxReplies {
-		return nil // most events have no answer yet
+		return nil // the common case needs no header
 	}
 	return []backend.Header{{Name: repliesHeader, Value: strconv.Itoa(n)}}
 }
@@ -170,7 +167,7 @@ func parseRepliesLeft(r *backend.Record) int {
 	return n
 }
 
-// routed tells the observer for which Triggers an event is stored.
+// routed reports to the Observer which Triggers an event was stored for.
 func (eng *Engine) routed(r *flow.Route) {
 	if o, ok := eng.Observer.(flow.RouteObserver); ok {
 		o.Routed(r)
@@ -180,13 +177,12 @@ func (eng *Engine) routed(r *flow.Route) {
 	}
 }
 
-// unwanted tells the observer of an answer of s that no Trigger wants.
+// unwanted reports to the Observer that an answer of s matched no Trigger.
 func (eng *Engine) unwanted(s *flow.Step, answer *event.Event) {
 	eng.routed(&flow.Route{Broker: s.ReplyChannel, Event: answer, Start: time.Now(), From: s.Subscription, FromChannel: s.Channel})
 }
 
-// publishToTriggers stores e for the Triggers of a Broker that want it. It reports false if none
-// does.
+// publishToTriggers stores e for the matching Triggers of b, and reports whether any matched.
 func (out *writer) publishToTriggers(s *flow.Step, leg flow.Leg, b *flow.Broker, e *event.Event) (wanted bool, err error) {
 	if isOutsider(s, b.Channel) || out.r.eng.forwardsSendersAnswer(s, b.Channel, e) {
 		e = out.r.eng.withoutSendersAnswer(b.Channel, e)
@@ -195,7 +191,7 @@ func (out *writer) publishToTriggers(s *flow.Step, leg flow.Leg, b *flow.Broker,
 	if len(to) == 0 {
 		return false, nil
 	}
-	// Once for all: a refusal half way would repeat the event for the other Triggers.
+	// Check capacity once, up front. A refusal halfway through would duplicate the event for the Triggers that already have it.
 	full := out.r.eng.capacityFor(s, b.Channel)
 	if full == nil && len(to) > 1 && out.r.eng.Claims.IsLarge(e) { // all records refer to one payload
 		if e, err = out.rehome(to[0].channel, e); err != nil {
@@ -216,7 +212,7 @@ func (out *writer) publishToTriggers(s *flow.Step, leg flow.Leg, b *flow.Broker,
 	return true, nil
 }
 
-// replyToBroker hands an answer to the Triggers of a Broker that want it.
+// replyToBroker publishes an answer to the matching Triggers of the step's reply Broker.
 func (t *task) replyToBroker(s *flow.Step, answer *event.Event) Outcome {
 	wanted, err := t.out.publishToTriggers(s, flow.ToReply, newest(t.view, s.ReplyBroker), answer)
 	if err == nil && !wanted {
@@ -226,8 +222,7 @@ func (t *task) replyToBroker(s *flow.Step, answer *event.Event) Outcome {
 	return t.published(s.ReplyChannel, err)
 }
 
-// deadLetterToBroker hands a dead letter to the Triggers of a Broker that want it. Where none
-// does it is treated as if there were no sink.
+// deadLetterToBroker publishes a dead letter to a Broker's matching Triggers. If none matches, it acts as if there were no sink.
 func (t *task) deadLetterToBroker(s *flow.Step) Outcome {
 	if t.chain.RepliesLeft <= 1 {
 		return t.withoutSink(s)
@@ -239,8 +234,7 @@ func (t *task) deadLetterToBroker(s *flow.Step) Outcome {
 	return t.published(s.DeadLetterChannel, err)
 }
 
-// answersBroker notes that an answer of s goes back to the Broker, and may do so RepliesLeft more times. It reports
-// a circle of Triggers once.
+// answersBroker records that an answer of s returns to its Broker. If that reveals a new reply loop, it reports the loop.
 func (eng *Engine) answersBroker(s *flow.Step, repliesLeft int) {
 	triggers := eng.cycles.noteAnswer(s, MaxReplies-repliesLeft)
 	if triggers == nil {
@@ -253,18 +247,18 @@ func (eng *Engine) answersBroker(s *flow.Step, repliesLeft int) {
 	}
 }
 
-// A record in a Broker's log is for several Triggers. The task that reads it has them process it side by
-// side, each as if it had read the record from its own log, and settles it when all are done:
+// A record in a Broker's log is for several Triggers. They process it concurrently, each as if it had read the record from its
+// own log. The record is acked when all of them are done:
 //
 //	record --> Trigger a --> step --> its answer goes on
 //	       --> Trigger b --> step fails: waits for its next attempt in a side log of b
 //	       --> Trigger c   is slow, and holds too many records already: stored in the log of c
 //	settled <-- when there is nothing left to do here
 
-// fanOut makes the Triggers that want the record's event process it.
+// fanOut delivers the record's event to all of its Triggers concurrently.
 func (t *task) fanOut() flow.Ending {
 	wanted := t.in.triggers()
-	if t.r.hasLeftTable() { // its Triggers may have left with the Broker, and come back with it
+	if t.r.hasLeftTable() { // keep the record: the removed Broker and its Triggers may be restored
 		return flow.GivenBack
 	}
 	endings := make([]flow.Ending, len(wanted))
@@ -279,11 +273,11 @@ func (t *task) fanOut() flow.Ending {
 	return flow.Completed
 }
 
-// hasLeftTable reports whether the runner's subscription is removed. Its remover keeps or deletes its records then.
+// hasLeftTable reports whether the runner's subscription is gone from the table. If so, the remover keeps or deletes its records.
 func (r *runner) hasLeftTable() bool { return r.eng.Tables.Current().Step(r.uid) == nil }
 
-// triggers returns the steps of the Triggers that the record is for: the Triggers that it names,
-// even if their filters have changed since, or else the Triggers that want it now.
+// triggers returns the Triggers named in the record's header, even if their filters have since changed. Without that header, it
+// returns the Triggers that match the event now.
 func (in *input) triggers() (wanted []*flow.Step) {
 	v := in.r.eng.Tables.Hold()
 	defer v.Release()
@@ -302,7 +296,7 @@ func (in *input) triggers() (wanted []*flow.Step) {
 	return wanted
 }
 
-// processFor makes one Trigger process the event of the record.
+// processFor delivers the record's event to the single Trigger s.
 func (t *task) processFor(s *flow.Step) (ending flow.Ending) {
 	one := t.r.newTask(input{sub: t.in.sub, rec: t.in.rec, head: t.in.head, repliesAtHead: t.in.repliesAtHead, trigger: s.UID})
 	one.in.received, ending = t.in.received, flow.GivenBack
@@ -325,8 +319,8 @@ func (t *task) processFor(s *flow.Step) (ending flow.Ending) {
 	return ending
 }
 
-// toOwnLog is called when a Trigger's event cannot wait here. It reports, once, that the event is to be stored in
-// the Trigger's own log: if the record went back instead, the other Triggers would get the event again.
+// toOwnLog reports whether a fanned-out event that cannot wait in memory should move to its Trigger's own log. Redelivering the
+// Broker's record instead would duplicate the event for the other Triggers. It returns true at most once per task.
 func (t *task) toOwnLog() bool {
 	if t.in.trigger == "" || t.ownLog || t.at.Leg != flow.ToStep || t.r.work.Err() != nil {
 		return false
@@ -335,25 +329,23 @@ func (t *task) toOwnLog() bool {
 	return true
 }
 
-// slowHold is how long an event is held for a Trigger before that counts as slow.
+// slowHold is the average processing time above which a Trigger counts as slow.
 const slowHold = 100 * time.Millisecond
 
-// shares counts how many records of a Broker are held for each Trigger. All Triggers share one
-// window: a slow Trigger must leave room for the others.
+// shares counts a Broker's in-flight records per Trigger, so that a slow Trigger cannot fill the window that all Triggers share.
 type shares struct {
 	mu sync.Mutex
-	by map[string]*share // by the UID of the Trigger
+	by map[string]*share // keyed by Trigger UID
 }
 
 type share struct {
 	held int
-	// released records since a time.
+	// released counts the records finished in the current measuring period, which began at since.
 	released int
 	since    time.Time
 }
 
-// take counts one more record that is held for a Trigger. It returns false if there should be
-// none: the Trigger is slow, and holds more records than there is room for others.
+// take counts another in-flight record for a Trigger. It returns false if the Trigger is slow and holds more than capacity records.
 func (s *shares) take(uid string, capacity int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -368,7 +360,7 @@ func (s *shares) take(uid string, capacity int) bool {
 	return true
 }
 
-// add begins to count for a Trigger, and forgets Triggers that have been idle for long.
+// add creates the counter for a Trigger, and deletes the old counters of idle Triggers.
 func (s *shares) add(uid string) *share {
 	if s.by == nil {
 		s.by = make(map[string]*share)
@@ -386,21 +378,20 @@ func (s *shares) release(uid string) {
 	s.by[uid].released++
 }
 
-// slow reports whether records are held for longer than slowHold on average: that follows from how
-// many are held, and how many are released in a time (Little's law).
+// slow reports whether the average processing time, estimated with Little's law, exceeds slowHold.
 func (s *share) slow() bool {
 	if s.released == 0 {
-		return true // assumed, until a record is released
+		return true // assume slow until the first record finishes
 	}
 	elapsed := time.Since(s.since)
 	slow := elapsed*time.Duration(s.held)/time.Duration(s.released) > slowHold
 	if elapsed > 10*slowHold {
-		s.since, s.released = s.since.Add(elapsed/2), s.released/2 // the distant past counts less
+		s.since, s.released = s.since.Add(elapsed/2), s.released/2 // decay old measurements
 	}
 	return slow
 }
 
-// appendFor stores a record in the log of c, or in its inbox if it is for the listens of a workflow.
+// appendFor stores r in c's log, or in c's inbox if r is an event that a workflow listens for.
 func (eng *Engine) appendFor(ctx context.Context, c *flow.Channel, r *backend.Record) error {
 	if !eng.hooks.Listeners.IsHeard(c, r) {
 		return eng.append(ctx, c.LogName(), r)

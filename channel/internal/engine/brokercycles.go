@@ -10,37 +10,35 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// This file notices Triggers whose steps answer each other without end.
+// This file detects reply loops: Triggers whose answers trigger each other endlessly.
 
 const (
-	// cycleNoteDepth is how often an event has gone back to its Broker when the Triggers that answer it are first
-	// noted as a circle. cycleReportDepth is when the circle is reported: by then all of its Triggers are noted.
+	// Once an event has returned to its Broker cycleNoteDepth times, we start recording the Triggers that answer it. At
+	// cycleReportDepth, all Triggers in the loop have been seen, and the loop is reported.
 	cycleNoteDepth   = 32
 	cycleReportDepth = 64
-	// cycleForgetAfter is how long after its last answer a circle is forgotten. If it begins again, it is reported
-	// again.
+	// cycleForgetAfter is how long an idle loop is remembered. A loop that resumes after that is reported again.
 	cycleForgetAfter = 10 * time.Minute
-	// cycleShowFor is how long after its last answer CircleOf and Circles still name a circle.
+	// cycleShowFor is how long CircleOf and Circles keep listing a loop after its last answer.
 	cycleShowFor = time.Minute
-	// maxCycleTriggers limits how many Triggers of a circle are named.
+	// maxCycleTriggers limits the number of Trigger names recorded per loop.
 	maxCycleTriggers = 32
 )
 
-// cycleFinder finds the Triggers that answer each other in a circle. Its zero value is ready for use.
+// cycleFinder detects reply loops among Triggers. Its zero value is ready for use.
 type cycleFinder struct {
 	mu sync.Mutex
-	of map[string]*cycle // by the log of the Broker
+	of map[string]*cycle // keyed by the Broker's log name
 }
 
 type cycle struct {
 	triggers []string // "namespace/name", sorted
 	answers  int
 	last     time.Time
-	told     bool
+	reported bool
 }
 
-// cycleBroker returns the log of the Broker that the answers of s go to: s is a Trigger's, or the last
-// step of a Sequence that a Trigger leads to.
+// cycleBroker returns the log of the Broker that s replies to. s is a Trigger's step, or ends a Sequence that a Trigger feeds.
 func cycleBroker(s *flow.Step) string {
 	if of := s.Channel.Trigger; of != nil {
 		return of.Broker
@@ -48,10 +46,10 @@ func cycleBroker(s *flow.Step) string {
 	return s.Reply.Channel
 }
 
-// noteAnswer notes that the Trigger of s answers an event which has gone back to its Broker went times. It
-// returns the names of the circle's Triggers when the circle is to be reported, else nil.
-func (c *cycleFinder) noteAnswer(s *flow.Step, went int) (news []string) {
-	if went < cycleNoteDepth {
+// noteAnswer records that s answered an event that has already returned to its Broker depth times. If a loop should be reported
+// now, it returns the names of the loop's Triggers.
+func (c *cycleFinder) noteAnswer(s *flow.Step, depth int) (news []string) {
+	if depth < cycleNoteDepth {
 		return nil
 	}
 	c.mu.Lock()
@@ -66,18 +64,18 @@ func (c *cycleFinder) noteAnswer(s *flow.Step, went int) (news []string) {
 		c.of[broker] = of
 	}
 	of.last = now
-	of.answers++ // an event from outside may come with few answers left
+	of.answers++ // depth alone proves no loop, because an event can arrive from outside with a low TTL
 	if i, known := slices.BinarySearch(of.triggers, s.FullName()); !known && len(of.triggers) < maxCycleTriggers {
 		of.triggers = slices.Insert(of.triggers, i, s.FullName())
 	}
-	if of.told || went < cycleReportDepth || of.answers < cycleReportDepth-cycleNoteDepth {
+	if of.reported || depth < cycleReportDepth || of.answers < cycleReportDepth-cycleNoteDepth {
 		return nil
 	}
-	of.told = true
+	of.reported = true
 	return slices.Clone(of.triggers)
 }
 
-// refusal returns why an answer of s does not go back to its Broker any more.
+// refusal returns the error for an answer of s that has returned to its Broker too many times.
 func (c *cycleFinder) refusal(s *flow.Step) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -88,7 +86,7 @@ func (c *cycleFinder) refusal(s *flow.Step) error {
 	return errors.New(text + "; the event went back to their Broker as often as it may")
 }
 
-// CircleOf returns the Triggers that answer each other in a circle just now, if s is one of them, else "".
+// CircleOf returns the comma-separated names of the Triggers that currently form a reply loop with s, or "" if there is no loop.
 func (eng *Engine) CircleOf(s *flow.Subscription) string {
 	c := &eng.cycles
 	c.mu.Lock()
@@ -101,7 +99,7 @@ func (eng *Engine) CircleOf(s *flow.Subscription) string {
 	return ""
 }
 
-// Circles returns the Triggers that answer each other in a circle just now, by the log of their Broker.
+// Circles returns the Triggers that currently form reply loops, keyed by their Broker's log name.
 func (eng *Engine) Circles() map[string][]string {
 	c := &eng.cycles
 	c.mu.Lock()
@@ -115,4 +113,4 @@ func (eng *Engine) Circles() map[string][]string {
 	return all
 }
 
-func (c *cycle) running() bool { return c.told && time.Since(c.last) < cycleShowFor }
+func (c *cycle) running() bool { return c.reported && time.Since(c.last) < cycleShowFor }

@@ -20,7 +20,7 @@ func (eng *Engine) AnswersLost() uint64 {
 	return eng.Answers.Lost() + eng.answerWrites.lost.Load()
 }
 
-// hasCaller reports whether somebody wants the answer to e.
+// hasCaller reports whether a caller expects the flow's answer to e.
 func hasCaller(e *event.Event) bool { return flow.ContextIn(e).Caller.ID != "" }
 
 // answerer is the component of a task that answers the event's caller.
@@ -29,13 +29,12 @@ type answerer struct {
 	at  *LegState
 	out *writer
 
-	owed  *callers.Owed // to be stored before the record is settled; nil for nearly all
-	tried *callers.Owed // by storeEarly
-	wakes *callers.Owed // for Hooks.WakeCaller, after owed is stored
+	owed  *callers.Owed // the answer to store before the record is acked; usually nil
+	tried *callers.Owed // the answer that storeEarly last tried to store
+	wakes *callers.Owed // the answer to pass to Hooks.WakeCaller once owed is stored
 }
 
-// answerCaller tells the caller of the answer of s, nil for none, which ends the flow. It returns the answer as
-// it goes on.
+// answerCaller gives the caller the flow's final answer, reply, which may be nil. It returns the event to forward.
 func (an *answerer) answerCaller(s *flow.Step, reply *event.Event) *event.Event {
 	var a callers.Answer
 	if reply != nil {
@@ -48,11 +47,11 @@ func (an *answerer) answerCaller(s *flow.Step, reply *event.Event) *event.Event 
 			a.Failure = callers.NoRoom(s.StepName())
 		default:
 			a.Event = reply
-			payload.Share(reply) // the caller may read it for longer than any record lasts
+			payload.Share(reply) // the caller may still read the payload after all records are acked
 			an.out.stored.Publishing(reply.Payload)
 		}
 	}
-	an.tellCaller(s, a)
+	an.notifyCaller(s, a)
 	return reply
 }
 
@@ -62,15 +61,15 @@ func (an *answerer) hasCapacity() bool {
 	return claims == nil || claims.Room().RoomForAnswers(flow.ContextOf(an.at.Event).Caller.Namespace) == nil
 }
 
-// failCaller tells the caller that the event has failed for good at s. The dead letter keeps its
-// caller, so the caller finds another answer after a redrive.
+// failCaller notifies the caller that the event failed permanently at s. The dead letter still names the caller, so a redrive can
+// replace the failure with a new answer.
 func (an *answerer) failCaller(s *flow.Step, res egress.Result) {
 	if !hasCaller(an.at.Event) {
 		return
 	}
 	f := &callers.Failure{Step: s.StepName(), Attempts: res.Attempts, Status: res.Status, Error: callers.JSON(problemOf(res))}
 	if errors.Is(res.Err, flow.ErrStepRemoved) {
-		f.Step = "(removed)" // s has only taken its number
+		f.Step = "(removed)" // s is a different step that now has the removed step's position
 	}
 	if res.Err != nil {
 		f.Reason = history.Reason(res.Status, res.Err.Error(), string(res.Body))
@@ -78,19 +77,19 @@ func (an *answerer) failCaller(s *flow.Step, res egress.Result) {
 	if res.Status != 0 {
 		f.Text = strings.ToValidUTF8(string(res.Body), "")
 	}
-	an.tellCaller(s, callers.Answer{Failure: f})
+	an.notifyCaller(s, callers.Answer{Failure: f})
 }
 
-func (an *answerer) tellCaller(s *flow.Step, a callers.Answer) {
+func (an *answerer) notifyCaller(s *flow.Step, a callers.Answer) {
 	waiting, caller := an.r.eng.Callers, flow.ContextOf(an.at.Event).Caller
-	// A request that cannot read the answer's payload sends its caller to the stored answer.
 	if an.owed, an.wakes = nil, nil; waiting == nil {
 		return
 	}
 	handed := waiting.Hand(caller, a)
-	if caller.Workflow { // even if it was handed: that may have been to a stale copy of the run, while the run waits in its mailbox
+	if caller.Workflow { // wake the run even if Hand succeeded: the recipient may have been a stale copy of the run
 		an.wakes = &callers.Owed{Caller: caller, Answer: a}
 	}
+	// Always store an answer with a payload: if the request cannot read the payload, it points the caller to the stored answer.
 	if !handed || caller.Named || a.Event != nil && a.Event.Payload != nil {
 		if a.Event != nil && a.Event.Payload == nil && !an.hasCapacity() {
 			a = callers.Answer{Failure: callers.NoRoom(s.StepName())}
@@ -109,8 +108,8 @@ func (an *answerer) storeEarly() {
 	}
 }
 
-// storeForRun makes one attempt to store the answer for a workflow's run, and returns an error while the payload store is away.
-// This answer cannot wait in a side log, because the task has yet to wake the run.
+// storeForRun tries once to store the answer for a calling workflow run, and returns an error if the payload store is down. The
+// answer cannot be deferred to a side log, because the task must wake the run afterwards.
 func (an *answerer) storeForRun() error {
 	switch err := an.r.eng.Answers.PutOnce(an.r.work, an.owed); {
 	case err == nil:
@@ -122,10 +121,10 @@ func (an *answerer) storeForRun() error {
 	return nil
 }
 
-// errDropped is what the caller of a dropped wait hears.
+// errDropped is the failure reported to a caller when an operator drops its waiting event.
 var errDropped = errors.New("dropped by hand while it waited")
 
-// problem is an error that describes itself in JSON, as those of workflows do.
+// problem is an error with a JSON representation, such as a workflow error.
 type problem interface {
 	error
 	JSON() []byte

@@ -6,34 +6,34 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/payload"
 )
 
-// Check is a question that is asked before each leg. An Undecided outcome lets the leg be done.
+// Check is a test that runs before each leg of a delivery. The leg proceeds only if Ask returns Undecided.
 type Check struct {
 	Name string
 	Ask  Work
 }
 
-// The checks are asked in the order firstChecks, Hooks.Checks, lastChecks. The first that decides has the last word.
+// Checks run in the order firstChecks, Hooks.Checks, lastChecks. The first outcome other than Undecided wins.
 var (
 	firstChecks = []Check{
-		{"is the step still there?", own((*task).checkStep)},
-		{"may it go on before its record is stored?", own((*task).checkHeadStart)},
-		{"is an early attempt still wanted?", own((*task).checkRelay)},
+		{"is the step still there?", asWork((*task).checkStep)},
+		{"may it go on before its record is stored?", asWork((*task).checkHeadStart)},
+		{"is an early attempt still wanted?", asWork((*task).checkRelay)},
 	}
 	lastChecks = []Check{
-		{"is an answer owed to the caller?", own((*task).storeOwedAnswer)},
-		{"has one of our keys signed it?", own((*task).checkKey)},
-		{"is it of a newer version than this process has?", own((*task).awaitVersion)},
-		{"does an edit send it elsewhere?", own((*task).leaveAfterEdit)},
-		{"is the step of another namespace?", own((*task).leaveNamespace)},
+		{"is an answer owed to the caller?", asWork((*task).storeOwedAnswer)},
+		{"has one of our keys signed it?", asWork((*task).checkKey)},
+		{"is it of a newer version than this process has?", asWork((*task).awaitVersion)},
+		{"does an edit send it elsewhere?", asWork((*task).leaveAfterEdit)},
+		{"is the step of another namespace?", asWork((*task).leaveNamespace)},
 	}
 )
 
-// own returns a method of task as Work.
-func own(method func(*task, *flow.Step) Outcome) Work {
+// asWork adapts a method of task to the Work type.
+func asWork(method func(*task, *flow.Step) Outcome) Work {
 	return func(t Task, s *flow.Step) Outcome { return method(t.t, s) }
 }
 
-// do does the work of the leg that the task stands at, unless a check decides otherwise.
+// do runs the checks and, if they all pass, the task's current leg.
 func (t *task) do(s *flow.Step) Outcome {
 	for _, check := range t.r.eng.checks {
 		if o := check.Ask(Task{t}, s); o.Verdict != Undecided {
@@ -51,8 +51,7 @@ func (t *task) do(s *flow.Step) Outcome {
 	return t.toDeadLetter(s)
 }
 
-// checkStep is the only check that may get no step. A removed step stays in the table while it drains, so without s that
-// time is over.
+// checkStep handles shutdown, and steps that were removed and have finished draining. It is the only check whose s may be nil.
 func (t *task) checkStep(s *flow.Step) Outcome {
 	switch {
 	case t.r.work.Err() != nil:
@@ -62,14 +61,14 @@ func (t *task) checkStep(s *flow.Step) Outcome {
 	case t.at.uid == t.in.trigger && !t.r.hasLeftTable():
 		return EndAs(flow.Completed) // the record is a Broker's, and other Triggers may still need it
 	case t.at.uid == t.r.uid, t.at.uid == t.in.trigger:
-		return EndAs(flow.GivenBack) // the record is the removed subscription's own: its remover keeps or deletes it
+		return EndAs(flow.GivenBack) // the record belongs to the removed subscription, so the remover decides whether to keep it
 	}
 	return Outcome{Verdict: StepGone}
 }
 
 func (t *task) checkHeadStart(s *flow.Step) Outcome {
 	if t.in.ahead != nil && !t.at.mayGoAhead(s) {
-		return waitFor(action{}) // for its record: see proceed
+		return waitFor(action{}) // wait until the record is stored: see task.proceed
 	}
 	return Outcome{}
 }

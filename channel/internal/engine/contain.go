@@ -14,34 +14,34 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A panic in the work on one record costs that record, and not the process:
+// A panic while processing a record does not crash the process. The effect depends on where it happens:
 //
-//	in a leg                          the event becomes a dead letter that says "internal error"
-//	in that letter's leg, in a join,  the record stays in its log. The subscription starts afresh, as its queues or its
-//	or outside of any leg             journal may be torn, and so that the record comes again
-//	again and again at one step       the step is paused, so that a bug makes no dead letters of a whole backlog
+//   - In an ordinary leg, the event becomes a dead letter with the reason "internal error".
+//   - In a dead letter's leg, in a join, or outside any leg, the record stays unacked. The subscription restarts, which
+//     redelivers the record and rebuilds queue or journal state that may be inconsistent.
+//   - After repeated panics at one step, the step is paused, so that a bug cannot dead-letter a whole backlog.
 const (
-	// maxPanics pause a step. Each is forgotten after panicWeight events that have passed the step. So many fresh
-	// starts within restartsWithin pause it too, however many events pass: one record may cause all of them.
+	// A step is paused after maxPanics panics. Every panicWeight successful events cancel out one panic. A step is also paused
+	// after maxPanics restarts within restartsWithin, regardless of successes, because a single record can cause them all.
 	maxPanics      = 10
 	panicWeight    = 10
 	restartsWithin = 10 * time.Minute
-	// afreshPause is how long a subscription rests before it starts afresh.
-	afreshPause = time.Second
+	// restartPause is the delay before a subscription restarts after a panic.
+	restartPause = time.Second
 )
 
 // errBuggy is why a step is paused after maxPanics.
 var errBuggy = fmt.Errorf("paused after the %w came %d times: see the dispatcher's log. Pause and resume the step, or restart the dispatcher, to go on",
 	panics.ErrInternal, maxPanics)
 
-// panicScores weighs the recent panics of each step.
+// panicScores tracks the recent panics of each step.
 type panicScores struct {
-	byUID    sync.Map               // *atomic.Int64
+	byUID    sync.Map               // step UID to score (*atomic.Int64)
 	paused   map[string]error       // guarded by Engine.mu
-	restarts map[string][]time.Time // likewise
+	restarts map[string][]time.Time // guarded by Engine.mu
 }
 
-// passed is called with the steps that an event has passed.
+// passed lowers the panic score of each step that processed an event successfully.
 func (p *panicScores) passed(uids []string) {
 	if panics.Count() == 0 {
 		return
@@ -53,7 +53,7 @@ func (p *panicScores) passed(uids []string) {
 	}
 }
 
-// with returns why steps are paused: for their panics, or as in full.
+// with returns the pause reasons in full, plus those of the steps paused for panics. It does not modify full.
 func (p *panicScores) with(full map[string]error) map[string]error {
 	if len(p.paused) == 0 {
 		return full
@@ -63,7 +63,7 @@ func (p *panicScores) with(full map[string]error) map[string]error {
 	return all
 }
 
-// follow forgets the panics of steps that have left the table, or that somebody has paused.
+// follow clears the panic state of steps that have left the table or that an operator has paused.
 func (p *panicScores) follow(v *flow.View) {
 	for uid := range p.paused {
 		if s := v.Step(uid); s == nil || s.Paused {
@@ -74,7 +74,7 @@ func (p *panicScores) follow(v *flow.View) {
 	}
 }
 
-// countPanic counts a panic at a step, and reports whether the step is paused for its panics.
+// countPanic records a panic at a step, and reports whether the step is now paused because of its panics.
 func (eng *Engine) countPanic(uid string) bool {
 	score, _ := eng.panics.byUID.LoadOrStore(uid, new(atomic.Int64))
 	if score.(*atomic.Int64).Add(panicWeight) < maxPanics*panicWeight {
@@ -86,7 +86,7 @@ func (eng *Engine) countPanic(uid string) bool {
 	return true
 }
 
-// pauseBuggy is called with eng.mu held.
+// pauseBuggy pauses a step that keeps panicking. eng.mu must be held.
 func (eng *Engine) pauseBuggy(uid string) {
 	if s := eng.Tables.Current().Step(uid); s != nil && eng.panics.paused[uid] == nil {
 		eng.Logger.Error("a step is paused, and its events wait", "subscription", s.FullName(), "error", errBuggy)
@@ -95,16 +95,15 @@ func (eng *Engine) pauseBuggy(uid string) {
 	}
 }
 
-// applyAgain makes a new View of the current table, and starts the runners that it lacks. It is called with eng.mu held.
+// applyAgain reapplies the current table, which starts any missing runners. eng.mu must be held.
 func (eng *Engine) applyAgain() {
 	if !eng.closed {
-		_, _ = eng.apply(eng.Tables.Current().Table()) // it was accepted before
+		_, _ = eng.apply(eng.Tables.Current().Table()) // the same table was already applied successfully
 	}
 }
 
-// startAfresh ends the runners of a subscription, and starts new ones after a pause. Only the goroutine of a runner or of
-// a task calls it.
-func (eng *Engine) startAfresh(uid string) {
+// restart stops a subscription's runners and starts new ones after a delay. Only runner and task goroutines may call it.
+func (eng *Engine) restart(uid string) {
 	eng.mu.Lock()
 	defer eng.mu.Unlock()
 	r := eng.runners[uid]
@@ -118,7 +117,7 @@ func (eng *Engine) startAfresh(uid string) {
 		return
 	}
 	eng.running.Go(func() {
-		if sleep.For(eng.fetching, afreshPause) {
+		if sleep.For(eng.fetching, restartPause) {
 			eng.mu.Lock()
 			defer eng.mu.Unlock()
 			eng.applyAgain()
@@ -126,27 +125,27 @@ func (eng *Engine) startAfresh(uid string) {
 	})
 }
 
-// Loop runs background work until it returns or fetching ends, and again after each panic.
+// Loop calls run in a background goroutine, and restarts it after a panic. The context ends when the Engine stops fetching.
 func (eng *Engine) Loop(name string, run func(context.Context)) {
 	eng.running.Go(func() { panics.Restart(eng.fetching, eng.Logger, name, run) })
 }
 
-// contained returns the error of some work of a runner's own, or ErrInternal if that panics.
+// contained calls work. If work panics, it restarts the subscription and returns panics.ErrInternal.
 func (r *runner) contained(work func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
 			err = panics.Caught(r.eng.Logger, v, "log", r.source, "subscription", r.uid)
 			r.eng.countPanic(r.uid)
-			r.eng.startAfresh(r.uid)
+			r.eng.restart(r.uid)
 		}
 	}()
 	return work()
 }
 
-// advanceContained is advance with the current table. If a leg panics, the event fails for good at its step.
+// advanceContained calls advance while holding the current table. If a leg panics, the event fails permanently at its step.
 func (t *task) advanceContained() (a action) {
 	s := t.hold()
-	defer func() { t.holders.Release() }() // the task may hold another table by then
+	defer func() { t.holders.Release() }() // t.holders may change before this runs
 	defer func() {
 		if v := recover(); v != nil {
 			a = t.afterPanic(t.view.Step(t.at.uid), v)
@@ -157,20 +156,20 @@ func (t *task) advanceContained() (a action) {
 
 func (t *task) afterPanic(s *flow.Step, v any) action {
 	if paused := t.caught(v); paused || s == nil || t.at.Leg == flow.ToDeadLetter || t.at.Detour != nil {
-		t.startAfresh()
+		t.restart()
 		return EndAs(flow.GivenBack).action
 	}
 	if t.r.order != nil && t.in.rec.Key != "" {
-		t.startAfresh() // the queue of its key may have an event that was not stored
+		t.restart() // the key's queue may list an event that was never stored
 	}
 	return t.route(s, RefusedAt("", 0, panics.ErrInternal))
 }
 
-// containRest is deferred by a task's goroutine. After a panic outside of any leg the record stays as it is.
+// containRest recovers from a panic outside any leg, and leaves the record as it is. A task's goroutine defers it.
 func (t *task) containRest() {
 	if v := recover(); v != nil {
 		t.caught(v)
-		t.startAfresh()
+		t.restart()
 	}
 }
 
@@ -187,13 +186,13 @@ func (t *task) caught(v any) bool {
 	return t.r.eng.countPanic(uid)
 }
 
-// startAfresh restarts the subscription of the task's record, and that of its join.
-func (t *task) startAfresh() {
-	t.r.eng.startAfresh(t.r.uid)
+// restart restarts the task's own subscription, and the subscription of any join that the task is working on.
+func (t *task) restart() {
+	t.r.eng.restart(t.r.uid)
 	if t.at.Detour != nil {
-		t.r.eng.startAfresh(t.at.Detour.Host())
+		t.r.eng.restart(t.at.Detour.Host())
 	}
 	if t.in.lease != nil {
-		t.r.eng.startAfresh(t.in.lease.Host())
+		t.r.eng.restart(t.in.lease.Host())
 	}
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// toStep makes one attempt to have the step process the event.
+// toStep makes one attempt to deliver the event to step s.
 func (t *task) toStep(s *flow.Step) Outcome {
 	if s.StoppedHere() {
 		return t.atPausedStep(s)
@@ -39,15 +39,15 @@ func (t *task) toStep(s *flow.Step) Outcome {
 	return t.r.eng.hooks.Kinds[s.Kind](Task{t}, s)
 }
 
-// afterStep returns the outcome of an attempt, unless its run was cancelled meanwhile.
+// afterStep returns o, or Cancelled if the run was cancelled during the attempt.
 func (t *task) afterStep(s *flow.Step, o Outcome) Outcome {
 	if o.Verdict != Acted && t.r.eng.hooks.Cancellations.IsCancelled(s, t.at.Event) {
-		return Outcome{Verdict: Cancelled} // the answer goes nowhere
+		return Outcome{Verdict: Cancelled} // discard the answer
 	}
 	return o
 }
 
-// callURL is the work of a step that has a subscriber.
+// callURL implements the step kind flow.CallsURL: it sends the event to the step's subscriber.
 func (t *task) callURL(s *flow.Step) Outcome {
 	if t.at.Travel == flow.Stored {
 		if o := t.beforeStep(s); o.Verdict != Undecided {
@@ -72,7 +72,7 @@ func (t *task) callURL(s *flow.Step) Outcome {
 		}
 	}
 	if t.at.Travel == flow.InPod {
-		return Outcome{Verdict: MustBeStored} // there is no other pod with room
+		return Outcome{Verdict: MustBeStored} // no other pod has capacity
 	}
 	var link StepLink
 	if s.AnswersWithin > 0 {
@@ -87,7 +87,7 @@ func (t *task) callURL(s *flow.Step) Outcome {
 		t.r.eng.shadows.Offer(s, t.at.Event, &t.hops.hop, res, t.r.eng.Timeout(s))
 	}
 	if t.at.Travel == flow.Stored {
-		t.chain.Started = t.chain.Started.Add(res.Waited) // until then no work was at risk
+		t.chain.Started = t.chain.Started.Add(res.Waited) // queueing time does not count towards CheckpointAfter
 	}
 	t.chain.Started = t.chain.Started.Add(res.Moved)
 	switch {
@@ -104,7 +104,7 @@ func (t *task) callURL(s *flow.Step) Outcome {
 	return o
 }
 
-// beforeStep is Undecided if the first step of a chain is to be called now. Work is at risk from then on.
+// beforeStep returns Undecided if the chain's first step should be called now. It then starts the clock for CheckpointAfter.
 func (t *task) beforeStep(s *flow.Step) Outcome {
 	o := t.at.BeforeAttempt(s)
 	if o.Verdict == Undecided {
@@ -114,8 +114,8 @@ func (t *task) beforeStep(s *flow.Step) Outcome {
 	return o
 }
 
-// UntilDue returns how long a delayed event (event.Event.DeliverAt) is still to wait, or 0. It waits before its step,
-// in side logs of its own: it is no backlog, and nothing is wrong.
+// UntilDue returns the time left until a delayed event is due (see event.Event.DeliverAt), or 0. Delayed events wait in separate
+// side logs, and count neither as backlog nor as failures.
 func UntilDue(e *event.Event) time.Duration {
 	at := e.DeliverAt()
 	if at.IsZero() {
@@ -124,14 +124,14 @@ func UntilDue(e *event.Event) time.Duration {
 	return max(0, time.Until(at))
 }
 
-// wantsTurn reports whether an event has to wait for its turn at the step.
+// wantsTurn reports whether the event must first wait for the step's rate limiter.
 func (t *task) wantsTurn(s *flow.Step) bool {
 	_, paced := t.r.eng.Sender.(egress.Pacer)
 	return paced && s.Subscriber.Rate > 0 && !t.turn
 }
 
-// call sends the event to the step. An answer to a Broker is for the Triggers that exist by then, so no
-// table is held meanwhile, or a new Trigger would be ready only once the longest call is over.
+// call sends the event to the step. If the result goes to a Broker, it releases the table during the call, and uses the Triggers
+// that exist afterwards. Otherwise a new Trigger would not become ready until the slowest call had finished.
 func (t *task) call(s *flow.Step, link Link) (Outcome, *egress.Result) {
 	if s.ReplyBroker == nil && s.DeadLetterBroker == nil {
 		return t.sender.send(s, flow.ToStep, s.Subscriber, t.at.Event, link)
@@ -141,26 +141,25 @@ func (t *task) call(s *flow.Step, link Link) (Outcome, *egress.Result) {
 	return t.sender.send(s, flow.ToStep, s.Subscriber, t.at.Event, link)
 }
 
-// mayPassNow reports whether reply may be handed to the step n, which follows, without being stored. ran and risk are
-// the chain's steps and work so far.
+// mayPassNow reports whether reply may go straight to the next step n without being stored. ran lists the steps that the chain
+// has run so far, and risk is how long they took.
 func (r *runner) mayPassNow(n *flow.Step, reply *event.Event, ran []string, risk time.Duration) bool {
 	switch {
 	case len(ran) >= flow.MaxSteps, slices.Contains(ran, n.UID), UntilDue(reply) > 0:
 		return false
 	case r.fetch.Err() != nil:
-		return false // stopping: make it safe rather than go on
+		return false // shutting down: store the event instead of continuing
 	case risk >= r.eng.CheckpointAfter():
-		return false // too much work at risk
+		return false // a crash would repeat too much work
 	case r.isForeign(n):
 		return false
 	}
-	return !r.eng.Tight(reply) // else, if trouble came, the event could not be stored
+	return !r.eng.Tight(reply) // an event near the size limit could not be stored if n failed
 }
 
-// toReply hands the step's answer to where the subscription wants it. A nested flow returns once its own reply has the
-// answer.
+// toReply forwards the step's answer to its reply destination. At the end of a nested flow, it then returns to the outer flow.
 func (t *task) toReply(s *flow.Step) Outcome {
-	if hasCaller(t.at.Event) && !IsNested(t.at.Event) && s.Last() { // a joined event that was a dead letter
+	if hasCaller(t.at.Event) && !IsNested(t.at.Event) && s.Last() { // happens when a join's combined event is redriven
 		t.caller.answerCaller(s, t.at.Reply)
 		t.setEvent(flow.WithoutCaller(t.at.Event))
 		return Outcome{}
@@ -181,16 +180,16 @@ func (t *task) toReply(s *flow.Step) Outcome {
 func (t *task) reply(s *flow.Step, answer *event.Event) Outcome {
 	switch {
 	case s.Reply == nil:
-		return EndAs(flow.Completed) // no longer wanted
+		return EndAs(flow.Completed) // the subscription no longer has a reply destination
 	case s.ReplyBroker != nil:
 		return t.replyToBroker(s, answer)
-	case s.ReplyChannel != nil && s.ReplyChannel.IsWorkflow(): // it may emit to the Broker that the event has come from
+	case s.ReplyChannel != nil && s.ReplyChannel.IsWorkflow(): // pass on the reply count: the workflow may emit to the same Broker
 		return t.published(s.ReplyChannel, t.out.publish(s, flow.ToReply, s.ReplyChannel, answer, repliesLeftHeader(t.chain.RepliesLeft)...))
 	case s.ReplyChannel != nil:
 		return t.published(s.ReplyChannel, t.out.publish(s, flow.ToReply, s.ReplyChannel, answer))
 	case s.Reply.Channel != "":
 		return Outcome{Verdict: ChannelMissing}
-	case s.Channel.Trigger != nil: // it goes to a Broker that has to be asked whether it may
+	case s.Channel.Trigger != nil: // the answer returns to the Broker over HTTP, so that the Broker can authorize it
 		if t.r.eng.answersBroker(s, t.chain.RepliesLeft); t.chain.RepliesLeft <= 1 {
 			return RefusedAt(s.Reply.Target.URL, 0, t.r.eng.cycles.refusal(s))
 		}
@@ -203,8 +202,7 @@ func (t *task) reply(s *flow.Step, answer *event.Event) Outcome {
 	return o
 }
 
-// toSpill stores the event in the channel of the step that it was entering, with the attempts so
-// far. That log's reader tries again.
+// toSpill ends a chain early. It stores the event, with its attempts so far, in the channel of s, whose runner takes over.
 func (t *task) toSpill(s *flow.Step) Outcome {
 	var seen []backend.Header
 	if !t.at.Tried.None() {
@@ -225,8 +223,8 @@ type sender struct {
 	replies budget.Replies
 	relay   relay
 	local   payload.Local
-	permit  Permit    // of the attempt at hand; nil for nearly all
-	intents []*Intent // of the attempts so far that may have reached their servers
+	permit  Permit    // the current attempt's permit under a per-key limit; usually nil
+	intents []*Intent // the intents of attempts that may have reached their servers
 }
 
 func (snd *sender) endPermit() {
@@ -236,7 +234,7 @@ func (snd *sender) endPermit() {
 	}
 }
 
-// send makes one attempt over the wire. A failure that says nothing about the target is not counted. link may be nil.
+// send makes one HTTP attempt. Failures that are not the target's fault do not count against the retry limit. link may be nil.
 func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *event.Event, link Link) (Outcome, *egress.Result) {
 	eng := snd.r.eng
 	timeout := eng.Timeout(s)
@@ -301,18 +299,18 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 	if !errors.Is(res.Err, ErrCopyFinished) && !errors.Is(res.Err, errCopyInFlight) {
 		eng.EndHop(h, span)
 		snd.hops.noteSent(h)
-	} else if span != nil { // the copy that has made the call reports it
+	} else if span != nil { // a duplicate of this event made the call and reports the hop, so only end the span
 		span.End(h)
 	}
 	snd.hops.spilled = flow.NoSpill
 	return o, &res
 }
 
-// othersMayBeAtWork reports whether another process may have made the attempt that has just ended, a short time ago.
+// othersMayBeAtWork reports whether another process may recently have sent the same request, which the target may still be handling.
 func (snd *sender) othersMayBeAtWork() bool {
 	in, began := snd.out.in.view(), cmp.Or(snd.chain.Started, snd.hops.hop.Start)
 	if snd.at.Tried.NotBefore.After(in.Origin().Due.Add(time.Millisecond)) {
-		return false // this task has made the attempt before
+		return false // this task made the previous attempt itself
 	}
 	return began.Sub(in.OthersUntil(began, snd.r.eng.hooks.LastDeathAfter)) < Patience
 }
@@ -351,7 +349,7 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 	return snd.takeReply(s, res, payload.Handed{Event: e, Link: ref, Owner: req.ReplyOwner}), ref != ""
 }
 
-// send makes the request of the attempt that is under way: a step's, or a subsystem's. The Sender chooses the server.
+// send sends the request of the current attempt, on behalf of a step or a subsystem. The Sender chooses the server.
 func (rep *reporter) send(ctx context.Context, s *flow.Step, req *egress.Request, link Link) egress.Result {
 	req.Namespace, req.Called = s.Namespace, &rep.inFlight.called
 	if req.Target.NoKey {
@@ -367,7 +365,7 @@ func (rep *reporter) send(ctx context.Context, s *flow.Step, req *egress.Request
 	return res
 }
 
-// takeReply removes from an answer the references that were made for the attempt.
+// takeReply removes from the answer any payload URLs that were created for this attempt.
 func (snd *sender) takeReply(s *flow.Step, res egress.Result, to payload.Handed) egress.Result {
 	reply, err := snd.r.eng.Claims.Returned(snd.r.work, res.Reply, to)
 	if res.Reply = payload.WithoutOriginLink(s.Channel, reply); err != nil {
@@ -379,8 +377,7 @@ func (snd *sender) takeReply(s *flow.Step, res egress.Result, to payload.Handed)
 	return res
 }
 
-// complete adds to a request the URLs and headers that are made for each attempt. It returns the reference
-// that stands for the event's data, "" if the data is sent.
+// complete adds per-attempt URLs and headers to req. It returns the payload URL that replaces the data, or "" if the data is sent.
 func (snd *sender) complete(s *flow.Step, leg flow.Leg, req *egress.Request) (ref string, err error) {
 	eng := snd.r.eng
 	if req.Target.Reference && req.Event.Payload != nil {
@@ -395,26 +392,25 @@ func (snd *sender) complete(s *flow.Step, leg flow.Leg, req *egress.Request) (re
 		req.Event, err = eng.Claims.WithOriginLink(snd.r.work, s.Channel, req.Event)
 	case leg == flow.ToReply && s.RepliesOverHTTP():
 		req.Extra, err = eng.Codec.AppendContextField(snd.r.work, req.Extra, s.Channel, req.Event)
-	case leg == flow.ToReply && (s.Part.Filter || s.Channel.Trigger != nil): // its branch, or its Broker, has an EventPolicy
+	case leg == flow.ToReply && (s.Part.Filter || s.Channel.Trigger != nil): // sent over HTTP because the destination has an EventPolicy
 		req.Extra, err = eng.Codec.AppendContextField(snd.r.work, req.Extra, s.Channel, flow.ContextOf(req.Event).OnlyRun().On(req.Event))
 	}
 	return ref, err
 }
 
-// The large answer of a step is stored before it goes on, unless the next step gets it at once: then
-// it stays in memory if there is room, and is stored only if a record needs it.
+// A large answer is normally written to the payload store. If the next step receives it immediately and the budget allows, the
+// answer stays in memory instead, and is stored only when a record has to refer to it.
 //
 //	step 1 --16 MiB--> memory --16 MiB--> step 2 answers
 //	                      '-- step 2 fails --> the store of payloads, and a record that refers to it
 //
-// Nothing is lost with the memory: the record that the chain began with is settled at its end. The next step may
-// even read the answer while it comes: see relay.go.
+// A crash loses nothing, because the chain's original record is not acked until the chain ends. See relay.go for streaming.
 
 // replyMemory returns the memory in which a large answer of s may be kept, or nil if it must go to the store.
 func replyMemory(s *flow.Step, m egress.ReplyMemory) egress.ReplyMemory {
 	switch {
 	case s.Shadow != nil:
-		return nil // the shadow's answer is not in memory either, and the two are compared
+		return nil // the answer is compared with the shadow's, which also goes to the store
 	case s.ReplyChannel == nil, s.ReplyBroker != nil && s.ReplyChannel.ShortCircuit == flow.Always,
 		s.Next != nil && s.CallNext && s.Next.Can(flow.TakeFromMemory):
 		return m
@@ -422,7 +418,7 @@ func replyMemory(s *flow.Step, m egress.ReplyMemory) egress.ReplyMemory {
 	return nil
 }
 
-// keep counts the memory of an answer, and remembers its payload.
+// keep charges an answer to the memory budget, and tracks its payload for later deletion.
 func (snd *sender) keep(reply *event.Event) {
 	if reply == nil || reply == snd.at.Event {
 		return
@@ -431,7 +427,7 @@ func (snd *sender) keep(reply *event.Event) {
 	snd.out.stored.Answered(snd.at.Event.Payload, reply.Payload)
 }
 
-// Inherit returns the answer of s with the carried attributes and the Context of the event that s got.
+// Inherit returns reply with the Context and the carried attributes (Channel.Carry) of got, the event that s received.
 func Inherit(s *flow.Step, got, reply *event.Event) *event.Event {
 	if s.Channel.Carry != "" {
 		reply = reply.Inherit(got, s.Channel.Carry)

@@ -1,4 +1,4 @@
-// Package engine moves a plain event: it fetches, calls, retries, orders, stores and settles. Package channel has the words.
+// Package engine fetches, delivers, retries, orders, stores and acks events. See package channel for a glossary.
 //
 //	 ingress                                        one View of the Table, held
 //	    |  Publish                                  by each publish and each leg
@@ -24,79 +24,76 @@
 //	    |                                 |
 //	    +----- Ack: settled <-------------+  the outcome is safe
 //
-// An event is stored once, where it enters. Its record is settled only when the chain of steps it
-// started has reached the next durable point; the hops in between need no store, since the record
-// comes back if the process dies. The short circuit has no error handling of its own: trouble at
-// step k stores the event entering k in k's channel, with the attempts so far, and the one piece of
-// code that retries, orders and dead-letters goes on from there.
+// An event is stored once, where it enters. Its record is acked only when the resulting chain of steps reaches the next durable
+// point. The hops in between need not be stored, because the broker redelivers the record if the process dies. This short circuit
+// has no error handling of its own. If step k fails, its input is stored in k's channel together with the attempts so far, and
+// the normal code for retries, ordering and dead letters takes over.
 //
-// An event that has to wait for more than a moment is stored in a side log of its subscription,
-// read again when it is due, and holds up nothing meanwhile. A dead letter without a sink is kept
-// in another side log.
+// An event that must wait for more than a moment moves to a side log of its subscription, so that it blocks nothing, and is read
+// again when it is due. Dead letters without a sink are stored in another side log.
 //
 // # Where to look
 //
-// A plain hop, from the request to the settled record:
+// An ordinary event passes through these files, from the request to the ack:
 //
 //	publish.go   stores the event
-//	runner.go    fetches its record, within the window and the memory budget
-//	task.go      takes the record (input.go) through its legs, and settles it
-//	checks.go    lists what is asked before each leg
-//	deliver.go   calls the step with its Idempotency-Key (keys.go), and stores its answer for the next one
-//	retry.go     decides whether there is another attempt, and when
+//	runner.go    fetches its record, limited by the in-flight window and the memory budget
+//	task.go      takes the record (input.go) through its legs, and acks it
+//	checks.go    lists the checks that run before each leg
+//	deliver.go   calls the step with an Idempotency-Key (keys.go), and stores the answer for the next step
+//	retry.go     decides whether and when to retry
 //	route.go     decides which leg follows each outcome (outcome.go)
-//	waiting.go   has the event wait, in memory or in a side log, whose runners readers.go starts
-//	letters.go   makes a dead letter, and retains a delivered event
-//	observe.go   tells the Observer and the Tracer; recorder.go tells history
+//	waiting.go   parks the event in memory or in a side log (readers.go starts the side logs' runners)
+//	letters.go   creates dead letters, and retains delivered events
+//	observe.go   reports to the Observer and the Tracer (recorder.go reports to the run history)
 //
-// So a step's 503 takes this way: sender.send gets it, LegState.AfterAttempt counts it and sets the pause, and route stores the
-// event if it was in mid-chain. On the next leg LegState.BeforeAttempt has the event wait (task.leaveWindow), or gives up
-// (task.afterFailure).
+// For example, when a step responds with 503, sender.send receives the response, and LegState.AfterAttempt counts the attempt and
+// sets the backoff. If the step was in the middle of a chain, task.route sends the event to that step's log. On the next leg,
+// LegState.BeforeAttempt decides either to wait (task.leaveWindow) or to give up (task.afterFailure).
 //
-// The other files are entered only where their case applies:
+// The other files handle special cases:
 //
-//   - the events of one key in order: order.go, orderreading.go, keyqueue.go
+//   - per-key ordering: order.go, orderreading.go, keyqueue.go
 //   - steps that share a pod, and a pod that dies in mid-chain: pods.go
-//   - a Broker: broker.go, brokercycles.go. A Trigger's filter is compiled by package filter, put into Channel.Trigger by kube/watch
-//     or sequence/manifest, and applied by flow.Broker.Wanted before the event is stored.
-//   - a large answer that the next step reads while it comes: relay.go
-//   - a chain that begins while its event is being stored: headstart.go
-//   - an event that is posted twice: repeats.go, names.go
-//   - a call that is made at most once: intents.go
-//   - the answer for a caller: caller.go, and pendinganswers.go while the payload store is away;
-//     a flow as a step of another one: nested.go
-//   - a paused step: pause.go; an edited flow: edited.go, by flow/way.go and package lineage;
-//     a deleted flow: checkStep in checks.go, and internal/dispatcher/remover
-//   - settings and quotas that change while events flow: tune.go; reports for operators: status.go
-//   - a panic: contain.go; a flow that is most likely a mistake, or a payload store that is away: warnings.go
-//   - memory that grows while a task works: memoryshares.go; going back to a release without side logs: rollback.go
+//   - Brokers: broker.go, brokercycles.go. A Trigger's filter is compiled by package filter, put into Channel.Trigger by
+//     kube/watch or sequence/manifest, and applied by flow.Broker.Wanted before the event is stored.
+//   - streaming a large answer to the next step: relay.go
+//   - starting a chain while its event is still being stored: headstart.go
+//   - deduplicating events: repeats.go, names.go
+//   - at-most-once calls: intents.go; keeping senders from bypassing an approval step: approvals.go
+//   - answering a caller: caller.go, and pendinganswers.go during a payload store outage
+//   - nested flows: nested.go; paused steps: pause.go
+//   - edited flows: edited.go and behind.go, which use flow/way.go and package lineage
+//   - deleted flows: checkStep in checks.go, and internal/dispatcher/remover
+//   - run-time settings and quotas: tune.go, throttle.go; reports for operators: status.go
+//   - panics: contain.go; warnings about likely mistakes in a flow and about payload store outages: warnings.go
+//   - tasks whose memory use grows: memoryshares.go; downgrading to a release without side logs: rollback.go
 //
 // # Subsystems
 //
-// The engine imports no subsystem, and runs without them. hooks.go lists what it asks of them. They get some of its stores
-// (engine.go), narrow views of a task (taskviews.go), and a side log to read by themselves (inbox.go).
+// The engine imports no subsystem, and works without them. hooks.go lists its callbacks into the subsystems. In return, they get
+// some of its stores (engine.go), narrow views of a task (taskviews.go), and a side log that they read themselves (inbox.go).
 //
 // # Goroutines
 //
-// Each subscription with something to receive has a goroutine that fetches (runner.run; started by Apply
-// and by backend.Rester, ends when there is nothing more), and another for each of its side logs with a
-// record that is due soon. Each record in flight has one (task.run, at most Config.Window for each log;
-// awaited by the runner). On a backend whose subscriptions do not rest, the fetching goroutines stay
-// until the subscription leaves the table. On a backend with side logs, sidelog.Logs.Run looks for side
-// logs that other processes made, and letters.Store.Run looks after the room of dead letters. Close awaits all.
+// Each subscription has a fetching goroutine (runner.run), plus one for each side log with a record that is due soon. If the
+// backend implements backend.Rester, the goroutine exits when idle and is restarted when a record arrives. Otherwise it lives
+// from Apply until the subscription leaves the table. Each record in flight has a goroutine too (task.run), up to Config.Window
+// per log, and the runner waits for these. If the backend supports side logs, sidelog.Logs.Run discovers those created by other
+// processes, and letters.Store.Run enforces the dead letter limits. Close waits for all goroutines.
 //
 // # Tables
 //
-// Apply replaces the whole table. Code that works from a table holds its View, for a publish or for one
-// attempt of a chain; Tables.Observed is the oldest one held. A record that waits, for any reason, holds none,
-// and neither does a call whose answer goes to a Broker: that is for the Triggers that there are by then.
+// Apply replaces the whole table. Code that uses a table holds its View for one publish or one attempt at a chain, and
+// Tables.Observed reports the oldest View still held. A waiting record holds no View. Neither does a call whose answer goes to a
+// Broker, because the answer is routed to the Triggers that exist when it arrives.
 //
 // # Decisions
 //
-//   - Waiting: a record can be up to its side log's longest pause late, behind a record that is due later. Side logs
-//     stay until their subscription is deleted. Records that wait for the backend stay in memory, in a quarter of the
-//     window at most.
-//   - Order: numbers are the order of a key, not positions in the side log. A crash can store an event there twice,
-//     one after the other. If a dead letter's sink is down, the later events of its key wait too. While a release
-//     without side logs leads, new events overtake waiting ones.
+//   - Waiting: a record can be stuck behind one that is due later, so it can be late by up to its side log's longest delay. Side
+//     logs exist until their subscription is deleted. Records that wait for the backend stay in memory, and fetching stops once
+//     they fill a quarter of the window.
+//   - Ordering: sequence numbers, not side log positions, define the order within a key. A crash can store an event in the side
+//     log twice in a row. If a dead letter's sink is down, later events with the same key wait too. While the leader is a release
+//     without side logs, new events overtake waiting ones.
 package engine

@@ -17,19 +17,18 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A flow may be edited while its events are under way. flow/way.go says where an event has to go then; here it gets there:
+// A flow may be edited while events are in flight. flow/way.go decides where such an event goes, and this file moves it there:
 //
-//	its step has another number   --> it is stored in a side log of that step, with its attempts
-//	its step has answered, or
-//	was removed                   --> it is stored in the log of the next step of its way, or leaves the flow
+//   - If its step has changed position, the event is stored in a side log at the new position, with its attempts.
+//   - If its step has answered or was removed, the event is stored in the log of its next step, or leaves the flow.
 //
-// Only events from before an edit come here. They take no short cuts, which know only the table's order and keys.
+// Only events that predate an edit are affected. They skip optimizations that assume the current step order and idempotency keys.
 
-// Edits returns when this process saw the flow of a subscription being edited. Events that waited then may have
-// moved to another subscription, of which no Observer is told.
+// Edits returns when this process saw edits to a subscription's flow. An edit can move waiting events to another subscription
+// without notifying the Observer.
 func (eng *Engine) Edits(uid string) flow.Edits { return eng.Tables.Edits(uid) }
 
-// leaveAfterEdit is undecided unless an edit sends the event at s elsewhere.
+// leaveAfterEdit reroutes the event at s if a flow edit requires it. Otherwise it returns Undecided.
 func (t *task) leaveAfterEdit(s *flow.Step) Outcome {
 	switch {
 	case s.Editing && t.at.Leg == flow.ToReply:
@@ -44,11 +43,11 @@ func (t *task) leaveAfterEdit(s *flow.Step) Outcome {
 	case s.Unedited(t.at.Steps, way) && !t.at.answerSeeksRoute(s):
 		return Outcome{}
 	case s.StoppedHere() && t.at.legInSideLog() == flow.ToStep:
-		return Outcome{} // it is stored as it is, and looked at when s goes on
+		return Outcome{} // store the event unchanged, and check it again when s resumes
 	case t.in.ahead != nil:
-		return waitFor(action{}) // for its record: see proceed
+		return waitFor(action{}) // wait until the record is stored: see task.proceed
 	case t.at.Leg == flow.ToDeadLetter && errors.Is(t.at.failed.Result.Err, flow.ErrStepRemoved):
-		return Outcome{} // on its way to another step it would lose its reason, and the answer that it keeps
+		return Outcome{} // moving this dead letter would lose its failure reason and its saved answer
 	case t.at.Leg == flow.ToDeadLetter, flow.ContextIn(t.at.Event).Returning:
 		to, _ := s.StepFor(t.at.Steps, way)
 		return t.moveIfOther(s, to)
@@ -60,7 +59,7 @@ func (t *task) leaveAfterEdit(s *flow.Step) Outcome {
 	return t.followVersion(s)
 }
 
-// noteVersion returns the Way of the event at s, and gives it one if it has none yet.
+// noteVersion returns the flow version that the event at s follows. It first assigns one if the event has none.
 func (t *task) noteVersion(s *flow.Step) flow.Way {
 	way := flow.WayOf(t.at.Event)
 	if way.Began == "" && !s.Part.Filter {
@@ -73,7 +72,7 @@ func (t *task) noteVersion(s *flow.Step) flow.Way {
 	return way
 }
 
-// recallVersions reports false if the event is from before an edit that only the payload store knows of, and that is away.
+// recallVersions loads the flow's earlier versions if the event needs them. It returns false if the payload store is down.
 func (t *task) recallVersions(s *flow.Step, way flow.Way) bool {
 	eng, now := t.r.eng, s.Steps()
 	if eng.Claims == nil || cmp.Or(way.Began, now) == now && cmp.Or(t.at.Steps, now) == now {
@@ -82,14 +81,14 @@ func (t *task) recallVersions(s *flow.Step, way flow.Way) bool {
 	return lineage.Recall(t.r.work, eng.Claims.Room(), t.view, s, way.Began, cmp.Or(way.Follows, way.Began)) == nil
 }
 
-// noteVersions tells other processes of the edits that have led to v. It is called with eng.mu held.
+// noteVersions shares the flow edits between former and v with other processes. eng.mu must be held.
 func (eng *Engine) noteVersions(former, v *flow.View) {
 	eng.writeVersions(eng.Tables.Current, slices.Collect(v.EditedSince(former)))
-	// A deleted flow may return to its held events with other addresses.
+	// Save the versions of deleted flows too. Such a flow may be recreated with other steps while its events are still stored.
 	eng.writeVersions(func() *flow.View { return former }, v.GoneSince(former))
 }
 
-// writeVersions notes, in the background, the versions that a View has of the flows of some steps.
+// writeVersions saves the known versions of the edited steps' flows to the payload store, retrying in the background.
 func (eng *Engine) writeVersions(view func() *flow.View, edited []*flow.Step) {
 	if eng.Claims == nil || len(edited) == 0 {
 		return
@@ -105,21 +104,21 @@ func (eng *Engine) writeVersions(view func() *flow.View, edited []*flow.Step) {
 	})
 }
 
-// answerSeeksRoute reports whether an answer is still in its Sequence, although the table would let it leave at s.
+// answerSeeksRoute reports whether an answer may still have steps to visit, although s ends its Sequence in the current table.
 func (at *LegState) answerSeeksRoute(s *flow.Step) bool {
 	return at.Leg == flow.ToReply && s.Exit() != "" && !s.Part.Parallel && flow.WayOf(at.Reply).Began != ""
 }
 
-// How long an edit may take to reach this process after another one has acted on it, and how often a task looks for it.
+// editLag is how long an edit may take to reach this process after another has applied it. A task checks for it every editPoll.
 const (
 	editLag  = 10 * time.Second
 	editPoll = 200 * time.Millisecond
 )
 
-// mayLackEdit reports whether the event's record is new, and names a version of the flow that this process has not seen.
+// mayLackEdit reports whether an edit may still be on its way here: the record is recent, and names an unknown flow version.
 func (t *task) mayLackEdit(s *flow.Step, way flow.Way) bool {
 	if t.r.eng.Versions.InUse() {
-		return false // awaitVersion has found that the version is older
+		return false // awaitVersion has already checked that the event's version is not newer than ours
 	}
 	if t.in.lease != nil || t.in.view().IsRedriven() || t.view.Knows(s, cmp.Or(t.at.Steps, way.Order())) {
 		return false
@@ -134,13 +133,12 @@ func (t *task) mayLackEdit(s *flow.Step, way flow.Way) bool {
 	return false
 }
 
-// meetsEdit reports whether the answer of s, a step of the table that the task holds, cannot go on as that table says.
-// earlier is as in outcome.
-func (t *task) meetsEdit(s *flow.Step, earlier bool) bool {
+// isAffectedByEdit reports whether a flow edit keeps the answer of s from following the task's table. earlier is Outcome.Earlier.
+func (t *task) isAffectedByEdit(s *flow.Step, earlier bool) bool {
 	if s.Part.Flow == "" || s.Part.Parallel {
 		return false
 	}
-	if s.Kind == flow.PassesOn && !earlier || s.Removed() && !earlier { // it has no answer of its own, or no way to follow
+	if s.Kind == flow.PassesOn && !earlier || s.Removed() && !earlier { // s produces no answer of its own, or is no longer in the flow
 		return false
 	}
 	if !s.Unedited(t.at.Steps, flow.WayOf(t.at.Event)) {
@@ -149,13 +147,13 @@ func (t *task) meetsEdit(s *flow.Step, earlier bool) bool {
 	return t.isEditedSince(s)
 }
 
-// isEditedSince reports whether the Sequence of s was edited while s was called.
+// isEditedSince reports whether the Sequence of s was edited during the call to s.
 func (t *task) isEditedSince(s *flow.Step) bool {
 	now := t.r.eng.Tables.Current()
-	return (now != t.view || s.ReplyBroker != nil || s.DeadLetterBroker != nil) && now.HasEdited(s) // see call
+	return (now != t.view || s.ReplyBroker != nil || s.DeadLetterBroker != nil) && now.HasEdited(s) // with a Broker, task.call has replaced t.view
 }
 
-// isRemovedSince reports whether an edit has removed s, or may have, while it was called.
+// isRemovedSince reports whether an edit may have removed s during the call to s.
 func (t *task) isRemovedSince(s *flow.Step) bool {
 	if !t.isEditedSince(s) {
 		return false
@@ -164,9 +162,9 @@ func (t *task) isRemovedSince(s *flow.Step) bool {
 	return err != nil || !turn.Same
 }
 
-// followVersion sends the event at s, or the answer to it, to its step in the table that the task holds.
+// followVersion routes the event at s, or its answer, to the right step of the edited Sequence.
 func (t *task) followVersion(s *flow.Step) Outcome {
-	if o := t.awaitVersion(s); o.Verdict != Undecided { // a late answer or a returning flow has not passed the checks at s
+	if o := t.awaitVersion(s); o.Verdict != Undecided { // late answers and returns from nested flows have not been checked yet
 		return o
 	}
 	at := t.at
@@ -199,23 +197,23 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 		e = t.r.eng.hooks.Links.CloseLink(t.r.work, s, t.at.Event)
 		e = flow.PassInside(e, e)
 	}
-	t.hops.tellLeftOut(s, turn.LeftOut)
+	t.hops.reportLeftOut(s, turn.LeftOut)
 	next := Position{Event: turn.Way.On(e), Steps: turn.Step.Steps(), Travel: flow.ShortCircuited}
 	if !turn.Ended {
 		return Outcome{Verdict: MustBeStored}.At(turn.Step, next)
 	}
 	answer := next.Event
 	if _, handsOver := turn.Step.HandsOver(); handsOver {
-		answer = nil // the table does not have the flow's reply, and the inner flow must not get the event again
+		answer = nil // the table lacks the flow's reply address, and the inner flow must not receive the event twice
 	}
 	if at.Leg == flow.ToReply && turn.LeftOut == 0 && (answer == nil || turn.Step.Reply == nil) {
-		t.hops.tellHalt(s, flow.WayEnded)
+		t.hops.reportHalt(s, flow.WayEnded)
 	}
 	return AnsweredWith(answer).At(turn.Step, next)
 }
 
-// followReply is followVersion for an answer without a Way. It reports whether that has left its Sequence: to the flow's
-// reply, or to another flow that its step hands over to.
+// followReply is like followVersion, for an answer that records no flow version. It reports whether the answer has already left
+// its Sequence, either for the reply address or for another flow that its step hands over to.
 func (t *task) followReply(s *flow.Step, way flow.Way) (_ Outcome, left bool) {
 	if to, _ := s.StepFor(t.at.Steps, way); to != nil {
 		if _, handsOver := to.HandsOver(); handsOver {
@@ -230,7 +228,7 @@ func (t *task) followReply(s *flow.Step, way flow.Way) (_ Outcome, left bool) {
 		return Outcome{Verdict: OthersAway}, true
 	}
 	if _, handsOver := end.Step.HandsOver(); handsOver {
-		return EndAs(flow.Completed), true // the table no longer has a reply
+		return EndAs(flow.Completed), true // the edited flow has no reply address in the table
 	}
 	t.setEvent(end.Way.On(t.at.Event))
 	if end.Step.UID == s.UID {
@@ -239,7 +237,7 @@ func (t *task) followReply(s *flow.Step, way flow.Way) (_ Outcome, left bool) {
 	return t.moveOrGo(s, end.Step), true
 }
 
-// followBranch is followVersion for a branch of a Parallel, or its filter.
+// followBranch routes an event at a branch or filter of an edited Parallel.
 func (t *task) followBranch(s *flow.Step, way flow.Way) Outcome {
 	to, err := s.StepFor(t.at.Steps, way)
 	switch answered := t.at.Leg == flow.ToReply && s.IsBranch(); {
@@ -248,30 +246,30 @@ func (t *task) followBranch(s *flow.Step, way flow.Way) Outcome {
 	case to != nil:
 		return t.moveIfOther(s, to)
 	case err == nil:
-		return EndAs(flow.Completed) // the branch is newer than the event
+		return EndAs(flow.Completed) // the branch was added after the event was stored
 	case answered && s.IsJoined(t.at.Reply):
-		return Outcome{} // the Parallel's own answer goes on from whichever branch is the first
+		return Outcome{} // the joined answer is forwarded by whichever branch is first now
 	case answered:
 		if heir, _ := s.Heir(t.at.Steps, way); heir != nil {
 			return t.moveIfOther(s, heir)
 		}
 		return FailedAt(s.Channel.URL, egress.Result{Err: errReplyRemoved})
 	case s.Removed() && time.Since(t.r.eng.Edits(s.UID).Last) < editLag:
-		return Outcome{Verdict: OthersAway} // on a cluster a whole Parallel is deleted branch by branch, too
+		return Outcome{Verdict: OthersAway} // wait: on Kubernetes, this may be the start of deleting the whole Parallel
 	case t.at.isRefused():
 		return t.at.refusedByRemovedStep(s)
 	}
-	t.hops.tellLeftOut(s, 1)
+	t.hops.reportLeftOut(s, 1)
 	return t.r.eng.hooks.Branches.LeftOut(t.r.work, s, t.at.Event)
 }
 
-// isRefused reports whether the last attempt at the step has failed. A record of an older release tells that only by its status.
+// isRefused reports whether the step has failed permanently. Records of older releases lack Tried.Final, so it also checks the status.
 func (at *LegState) isRefused() bool {
 	last := at.Tried.Last
 	return at.legInSideLog() == flow.ToStep && (at.Tried.Final || last.Status >= http.StatusMultipleChoices && !egress.Retryable(last))
 }
 
-// refusedByRemovedStep makes a dead letter of an event that was stored with a refusal. s has the position of the step that refused.
+// refusedByRemovedStep dead-letters an event that a step rejected before being removed. s now has that step's position.
 func (at *LegState) refusedByRemovedStep(s *flow.Step) Outcome {
 	refusal := at.Tried.Last
 	refusal.Err = fmt.Errorf("%w (%w)", refusal.Err, flow.ErrStepRemoved)
@@ -280,8 +278,8 @@ func (at *LegState) refusedByRemovedStep(s *flow.Step) Outcome {
 
 var errReplyRemoved = fmt.Errorf("%w, and no branch has its reply: put it back, and redrive", flow.ErrStepRemoved)
 
-// atRemovedStep returns the outcome of a wait whose step an edit has removed, and the branch that takes that on, or nil. s hosts
-// the wait, and may be another step.
+// atRemovedStep adjusts the outcome o of a wait whose step was removed by an edit. It also returns the branch that forwards the
+// answer instead, or nil. s is the subscription that stored the wait, and may be a different step by now.
 func (t *task) atRemovedStep(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	if o.Verdict == Failed {
 		o.Failure.Dest, o.Failure.Result.Err = s.Channel.URL, fmt.Errorf("%w (%w)", o.Failure.Result.Err, flow.ErrStepRemoved)
@@ -301,21 +299,21 @@ func (t *task) atRemovedStep(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	return heir, o
 }
 
-// tellLeftOut tells the observer of each removed step that the event at s goes on without.
-func (rep *reporter) tellLeftOut(s *flow.Step, steps int) {
+// reportLeftOut notifies the Observer once for each removed step that the event skips.
+func (rep *reporter) reportLeftOut(s *flow.Step, steps int) {
 	for range steps {
-		rep.tellHalt(s, flow.StepLeftOut)
+		rep.reportHalt(s, flow.StepLeftOut)
 	}
 }
 
-// tellHalt tells the observer what an edit has done to the event at s, in a hop that is no attempt.
-func (rep *reporter) tellHalt(s *flow.Step, why flow.Halt) {
+// reportHalt reports an edit's effect on the event to the Observer, as a Hop with no attempt.
+func (rep *reporter) reportHalt(s *flow.Step, why flow.Halt) {
 	h := rep.call(s, flow.ToStep, "", rep.at.Event)
 	h.Halt, h.Attempt, h.Result = why, 0, new(egress.Result)
 	rep.r.eng.Observer.Hop(h)
 }
 
-// moveIfOther is undecided unless to is another step than s.
+// moveIfOther moves the event from s to the given step. It returns Undecided if that step is nil or the same as s.
 func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 	if to == nil || to.UID == s.UID || to.Part == s.Part && !s.Removed() {
 		return Outcome{}
@@ -326,30 +324,30 @@ func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 	return t.moveOrGo(s, to)
 }
 
-// moveOrGo stores the event at s for another step, or has the task go there.
+// moveOrGo either stores the event for the given step, or continues the task at that step without moving the record.
 func (t *task) moveOrGo(s, to *flow.Step) Outcome {
 	if !to.StoppedHere() && t.isOfAnotherTable(s) {
-		return Outcome{Verdict: StepMoved, Step: to} // the record stays where it is, as the other process would move it back
+		return Outcome{Verdict: StepMoved, Step: to} // do not move the record: the process that stored it would move it back
 	}
 	return t.moveTo(to)
 }
 
-// isOfAnotherTable reports whether the event at s was stored by a process that has another version of the flow just now. After an
-// edit was undone both processes know both versions, and only the record's time tells.
+// isOfAnotherTable reports whether the event was stored by a process that currently runs a different version of the flow. After
+// an edit is reverted, both processes know both versions, so only the record's timestamp can decide.
 func (t *task) isOfAnotherTable(s *flow.Step) bool {
 	if t.at.Leg != flow.ToDeadLetter && !flow.ContextIn(t.at.Event).Returning && !t.view.Knows(s, t.at.Steps) {
 		return true
 	}
 	in := t.in.view()
 	return in.SideLog && in.Lease == nil && !in.IsRedriven() && in.Steps == t.at.Steps &&
-		!in.Record.Stored.Before(t.r.eng.Edits(s.UID).Last) && !in.Record.Stored.Before(t.r.made)
+		!in.Record.Stored.Before(t.r.eng.Edits(s.UID).Last) && !in.Record.Stored.Before(t.r.created)
 }
 
 // moveTo stores the event for another step of its flow.
 func (t *task) moveTo(to *flow.Step) Outcome {
 	switch {
 	case t.r.keyTasks != nil && t.in.rec.Key != "" && t.r.session.Err() != nil:
-		return EndAs(flow.GivenBack) // like the other events of its key
+		return EndAs(flow.GivenBack) // redeliver it with the other events of its key, to keep their order
 	case t.at.inputUnknown:
 		return Outcome{Verdict: InputNotKept}
 	}
@@ -367,11 +365,11 @@ func (t *task) moveTo(to *flow.Step) Outcome {
 	return Outcome{Verdict: BackendAway}
 }
 
-// isElsewhere reports whether a waiting event is for another step than that of the runner, whose position the flow has
-// lost. Such an event leaves before it is due, so that the position can be deleted. One that is stored again has to stay.
+// isElsewhere reports whether an event waiting at a removed position now belongs to another step. Such an event is moved before
+// it is due, so that the position can be deleted. Records stored after the runner was created are excluded.
 func (r *runner) isElsewhere(rec *backend.Delivery) bool {
 	s := r.eng.Tables.Current().Step(r.uid)
-	if s == nil || !rec.Stored.Before(r.made) {
+	if s == nil || !rec.Stored.Before(r.created) {
 		return false
 	}
 	run, _ := flow.StoredRun(&rec.Record)
@@ -379,8 +377,8 @@ func (r *runner) isElsewhere(rec *backend.Delivery) bool {
 	return to != s
 }
 
-// moveLetters moves the dead letters of a position that the flow has lost, for as long as the runner r reads it: other
-// processes, and events that fail meanwhile, may add some.
+// moveLetters moves dead letters away from a position that an edit has removed. It repeats until r stops, because other processes
+// and new failures may add more.
 func (eng *Engine) moveLetters(r *runner) {
 	for pauses := (sleep.Backoff{First: time.Second, Max: time.Minute}); ; {
 		if s := eng.Tables.Current().Step(r.uid); s != nil && s.Removed() {

@@ -25,19 +25,18 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// Defaults of Config, and bounds that are not worth a setting.
+// Defaults for Config, and fixed limits.
 const (
 	DefaultBudget          = 256 << 20
 	DefaultWindow          = 256
 	DefaultCheckpointAfter = time.Second
 	DefaultAttemptTimeout  = 10 * time.Minute
 
-	// MaxAttributeBytes is left in a record for the attributes of an event whose data is as large as
-	// the threshold. It covers the largest header that ingress takes.
+	// MaxAttributeBytes is the space reserved in a record for event attributes. It covers the largest header that ingress accepts.
 	MaxAttributeBytes = 64 << 10
 )
 
-// Config of an Engine. The fields are those of channel.Config, which checks them and fills in the defaults.
+// Config configures an Engine. See channel.Config, which documents and validates the fields and fills in their defaults.
 type Config struct {
 	Backend              backend.Backend
 	Sender, ShadowSender egress.Sender
@@ -54,17 +53,16 @@ type Config struct {
 	Logger               *slog.Logger
 	Entered              func(*flow.Channel, *event.Event)
 
-	// RunRenewer renews the files of stored runs. It may be nil.
+	// RunRenewer keeps the files of stored workflow runs from expiring. It may be nil.
 	RunRenewer payload.RunRenewer
 }
 
-// Engine moves events: it publishes the events that ingress accepts, and runs the subscriptions
-// of the current table. Its methods may be called from any goroutine. The logs and groups of a
-// table must exist before it is applied. The Engine makes only side logs, and logs that the broker has lost.
+// Engine stores incoming events and delivers them to the subscriptions of the current table. It is safe for concurrent use. A
+// table's logs and groups must exist before Apply: the Engine only creates side logs, and recreates logs that the broker lost.
 type Engine struct {
 	Config
 
-	// Package channel hands each subsystem those of these stores that it declares.
+	// These stores are shared with the subsystems. Package channel passes each subsystem the ones that it needs.
 	Tables   flow.Tables
 	Signer   flow.Signer
 	Nonces   Nonces
@@ -79,45 +77,43 @@ type Engine struct {
 	Callers  *callers.Calls // nil without Claims
 	Warner   *Warner
 
-	maxRecordBytes  int // of a record, in bytes
+	maxRecordBytes  int
 	checkpointAfter atomic.Int64
 	answerBase      atomic.Pointer[string]
-	producers       sync.Map // the time of the last NoteProducer by the UID of a step
+	producers       sync.Map // step UID to the time of its last NoteProducer call
 
 	hooks  Hooks
 	checks []Check
 
-	shadows  *shadow.Set
-	backlogs sidelog.BacklogLimits
-	cycles   cycleFinder
-	making   singleflight.Group // of logs that the broker has lost, by name
-	horizon  horizon
-	attempts attempts
-	overdue  sidelog.Overdue
-	panics   panicScores
+	shadows    *shadow.Set
+	backlogs   sidelog.BacklogLimits
+	cycles     cycleFinder
+	recreating singleflight.Group // deduplicates calls to recreate, by log name
+	horizon    horizon
+	attempts   attempts
+	overdue    sidelog.Overdue
+	panics     panicScores
 
 	answerWrites answerWrites
 
 	mu      sync.Mutex // guards the fields below
 	runners map[string]*runner
-	full    map[string]error // a DeadLettersError, by the UID of a subscription that is paused for it
+	full    map[string]error // why a subscription is paused for having too many dead letters; keyed by UID
 	closed  bool
 
-	// fetching ends first, when records are no longer taken from the logs; working ends when the
-	// tasks in flight must stop.
-	fetching, working         context.Context // of the Engine, and not of a call
+	// Shutdown has two phases: cancelling fetching stops the reading of logs, and cancelling working aborts in-flight tasks.
+	fetching, working         context.Context
 	stopFetching, stopWorking context.CancelCauseFunc
-	running                   sync.WaitGroup // runners
-	cleaning                  sync.WaitGroup // discards
+	running                   sync.WaitGroup // tracks runners and background loops
+	cleaning                  sync.WaitGroup // tracks the goroutine that deletes payloads
 
 	intents *intentStore // nil without Claims
 }
 
-// ErrStopped is the cause with which work in flight is cancelled when an Engine stops. Unsettled
-// records come back.
+// ErrStopped is the cancellation cause for work that is in flight when an Engine stops. Unacked records are redelivered.
 var ErrStopped = errors.New("dispatcher stopped")
 
-// New makes an Engine with an empty table. The subsystems are built on its stores, and then Start is called.
+// New returns an Engine with an empty table. Build the subsystems from its stores, and then call Start.
 func New(c Config) (*Engine, error) {
 	eng := &Engine{
 		Config: c, maxRecordBytes: c.Backend.Limits().MaxRecordBytes, Shares: NewMemoryShares(c.Budget),
@@ -160,7 +156,7 @@ func New(c Config) (*Engine, error) {
 	return eng, nil
 }
 
-// Start gives the Engine its hooks, and starts its background work. It is called once, before Apply. Close frees the Engine.
+// Start installs the hooks and starts the background work, which runs until Close. Call it once, before Apply.
 func (eng *Engine) Start(hooks Hooks) {
 	eng.hooks, eng.checks = hooks.withDefaults(), slices.Concat(firstChecks, hooks.Checks, lastChecks)
 	if eng.Sides.Possible() {
@@ -173,8 +169,8 @@ func (eng *Engine) Start(hooks Hooks) {
 	}
 }
 
-// Apply makes t the current table and returns its epoch. New subscriptions are started, and removed
-// subscriptions are closed; their records stay in their groups. An error leaves the table as it was.
+// Apply makes t the current table and returns its epoch. It starts new subscriptions and closes removed ones, whose records stay
+// in the backend. On error, the current table is unchanged.
 func (eng *Engine) Apply(t *flow.Table) (uint64, error) {
 	eng.mu.Lock()
 	defer eng.mu.Unlock()
@@ -184,7 +180,7 @@ func (eng *Engine) Apply(t *flow.Table) (uint64, error) {
 	return eng.apply(t)
 }
 
-// apply is called with eng.mu held.
+// apply implements Apply. eng.mu must be held.
 func (eng *Engine) apply(t *flow.Table) (uint64, error) {
 	former := eng.Tables.Current()
 	v, err := former.Next(t, eng.panics.with(eng.full))
@@ -209,12 +205,12 @@ func (eng *Engine) apply(t *flow.Table) (uint64, error) {
 		case s.StoppedHere():
 			r.suspend()
 		case r.suspended.Load():
-			delete(eng.runners, uid) // it ends by itself, and a new runner begins
+			delete(eng.runners, uid) // the suspended runner exits by itself, and a new one is started below
 		case s.Removed() != r.removed:
-			r.suspend() // the next runner of a removed step hands on at once the events that belong to another step now
+			r.suspend() // replace the runner: a removed step's runner immediately forwards events that now belong to other steps
 			delete(eng.runners, uid)
 		default:
-			r.spread(s)
+			r.startPartitions(s)
 		}
 	}
 	for s := range v.Steps() {
@@ -228,8 +224,7 @@ func (eng *Engine) apply(t *flow.Table) (uint64, error) {
 	return v.Epoch(), nil
 }
 
-// add runs a subscription, and has its side logs looked for, where events may wait. It is called with
-// eng.mu held.
+// add starts a subscription's runners, and triggers a search for its side logs. eng.mu must be held.
 func (eng *Engine) add(s *flow.Step) {
 	r := eng.newReader(s, 0)
 	eng.runners[s.UID] = r
@@ -239,16 +234,15 @@ func (eng *Engine) add(s *flow.Step) {
 		return
 	}
 	r.start()
-	r.spread(s)
+	r.startPartitions(s)
 	eng.Sides.Find()
 	if s.Removed() {
 		eng.Loop("letters of a removed step", func(context.Context) { eng.moveLetters(r) })
 	}
 }
 
-// remove undoes add. Events that are not settled stay in the backend: the code that removed the
-// subscription keeps or deletes them (internal/standalone/removal.go, kube/reconcile). It is called
-// with eng.mu held.
+// remove stops a subscription's runners. Unacked events stay in the backend, for internal/standalone/removal.go or kube/reconcile
+// to keep or delete. eng.mu must be held.
 func (eng *Engine) remove(r *runner) {
 	for _, r := range r.all() {
 		r.stop()
@@ -256,10 +250,9 @@ func (eng *Engine) remove(r *runner) {
 	delete(eng.runners, r.uid)
 }
 
-// Close stops in order: no more records are fetched; tasks in flight are finished until ctx ends
-// (retries and waiting records do not wait: they come back); the rest is cancelled with ErrStopped.
-// It returns when no goroutine is left, with an error if something had to be cancelled. The Backend
-// and the Sender stay open: they are the caller's.
+// Close stops fetching and lets in-flight tasks finish until ctx ends. It then cancels the rest with ErrStopped, and returns an
+// error if there were any. Records that are only waiting, for example for a retry, are left for redelivery. Close returns once
+// all goroutines have exited. It does not close the Backend or the Sender.
 func (eng *Engine) Close(ctx context.Context) error {
 	eng.stopFetching(ErrStopped)
 	eng.mu.Lock()

@@ -17,55 +17,53 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/payload"
 )
 
-// Where the store syncs each write, that takes longer than several steps do. A chain may have a head
-// start there: it begins while its record is being written.
+// A synced write can take longer than several steps. A "head start" hides that latency: the chain begins while its record is
+// still being written.
 //
 //	Publish --+--> store --- written: 202 ---> the record is received
 //	          |                                        v
 //	          '--> task: calls steps ----------> waits for it, and goes on as the record's task
 //
-// Until it has the record, the task only calls steps, each once. All else waits: further attempts,
-// answers that are to be stored or leave for an address outside, dead letters. If the process dies
-// meanwhile, or the task has ended, the record comes as any other one, and its steps run again. If it
-// could not be stored, steps have run although the sender hears 503, and sends again.
+// Until the record arrives, the task only makes the first attempt at each step. Retries, dead letters, and answers that must be
+// stored or sent outside all wait. If the process dies or the task ends first, the record is delivered normally and its steps run
+// again. If the write fails, the sender gets a 503 and resends the event, although some steps have already run.
 //
-// Large data is written before its record, and the task reads a local copy meanwhile. It begins when all data has come: the
-// Idempotency-Key is made of its hash.
+// A large payload is written before its record, and meanwhile the task reads a local copy. The task starts only when all data has
+// arrived, because the Idempotency-Key depends on the data's hash.
 //
-// Another process may receive the record. It gives it to the process whose task waits, which settles it:
+// If another process receives the record, it hands the record over to the process with the waiting task, which acks it:
 //
 //	process A: task ---------------- waits for the record ---> goes on as the record's task
 //	process B: receives the record --- gives it to A --^
 
-// lastRecords is how long a subscription that is closed waits for the records of head starts.
+// lastRecords is how long a closing subscription waits for the records of tasks that had a head start.
 const lastRecords = time.Second
 
-// recordLost is how long a task waits for its record at the end of its chain. Another process may have
-// kept it, if the way between the two was cut: then the steps have run twice.
-const recordLost = 30 * time.Second
+// recordTimeout is how long a task waits for its record at the end of its chain. After a network partition, another process may
+// have kept the record, in which case the steps run twice.
+const recordTimeout = 30 * time.Second
 
-// headStartHeader has the id by which a waiting task recognizes its record, and the address of the
-// task's process: see backend.Giver.
+// headStartHeader holds "id@address", which identifies the task that waits for the record and its process: see backend.Giver.
 const (
 	headStartHeader = "sidestep-head-start"
 	headStartAt     = "@"
 )
 
-// headStarts are the tasks of a runner that wait for their records.
+// headStarts tracks a runner's tasks that started early and are still waiting for their records.
 type headStarts struct {
 	mu      sync.Mutex
-	sub     backend.Subscription  // that will receive them; nil: there is none just now
-	closed  chan struct{}         // is closed with sub
-	waiting map[string]*headStart // by the value of headStartHeader
+	sub     backend.Subscription  // the subscription that will receive the records; nil while closed
+	closed  chan struct{}         // closed when sub is closed
+	waiting map[string]*headStart // keyed by the value of headStartHeader
 	n       atomic.Int64          // len(waiting), to be read without the lock
 }
 
-// headStart stands in for a task's record until that is received.
+// headStart is a placeholder for a task's record until the record is received.
 type headStart struct {
 	id       string
 	received chan *backend.Delivery // capacity 1
-	refused  chan struct{}          // closed if the record was not stored, or nobody knows
-	closed   <-chan struct{}        // with the subscription
+	refused  chan struct{}          // closed if storing the record returned an error
+	closed   <-chan struct{}        // closed when the subscription is closed
 	written  atomic.Bool            // the event's payload, if it has any, is no longer being stored
 }
 
@@ -75,8 +73,7 @@ func (h *headStarts) open(sub backend.Subscription) {
 	h.sub, h.closed = sub, make(chan struct{})
 }
 
-// endHeadStarts begins no more tasks, and gives the running tasks a moment to get their records:
-// their steps need not run again then.
+// endHeadStarts disables head starts, and briefly waits for the records of running tasks so that their steps need not run again.
 func (r *runner) endHeadStarts() {
 	h := &r.starts
 	h.mu.Lock()
@@ -93,7 +90,7 @@ func (r *runner) endHeadStarts() {
 		if err != nil {
 			break
 		}
-		h.take(rec) // any other record is not acked, and comes back
+		h.take(rec) // records that no task waits for stay unacked and are redelivered
 	}
 	close(h.closed)
 }
@@ -115,13 +112,13 @@ func (h *headStarts) take(rec *backend.Delivery) bool {
 	return true
 }
 
-// remove is called with h.mu held.
+// remove unregisters s. h.mu must be held.
 func (h *headStarts) remove(s *headStart) {
 	delete(h.waiting, s.id)
 	h.n.Add(-1)
 }
 
-// leave ends the waiting of one task. It returns the record if that has come in the same moment.
+// leave stops waiting for the record of s. It returns the record if it has just arrived, or else nil.
 func (h *headStarts) leave(s *headStart) *backend.Delivery {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -132,8 +129,7 @@ func (h *headStarts) leave(s *headStart) *backend.Delivery {
 	return <-s.received
 }
 
-// headStart begins the chain of e, which is about to be stored as r in channel c. It returns nil if the
-// chain is to wait for that.
+// headStart starts delivering e before it is stored as record r in channel c. It returns nil if e must be stored first.
 func (eng *Engine) headStart(c *flow.Channel, e *event.Event, r *backend.Record) *headStart {
 	if e.Payload != nil && !payload.Begun(e.Payload) {
 		return nil
@@ -144,7 +140,7 @@ func (eng *Engine) headStart(c *flow.Channel, e *event.Event, r *backend.Record)
 	return nil
 }
 
-// BeginsEarly reports whether the chain of e, whose data is large, would have a head start in c just now.
+// BeginsEarly reports whether the first step of c could currently receive the large event e while e is still being stored.
 func (eng *Engine) BeginsEarly(c *flow.Channel, e *event.Event) bool {
 	if eng.HeadStart == nil || c.Broker || c.Deduplicates() {
 		return false
@@ -173,13 +169,13 @@ func (eng *Engine) earlyRunner(c *flow.Channel, e *event.Event, large bool) *run
 		return nil // the runner of another partition may get the record
 	}
 	if large && (!s.Can(flow.TakeFromMemory) || c.CarriesData()) {
-		return nil // a link needs the store
+		return nil // the step needs a payload URL, so the data must be stored first
 	}
 	return runner
 }
 
-// headStartAddress returns the address to which records are given, or "" if no task may begin early. That is also when half of
-// the window is in use: records already in the log come first. It is called with r.starts.mu held.
+// headStartAddress returns the address at which other processes can hand over records, or "" if a head start is not possible now.
+// Head starts stop when half the window is in use, so that stored records take priority. r.starts.mu must be held.
 func (r *runner) headStartAddress() string {
 	if g, ok := r.starts.sub.(backend.Giver); ok && len(r.slots) < cap(r.slots)/2 {
 		return g.Address()
@@ -187,7 +183,7 @@ func (r *runner) headStartAddress() string {
 	return ""
 }
 
-// headStart starts a task for rec, if there is room. data is the record's payload, or nil.
+// headStart starts a task for rec if the window and the budget allow. data is the record's payload, or nil.
 func (r *runner) headStart(rec *backend.Record, data event.Payload) *headStart {
 	n := int64(rec.Size() + recordOverhead)
 	h := &r.starts
@@ -213,7 +209,7 @@ func (r *runner) headStart(rec *backend.Record, data event.Payload) *headStart {
 	h.waiting[s.id] = s
 	h.n.Add(1)
 	rec.Header = append(rec.Header, backend.Header{Name: headStartHeader, Value: s.id})
-	// The sender's buffers are used again once it has its answer.
+	// Copy the record, because the request's buffers are reused once the response is sent.
 	own := backend.Record{Key: rec.Key, Header: slices.Clone(rec.Header), Data: bytes.Clone(rec.Data)}
 	t := r.newTask(input{sub: h.sub, rec: &backend.Delivery{Record: own}, ahead: s, charged: n})
 	t.sender.local.Adopt(data)
@@ -221,22 +217,21 @@ func (r *runner) headStart(rec *backend.Record, data event.Payload) *headStart {
 	return s
 }
 
-// hasRecord waits until the task has its record. It returns false if the record will not come to
-// this task, which then ends as GivenBack.
+// hasRecord blocks until the task's record arrives. It returns false if it never will, and the task must then end as GivenBack.
 func (in *input) hasRecord() bool {
 	rec := in.ahead.record(in.r)
 	in.ahead, in.rec = nil, cmp.Or(rec, in.rec)
 	return rec != nil
 }
 
-// record waits for the record; nil: it will not come.
+// record waits for the record, and returns nil if it will not arrive.
 func (s *headStart) record(r *runner) *backend.Delivery {
 	select {
-	case rec := <-s.received: // as nearly always: steps take longer than the store
+	case rec := <-s.received: // the usual case: the write finished before the steps did
 		return rec
 	default:
 	}
-	lost := time.NewTimer(recordLost)
+	lost := time.NewTimer(recordTimeout)
 	defer lost.Stop()
 	for written := s.written.Load(); ; {
 		select {
@@ -245,9 +240,9 @@ func (s *headStart) record(r *runner) *backend.Delivery {
 		case <-s.refused:
 		case <-s.closed:
 		case <-lost.C:
-			if r.isFull() || !written { // it may be next in line, or have waited for its payload
+			if r.isFull() || !written { // keep waiting: a full window or a slow payload write may have delayed the record
 				written = s.written.Load()
-				lost.Reset(recordLost)
+				lost.Reset(recordTimeout)
 				continue
 			}
 		}
@@ -255,8 +250,8 @@ func (s *headStart) record(r *runner) *backend.Delivery {
 	}
 }
 
-// give gives a record to the process that has begun with its event, if it is another one, and reports
-// whether it did. A redelivered record is not given: that process has gone, or did not want it.
+// give hands rec over to another process that has already started on its event, and reports whether it did. A redelivered record
+// is never handed over, because that process has died or declined it.
 func (r *runner) give(rec *backend.Delivery) bool {
 	if rec.Redelivered {
 		return false
@@ -269,7 +264,7 @@ func (r *runner) give(rec *backend.Delivery) bool {
 	return ok && g.Address() != address && g.Give(rec, address)
 }
 
-// endHeadStart ends a task that may have no record yet.
+// endHeadStart waits for a head start's record so that it can be acked. It returns e, or GivenBack if the record never arrives.
 func (in *input) endHeadStart(e flow.Ending) flow.Ending {
 	switch {
 	case in.ahead == nil:
@@ -281,7 +276,7 @@ func (in *input) endHeadStart(e flow.Ending) flow.Ending {
 	return e
 }
 
-// mayGoAhead reports whether the task may go on from s without its record.
+// mayGoAhead reports whether the current leg at s may run before the task's record is stored.
 func (at *LegState) mayGoAhead(s *flow.Step) bool {
 	return at.Leg == flow.ToStep && at.Tried.None() && s.Can(flow.RunUnrecorded)
 }

@@ -13,13 +13,13 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// This file and recorder.go have all that the engine asks of the subsystems. taskviews.go and inbox.go have what it offers them.
+// This file and recorder.go define the engine's calls into the subsystems. taskviews.go and inbox.go define the reverse direction.
 
-// Hooks are the capabilities beyond a plain event. With the zero value there are none.
+// Hooks are the callbacks through which subsystems extend the engine. All fields are optional.
 type Hooks struct {
-	// Kinds has the work of each further kind of step. A kind takes no short cuts until flow.Step.Can allows them.
+	// Kinds implements additional kinds of step. A new kind gets no optimizations until flow.Step.Can enables them.
 	Kinds map[flow.Kind]Work
-	// Checks are asked before each leg, in their order: see checks.go.
+	// Checks run in order before each leg: see checks.go.
 	Checks []Check
 
 	Branches      Branches
@@ -28,115 +28,115 @@ type Hooks struct {
 	Cancellations Cancellations
 	Recorder      Recorder
 
-	// Notes returns nil if there is nothing to record of a task whose event is at s. It is asked again at the next step.
+	// Notes returns the history recorder for a task at step s. If it returns nil, it is called again at the next step.
 	Notes func(t Task, s *flow.Step, e *event.Event) Notes
-	// OfferLink returns the link for an attempt at a step that may answer late, or nil. The error is the payload store's.
+	// OfferLink returns the callback URL for an attempt at a step that may answer late, or nil. Errors come from the payload store.
 	OfferLink func(Task, *flow.Step) (StepLink, error)
-	// Admit returns the permit for an attempt at a step with a limit by key, or else how the event waits.
+	// Admit returns a permit to call a step that has a per-key limit, or else an Outcome that makes the event wait.
 	Admit func(Task, *flow.Step) (Permit, Outcome)
 	// CountWaiting returns how many runs wait at a subscription, as in Status.
 	CountWaiting func(uid string) (unanswered, unjoined, limited int64)
-	// ReadInbox reads the inbox of a subscription, and returns when Inbox.Read has.
+	// ReadInbox consumes a subscription's inbox. It blocks until Inbox.Read returns.
 	ReadInbox func(Inbox)
-	// WakeCaller brings the answer of a flow to a caller that is a stored run. It is repeated until it succeeds.
+	// WakeCaller delivers a flow's answer to the stored workflow run that called the flow. It is retried until it succeeds.
 	WakeCaller func(Task, *callers.Owed) error
-	// WithNewest returns a dead letter as a redrive with the newest definition of its step sends it.
+	// WithNewest converts a dead letter so that a redrive uses the newest definition of its workflow.
 	WithNewest func(_ context.Context, _ *flow.Step, _ *event.Event, renames map[string]string) (*event.Event, error)
-	// LastDeathAfter returns when a process last died after a time, or zero.
+	// LastDeathAfter returns when a process last died, if that was after the given time. Otherwise it returns zero.
 	LastDeathAfter func(time.Time) time.Time
 }
 
-// Work does something with the event of a task at a step.
+// Work processes a task's event at a step. Both step kinds and checks have this signature.
 type Work func(Task, *flow.Step) Outcome
 
-// Detour is work that a subsystem has to do before the next leg. The subsystem's Check finds it in the LegState.
+// Detour is work that a subsystem must do before the next leg. The subsystem's Check picks it up from LegState.Detour.
 type Detour interface {
 	// Host returns the UID of the subscription whose stored state the work changes.
 	Host() string
 }
 
-// Lease is the sole right to go on with something that a subsystem has stored, such as the parts of a join. The task settles it just
-// before its own record, so after a crash both come back.
+// Lease is the exclusive right to process state that a subsystem has stored, such as the parts of a join. The task settles the
+// lease just before it acks its record, so a crash before then causes both to be processed again.
 type Lease interface {
 	Detour
-	// ID sets the records that the task stores apart from those that it would store with another lease.
+	// ID identifies the lease. It is part of the deduplication key of the records that the task stores.
 	ID() string
-	// Since returns when the lease became due, if the task was started for it, and since when this process could take it.
+	// Since returns when the lease became due (only if the task was started for it), and when this process became the leader.
 	Since() (due, led time.Time)
-	// Settle notes that the outcome is safe. It is repeated until it succeeds.
+	// Settle records that the task's outcome is durable. It is retried until it succeeds.
 	Settle(flow.Ending) error
-	// Release gives the lease back, unless it is settled.
+	// Release gives up the lease. It does nothing after Settle.
 	Release()
 }
 
-// Permit is the right to make one attempt under a limit by key.
+// Permit is the right to make one attempt under a per-key limit.
 type Permit interface {
 	egress.Ticket
-	// Answered ends it with the result of its attempt. End does so without one, and may be called again.
+	// Answered releases the permit and reports the attempt's result. End releases it without a result, and is idempotent.
 	Answered(*egress.Result, *egress.Policy)
 	End()
 }
 
-// Link is a URL for a late answer that goes out with one attempt.
+// Link is a callback URL that is sent with an attempt, so that the target can answer later.
 type Link interface {
 	Attach(*egress.Request)
-	// Detach removes the link from the answer or the error, which others may read.
+	// Detach removes the URL from the answer or error, so that it does not leak to their readers.
 	Detach(egress.Result) egress.Result
 }
 
 // StepLink is the Link of a step.
 type StepLink interface {
 	Link
-	// Promised returns the outcome of an attempt that has got 202.
+	// Promised returns the outcome of an attempt that the step answered with 202 Accepted.
 	Promised(*egress.Result) Outcome
 }
 
-// Branches follows events through the branches of a Parallel that joins.
+// Branches tracks events through the branches of a Parallel that has a join.
 type Branches interface {
 	// AddEntry adds headers to a record that enters a channel.
 	AddEntry(*flow.Channel, *backend.Record)
 	// TakenBy returns the Context of an event that s hands to a nested flow.
 	TakenBy(s *flow.Step, e *event.Event) flow.Context
-	// Answered is Undecided unless a join takes the answer of s to e, which may be nil.
+	// Answered offers the answer of s, which may be nil, to a join. It returns Undecided if no join takes it.
 	Answered(s *flow.Step, e, answer *event.Event) Outcome
 	// LeftOut returns the outcome of an event whose branch was removed.
 	LeftOut(ctx context.Context, s *flow.Step, e *event.Event) Outcome
-	// Failed returns f as it goes on after it has failed for good at s.
+	// Failed is called when an event fails permanently at s. It returns f, updated if a join must be notified.
 	Failed(v *flow.View, s *flow.Step, f Failing, last egress.Result) Failing
 }
 
-// Listeners marks a Broker's events for a workflow that listens. Such a record goes to the step's inbox, and starts no run.
+// Listeners marks and recognizes Broker events that a workflow listens for. They go to the workflow's inbox and start no run.
 type Listeners interface {
 	HeardHeaders(*event.Event) []backend.Header
 	IsHeard(*flow.Channel, *backend.Record) bool
 }
 
-// Links closes the link of an event that leaves its step, with an answer or as a dead letter. It returns the event without the link.
+// Links closes the callback URL of an event that was answered or dead-lettered. Both methods return the event without the link.
 type Links interface {
 	CloseLink(context.Context, *flow.Step, *event.Event) *event.Event
 	CloseFailedLink(context.Context, *flow.Step, *event.Event) *event.Event
 }
 
-// Failing is an event that becomes a dead letter, with the step's answer if that could not be passed on.
+// Failing is an event that is about to become a dead letter. Reply is set if the step answered but forwarding the answer failed.
 type Failing struct {
 	Event, Reply *event.Event
-	// InBranch: a join hears of the failure, by Detour or earlier, and so the caller does not.
+	// InBranch means that the failure is reported to a join (through Detour, or already), instead of to the caller.
 	InBranch bool
 	Detour   Detour
 }
 
-// Cancellations knows the runs that must not go on.
+// Cancellations tracks cancelled runs.
 type Cancellations interface {
 	IsCancelled(*flow.Step, *event.Event) bool
-	// Ended is told of each event that ends for that reason.
+	// Ended is called for each event that is discarded because its run was cancelled.
 	Ended(context.Context, *flow.Step, *event.Event)
 }
 
-// withDefaults adds the engine's own kinds of step, and fills each gap with something that does nothing.
+// withDefaults adds the built-in kinds of step, and replaces unset hooks with no-ops.
 func (r Hooks) withDefaults() Hooks {
 	kinds := map[flow.Kind]Work{
-		flow.CallsURL:  own((*task).callURL),
-		flow.CallsFlow: own((*task).callFlow),
+		flow.CallsURL:  asWork((*task).callURL),
+		flow.CallsFlow: asWork((*task).callFlow),
 		flow.PassesOn:  func(t Task, _ *flow.Step) Outcome { return AnsweredWith(t.At().Event) },
 	}
 	maps.Copy(kinds, r.Kinds)
@@ -172,7 +172,7 @@ func (r Hooks) withDefaults() Hooks {
 	return r
 }
 
-// noHooks stands in where nothing waits, and nothing is cancelled or recorded.
+// noHooks is the no-op implementation of the hook interfaces.
 type noHooks struct{}
 
 func (noHooks) AddEntry(*flow.Channel, *backend.Record)                   {}

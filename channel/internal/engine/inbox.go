@@ -10,11 +10,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Inbox is a side log that a subsystem reads by itself, and for whose records it starts tasks. Its runner is found, started and
-// paused like that of any side log.
+// Inbox is a side log that a subsystem reads and starts tasks for. It is discovered, started and paused like any other side log.
 type Inbox struct{ r *runner }
 
-// startInbox has the inbox of the subscription read, unless it is read already. It is called with eng.mu held.
+// startInbox starts the reader of the subscription's inbox, unless it is already running. eng.mu must be held.
 func (r *runner) startInbox() {
 	if r.sides[sidelog.JoinInbox] != nil || r.eng.closed || r.suspended.Load() || r.eng.Sides.IsShut() {
 		return
@@ -31,7 +30,7 @@ func (r *runner) startInbox() {
 	})
 }
 
-// HasInbox reports whether this process reads an inbox for a subscription, and whether it has yet to look for one.
+// HasInbox reports whether this process reads an inbox for a subscription. unknown is true until the side logs have been listed.
 func (eng *Engine) HasInbox(uid string) (has, unknown bool) {
 	eng.mu.Lock()
 	defer eng.mu.Unlock()
@@ -42,11 +41,11 @@ func (eng *Engine) HasInbox(uid string) (has, unknown bool) {
 // Name returns the name of the side log.
 func (in Inbox) Name() string { return in.r.source }
 
-// Read calls read with a subscription, and after each error with a new one, until the runner is stopped. ErrNotOurs is not logged.
+// Read subscribes to the inbox and calls read. It resubscribes after each error until the runner stops. ErrNotOurs is not logged.
 func (in Inbox) Read(read func(context.Context, backend.Subscription) error) {
 	r := in.r
 	subscribed := func() (err error) {
-		// With one record more than the window takes, the reader sees that the inbox has a backlog.
+		// Fetch one record more than the window holds, so that the reader can detect a backlog.
 		if r.sub, err = r.eng.Backend.Subscribe(r.fetch, r.source, r.uid, backend.Options{Window: cap(r.slots) + 1, Buffer: fetchBuffer}); err != nil {
 			return err
 		}
@@ -66,8 +65,8 @@ func (in Inbox) Read(read func(context.Context, backend.Subscription) error) {
 	}
 }
 
-// Serve runs some loops side by side, which may call Start. The first that returns or panics calls end, which must end ctx. Serve
-// returns when all have returned and their tasks have ended.
+// Serve runs loops concurrently, and returns when they and the tasks that they started have finished. When a loop returns or
+// panics, Serve calls end, which must cancel ctx.
 func (in Inbox) Serve(ctx context.Context, end context.CancelCauseFunc, loops ...func() error) {
 	in.r.backoff.Reset()
 	in.r.session = ctx
@@ -82,17 +81,17 @@ func (in Inbox) Serve(ctx context.Context, end context.CancelCauseFunc, loops ..
 // Job is a task that a subsystem wants to start.
 type Job struct {
 	Record *backend.Delivery
-	// Detour is where the task begins; nil: at its step. If it is a Lease, Record is in no log, and only gives names to the records that the task stores.
+	// Detour, if set, runs before the step. If it is a Lease, Record is synthetic, and only serves to derive deduplication keys.
 	Detour Detour
-	// Settle, unless nil, takes the place of the Ack of a Record that the subsystem has read from elsewhere. It is repeated until it succeeds.
+	// Settle, if set, is called instead of Ack, for a Record that was not read from the inbox. It is retried until it succeeds.
 	Settle func(context.Context) error
-	// Permit is nil unless the task is started because a limit allows its call.
+	// Permit is set if the task is started because a per-key limit now allows its call.
 	Permit Permit
 	// Admitted is called just before the task begins, and Done at its end. Both may be nil.
 	Admitted, Done func()
 }
 
-// Start starts a task as soon as the window and the budget have room.
+// Start waits for a window slot and for memory, and then starts the job's task.
 func (in Inbox) Start(job *Job) error {
 	r := in.r
 	first := input{sub: r.sub, rec: job.Record, job: job, charged: int64(job.Record.Size() + recordOverhead)}
@@ -118,10 +117,10 @@ func (in Inbox) Start(job *Job) error {
 // IsFull reports whether Start would wait for the window.
 func (in Inbox) IsFull() bool { return in.r.isFull() }
 
-// IsStuck reports whether that may take long, as many tasks wait for a sink or for the backend.
+// IsStuck reports whether Start may block for a long time, because many tasks are waiting for a sink or for the backend.
 func (in Inbox) IsStuck() bool { return in.r.tooManyStuck() }
 
-// noRecord is the subscription of a task that has nothing to settle.
+// noRecord is the stub subscription of a task that has no record to ack.
 type noRecord struct{ backend.Subscription }
 
 func (noRecord) Ack(*backend.Delivery) error { return nil }

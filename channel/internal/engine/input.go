@@ -12,40 +12,38 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// input is the record of a task. open decodes it.
+// input holds a task's record and, after open, its decoded contents.
 type input struct {
 	r        *runner
 	sub      backend.Subscription
 	rec      *backend.Delivery
-	charged  int64 // bytes of the budget that the record takes
+	charged  int64 // bytes charged to the memory budget
 	received time.Time
 
 	head          *event.Event   // the record's event
-	answer        *event.Event   // and with it, if it waited on its way to a reply address
-	progress      *flow.Progress // how far it had come; nil: it is at its beginning
-	repliesAtHead int            // how often the record's event may still go back to a Broker
-	steps         flow.Steps     // the flow's steps when the record was stored
-	due           time.Time      // since when the event is due: see sidelog.SinceOf
-	// trigger is the UID of the Trigger that the task is for, if a Broker's record was handed out to
-	// several Triggers; else "".
+	answer        *event.Event   // the step's answer, if the record was waiting to retry its reply address
+	progress      *flow.Progress // the saved leg and attempts; nil for a new event
+	repliesAtHead int            // how many more times head may return to a Broker
+	steps         flow.Steps     // the flow version when the record was stored
+	due           time.Time      // when the event first became due: see sidelog.SinceOf
+	// trigger is the UID of this task's Trigger if a Broker's record was fanned out to several Triggers. Otherwise it is "".
 	trigger string
-	effect  string // the key of the emit for which a workflow stores an event just now
+	effect  string // the key of the event that a workflow is currently emitting
 
-	checkpoint checkpoint // the zero value for nearly all
+	checkpoint checkpoint // usually zero
 
-	lease Lease      // nil for nearly all
+	lease Lease      // usually nil
 	job   *Job       // nil unless a subsystem has started the task
-	ahead *headStart // set while the task has a head start, and rec is provisional; nil for nearly all
+	ahead *headStart // set during a head start, while rec is only a placeholder; usually nil
 }
 
-// checkpoint is a state that a subsystem has brought the task's event to: see TaskWriter.Checkpoint.
+// checkpoint names an intermediate state of the task's event: see TaskWriter.Checkpoint.
 type checkpoint struct {
 	name string
 	mark func() error
 }
 
-// open decodes the record: the event that is to go on, how far it has come, and the answer, if it
-// was on its way to a reply address.
+// open decodes the record into its event, its saved progress, and the step's answer if the record contains one.
 func (in *input) open() error {
 	eng, rec := in.r.eng, &in.rec.Record
 	answered := false
@@ -68,7 +66,7 @@ func (in *input) open() error {
 			"log", in.r.log, "subscription", in.r.uid, "offset", in.rec.Offset, "error", err)
 	}
 	if answered != (in.progress != nil && in.progress.Leg == flow.ToReply) {
-		in.progress = nil // forged, or signed with a former key: the step runs anew
+		in.progress = nil // the progress header is forged or signed with an old key, so run the step again
 	}
 	if in.due = in.rec.Stored; in.r.sideLog {
 		in.due = sidelog.SinceOf(in.rec)
@@ -87,8 +85,7 @@ func (in *input) open() error {
 // first returns the UID of the step that the task begins with.
 func (in *input) first() string { return cmp.Or(in.trigger, in.r.uid) }
 
-// keepAttempts notes the failed attempts of the first step before its next attempt. If that succeeds and the chain
-// begins again later, the step has only the retries that were left.
+// keepAttempts saves the first step's failed attempts, so that restarting the chain does not reset that step's retry count.
 func (in *input) keepAttempts(at *LegState) {
 	if at.Tried.Attempts > 0 && in.lease == nil && at.uid == in.first() {
 		in.progress = &flow.Progress{Leg: flow.ToStep, Tried: at.Tried}
@@ -106,19 +103,19 @@ func (in *input) releaseLease() {
 type Input struct {
 	Record   *backend.Delivery
 	Received time.Time // when the task began
-	// Event, Steps and Progress are decoded from it.
+	// Event, Steps and Progress are decoded from Record.
 	Event    *event.Event
 	Steps    flow.Steps
 	Progress *flow.Progress
-	// Log has it for the subscription UID of Namespace. A process works on Window records of that log at once.
+	// Log, UID and Namespace identify the log and subscription that Record was read from. Window is the log's in-flight limit.
 	Log, UID, Namespace string
 	SideLog             bool
 	Window              int
-	// Ahead: the task has a head start, and Record only stands in.
+	// Ahead means that the task started before its record was stored, so Record is a placeholder.
 	Ahead bool
 	// Lease is nil unless the task holds one.
 	Lease Lease
-	// Permit is that of the task's Job.
+	// Permit is Job.Permit, if a Job started the task.
 	Permit Permit
 }
 
@@ -133,12 +130,12 @@ func (in *input) view() Input {
 	}
 }
 
-// Position tells the record from all others.
+// Position uniquely identifies the record by log incarnation, partition and offset.
 func (in Input) Position() []string {
 	return []string{string(in.Record.Incarnation), strconv.Itoa(int(in.Record.Partition)), strconv.FormatUint(in.Record.Offset, 10)}
 }
 
-// nameHeader is on the records of a workflow's log. Older releases ignore it.
+// nameHeader holds a unique name for a record in a workflow's log. Older releases ignore it.
 const nameHeader = "sidestep-record"
 
 // addEntry adds the headers of a record that enters c.
@@ -146,12 +143,12 @@ func (eng *Engine) addEntry(c *flow.Channel, r *backend.Record) {
 	if eng.hooks.Branches.AddEntry(c, r); c.IsWorkflow() && c.Durability != flow.DurableStart {
 		r.Header = append(r.Header, backend.Header{Name: nameHeader, Value: eng.Nonces.Next()})
 	}
-	if c.IsWorkflow() && eng.Versions.InUse() && !eng.hooks.Listeners.IsHeard(c, r) { // so that no older definition begins the run
+	if c.IsWorkflow() && eng.Versions.InUse() && !eng.hooks.Listeners.IsHeard(c, r) { // record the version, so that no older definition starts the run
 		r.Header = eng.Versions.OfWorkflow(c.Subscriptions[0]).AppendTo(r.Header)
 	}
 }
 
-// Name tells the record from all others. In a workflow's log it is the same before the record is stored, and after it has moved.
+// Name uniquely identifies the record. In a workflow's log, the name is known before the record is stored, and survives a move.
 func (in Input) Name() string {
 	if name := cmp.Or(flow.HeaderValue(&in.Record.Record, nameHeader), flow.HeaderValue(&in.Record.Record, headStartHeader)); name != "" && !in.IsRedriven() {
 		return name
@@ -165,14 +162,14 @@ func (in Input) IsRedriven() bool {
 	return purpose == sidelog.Redriven
 }
 
-// Origin says since when a record could be worked on, and whether some process has had it before.
+// Origin says when a record became due, and whether it has been delivered to a process before.
 type Origin struct {
 	Due   time.Time
 	Again bool
 }
 
-// Origin does not trust Redelivered of a record that has waited for its time: a runner gives such records back
-// whenever it sleeps.
+// Origin returns the record's Origin. It ignores Redelivered for a delayed side log record, because a runner returns such records
+// to the broker whenever it sleeps.
 func (in Input) Origin() Origin {
 	o := Origin{Due: in.Record.Stored, Again: in.Record.Redelivered}
 	if in.Lease != nil {
@@ -187,11 +184,11 @@ func (in Input) Origin() Origin {
 	return o
 }
 
-// OthersUntil returns until when another process may have made the calls of a record that was received at some time, or else
-// zero. lastDeathAfter is as in Hooks.
+// OthersUntil returns the latest time at which another process may have made this record's calls, or zero if none can have.
+// received is when this process got the record, and lastDeathAfter is Hooks.LastDeathAfter.
 func (in Input) OthersUntil(received time.Time, lastDeathAfter func(time.Time) time.Time) time.Time {
 	o := in.Origin()
-	if o.Again || in.Record.Redelivered && received.Sub(o.Due) > ShortWait { // a runner that has only slept would not be so late
+	if o.Again || in.Record.Redelivered && received.Sub(o.Due) > ShortWait { // too late to be explained by a runner that slept until the due time
 		return received
 	}
 	if in.Lease != nil {

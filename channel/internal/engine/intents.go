@@ -19,32 +19,32 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
-// An intent is a note which says that one attempt at an unrepeatable call is about to be sent. Only the task that creates the
-// note may send it. docs/design/runs.md has the reasons and the bounds.
+// An intent is a note (a small object in the payload store) that announces an attempt at an unrepeatable call. Only the task that
+// creates the note may send the attempt. See docs/design/runs.md for the rationale and the limits.
 //
 //	create -> the call --+--> its answer is stored --> finish --> the record is settled --> deleteLater
 //	                     '--> the server has not acted --> withdraw
 
 const (
-	// intentTTL is how long an intent stays if its process ends before it has deleted it.
+	// intentTTL is when an intent expires if its process exits without deleting it.
 	intentTTL = 30 * 24 * time.Hour
-	// intentLinger is how long an intent outlasts its record, for copies of that record and for frozen processes.
+	// intentLinger is how long an intent is kept after its record is acked, to stop duplicate records and stalled processes.
 	intentLinger = time.Hour
 	// maxLingeringIntents and maxUnsentIntents bound the memory of an intentStore.
 	maxLingeringIntents = 200_000
 	maxUnsentIntents    = 10_000
-	// intentDeletesAtOnce lets the deletions keep up with the calls on a store with slow requests.
-	intentDeletesAtOnce = 32
+	// maxConcurrentDeletes is high enough for deletions to keep up with calls, even on a high-latency store.
+	maxConcurrentDeletes = 32
 )
 
-// Errors of intentStore.create for an attempt that has been begun before.
+// intentStore.create returns these errors if the attempt has already been started.
 var (
 	errIntentCutOff error = cutOffError{}
 	errCopyInFlight       = errors.New("a copy of the event is making this call")
 	ErrCopyFinished       = errors.New("a copy of the event has made this call, and has gone on")
 )
 
-// cutOffError is a timeout, so that retries and catches treat it as one.
+// cutOffError reports an interrupted call. It acts as a timeout, so that retry policies and workflow catch clauses treat it as one.
 type cutOffError struct{}
 
 func (cutOffError) Timeout() bool { return true }
@@ -59,32 +59,32 @@ type intentName struct{ Namespace, Attempt string }
 
 func (n intentName) note() string { return claimcheck.OncePrefix + "intent-" + scope.Key(n.Attempt) }
 
-// intentNote is the text of the note. It is a stored format.
+// intentNote is the content of an intent. Its JSON is a stored format.
 type intentNote struct {
 	intentName `json:"-"`
-	// Token tells the task that has created the note from all others.
+	// Token identifies the task that created the note.
 	Token string `json:"token"`
-	// Record is a hash of the position of the task's record. Tasks of other records wait for the outcome until Deadline.
+	// Record is a hash that identifies the task's record. Tasks of duplicate records wait for the outcome until Deadline.
 	Record   string    `json:"record"`
 	Deadline time.Time `json:"deadline,omitzero"`
-	// Route is a hash of what decides where the answer goes. A Finished intent ends only the copies that have the same Route.
+	// Route is a hash of the answer's routing. Once the intent is Finished, duplicates with the same Route are discarded.
 	Route    string `json:"route"`
 	Finished bool   `json:"finished,omitempty"`
 }
 
 func (i *intentNote) encode() []byte {
-	text, _ := json.Marshal(i) // it has only texts and a time
+	text, _ := json.Marshal(i) // cannot fail for these field types
 	return text
 }
 
-// intentStore keeps intents in the payload store. Its methods may be called from any goroutine.
+// intentStore keeps intents in the payload store. It is safe for concurrent use.
 type intentStore struct {
 	store *claimcheck.Checkroom
-	added chan struct{} // capacity 1: lingering has grown
+	added chan struct{} // signals an addition to lingering; capacity 1
 
 	mu        sync.Mutex
-	lingering []lingeringIntent // the oldest first
-	// unsent has the tokens of intents that a failed request to the store may have left there, although no server has acted.
+	lingering []lingeringIntent // intents awaiting deletion, oldest first
+	// unsent holds the tokens of unused intents that a failed store request may have left behind. A retry reuses the token.
 	unsent     map[intentName]string
 	lastUnsent time.Time
 }
@@ -99,7 +99,7 @@ func newIntentStore(store *claimcheck.Checkroom) *intentStore {
 	return &intentStore{store: store, added: make(chan struct{}, 1)}
 }
 
-// create returns nil if the caller may make the attempt. Errors other than those above are the payload store's.
+// create stores the intent, and returns nil if the caller may make the attempt. It fails if the attempt was already started.
 func (s *intentStore) create(ctx context.Context, i *intentNote) error {
 	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
@@ -122,19 +122,19 @@ func (s *intentStore) create(ctx context.Context, i *intentNote) error {
 	return errIntentCutOff
 }
 
-// withdraw deletes an intent of the caller's own, so that the attempt can be made again. It does so also while the process stops.
+// withdraw deletes the caller's own intent, so that the attempt can be made again. It ignores the cancellation of ctx.
 func (s *intentStore) withdraw(ctx context.Context, i *intentNote) {
 	if s.delete(context.WithoutCancel(ctx), i.intentName) != nil {
 		s.keepToken(i)
 	}
 }
 
-// finish notes that the answer to the attempt is safe. If that fails, a copy of the event takes the outcome for unknown.
+// finish records that the attempt's answer is durable. If the write fails, duplicates of the event treat the outcome as unknown.
 func (s *intentStore) finish(ctx context.Context, i *intentNote) {
 	ctx, cancel := context.WithTimeout(ctx, noteTimeout)
 	defer cancel()
 	i.Finished = true
-	_ = s.store.PutLastingNote(ctx, i.Namespace, i.note(), i.encode(), intentTTL) // it tries on in the background
+	_ = s.store.PutLastingNote(ctx, i.Namespace, i.note(), i.encode(), intentTTL) // a failed write is retried in the background
 }
 
 func (s *intentStore) takeToken(name intentName) string {
@@ -150,7 +150,7 @@ func (s *intentStore) takeToken(name intentName) string {
 func (s *intentStore) keepToken(i *intentNote) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.lastUnsent) > intentLinger { // other processes have taken over the events of an earlier outage
+	if time.Since(s.lastUnsent) > intentLinger { // drop the tokens from an earlier outage: other processes have taken over those events
 		s.unsent = make(map[intentName]string)
 	}
 	if len(s.unsent) < maxUnsentIntents {
@@ -158,11 +158,11 @@ func (s *intentStore) keepToken(i *intentNote) {
 	}
 }
 
-// deleteLater has deleteLoop delete an intent whose record is settled.
+// deleteLater schedules the deletion of an intent whose record was acked.
 func (s *intentStore) deleteLater(name intentName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.lingering) < 2*maxLingeringIntents { // else deleteLoop cannot keep up, and the intent expires
+	if len(s.lingering) < 2*maxLingeringIntents { // if deleteLoop falls this far behind, let the intent expire instead
 		s.lingering = append(s.lingering, lingeringIntent{name, time.Now().Add(intentLinger)})
 	}
 	select {
@@ -171,7 +171,7 @@ func (s *intentStore) deleteLater(name intentName) {
 	}
 }
 
-// deleteLoop deletes the intents of deleteLater until ctx ends.
+// deleteLoop performs the deletions scheduled by deleteLater until ctx ends.
 func (s *intentStore) deleteLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		due, left := s.takeDue()
@@ -200,7 +200,7 @@ func (s *intentStore) deleteLoop(ctx context.Context) {
 func (s *intentStore) takeDue() (due []intentName, left int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for len(due) < intentDeletesAtOnce && len(s.lingering) > 0 && (len(s.lingering) > maxLingeringIntents || time.Now().After(s.lingering[0].until)) {
+	for len(due) < maxConcurrentDeletes && len(s.lingering) > 0 && (len(s.lingering) > maxLingeringIntents || time.Now().After(s.lingering[0].until)) {
 		due, s.lingering = append(due, s.lingering[0].intentName), s.lingering[1:]
 	}
 	return due, len(s.lingering)
@@ -212,18 +212,18 @@ func (s *intentStore) delete(ctx context.Context, name intentName) error {
 	return s.store.DeleteNote(ctx, name.Namespace, name.note())
 }
 
-// IntentNeed says for what an event waits if the intent of its call cannot be stored: see SayStoreAway.
+// IntentNeed is the reason passed to SayStoreAway when an event waits because its intent cannot be stored.
 const IntentNeed = "to store the intent of a call that is not repeatable"
 
-// Intent lets an attempt at an unrepeatable call be sent at most once. Other calls have a nil Intent.
+// Intent ensures that an attempt at an unrepeatable call is sent at most once. Repeatable calls use a nil Intent.
 type Intent struct {
-	// Logged: a call log decides between the copies of the event, so they neither wait for this attempt nor end because of it.
+	// Logged means that a workflow's call log resolves duplicates of the event, so this intent neither delays nor discards them.
 	Logged bool
 
 	sender   *sender
 	note     intentNote
-	timeout  time.Duration // of other copies of the event
-	stored   bool          // by this task
+	timeout  time.Duration // how long duplicates of the event wait for the outcome
+	stored   bool          // true if this task created the note
 	err      error         // why the attempt was not sent
 	answered bool
 }
@@ -238,7 +238,7 @@ func (snd *sender) newIntent(s *flow.Step, key string, number int) *Intent {
 	}
 	var lease string
 	if in.lease != nil {
-		lease = in.lease.ID() // with another lease the event may be a join of more parts
+		lease = in.lease.ID() // under a different lease, the joined event may contain more parts
 	}
 	return &Intent{sender: snd, timeout: min(eng.Timeout(s), Patience), note: intentNote{
 		intentName: intentName{
@@ -250,16 +250,16 @@ func (snd *sender) newIntent(s *flow.Step, key string, number int) *Intent {
 	}}
 }
 
-// Guard calls send, which makes the request req, and sees to it that the intent is stored first. Any goroutine may call it.
+// Guard calls send, which must send req, and ensures that the intent is stored first. Any goroutine may call it.
 func (i *Intent) Guard(ctx context.Context, req *egress.Request, send func() egress.Result) egress.Result {
 	if i == nil || i.stored { // within one attempt a request is sent again only after a 401
 		return send()
 	}
 	var res egress.Result
 	if _, ours := i.sender.r.eng.Sender.(*egress.Client); ours {
-		req.BeforeSend = i.store // an event that only waits for a place at its server must have no intent yet
+		req.BeforeSend = i.store // store the intent at the last moment, not while the request is queued for a slot
 		res = send()
-	} else if i.store(ctx) == nil { // another Sender may not know BeforeSend
+	} else if i.store(ctx) == nil { // a custom Sender may ignore BeforeSend
 		res = send()
 	}
 	if i.err != nil {
@@ -279,13 +279,13 @@ func (i *Intent) store(ctx context.Context) error {
 	return i.err
 }
 
-// Waits reports whether the attempt was not made and is to be tried later, as the payload store is away or a copy is making it.
+// Waits reports whether the attempt was postponed, because the payload store is down or a duplicate event is making the call.
 func (i *Intent) Waits() bool {
 	return i != nil && i.err != nil && !errors.Is(i.err, errIntentCutOff) && !errors.Is(i.err, ErrCopyFinished)
 }
 
-// End is called by the task's goroutine with the result of the attempt. again: the server has not acted, and the next attempt
-// will have the same number. Every other intent stays: a record that comes back may count its attempts from the start.
+// End records the attempt's result, and must run on the task's goroutine. If again is true, the server did not act and the
+// attempt number will be reused, so the intent is deleted. Otherwise it stays, as a redelivery may reset the count.
 func (i *Intent) End(res *egress.Result, again bool) {
 	switch {
 	case i == nil, i.Waits(), !i.stored && i.err == nil:
@@ -297,15 +297,15 @@ func (i *Intent) End(res *egress.Result, again bool) {
 	}
 }
 
-// forgetAnswers is for a task that begins anew, and so no longer has the answers to its calls.
+// forgetAnswers marks all intents as unanswered. It is called when a task starts over, which discards the answers to its calls.
 func (snd *sender) forgetAnswers() {
 	for _, i := range snd.intents {
 		i.answered = false
 	}
 }
 
-// finishIntents lets the copies of a record end, once the answers to its calls are safe. An answer that is only stored beside
-// its event does not count: if it cannot be read, that event comes to the step again, and must not be taken for a copy.
+// finishIntents marks answered intents as finished, so that duplicate records are discarded. It skips answers that are only
+// stored in a side log with their event: if such an answer is unreadable, the event runs again and must not be discarded.
 func (snd *sender) finishIntents(ending flow.Ending) {
 	if leg := snd.at.Leg; ending == flow.GivenBack || ending == flow.Repeated || leg == flow.ToDeadLetter || leg == flow.ToReply && ending == flow.SetAside {
 		return
@@ -317,12 +317,12 @@ func (snd *sender) finishIntents(ending flow.Ending) {
 	}
 }
 
-// hasMetCopy reports whether another task has begun one of this task's calls.
-func (snd *sender) hasMetCopy() bool {
+// sawCopy reports whether another task had already started one of this task's calls.
+func (snd *sender) sawCopy() bool {
 	return slices.ContainsFunc(snd.intents, func(i *Intent) bool { return !i.stored })
 }
 
-// deleteIntents is called when the record is settled.
+// deleteIntents schedules the deletion of the task's intents. It is called after the record is acked.
 func (snd *sender) deleteIntents() {
 	for _, i := range snd.intents {
 		snd.r.eng.intents.deleteLater(i.note.intentName)

@@ -14,42 +14,40 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// This file knows in which order the waiting events of each key go on, whatever their order in the side log.
+// This file tracks the delivery order of each key's waiting events, which may differ from their order in the side log.
 
-// keyQueues has a queue for each key of an ordered subscription that has events waiting. It has only
-// their numbers: the event with the lowest one is the first of its key.
+// keyQueues holds, for each key of an ordered subscription, the sequence numbers of its waiting events. The lowest number goes first.
 type keyQueues struct {
-	term   uint64        // of the subscription to the channel's log
-	since  time.Time     // when the queues were made
-	known  atomic.Bool   // all events are in queues
-	sooner chan struct{} // capacity 1: an event may be due earlier than left said
-	moved  atomic.Int64  // records that were stored anew
+	term   uint64        // the leadership term in which the queues are valid
+	since  time.Time     // when the queues were created
+	known  atomic.Bool   // true once every event in the side log is in a queue
+	sooner chan struct{} // signals that earliest has decreased; capacity 1
+	moved  atomic.Int64  // records appended to the side log during the current scan
 
 	mu       sync.Mutex
-	label    string // is on the records that this process has stored
+	label    string // marks the records that this process has stored
 	seed     maphash.Seed
-	keys     map[uint64]keyQueue // by the hash of the key: two with the same hash wait for each other
-	last     uint64              // no number is higher
+	keys     map[uint64]keyQueue // keyed by the key's hash; colliding keys share a queue
+	last     uint64              // the highest sequence number so far
 	events   int
-	hurried  bool  // see hurry
-	earliest int64 // no first event is due before; Unix nanoseconds
+	hurried  bool  // true if hurry has requested an extra scan
+	earliest int64 // a lower bound on the queues' due times, in Unix nanoseconds
 }
 
 type keyQueue struct {
-	numbers []uint64 // in order
+	numbers []uint64 // sequence numbers, ascending
 	due     int64    // when the key's first event is due; Unix nanoseconds
-	missed  int      // how often the side log was read without meeting it
+	missed  int      // the number of side log scans that did not find the first event
 }
 
-// neverDue is the due time of an event that is under way.
+// neverDue is the due time of an event that is in flight.
 const neverDue = math.MaxInt64
 
-// maxMissed is how often in a row the side log may be read without an event that is due: it may still
-// be being stored, or stand behind the records that were counted.
+// maxMissed is how many consecutive scans may miss a due event before the queues are rebuilt. A few misses are normal: the event
+// may still be being written, or lie beyond the end of the scan.
 const maxMissed = 16
 
-// newKeyQueues returns empty queues for a term of the leader. label goes on the records that this process stores; known says
-// that the side log is empty.
+// newKeyQueues returns empty queues for a leadership term. label marks this process's records. Set known if the side log is empty.
 func newKeyQueues(term uint64, label string, known bool) *keyQueues {
 	l := &keyQueues{
 		term: term, label: label, since: time.Now(), sooner: make(chan struct{}, 1),
@@ -59,21 +57,20 @@ func newKeyQueues(term uint64, label string, known bool) *keyQueues {
 	return l
 }
 
-// numberHeader has an event's number, and the label of the process that stored it.
+// numberHeader holds an event's sequence number and the label of the process that stored it.
 const numberHeader = "sidestep-number"
 
-// header returns the header for the record of the event with a number.
+// header returns the numberHeader for the given sequence number.
 func (l *keyQueues) header(number uint64) backend.Header {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return backend.Header{Name: numberHeader, Value: strconv.FormatUint(number, 10) + ";" + l.label}
 }
 
-// enter returns the number of an event that was read, and whether this process has stored it.
-// Events that other processes stored are put into their queues.
+// enter returns r's sequence number and whether this process stored r. If another process did, it adds r to its key's queue.
 func (l *keyQueues) enter(r *backend.Record) (number uint64, own bool) {
 	text, label, _ := strings.Cut(flow.HeaderValue(r, numberHeader), ";")
-	number, _ = strconv.ParseUint(text, 10, 64) // 0 if it has none
+	number, _ = strconv.ParseUint(text, 10, 64) // 0 if the header is missing
 	l.mu.Lock()
 	own = label == l.label
 	l.mu.Unlock()
@@ -83,15 +80,14 @@ func (l *keyQueues) enter(r *backend.Record) (number uint64, own bool) {
 	return l.put(r.Key, number, flow.Due(r)), false
 }
 
-// relabel makes all records count as stored by others.
+// relabel changes this process's label, so that all existing records count as stored by other processes.
 func (l *keyQueues) relabel(label string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.label = label
 }
 
-// put notes when an event is due, and returns its number. The number 0 means a new event, which
-// becomes the last of its key.
+// put queues an event or updates its due time, and returns its sequence number. Pass 0 as number to append a new event.
 func (l *keyQueues) put(key string, number uint64, due time.Time) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -117,7 +113,7 @@ func (l *keyQueues) put(key string, number uint64, due time.Time) uint64 {
 	return number
 }
 
-// next returns a new number. It is made of the time so that no two processes give the same one.
+// next returns a new sequence number. It is based on the clock, so that different processes do not pick the same number.
 func (l *keyQueues) next() uint64 { return max(l.last+1, uint64(time.Now().UnixNano())) }
 
 func (l *keyQueues) expect(due int64) {
@@ -131,7 +127,7 @@ func (l *keyQueues) expect(due int64) {
 	}
 }
 
-// hurry has the side log be read once more, although no event may be due: some may not have to wait for their time.
+// hurry requests another scan of the side log even if nothing is due, so that cancelled events can leave early.
 func (l *keyQueues) hurry() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -139,16 +135,15 @@ func (l *keyQueues) hurry() {
 	l.expect(0)
 }
 
-// beginReading is called when a reading of the whole side log begins.
-func (l *keyQueues) beginReading() {
+// beginScan resets the per-scan state before a full scan of the side log.
+func (l *keyQueues) beginScan() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.hurried = false
 	l.moved.Store(0)
 }
 
-// follow appends a new event to its key's queue, and returns its number. It returns 0 if the key
-// has no queue.
+// follow appends a new event to its key's queue and returns its sequence number, or 0 if the key has no queue.
 func (l *keyQueues) follow(key string) (number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -164,17 +159,16 @@ func (l *keyQueues) follow(key string) (number uint64) {
 	return l.last
 }
 
-// keyRank is the position in its key's queue of an event that was read.
+// keyRank is an event's position in its key's queue.
 type keyRank uint8
 
-// The positions of an event.
 const (
 	rankBehind keyRank = iota
 	rankFirst
-	rankDone // this is another copy
+	rankDone // no longer queued: the record is a duplicate of a finished event
 )
 
-// rankOf returns an event's position. The first event of a key, if it is due, counts as under way from then on.
+// rankOf returns an event's position in its queue. If the event is first and due, rankOf also marks it as in flight.
 func (l *keyQueues) rankOf(key string, number uint64) keyRank {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -192,7 +186,7 @@ func (l *keyQueues) rankOf(key string, number uint64) keyRank {
 	return rankFirst
 }
 
-// retry makes an event due whose task has left it unsettled.
+// retry makes the first event of a key due again, after its task ended without an ack.
 func (l *keyQueues) retry(key string, number uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -228,8 +222,7 @@ func (l *keyQueues) remove(key string, number uint64) {
 	l.keys[k] = at
 }
 
-// takeFirst removes an event that was read from its queue if it is the first of its key. Otherwise it
-// prepares the record for being stored anew.
+// takeFirst dequeues r and returns true if r is the first event of its key. Otherwise it prepares r to be appended to the log again.
 func (l *keyQueues) takeFirst(r *backend.Record) bool {
 	number, _ := l.enter(r)
 	l.mu.Lock()
@@ -245,8 +238,7 @@ func (l *keyQueues) takeFirst(r *backend.Record) bool {
 	return false
 }
 
-// survey finds out again when the first event is due. It is called after the side log was read once
-// through since a time, and reports whether an event is missing that was due then.
+// survey recomputes the earliest due time after a scan that began at since. It reports whether a due event was missed too often.
 func (l *keyQueues) survey(since time.Time) (missing bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -262,8 +254,7 @@ func (l *keyQueues) survey(since time.Time) (missing bool) {
 	return missing
 }
 
-// left returns how many events there are, and when the first is due: neverDue if the first event of
-// every key is under way.
+// left returns the number of queued events and the earliest due time, which is neverDue if every key's first event is in flight.
 func (l *keyQueues) left() (events int, due int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -10,9 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A side log is read by one reader after the other, each of which stores anew what is not due. Events
-// come in, and some are stored twice. Whatever the order of its records, those of a key are done one
-// after the other, and each once, unless a reader finds what the one before it has done.
+// Successive readers scan a side log and requeue the events that are not due. New events arrive, and some are stored twice.
+// Whatever the record order, each key's events must finish in order. An event may repeat only after a change of reader.
 func TestQueuesKeepTheOrderOfAKey(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 0))
@@ -35,7 +34,7 @@ func TestQueuesKeepTheOrderOfAKey(t *testing.T) {
 				}
 				store(key, id, number)
 			}
-			if step%50 == 49 && step < 200 && seed%2 > 0 { // another one takes over
+			if step%50 == 49 && step < 200 && seed%2 > 0 { // a new reader takes over
 				l = newKeyQueues(1, fmt.Sprint(step), false)
 				for own := false; !own; {
 					var number uint64
@@ -58,7 +57,7 @@ func TestQueuesKeepTheOrderOfAKey(t *testing.T) {
 				case rankBehind:
 					log = append(log, rec)
 				case rankFirst:
-					if r.IntN(3) == 0 { // it has to wait once more
+					if r.IntN(3) == 0 { // the event has to wait again
 						store(rec.Key, string(rec.Data), l.put(rec.Key, number, time.Time{}))
 						continue
 					}
@@ -82,7 +81,7 @@ func TestQueuesKeepTheOrderOfAKey(t *testing.T) {
 	}
 }
 
-// firsts leaves out what was there before.
+// firsts returns the first occurrence of each id, in order.
 func firsts(all []string) (once []string) {
 	for _, id := range all {
 		if !slices.Contains(once, id) {

@@ -14,9 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// toDeadLetter sends the event that entered the step to the dead letter sink. The record is settled
-// only when the sink has accepted it. After all attempts of the policy the task still tries, with
-// longer pauses.
+// toDeadLetter sends the failed step's input to the dead letter sink. The record is acked only when the sink has accepted it, so
+// after the policy's last retry the task keeps trying, with longer pauses.
 func (t *task) toDeadLetter(s *flow.Step) Outcome {
 	switch {
 	case s.DeadLetter == nil, t.awaitsKey(s):
@@ -38,15 +37,14 @@ func (t *task) toDeadLetter(s *flow.Step) Outcome {
 	return o
 }
 
-// awaitsKey reports whether the dead letter is kept although s has a sink: a sink would get neither the data nor the
-// context that another key has signed, and could not send the event on when the key is back.
+// awaitsKey reports whether to keep the dead letter instead of sending it to the sink, because it is signed with an unknown key.
+// The sink would receive neither its data nor its Context, and so could not resend it once the key is restored.
 func (t *task) awaitsKey(s *flow.Step) bool {
 	eng := t.r.eng
 	return errors.Is(t.at.failed.Result.Err, flow.ErrOtherKey) && eng.Letters.Keeps(s.Channel) && !errors.Is(eng.Sides.Supported(), errors.ErrUnsupported)
 }
 
-// deadLetter returns e with attributes that say why it failed. If its data is lost, only the
-// attributes remain.
+// deadLetter returns e with attributes that describe the failure. If e's payload is lost, the result has no data.
 func deadLetter(e *event.Event, f *Failure) *event.Event {
 	res := f.Result
 	lost := errors.Is(res.Err, event.ErrPayloadGone)
@@ -56,7 +54,7 @@ func deadLetter(e *event.Event, f *Failure) *event.Event {
 	if f.Task != "" {
 		e = flow.AtTasks(e, f.Task)
 	} else if e.Type != flow.StoredRunType || f.Unsealed {
-		e = flow.AtTasks(e) // remove a task that its sender has named
+		e = flow.AtTasks(e) // remove any workflow task attribute that the sender supplied
 	}
 	letter := egress.DeadLetter(e, f.Dest, res)
 	if lost {
@@ -65,7 +63,7 @@ func deadLetter(e *event.Event, f *Failure) *event.Event {
 	return letter
 }
 
-// withoutPayload goes on with a dead letter whose data has turned out to be lost.
+// withoutPayload returns an outcome that retries the dead letter without its payload, which is lost.
 func (t *task) withoutPayload(err error) Outcome {
 	f := *t.at.failed
 	t.r.eng.Logger.Error("the payload of a dead letter is lost; it is sent without",
@@ -75,16 +73,15 @@ func (t *task) withoutPayload(err error) Outcome {
 	return Outcome{Verdict: PayloadLost, Failure: &f}
 }
 
-// An event that failed for good, and for which there is no dead letter sink, is kept in a side log
-// of its subscription until an operator deals with it:
+// Without a dead letter sink, an event that failed permanently is kept in a side log until an operator deals with it:
 //
 //	failed --> publish to <log>//<uid>/dead-letters --> settle its record
 //
-// Package letters lists, redrives and drops it.
+// Package letters lists, redrives and drops these events.
 
 var errKeepNone = errors.New("the settings have none kept")
 
-// withoutSink ends an event that failed for good and has no dead letter sink.
+// withoutSink keeps or drops an event that failed permanently and has no dead letter sink.
 func (t *task) withoutSink(s *flow.Step) Outcome {
 	err := errKeepNone
 	if t.r.eng.Letters.Keeps(s.Channel) {
@@ -99,25 +96,25 @@ func (t *task) withoutSink(s *flow.Step) Outcome {
 	case errors.Is(err, event.ErrPayloadGone):
 		return t.withoutPayload(err)
 	case t.r.eng.neverKept(t.r.work, err):
-		t.sayDropped(s, err)
+		t.logDropped(s, err)
 		return EndAs(flow.Dropped)
 	}
-	return Outcome{Verdict: OthersAway} // also while the disk is full: only an event that can never be kept is dropped
+	return Outcome{Verdict: OthersAway} // retry, even if the disk is full: drop only events that can never be stored
 }
 
-// neverKept reports whether a dead letter that could not be kept, for the reason err, never can be.
+// neverKept reports whether err, from storing a dead letter, is permanent.
 func (eng *Engine) neverKept(ctx context.Context, err error) bool {
 	if errors.Is(err, errors.ErrUnsupported) && eng.Sides.Possible() {
-		_, err = eng.Sides.List(ctx) // a backend that is made of others may have had none yet when it was asked
+		_, err = eng.Sides.List(ctx) // check again: a composite backend may have had no members at the first check
 	}
 	return errors.Is(err, errKeepNone) || errors.Is(err, errors.ErrUnsupported) || errors.Is(err, backend.ErrTooLarge)
 }
 
-// sayDropped logs an event that is not kept. The Observer counts all of them.
-func (t *task) sayDropped(s *flow.Step, err error) {
+// logDropped logs a dropped event, normally at debug level, because the Observer counts every drop.
+func (t *task) logDropped(s *flow.Step, err error) {
 	level, f := slog.LevelDebug, t.at.failed
 	if errors.Is(err, backend.ErrTooLarge) {
-		level = slog.LevelError // no setting has asked for this loss
+		level = slog.LevelError // unlike other drops, this one was not configured
 	}
 	t.r.eng.Logger.Log(t.r.work, level, "event dropped: it failed for good and there is no dead letter sink",
 		"channel", s.Channel.LogName(), "subscription", s.FullName(),
@@ -135,23 +132,20 @@ func (out *writer) keepLetter(s *flow.Step) error {
 	p := flow.Progress{Leg: flow.ToDeadLetter}
 	p.Tried.Attempts, p.Tried.Last, p.Tried.NotBefore = f.Result.Attempts, f.Result, h.Start
 	cause := letters.CauseHeader(letters.CauseOf(&f.Result))
-	// If it is the answer that failed, it is kept as well: sent again, the step need not run again.
+	// If forwarding the answer failed, store the answer too, so that a redrive need not run the step again.
 	err := out.storeInSideLog(s, sidelog.DeadLetters, h.Event, out.at.Reply, &p, cause)
 	if out.at.Reply != nil && (errors.Is(err, backend.ErrTooLarge) || errors.Is(err, event.ErrPayloadGone)) {
 		err = out.storeInSideLog(s, sidelog.DeadLetters, h.Event, nil, &p, cause)
 	}
 	if errors.Is(err, backend.ErrTooLarge) {
-		err = out.storeInSideLog(s, sidelog.DeadLetters, out.at.Event, nil, nil) // without the failure's details it fits, as it did before
+		err = out.storeInSideLog(s, sidelog.DeadLetters, out.at.Event, nil, nil) // the original event fit, so store it without the failure details
 	}
 	EndPublish(h, err)
 	eng.EndHop(h, span)
 	return err
 }
 
-// Dead letters without a sink, and delivered events, are in package letters. Here are the ways between it and the
-// engine.
-
-// lettersEngine implements letters.Engine.
+// lettersEngine adapts the Engine for package letters, which manages kept dead letters and retained events.
 type lettersEngine struct{ eng *Engine }
 
 func (e lettersEngine) PauseFull(uid string, why *letters.DeadLettersError) error {
@@ -162,7 +156,7 @@ func (e lettersEngine) IsCancelled(s *flow.Step, of *event.Event) bool {
 	return e.eng.hooks.Cancellations.IsCancelled(s, of)
 }
 
-// Reopen leaves a workflow alone, which has dealt with the failure of the flow that it called.
+// Reopen clears the failure stored for the event's caller, unless the caller is a workflow, which has already handled the failure.
 func (e lettersEngine) Reopen(ctx context.Context, of *event.Event) (undo func()) {
 	caller := flow.ContextIn(of).Caller
 	if caller.ID != "" && !caller.Workflow && e.eng.Answers != nil {
@@ -184,8 +178,7 @@ func (e lettersEngine) Post(ctx context.Context, s *flow.Step, req *egress.Reque
 	return sender.Send(ctx, req, s.Policy.Format, e.eng.Timeout(s))
 }
 
-// retain keeps the event with which the chain began at s, if the chain has ended well. steps are the flow's steps
-// when s was called.
+// retain stores the chain's original event for replay if the chain succeeded. steps is the flow version when s was called.
 func (out *writer) retain(s *flow.Step, steps flow.Steps, ending flow.Ending) {
 	if ending != flow.Completed && ending != flow.Replied && ending != flow.Spilled {
 		return
@@ -198,7 +191,7 @@ func (out *writer) retain(s *flow.Step, steps flow.Steps, ending flow.Ending) {
 		return // a replayed event is retained already
 	}
 	if out.in.steps == "" && s.Part.Number == 0 && flow.WayOf(head).Order() != steps {
-		head = flow.Way{}.On(head) // it had only entered when its flow was edited, so it has passed no step of the former order
+		head = flow.Way{}.On(head) // the flow was edited before the event ran any step, so drop the old version
 	}
 	out.r.eng.Letters.Retain(out.r.work, s, &letters.Delivery{
 		Event: out.in.head, From: out.in.rec, OwnsPayload: out.stored.Owns(out.in.head.Payload),

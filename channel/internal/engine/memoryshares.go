@@ -11,44 +11,43 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// This file divides a Budget among holders that grow after they were let in, as the runs of workflows do. A holder
-// waits before it grows, unless afterwards
+// This file divides the memory Budget among holders whose usage grows after admission, such as workflow runs. A holder may grow
+// without waiting if, afterwards,
 //
-//   - its step holds no more than is left free,
-//   - its namespace holds no more than three times that, so that a step leaves room for its neighbours, and
+//   - its step holds no more than the free memory,
+//   - its namespace holds no more than three times the free memory, so that one step cannot starve its neighbours, and
 //   - the Budget is not exceeded.
 //
-// Holders give nothing back while they wait, so they could wait for each other for ever. Therefore the waiter that holds
-// most goes beyond a share as soon as those that do not wait hold little of it. As it is always the largest, it goes on to
-// its end, and the others do not grow meanwhile.
+// Waiting holders release nothing, so they could deadlock. To prevent that, the largest waiter may exceed a share once the
+// running holders use little of that share. It remains the largest, so it runs to completion while the others wait.
 //
-// That one may take more than the whole Budget has. Still an eighth is left to all who are no holders, and a namespace that
-// holds little goes on until the holders have half as much again as the Budget.
+// The largest holder may even exceed the whole Budget. An eighth of the Budget still stays available for other uses, and
+// namespaces that hold little may keep growing until all holders together reach 1.5 times the Budget.
 
-// MemoryShares are those of all steps and namespaces. Make them with NewMemoryShares.
+// MemoryShares tracks the memory use of all steps and namespaces. Create it with NewMemoryShares.
 type MemoryShares struct {
 	budget *budget.Budget
 	total  atomic.Int64 // all.held, to be read without the lock
 
 	mu      sync.Mutex
 	all     memoryShare
-	taken   int64                      // of all.held, from the Budget
-	byName  map[shareName]*memoryShare // while they have members
+	taken   int64                      // the part of all.held that is charged to the Budget
+	byName  map[shareName]*memoryShare // only shares that have members
 	waiters []*shareWaiter
-	passing *MemoryHolder // may grow once beyond its share, by an amount that is not known yet
-	poll    *time.Timer   // set while there are waiters: the Budget does not tell when others give bytes back
+	passing *MemoryHolder // the holder that may exceed its share once, by an amount not yet known
+	poll    *time.Timer   // set while there are waiters, because the Budget does not signal releases
 }
 
-// shareName has no step for the share of a namespace.
+// shareName identifies a share. step is empty for a namespace's share.
 type shareName struct{ namespace, step string }
 
 type memoryShare struct {
 	name    shareName
-	times   int64 // it may hold so many times the free bytes; 0: any amount
+	times   int64 // the share's limit, as a multiple of the free bytes; 0 means unlimited
 	held    int64
-	waiting int64 // of held, by holders that wait
+	waiting int64 // the part of held that belongs to waiting holders
 	members int
-	blocked bool // while the waiters are gone through: a larger one still waits for this share
+	blocked bool // set during grant if a larger holder is still waiting for this share
 }
 
 // shareWaiter is a MemoryHolder that waits.
@@ -59,19 +58,19 @@ type shareWaiter struct {
 }
 
 const (
-	// guaranteedShare is how much a step or a namespace may hold however little is free.
+	// guaranteedShare is how many bytes a step or a namespace may always hold, even if no memory is free.
 	guaranteedShare = 4 << 20
 
 	namespaceShareFactor = 3
 	sharePollInterval    = 50 * time.Millisecond
 )
 
-// NewMemoryShares makes the MemoryShares of a Budget.
+// NewMemoryShares returns a MemoryShares that divides b.
 func NewMemoryShares(b *budget.Budget) *MemoryShares {
 	return &MemoryShares{budget: b, byName: make(map[shareName]*memoryShare)}
 }
 
-// heldBy returns the bytes that the holders of a step have.
+// heldBy returns the total bytes held for a step.
 func (s *MemoryShares) heldBy(namespace, step string) int64 {
 	if s.total.Load() == 0 {
 		return 0
@@ -84,30 +83,30 @@ func (s *MemoryShares) heldBy(namespace, step string) int64 {
 	return 0
 }
 
-// Waiting returns how many wait to grow.
+// Waiting returns the number of blocked Grow calls.
 func (s *MemoryShares) Waiting() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.waiters)
 }
 
-// MemoryHolder has bytes of a step's share. Set its fields before its first use, and give all bytes back in the end. Its methods
-// may be called from any goroutine.
+// MemoryHolder holds part of a step's memory share. Set its fields before first use, and release all bytes with Grown when done.
+// It is safe for concurrent use.
 type MemoryHolder struct {
 	Shares          *MemoryShares
 	Namespace, Step string
-	// Beside counts the bytes of the Budget that the step holds otherwise.
+	// Beside counts the step's other use of the Budget, such as its records in flight.
 	Beside *atomic.Int64
 
 	held  int64
 	waits int
-	in    [3]*memoryShare // the step's, the namespace's and that of all; set while it holds or waits
-	pass  atomic.Bool     // it is MemoryShares.passing
+	in    [3]*memoryShare // the step, namespace and global shares; set while holding or waiting
+	pass  atomic.Bool     // true while MemoryShares.passing points to this holder
 }
 
-// Grow waits for n more bytes. An error is the context's, and nothing was taken.
+// Grow blocks until it has acquired n more bytes. If ctx ends first, it acquires nothing and returns the cause.
 //
-// A holder that cannot know n beforehand calls Grow with 0 until MayGrow is true, then grows, and then calls Grown.
+// If the size is not known in advance, call Grow with 0 until MayGrow returns true, then allocate, and then call Grown.
 func (h *MemoryHolder) Grow(ctx context.Context, n int64) error {
 	s, w := h.Shares, &shareWaiter{MemoryHolder: h, n: n, granted: make(chan struct{})}
 	s.mu.Lock()
@@ -124,7 +123,7 @@ func (h *MemoryHolder) Grow(ctx context.Context, n int64) error {
 	defer s.mu.Unlock()
 	i := slices.Index(s.waiters, w)
 	if i < 0 {
-		return nil // granted at the same moment: it is the caller's
+		return nil // the bytes were granted just as ctx ended, so the caller owns them
 	}
 	s.waiters = slices.Delete(s.waiters, i, i+1)
 	h.change(0, -1)
@@ -132,7 +131,7 @@ func (h *MemoryHolder) Grow(ctx context.Context, n int64) error {
 	return context.Cause(ctx)
 }
 
-// MayGrow reports whether the holder may grow now, by an amount that Grown will tell.
+// MayGrow reports whether the holder may allocate an unknown amount now. The caller reports the amount afterwards with Grown.
 func (h *MemoryHolder) MayGrow() bool {
 	s := h.Shares
 	if s.total.Load() <= guaranteedShare || h.pass.Load() {
@@ -149,7 +148,7 @@ func (h *MemoryHolder) MayGrow() bool {
 	return true
 }
 
-// Grown counts n bytes that are in memory already, or with a negative n gives bytes back.
+// Grown accounts for n bytes that are already allocated. A negative n releases bytes.
 func (h *MemoryHolder) Grown(n int64) {
 	if n == 0 && !h.pass.Load() {
 		return
@@ -176,7 +175,7 @@ func (h *MemoryHolder) fits(of *memoryShare, n, free int64) bool {
 	}
 }
 
-// isModest reports whether the holder's namespace holds little with n more bytes, and the Budget is not exceeded by far.
+// isModest reports whether n more bytes keep the namespace within guaranteedShare, and all holders within 1.5 times the Budget.
 func (h *MemoryHolder) isModest(n int64) bool {
 	s := h.Shares
 	if of := s.byName[shareName{namespace: h.Namespace}]; of != nil {
@@ -185,10 +184,10 @@ func (h *MemoryHolder) isModest(n int64) bool {
 	return n <= guaranteedShare && s.all.held+n <= s.budget.Total()/2*3
 }
 
-// free returns what the Budget would have left if all that is held were taken from it.
+// free returns the Budget's free bytes, minus the held bytes that are not charged to it. The result may be negative.
 func (s *MemoryShares) free() int64 { return s.budget.Free() - (s.all.held - s.taken) }
 
-// change adds to the bytes of h, and to the number of its calls that wait. It is called with the lock held.
+// change adjusts h's byte count and its number of blocked Grow calls. h.Shares.mu must be held.
 func (h *MemoryHolder) change(bytes int64, waits int) {
 	s := h.Shares
 	if h.in[0] == nil {
@@ -236,7 +235,7 @@ func (s *MemoryShares) leave(of *memoryShare) {
 	}
 }
 
-// grant lets all waiters go on that may, the largest first. It is called with the lock held.
+// grant unblocks every waiter that may proceed, largest holder first. s.mu must be held.
 func (s *MemoryShares) grant() {
 	if len(s.waiters) == 0 {
 		return
@@ -267,17 +266,17 @@ func (s *MemoryShares) grant() {
 	}
 }
 
-// admit reports whether w goes on now.
+// admit reports whether w may proceed now.
 func (s *MemoryShares) admit(w *shareWaiter, free int64) bool {
 	beyond, waits := false, false
 	for _, of := range w.in {
-		if queued := of.blocked && of == w.in[0]; !queued && w.fits(of, w.n, free) { // only its own step waits behind a large one
+		if queued := of.blocked && of == w.in[0]; !queued && w.fits(of, w.n, free) { // only holders of the same step queue behind a larger waiter
 			continue
 		}
 		beyond = true
 		if atWork := of.held - of.waiting; of.blocked || s.passing != nil || atWork > max(guaranteedShare, of.times*free/2) {
 			w.in[0].blocked, of.blocked, waits = true, true, true
-			break // a step that is at its own limit holds up nobody else
+			break // a step at its own limit must not block other steps
 		}
 	}
 	if beyond && !waits && w.n == 0 {

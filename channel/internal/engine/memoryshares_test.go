@@ -20,7 +20,7 @@ func holderOf(s *MemoryShares, namespace, step string) *MemoryHolder {
 	return &MemoryHolder{Shares: s, Namespace: namespace, Step: step, Beside: new(atomic.Int64)}
 }
 
-// growBy grows by n bytes: announced, or as a run does that computes them.
+// growBy grows h by n bytes. If announced is false, it reports the size only afterwards, as a computing workflow run does.
 func growBy(ctx context.Context, h *MemoryHolder, n int64, announced bool) error {
 	if announced {
 		return h.Grow(ctx, n)
@@ -34,7 +34,7 @@ func growBy(ctx context.Context, h *MemoryHolder, n int64, announced bool) error
 	return nil
 }
 
-// fill has holders of a step take 2 MiB each, one after the other, and keep them until the test ends.
+// fill starts holders for a step, one at a time. Each takes 2 MiB and keeps it until the test ends.
 func fill(t *testing.T, s *MemoryShares, namespace, step string, beside int64, announced bool) {
 	for range 200 {
 		go func() {
@@ -101,7 +101,7 @@ func TestHoldersThatGrowAgainAndAgainAllEndAndStayNearTheBudget(t *testing.T) {
 			const rounds, maxGrowth = 4, 5 * mib
 			b := budget.New([]int64{1, 16, 256}[seed%3] * mib)
 			s := NewMemoryShares(b)
-			var computing sync.Mutex // as turns do, it bounds how many grow by unknown amounts at once
+			var computing sync.Mutex // like the workflows' CPU limit, this bounds how many holders grow by unknown amounts at once
 			var all sync.WaitGroup
 			for n := range uint64(100) {
 				all.Go(func() {

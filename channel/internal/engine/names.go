@@ -17,32 +17,32 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
-// This file decides which of several stored records goes on, where they stand for the same thing: an event that was
-// posted twice, or a nested flow that returns twice.
+// This file picks one winner among duplicate records, which arise when an event is posted twice or a nested flow returns twice.
+// Duplicates reserve the same unique name, and the first reservation wins.
 //
 //	store the record with a Reservation --> First --+-- its own Reservation --> the event goes on
 //	                                                '-- another --------------> the record is settled
 //
-// Only a stored record takes a name, so no crash leaves a name without a run. A record that comes again finds its own
-// reservation. The names are notes in the payload store, as no log can be asked by key on every backend.
+// A name is reserved only after its record is stored, so a crash cannot leave a name without a run. A redelivered record finds
+// its own reservation. Names are kept in the payload store, because not every backend can look up records by key.
 //
 // intents.go decides in the same way which task makes a call that must not be repeated.
 
-// Reservation is how a record asks for a name. No text has a semicolon.
+// Reservation is a record's request for a unique name. Its string fields must not contain semicolons.
 type Reservation struct {
 	Namespace, Name string
-	// Entry tells the record from the others of the name.
+	// Entry distinguishes this record from others that request the same name.
 	Entry string
-	// At is when the event was accepted. Reservations meet if less than Window is between them, however late they are read.
+	// At is when the event was accepted. Two reservations conflict if their At times are less than Window apart.
 	At     time.Time
 	Window time.Duration
-	// Caller is the id of the event's caller, or "". Proof is a hash that a repeat has to match to get that caller's answer.
+	// Caller is the ID of the event's caller, or "". Proof is a hash that a duplicate must match to get that caller's answer.
 	Caller, Proof string
-	// Optional: the event goes on if the payload store cannot be asked.
+	// Optional lets the event proceed unchecked if the payload store is unavailable.
 	Optional bool
 }
 
-// reservationHeader has the Reservation of a record. Older releases ignore it, and let every record go on.
+// reservationHeader holds a record's Reservation. Older releases ignore it, and so deliver duplicates.
 const reservationHeader = "sidestep-once"
 
 func (c *Reservation) String() string {
@@ -52,7 +52,7 @@ func (c *Reservation) String() string {
 	}, ";")
 }
 
-// appendTo adds the header with c, unless c is nil.
+// appendTo appends c to headers as a reservationHeader, unless c is nil.
 func (c *Reservation) appendTo(headers []backend.Header) []backend.Header {
 	if c == nil {
 		return headers
@@ -85,31 +85,31 @@ func parseReservation(text string) *Reservation {
 }
 
 const (
-	// nameSlack is how much longer than its window a name is stored: for clocks that differ, and records that are read late.
+	// nameSlack is how long a name is kept beyond its window, to allow for clock skew and for records that are read late.
 	nameSlack = time.Hour
-	// noteTimeout limits one decision.
+	// noteTimeout limits one payload store operation on a name or an intent.
 	noteTimeout = 5 * time.Second
-	// rememberedNames is how many decisions are kept at least, so that a request and the task of its record need only one.
+	// rememberedNames is the minimum capacity of the result cache, which lets a request and its task share one store lookup.
 	rememberedNames = 4096
 )
 
-// UniqueNames asks the payload store. Its methods may be called from any goroutine.
+// UniqueNames reserves names in the payload store. It is safe for concurrent use.
 type UniqueNames struct {
 	store *claimcheck.Checkroom
 
-	asking         singleflight.Group
+	reserving      singleflight.Group
 	mu             sync.Mutex
-	recent, former map[string]*Reservation // by the name and entry that have asked
+	recent, former map[string]*Reservation // two generations of cached results, keyed by Name + Entry
 }
 
-// First returns the Reservation that c repeats, or nil if the record of c is to go on. That record must be stored.
+// First returns the earlier Reservation that c duplicates, or nil if c's record may proceed. The record must already be stored.
 func (n *UniqueNames) First(ctx context.Context, c *Reservation) (*Reservation, error) {
 	key := c.Name + c.Entry
-	first, err, _ := n.asking.Do(key, func() (_ any, err error) {
+	first, err, _ := n.reserving.Do(key, func() (_ any, err error) {
 		defer panics.AsError(&err)
 		first, known := n.recall(key)
 		if !known {
-			if first, err = n.ask(ctx, c); err == nil {
+			if first, err = n.reserve(ctx, c); err == nil {
 				n.remember(key, first)
 			}
 		}
@@ -122,14 +122,14 @@ func (n *UniqueNames) First(ctx context.Context, c *Reservation) (*Reservation, 
 	return repeated, nil
 }
 
-// isDecided reports whether the payload store has lately said whether c is a repeat. First lets an Optional reservation go on without that.
+// isDecided reports whether the store's result for c is cached. It is not if First let an Optional reservation pass unchecked.
 func (n *UniqueNames) isDecided(c *Reservation) bool {
 	_, known := n.recall(c.Name + c.Entry)
 	return known
 }
 
-func (n *UniqueNames) ask(ctx context.Context, c *Reservation) (*Reservation, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteTimeout) // others may wait for this answer
+func (n *UniqueNames) reserve(ctx context.Context, c *Reservation) (*Reservation, error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteTimeout) // other callers may share this lookup
 	defer cancel()
 	text, err := n.store.FirstNote(ctx, c.Namespace, claimcheck.OncePrefix+scope.Key(c.Name), []byte(c.String()), c.Window+nameSlack, func(text []byte) bool {
 		held := parseReservation(string(text))
@@ -139,7 +139,7 @@ func (n *UniqueNames) ask(ctx context.Context, c *Reservation) (*Reservation, er
 		return nil, err
 	}
 	held := parseReservation(string(text))
-	if held == nil || held.Entry == c.Entry || held.At.Sub(c.At) >= c.Window { // the latter has come after the window of c
+	if held == nil || held.Entry == c.Entry || held.At.Sub(c.At) >= c.Window { // a reservation made after c's window is no conflict
 		return nil, nil
 	}
 	return held, nil

@@ -21,8 +21,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
-// BenchmarkNames stores as many names as -benchtime says, such as 1000000x, and reports what they cost. The NATS server
-// is in this process, so its memory counts.
+// BenchmarkNames stores b.N names (try -benchtime=1000000x) and reports their cost, including the in-process NATS server's memory.
 func BenchmarkNames(b *testing.B) {
 	b.Run("folder", func(b *testing.B) {
 		dir := b.TempDir()
@@ -51,7 +50,7 @@ func must[T any](v T, err error) T {
 
 func measure(b *testing.B, dir string, store claimcheck.Store) {
 	if b.N == 1 {
-		return // the trial run
+		return // skip the benchmark's initial trial run
 	}
 	keys := must(claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32)))
 	names := &UniqueNames{store: must(claimcheck.New(claimcheck.Config{Stores: map[string]claimcheck.Store{"s": store}, Current: "s", Keys: keys}))}
@@ -69,7 +68,7 @@ func measure(b *testing.B, dir string, store claimcheck.Store) {
 	})
 	b.StopTimer()
 	const mib = 1 << 20
-	time.Sleep(15 * time.Second) // until a NATS server has let go of the blocks that it has written
+	time.Sleep(15 * time.Second) // wait for the NATS server to evict the written blocks from its cache
 	b.ReportMetric((liveHeap()-before)/mib, "MiB-live")
 
 	began := time.Now()
@@ -77,7 +76,7 @@ func measure(b *testing.B, dir string, store claimcheck.Store) {
 	b.ReportMetric(float64(time.Since(began).Milliseconds()), "ms/other-list")
 
 	listed, limit := 0, 0.0
-	for _, err := range store.List(context.Background(), "") { // as a sweep does
+	for _, err := range store.List(context.Background(), "") { // list everything, as the sweeper does
 		if listed++; err != nil || listed%(b.N/4+1) == 1 {
 			limit = max(limit, must(liveHeap(), err)-before)
 		}
@@ -100,7 +99,7 @@ func measure(b *testing.B, dir string, store claimcheck.Store) {
 func liveHeap() float64 {
 	var m runtime.MemStats
 	runtime.GC()
-	runtime.GC() // for sync.Pools
+	runtime.GC() // a second collection empties the sync.Pools
 	runtime.ReadMemStats(&m)
 	return float64(m.HeapAlloc)
 }

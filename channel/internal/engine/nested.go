@@ -11,15 +11,15 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
-// A flow can be a step of another one (Subscription.Calls). Nothing waits for it: the event's Context says where to
-// go on, so the inner flow retries, pauses and is redriven like any other.
+// A flow can be a step of another flow (Subscription.Calls). No task waits for the inner flow: the event's Context holds the
+// return address. The inner flow is therefore retried, paused and redriven like any other.
 //
 //	outer step --> [inner flow's channel] --> ... --> its last step --+--> its own reply, if it has one; and then
 //	                                                                  '--> on, as the outer step's answer
 
 var errTooDeep = fmt.Errorf("flows are nested more than %d deep: does one call itself?", flow.MaxReturns)
 
-// callFlow stores the event at hand in the flow that s calls.
+// callFlow publishes the current event to the inner flow that s calls.
 func (t *task) callFlow(s *flow.Step) Outcome {
 	inner, run := t.view.ByLog(s.Calls), t.r.eng.hooks.Branches.TakenBy(s, t.at.Event)
 	if run.Returns.Depth() >= flow.MaxReturns {
@@ -41,11 +41,11 @@ func (t *task) callFlow(s *flow.Step) Outcome {
 // IsNested reports whether e is in a flow that is a step of another one.
 func IsNested(e *event.Event) bool { return flow.ContextIn(e).Returns != "" }
 
-// returnWindow is how long a call is remembered whose flow, in another namespace, has returned. That flow's author can
-// copy its events, and must not make the outer flow go on more than once.
+// returnWindow is how long returns from a flow in another namespace are deduplicated. That flow's author can duplicate its
+// events, and must not be able to resume the outer flow more than once.
 const returnWindow = 7 * 24 * time.Hour
 
-// returnFrom makes the answer of the inner flow's last step s that of the outer step.
+// returnFrom returns from a nested flow: the answer of its last step s becomes the answer of the outer step.
 func (t *task) returnFrom(s *flow.Step, answer *event.Event) Outcome {
 	to, run := flow.ContextOf(t.at.Event).Return()
 	outer, steps := t.view.StepOf(to)
@@ -57,16 +57,16 @@ func (t *task) returnFrom(s *flow.Step, answer *event.Event) Outcome {
 			Namespace: outer.Channel.Namespace, Name: to.Call, Entry: scope.Of(t.in.view().Position()...), At: time.Now(), Window: returnWindow,
 		}
 	}
-	// The event that entered the outer step is not stored anywhere: the inner flow's last event stands in.
+	// The outer step's input was not saved, so use the inner flow's last event in its place.
 	entered := run.On(cmp.Or(answer, t.at.Event).With(to.Carried...))
 	return Outcome{Verdict: Answered, Answer: answer, Earlier: true}.At(outer, Position{Event: entered, Steps: steps, Travel: t.at.Travel})
 }
 
-// ErrCannotReturn says that an inner flow has ended while its outer step is away.
+// ErrCannotReturn means that a nested flow has finished, but the step that called it no longer exists.
 var ErrCannotReturn = fmt.Errorf("%w: the one that has called this flow", flow.ErrStepRemoved)
 
-// withoutOuterStep is the failure of a flow that cannot return. The dead letter has the answer of s, or says that there
-// was none, so that a redrive does not call s again.
+// withoutOuterStep fails a nested flow whose calling step is gone. The dead letter records the answer of s, or that there was
+// none, so that a redrive does not call s again.
 func (t *task) withoutOuterStep(s *flow.Step, answer *event.Event) Outcome {
 	o := FailedAt(s.Channel.URL, egress.Result{Err: ErrCannotReturn})
 	if o.Answer = answer; answer == nil {
@@ -77,11 +77,11 @@ func (t *task) withoutOuterStep(s *flow.Step, answer *event.Event) Outcome {
 	return o
 }
 
-// isForeign reports whether s is in another namespace than the runner. Nothing that may take long is done for such a step
-// here: it would hold the window and budget of a namespace that has no say in it.
+// isForeign reports whether s is in a different namespace from the runner. The runner does no slow work for such a step, because
+// that would let one namespace tie up another's window and memory budget.
 func (r *runner) isForeign(s *flow.Step) bool { return s.Channel.Namespace != r.namespace }
 
-// leaveNamespace is undecided unless the leg of a foreign step would make a request. Then that step's own runner has to.
+// leaveNamespace hands the event to the runner of s if s is in another namespace and its reply or dead letter needs an HTTP request.
 func (t *task) leaveNamespace(s *flow.Step) Outcome {
 	switch {
 	case !t.r.isForeign(s):

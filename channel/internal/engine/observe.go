@@ -10,25 +10,22 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// Tracer follows events on their way. It is called on the hot path from many
-// goroutines at once, and must not block. Where there is none, the engine does
-// nothing for it.
+// Tracer creates trace spans for hops. It is called concurrently on the hot path, and must not block. A nil Tracer costs nothing.
 type Tracer interface {
-	// Begin begins a hop, whose fields are set except for its result. It returns the event as it is
-	// to travel, with that hop as its trace context, and the Span: nil if the trace is not recorded.
-	// h is the caller's, and not kept.
+	// Begin starts a span for h, whose fields are all set except the result. It returns the event to send, with the new trace
+	// context, and the Span, which is nil if the trace is not recorded. It must not retain h.
 	Begin(h *flow.Hop) (*event.Event, Span)
 }
 
-// Span is a hop under way.
+// Span is the trace span of a hop in progress.
 type Span interface {
-	// Then begins the span of the next hop in the same pod. Its context is Trace.Next of this span's.
+	// Then starts the span of the next hop in the same pod. The new trace context is derived from this span's with Trace.Next.
 	Then(h *flow.Hop) Span
 	// End reports the hop's result. It is called once, and last.
 	End(h *flow.Hop)
 }
 
-// BeginHop has the Tracer begin a span for h.
+// BeginHop starts a span for h if there is a Tracer.
 func (eng *Engine) BeginHop(h *flow.Hop) (s Span) {
 	if eng.Tracer != nil {
 		h.Event, s = eng.Tracer.Begin(h)
@@ -44,8 +41,7 @@ func (eng *Engine) EndHop(h *flow.Hop, s Span) {
 	}
 }
 
-// UnderWay is an attempt that has begun and is not over: the event is at its destination, or waits
-// for a place there. Its fields match the Hop that it becomes.
+// UnderWay describes an attempt that is in flight, or queued for a slot at its destination. Its fields match those of flow.Hop.
 type UnderWay struct {
 	Leg          flow.Leg
 	Travel       flow.Travel
@@ -57,34 +53,31 @@ type UnderWay struct {
 	Began        *flow.Trail
 	Attempt      int
 	Start        time.Time
-	// Called is when the destination had a place for the event, and was called; zero: it has none yet.
+	// Called is when the request was sent. It is zero while the attempt waits for a slot.
 	Called time.Time
-	// Timeout ends the attempt that long after Called; 0: nothing does.
+	// Timeout limits the attempt, counting from Called. 0 means no limit.
 	Timeout time.Duration
-	// Steps is how many steps a pod may run in this attempt, of which the Subscription's is the first. 0: it is
-	// called by itself.
+	// Steps is how many steps a pod may run in this attempt, starting with Subscription. It is 0 for a direct call.
 	Steps int
-	// Record is the UID of the subscription in whose log the event is stored meanwhile. Due is since when the event
-	// is due there.
+	// Record is the UID of the subscription whose log holds the event during the attempt. Due is when the event became due there.
 	Record string
 	Due    time.Time
 
-	identity string // of the step that is called
+	identity string // the called step's identity: see flow.Step.Identity
 }
 
-// attempts lists the attempts under way. The tasks are the elements of the lists: an attempt takes
-// no memory of its own.
+// attempts is a sharded list of the attempts in flight. The list nodes are embedded in the tasks, so adding one does not allocate.
 type attempts struct {
 	shards [16]struct {
 		mu    sync.Mutex
 		first *attemptInFlight
-		_     [48]byte // no two shards are in one line of a processor's cache
+		_     [48]byte // padding against false sharing
 	}
 }
 
 type attemptInFlight struct {
 	UnderWay
-	called         atomic.Int64 // Unix time in nanoseconds: Called
+	called         atomic.Int64 // UnderWay.Called, in Unix nanoseconds
 	shard          uint32
 	listed         bool
 	previous, next *attemptInFlight
@@ -119,9 +112,8 @@ func (a *attempts) remove(one *attemptInFlight) {
 	one.listed, one.previous, one.next = false, nil, nil
 }
 
-// UnderWay calls f for each attempt that is under way. f must be quick, must not call the
-// Engine, and must not keep the values behind the pointers. An attempt that ends meanwhile was
-// told to the Observer before.
+// UnderWay calls f for each attempt in flight. f must be quick, must not call the Engine, and must not retain any pointer that it
+// receives. An attempt is reported to the Observer before it disappears from this list.
 func (eng *Engine) UnderWay(f func(*UnderWay)) {
 	for i := range eng.attempts.shards {
 		p := &eng.attempts.shards[i]
@@ -137,17 +129,17 @@ func (eng *Engine) UnderWay(f func(*UnderWay)) {
 	}
 }
 
-// reporter is the component of a task that makes its hops known.
+// reporter is the component of a task that reports its hops.
 type reporter struct {
 	r  *runner
 	at *LegState
 	in *input
 
-	hop      flow.Hop         // the hop under way
-	inFlight attemptInFlight  // likewise, for Engine.UnderWay
-	spilled  flow.SpillReason // why the event was given back in mid-chain, until it has gone on
-	began    *flow.Trail      // tasks of a workflow that no hop has told of
-	emitting string           // the task of a workflow whose event is being stored
+	hop      flow.Hop         // the current hop
+	inFlight attemptInFlight  // the current hop's entry in Engine.attempts
+	spilled  flow.SpillReason // why the chain was interrupted; cleared once the event moves on
+	began    *flow.Trail      // workflow tasks that have started but are not yet reported
+	emitting string           // the workflow task whose emitted event is being stored
 	notes    Notes            // nil unless a run is recorded
 }
 
@@ -170,7 +162,7 @@ func (rep *reporter) write(s *flow.Step, leg flow.Leg, log string, e *event.Even
 	return h
 }
 
-// begins notes that the attempt h is under way; steps is UnderWay.Steps. The task ends it with ends.
+// begins lists h as an attempt in flight, until ends is called. steps is the value for UnderWay.Steps.
 func (rep *reporter) begins(h *flow.Hop, timeout time.Duration, steps int) {
 	u := &rep.inFlight
 	u.UnderWay = UnderWay{
@@ -185,10 +177,10 @@ func (rep *reporter) begins(h *flow.Hop, timeout time.Duration, steps int) {
 	rep.r.eng.attempts.add(u)
 }
 
-// ends ends the attempt that begins has noted.
+// ends removes the current attempt from the in-flight list.
 func (rep *reporter) ends() { rep.r.eng.attempts.remove(&rep.inFlight) }
 
-// taskBegins notes a task for the run's next hop.
+// taskBegins records that a workflow task has started. The next hop reports it.
 func (rep *reporter) taskBegins(task string) {
 	if rep.began == nil {
 		rep.began = new(flow.Trail)
@@ -196,23 +188,23 @@ func (rep *reporter) taskBegins(task string) {
 	rep.began.Add(task)
 }
 
-// takeBegan returns the tasks that no hop has told of.
+// takeBegan returns and clears the workflow tasks that are not yet reported.
 func (rep *reporter) takeBegan() (began *flow.Trail) {
 	began, rep.began = rep.began, nil
 	return began
 }
 
-// nameTasks completes a hop of a workflow.
+// nameTasks fills in the workflow task names of h.
 func (rep *reporter) nameTasks(h *flow.Hop) {
 	if h.Task = rep.emitting; h.Task != "" {
-		return // an emitted event has a way of its own
+		return // an emitted event has its own timeline
 	}
 	if h.Began = rep.takeBegan(); h.Leg == flow.ToDeadLetter || h.Leg != flow.ToStep && h.Event.Type == flow.StoredRunType {
 		h.Task = FirstTask(flow.TasksOf(h.Event))
 	}
 }
 
-// FirstTask returns the first of some paths of tasks, or "".
+// FirstTask returns tasks[0], or "" if tasks is empty.
 func FirstTask(tasks []string) string {
 	if len(tasks) == 0 {
 		return ""

@@ -14,34 +14,33 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// On an ordered channel, once an event has to wait, later events of the same key wait behind it.
-// All waiting events are in one side log, so that the events of other keys go on:
+// order preserves per-key ordering: once an event has to wait, later events with the same key queue behind it. All waiting events
+// move to one side log, so that other keys are not blocked:
 //
 //	ns/c                        ... a4 b1 a3       b1 goes on, a3 and a4 go behind a2
 //	ns/c//<uid>/retry-ordered   c2 a2 c1 a1        a1 and c1 failed, and are due at some time
 //
-// Only the process that gets the records of the channel's log reads the side log, as it has to know which
-// keys have a queue. Whenever the first event of some key is due, it reads the side log once through.
-// That event goes on, and so do the events behind it; all others are stored again at the end.
+// Only the leader, the process that receives the channel's records, reads the side log, because it must know which keys have a
+// queue. Whenever the first event of a key is due, the leader scans the side log. It delivers that event and the ones queued
+// behind it, and appends all others to the side log again.
 //
-// A process that takes over does not know the queues. It first reads the side log once through, and
-// nothing that has a key goes on before.
+// A new leader first scans the side log to rebuild the queues. It delivers no event with a key until then.
 type order struct {
-	main    *runner // of the channel's log, or of a partition of it
-	purpose string  // of the side log
-	// leader is its subscription, if that is a backend.Leader.
+	main    *runner // reads the channel's log, or one partition of it
+	purpose string  // the last part of the side log's name
+	// leader is main's subscription, if it implements backend.Leader.
 	leader atomic.Pointer[backend.Leader]
-	side   atomic.Pointer[runner] // of the side log
+	side   atomic.Pointer[runner] // reads the side log
 	// lostAt is when this process lost the leadership, in Unix nanoseconds; 0 while it leads.
 	lostAt atomic.Int64
 
-	asking sync.Mutex // held while the backend is asked whether there are any queues
+	loading sync.Mutex // held by the task that is loading the queues
 
 	mu        sync.Mutex
-	changed   sync.Cond  // storing is 0, or replacing has ended
-	storing   int        // events that are being stored with their numbers
-	replacing bool       // the queues, as soon as storing is 0
-	keyQueues *keyQueues // nil: not known
+	changed   sync.Cond  // signalled when storing drops to 0 or replacing is cleared
+	storing   int        // the number of tasks between begin and end
+	replacing bool       // true while replace is running
+	keyQueues *keyQueues // nil until loaded
 }
 
 func newOrder(main *runner, purpose string) *order {
@@ -51,32 +50,31 @@ func newOrder(main *runner, purpose string) *order {
 }
 
 const (
-	// leaderPollInterval is how often this process checks whether it is the one to read the side log, and
-	// rescanInterval how often it checks whether others have stored something there.
+	// leaderPollInterval is how often a process checks whether it has become the leader. rescanInterval is how often the leader
+	// checks whether other processes have written to the side log.
 	leaderPollInterval = 10 * time.Second
 	rescanInterval     = 5 * time.Minute
-	// letGoAfter is how long this process may keep another one from getting the records.
-	letGoAfter = 2 * time.Second
+	// yieldAfter is how long a former leader may keep its records, and so block the new leader.
+	yieldAfter = 2 * time.Second
 	// readPause is how long the reader waits for a record before it asks the backend whether there are any.
 	readPause = time.Second
 	// linger is how long the side log stays open when nothing there is due soon.
 	linger = 5 * time.Second
-	// After a reading, the side log rests readRest times as long as was spent on records that were only stored again.
-	// Each of those counts for minReadCost at least.
+	// After a scan, the reader pauses readRest times as long as it spent requeueing records, counting at least minReadCost for each.
 	readRest    = 3
 	minReadCost = 50 * time.Microsecond
 )
 
 var (
-	// ErrNotOurs: another process gets the records of the channel's log.
+	// ErrNotOurs means that another process is the leader for the channel's log.
 	ErrNotOurs = errors.New("another process gets the records of its log")
-	// errReopen: a subscription is closed and opened again, so that the records given back come again.
+	// errReopen makes a runner resubscribe, so that its unacked records are redelivered.
 	errReopen = errors.New("some events have to be read again")
 )
 
 func (o *order) log() string { return backend.SideLog(o.main.log, o.main.uid, o.purpose) }
 
-// opened sets the subscription to the channel's log; nil once it is closed.
+// opened records the current subscription to the channel's log. Pass nil when it is closed.
 func (o *order) opened(sub backend.Subscription) {
 	o.leader.Store(nil)
 	if l, ok := sub.(backend.Leader); ok {
@@ -84,8 +82,7 @@ func (o *order) opened(sub backend.Subscription) {
 	}
 }
 
-// term returns this process's term as leader, or 0 if another process leads. known is false if the
-// backend cannot tell.
+// term returns this process's leadership term, or 0 if another process leads. known is false if the backend cannot tell.
 func (o *order) term() (term uint64, known bool) {
 	if l := o.leader.Load(); l != nil {
 		return (*l).Term()
@@ -93,9 +90,8 @@ func (o *order) term() (term uint64, known bool) {
 	return 0, false
 }
 
-// able reports whether events with a key can wait in the side log, which needs a backend that
-// reports the leader.
-func (o *order) able() bool {
+// usable reports whether events with a key can wait in the side log. That requires a backend that reports the leader.
+func (o *order) usable() bool {
 	if o == nil {
 		return false
 	}
@@ -108,7 +104,7 @@ func (o *order) holds(l *keyQueues) bool {
 	return term != 0 && l.term == term
 }
 
-// begin returns the queues if they are ours and known, and keeps them until end is called.
+// begin returns the queues and pins them until end is called. It returns nil unless they are loaded and this process leads.
 func (o *order) begin() *keyQueues {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -119,7 +115,7 @@ func (o *order) begin() *keyQueues {
 	return nil
 }
 
-// beginFor is begin for a task of r.
+// beginFor is like begin, for a task of runner r. The side log's runner may use the queues while they are still loading.
 func (o *order) beginFor(r *runner) *keyQueues {
 	if !r.sideLog {
 		return o.begin()
@@ -165,8 +161,7 @@ func (o *order) replace(f func(*keyQueues) *keyQueues) {
 	l = f(l)
 }
 
-// await is beginFor, but waits until the queues are known. If it returns nil, r's received records
-// are to be given back.
+// await is like beginFor, but waits until the queues are loaded. If it returns nil, r must return its records to the broker.
 func (o *order) await(r *runner) *keyQueues {
 	backoff := sleep.Backoff{First: time.Millisecond, Max: subscribePause}
 	for r.session.Err() == nil {
@@ -174,28 +169,28 @@ func (o *order) await(r *runner) *keyQueues {
 			return l
 		}
 		if o.main.eng.Sides.IsShut() {
-			return nil // nobody reads the side log now: see enterKeyQueue
+			return nil // side logs are disabled, so the queues would never load: see enterKeyQueue
 		}
-		if !o.ask(r.session) {
+		if !o.tryLoad(r.session) {
 			backoff.Wait(r.session)
 		}
 	}
 	return nil
 }
 
-// ask has the queues be learnt, unless another task does. It reports whether they are known now.
-func (o *order) ask(ctx context.Context) bool {
-	if !o.asking.TryLock() {
+// tryLoad starts loading the queues, unless another task is doing so. It reports whether they are fully loaded.
+func (o *order) tryLoad(ctx context.Context) bool {
+	if !o.loading.TryLock() {
 		return false
 	}
-	defer o.asking.Unlock()
-	l, err := o.learn(ctx)
-	o.letGo(err)
+	defer o.loading.Unlock()
+	l, err := o.load(ctx)
+	o.yieldToLeader(err)
 	return err == nil && l.known.Load()
 }
 
-// learn returns the queues, which may have to be read from the side log before they are known.
-func (o *order) learn(ctx context.Context) (*keyQueues, error) {
+// load returns the queues for the current term. If they have to be rebuilt, it starts a scan of the side log without waiting for it.
+func (o *order) load(ctx context.Context) (*keyQueues, error) {
 	term, _ := o.term()
 	if term == 0 {
 		return nil, ErrNotOurs
@@ -242,25 +237,25 @@ func (o *order) forget(l *keyQueues) {
 	})
 }
 
-// letGo closes the subscription to the channel's log, and opens it again, if another process is to
-// get the records: the new leader may have to wait until this process has given back its records.
-func (o *order) letGo(err error) {
+// yieldToLeader resubscribes to the channel's log once err has been ErrNotOurs for yieldAfter. That releases this process's
+// unacked records, which the new leader may be waiting for.
+func (o *order) yieldToLeader(err error) {
 	if !errors.Is(err, ErrNotOurs) {
 		o.lostAt.Store(0)
 		return
 	}
 	now := time.Now().UnixNano()
-	if o.lostAt.CompareAndSwap(0, now) || now-o.lostAt.Load() < int64(letGoAfter) {
+	if o.lostAt.CompareAndSwap(0, now) || now-o.lostAt.Load() < int64(yieldAfter) {
 		return
 	}
-	// While the backend is away it is nobody's turn, and the subscription mends itself.
+	// Resubscribe only if the backend is reachable. During an outage there is no leader, and the subscription recovers by itself.
 	if _, err := o.main.eng.Backend.Lag(o.main.fetch, o.main.source, o.main.uid); err == nil {
 		o.lostAt.Store(0)
 		o.main.reopen()
 	}
 }
 
-// wake makes the side log be read if an event there may be due.
+// wake wakes the side log's runner to check for due events.
 func (o *order) wake() {
 	if side := o.side.Load(); side != nil {
 		side.mayBeDue.Store(true)
@@ -268,8 +263,8 @@ func (o *order) wake() {
 	}
 }
 
-// HurryOrders has each side log with queues be read once more, so that cancelled events leave it, and their keys go on.
-// A cancellation does not say where its run is by now.
+// HurryOrders rescans the ordered side logs, so that cancelled events are removed and stop blocking their keys. It scans all of
+// them, because a cancellation does not say where its run is now.
 func (eng *Engine) HurryOrders() {
 	eng.mu.Lock()
 	defer eng.mu.Unlock()
@@ -286,20 +281,19 @@ func (o *order) hurry() {
 	o.mu.Lock()
 	l := o.keyQueues
 	o.mu.Unlock()
-	if l != nil { // else the side log is yet to be read
+	if l != nil { // without queues, the first scan is still to come
 		l.hurry()
 		o.wake()
 	}
 }
 
-// keyTasks runs the tasks of one key one after the other, in the order in which they entered, and
-// tasks of different keys side by side. Events that wait for long are not here: see order.
+// keyTasks runs tasks with the same key one at a time, in arrival order. Long waits are handled by type order instead.
 type keyTasks struct {
 	mu      sync.Mutex
-	waiting map[string][]*task // present: a task of that key runs
+	waiting map[string][]*task // a key is present while one of its tasks runs
 }
 
-// enter reports whether t may run now; if not, a later leave returns it.
+// enter reports whether t may run now. If not, t is queued, and a later call to leave returns it.
 func (k *keyTasks) enter(key string, t *task) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -328,17 +322,17 @@ func (k *keyTasks) leave(key string) *task {
 	return q[0]
 }
 
-// enterKeyQueue lets an event with a key go on if none of its key waits. Otherwise it puts it behind
-// them, or gives it back, and returns how the task ends.
+// enterKeyQueue returns ended == false if no earlier event with the same key is waiting. Otherwise it queues the event in the
+// side log, or leaves it for redelivery, and returns the task's ending.
 func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 	r := t.r
 	switch {
 	case r.session.Err() != nil:
-		return flow.GivenBack, true // as the previous event of its key may have been given back
-	case !r.sideLog && (!r.order.able() || r.eng.Sides.IsShut()):
+		return flow.GivenBack, true // the previous event of this key may be awaiting redelivery
+	case !r.sideLog && (!r.order.usable() || r.eng.Sides.IsShut()):
 		return 0, false
 	case r.sideLog && r.isCancelled(t.in.head):
-		return 0, false // it need not wait for its turn, as no step gets it
+		return 0, false // a cancelled event reaches no step, so its order does not matter
 	}
 	for pauses := 1; ; pauses++ {
 		l := r.order.await(r)
@@ -350,37 +344,37 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 			return 0, false
 		}
 		if errors.Is(err, sidelog.ErrBesideOlderRelease) && !r.sideLog {
-			return 0, false // an older program would not wait either
+			return 0, false // the older release would not wait either
 		}
 		if err == nil {
 			t.queue.requeued = r.sideLog
 			return flow.SetAside, true
 		}
 		r.countStuck(t, true)
-		sleep.For(r.session, StuckPause(pauses, sideLogAgain))
+		sleep.For(r.session, StuckPause(pauses, sideLogRetryInterval))
 		r.countStuck(t, false)
 	}
 }
 
-// queueEntry is the component of a task that stands for its event in the queue of the event's key.
+// queueEntry is the component of a task that manages the event's entry in its key's queue.
 type queueEntry struct {
 	r   *runner
 	in  *input
 	out *writer
 
-	number   uint64 // of the event in the queue, if it has one: see order
-	queued   bool   // it is in the side log now
+	number   uint64 // the event's sequence number, or 0 if it has none
+	queued   bool   // this task has stored the event in the side log
 	requeued bool   // the record was appended to the same side log again
 }
 
-// IsCancelled reports whether the run of an event for the subscription of r is cancelled.
+// isCancelled reports whether e, an event for r's subscription, belongs to a cancelled run.
 func (r *runner) isCancelled(e *event.Event) bool {
 	eng := r.eng
 	s := eng.Tables.Current().Step(r.uid)
 	return s != nil && eng.hooks.Cancellations.IsCancelled(s, e)
 }
 
-// enter stores the event behind the others of its key, unless it is the first. It ends the hold on l.
+// enter stores the event behind the others of its key, unless it is the first. It calls order.end to unpin l.
 func (q *queueEntry) enter(l *keyQueues) (first bool, err error) {
 	defer q.r.order.end()
 	rank := q.rankIn(l)
@@ -400,7 +394,7 @@ func (q *queueEntry) rankIn(l *keyQueues) keyRank {
 	return rankBehind
 }
 
-// storeLast stores the event as it came, at the end of the side log.
+// storeLast appends the event, unchanged, to the side log.
 func (q *queueEntry) storeLast(l *keyQueues) error {
 	v := q.r.eng.Tables.Hold()
 	defer v.Release()
@@ -416,7 +410,7 @@ func (q *queueEntry) storeLast(l *keyQueues) error {
 	return err
 }
 
-// storeFirst stores an event that the others of its key have to wait for.
+// storeFirst stores an event at the head of its key's queue, so that later events with that key wait for it.
 func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Progress) error {
 	o := q.r.order
 	l := o.beginFor(q.r)
@@ -425,7 +419,7 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 			q.r.reopen() // the new leader has to read all of the side log
 		}
 		if term, _ := o.term(); term == 0 {
-			o.letGo(ErrNotOurs)
+			o.yieldToLeader(ErrNotOurs)
 		}
 		return ErrNotOurs
 	}
@@ -433,7 +427,7 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 	q.number = l.put(q.in.rec.Key, q.number, p.Tried.NotBefore)
 	err := q.storeInQueue(s, l, e, answer, p)
 	switch {
-	case err == nil && q.r.isCancelled(e): // just now: the reading for that may have missed it
+	case err == nil && q.r.isCancelled(e): // the scan triggered by the cancellation may have missed this record
 		o.hurry()
 	case err == nil:
 		o.wake()
@@ -448,13 +442,13 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 func (q *queueEntry) storeInQueue(s *flow.Step, l *keyQueues, e, answer *event.Event, p *flow.Progress) error {
 	err := q.out.storeInSideLog(s, q.r.order.purpose, e, answer, p, l.header(q.number))
 	if err == nil && !q.r.order.holds(l) {
-		return ErrNotOurs // the new leader may have read the queues already: the record stays
+		return ErrNotOurs // do not ack the original: the new leader's scan may have missed the new record
 	}
 	q.queued = err == nil
 	return err
 }
 
-// leaveQueue is called with how a task ends.
+// leaveQueue updates the key's queue after the task has ended with e.
 func (q *queueEntry) leaveQueue(e flow.Ending) {
 	r, key := q.r, q.in.rec.Key
 	switch {

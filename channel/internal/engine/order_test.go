@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// idleEngine has an empty table, and no goroutine.
+// idleEngine returns an Engine with an empty table and no goroutines.
 func idleEngine(t *testing.T) *Engine {
 	t.Helper()
 	eng, err := New(Config{Backend: membackend.New(membackend.Options{}), Key: make([]byte, flow.MinKey), Budget: budget.New(DefaultBudget)})
@@ -24,7 +24,7 @@ func idleEngine(t *testing.T) *Engine {
 	return eng
 }
 
-// While the subscription to the channel's log is being opened again nobody knows whose turn it is.
+// While the runner resubscribes to the channel's log, the leader is unknown, so waiting events must not proceed.
 func TestNothingThatWaitsGoesOnWhileTheLogIsNotRead(t *testing.T) {
 	main := &runner{log: "ns/c", source: "ns/c", keyTasks: new(keyTasks)}
 	main.order = newOrder(main, sidelog.Queues(0))
@@ -36,7 +36,7 @@ func TestNothingThatWaitsGoesOnWhileTheLogIsNotRead(t *testing.T) {
 	}
 }
 
-// A runner that is woken again and again before its time has one timer all the same.
+// Waking a runner early, many times, must not leak timers.
 func TestARunnerThatSleepsHasOneTimer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var woken atomic.Int64
@@ -54,12 +54,12 @@ func TestARunnerThatSleepsHasOneTimer(t *testing.T) {
 	})
 }
 
-// leading is a subscription that gets all records, for ever.
+// leading is a fake subscription that is always the leader.
 type leading struct{ backend.Leader }
 
 func (leading) Term() (uint64, bool) { return 1, true }
 
-// A slow backend may keep the queues from being replaced for seconds.
+// With a slow backend, replacing the queues can take seconds.
 func TestWhoeverNeedsTheQueuesSleepsUntilTheyAreReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		main := &runner{eng: idleEngine(t), log: "ns/c", source: "ns/c", session: t.Context()}

@@ -9,12 +9,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// How the side log of an ordered subscription is read: see order.
+// This file scans the side log of an ordered subscription: see type order.
 
 // prepare returns an error if there is no reason to read the side log now.
 func (o *order) prepare(side *runner) error {
 	side.mayBeDue.Store(false)
-	l, err := o.learn(side.fetch)
+	l, err := o.load(side.fetch)
 	side.due = time.Now().Add(leaderPollInterval)
 	if errors.Is(err, errReopen) {
 		return err
@@ -32,22 +32,21 @@ func (o *order) prepare(side *runner) error {
 	return nil
 }
 
-// reading is how far the side log was read, from its beginning to its end.
-type reading struct {
-	began time.Time
-	of    int // records
-	left  int
-	term  uint64 // of the subscription to the side log, while the queues are not known; 0: it has several
-	met   bool   // a record has come, so that term is known
-	empty bool   // there was nothing left, not even copies of events that are done
+// scan is the progress of one pass through the side log.
+type scan struct {
+	began   time.Time
+	total   int // the total number of records to read
+	left    int
+	term    uint64 // the side log subscription's term while the queues load; 0 if it has no single term
+	hasTerm bool   // true once the first record has set term
+	empty   bool   // the side log was empty, without even duplicates of finished events
 }
 
-// read takes records of the side log until there is an error.
+// read receives records from the side log and starts their tasks, until an error occurs.
 func (o *order) read(side *runner) error {
 	l := side.keyQueues
-	var at reading
-	// The window may stay full for as long as an event waits in memory, and a new leader cannot begin
-	// until this process has left the side log.
+	var at scan
+	// Keep checking the leadership while the window is full, which can last long. A new leader cannot start until we unsubscribe.
 	checkTerm := time.NewTicker(readPause)
 	defer checkTerm.Stop()
 	for {
@@ -73,7 +72,7 @@ func (o *order) read(side *runner) error {
 			if side.session.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
 				return err
 			}
-			if err := o.silence(side, &at); err != nil {
+			if err := o.checkIdle(side, &at); err != nil {
 				return err
 			}
 			continue
@@ -81,7 +80,7 @@ func (o *order) read(side *runner) error {
 		at.left, at.empty = at.left-1, false
 		number, own := l.enter(&rec.Record)
 		if !l.known.Load() {
-			o.approach(side, &at, own)
+			o.trackLoading(side, &at, own)
 		}
 		if err := side.begin(rec, number); err != nil {
 			return err
@@ -89,31 +88,30 @@ func (o *order) read(side *runner) error {
 	}
 }
 
-// approach is called with each record until the queues are known. They are known once a record
-// comes that was stored after the reading began. While the side log moves to another backend, older
-// records may follow that record, so the reading then begins again.
-func (o *order) approach(side *runner, at *reading, own bool) {
+// trackLoading is called for each record while the queues load. Loading is complete when a record written during this scan is
+// read back. If the side log is moving to another backend, older records may still follow, so the scan starts over.
+func (o *order) trackLoading(side *runner, at *scan, own bool) {
 	term := uint64(1)
 	if sub, ok := side.sub.(backend.Leader); ok {
 		term, _ = sub.Term()
 	}
-	if !at.met {
-		at.term, at.met = term, true
+	if !at.hasTerm {
+		at.term, at.hasTerm = term, true
 	}
 	switch {
 	case !own:
 	case term == 0 || term != at.term:
 		at.term = term
 		side.keyQueues.relabel(o.main.eng.Nonces.Next())
-		sleep.For(side.session, subscribePause) // each reading stores all records again
+		sleep.For(side.session, subscribePause) // slow down, because each scan rewrites every record
 	default:
 		side.keyQueues.known.Store(true)
 		at.left = 0
 	}
 }
 
-// silence finds out why no record comes.
-func (o *order) silence(side *runner, at *reading) error {
+// checkIdle is called when Receive times out. It ends the scan if the side log is empty.
+func (o *order) checkIdle(side *runner, at *scan) error {
 	lag, err := o.main.eng.Backend.Lag(side.session, o.log(), side.uid)
 	if err != nil || lag.Records > 0 {
 		return backend.IgnoreNotFound(err)
@@ -121,7 +119,7 @@ func (o *order) silence(side *runner, at *reading) error {
 	events, _ := side.keyQueues.left()
 	at.left, at.empty = 0, true
 	if events > 0 && side.keyQueues.known.Load() {
-		o.forget(side.keyQueues) // a process that does not know the queues has taken some
+		o.forget(side.keyQueues) // the queues are stale: another process has consumed some of their events
 		return errReopen
 	}
 	side.keyQueues.known.Store(true)
@@ -129,7 +127,7 @@ func (o *order) silence(side *runner, at *reading) error {
 }
 
 // awaitDue waits until there is a reason to read the side log once more.
-func (o *order) awaitDue(side *runner, last *reading) error {
+func (o *order) awaitDue(side *runner, last *scan) error {
 	l := side.keyQueues
 	if l.survey(last.began) {
 		o.forget(l)
@@ -141,9 +139,9 @@ func (o *order) awaitDue(side *runner, last *reading) error {
 	}
 	began := time.Now()
 	next := began
-	if moved := l.moved.Load(); last.of > 0 {
+	if moved := l.moved.Load(); last.total > 0 {
 		took := max(next.Sub(last.began), time.Duration(moved)*minReadCost)
-		next = next.Add(time.Duration(readRest * float64(took) * float64(moved) / float64(last.of)))
+		next = next.Add(time.Duration(readRest * float64(took) * float64(moved) / float64(last.total)))
 	}
 	for {
 		events, first := l.left()
@@ -156,8 +154,8 @@ func (o *order) awaitDue(side *runner, last *reading) error {
 		case !o.holds(l):
 			return ErrNotOurs
 		case events > 0 && pause <= 0:
-			*last = reading{began: time.Now(), of: events, left: events}
-			l.beginReading()
+			*last = scan{began: time.Now(), total: events, left: events}
+			l.beginScan()
 			return nil
 		case pause > maxHold && side.inFlight.Load() == 0 && time.Since(began) >= linger:
 			side.due = time.Now().Add(min(pause, leaderPollInterval))

@@ -8,65 +8,65 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// Outcome is what the work of a leg reports. route.go makes the next leg of it.
+// Outcome is the result of running one leg. task.route chooses the next leg from it.
 type Outcome struct {
 	Verdict Verdict
-	// Step and Position say where the event is now, if the work has taken it elsewhere. The verdict is about that step.
+	// Step and Position are set if the leg moved the event to another step. Verdict then refers to that step.
 	Step     *flow.Step
 	Position Position
-	// Earlier: the step got the event a while ago, and its flow may have been edited since.
+	// Earlier means that the step received the event some time ago, so the flow may have been edited since.
 	Earlier bool
-	// Unrepeatable: a step was called that must not run twice.
+	// Unrepeatable means that the leg called a step that must not run twice.
 	Unrepeatable bool
 
 	Answer   *event.Event
-	Unusable *egress.Result // the step has succeeded, but with no valid answer
+	Unusable *egress.Result // set if the step succeeded but its answer is invalid
 	Failure  *Failure
 	Retry    *Retry
 	Detour   Detour
 	action   action
 }
 
-// Verdict says how the work of a leg has ended.
+// Verdict says how a leg ended.
 type Verdict uint8
 
-// The verdicts.
+// The values of Verdict.
 const (
-	Undecided      Verdict = iota // the leg is still to be done
-	Moved                         // the event has another Position, and the checks are asked again
-	Answered                      // the step is through with the event; Answer may be nil
-	AttemptFailed                 // Retry counts the attempt
-	Failed                        // for good; Answer is set if a redrive is to begin with it
-	PayloadLost                   // the dead letter has to go without its data
-	MustBeStored                  // the event cannot go on from memory
-	Delayed                       // the event has a time at which it is due
-	CannotBeStored                // it is too large for its step's log
+	Undecided      Verdict = iota // the leg has yet to run
+	Moved                         // the event has a new Position, so the checks run again
+	Answered                      // the step succeeded; Answer may be nil
+	AttemptFailed                 // one attempt failed; Retry has the details
+	Failed                        // the event failed permanently; a redrive resumes from Answer, if set
+	PayloadLost                   // the dead letter must be sent without its data
+	MustBeStored                  // the event must be stored in its step's log before it continues
+	Delayed                       // the event is scheduled for a later time
+	CannotBeStored                // the event is too large for its step's log
 	AnswerIsBack                  // a pod could not hand the answer to the next step
-	StepMoved                     // an edit has given the step another subscription, and the record stays where it is
-	InputNotKept                  // the event is needed, and has to be made anew
+	StepMoved                     // an edit moved the step to another subscription; the record is not moved
+	InputNotKept                  // the step's input is needed but was not kept, so the chain runs again
 	StepGone                      // the step or its join has left the table
-	ChannelMissing                // the channel that the answer is for may come with the next table
-	StoreAway                     // the payload store is away, or a channel has no room
-	OthersAway                    // something else has to come first
+	ChannelMissing                // the reply channel does not exist, but may appear in the next table
+	StoreAway                     // the payload store is unavailable, or a channel is full
+	OthersAway                    // the event waits for something else, such as a new table or a duplicate's call
 	BackendAway
 	MustDetour // a subsystem has work to do first, such as handing a part to its join
-	DetourDone // the leg follows now
+	DetourDone // the detour has finished, so the leg can run
 	LeaseTaken // Detour is a Lease, which the task holds from now on
 	LeaseLost  // another process has taken over
-	Dropped    // somebody has ended the wait by hand, with its event
-	Cancelled  // somebody has cancelled the run
-	Acted      // action says how the task waits or ends
+	Dropped    // an operator ended the wait and dropped its event
+	Cancelled  // the run was cancelled
+	Acted      // Outcome.action says how the task waits or ends
 )
 
 // AnsweredWith is the outcome of a step that has answered with e, which may be nil.
 func AnsweredWith(e *event.Event) Outcome { return Outcome{Verdict: Answered, Answer: e} }
 
-// FailedAt is the outcome of an event that has failed for good at dest; "": at its step.
+// FailedAt returns the outcome of a permanent failure at the URL dest. An empty dest means the step itself.
 func FailedAt(dest string, res egress.Result) Outcome {
 	return Outcome{Verdict: Failed, Failure: &Failure{Dest: dest, Result: res}}
 }
 
-// RefusedAt is the failure of an event that dest will never take. status is the HTTP status that fits, or 0.
+// RefusedAt returns a permanent failure for an event that dest can never accept. status is the closest HTTP status, or 0.
 func RefusedAt(dest string, status int, why error) Outcome {
 	return FailedAt(dest, egress.Result{Status: status, Body: []byte(why.Error()), Attempts: 1, Err: why})
 }
@@ -82,7 +82,7 @@ func waitFor(a action) Outcome {
 	return Outcome{Verdict: Acted, action: a}
 }
 
-// At returns o as the outcome of an event that has come to s.
+// At returns a copy of o that moves the event to position p at step s.
 func (o Outcome) At(s *flow.Step, p Position) Outcome {
 	o.Step, o.Position = s, p
 	return o
@@ -90,10 +90,10 @@ func (o Outcome) At(s *flow.Step, p Position) Outcome {
 
 // Failure is why an event is to be dead-lettered.
 type Failure struct {
-	Dest   string // the URL that failed; "": the step's
-	Task   string // of a workflow
+	Dest   string // the URL that failed; "" means the step's own
+	Task   string // the workflow task that failed, if any
 	Result egress.Result
-	// Unsealed: the event says that it is a stored run, and is none of ours. So it names no task.
+	// Unsealed means that the event claims to be a stored workflow run but lacks our signature, so its task names are dropped.
 	Unsealed bool
 
 	letter *event.Event
@@ -104,15 +104,15 @@ type action struct {
 	do     verb
 	ending flow.Ending
 	stuck  bool
-	stays  bool // waits for the backend: there is no side log for the event
+	stays  bool // wait in memory, not in a side log, for example because the backend is down
 	wait   time.Duration
-	turnAt *egress.Target // the step whose next turn is waited for, nil for a time
+	turnAt *egress.Target // if set, wait for this target's rate limiter instead of a fixed time
 }
 
 type verb uint8
 
 const (
-	proceed verb = iota // with the leg that task.at names
-	wait                // and then proceed
+	proceed verb = iota // run the leg in task.at
+	wait                // wait, and then proceed
 	end
 )

@@ -9,27 +9,23 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// Nothing fetches for a paused subscription, from its log or its side logs. Its events wait there,
-// and the other subscriptions of the channel go on:
+// A paused subscription reads neither its log nor its side logs. Its events stay there, and other subscriptions are unaffected:
 //
 //	Paused --> runner.suspend: fetches no more, finishes running attempts, stores the progress
 //	           of the other events, and leaves the group
 //	           Step.MayPassTo: chains before it end in its log
 //	resumed -> a new runner
 //
-// A subscription is also treated as paused while another process delivers to it (Subscription.Elsewhere), and
-// while its dead letters fill their room (package letters).
+// A subscription is also treated as paused while another process delivers to it (Subscription.Elsewhere), and while its dead
+// letter storage is full (package letters).
 
-// HeldPurpose is the purpose of the side log into which a move between backends carries a paused
-// subscription's events. It is read when the subscription resumes.
+// HeldPurpose names the side log that receives a paused subscription's events during a move between backends. It is read on resume.
 const HeldPurpose = sidelog.Paused
 
-// errPaused ends the wait for a place at a step that is paused meanwhile. It wraps ErrStopped, so that observers count
-// no failure.
+// errPaused cancels the wait for a slot when the step is paused. It wraps ErrStopped, so that observers do not count a failure.
 var errPaused = fmt.Errorf("its step is paused, or another process calls it: %w", ErrStopped)
 
-// suspend ends a runner whose subscription is paused, or goes to another process. It is called with
-// eng.mu held.
+// suspend gracefully stops a runner whose subscription is paused or reassigned to another process. eng.mu must be held.
 func (r *runner) suspend() {
 	if r.suspended.Swap(true) {
 		return
@@ -42,8 +38,7 @@ func (r *runner) suspend() {
 	}
 }
 
-// pauseFull pauses a subscription whose dead letters fill their room. If why is nil, the subscription goes
-// on.
+// pauseFull pauses a subscription whose dead letter storage is full, or resumes it if why is nil.
 func (eng *Engine) pauseFull(uid string, why *letters.DeadLettersError) error {
 	eng.mu.Lock()
 	defer eng.mu.Unlock()
@@ -57,27 +52,27 @@ func (eng *Engine) pauseFull(uid string, why *letters.DeadLettersError) error {
 		eng.full[uid] = why
 	}
 	if eng.Tables.Current().Step(uid) == nil {
-		return nil // the pause counts from the next table that has the step
+		return nil // the pause takes effect with the next table that contains the step
 	}
 	_, err := eng.apply(eng.Tables.Current().Table())
 	return err
 }
 
-// pausedAgain is how soon a chain that cannot be stored before a paused step checks that step again.
-const pausedAgain = 10 * time.Second
+// pausedPollInterval is how often a task rechecks a paused step if the event cannot be stored in that step's log.
+const pausedPollInterval = 10 * time.Second
 
-// atPausedStep goes on without calling s, which is paused.
+// atPausedStep handles an event that has reached the paused step s, without calling s.
 func (t *task) atPausedStep(s *flow.Step) Outcome {
 	switch {
 	case t.at.uid == t.r.uid:
 		return EndAs(t.endPaused(s))
 	case t.at.Travel == flow.Stored && !t.toOwnLog():
-		return waitFor(action{wait: pausedAgain, stuck: true, stays: true}) // see CannotBeStored
+		return waitFor(action{wait: pausedPollInterval, stuck: true, stays: true}) // the event is too large for the log of s: see CannotBeStored
 	}
 	return Outcome{Verdict: MustBeStored}
 }
 
-// endPaused ends a task at the beginning of its chain, whose step is paused.
+// endPaused ends a task whose first step is paused. It tries to save any failed attempts in a side log.
 func (t *task) endPaused(s *flow.Step) flow.Ending {
 	if !t.at.Tried.None() && t.in.movable(&t.at) && t.storeWaiting(s, time.Until(t.at.Tried.NotBefore)) == nil {
 		return flow.SetAside

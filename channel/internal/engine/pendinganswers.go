@@ -17,20 +17,20 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/payload"
 )
 
-// While the payload store is away, answers for callers wait in a side log. If they waited in their tasks, they would fill the
-// window and stop the flow, and a restart would call the steps again.
+// While the payload store is down, answers for callers wait in a side log. Waiting in memory would fill the window and stall the
+// flow, and a restart would call the steps again.
 
 // answerPause is the time between two attempts to store pending answers.
 const answerPause = 3 * time.Second
 
-// answerWrites says how the attempts of this process to store answers have ended.
+// answerWrites tracks this process's failures to store answers.
 type answerWrites struct {
-	failedAt atomic.Pointer[time.Time] // nil unless the last attempt found the store away
+	failedAt atomic.Pointer[time.Time] // when the last attempt hit an outage; nil after a success
 	probing  atomic.Bool
 	lost     atomic.Uint64
 }
 
-// due returns when a pending answer is tried again. During an outage this keeps most of them at rest in their log.
+// due returns when to retry a pending answer. Each failure postpones all answers, so most stay in their log during an outage.
 func (w *answerWrites) due(rec *backend.Delivery) time.Time {
 	if at := w.failedAt.Load(); at != nil && at.After(rec.Stored) {
 		return at.Add(answerPause)
@@ -61,7 +61,7 @@ func isOutage(err error) bool {
 	return errors.Is(err, event.ErrPayloadUnavailable) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// answerWaits reports whether an answer is to be tried again after an attempt that ended with err. It logs why, or the loss.
+// answerWaits reports whether storing an answer should be retried after err. It logs outages and lost answers.
 func (r *runner) answerWaits(err error) bool {
 	switch {
 	case err == nil:
@@ -79,10 +79,10 @@ func (r *runner) answerWaits(err error) bool {
 	return false
 }
 
-// storeAnswer stores the answer that the task owes, in the payload store or else in a side log. After an error it is called again.
+// storeAnswer writes the caller's answer to the payload store or, failing that, to a side log. It is retried on error.
 func (an *answerer) storeAnswer() error {
 	r, o := an.r, an.owed
-	if o.Answer.Event != nil { // large data fits into no record, and may take longer than putAnswer allows
+	if o.Answer.Event != nil { // store large data first: it does not fit in a record, and may exceed putAnswer's timeout
 		e, err := r.eng.Claims.Rehome(r.work, o.Channel, o.Answer.Event, nil)
 		if r.answerWaits(err) {
 			return err
@@ -117,13 +117,13 @@ func (r *runner) publishPending(rec *backend.Record) error {
 	return r.eng.Sides.Publish(r.work, s, PendingAnswersPurpose, &backend.Record{Header: rec.Header, Data: rec.Data, Dedup: r.eng.Nonces.Next()})
 }
 
-// storePending is all the work of a task whose record is a pending answer. An answer that still has to wait goes to the end of
-// the side log, so that it holds up neither other answers nor a change of the backend.
+// storePending processes a record that holds a pending answer. If the answer still cannot be stored, it is appended to the side
+// log again, so that it blocks neither other answers nor a move to another backend.
 func (t *task) storePending() {
 	r, rec := t.r, &t.in.rec.Record
 	store := func() error {
 		if r.eng.Answers == nil {
-			return event.ErrPayloadUnavailable // it is left for a process that has a payload store
+			return event.ErrPayloadUnavailable // leave the answer for a process that has a payload store
 		}
 		r.eng.Answers.MarkBehind()
 		o, err := DecodePendingAnswer(&r.eng.Codec, rec)
@@ -135,16 +135,16 @@ func (t *task) storePending() {
 		}
 		return r.publishPending(rec)
 	}
-	if t.insist(flow.Completed, store) != flow.GivenBack {
-		_ = t.in.sub.Ack(t.in.rec) // else the answer is stored once more, which does no harm
+	if t.retryWrite(flow.Completed, store) != flow.GivenBack {
+		_ = t.in.sub.Ack(t.in.rec) // if the ack fails, the answer is stored again, which is harmless
 	}
 }
 
-// The record of a pending answer is no event. The data is a note in JSON, and encloses the answer's event, if there is one. A progress header signs
-// the data, as that decides which caller gets the answer. The header also says that the record is due in many years, so
-// dispatchers of stored format 5 leave it alone.
+// A pending answer's record is not a CloudEvent. It holds a pendingNote as JSON, and encloses the answer event, if any. A
+// progress header signs the data, because the data decides which caller gets the answer. The header also sets a due time far in
+// the future, so that dispatchers of stored format 5 leave the record alone.
 
-// PendingAnswersPurpose names the side log. By its prefix every release moves and holds its records as it does delayed events.
+// PendingAnswersPurpose names the side log of pending answers. Its prefix makes every release move and keep them like delayed events.
 const PendingAnswersPurpose = "retry-later-answers"
 
 const pendingHeader = "sidestep-pending-answer"
@@ -152,7 +152,7 @@ const pendingHeader = "sidestep-pending-answer"
 type pendingNote struct {
 	Namespace string           `json:"namespace"`
 	Caller    string           `json:"caller"`
-	Log       string           `json:"log"` // of the channel that owns the answer's payload
+	Log       string           `json:"log"` // the log of the channel that owns the answer's payload
 	Failure   *callers.Failure `json:"failure,omitempty"`
 }
 
@@ -190,7 +190,7 @@ func DecodePendingAnswer(codec *payload.Codec, rec *backend.Record) (_ *callers.
 		return nil, fmt.Errorf("read pending answer: %w", err)
 	}
 	o := &callers.Owed{Caller: flow.Caller{Namespace: n.Namespace, ID: n.Caller}, Answer: callers.Answer{Failure: n.Failure}}
-	if o.Channel = codec.Tables.Current().ByLog(n.Log); o.Channel == nil { // an edit has removed it
+	if o.Channel = codec.Tables.Current().ByLog(n.Log); o.Channel == nil { // an edit has removed the channel
 		namespace, name, _ := strings.Cut(n.Log, "/")
 		o.Channel = &flow.Channel{Namespace: namespace, Name: name}
 	}
@@ -200,7 +200,7 @@ func DecodePendingAnswer(codec *payload.Codec, rec *backend.Record) (_ *callers.
 	return o, err
 }
 
-// pendingSignedAs returns the event that stands for a record in its signature. It has no source, so no sender can have the like signed.
+// pendingSignedAs returns a synthetic event that represents rec for signing. It has no source, so no sender can submit an equal event.
 func pendingSignedAs(rec *backend.Record) *event.Event {
 	return &event.Event{ID: fmt.Sprintf("%x", sha256.Sum256(rec.Data))}
 }

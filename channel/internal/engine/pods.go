@@ -13,69 +13,60 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/payload"
 )
 
-// Pods runs steps that share a pod one after the other, in one exchange with that pod. If it finds
-// no pod for a chain, the engine delivers as if there were no pods. Its methods may be called from
-// any goroutine.
+// Pods runs consecutive steps that share a pod, in a single request to that pod. If it finds no pod for a chain, the engine calls
+// each step by its address. It must be safe for concurrent use.
 type Pods interface {
-	// Run offers the first r.Most steps of a chain to a pod. It returns when
-	// the pod has answered, was given up, or ctx has ended. r is the
-	// caller's, and not kept.
+	// Run asks a pod to run up to r.Most steps. It returns when the pod answers or is given up, or ctx ends. It must not retain r.
 	Run(ctx context.Context, r *PodRun) PodResult
 }
 
-// PodPlanner may be implemented by Pods. Without it, no step reads an answer while that comes.
+// PodPlanner is an optional interface for Pods. Without it, answers are never streamed to a step that might run in a pod.
 type PodPlanner interface {
 	// Holds reports whether Run may find a pod for the beginning of a chain. attemptTimeout is as in PodRun.
 	Holds(c *flow.Chain, attemptTimeout time.Duration) bool
 }
 
-// PodRun is an event, and the steps that wait for it.
+// PodRun is a request to run an event through a chain of steps in one pod.
 type PodRun struct {
 	Chain *flow.Chain
-	// Most is how many of the chain's steps may be run: 1 or more.
+	// Most is the maximum number of steps to run. It is at least 1.
 	Most  int
-	Event *event.Event // enters the first step
-	// Traced: the event's trace context belongs to the first step's hop; later hops in the pod use Trace.Next.
+	Event *event.Event // the input of the first step
+	// Traced means that Event carries the first hop's trace context. Later hops in the pod derive theirs with Trace.Next.
 	Traced bool
-	// Scope is that of the event's flow.Run: each step's Idempotency-Key is made of it.
+	// Scope is the event's flow.Run.Scope, from which each step's Idempotency-Key is derived.
 	Scope string
-	// Key: events with the same key go to the same pod, where the routing policy does that.
+	// Key sends events with the same key to the same pod, if the routing policy supports that.
 	Key string
-	// Budget is a time, and not bytes: how much work may be put at risk. When that time has passed,
-	// not counting the time in which large data moves, no further step is begun.
+	// Budget limits the work that a crash could repeat: no step starts after this much time, not counting large data transfers.
 	Budget time.Duration
 	// AttemptTimeout applies to steps whose policy has no timeout.
 	AttemptTimeout time.Duration
-	// Room is the largest record that an event may become between two steps, in bytes: a larger event
-	// could not be stored. 0: any size.
+	// Room is the maximum record size, in bytes, of an event between two steps. Larger events could not be stored. 0 means no limit.
 	Room int
-	// ReplyOwner is the channel for whose record a large answer is stored, unless it may be in
-	// ReplyMemory: both are as in egress.Request.
+	// ReplyOwner and ReplyMemory determine where a large answer is kept: see egress.Request.
 	ReplyOwner  string
 	ReplyMemory egress.ReplyMemory
-	// Carry names the attributes that each answer inherits from the event that its step got, as in Channel.
+	// Carry names the attributes that each answer inherits from its step's input: see flow.Channel.Carry.
 	Carry string
-	// WantsAnswer: the last step's answer is needed even if that step has no reply.
+	// WantsAnswer means that the last step's answer is needed even if that step has no reply destination.
 	WantsAnswer bool
-	// Spilled is the pod that gave the event back since it is busy, or "". Another pod is wanted,
-	// even if only for one step.
+	// Spilled names the busy pod that returned the event, or is "". If set, Run should try another pod, even for a single step.
 	Spilled string
 }
 
 // PodOutcome is how a PodRun ended.
 type PodOutcome uint8
 
-// The outcomes.
+// The values of PodOutcome.
 const (
-	// NotRun: no step was begun, and none is to blame.
+	// NotRun means that no step was started, so no attempt is counted.
 	NotRun PodOutcome = iota
-	// PodCompleted: PodResult.Ran steps answered, the last with Event, or
-	// with none; then the chain is at its end.
+	// PodCompleted means that PodResult.Ran steps succeeded. PodResult.Event is the last answer; if it is nil, the chain has ended.
 	PodCompleted
-	// PodSpilled: the pod gave Event back, which enters the step number
-	// PodResult.Ran. If that is the first, it failed.
+	// PodSpilled means that the pod stopped at the step with index PodResult.Ran. If the index is 0, the first step failed.
 	PodSpilled
-	// PodLost: there is no answer, or not all of one. Some steps may have run.
+	// PodLost means that the pod's response is missing or incomplete. Some steps may have run.
 	PodLost
 )
 
@@ -83,27 +74,25 @@ const (
 type PodResult struct {
 	Outcome PodOutcome
 	Pod     string
-	// Ran steps answered, from the first on.
+	// Ran is the number of steps that succeeded.
 	Ran int
-	// Order lists the steps that ran, if the Chain has Followers; and after them the step that Event
-	// enters, if it was given back.
+	// Order is set if the Chain has Followers. It lists the steps that ran and, after a spill, the step that receives Event next.
 	Order []*flow.Subscription
-	// Event is the answer of the last step that ran, or nil. A spill before the first step has none.
+	// Event is the answer of the last step that ran. It is nil if there was no answer or no step ran.
 	Event *event.Event
 	// Discarded is as in egress.Result, for the last step that ran.
 	Discarded bool
-	// Entered is the event that entered the last step that ran. It must be there where that step's
-	// answer leaves for an address outside and there is a dead letter sink, and may be nil elsewhere.
+	// Entered is the input of the last step that ran. It is required only if that step has an external reply and a dead letter sink.
 	Entered *event.Event
-	// Took is the time of each step that ran, and of the step that failed.
+	// Took holds the duration of each step that was called, including a failed one.
 	Took []time.Duration
-	// Moved is how long large data was on its way, to the pod, within it, and back.
+	// Moved is the time spent transferring large data to, within and from the pod.
 	Moved time.Duration
-	// Reason is why the event was given back.
+	// Reason is why the pod stopped early, if Outcome is PodSpilled.
 	Reason flow.SpillReason
-	// Seen is the result of the step that failed. It is set if Reason.Failed.
+	// Seen is the result of the failed step. It is set if Reason says that a step was called and failed.
 	Seen egress.Result
-	// Err is why there is no answer: PodLost.
+	// Err is the cause, if Outcome is PodLost.
 	Err error
 }
 
@@ -114,9 +103,8 @@ type PodResult struct {
 //	                                                    |-- PodSpilled ----> the next step, elsewhere
 //	                                                    '-- PodLost -------> the steps again, in no pod
 
-// offer returns how many steps of s's chain may run in a pod from here. It excludes a step that
-// must not run twice, as a pod that does not answer leaves open which steps have run. It also
-// excludes a step with a shadow, as a pod does not report that step's input.
+// offer returns how many steps of the chain, starting at s, may run in a pod. It excludes unrepeatable steps, because after
+// losing a pod we cannot tell which steps ran. It also excludes steps with a shadow, because a pod does not report their input.
 func (ch *chainState) offer(s *flow.Step, wantsAnswer bool) int {
 	c := s.Chain
 	if ch.stepwise || ch.r.eng.Pods == nil {
@@ -124,7 +112,7 @@ func (ch *chainState) offer(s *flow.Step, wantsAnswer bool) int {
 	}
 	n := 1
 	if ch.r.fetch.Err() != nil || ch.riskLeft() <= 0 {
-		return n // the next hop is to be stored
+		return n // run only one step, because its answer must be stored
 	}
 	if len(c.Followers) > 0 {
 		if slices.ContainsFunc(ch.Ran, c.Follows) {
@@ -141,13 +129,13 @@ func (ch *chainState) offer(s *flow.Step, wantsAnswer bool) int {
 	return n
 }
 
-// riskLeft returns how much longer the chain may run before its event has to be stored: the work
-// that a crash may cost. To move data is not work: storing it would move it as well.
+// riskLeft returns how much longer the chain may run before its event must be stored (see Tuning.CheckpointAfter). Data transfer
+// time does not count, because storing the event would transfer the data too.
 func (ch *chainState) riskLeft() time.Duration {
 	return ch.r.eng.CheckpointAfter() - time.Since(ch.Started)
 }
 
-// runInPod offers s, and the steps that may follow it, to the pods.
+// runInPod tries to run s, and as many following steps as allowed, in one pod.
 func (t *task) runInPod(s *flow.Step) PodResult {
 	n := t.chain.offer(s, wantsAnswer(t.at.Event))
 	if n == 0 {
@@ -156,11 +144,11 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 	eng := t.r.eng
 	h := t.hops.call(s, flow.ToStep, s.Address, t.at.Event)
 	if t.at.pod != "" {
-		h.Travel = flow.ShortCircuited // from one pod to another
+		h.Travel = flow.ShortCircuited // the event is moving from a busy pod to another pod
 	}
 	var err error
 	if h.Event, err = eng.Claims.WithOriginLink(t.r.work, s.Channel, h.Event); err != nil {
-		return PodResult{} // the call by address fails in the same way, and waits for the store
+		return PodResult{} // fall back to a direct call, which gets the same error and waits for the store
 	}
 	span := eng.BeginHop(h)
 	last := s.Chain.Step(min(n, len(s.Chain.Steps)) - 1)
@@ -179,7 +167,7 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 	if res.Outcome == NotRun {
 		return PodResult{}
 	}
-	// A step may answer with a reference that it was given when it was called by its address.
+	// A step may answer with a payload URL that it received in an earlier, direct call.
 	if res.Event, err = eng.Claims.Returned(t.r.work, res.Event, payload.Handed{Event: h.Event, Owner: run.ReplyOwner}); err != nil {
 		res.Outcome, res.Err = PodLost, err
 	}
@@ -197,8 +185,7 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 // wantsAnswer reports whether a caller or an outer flow wants the last step's answer to e.
 func wantsAnswer(e *event.Event) bool { return hasCaller(e) || IsNested(e) }
 
-// fromPod returns an event that a pod has sent as the task goes on with it: with the Context of the event that
-// entered the pod at s.
+// fromPod prepares an event returned by a pod. It removes the origin link, and restores the Context of the event sent to the pod.
 func (at *LegState) fromPod(s *flow.Step, e *event.Event) *event.Event {
 	if e == nil {
 		return nil
@@ -230,12 +217,12 @@ func (t *task) backFromPod(s *flow.Step, res *PodResult) Outcome {
 	return AnsweredWith(res.Event).At(c[res.Ran-1], t.at.lastInPod(c, res, t.at.Steps))
 }
 
-// lastInPod returns the place of the event that entered the last step that a pod ran.
+// lastInPod returns the Position of the input of the last step that the pod ran.
 func (at *LegState) lastInPod(c []*flow.Step, res *PodResult, steps flow.Steps) Position {
 	return Position{Event: afterSteps(c[:res.Ran-1], cmp.Or(res.Entered, at.Event)), Steps: steps, Travel: flow.InPod, inputUnknown: res.Entered == nil}
 }
 
-// afterSteps returns e with the run that it has once a pod has run some steps. The sidecar makes the same scopes.
+// afterSteps returns e with its flow.Run advanced past the steps in ran. The sidecar derives the same scopes.
 func afterSteps(ran []*flow.Step, e *event.Event) *event.Event {
 	run := flow.RunOf(e)
 	for _, s := range ran {
@@ -244,8 +231,7 @@ func afterSteps(ran []*flow.Step, e *event.Event) *event.Event {
 	return run.On(e)
 }
 
-// podSpilled takes back an event from the middle of the chain. If a step failed, the event is
-// stored with the failed attempt, and tried again from there.
+// podSpilled handles an event that a pod returned in mid-chain. If a step failed, the event is stored in that step's log for a retry.
 func (t *task) podSpilled(c []*flow.Step, res *PodResult) Outcome {
 	last, next := c[res.Ran-1], c[res.Ran]
 	res.Event = afterSteps(c[:res.Ran], res.Event)
@@ -275,9 +261,8 @@ func calledStep(r flow.SpillReason) bool {
 // elsewhere reports whether another pod may run the step at once.
 func elsewhere(r flow.SpillReason) bool { return r == flow.Overloaded || r == flow.Away }
 
-// podLost goes on after a process has died, or the way to it was cut. It is not known which steps
-// have run, nor how the first would have answered, so no attempt is counted. The steps run again by
-// their addresses, until the event is next stored, so that each round gets at least one step further.
+// podLost handles a pod that died or became unreachable. We cannot tell which steps ran, so no attempt is counted. The steps are
+// then called one by one until the event is next stored, which guarantees progress even if the pod keeps dying.
 func (t *task) podLost(res *PodResult) Outcome {
 	if t.r.work.Err() != nil {
 		return EndAs(flow.GivenBack)
@@ -295,15 +280,15 @@ func (t *task) podLost(res *PodResult) Outcome {
 func (ch *chainState) passed(c []*flow.Step, n int) {
 	for _, s := range c[:n] {
 		ch.Ran = append(ch.Ran, s.UID)
-		if c[0].ReplyBroker != nil { // only such a step has Followers
+		if c[0].ReplyBroker != nil { // only a chain that starts by replying to a Broker has Followers
 			ch.r.eng.answersBroker(s, ch.RepliesLeft)
 			ch.RepliesLeft--
 		}
 	}
 }
 
-// observe tells of each step that a pod called, of which h is the first. The rest of the exchange's
-// time is split evenly between the way there and the way back.
+// observe reports a hop for each step that a pod called. h is the first hop. Time spent outside the steps is attributed equally
+// to the request and the response.
 func (t *task) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span Span) {
 	rep, beside := &t.hops, time.Since(h.Start)
 	if res.Outcome == PodLost {

@@ -20,38 +20,34 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// How a publish from outside is tried again while a store restarts. Knative's sources give up 3 s after
-// the first 503, and its broker at once; but they do not limit how long an answer may take.
-// PublishHorizon covers all attempts at all logs in which a Broker stores the event. It is less than
-//   - the 10 s for which backends recognise a record that they have stored although its
-//     confirmation got lost, so that it is not stored twice,
-//   - the 10 s after which common HTTP clients and webhooks stop waiting: they get a 503
-//     that they can act on.
+// Publishing an incoming event is retried while the backend restarts. Knative's senders tolerate a slow response better than a
+// 503: its sources give up 3 s after the first 503, and its broker at once. PublishHorizon limits all attempts for one event,
+// across all of a Broker's logs. It must stay below two limits of 10 s each:
+//   - the backends' deduplication window, so that a retry after a lost confirmation is not stored twice, and
+//   - the timeout of common HTTP clients and webhooks, so that they get a 503 that they can act on.
 //
-// Waiting senders cost one connection each, and memory that ingress has counted: when that is used
-// up, it refuses further requests.
+// Each waiting sender costs a connection and some memory. Ingress counts that memory, and refuses requests when it runs out.
 const (
 	PublishHorizon  = 8 * time.Second
 	publishPause    = 50 * time.Millisecond // doubles with each attempt
 	PublishMaxPause = 400 * time.Millisecond
 )
 
-// Publish stores e, which came from outside, in channel c of a View that the
-// caller holds. nil: it is durable. Errors are the backend's. The payload of an
-// event that was not stored, for certain, is deleted.
+// Publish stores the incoming event e in channel c, which must belong to a View that the caller holds. It returns nil once e is
+// durable, or else the backend's error. If e was definitely not stored, its payload is deleted.
 func (eng *Engine) Publish(ctx context.Context, c *flow.Channel, e *event.Event) error {
 	e, reservation := eng.beginRun(c, e, "")
 	route, err := eng.enter(ctx, c, e, reservation)
 	if route != nil {
 		eng.routed(route)
 	}
-	if err == nil && reservation == nil { // else it may be a repeat
+	if err == nil && reservation == nil { // an event with a reservation may still turn out to be a duplicate
 		eng.hooks.Recorder.Entered(nil, c, e)
 	}
 	return err
 }
 
-// enter stores an event that has its run. The Route is nil unless a Broker has accepted the event.
+// enter stores and traces an event prepared by beginRun. The Route is nil unless a Broker accepted the event.
 func (eng *Engine) enter(ctx context.Context, c *flow.Channel, e *event.Event, reservation *Reservation) (*flow.Route, error) {
 	if eng.Tracer == nil {
 		return eng.accept(ctx, c, e, reservation)
@@ -66,7 +62,7 @@ func (eng *Engine) enter(ctx context.Context, c *flow.Channel, e *event.Event, r
 	return route, err
 }
 
-// EndPublish notes in a Hop that Stores how it has ended.
+// EndPublish sets the duration and the result of a Hop that wrote to a log.
 func EndPublish(h *flow.Hop, err error) {
 	h.Took, h.Result = time.Since(h.Start), &egress.Result{Attempts: h.Attempt, Err: err}
 	if err == nil {
@@ -87,8 +83,8 @@ func (eng *Engine) accept(ctx context.Context, c *flow.Channel, e *event.Event, 
 	return route, err
 }
 
-// acceptIn stores e in the log of c, within left, the rest of PublishHorizon. If the store has certainly
-// refused e, the payload is deleted, provided that only this record refers to it.
+// acceptIn stores e in c's log. *left is the remaining time, which it updates. If the backend definitely refuses e, the payload
+// is deleted, provided that the argument "only" says that no other record refers to it.
 func (eng *Engine) acceptIn(
 	ctx context.Context, left *time.Duration, c *flow.Channel, e *event.Event, only bool, headers ...backend.Header,
 ) error {
@@ -100,7 +96,7 @@ func (eng *Engine) acceptIn(
 	e = c.Enter(e)
 	steps := c.Steps()
 	if order := flow.WayOf(e).Order(); order != "" && steps != "" {
-		steps = order // the dispatcher that has sent the event has chosen the channel by these
+		steps = order // the sending dispatcher chose this channel under that flow version
 	}
 	entering, err := payload.EnterFlow(c, e)
 	var r backend.Record
@@ -111,12 +107,11 @@ func (eng *Engine) acceptIn(
 		giveUp()
 		return err
 	}
-	// The nonce is per call and not derived from the event: the same event
-	// posted twice is two events.
+	// Use a fresh key instead of deriving it from the event: posting the same event twice must store it twice.
 	r.Dedup = eng.Nonces.Next()
 	eng.addEntry(c, &r)
 	var ahead *headStart
-	if eng.HeadStart != nil && ReservationOf(&r) == nil && !eng.hooks.Listeners.IsHeard(c, &r) { // only a stored record may take a name
+	if eng.HeadStart != nil && ReservationOf(&r) == nil && !eng.hooks.Listeners.IsHeard(c, &r) { // deduplication needs a stored record
 		ahead = eng.headStart(c, e, &r)
 	}
 	if err = payload.AwaitStored(ctx, e.Payload); ahead != nil {
@@ -140,8 +135,7 @@ func (eng *Engine) acceptIn(
 			eng.Discards.Add(e.Payload, payload.Settled{Log: c.LogName()}) // a log without groups keeps no record
 		}
 	case backend.Transient(err):
-		// It may have been stored without a confirmation: however the next attempts end, a record may
-		// refer to the payload.
+		// The record may have been stored without a confirmation, so keep the payload even if all retries fail.
 		err = eng.publishAgain(ctx, c, &r, err)
 	case Refused(err):
 		giveUp()
@@ -150,14 +144,12 @@ func (eng *Engine) acceptIn(
 	return err
 }
 
-// Refused reports whether nothing was stored, for certain. Other errors, such as an ended context,
-// leave that open.
+// Refused reports whether err proves that nothing was stored. After other errors, such as a timeout, the outcome is unknown.
 func Refused(err error) bool {
 	return errors.Is(err, backend.ErrTooLarge) || errors.Is(err, backend.ErrFull) || Gone(err)
 }
 
-// horizon gives events that arrive at nearly the same moment a common deadline: a context with a timer for
-// each event would cost as much as all else that Publish does.
+// horizon shares one deadline context among events that arrive close together. A timer per event would double the cost of Publish.
 type horizon struct{ last atomic.Pointer[deadline] }
 
 type deadline struct {
@@ -165,11 +157,10 @@ type deadline struct {
 	begun time.Time
 }
 
-// sharedFor is how long new events get the same deadline. The last of them have sharedFor less than
-// PublishHorizon.
+// sharedFor is how long a deadline context is reused. An event may thus get up to sharedFor less time than PublishHorizon.
 const sharedFor = PublishHorizon / 32
 
-// limit returns ctx with a deadline for a Publish that begins now and may take as long as left.
+// limit returns ctx with a deadline of approximately now + left.
 func (h *horizon) limit(ctx context.Context, now time.Time, left time.Duration) (context.Context, context.CancelFunc) {
 	if ctx != context.Background() || PublishHorizon-left > sharedFor {
 		return context.WithDeadline(ctx, now.Add(left))
@@ -184,8 +175,7 @@ func (h *horizon) limit(ctx context.Context, now time.Time, left time.Duration) 
 	return last, func() {}
 }
 
-// publishAgain repeats a publish until the store has confirmed r, or ctx ends. err is the error of the first
-// attempt.
+// publishAgain retries storing r until it succeeds, fails permanently, or ctx ends. err is the first attempt's error.
 func (eng *Engine) publishAgain(ctx context.Context, c *flow.Channel, r *backend.Record, err error) error {
 	backoff := sleep.Backoff{First: publishPause, Max: PublishMaxPause}
 	for {
@@ -198,12 +188,12 @@ func (eng *Engine) publishAgain(ctx context.Context, c *flow.Channel, r *backend
 	}
 }
 
-// RefusedError is the error of Capacity for a channel whose table says that it Refuses events.
+// RefusedError is returned by Capacity for a channel that is configured to refuse events: see flow.Channel.Refuses.
 type RefusedError struct{ Why string }
 
 func (e *RefusedError) Error() string { return "the channel takes no events now: " + e.Why }
 
-// Capacity reports why ingress should take no events for a channel now, or nil.
+// Capacity returns an error if ingress should currently refuse events for c.
 func (eng *Engine) Capacity(c *flow.Channel) error {
 	if c.Refuses != "" {
 		return &RefusedError{c.Refuses}
@@ -221,7 +211,7 @@ func (eng *Engine) Capacity(c *flow.Channel) error {
 	return eng.Backend.Room(c.LogName())
 }
 
-// Full counts the channels that have no room for more events.
+// Full returns the number of channels that have no capacity for more events.
 func (eng *Engine) Full() (n int) {
 	v := eng.Tables.Hold()
 	defer v.Release()
@@ -233,33 +223,32 @@ func (eng *Engine) Full() (n int) {
 	return n
 }
 
-// dedup returns the Dedup key of the record that the task publishes on a leg of a step: see the
-// function dedup.
+// dedup returns the deduplication key for the record that the task publishes on a leg of s. See the function dedup below.
 func (in *input) dedup(s *flow.Step, leg flow.Leg, p event.Payload) string {
 	uid := s.UID
 	if in.trigger != "" {
-		uid = in.trigger + "/" + uid // two Triggers may answer to the same Trigger
+		uid = in.trigger + "/" + uid // the answers of two Triggers may reach the same third Trigger
 	}
 	if s.Part.Parallel && !in.r.sideLog {
-		// All filters read the same record, and after an edit two of them may take it to the same position.
+		// All filters of a Parallel read the same record. After an edit, two of them may forward it to the same position.
 		if own := in.r.eng.Tables.Current().Step(in.r.uid); own != nil && own.Part.Filter && own.Part.Flow == s.Part.Flow && own.Part.Number != s.Part.Number {
 			uid = own.UID + "/" + uid
 		}
 	}
 	if in.lease != nil {
-		uid += "/" + in.lease.ID() // if the record comes back, it may be joined with more parts
+		uid += "/" + in.lease.ID() // a redelivered record may be joined with more parts
 	}
 	if in.effect != "" {
 		uid += "/" + in.effect // a run may emit many events
 	} else if in.checkpoint.name != "" {
-		uid += "/" + in.checkpoint.name // if the record comes back, its run may be stored at a later point
+		uid += "/" + in.checkpoint.name // after a redelivery, the run may be stored at a later checkpoint
 	}
 	return dedup(in.rec, uid, leg, p)
 }
 
-// dedup returns the Dedup key of a reply, spill or dead letter. If a record is processed again after a
-// crash the key is the same, and the backend stores the resulting record once. Another payload makes
-// another key: the record that is stored already refers to the former payload, which will be deleted.
+// dedup returns the deduplication key of a reply, spill or dead letter derived from rec. The key is stable across redeliveries,
+// so the backend stores the result once. It includes the payload's name, because a record from an earlier try would refer to an
+// earlier payload, which will be deleted.
 func dedup(rec *backend.Delivery, uid string, leg flow.Leg, p event.Payload) string {
 	var buf [128]byte
 	b := append(buf[:0], rec.Incarnation...)
@@ -273,7 +262,7 @@ func dedup(rec *backend.Delivery, uid string, leg flow.Leg, p event.Payload) str
 	return string(b)
 }
 
-// writer is the component of a task that stores events: in channels here, in side logs in waiting.go.
+// writer is the component of a task that stores events. Its methods for side logs are in waiting.go.
 type writer struct {
 	r     *runner
 	at    *LegState
@@ -284,12 +273,12 @@ type writer struct {
 	stored payload.Tracker
 }
 
-// publish stores e in a channel of ours.
+// publish stores e directly in the log of channel c.
 func (out *writer) publish(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.Event, extra ...backend.Header) error {
 	return out.publishFor("", out.r.eng.capacityFor(s, c), s, leg, c, e, extra...)
 }
 
-// delivered is how a task ends whose event has arrived at the end of a leg. For ToStep that is a nested flow.
+// delivered maps each leg to the task's ending when the leg succeeds. The ToStep entry applies to calls of a nested flow.
 var delivered = [...]flow.Ending{flow.ToStep: flow.Replied, flow.ToReply: flow.Replied, flow.ToSpill: flow.Spilled, flow.ToDeadLetter: flow.DeadLettered}
 
 // published returns the outcome of a publish to c, on any leg.
@@ -298,16 +287,16 @@ func (t *task) published(c *flow.Channel, err error) Outcome {
 		return EndAs(delivered[t.at.Leg])
 	}
 	switch leg, tooLarge, lost := t.at.Leg, errors.Is(err, backend.ErrTooLarge), errors.Is(err, event.ErrPayloadGone); {
-	case tooLarge && leg == flow.ToSpill: // mayPassNow has checked that it fits, so the limit must have changed
+	case tooLarge && leg == flow.ToSpill: // mayPassNow checked the size, so the limit must have changed since
 		return Outcome{Verdict: CannotBeStored}
 	case lost && leg == flow.ToDeadLetter:
 		return t.withoutPayload(err)
-	case leg == flow.ToSpill && lost, leg == flow.ToDeadLetter && tooLarge: // there is nowhere else to go
+	case leg == flow.ToSpill && lost, leg == flow.ToDeadLetter && tooLarge: // there is no fallback, so keep retrying
 	case tooLarge:
 		return RefusedAt(c.URL, http.StatusRequestEntityTooLarge, err)
 	case lost:
 		return RefusedAt(c.URL, 0, err)
-	case Gone(err) && (leg == flow.ToDeadLetter || c.Broker): // the next table has the sink, or lacks the deleted Trigger
+	case Gone(err) && (leg == flow.ToDeadLetter || c.Broker): // wait for a table that adds the sink or drops the deleted Trigger
 		return Outcome{Verdict: OthersAway}
 	case Gone(err):
 		return Outcome{Verdict: ChannelMissing}
@@ -323,8 +312,8 @@ func (t *task) published(c *flow.Channel, err error) Outcome {
 // errNoCapacity makes an event wait at its step.
 var errNoCapacity = errors.New("it waits for the next channel")
 
-// capacityFor reports why c takes no events from s now, or nil. Events from another namespace are held to the limits
-// of ingress: else one namespace could fill another past its quota.
+// capacityFor returns an error if c currently refuses events from s. Events from another namespace are subject to the ingress
+// limits, so that one namespace cannot push another over its quota.
 func (eng *Engine) capacityFor(s *flow.Step, c *flow.Channel) error {
 	if c.Namespace == s.Channel.Namespace && c.Refuses == "" {
 		return nil
@@ -338,7 +327,7 @@ func (eng *Engine) capacityFor(s *flow.Step, c *flow.Channel) error {
 	return nil
 }
 
-// publishFor is publish for the Triggers that are named, as in Hop.For. If full is set, it only reports that failure.
+// publishFor is like publish, and sets Hop.For to triggers. If full is not nil, it stores nothing and reports that error.
 func (out *writer) publishFor(triggers string, full error, s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.Event, extra ...backend.Header) error {
 	eng := out.r.eng
 	h := out.hops.write(s, leg, c.LogName(), e)
@@ -358,7 +347,7 @@ func (out *writer) publishFor(triggers string, full error, s *flow.Step, leg flo
 	return err
 }
 
-// store stores e, whose payload is where c may have it.
+// store encodes e and appends it to c's log. The caller must already have passed e through rehome.
 func (out *writer) store(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.Event, extra []backend.Header) (err error) {
 	eng := out.r.eng
 	if leg == flow.ToDeadLetter {
@@ -369,7 +358,7 @@ func (out *writer) store(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.E
 			return err
 		}
 	}
-	if leg != flow.ToSpill { // a spill has its steps header already
+	if leg != flow.ToSpill { // toSpill has already added the flow version header
 		e, extra = c.Enter(e), c.Steps().AppendTo(extra)
 	}
 	rec, err := eng.Codec.Encode(out.r.work, c, e, out.chain.returned.appendTo(extra)...)
@@ -385,7 +374,7 @@ func (out *writer) store(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.E
 	return err
 }
 
-// forSink returns a dead letter of s as it enters the flow that is its sink, which answers neither the caller nor an outer flow.
+// forSink prepares a dead letter of s to enter its sink's flow. That flow must not answer the original caller or an outer flow.
 func (out *writer) forSink(s *flow.Step, e *event.Event) *event.Event {
 	run := flow.ContextOf(e)
 	run.Caller, run.Returns, run.Unverified = flow.Caller{}, "", nil
@@ -393,8 +382,7 @@ func (out *writer) forSink(s *flow.Step, e *event.Event) *event.Event {
 	return run.On(e)
 }
 
-// Continue returns an event from a request to c with the Context that another dispatcher has sent in the header
-// flow.ContextHeader. The error wraps event.ErrInvalid.
+// Continue attaches to e the flow.Context that another dispatcher sent in flow.ContextHeader. Its errors wrap event.ErrInvalid.
 func (eng *Engine) Continue(c *flow.Channel, e *event.Event, header string) (*event.Event, error) {
 	run, err := eng.Signer.ParseContext(header, e, c.Namespace)
 	if errors.Is(err, flow.ErrForged) {
@@ -403,7 +391,7 @@ func (eng *Engine) Continue(c *flow.Channel, e *event.Event, header string) (*ev
 	return run.On(e), err
 }
 
-// rehome returns e with its payload where a record of c may refer to it; with an error, e itself.
+// rehome stores or copies e's large data, if needed, so that a record in c can refer to it. On error it returns e unchanged.
 func (out *writer) rehome(c *flow.Channel, e *event.Event) (*event.Event, error) {
 	if out.in.head.Payload == nil && (e.Payload != nil || out.r.eng.Claims.IsLarge(e)) {
 		out.r.eng.NoteProducer(cmp.Or(out.in.trigger, out.r.uid))
@@ -411,10 +399,10 @@ func (out *writer) rehome(c *flow.Channel, e *event.Event) (*event.Event, error)
 	return out.stored.Rehome(out.r.work, out.r.eng.Claims, c, e, out.in.head.Payload)
 }
 
-// recreateTimeout bounds one attempt to make a lost log anew.
+// recreateTimeout limits one attempt to recreate a lost log.
 const recreateTimeout = 30 * time.Second
 
-// append stores r in the log of a channel. If the broker has lost the log, it is made anew first.
+// append stores r in a channel's log. If the broker has lost the log, append recreates it first.
 func (eng *Engine) append(ctx context.Context, log string, r *backend.Record) error {
 	err := eng.Backend.Publish(ctx, log, r)
 	if !errors.Is(err, backend.ErrLost) {
@@ -426,11 +414,10 @@ func (eng *Engine) append(ctx context.Context, log string, r *backend.Record) er
 	return eng.Backend.Publish(ctx, log, r)
 }
 
-// recreate makes a log that the broker has lost, with the groups that the current table wants. Many may
-// call it at once for one log. Its errors wrap ErrUnavailable.
+// recreate recreates a lost log and its groups from the current table. Concurrent calls are merged. Its errors wrap ErrUnavailable.
 func (eng *Engine) recreate(ctx context.Context, log string) error {
-	made := eng.making.DoChan(log, func() (_ any, err error) {
-		defer panics.AsError(&err) // this is a goroutine of its own
+	made := eng.recreating.DoChan(log, func() (_ any, err error) {
+		defer panics.AsError(&err) // DoChan runs this in a new goroutine, where a panic would crash the process
 		c := eng.Tables.Current().ByLog(log)
 		if c == nil {
 			return nil, errors.New("it is not in the table any more")
@@ -454,7 +441,7 @@ func (eng *Engine) recreate(ctx context.Context, log string) error {
 		err = context.Cause(ctx)
 	}
 	if err != nil {
-		// After any error, the log may be there the next time.
+		// Report every error as transient, because the log may exist by the next attempt.
 		return fmt.Errorf("make log %s anew: %v: %w", log, err, backend.ErrUnavailable)
 	}
 	return nil
@@ -465,7 +452,7 @@ func Gone(err error) bool {
 	return errors.Is(err, backend.ErrNotFound) || errors.Is(err, backend.ErrSealed)
 }
 
-// RefusedForGood reports whether a record that could not be stored never can be.
+// RefusedForGood reports whether err means that the record can never be stored.
 func RefusedForGood(err error) bool {
 	return errors.Is(err, backend.ErrTooLarge) || errors.Is(err, event.ErrPayloadGone)
 }

@@ -9,20 +9,19 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// A subscription has a runner for each partition of its channel's log, and for each side log in which events wait.
-// On an ordered channel a partition is led by whichever process the backend gives it to, and its waiting events are
-// in a side log that the same process reads:
+// A subscription has one runner for each partition of its channel's log, and one for each side log with waiting events. On an
+// ordered channel, the backend assigns each partition to one process, which also reads that partition's own side log:
 //
 //	ns/c                --> runner                 <--> ns/c//<uid>/retry-ordered
 //	ns/c//partition/1   --> runner.partitions[0]   <--> ns/c//<uid>/retry-1-ordered
 //
-// Events without an order wait in the side logs that all partitions share, as they always do.
+// Events without an ordering key wait in the ordinary side logs, which all partitions share.
 
-// maxWindowShares limits into how many shares the window of an ordered channel is divided, one for each
-// partition. With more partitions, other processes lead most of them.
+// maxWindowShares caps the divisor when an ordered channel's window is split among its partitions. With more partitions than
+// this, other processes are expected to lead most of them.
 const maxWindowShares = 4
 
-// newReader makes a runner for a partition of a subscription's channel. It is called with eng.mu held.
+// newReader returns a runner for one partition of a subscription's channel. eng.mu must be held.
 func (eng *Engine) newReader(s *flow.Step, partition int) *runner {
 	c := s.Channel
 	shares := max(c.Partitions, 1)
@@ -40,9 +39,8 @@ func (eng *Engine) newReader(s *flow.Step, partition int) *runner {
 	return r
 }
 
-// spread runs the partitions that are not run yet. It is called with eng.mu held, for the runner of
-// the first.
-func (r *runner) spread(s *flow.Step) {
+// startPartitions starts a runner for each partition that lacks one. r is the first partition's runner. eng.mu must be held.
+func (r *runner) startPartitions(s *flow.Step) {
 	for i := len(r.partitions) + 1; i < s.Channel.Partitions; i++ {
 		p := r.eng.newReader(s, i)
 		r.partitions = append(r.partitions, p)
@@ -50,8 +48,7 @@ func (r *runner) spread(s *flow.Step) {
 	}
 }
 
-// orderOf returns the order of the partition whose events wait in a side log, or nil. It is called
-// with eng.mu held, for the runner of the first partition.
+// orderOf returns the order that owns the side log named by purpose, or nil. r is the first partition's runner. eng.mu must be held.
 func (r *runner) orderOf(purpose string) *order {
 	for _, p := range append([]*runner{r}, r.partitions...) {
 		if p.order != nil && p.order.purpose == purpose {
@@ -61,7 +58,7 @@ func (r *runner) orderOf(purpose string) *order {
 	return nil
 }
 
-// foundSides is told of the side logs that there are: all of them, or the ones on the brokers that answer.
+// foundSides handles a listing of the existing side logs. all is false if a broker did not respond.
 func (eng *Engine) foundSides(names []string, all bool) {
 	eng.ReadSides(names...)
 	eng.hooks.Recorder.Found(names)
@@ -76,8 +73,7 @@ func (eng *Engine) foundSides(names []string, all bool) {
 	}
 }
 
-// ReadSides starts a runner for each of the side logs in which events wait, if the table has their
-// subscription.
+// ReadSides starts a runner for each named side log that is for waiting events and whose subscription is in the table.
 func (eng *Engine) ReadSides(names ...string) {
 	eng.mu.Lock()
 	defer eng.mu.Unlock()
@@ -89,10 +85,9 @@ func (eng *Engine) ReadSides(names ...string) {
 	}
 }
 
-// startSide runs a side log of the subscription, unless it is run already or is not for waiting
-// events. It is called with eng.mu held.
+// startSide starts a side log's runner, unless one is running or the log is not for waiting events. eng.mu must be held.
 func (r *runner) startSide(purpose string) {
-	if purpose == sidelog.JoinInbox || purpose == sidelog.JoinJournal { // a move leaves an empty inbox behind
+	if purpose == sidelog.JoinInbox || purpose == sidelog.JoinJournal { // after a backend move only the journal may exist, as empty inboxes are not moved
 		r.startInbox()
 		return
 	}
@@ -103,12 +98,12 @@ func (r *runner) startSide(purpose string) {
 	var order *order
 	if r.order != nil && sidelog.HasQueues(purpose) {
 		if order = r.orderOf(purpose); order == nil {
-			return // the table does not have its partition yet
+			return // the side log's partition is not in the table yet
 		}
 	}
 	side := r.eng.newRunner(r.uid, r.log, r.namespace, r.eng.Window)
 	side.source, side.sideLog, side.maxWait, side.removed = backend.SideLog(r.log, r.uid, purpose), true, longest, r.removed
-	side.broker = r.broker // a move carries the records of a paused Broker into a side log
+	side.broker = r.broker // a move between backends puts a paused Broker's records into a side log
 	if order != nil {
 		side.keyTasks, side.order = new(keyTasks), order
 		order.side.Store(side)
@@ -122,7 +117,7 @@ func (r *runner) startSide(purpose string) {
 	side.start()
 }
 
-// leave ends the runner of a side log that is gone. The runner's own goroutine calls it.
+// leave stops the runner of a deleted side log. It is called on the runner's own goroutine.
 func (r *runner) leave() {
 	_, _, purpose, _ := backend.ParseSideLog(r.source)
 	r.eng.mu.Lock()
@@ -133,9 +128,8 @@ func (r *runner) leave() {
 	r.stop()
 }
 
-// TryNow has the events that wait for another attempt at some subscriptions be tried at once, and returns how many
-// they are. Events of an Ordered channel wait for their turn, and events that are to be delivered later for their
-// time.
+// TryNow immediately retries the events that are backing off at the subscriptions selected by want, and returns their number. It
+// does not affect events in the key queues of an Ordered channel, or events scheduled for later delivery.
 func (eng *Engine) TryNow(ctx context.Context, want func(*flow.Channel, *flow.Subscription) bool) (events int64, err error) {
 	var sides []*runner
 	chosen := eng.wanted(want)
@@ -165,10 +159,8 @@ func (eng *Engine) TryNow(ctx context.Context, want func(*flow.Channel, *flow.Su
 	return events, err
 }
 
-// SetBesideOlderRelease tells the Engine whether programs of an older release deliver from the
-// same logs, or will soon. Then events wait in memory alone, and nothing is read from the side logs
-// in which they would wait otherwise: RollBack can bring back the events that are there. Dead
-// letters are kept as ever.
+// SetBesideOlderRelease sets whether an older release reads the same logs, or soon will. While that is true, events wait only in
+// memory and the retry side logs are not read; RollBack recovers the events in them. Dead letters are stored as usual.
 func (eng *Engine) SetBesideOlderRelease(is bool) {
 	if !eng.Sides.Shut(is) {
 		return
@@ -181,7 +173,7 @@ func (eng *Engine) SetBesideOlderRelease(is bool) {
 	defer eng.mu.Unlock()
 	for _, r := range eng.runners {
 		for _, side := range r.sides {
-			side.suspend() // running attempts are finished
+			side.suspend() // attempts in flight still finish
 		}
 		r.sides = nil
 	}

@@ -7,28 +7,28 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// Recorder writes down what happens to runs.
+// Recorder records the history of runs.
 type Recorder interface {
-	// Follow is told of each table before anything works from it, and Found of the side logs that there are.
+	// Follow is called with each new table before it is used. Found is called with the names of the existing side logs.
 	Follow(*flow.View)
 	Found(sideLogs []string)
-	// Entered is told of an event that was stored in c, or for its Triggers. from is nil for an event from outside.
+	// Entered is called after e is stored in c, or for c's Triggers. from is nil for an event from outside.
 	Entered(from *flow.Step, c *flow.Channel, e *event.Event)
-	// LetterLeft is told when a dead letter, which was kept at some time, is taken out of the store.
+	// LetterLeft is called when a dead letter is removed from the store. kept is when it was stored.
 	LetterLeft(s *flow.Step, e *event.Event, kept time.Time, how flow.Ending, at time.Time)
 }
 
-// Notes follow one task.
+// Notes records the history of one task.
 type Notes interface {
-	// At is told where the event is, at least before each leg.
+	// At is called with the event's current step, at least before each leg.
 	At(*flow.Step, *event.Event)
-	// Sent is told of each attempt that the engine or a pod has made over HTTP.
+	// Sent is called after each HTTP attempt by the engine or a pod.
 	Sent(*flow.Hop)
-	// Joined is told of each part that has left the join of s.
+	// Joined is called for each part that leaves the join of s.
 	Joined(s *flow.Step, part *event.Event)
-	// Decided is told the outcome of each leg.
+	// Decided is called with the outcome of each leg.
 	Decided(*flow.Step, Outcome)
-	// End returns when the notes are safe, so that the record may be settled, and else GivenBack.
+	// End blocks until the history is durable, so that the record can be acked. It returns its argument, or GivenBack on failure.
 	End(flow.Ending) flow.Ending
 }
 
@@ -39,7 +39,7 @@ func (t *task) notesFor(s *flow.Step, e *event.Event) Notes {
 	return t.hops.notes
 }
 
-// noteAt tells the Notes that e is at s. The event of a task on a detour may be a signal, which is no run of that flow.
+// noteAt records in the history that e is at s. It skips detours, where e may be a signal rather than a run of that flow.
 func (t *task) noteAt(s *flow.Step, e *event.Event) {
 	if s != nil && t.at.Detour == nil && t.notesFor(s, e) != nil {
 		t.hops.notes.At(s, e)
@@ -61,7 +61,7 @@ func (rep *reporter) noteSent(h *flow.Hop) {
 	}
 }
 
-// endNotes returns how the task ends once its Notes are safe.
+// endNotes flushes the task's history. It returns ending, or GivenBack if the flush fails.
 func (t *task) endNotes(ending flow.Ending) flow.Ending {
 	if t.hops.notes == nil {
 		return ending

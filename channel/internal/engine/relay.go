@@ -13,36 +13,35 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// The attempt at the next step may begin early, while a large answer is still coming (egress.Stream). The task
-// does not notice: it gets the answer when that is complete, and decides as ever where it goes.
+// A large answer can be streamed to the next step while it is still arriving (egress.Stream). This "early attempt" is transparent
+// to the task, which routes the answer as usual once it is complete.
 //
 //	attempt at step 1 ------------------------+--> route -> to step 2? --yes--> finish: the attempt at step 2
 //	   '-- Offer --> early attempt at step 2 ...............     '------no---> abort: step 2 never has a whole event
 //
-// An answer that is too large for memory is not kept. If it is needed after all, for another attempt or a dead
-// letter, the chain runs once more from its record, and keeps each event: see InputNotKept in route.go.
+// A streamed answer that is too large for memory is not kept. If a retry or a dead letter needs it later, the chain runs again
+// from its record, this time keeping every event: see InputNotKept in route.go.
 //
-// Before a step that cannot read early, such an answer waits in the spool, and is treated like an answer in memory.
+// If the next step cannot accept a stream, the answer is spooled to disk and then treated like an answer in memory.
 
-// relay is the egress.Relay of one attempt. It has a copy of the task's state, as an early attempt runs in a goroutine
-// of its own, and may be offered an answer there.
+// relay is the egress.Relay of one attempt. It copies the task's state, because an early attempt calls Offer on its own goroutine.
 type relay struct {
-	*budget.Replies // of the attempt
+	*budget.Replies // accounts for the memory of the attempt's answer
 
 	r           *runner
 	local       *payload.Local
 	step        *flow.Step
-	event       *event.Event // entering the step
-	ran         []string     // as in chainState, before the step
+	event       *event.Event // the step's input
+	ran         []string     // Chain.Ran before this step
 	repliesLeft int
-	risk        time.Duration // the work of the steps before
+	risk        time.Duration // the time spent in the chain's earlier steps
 
-	early *earlyAttempt // that reads the step's answer; nil for nearly all
+	early *earlyAttempt // the attempt to which this step's answer is being streamed; usually nil
 }
 
-// earlyAttempt is an attempt that has begun before its event was complete.
+// earlyAttempt is an attempt that started while its input was still arriving.
 type earlyAttempt struct {
-	relay // for its own answer
+	relay // streams this attempt's own answer onward
 
 	stream *egress.Stream
 	hop    flow.Hop
@@ -69,7 +68,7 @@ func (l *relay) Offer(answer *event.Event, stream *egress.Stream, worked time.Du
 	}
 	sent, err := eng.Claims.WithOriginLink(l.r.work, n.Channel, answer)
 	if err != nil {
-		return // the ordinary attempt fails in the same way, and waits for the store
+		return // fall back to a normal attempt, which gets the same error and waits for the store
 	}
 	e := &earlyAttempt{relay: next, stream: stream, hop: flow.Hop{
 		Leg: flow.ToStep, Travel: flow.ShortCircuited, Channel: n.Channel, Subscription: n.Subscription, Event: sent,
@@ -104,7 +103,7 @@ func (snd *sender) newRelay(s *flow.Step) *relay {
 	return &snd.relay
 }
 
-// nextStep returns the step that handOn will hand the answer to, or nil if there is none or the answer is needed whole.
+// nextStep predicts the step that handOn will choose. It returns nil if there is none, or if the complete answer is needed first.
 func (l *relay) nextStep(answer *event.Event) *flow.Step {
 	s := l.step
 	if !s.Can(flow.AnswerEarly) || s.Last() && wantsAnswer(answer) || payload.Refers(answer) {
@@ -116,7 +115,7 @@ func (l *relay) nextStep(answer *event.Event) *flow.Step {
 	return successor(s, nil)
 }
 
-// mayRunInPod reports whether a pod may run s with the steps after it, which gains more than an early attempt.
+// mayRunInPod reports whether a pod may run s together with its successors, which saves more time than streaming.
 func (eng *Engine) mayRunInPod(s *flow.Step) bool {
 	if eng.Pods == nil || !s.Can(flow.RunInPod) {
 		return false
@@ -125,11 +124,10 @@ func (eng *Engine) mayRunInPod(s *flow.Step) bool {
 	return !ok || planner.Holds(s.Chain, eng.AttemptTimeout)
 }
 
-// began reports whether s reads the answer already. That it may was decided when the answer began to come.
+// began reports whether the answer is already being streamed to s. If so, Offer has checked that s may skip its log.
 func (l *relay) began(s *flow.Step) bool { return l.early != nil && l.early.step.UID == s.UID }
 
-// leadsTo reports whether there is an early attempt, and it is the leg that the task stands at. The table may have
-// changed since it began.
+// leadsTo reports whether an early attempt exists and still matches the task's current leg. The table may have changed since Offer.
 func (l *relay) leadsTo(s *flow.Step, at *LegState) bool {
 	if !l.began(s) || at.Leg != flow.ToStep || !s.Can(flow.ReadEarly) || *s.Subscriber != *l.early.step.Subscriber {
 		return false
@@ -138,21 +136,21 @@ func (l *relay) leadsTo(s *flow.Step, at *LegState) bool {
 	return s.Unedited(at.Steps, way) && s.IdentityFor(way) == l.early.step.IdentityFor(way)
 }
 
-// needsPassedData reports whether the leg needs data that was not kept.
+// needsPassedData reports whether the leg needs event data that was streamed or spooled and is no longer available.
 func (at *LegState) needsPassedData() bool {
 	return notKept(at.Reply) || at.Leg != flow.ToReply && notKept(at.Event)
 }
 
 func notKept(e *event.Event) bool { return egress.Passed(e) || payload.Unreadable(e) }
 
-// traced returns the complete event e with the trace context that the step has got.
+// traced returns a copy of the complete event e with the trace context that the early attempt sent.
 func (a *earlyAttempt) traced(e *event.Event) *event.Event {
 	traced := *e
 	traced.Transport = a.hop.Event.Transport
 	return &traced
 }
 
-// finish completes the early attempt, and returns its outcome. The attempt that reads its answer becomes l.early.
+// finish waits for the early attempt and returns its result. The next early attempt in the chain, if any, becomes l.early.
 func (l *relay) finish(replies *budget.Replies, stored *payload.Tracker, called *atomic.Int64) egress.Result {
 	e := l.early
 	res := e.stream.Finish(called)
@@ -162,7 +160,7 @@ func (l *relay) finish(replies *budget.Replies, stored *payload.Tracker, called 
 	return res
 }
 
-// abort ends the early attempts, if there are any. They do not count, and no Observer hears of them.
+// abort cancels all early attempts. They do not count as attempts, and are not reported to the Observer.
 func (l *relay) abort(stored *payload.Tracker) {
 	for e := l.early; e != nil; e = e.early {
 		res := e.stream.Abort()

@@ -14,26 +14,25 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
-// An event that is posted twice is one run if its channel has Deduplicate, or if both posts have one token. Each post is
-// stored as always, with a reservation of the event's name. The request asks which record has the name so that it can tell the sender;
-// the task asks so that only one record goes on. See names.go.
+// An event that is posted twice starts only one run if its channel sets Deduplicate, or if both requests carry the same token.
+// Each request is stored as usual, with a Reservation (see names.go). The request handler checks the reservation to inform the
+// sender, and the task checks it to discard duplicates.
 
-// Repeat says that an event has been accepted before, and begins no run.
+// Repeat describes a duplicate of an event that was already accepted. A duplicate starts no run.
 type Repeat struct {
-	// Caller is the client that gets the first run's answer; the zero value if that run has none.
+	// Caller is the client that receives the original run's answer. It is zero if that run has no caller.
 	Caller flow.Caller
-	// Same: the event has the token of the first post, or its data and sender. Ids can be guessed, so only then may its
-	// sender have the answer.
+	// Same is true if the duplicate has the original's token, or its data and sender. Only then may the sender see the answer,
+	// because event ids can be guessed.
 	Same bool
-	// At is when the first post was accepted.
+	// At is when the original event was accepted.
 	At time.Time
 }
 
-// ErrUndecided is returned for an event that is stored, but of which nobody can say now whether it is a repeat.
+// ErrUndecided means that the event was stored, but the check for duplicates failed.
 var ErrUndecided = errors.New("the payload store cannot say whether the event is a repeat")
 
-// Accept is Publish for a request. sender is the identity that it has shown, or "". The Repeat is nil for an event that
-// begins a run.
+// Accept is like Publish, but returns a Repeat if e is a duplicate. sender is the request's authenticated identity, or "".
 func (eng *Engine) Accept(ctx context.Context, c *flow.Channel, e *event.Event, sender string) (*Repeat, error) {
 	e, reservation := eng.beginRun(c, e, sender)
 	route, err := eng.enter(ctx, c, e, reservation)
@@ -51,7 +50,7 @@ func (eng *Engine) Accept(ctx context.Context, c *flow.Channel, e *event.Event, 
 		return nil, fmt.Errorf("%w: %w", ErrUndecided, err)
 	}
 	if first == nil {
-		if reservation == nil || eng.Names.isDecided(reservation) { // else its task may yet find it a repeat
+		if reservation == nil || eng.Names.isDecided(reservation) { // an unchecked event may still turn out to be a duplicate
 			eng.hooks.Recorder.Entered(nil, c, e)
 		}
 		return nil, nil
@@ -66,11 +65,11 @@ func (eng *Engine) Accept(ctx context.Context, c *flow.Channel, e *event.Event, 
 	return r, nil
 }
 
-// beginRun returns an event from outside with its run, and with the reservation that its records are to have, or nil.
+// beginRun attaches a new flow.Run to an incoming event. It also returns a Reservation if the event must be deduplicated.
 func (eng *Engine) beginRun(c *flow.Channel, e *event.Event, sender string) (*event.Event, *Reservation) {
 	run := flow.ContextOf(e)
 	if run.Run.Entry != "" {
-		return e, nil // another dispatcher has passed it on
+		return e, nil // another dispatcher forwarded the event, so it already has a run
 	}
 	e = eng.withoutSendersAnswer(c, e)
 	run.Run = flow.NewRun(e, eng.Nonces.Next())
@@ -79,12 +78,12 @@ func (eng *Engine) beginRun(c *flow.Channel, e *event.Event, sender string) (*ev
 	run.Run.SenderAnswer = hasAnswer(e)
 	var reservation *Reservation
 	switch {
-	case eng.Claims == nil: // see Capacity
+	case eng.Claims == nil: // deduplication needs a payload store: see capacityForNames
 	case c.Deduplicates():
 		reservation = &Reservation{Name: scope.Of(c.Name, e.Source, e.ID), Window: c.Deduplicate}
-		run.Caller.Named = run.Caller.ID != "" // so that the answer is stored, for a repeat
+		run.Caller.Named = run.Caller.ID != "" // store the answer, so that a duplicate request can fetch it
 	case run.Caller.Named:
-		// Nobody has asked that an outage of the payload store stop this flow. But the branches of a join have to agree.
+		// Deduplicate is not set, so a store outage should not stop the flow. A join is the exception: its branches must agree.
 		reservation = &Reservation{Name: scope.Of(c.Name, e.Source, e.ID, run.Caller.ID), Window: claimcheck.NoteTTL, Optional: c.Join == nil}
 	}
 	if reservation != nil {
@@ -95,7 +94,7 @@ func (eng *Engine) beginRun(c *flow.Channel, e *event.Event, sender string) (*ev
 	return run.On(e), reservation
 }
 
-// capacityForNames reports why a channel that deduplicates can take no event now, or nil.
+// capacityForNames returns an error if the payload store cannot take the names that c needs for deduplication.
 func (eng *Engine) capacityForNames(c *flow.Channel) error {
 	if eng.Claims == nil {
 		return &RefusedError{"deduplicate needs a payload store, and there is none: set claim-check.store"}
@@ -103,8 +102,8 @@ func (eng *Engine) capacityForNames(c *flow.Channel) error {
 	return eng.Claims.Admit(c.Namespace, -1)
 }
 
-// endRepeat ends the task of a record whose name another record has taken. It waits while the payload store is away: to
-// go on could charge an order twice.
+// endRepeat ends the task if its record is a duplicate. It blocks while the payload store is down, because continuing unchecked
+// could, for example, charge a customer twice.
 func (t *task) endRepeat() (_ flow.Ending, ended bool) {
 	reservation := ReservationOf(&t.in.rec.Record)
 	if reservation == nil || t.r.eng.Claims == nil {
@@ -118,13 +117,13 @@ func (t *task) endRepeat() (_ flow.Ending, ended bool) {
 		}
 		t.r.eng.Warner.SayStoreAway(t.r.uid, "to learn whether they are repeats", err)
 		t.r.countStuck(t, true)
-		if !sleep.For(t.r.session, StuckPause(pauses, sideLogAgain)) {
+		if !sleep.For(t.r.session, StuckPause(pauses, sideLogRetryInterval)) {
 			return flow.GivenBack, true
 		}
 	}
 }
 
-// PublishOnce stores e as a new run in c. Of all runs that reserve one name, the first goes on. reservation gets the run's Entry.
+// PublishOnce stores e as a new run in c, and sets reservation.Entry. Only the first run to reserve a given name is delivered.
 func (eng *Engine) PublishOnce(ctx context.Context, c *flow.Channel, e *event.Event, reservation *Reservation) error {
 	if err := eng.Capacity(c); err != nil {
 		return err
@@ -137,7 +136,7 @@ func (eng *Engine) PublishOnce(ctx context.Context, c *flow.Channel, e *event.Ev
 	return err
 }
 
-// Forward stores e, which belongs to a run at the step s, in c. repliesLeft is as in Chain.
+// Forward stores e, an event of a run at step s, in channel c. For repliesLeft, see Chain.RepliesLeft.
 func (eng *Engine) Forward(ctx context.Context, s *flow.Step, c *flow.Channel, e *event.Event, reservation *Reservation, repliesLeft int) error {
 	if err := eng.capacityFor(s, c); err != nil {
 		return err

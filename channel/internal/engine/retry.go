@@ -15,43 +15,39 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// Whether there is another attempt with an event, when, and if not why, is decided here alone:
+// All retry decisions are made in this file:
 //
-//	BeforeAttempt  make it, wait for it, or give up
-//	AfterAttempt   count a failed one, unless the target was busy, and set when the next may be made
-//	afterConflict  wait, without counting, while an earlier attempt is still at work
-//	maxAttempts    how many there are at most: every limit on them goes there
+//	BeforeAttempt  decides whether to send now, wait, or give up
+//	AfterAttempt   counts a failed attempt, unless the target was busy, and schedules the next one
+//	afterConflict  waits, without counting, while the target is still processing an earlier attempt
+//	maxAttempts    returns the attempt limit; any new limit belongs there
 //
-// The delivery spec is read here, and in egress/backoff.go: how long pauses are, and which answers
-// are worth another attempt.
+// egress/backoff.go computes the pauses from the delivery spec, and decides which responses are retryable.
 //
-// An attempt that a busy target refuses does not count, for up to maxUncounted. After that it does:
-// the target may answer others and never take this event, which then reaches the dead letter sink.
-// A target that answers nobody is gone rather than busy, and each attempt counts: egress tells
-// them apart by busyNotGone in limiter.go. A wait for a place in our own queue never counts.
+// Refusals by a busy target do not count as attempts for up to maxUncounted. After that they do, so that an event that the target
+// never accepts still reaches the dead letter sink. A target that answers no requests at all is down rather than busy, and every
+// attempt counts (see busyNotGone in egress/limiter.go). Waiting for a slot in our own queue never counts.
 const (
 	maxUncounted      = 10 * time.Minute
 	uncountedPause    = 100 * time.Millisecond
-	uncountedPauseMax = 10 * time.Second
+	maxUncountedPause = 10 * time.Second
 )
 
-// maxAttempts returns how many attempts the event gets at a destination of s: at the step, or at an address
-// that its answer goes to.
+// maxAttempts returns the attempt limit for each destination of s, such as the step itself or its reply address.
 func (at *LegState) maxAttempts(s *flow.Step) int { return s.Policy.Retry + 1 }
 
-// noMoreAttempts reports whether the task has made all attempts on its leg, or the last answer is
-// not worth another attempt.
+// noMoreAttempts reports whether the leg's attempts are used up, or the last result is not retryable.
 func (at *LegState) noMoreAttempts(s *flow.Step, tried *flow.Tried) bool {
 	return tried.Attempts > 0 && (tried.Attempts >= at.maxAttempts(s) || !egress.Retryable(tried.Last))
 }
 
-// BeforeAttempt is undecided if there is an attempt to be made now. Else the outcome is to wait for it, or to
-// give up on the destination. A dead letter has nowhere else to go: it is tried for as long as it takes.
+// BeforeAttempt returns Undecided if an attempt should be made now. Otherwise the outcome is a wait or a permanent failure. Dead
+// letters have no fallback, so they are retried forever.
 func (at LegState) BeforeAttempt(s *flow.Step) Outcome {
 	tried := at.Tried
 	switch none, pause := at.noMoreAttempts(s, &tried), time.Until(tried.NotBefore); {
 	case none && at.Leg == flow.ToStep && succeededAnyway(s, tried.Last):
-		return unusableAnswer(tried.Last) // a pod has reported a failure, as it does not know that nobody needs the answer
+		return unusableAnswer(tried.Last) // a pod reported the invalid answer as a failure, not knowing that the answer is unused
 	case none && at.Leg == flow.ToStep:
 		return FailedAt("", tried.Last)
 	case none && at.Leg == flow.ToReply:
@@ -62,16 +58,16 @@ func (at LegState) BeforeAttempt(s *flow.Step) Outcome {
 	return Outcome{}
 }
 
-// Retry is a failed attempt, counted.
+// Retry is the retry state after a failed attempt.
 type Retry struct {
 	Tried  flow.Tried
 	Pauses int
-	Pause  time.Duration // until the next attempt
-	Final  bool          // there is none
+	Pause  time.Duration // the delay before the next attempt
+	Final  bool          // true if no attempt follows
 	reason flow.SpillReason
 }
 
-// AfterAttempt counts a failed attempt, and says when the next one may be made.
+// AfterAttempt counts a failed attempt and schedules the next one.
 func (at LegState) AfterAttempt(s *flow.Step, res egress.Result) Outcome {
 	r := &Retry{Tried: at.Tried, Pauses: at.Pauses, reason: ReasonOf(res)}
 	tried, uncounted := &r.Tried, at.uncounted(s, res)
@@ -93,25 +89,25 @@ func (at LegState) AfterAttempt(s *flow.Step, res egress.Result) Outcome {
 	default:
 		tried.Attempts = max(tried.Attempts, at.maxAttempts(s))
 		r.Pauses++
-		r.Pause = max(StuckPause(r.Pauses, sinkPauseMax), res.RetryAfter)
+		r.Pause = max(StuckPause(r.Pauses, maxSinkPause), res.RetryAfter)
 	}
 	tried.NotBefore, tried.Final = time.Now().Add(r.Pause), r.Final
 	return Outcome{Verdict: AttemptFailed, Retry: r}
 }
 
-// AfterCall is AfterAttempt for a call that a subsystem makes by a policy of its own.
+// AfterCall is like AfterAttempt, for a call that a subsystem makes with its own retry policy.
 func AfterCall(p egress.Policy, tried flow.Tried, res egress.Result) *Retry {
 	return LegState{Leg: flow.ToStep, Tried: tried}.AfterAttempt(&flow.Step{Subscription: &flow.Subscription{Policy: p}}, res).Retry
 }
 
-// Patience is for how long a call that may still be at work is repeated after a 409.
+// Patience is how long a 409 is retried while the target may still be processing an earlier attempt.
 const Patience = time.Minute
 
-// errStillAtWork is the error of the 409 that follows an attempt with an unknown outcome. A stored error keeps only its text.
+// errStillAtWork marks a 409 that follows an attempt with an unknown outcome. Compare it by text, as stored errors lose their type.
 var errStillAtWork = fmt.Errorf("%w: status 409, as an earlier attempt may still be at work", egress.ErrStatus)
 
-// afterConflict is AfterAttempt for a 409 to a request with an Idempotency-Key. If an earlier attempt has an unknown outcome, that
-// is how the target says that it still works on the key. again: another process may have made such an attempt.
+// afterConflict handles a 409 response to a request with an Idempotency-Key. After an attempt with an unknown outcome, a 409
+// means that the target is still processing that attempt. again is true if another process may have made such an attempt.
 func (at *LegState) afterConflict(s *flow.Step, res egress.Result, again bool) Outcome {
 	tried := at.Tried
 	switch last := tried.Last; {
@@ -128,21 +124,20 @@ func (at *LegState) afterConflict(s *flow.Step, res egress.Result, again bool) O
 	return WhileAtWork(s, &Retry{Tried: tried, Pauses: at.Pauses}, tried.UncountedSince, time.Now())
 }
 
-// WhileAtWork completes r as an attempt that does not count, as the target has said since some time that it works on the key.
+// WhileAtWork schedules an uncounted retry in r. since is when the target first reported that it is still processing the request.
 func WhileAtWork(s *flow.Step, r *Retry, since, now time.Time) Outcome {
 	r.Pause, r.reason = min(pauseUncounted(&s.Policy, now.Sub(since), 0), Patience-now.Sub(since)), flow.Failed
 	r.Tried.NotBefore, r.Tried.UncountedSince = now.Add(r.Pause), cmp.Or(r.Tried.UncountedSince, since)
 	return Outcome{Verdict: AttemptFailed, Retry: r}
 }
 
-// OutcomeUnknown reports whether the target may be working on a request that has failed: the connection broke or the time ran out,
-// here or at a proxy.
+// OutcomeUnknown reports whether the target may still be processing a request that timed out or was cut off, here or at a proxy.
 func OutcomeUnknown(res egress.Result) bool {
 	switch res.Status {
 	case 0:
 		return res.Err != nil && !NotSent(res) && !errors.Is(res.Err, egress.ErrNoPlace) && problemOf(res) == "" &&
 			!strings.Contains(res.Err.Error(), egress.ErrDial.Error()) // a stored error has only its text
-	case http.StatusServiceUnavailable: // mostly the target's own refusal; these are the words of Envoy
+	case http.StatusServiceUnavailable: // usually the target's own refusal, unless the body is Envoy's message for a reset
 		return bytes.Contains(res.Body, []byte("reset before headers"))
 	}
 	return mayBeFromProxy(res)
@@ -163,24 +158,22 @@ func ReasonOf(res egress.Result) flow.SpillReason {
 	}
 }
 
-// uncounted reports whether a failed attempt need not count: the target was busy, or could not be
-// reached by the only attempt there is.
+// uncounted reports whether a failure is exempt from the retry limit: the target was busy, or a step's only attempt was never sent.
 func (at *LegState) uncounted(s *flow.Step, res egress.Result) bool {
 	switch {
 	case s.Unrepeatable && at.maxAttempts(s) == 1 && at.Leg == flow.ToStep && NotSent(res):
-		// Nothing was sent: the only attempt that such a step gets was not used.
+		// Nothing was sent, so the unrepeatable step's only attempt is still unused.
 	case !res.Busy:
 		return false
 	case s.Unrepeatable && at.Leg != flow.ToDeadLetter && unanswered(res), s.Unrepeatable && at.Leg == flow.ToStep && mayBeFromProxy(res):
-		return false // busy or not, the target may have got the event, and is not to get it twice
+		return false // even a busy target may have received the event, and must not receive it twice
 	}
 	return true
 }
 
-// pauseUncounted returns the pause after an attempt that does not count. It grows with the time
-// since the first of them, by half of it.
+// pauseUncounted returns the pause after an uncounted attempt: half the time since the first such attempt, within bounds.
 func pauseUncounted(p *egress.Policy, since, retryAfter time.Duration) time.Duration {
-	pause := min(max(since/2, uncountedPause), uncountedPauseMax)
+	pause := min(max(since/2, uncountedPause), maxUncountedPause)
 	if p.RetryAfterMax != nil {
 		pause = max(pause, min(retryAfter, *p.RetryAfterMax))
 	}
@@ -190,13 +183,12 @@ func pauseUncounted(p *egress.Policy, since, retryAfter time.Duration) time.Dura
 	return pause + rand.N(pause/4)
 }
 
-// succeededAnyway reports whether an attempt counts as a success although it failed: the step said
-// 2xx, only its answer is unusable, and the subscription has no use for answers.
+// succeededAnyway reports whether a failed attempt counts as a success: the step returned 2xx, and its invalid answer is not needed.
 func succeededAnyway(s *flow.Step, res egress.Result) bool {
 	return s.Reply == nil && !s.JoinsAnswer() && res.Err != nil && res.Status >= http.StatusOK && res.Status < http.StatusMultipleChoices
 }
 
-// unusableAnswer is the outcome of an attempt that has succeeded anyway.
+// unusableAnswer returns the outcome of a step that succeeded with an invalid answer: see succeededAnyway.
 func unusableAnswer(res egress.Result) Outcome {
 	return Outcome{Verdict: Answered, Unusable: &res}
 }
@@ -206,13 +198,12 @@ func unanswered(res egress.Result) bool {
 	return res.Status == 0 && !errors.Is(res.Err, egress.ErrDial)
 }
 
-// NotSent reports whether the step has certainly not got the event.
+// NotSent reports whether the request definitely did not reach the step.
 func NotSent(res egress.Result) bool {
 	return errors.Is(res.Err, egress.ErrDial) || errors.Is(res.Err, egress.ErrNotSent)
 }
 
-// mayBeFromProxy reports whether a status may stand for a call without an answer: a proxy sends it also if the step
-// has done its work and then dropped the connection.
+// mayBeFromProxy reports whether the status may come from a proxy that lost its connection after the step had done its work.
 func mayBeFromProxy(res egress.Result) bool {
 	switch res.Status {
 	case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
@@ -221,8 +212,7 @@ func mayBeFromProxy(res egress.Result) bool {
 	return false
 }
 
-// withoutWaitForStore turns an answer that the payload store did not take into a failed attempt. To wait for the
-// store would call the step again and again.
+// withoutWaitForStore turns a failure to store the answer into a failed attempt. Waiting for the store would call the step again.
 func withoutWaitForStore(res egress.Result) egress.Result {
 	if !storeDown(res) || res.Status == 0 && !errors.Is(res.Err, egress.ErrReplyNotStored) {
 		return res
@@ -231,6 +221,5 @@ func withoutWaitForStore(res egress.Result) egress.Result {
 	return egress.Result{Status: http.StatusOK, Body: []byte(err.Error()), Err: err}
 }
 
-// storeDown reports whether an attempt failed because of the payload store, and so says nothing
-// about the destination: the event's data could not be read, or the answer's not be written.
+// storeDown reports whether an attempt failed because the payload store, not the destination, was unavailable.
 func storeDown(r egress.Result) bool { return errors.Is(r.Err, event.ErrPayloadUnavailable) }

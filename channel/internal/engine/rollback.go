@@ -17,11 +17,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// This file takes stored events back to a release without side logs. They move to new logs: in the channel's own log its
-// other subscriptions would get them again.
+// This file prepares a downgrade to a release without side logs. Waiting events move to new logs, because putting them back in
+// the channel's log would redeliver them to its other subscriptions.
 
-// Rollback prepares the stored data for a release before version 0.1. Such releases know no side logs. So
-// waiting events are stored once more, in plain logs, which these releases deliver like all others:
+// Rollback configures a downgrade to a release before 0.1, which has no side logs. Waiting events are moved to ordinary logs:
 //
 //	<log>//<uid>/retry-…   an event on its way to the step   --> a log with a subscription like that
 //	                       a dead letter on its way          --> the same: no attempts are left
@@ -29,17 +28,15 @@ import (
 //	<log>//<uid>/dead-letters                                --> a file
 //	<log>//<uid>/delivered-…                                 --> removed
 type Rollback struct {
-	// Log makes the plain log for the waiting events of the subscription uid of log, or finds the log
-	// that it has made before. nil: that subscription is gone, and its events stay.
+	// Log finds or creates the ordinary log for the waiting events of subscription uid. It returns nil if the subscription no
+	// longer exists, and the events are then left in place.
 	Log func(ctx context.Context, log, uid string, answers bool) (*flow.Channel, error)
-	// Letters gets kept dead letters, as CloudEvents in the JSON format, each on a line of
-	// its own. They also stay where they are. nil: they are left alone.
+	// Letters, if not nil, receives a copy of the kept dead letters as JSON CloudEvents, one per line.
 	Letters io.Writer
 }
 
-// RollBack empties the side logs as to says. It returns how many events waited there, and how many
-// dead letters were written. Dispatchers that run subscriptions meanwhile have to be told: see
-// SetBesideOlderRelease. After an error it may be called again, and goes on from there.
+// RollBack empties the side logs for a downgrade, and returns the numbers of waiting events moved and dead letters exported. Call
+// SetBesideOlderRelease on running Dispatchers first. After an error, calling RollBack again resumes the work.
 func (eng *Engine) RollBack(ctx context.Context, to Rollback) (waited, letters int, err error) {
 	names, err := eng.Sides.List(ctx)
 	if errors.Is(err, errors.ErrUnsupported) {
@@ -59,9 +56,9 @@ func (eng *Engine) RollBack(ctx context.Context, to Rollback) (waited, letters i
 		_, uid, purpose, _ := backend.ParseSideLog(name)
 		retained := backend.IsRetained(name)
 		switch {
-		case purpose == PendingAnswersPurpose: // these are no events, and wait for the next upgrade
+		case purpose == PendingAnswersPurpose: // pending answers are not events, so leave them for the next upgrade
 		case retained && to.Letters == nil:
-		case retained: // an older release would never delete it
+		case retained: // an older release would never delete retained events
 			err = eng.Letters.DeleteDelivered(ctx, name)
 		case purpose == sidelog.DeadLetters && to.Letters == nil:
 		case purpose == sidelog.DeadLetters:
@@ -70,7 +67,7 @@ func (eng *Engine) RollBack(ctx context.Context, to Rollback) (waited, letters i
 		case sidelog.IsJoin(purpose):
 			err = eng.checkJoinEmpty(ctx, name, uid)
 		default:
-			n, err = eng.returnFrom(ctx, name, to)
+			n, err = eng.rollBackLog(ctx, name, to)
 			waited += n
 		}
 		if err != nil {
@@ -80,12 +77,12 @@ func (eng *Engine) RollBack(ctx context.Context, to Rollback) (waited, letters i
 	return waited, letters, out.Flush()
 }
 
-// errNobodys: the subscription that a side log belongs to is gone.
-var errNobodys = errors.New("nobody waits for it")
+// errOrphaned means that a side log's subscription no longer exists.
+var errOrphaned = errors.New("nobody waits for it")
 
-// returnFrom empties a side log. A side log with queues of keys is first read once through to know them.
-// Then an event that is not the first of its key is stored anew, behind the earlier events of its key.
-func (eng *Engine) returnFrom(ctx context.Context, name string, f Rollback) (n int, err error) {
+// rollBackLog empties one side log. For an ordered side log, the first pass rebuilds the key queues. Later passes move each event
+// that is first in its queue, and requeue the others.
+func (eng *Engine) rollBackLog(ctx context.Context, name string, f Rollback) (n int, err error) {
 	log, uid, purpose, _ := backend.ParseSideLog(name)
 	var l *keyQueues
 	if sidelog.HasQueues(purpose) {
@@ -102,10 +99,10 @@ func (eng *Engine) returnFrom(ctx context.Context, name string, f Rollback) (n i
 			}
 			to, err := f.Log(ctx, log, uid, flow.Answered(&rec.Record))
 			if err == nil && to == nil {
-				err = errNobodys
+				err = errOrphaned
 			}
 			if err == nil {
-				err = eng.returnOne(ctx, rec, log, uid, to)
+				err = eng.rollBackRecord(ctx, rec, log, uid, to)
 			}
 			if err == nil {
 				n++
@@ -113,7 +110,7 @@ func (eng *Engine) returnFrom(ctx context.Context, name string, f Rollback) (n i
 			return err
 		})
 		switch {
-		case errors.Is(err, errNobodys):
+		case errors.Is(err, errOrphaned):
 			return n, nil
 		case errors.Is(err, records.ErrHeld):
 			return n, fmt.Errorf("another process may still run these flows, and has to be stopped: %w", err)
@@ -126,8 +123,8 @@ func (eng *Engine) returnFrom(ctx context.Context, name string, f Rollback) (n i
 	}
 }
 
-// returnOne stores a record of a side log of log in the log of to.
-func (eng *Engine) returnOne(ctx context.Context, rec *backend.Delivery, log, uid string, to *flow.Channel) error {
+// rollBackRecord copies one side log record to the ordinary log of the given channel.
+func (eng *Engine) rollBackRecord(ctx context.Context, rec *backend.Delivery, log, uid string, to *flow.Channel) error {
 	plain, err := eng.plainRecord(ctx, &rec.Record, log, uid, to)
 	if err != nil {
 		return err
@@ -136,8 +133,7 @@ func (eng *Engine) returnOne(ctx context.Context, rec *backend.Delivery, log, ui
 	return eng.Backend.Publish(ctx, to.Log().Name, &plain)
 }
 
-// plainRecord turns a record of a side log into a record for the plain log of the channel to, whose
-// subscription stands for the event's destination.
+// plainRecord converts a side log record for the ordinary log of a channel whose subscription delivers to the same destination.
 func (eng *Engine) plainRecord(ctx context.Context, rec *backend.Record, log, uid string, to *flow.Channel) (backend.Record, error) {
 	if _, answer, answered := flow.Disclose(rec); answered {
 		e, err := eng.Codec.Decode(&answer, log)
@@ -161,7 +157,7 @@ func (eng *Engine) plainRecord(ctx context.Context, rec *backend.Record, log, ui
 	sub := to.Subscriptions[0]
 	former := flow.Progress{Tried: flow.Tried{Tried: p.Tried.Tried}}
 	if p.Leg == flow.ToDeadLetter {
-		// The event's attributes say why it failed; the attempts at the sink begin anew.
+		// Restore the failure from the event's attributes. The attempts at the sink start again from zero.
 		_, last := egress.FailureOf(e)
 		former.Tried.Tried = egress.Tried{Attempts: sub.Policy.Retry + 1, Last: last, NotBefore: time.Now()}
 	}

@@ -10,35 +10,35 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/letters"
 )
 
-// This file decides what an event does next, and no other file writes a LegState (internal/testing/archtest checks that).
-// task.do does the work of a leg and returns an outcome; route turns that into the next leg.
+// This file decides what happens to an event next. task.do runs a leg and returns an Outcome, and task.route turns that into the
+// next leg. No other file may modify a LegState, which internal/testing/archtest enforces.
 
-// LegState is where a task stands: the next leg, and that leg's inputs.
+// LegState is a task's current state: the next leg to run, and that leg's inputs.
 type LegState struct {
 	Leg flow.Leg
-	uid string // the step concerned
+	uid string // the UID of the current step
 	Position
-	Reply  *event.Event // the step's answer; ToReply
-	failed *Failure     // ToDeadLetter
-	Tried  flow.Tried   // on this leg
-	Pauses int          // made while waiting for the backend or a sink
+	Reply  *event.Event // the step's answer, for the ToReply leg
+	failed *Failure     // the failure, for the ToDeadLetter leg
+	Tried  flow.Tried   // the attempts made on this leg
+	Pauses int          // the number of backoffs spent waiting for the backend or a sink
 
-	Detour Detour // a subsystem has work to do before the leg; nil for nearly all
+	Detour Detour // work that a subsystem must do before the leg; usually nil
 
-	unrepeatable bool // a step that must not run twice was called: a stop must not forget that
+	unrepeatable bool // a step that must not run twice was called, so progress must be saved on shutdown
 }
 
-// Position is an event before its step.
+// Position describes an event that is about to enter a step.
 type Position struct {
 	Event  *event.Event
-	Steps  flow.Steps // the flow's steps when the event set out; "": it is for the step, whichever that is now
-	pod    string     // that gave the event back since it is busy
+	Steps  flow.Steps // the flow version under which the event was routed; "" means whichever is current
+	pod    string     // the busy pod that returned the event, if any
 	Travel flow.Travel
-	// inputUnknown: only a pod saw the step's input, or its data was not kept. event must not be stored.
+	// inputUnknown means that only a pod saw the step's input, or that its data was not kept. Event must not be stored then.
 	inputUnknown bool
 }
 
-// route sets the leg that follows an outcome at s.
+// route chooses the task's next leg from the outcome o at step s.
 func (t *task) route(s *flow.Step, o Outcome) action {
 	s, o = t.arrive(s, o)
 	t.noteOutcome(s, &o)
@@ -48,12 +48,12 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 	case Undecided, Moved, Delayed:
 	case Answered:
 		if o.Unusable != nil {
-			t.caller.failCaller(s, *o.Unusable) // the event is done, but its caller has to hear why there is no answer
+			t.caller.failCaller(s, *o.Unusable) // the event is done, but its caller must learn why there is no answer
 			at.Event = flow.WithoutCaller(at.Event)
 		}
 		return t.afterAnswer(s, o.Answer, o.Earlier)
 	case AttemptFailed:
-		if at.Leg == flow.ToStep && o.Retry.Final && t.isRemovedSince(s) { // only this table still has the name and the sink of s
+		if at.Leg == flow.ToStep && o.Retry.Final && t.isRemovedSince(s) { // fail now, while the held table still has the removed step's name and sink
 			return t.route(s, at.BeforeAttempt(s))
 		}
 		if midChain { // only the first step of a chain is retried by this task
@@ -66,7 +66,7 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 		at.failed = o.Failure
 	case MustBeStored:
 		at.Leg = flow.ToSpill
-	case CannotBeStored: // the step is tried again from here, and the record waits for that
+	case CannotBeStored: // retry the step from memory, and keep the record unacked meanwhile
 		at.Leg, at.Travel = flow.ToStep, flow.Stored
 	case AnswerIsBack:
 		at.Leg, at.Reply = flow.ToReply, o.Answer
@@ -75,10 +75,10 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 	case InputNotKept: // the chain runs again, and keeps the input of each step
 		t.chain.stepwise, t.chain.mayRepeat = true, true
 		fallthrough
-	case StepGone: // the record is still in its log, and runs again by the current table
+	case StepGone: // restart the chain from its record, using the current table
 		t.begin()
 		return action{do: wait, stays: true}
-	case ChannelMissing: // the task keeps its event: the next table, or another process, may have a place for it
+	case ChannelMissing: // wait: the next table, or another process, may have the channel
 		return at.pause(false)
 	case StoreAway:
 		if !midChain {
@@ -94,13 +94,13 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 	case LeaseTaken:
 		t.in.lease, t.beforeLease = o.Detour.(Lease), new(*at)
 		at.Detour, at.uid = o.Detour, o.Detour.Host()
-	case LeaseLost: // the task repeats the detour on which it took the lease
+	case LeaseLost: // go back to the state before the lease was taken, and try again
 		t.in.releaseLease()
 		t.sender.forgetAnswers()
 		*at, t.in.checkpoint = *t.beforeLease, checkpoint{}
 	case Cancelled:
 		if t.r.eng.hooks.Cancellations.Ended(t.r.work, s, at.Event); hasCaller(at.Event) {
-			t.caller.tellCaller(s, CancelledAt(s.StepName()))
+			t.caller.notifyCaller(s, CancelledAt(s.StepName()))
 		}
 		return EndAs(flow.Cancelled).action
 	case Dropped:
@@ -112,8 +112,7 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 	return action{}
 }
 
-// arrive puts the task where an outcome says that its event is now, with the attempts made there. It returns that step, and
-// the outcome as it is for that step.
+// arrive applies the position and the attempts in o to the task. It returns the step and the outcome, adjusted for flow edits.
 func (t *task) arrive(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	at := &t.at
 	if o.Position.Event != nil {
@@ -124,14 +123,14 @@ func (t *task) arrive(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	}
 	if at.unrepeatable = at.unrepeatable || o.Unrepeatable; o.Retry != nil {
 		at.Tried, at.Pauses = o.Retry.Tried, o.Retry.Pauses
-		if at.Leg != flow.ToDeadLetter { // a dead letter may be that of a removed step
-			at.Steps = cmp.Or(s.Steps(), at.Steps) // from now on the event follows s through edits
+		if at.Leg != flow.ToDeadLetter { // a dead letter keeps its version, because its step may have been removed
+			at.Steps = cmp.Or(s.Steps(), at.Steps) // record the version, so that the event stays with s if an edit moves s
 		}
 	}
 	return s, o
 }
 
-// begin puts the task at the head of its chain, or where its event has waited.
+// begin resets the task to the start of its chain, and restores any progress saved in the record.
 func (t *task) begin() {
 	in, at := &t.in, &t.at
 	in.checkpoint = checkpoint{}
@@ -161,12 +160,12 @@ func (t *task) begin() {
 	}
 }
 
-// followEdit returns the step that an earlier outcome at s belongs to now, and the outcome there.
+// followEdit maps a delayed outcome at s, such as a late answer, to the current flow version. It returns the new step and outcome.
 func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	way := t.noteVersion(s)
-	t.recallVersions(s, way) // if the payload store is away, an answer waits for it on its next leg; a failure need not
-	if o.Verdict == Answered && o.Answer != nil && t.meetsEdit(s, true) {
-		return s, o // afterAnswer sends it on by the event's way
+	t.recallVersions(s, way) // ignore a store outage: an answer checks again on its next leg, and a failure need not wait
+	if o.Verdict == Answered && o.Answer != nil && t.isAffectedByEdit(s, true) {
+		return s, o // afterAnswer routes the answer by the event's flow version
 	}
 	now, err := s.StepFor(t.at.Steps, way)
 	if err != nil {
@@ -183,28 +182,27 @@ func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	if now = t.hold(); now == nil { // pin the new step against deletion
 		return s, Outcome{Verdict: StepGone}
 	}
-	if now.Steps() != t.at.Steps { // the table that is held now has yet another edit
+	if now.Steps() != t.at.Steps { // the flow has been edited again
 		return t.followEdit(now, o)
 	}
 	switch next, handsOver := now.HandsOver(); {
 	case !handsOver || o.Answer == nil:
-	case next == nil: // the table no longer has the flow's reply, and the inner flow must not get its own answer
+	case next == nil: // the table lacks the flow's reply address, and the inner flow must not receive its own answer
 		o.Answer = nil
-	default: // the step waited for its flow when the event set out, so the answer goes on
+	default: // before the edit the step awaited its inner flow, so pass the answer to the next step
 		t.at = LegState{Leg: flow.ToStep, uid: next.UID, Position: Position{Event: Inherit(now, t.at.Event, o.Answer), Steps: next.Steps(), Travel: flow.ShortCircuited}}
 		return next, Outcome{Verdict: MustBeStored}
 	}
 	return now, o
 }
 
-// afterAnswer sends the answer of s, which may be nil, to its join, its outer flow, its caller or its reply.
-// earlier is as in outcome.
+// afterAnswer routes the answer of s, which may be nil, to a join, outer flow, caller or reply address. earlier is Outcome.Earlier.
 func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) action {
 	at := &t.at
 	if t.chain.Ran, at.Event = append(t.chain.Ran, s.UID), t.r.eng.hooks.Links.CloseLink(t.r.work, s, t.at.Event); !earlier {
 		at.Steps = s.Steps()
 	}
-	if answer != nil && t.meetsEdit(s, earlier) {
+	if answer != nil && t.isAffectedByEdit(s, earlier) {
 		return t.seekRoute(s, answer)
 	}
 	if answer != nil {
@@ -219,11 +217,11 @@ func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) acti
 	switch endsFlow := answer == nil || s.Last(); {
 	case endsFlow && IsNested(at.Event) && (answer == nil || s.Reply == nil):
 		return t.route(s, t.returnFrom(s, answer))
-	case endsFlow && IsNested(at.Event): // it returns after its own reply: see toReply
+	case endsFlow && IsNested(at.Event): // send the inner flow's own reply first; task.toReply then returns to the outer flow
 		return at.toReply(s, answer)
 	case endsFlow && hasCaller(at.Event):
 		answer = t.caller.answerCaller(s, answer)
-		at.Event = flow.WithoutCaller(at.Event) // trouble with the flow's reply does not change the answer
+		at.Event = flow.WithoutCaller(at.Event) // a later failure to deliver the reply must not replace the caller's answer
 	}
 	if answer == nil || s.Reply == nil {
 		return EndAs(flow.Completed).action
@@ -231,7 +229,7 @@ func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) acti
 	return t.handOn(s, answer)
 }
 
-// seekRoute sends the answer of s on by the event's way, in the newest table.
+// seekRoute routes the answer of s after a flow edit, using the event's flow version and the newest table.
 func (t *task) seekRoute(s *flow.Step, answer *event.Event) action {
 	at := &t.at
 	t.noteVersion(s)
@@ -249,7 +247,7 @@ func (t *task) seekRoute(s *flow.Step, answer *event.Event) action {
 	return t.route(s, t.followVersion(s))
 }
 
-// handOn sends an answer to the next step if it may skip the store, else to the reply.
+// handOn passes an answer directly to the next step if it need not be stored. Otherwise it starts the ToReply leg.
 func (t *task) handOn(s *flow.Step, answer *event.Event) action {
 	eng := t.r.eng
 	if t.chain.Replay != "" {
@@ -281,8 +279,8 @@ func (t *task) handOn(s *flow.Step, answer *event.Event) action {
 	return action{}
 }
 
-// successor returns the step that the dispatcher may hand an answer of s to, as far as the table decides, or nil.
-// wanted are the Triggers that want the answer, if it is for a Broker.
+// successor returns the step that the table allows to receive an answer of s directly, or nil. If the answer goes to a Broker,
+// wanted lists the matching Triggers.
 func successor(s *flow.Step, wanted []*flow.Step) *flow.Step {
 	n, call := s.Next, s.CallNext
 	if len(wanted) == 1 {
@@ -299,7 +297,7 @@ func (at *LegState) toReply(s *flow.Step, answer *event.Event) action {
 	return action{}
 }
 
-// afterFailure makes a dead letter of the event that entered s. Its join hears of that first, or else its caller.
+// afterFailure turns the input of s into a dead letter. It first reports the failure to the event's join, or else to its caller.
 func (t *task) afterFailure(s *flow.Step, f *Failure) action {
 	eng, at := t.r.eng, &t.at
 	if at.inputUnknown && (s.DeadLetter != nil || eng.Letters.Keeps(s.Channel)) || egress.Passed(at.Event) {
@@ -317,10 +315,10 @@ func (t *task) afterFailure(s *flow.Step, f *Failure) action {
 	return action{}
 }
 
-// setEvent replaces the event at hand by the same event with another Context.
+// setEvent replaces the current event with e, which must differ from it only in its Context.
 func (t *task) setEvent(e *event.Event) { t.at.Event = e }
 
-// keepBranchNumber notes the number of s in the event at hand, which an edit moves to another position of its Parallel.
+// keepBranchNumber records the original branch number in the event, before an edit moves the event within its Parallel.
 func (t *task) keepBranchNumber(s *flow.Step) {
 	way := flow.WayOf(t.at.Event).Leaving(s)
 	if t.at.Event = way.On(t.at.Event); s.Part.Filter {
@@ -328,13 +326,13 @@ func (t *task) keepBranchNumber(s *flow.Step) {
 	}
 }
 
-// pause waits for as long as it takes. stays is as in action.
+// pause returns the next backoff of a wait that has no retry limit. If stays is true, the event waits in memory.
 func (at *LegState) pause(stays bool) action {
 	at.Pauses++
 	return action{do: wait, wait: StuckPause(at.Pauses, maxStuckPause), stuck: true, stays: stays}
 }
 
-// legInSideLog returns the leg with which the event goes on if it waits in a side log: it is stored then.
+// legInSideLog returns the leg to resume after a wait in a side log. ToSpill becomes ToStep, as the event is then already stored.
 func (at *LegState) legInSideLog() flow.Leg {
 	if at.Leg == flow.ToSpill {
 		return flow.ToStep

@@ -16,14 +16,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// How a runner tries again when it cannot subscribe.
+// The backoff of a runner that fails to subscribe.
 const (
 	subscribePause    = 100 * time.Millisecond
-	subscribePauseMax = 10 * time.Second
+	maxSubscribePause = 10 * time.Second
 )
 
-// fetchBuffer is how many bytes one subscription may fetch ahead. They do not count against the
-// budget.
+// fetchBuffer is how many bytes one subscription may prefetch. They do not count against the memory budget.
 const fetchBuffer = 256 << 10
 
 // recordOverhead is the memory that a record in flight needs besides its own bytes.
@@ -32,80 +31,75 @@ const recordOverhead = 4 << 10
 // sideBuffer is the fetch buffer of a side log, most of whose records are not due yet.
 const sideBuffer = 64 << 10
 
-// maxHold is how long a runner holds a record that is not due. A held record costs memory, and on
-// some backends a heartbeat now and then.
+// maxHold is how long a runner holds a record that is not yet due. Holding costs memory and, on some backends, heartbeats.
 const maxHold = time.Minute
 
-// runner runs one subscription, or one of its side logs: it takes records from the group,
-// as many at a time as the window and the budget allow, and starts a task for each.
+// runner consumes one log of a subscription. It starts a task for each record, as far as the window and the memory budget allow.
 type runner struct {
 	eng       *Engine
 	uid       string
-	log       string // the channel's
+	log       string // the name of the channel's log
 	namespace string
 
-	// source is the log that is read: the channel's, a partition of it, or a side log, whose
-	// records wait no longer than maxWait; 0: for any time.
+	// source is the log that the runner reads: the channel's log, one of its partitions, or a side log. The records of a side log
+	// wait no longer than maxWait, unless maxWait is 0.
 	source     string
-	sideLog    bool // it is a side log
+	sideLog    bool // true if source is a side log
 	maxWait    time.Duration
-	sides      map[string]*runner // of the side logs, by purpose; guarded by eng.mu
-	sidesFound bool               // the side logs were listed since the runner was made; guarded by eng.mu
-	partitions []*runner          // of the channel's log but the first; guarded by eng.mu
+	sides      map[string]*runner // the side logs' runners, keyed by purpose; guarded by eng.mu
+	sidesFound bool               // true once the side logs have been listed; guarded by eng.mu
+	partitions []*runner          // the runners of all partitions but the first; guarded by eng.mu
 
-	fetch, work context.Context // the runner's life
+	fetch, work context.Context // cancelling fetch stops receiving; cancelling work aborts the tasks
 	endFetch    context.CancelFunc
 	stop        context.CancelFunc
 	suspended   atomic.Bool // the subscription is paused: see suspend
 	removed     bool        // the step is no longer in its flow
-	made        time.Time
-	// session ends with fetch, or when the subscription is to be closed and opened again. Both are set
-	// when it is opened.
-	session    context.Context // as above
+	created     time.Time
+	// session is cancelled when fetch ends or the runner must resubscribe. subscribe sets both session and endSession.
+	session    context.Context
 	endSession atomic.Pointer[context.CancelCauseFunc]
-	// queue ends with work, or with a pause: for events that wait until the step has room.
-	queue    context.Context // as above
+	// queue is the context of events that wait for a slot at the step. It is cancelled when work ends or the step is paused.
+	queue    context.Context
 	endQueue context.CancelCauseFunc
 
-	sub      backend.Subscription // nil: to be opened; only the goroutine in run uses it
-	backoff  sleep.Backoff        // before it is opened again after a failure
+	sub      backend.Subscription // nil while not subscribed; used only by the run goroutine
+	backoff  sleep.Backoff        // delays resubscribing after a failure
 	due      time.Time            // when the first record of a side log is due
-	alarm    *time.Timer          // wakes it then
-	resting  atomic.Bool          // no goroutine runs it: see rests
-	wakeFunc func()               // wake, made once
-	hurry    *sidelog.Hurry       // nil unless it reads a side log without an order
-	early    bool                 // the record at hand was taken before it was due; only run uses it
+	alarm    *time.Timer          // wakes the runner at the due time
+	resting  atomic.Bool          // true while the runner has no goroutine: see rests
+	wakeFunc func()               // r.wake, cached to avoid allocations
+	hurry    *sidelog.Hurry       // set only for unordered side logs
+	early    bool                 // the current record was taken before it was due; used only by run
 
-	slots          chan struct{} // one for each record in flight, and one to fetch
+	slots          chan struct{} // the window: one slot per record in flight, and one for the pending fetch
 	inFlight       atomic.Int64
-	held           atomic.Int64 // bytes of the budget that records in flight take
+	held           atomic.Int64 // bytes of the memory budget used by records in flight
 	stuck          atomic.Int64
 	waiting        atomic.Int64  // tasks that wait in memory
-	warnedInMemory atomic.Bool   // it was logged that they cannot wait in side logs
+	warnedInMemory atomic.Bool   // true once a failure to write to a side log has been logged
 	unstuck        chan struct{} // wakes the fetching goroutine
 	err            atomic.Pointer[error]
 	keyTasks       *keyTasks   // nil unless the channel is ordered
 	order          *order      // nil unless events with a key can wait in a side log
-	keyQueues      *keyQueues  // of the side log that order has
-	mayBeDue       atomic.Bool // there may be something in it to be read
-	broker         bool        // the channel is a Broker's
-	inbox          bool        // a subsystem reads it: see inbox.go
+	keyQueues      *keyQueues  // set only for an ordered side log
+	mayBeDue       atomic.Bool // the ordered side log may have a due record
+	broker         bool        // the channel belongs to a Broker
+	inbox          bool        // source is an inbox, which a subsystem reads: see inbox.go
 	starts         headStarts
 	shares         shares
 	tasks          sync.WaitGroup
 }
 
-// newRunner makes a runner for a channel's log, with up to window records in flight. It is called
-// with eng.mu held.
+// newRunner returns a runner for a channel's log, with up to window records in flight. eng.mu must be held.
 func (eng *Engine) newRunner(uid, log, namespace string, window int) *runner {
 	r := &runner{
-		eng: eng, uid: uid, log: log, source: log, namespace: namespace, made: time.Now(),
+		eng: eng, uid: uid, log: log, source: log, namespace: namespace, created: time.Now(),
 		slots:   make(chan struct{}, window),
 		unstuck: make(chan struct{}, 1),
-		backoff: sleep.Backoff{First: subscribePause, Max: subscribePauseMax},
+		backoff: sleep.Backoff{First: subscribePause, Max: maxSubscribePause},
 	}
-	// Fetching ends with the dispatcher's fetching; work goes on until it is
-	// stopped; a subscription that is removed ends with both.
+	// On shutdown, fetch is cancelled before work. Removing the subscription calls stop, which cancels both at once.
 	var endWork context.CancelFunc
 	r.work, endWork = context.WithCancel(eng.working)
 	r.queue, r.endQueue = context.WithCancelCause(r.work)
@@ -121,22 +115,21 @@ func (r *runner) start() {
 	go r.run()
 }
 
-// all returns the runner, and the runners of its side logs and other partitions. It is called with eng.mu held.
+// all returns r and the runners of its side logs and other partitions. eng.mu must be held.
 func (r *runner) all() []*runner {
 	return append(slices.AppendSeq([]*runner{r}, maps.Values(r.sides)), r.partitions...)
 }
 
-// ordered reports whether it reads the side log in which events wait in the order of their keys.
+// ordered reports whether r reads an ordered side log, in which events queue by key.
 func (r *runner) ordered() bool { return r.order != nil && r.sideLog }
 
-// run subscribes, again and again if it must, and receives, until the runner is
-// stopped or rests.
+// run receives records, resubscribing after errors, until the runner is stopped or becomes idle.
 func (r *runner) run() {
 	for r.fetch.Err() == nil {
 		err := r.contained(r.subscribe)
 		if err == nil {
 			if err = r.contained(r.receive); err == nil {
-				return // wake starts the next goroutine
+				return // the runner is idle; wake will start a new goroutine
 			}
 			if r.session.Err() != nil {
 				err = errReopen
@@ -155,7 +148,7 @@ func (r *runner) run() {
 			if r.sleep(); r.mayBeDue.Load() || r.hurry.Left() {
 				r.wake()
 			}
-			return // wake starts the next goroutine
+			return // the runner is asleep; wake will start a new goroutine
 		default:
 			r.failed(err)
 		}
@@ -203,7 +196,7 @@ func (r *runner) subscribe() (err error) {
 	return nil
 }
 
-// reopen closes the subscription and opens it anew, so that records that were given back come again.
+// reopen makes the runner resubscribe, so that its unacked records are redelivered.
 func (r *runner) reopen() {
 	if end := r.endSession.Load(); end != nil {
 		(*end)(errReopen)
@@ -211,10 +204,10 @@ func (r *runner) reopen() {
 	r.wake()
 }
 
-// close leaves the group once the received records have been dealt with.
+// close waits for the running tasks, and then closes the subscription.
 func (r *runner) close() {
 	if r.ordered() {
-		r.reopen() // give back the events that wait in memory: the side log's next reader needs all of them
+		r.reopen() // release the events that wait in memory, because the side log's next reader must see all of them
 	}
 	r.endHeadStarts()
 	r.tasks.Wait()
@@ -239,8 +232,7 @@ func (r *runner) failed(err error) {
 	sleep.For(r.fetch, pause)
 }
 
-// receive takes records until there is an error, or, without one, until the
-// runner rests.
+// receive starts a task for each record until an error occurs. It returns nil when the runner becomes idle.
 func (r *runner) receive() error {
 	if r.ordered() {
 		return r.order.read(r)
@@ -255,10 +247,10 @@ func (r *runner) receive() error {
 		}
 		if err != nil {
 			<-r.slots
-			return err // the received record was not acked: it comes back
+			return err // any record received stays unacked and will be redelivered
 		}
 		if r.starts.take(rec) || r.give(rec) {
-			<-r.slots // its task has a slot already, here or in another process
+			<-r.slots // the record's task had a head start and already holds a slot, here or in another process
 			continue
 		}
 		if err := r.begin(rec, 0); err != nil {
@@ -273,7 +265,7 @@ func (r *runner) begin(rec *backend.Delivery, number uint64) error {
 	n := int64(rec.Size() + recordOverhead)
 	if err := r.charge(n); err != nil {
 		<-r.slots
-		return err // rec was not acked: it comes back
+		return err // rec stays unacked and will be redelivered
 	}
 	t := r.newTask(input{sub: r.sub, rec: rec, charged: n})
 	t.queue.number, t.early = number, r.early
@@ -282,12 +274,12 @@ func (r *runner) begin(rec *backend.Delivery, number uint64) error {
 	return nil
 }
 
-// sharePause is how long a subscription that holds its share waits before it looks again.
+// sharePause is the poll interval of a subscription that has used up its share of the memory budget.
 const sharePause = 10 * time.Millisecond
 
-// charge waits for room in the budget. A subscription may hold as much as it leaves free, so that steps
-// that hang with large events leave room for the events of all others. The ordered side log is always
-// read on, one record at a time, because the records that have used up the budget may be waiting for it.
+// charge acquires n bytes of the memory budget. A subscription may hold only as much as it leaves free, so that a hanging step
+// with large events cannot starve the others. An ordered side log may always have one record in flight, because the records that
+// exhausted the budget may be waiting for that log.
 func (r *runner) charge(n int64) error {
 	if !r.ordered() {
 		for r.holdsItsShare() {
@@ -309,17 +301,16 @@ func (r *runner) charge(n int64) error {
 	return nil
 }
 
-// holdsItsShare reports whether the subscription has its share of the budget, with the memory that its tasks have grown by.
+// holdsItsShare reports whether the subscription has used up its share of the budget, including memory that its tasks acquired later.
 func (r *runner) holdsItsShare() bool {
 	held := r.held.Load()
 	return held > guaranteedShare && held+r.eng.Shares.heldBy(r.namespace, r.uid) > r.eng.Budget.Free()
 }
 
-// errNotDue: the next record is due so late that no goroutine waits for it.
+// errNotDue means that the next record is due so far ahead that the runner should sleep without a goroutine.
 var errNotDue = errors.New("not due yet")
 
-// awaitDue waits until a record of a side log is due. No other is taken meanwhile: they
-// are due later, or only a little sooner.
+// awaitDue blocks the runner until rec is due. The records behind rec in its side log are due later, or only slightly sooner.
 func (r *runner) awaitDue(rec *backend.Delivery) error {
 	due := flow.Due(&rec.Record)
 	if IsPendingAnswer(&rec.Record) {
@@ -327,7 +318,7 @@ func (r *runner) awaitDue(rec *backend.Delivery) error {
 	}
 	r.eng.overdue.Read(r.uid, rec)
 	if last := rec.Stored.Add(r.maxWait + r.maxWait/4); r.maxWait > 0 && due.After(last) {
-		due = last // even if the record says so, no other record waits behind it for longer
+		due = last // cap the due time, so that one record cannot block the log for too long
 	}
 	for {
 		pause := time.Until(due)
@@ -346,27 +337,26 @@ func (r *runner) awaitDue(rec *backend.Delivery) error {
 	}
 }
 
-// sleep lets the runner go without a goroutine until the next record is due.
+// sleep marks the runner as idle, and sets a timer to wake it when the next record is due.
 func (r *runner) sleep() {
 	pause := time.Until(r.due)
 	if r.alarm != nil {
-		r.alarm.Stop() // it was woken before its time
+		r.alarm.Stop() // the previous timer is still pending if the runner was woken early
 	}
 	alarm := time.AfterFunc(math.MaxInt64, r.wakeFunc)
 	r.alarm = alarm
-	r.resting.Store(true) // from here on another goroutine may run it
+	r.resting.Store(true) // from here on, another goroutine may own the runner
 	alarm.Reset(pause)
 	if r.fetch.Err() != nil {
 		r.wake() // fetching may have ended just before the runner began to sleep
 	}
 }
 
-// rests reports whether the runner needs no goroutine until wake is called. Most of
-// thousands of subscriptions have nothing to do at any time, and a goroutine costs
-// 8 KiB of stack. If it returns true, another goroutine may already run it.
+// rests tries to make the runner idle until wake is called. That saves 8 KiB of goroutine stack for each of possibly thousands of
+// idle subscriptions. If it returns true, the caller must exit, because another goroutine may already own the runner.
 func (r *runner) rests() bool {
 	s, ok := r.sub.(backend.Rester)
-	session := r.session // the next run of the runner may set another
+	session := r.session // copy it, because the runner's next goroutine may replace r.session
 	if !ok || session.Err() != nil {
 		return false
 	}
@@ -375,31 +365,30 @@ func (r *runner) rests() bool {
 		return false
 	}
 	if session.Err() != nil {
-		r.wake() // the session may have ended just before we began to rest
+		r.wake() // the session may have ended just before the runner became idle
 	}
 	return true
 }
 
-// wake starts a goroutine for a runner that rests.
+// wake starts a goroutine for the runner if it is idle.
 func (r *runner) wake() {
 	if r.resting.CompareAndSwap(true, false) {
 		go r.run()
 	}
 }
 
-// isFull reports whether no more records are received just now.
+// isFull reports whether fetching is blocked, by a full window or by too many stuck tasks.
 func (r *runner) isFull() bool { return len(r.slots) == cap(r.slots) || r.tooManyStuck() }
 
 func (r *runner) tooManyStuck() bool { return r.stuck.Load() >= int64(max(1, cap(r.slots)/4)) }
 
-// errWindowFull: no slot of the window was free in time.
+// errWindowFull means that no window slot became free in time.
 var errWindowFull = errors.New("the window is full")
 
-// admit waits for a slot of the window. Stuck records must not fill it: beyond a quarter, fetching
-// stops, since further records would only be stuck too.
+// admit acquires a window slot. It also blocks while a quarter of the window is stuck, because new records would get stuck too.
 func (r *runner) admit() error { return r.admitBefore(nil) }
 
-// admitBefore is admit, but returns errWindowFull if a tick comes first.
+// admitBefore is like admit, but returns errWindowFull if tick fires first.
 func (r *runner) admitBefore(tick <-chan time.Time) error {
 	for r.tooManyStuck() {
 		select {
@@ -425,12 +414,12 @@ func (r *runner) take(t *task) {
 	r.inFlight.Add(1)
 	r.held.Add(t.in.charged)
 	if r.keyTasks != nil && t.in.rec.Key != "" && !r.keyTasks.enter(t.in.rec.Key, t) {
-		return // runs after the earlier tasks of its key
+		return // finish starts t after the earlier tasks with the same key
 	}
 	go t.run()
 }
 
-// finish ends a task.
+// finish releases a task's slot and memory, and starts the next task with the same key.
 func (r *runner) finish(t *task) {
 	r.countStuck(t, false)
 	r.eng.Budget.Release(t.in.charged + t.sender.replies.Held())
@@ -445,7 +434,7 @@ func (r *runner) finish(t *task) {
 	r.tasks.Done()
 }
 
-// countStuck counts a task that waits, nobody knows how long: for a dead letter sink or for the backend.
+// countStuck sets whether t is stuck, which means waiting indefinitely for a dead letter sink or for the backend.
 func (r *runner) countStuck(t *task, stuck bool) {
 	if t.stuck == stuck {
 		return
@@ -462,7 +451,7 @@ func (r *runner) countStuck(t *task, stuck bool) {
 	}
 }
 
-// state is called with eng.mu held.
+// state sums up the state of all of the subscription's runners. eng.mu must be held.
 func (r *runner) state() (s State) {
 	for _, r := range r.all() {
 		s.InFlight += int(r.inFlight.Load())

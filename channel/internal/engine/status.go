@@ -14,48 +14,46 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// Status is a subscription's backlog, and whether this process makes progress with it.
+// Status describes a subscription's backlog and this process's progress on it.
 type Status struct {
 	Channel *flow.Channel
-	// Subscription is nil for a channel that has none. Then the other fields are zero.
+	// Subscription is nil for a channel without subscriptions. The fields below are then zero.
 	Subscription *flow.Subscription
-	// Backlog has no Retained, which would take longer to find out.
+	// Backlog.Retained is left unset, because it is slow to compute.
 	sidelog.Backlog
-	// Waiting is how many records of Unsettled wait in side logs until they are due.
+	// Waiting is the number of records in Backlog.Unsettled that wait in side logs.
 	Waiting int64
-	// Later is how many events are to be delivered later. They are not in Backlog.
+	// Later is the number of events scheduled for later delivery. They are not in Backlog.
 	Later int64
-	// Unanswered runs wait for a late answer of the step, and Unjoined ones in its join. They are not in Backlog, and are
-	// 0 unless this process leads the join.
+	// Unanswered counts the runs that wait for a late answer from the step, and Unjoined those that wait in its join. They are
+	// not in Backlog, and are 0 unless this process leads the join.
 	Unanswered, Unjoined int64
-	// Limited ones wait for a limit by key, and are counted in the same way.
+	// Limited counts the runs that wait for a per-key limit. Like Unanswered, it is not in Backlog and is set only on the leader.
 	Limited int64
-	// Attempts of this process are under way at the step. They began at Since and later, and no timeout ends them
-	// before Until; zero: there is none.
+	// Attempts counts this process's in-flight calls to the step. Since is their earliest start, and Until their earliest
+	// timeout. Both times are zero if there is none.
 	Attempts     int64
 	Since, Until time.Time
-	// Passed counts the events of Unsettled that are at later steps already. Arrived counts the
-	// events at this step that are stored for an earlier step. See Here.
+	// Passed counts events that are in this step's log but have moved on to later steps. Arrived counts events that are at this
+	// step but in an earlier step's log. See Here.
 	Passed, Arrived int64
-	// Unknown is why the backend did not tell the numbers above, or nil.
+	// Unknown is the error from querying the backend for the backlog, or nil.
 	Unknown error
-	// State is the subscription's in this process.
+	// State is the subscription's state in this process.
 	State State
-	// Next is the subscription whose step follows in the same pod, if a pod has both steps. nil: the
-	// answer always leaves the pod.
+	// Next is the step that follows directly if one pod hosts both steps. It is nil if the answer always leaves the pod.
 	Next *flow.Subscription
 }
 
-// State of a subscription in this process.
+// State is the state of a subscription in this process.
 type State struct {
 	// Err is why records cannot be received just now, or nil.
 	Err error
 	// InFlight is how many records are being worked on, including waiting events that are due now.
 	// Parked is how many of them wait for a dead letter sink or for the backend.
 	InFlight, Parked int
-	// DeadLetterFill is the share of the room for dead letters that is used, as far as this process has
-	// looked. From 1 on the subscription is paused, and Err is a DeadLettersError. It is 0 where the
-	// oldest are removed instead.
+	// DeadLetterFill is the used fraction of the dead letter storage, as last measured by this process. At 1 or more, the
+	// subscription is paused and Err is a DeadLettersError. It is 0 if the oldest dead letters are evicted instead.
 	DeadLetterFill float64
 }
 
@@ -75,7 +73,7 @@ func (eng *Engine) State(uid string) (State, bool) {
 	return s, true
 }
 
-// Err tells which subscriptions cannot receive just now, or nil.
+// Err returns an error that lists the subscriptions that currently cannot receive records, or nil.
 func (eng *Engine) Err() error {
 	eng.mu.Lock()
 	defer eng.mu.Unlock()
@@ -88,7 +86,7 @@ func (eng *Engine) Err() error {
 	return errors.Join(errs...)
 }
 
-// Totals returns the records in flight over all subscriptions, and how many of them are Parked, as in State.
+// Totals returns the sums of State.InFlight and State.Parked over all subscriptions.
 func (eng *Engine) Totals() (inFlight, parked int) {
 	eng.mu.Lock()
 	defer eng.mu.Unlock()
@@ -100,11 +98,11 @@ func (eng *Engine) Totals() (inFlight, parked int) {
 	return inFlight, parked
 }
 
-// lagsAtOnce bounds the questions to the backend that are under way.
-const lagsAtOnce = 32
+// maxConcurrentLags limits the concurrent Lag queries of one Statuses call.
+const maxConcurrentLags = 32
 
-// Statuses returns the status of each subscription that is wanted, in no particular order. It asks the
-// backend for each, and lists them also if that does not answer.
+// Statuses returns the status of each subscription selected by want, in no particular order. It queries the backend for each one,
+// and sets Status.Unknown if the query fails.
 func (eng *Engine) Statuses(ctx context.Context, want func(*flow.Channel, *flow.Subscription) bool) ([]Status, error) {
 	all := eng.wanted(want)
 	if len(all) == 0 {
@@ -113,7 +111,7 @@ func (eng *Engine) Statuses(ctx context.Context, want func(*flow.Channel, *flow.
 	busy := eng.busy()
 	sides, err := eng.sideLogsOf(ctx, all)
 	var g errgroup.Group
-	g.SetLimit(lagsAtOnce)
+	g.SetLimit(maxConcurrentLags)
 	for i := range all {
 		s := &all[i]
 		if s.Subscription == nil {
@@ -150,8 +148,8 @@ func (eng *Engine) wanted(want func(*flow.Channel, *flow.Subscription) bool) (al
 	return all
 }
 
-// sideLogsOf returns the subscriptions' side logs with undelivered events, by group. If one of several
-// brokers is away, it returns the side logs on the others; the numbers on the missing broker are Unknown.
+// sideLogsOf returns the subscriptions' side logs for undelivered events, by group. If one of several brokers is down, it returns
+// the side logs on the others. The subscriptions on that broker later get Status.Unknown.
 func (eng *Engine) sideLogsOf(ctx context.Context, all []Status) (map[sidelog.Group][]string, error) {
 	groups := make([]sidelog.Group, len(all))
 	for i := range all {
@@ -164,7 +162,7 @@ func (eng *Engine) sideLogsOf(ctx context.Context, all []Status) (map[sidelog.Gr
 	of := make(map[sidelog.Group][]string)
 	for _, name := range names {
 		if backend.IsRetained(name) {
-			continue // there may be many, and only a replay reads them
+			continue // logs of retained events can be numerous, and are not backlog
 		}
 		log, uid, _, _ := backend.ParseSideLog(name)
 		of[sidelog.Group{Log: log, UID: uid}] = append(of[sidelog.Group{Log: log, UID: uid}], name)
@@ -180,20 +178,20 @@ func (s *Status) measure(ctx context.Context, b backend.Admin, sides []string) e
 	}
 	beside, err := sidelog.LagsOf(ctx, b, sides)
 	s.Waiting, s.Later, s.Kept = beside.Waiting.Records, beside.Later.Records, beside.Kept
-	s.Unsettled = sidelog.Sum(lag, beside.Waiting) // without the delayed events, which are no backlog
+	s.Unsettled = sidelog.Sum(lag, beside.Waiting) // delayed events do not count as backlog
 	return err
 }
 
-// Here returns how many events are at the step or wait for it, whichever step's log has them.
+// Here returns how many events the step is processing or has yet to process, regardless of which step's log holds them.
 func (s *Status) Here() int64 { return max(s.Attempts, s.Unsettled.Records-s.Passed+s.Arrived) }
 
-// busyStep counts a step's attempts under way.
+// busyStep counts a step's attempts in flight.
 type busyStep struct {
 	attempts, passed, arrived int64
 	since, until, due         time.Time
 }
 
-// busy returns each step's attempts under way in this process, by UID.
+// busy returns this process's attempts in flight, keyed by step UID.
 func (eng *Engine) busy() map[string]*busyStep {
 	all, v := make(map[string]*busyStep), eng.Tables.Current()
 	of := func(uid string) *busyStep {
@@ -218,7 +216,7 @@ func (eng *Engine) busy() map[string]*busyStep {
 		}
 		at.due = sidelog.Older(at.due, due)
 		if u.Called.IsZero() {
-			return // it waits for a place
+			return // the attempt is still waiting for a slot
 		}
 		at.attempts++
 		at.since = sidelog.Older(at.since, since)
@@ -229,8 +227,8 @@ func (eng *Engine) busy() map[string]*busyStep {
 	return all
 }
 
-// busy adds the step's attempts under way, and corrects since when its oldest event is due: the
-// backend knows when its record was stored, which is later for an event that was tried before.
+// busy adds the in-flight attempts to s, and corrects Unsettled.Oldest. The backend only knows when a record was last stored,
+// which understates the age of a retried event.
 func (s *Status) busy(b *busyStep, oldest time.Time) {
 	if b != nil {
 		s.Attempts, s.Since, s.Until, s.Passed, s.Arrived = b.attempts, b.since, b.until, b.passed, b.arrived
@@ -244,14 +242,14 @@ func (s *Status) busy(b *busyStep, oldest time.Time) {
 	}
 }
 
-// Window is the used share of a subscription's window in this process, from 0 to 1.
+// Window is the fraction of a subscription's in-flight window that this process uses, from 0 to 1.
 type Window struct {
 	Subscription *flow.Subscription
 	Used         float64
 }
 
-// Windows returns the windows whose used share is at least minShare. It does not count events that wait for
-// a sink, for their next attempt, or for their turn at a step that takes few events at a time.
+// Windows returns the subscriptions that use at least the fraction minShare of their in-flight window. It ignores events that
+// wait for a sink, for a retry, or for a step's rate or concurrency limit.
 func (eng *Engine) Windows(minShare float64) (all []Window) {
 	used := make(map[string]float64)
 	eng.mu.Lock()

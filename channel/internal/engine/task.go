@@ -10,8 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// task carries one record from its log to its outcome. It belongs to one
-// goroutine, which advances it leg by leg:
+// task processes one record, from receipt to ack. A single goroutine owns it, and advances it leg by leg:
 //
 //	         +--- retry ---+
 //	         v             |
@@ -25,25 +24,23 @@ import (
 //	       +----> ToReply --- failed for good ---------+
 //	                 +------> settled
 //
-// Where it has to wait for long, its event is stored in a side log, and goes on from there as the
-// task of another record.
+// For a long wait, the task stores its event in a side log and ends. A new task continues from there.
 //
-// Every leg works from the View of the moment and holds it for one attempt only, so that a step
-// that takes its time, or a sink that is down, sees the changes to the table meanwhile.
+// A task holds the current View for one attempt only, so that it sees table changes while it retries a step or a sink.
 //
-// The work of a leg returns an outcome, of which route.go makes the next leg. The task has components for that work. They
-// read where it stands, and each uses only the components below it:
+// Each leg returns an Outcome, from which route.go chooses the next leg. The work is split among these components. They only read
+// the LegState, and each uses only the components below it:
 //
-//	sender      makes an attempt over HTTP          queueEntry  keeps the order of the event's key
-//	answerer    tells a waiting caller the outcome
+//	sender      makes HTTP attempts                 queueEntry  preserves per-key ordering
+//	answerer    answers a waiting caller
 //	writer      stores events in logs
-//	reporter    tells the Observer of hops          chainState  counts the steps and the work since the record
-//	input       is the record, decoded
+//	reporter    reports hops to the Observer        chainState  tracks the work since the event was last stored
+//	input       holds the decoded record
 type task struct {
 	r       *runner
 	at      LegState
-	view    *flow.View    // that the leg works from, held until holders is counted down
-	holders *flow.Holders // see flow.Tables
+	view    *flow.View    // the table that the current leg uses
+	holders *flow.Holders // pins view until released: see flow.Tables
 
 	in     input
 	chain  chainState
@@ -53,14 +50,14 @@ type task struct {
 	sender sender
 	queue  queueEntry
 
-	workspace   Workspace // nil unless a subsystem keeps something between two legs
-	beforeLease *LegState // where the task stood when it took its lease
+	workspace   Workspace // state that a subsystem keeps between legs, or nil
+	beforeLease *LegState // the state to restore if the lease is lost
 
-	stepsAtHead flow.Steps // the flow's steps when the first step was called
+	stepsAtHead flow.Steps // the flow version when the first step was called
 	stuck       bool
-	early       bool // it is tried before it is due: see sidelog.Hurry
-	ownLog      bool // its event was to be stored in the Trigger's log when fetching ended
-	turn        bool // it is the event's turn at a step with a rate
+	early       bool // the event is being retried before it is due: see sidelog.Hurry
+	ownLog      bool // toOwnLog has already redirected the event to its Trigger's log
+	turn        bool // the step's rate limiter has admitted the event
 }
 
 // newTask returns the task of a record, ready to be run.
@@ -80,15 +77,14 @@ func (r *runner) newTask(in input) *task {
 type chainState struct {
 	Chain
 	r         *runner
-	ranFirst  [8]string    // the first backing array of Ran
-	returned  *Reservation // of a flow that has returned to another namespace, for the next record; nil for nearly all
+	ranFirst  [8]string    // the initial backing array of Ran, to avoid an allocation
+	returned  *Reservation // deduplicates the next record after a nested flow returns across namespaces; usually nil
 	mayRepeat bool         // some step may have run more than once
-	// stepwise: each step is called by its address, and gets its event only when that is whole. A pod was lost with
-	// this record, an event was needed that had not been kept, or the event is replayed.
+	// stepwise disables pods and streaming. It is set for replays, and after a flow edit, a lost pod or InputNotKept.
 	stepwise bool
 }
 
-// run advances the task until its record is settled or given back.
+// run advances the task until its record is acked or left for redelivery.
 func (t *task) run() {
 	growStack(0)
 	defer t.r.finish(t)
@@ -103,7 +99,7 @@ func (t *task) run() {
 	}
 	ending := t.work()
 
-	// All this has to be durable before the ack. Whatever cannot finish turns the ending into GivenBack.
+	// These writes must be durable before the ack. If one cannot finish, the ending becomes GivenBack and the record is redelivered.
 	ending = t.in.endHeadStart(ending)
 	ending = t.finishCaller(ending)
 	t.sender.finishIntents(ending)
@@ -123,16 +119,16 @@ func (t *task) run() {
 	}
 }
 
-// finishCaller stores the answer that the task owes, and then wakes the caller if that is a workflow's run.
+// finishCaller stores the caller's answer, if any, and then wakes the caller if it is a workflow run.
 func (t *task) finishCaller(ending flow.Ending) flow.Ending {
 	if t.caller.owed != nil && t.caller.owed.Caller.Workflow {
-		ending = t.insist(ending, t.caller.storeForRun)
+		ending = t.retryWrite(ending, t.caller.storeForRun)
 	}
 	if t.caller.owed != nil {
-		ending = t.insist(ending, t.caller.storeAnswer)
+		ending = t.retryWrite(ending, t.caller.storeAnswer)
 	}
 	if t.caller.wakes != nil {
-		ending = t.insist(ending, func() error { return t.r.eng.hooks.WakeCaller(Task{t}, t.caller.wakes) })
+		ending = t.retryWrite(ending, func() error { return t.r.eng.hooks.WakeCaller(Task{t}, t.caller.wakes) })
 	}
 	return ending
 }
@@ -141,12 +137,12 @@ func (t *task) markCheckpoint(ending flow.Ending) flow.Ending {
 	if t.in.checkpoint.mark == nil {
 		return ending
 	}
-	return t.insist(ending, t.in.checkpoint.mark)
+	return t.retryWrite(ending, t.in.checkpoint.mark)
 }
 
 func (t *task) settleLease(ending flow.Ending) flow.Ending {
 	if t.in.lease != nil {
-		ending = t.insist(ending, func() error { return t.in.lease.Settle(ending) })
+		ending = t.retryWrite(ending, func() error { return t.in.lease.Settle(ending) })
 		t.in.releaseLease()
 	}
 	return ending
@@ -160,12 +156,12 @@ func (t *task) retain(ending flow.Ending) {
 
 func (t *task) settleJob(ending flow.Ending) flow.Ending {
 	if job := t.in.job; job != nil && job.Settle != nil {
-		return t.insist(ending, func() error { return job.Settle(t.r.work) })
+		return t.retryWrite(ending, func() error { return job.Settle(t.r.work) })
 	}
 	return ending
 }
 
-// ack reports whether the backend has taken the ack of the task's record.
+// ack acks the task's record, and reports whether that succeeded.
 func (t *task) ack() bool {
 	if err := t.in.sub.Ack(t.in.rec); err != nil {
 		t.r.eng.Logger.Warn("cannot settle; the record will come back",
@@ -181,8 +177,8 @@ func (t *task) releasePayloads(ending flow.Ending, acked bool) {
 	if t.in.head == nil {
 		return
 	}
-	if !acked || t.in.rec.Redelivered || t.sender.hasMetCopy() {
-		ending = flow.GivenBack // the record comes back, or an earlier task may have passed its payload on
+	if !acked || t.in.rec.Redelivered || t.sender.sawCopy() {
+		ending = flow.GivenBack // keep the payload: the record will be redelivered, or another task may have forwarded the payload
 	}
 	from := payload.Settled{Log: t.r.log, Source: t.r.source, Group: t.r.uid, Stored: t.in.rec.Stored}
 	t.out.stored.Release(t.r.eng.Discards, ending, t.in.head.Payload, from)
@@ -191,17 +187,17 @@ func (t *task) releasePayloads(ending flow.Ending, acked bool) {
 	}
 }
 
-// insist repeats a write that must succeed before the record is settled. It returns how the task ends after that.
-func (t *task) insist(ending flow.Ending, write func() error) flow.Ending {
+// retryWrite retries a write that must succeed before the ack. It returns ending, or GivenBack if the session ends first.
+func (t *task) retryWrite(ending flow.Ending, write func() error) flow.Ending {
 	for pauses := 1; ending != flow.GivenBack && write() != nil; pauses++ {
-		if t.r.countStuck(t, true); !sleep.For(t.r.session, StuckPause(pauses, sideLogAgain)) {
+		if t.r.countStuck(t, true); !sleep.For(t.r.session, StuckPause(pauses, sideLogRetryInterval)) {
 			return flow.GivenBack
 		}
 	}
 	return ending
 }
 
-// report tells the observer how the task ended for the subscription that has the log.
+// report notifies the Observer of the task's ending, attributed to the given log and subscription.
 func (t *task) report(ending flow.Ending, log, uid string) {
 	end := flow.End{Ending: ending, Log: log, UID: uid, Steps: len(t.chain.Ran), Took: time.Since(t.in.received)}
 	if !t.chain.Started.IsZero() {
@@ -212,18 +208,17 @@ func (t *task) report(ending flow.Ending, log, uid string) {
 	}
 	switch ending {
 	case flow.DeadLettered, flow.Kept, flow.Dropped:
-		// The last attempt was made for the step that failed.
+		// The last hop identifies the step that failed.
 		end.Cause, end.Channel, end.Subscription = letters.CauseOf(&t.at.failed.Result), t.hops.hop.Channel, t.hops.hop.Subscription
 		end.Event = t.at.Event
 	}
 	t.r.eng.Observer.End(&end)
 }
 
-// work takes the record's event as far as this task can.
+// work decodes the record and processes its event until the task ends.
 func (t *task) work() flow.Ending {
 	if err := t.in.open(); err != nil {
-		// Not ours, and no event: there is nothing that could be delivered,
-		// today or ever.
+		// Another program wrote this record, and it is not a valid event, so retrying cannot help.
 		t.r.eng.Logger.Error("record is not an event; dropped",
 			"log", t.r.log, "subscription", t.r.uid, "offset", t.in.rec.Offset, "error", err)
 		return flow.Poisoned
@@ -233,7 +228,7 @@ func (t *task) work() flow.Ending {
 		return ending
 	}
 	t.chain.Replay = t.in.head.Get(letters.ReplayAttribute)
-	t.chain.stepwise = t.chain.Replay != "" // a pod would not put the attribute on the events between its steps
+	t.chain.stepwise = t.chain.Replay != "" // a pod would not copy the replay attribute from step to step
 	if t.r.broker {
 		return t.fanOut()
 	}
@@ -249,7 +244,7 @@ func (t *task) work() flow.Ending {
 	return t.proceed()
 }
 
-// proceed goes from leg to leg until the task ends.
+// proceed runs legs, and the waits between them, until the task ends.
 func (t *task) proceed() flow.Ending {
 	defer t.sender.relay.abort(&t.out.stored)
 	defer func() {
@@ -268,13 +263,12 @@ func (t *task) proceed() flow.Ending {
 		}
 		if t.in.ahead != nil {
 			if t.in.hasRecord() {
-				continue // and decide anew whether to wait
+				continue // now that the record is stored, decide again whether to wait
 			}
 			return flow.GivenBack
 		}
 		t.r.countStuck(t, a.stuck)
-		// A task that waits when fetching ends gives its record back instead: the record is in the log,
-		// and its next owner may as well do the waiting.
+		// If fetching ends during the wait, the task gives up. The record is still in the log, so its next owner can wait instead.
 		if t.await(a) {
 			continue
 		}
@@ -285,15 +279,13 @@ func (t *task) proceed() flow.Ending {
 	}
 }
 
-// hold pins the current table, and returns the step at which the task stands; nil if it has been
-// removed.
+// hold pins the current table and returns the task's current step, or nil if the step is no longer in the table.
 func (t *task) hold() (s *flow.Step) {
 	t.view, s, t.holders = t.r.eng.Tables.HoldStep(t.at.uid)
 	return s
 }
 
-// next returns the step of the leg that follows a leg at s. A step that is removed while it is
-// called still hands on its answer.
+// next returns the step for the next leg. If s was removed during its call, next still returns s so that its answer is forwarded.
 func (t *task) next(s *flow.Step) *flow.Step {
 	if n := t.view.Step(t.at.uid); n != nil || t.at.uid != s.UID || t.at.Leg == flow.ToStep {
 		return n
@@ -301,7 +293,7 @@ func (t *task) next(s *flow.Step) *flow.Step {
 	return s
 }
 
-// newest returns a Broker as it is in the table that a task holds now.
+// newest returns v's version of Broker b, or b itself if v no longer has it.
 func newest(v *flow.View, b *flow.Broker) *flow.Broker {
 	return cmp.Or(v.Broker(b.Channel.LogName()), b)
 }
@@ -316,7 +308,7 @@ func (t *task) advance(s *flow.Step) action {
 			continue
 		case a.do == end || s == nil || t.in.ahead != nil:
 			return a
-		case t.at.uid != s.UID: // the chain begins anew
+		case t.at.uid != s.UID: // the chain has restarted from its first step
 			if s = t.view.Step(t.at.uid); s == nil {
 				return a
 			}
@@ -328,9 +320,8 @@ func (t *task) advance(s *flow.Step) action {
 // taskStack is roughly the stack that a task needs, in bytes.
 const taskStack = 12 << 10
 
-// growStack makes room on the stack of a new goroutine while there is nothing on it. Later the
-// runtime would have to copy, and correct, all calls that are under way. The room is there as soon as
-// the function is entered: with 0 it is not even cleared.
+// growStack grows a new goroutine's stack while it is still empty. Growing it later would make the runtime copy and adjust every
+// frame. Entering the function is enough, so pass 0, which avoids zeroing the array.
 //
 //go:noinline
 func growStack(n int) byte {

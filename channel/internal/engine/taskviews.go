@@ -13,24 +13,24 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// Task tells a subsystem where a task stands. What the subsystem may do with the task is in three further views, so that a
-// function gets only those that it uses. Each is one pointer, and goes into an interface without an allocation. A subsystem
-// cannot choose the next leg: it returns an Outcome.
+// Task gives a subsystem access to a task's state. Operations are split among TaskBudget, TaskWriter and TaskReporter, so that a
+// function receives only what it needs. Each view is a single pointer, so converting it to an interface does not allocate. A
+// subsystem cannot choose the next leg: it returns an Outcome.
 type Task struct{ t *task }
 
-// Context ends when the work has to stop. Any goroutine may call it.
+// Context returns a context that is cancelled when the task must abort. Any goroutine may call it.
 func (t Task) Context() context.Context { return t.t.r.work }
 
-// Fetching ends sooner, when no more records are taken. From then on the task should make its work safe, and not begin more.
+// Fetching returns a context that is cancelled when the runner stops fetching. The task should then save its work and start no more.
 func (t Task) Fetching() context.Context { return t.t.r.fetch }
 
-// View returns the table that the leg works from.
+// View returns the table that the current leg uses.
 func (t Task) View() *flow.View { return t.t.view }
 
-// At returns where the task stands.
+// At returns a copy of the task's current state.
 func (t Task) At() LegState { return t.t.at }
 
-// SetEvent replaces the event at hand by the same event with another Context.
+// SetEvent replaces the current event with e, which must differ from it only in its flow.Context.
 func (t Task) SetEvent(e *event.Event) { t.t.setEvent(e) }
 
 // Input describes the task's record.
@@ -39,33 +39,33 @@ func (t Task) Input() Input { return t.t.in.view() }
 // Chain is the work that a task has done since its record was stored, and that a crash would repeat.
 type Chain struct {
 	Ran         []string  // UIDs of the steps that answered
-	Started     time.Time // the work at risk counts from here
-	RepliesLeft int       // how often the current event may still go back to a Broker
-	Replay      string    // the event's letters.ReplayAttribute, "" for nearly all
+	Started     time.Time // the start time for Tuning.CheckpointAfter
+	RepliesLeft int       // how many more times the current event may return to a Broker
+	Replay      string    // the value of the event's letters.ReplayAttribute; usually ""
 }
 
 // Chain returns the task's Chain, for the subsystem to keep up to date.
 func (t Task) Chain() *Chain { return &t.t.chain.Chain }
 
-// BeforeAttempt is Undecided if the step is to be called now: see retry.go.
+// BeforeAttempt returns Undecided if the step should be called now: see retry.go.
 func (t Task) BeforeAttempt(s *flow.Step) Outcome { return t.t.beforeStep(s) }
 
 // TaskBudget charges memory to a task.
 type TaskBudget Task
 
-// Budget returns that view of the task.
+// Budget returns the view that charges memory to the task.
 func (t Task) Budget() TaskBudget { return TaskBudget(t) }
 
-// Workspace is what a kind of step keeps in memory while its task waits for a moment.
+// Workspace is state that a step implementation keeps in memory across a task's short waits.
 type Workspace interface {
 	// Release is called after the last leg.
 	Release()
 }
 
-// Workspace returns the variable that has the task's Workspace.
+// Workspace returns a pointer through which the task's Workspace can be read and set.
 func (t TaskBudget) Workspace() *Workspace { return &t.t.workspace }
 
-// Holder returns a new holder of memory in the share that s has of the budget.
+// Holder returns a new MemoryHolder that draws on the budget share of step s.
 func (t TaskBudget) Holder(s *flow.Step) *MemoryHolder {
 	return &MemoryHolder{Shares: t.t.r.eng.Shares, Namespace: s.Channel.Namespace, Step: s.UID, Beside: &t.t.r.held}
 }
@@ -75,7 +75,7 @@ func (t TaskBudget) Grow(n int64) error {
 	return t.t.r.eng.Budget.Grow(t.t.r.session, t.t.in.charged+t.t.sender.replies.Held(), n)
 }
 
-// Charge adds n to the bytes that the task gives back to the budget at its end.
+// Charge adds n to the bytes that the task releases to the budget when it ends.
 func (t TaskBudget) Charge(n int64) {
 	t.t.r.held.Add(n)
 	t.t.in.charged += n
@@ -84,27 +84,27 @@ func (t TaskBudget) Charge(n int64) {
 // TaskWriter makes a task's work durable.
 type TaskWriter Task
 
-// Writer returns that view of the task.
+// Writer returns the view that stores the task's work.
 func (t Task) Writer() TaskWriter { return TaskWriter(t) }
 
-// AwaitRecord waits until the record of a task with a head start is stored. After false the task has to end as GivenBack.
+// AwaitRecord waits for the task's record to be stored, if it had a head start. If it returns false, the task must end as GivenBack.
 func (t TaskWriter) AwaitRecord() bool { return t.t.in.ahead == nil || t.t.in.hasRecord() }
 
-// Checkpoint names the state that the event is in now. mark is called once that state or a later one is safe, before the record is
-// settled, and again until it succeeds. It is not called if the task goes back to an earlier state, or passes another checkpoint.
+// Checkpoint names the event's current state. Once that state or a later one is durable, mark is called before the ack, and
+// retried until it succeeds. mark is not called if the task reverts to an earlier state or sets another checkpoint.
 func (t TaskWriter) Checkpoint(name string, mark func() error) {
 	t.t.in.checkpoint = checkpoint{name, mark}
 }
 
-// Intent returns the Intent of the call with an Idempotency-Key. number counts its earlier attempts.
+// Intent returns a new Intent for the call with the given Idempotency-Key. number is the count of earlier attempts.
 func (t TaskWriter) Intent(s *flow.Step, key string, number int) *Intent {
 	return t.t.sender.newIntent(s, key, number)
 }
 
-// Payloads knows which payloads are to be deleted once the record is settled.
+// Payloads returns the tracker of the payloads to delete after the record is acked.
 func (t TaskWriter) Payloads() *payload.Tracker { return &t.t.out.stored }
 
-// RecordFor returns e as a record for a side log of s, and e with the payload of that record.
+// RecordFor encodes e for a side log of s. It also returns e updated to refer to the record's payload.
 func (t TaskWriter) RecordFor(s *flow.Step, e *event.Event, headers ...backend.Header) (rec backend.Record, _ *event.Event, err error) {
 	if e, err = t.t.out.rehome(s.Channel, e); err == nil {
 		rec, err = t.t.out.recordFor(s, e, headers...)
@@ -112,7 +112,7 @@ func (t TaskWriter) RecordFor(s *flow.Step, e *event.Event, headers ...backend.H
 	return rec, e, err
 }
 
-// WaitingRecord returns the event at hand as a record from which a Job goes on at s, with the attempts so far.
+// WaitingRecord encodes the current event and its attempts so far, so that a Job can later resume it at s.
 func (t TaskWriter) WaitingRecord(s *flow.Step, headers ...backend.Header) (backend.Record, error) {
 	at := t.t.at
 	headers = append(append(headers, repliesLeftHeader(t.t.chain.RepliesLeft)...), sidelog.SinceHeader(sidelog.Since(t.t.in.rec, at.Event)))
@@ -122,13 +122,13 @@ func (t TaskWriter) WaitingRecord(s *flow.Step, headers ...backend.Header) (back
 	return t.t.out.recordFor(s, at.Event, at.Steps.AppendTo(headers)...)
 }
 
-// StoreReply stores the answer of s to e in a side log, from where another task takes it to the reply of s.
+// StoreReply stores e and its answer in a side log. Another task then forwards the answer to the reply destination of s.
 func (t TaskWriter) StoreReply(s *flow.Step, e, answer *event.Event) error {
 	return t.t.out.storeInSideLog(s, sidelog.Retry(0), e, answer, &flow.Progress{Leg: flow.ToReply})
 }
 
-// Emit stores e for the Triggers of a Broker that want it. key tells it from the other events that the task emits, and name
-// is as Hop.Task. With an error the Outcome is Failed, or says how to wait.
+// Emit stores e for the matching Triggers of b. key must be unique among the events that the task emits, and name becomes
+// Hop.Task. On error, the Outcome is either Failed or a wait.
 func (t TaskWriter) Emit(s *flow.Step, b *flow.Broker, e *event.Event, key, name string) (Outcome, error) {
 	t.t.in.effect, t.t.hops.emitting = key, name
 	wanted, err := t.t.out.publishToTriggers(s, flow.ToReply, b, e)
@@ -141,7 +141,7 @@ func (t TaskWriter) Emit(s *flow.Step, b *flow.Broker, e *event.Event, key, name
 // TaskReporter reports a task's work to the Observer and to history.
 type TaskReporter Task
 
-// Reporter returns that view of the task.
+// Reporter returns the view that reports the task's work.
 func (t Task) Reporter() TaskReporter { return TaskReporter(t) }
 
 // Hop returns a hop of e to dest, for the subsystem to complete and report. It is valid until the task's next hop.
@@ -149,26 +149,26 @@ func (t TaskReporter) Hop(s *flow.Step, leg flow.Leg, dest string, e *event.Even
 	return t.t.hops.call(s, leg, dest, e)
 }
 
-// Tell reports a hop that the subsystem has made up by itself.
+// Tell reports a Hop that the subsystem has built itself to the Observer.
 func (t TaskReporter) Tell(h flow.Hop) {
 	t.t.hops.hop = h
 	t.t.r.eng.Observer.Hop(&t.t.hops.hop)
 }
 
-// Passes adds a name to the Hop.Began of the next hop.
+// Passes records that the named workflow task has started. The next hop reports it in Hop.Began.
 func (t TaskReporter) Passes(name string) { t.t.hops.taskBegins(name) }
 
 // Notes returns the task's Notes, or nil.
 func (t TaskReporter) Notes() Notes { return t.t.hops.notes }
 
-// Joined says that a part has left the join of s.
+// Joined records in the history that a part has left the join of s.
 func (t TaskReporter) Joined(s *flow.Step, part *event.Event) {
 	if notes := t.t.notesFor(s, part); notes != nil {
 		notes.Joined(s, part)
 	}
 }
 
-// Begin begins an Attempt of s. name, method and number are as Hop.Task, Hop.Method and Hop.Attempt.
+// Begin starts an Attempt at s. The arguments name, method and number become Hop.Task, Hop.Method and Hop.Attempt.
 func (t TaskReporter) Begin(s *flow.Step, dest, name, method string, number int) Attempt {
 	a := &attempt{step: s, hops: reporter{r: t.t.r, at: &t.t.at, in: &t.t.in, began: t.t.hops.takeBegan()}}
 	h := a.hops.call(s, flow.ToStep, dest, t.t.at.Event)
@@ -178,14 +178,14 @@ func (t TaskReporter) Begin(s *flow.Step, dest, name, method string, number int)
 	return a
 }
 
-// Attempt is a call of a subsystem that is under way. A task may have several at once, each in a goroutine.
+// Attempt is an in-flight call made by a subsystem. A task may have several at once, each on its own goroutine.
 type Attempt interface {
 	Hop() *flow.Hop
-	// Called is as in egress.Request, for a call that is not made by Send.
+	// Called returns where to record the send time (see egress.Request.Called) of a call that does not use Send.
 	Called() *atomic.Int64
-	// Send makes the call as that of a step is made. link may be nil.
+	// Send sends req in the same way as an ordinary step's request. link may be nil.
 	Send(ctx context.Context, req *egress.Request, link Link) egress.Result
-	// End reports the result, unless that is nil. It may be called again with nil.
+	// End finishes the attempt, and reports the result if it is not nil. It may be called again with nil.
 	End(*egress.Result)
 }
 

@@ -9,23 +9,23 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Small events pass the payload quota at ingress, but their answers may be large. To refuse an answer would repeat or lose its
-// call. So the events wait before the call, at the steps that have lately made payloads of small events, and ingress refuses more.
-// What gets past this meets the namespace's share of the store, where claimcheck does refuse answers.
+// Small events pass the payload quota at ingress, but their answers may be large. Refusing an answer would repeat or lose the
+// call, so we throttle before the call instead. At "producers", steps that recently turned small events into payloads, events
+// wait and ingress refuses new ones. As a last resort, claimcheck refuses answers beyond the namespace's share of the store.
 const (
-	// throttleQuotas is how many times its payload quota a namespace may have before those events wait.
+	// throttleQuotas is the multiple of its payload quota at which a namespace is throttled.
 	throttleQuotas = 2
-	// quotaTimeout is the longest that an accepted event waits for the quota. The payloads that fill it may stay for days, or
-	// belong to runs and joins that wait for this event.
+	// quotaTimeout limits how long an accepted event is throttled. The payloads that fill the quota may stay for days, or belong
+	// to runs and joins that are waiting for this very event.
 	quotaTimeout = time.Hour
 	// producerMemory is how long a step counts as a producer after its last payload.
 	producerMemory = time.Hour
 )
 
-// NoteProducer says that the step with a UID makes payloads of small events.
+// NoteProducer records that the step uid turned a small event into a large payload.
 func (eng *Engine) NoteProducer(uid string) {
 	if _, known := eng.producers.Swap(uid, time.Now()); !known {
-		for other, noted := range eng.producers.Range { // so that removed steps do not pile up
+		for other, noted := range eng.producers.Range { // prune old entries, so that removed steps do not pile up
 			if time.Since(noted.(time.Time)) > producerMemory {
 				eng.producers.Delete(other)
 			}
@@ -33,7 +33,7 @@ func (eng *Engine) NoteProducer(uid string) {
 	}
 }
 
-// CapacityForAnswers reports why a step of c should get no new events now, or nil.
+// CapacityForAnswers returns an error if the step uid produces large answers and c's namespace is far over its payload quota.
 func (eng *Engine) CapacityForAnswers(c *flow.Channel, uid string) error {
 	if noted, known := eng.producers.Load(uid); !known || time.Since(noted.(time.Time)) > producerMemory {
 		return nil
@@ -50,7 +50,7 @@ func (in Input) MayWaitForQuota() bool {
 	return in.Ahead || time.Since(sidelog.Since(in.Record, in.Event)) < quotaTimeout
 }
 
-// isThrottled reports whether the event has to wait before s until its namespace has fewer payloads.
+// isThrottled reports whether the event must wait before step s until its namespace uses less payload storage.
 func (t *task) isThrottled(s *flow.Step) bool {
 	err := t.r.eng.CapacityForAnswers(s.Channel, s.UID)
 	if err == nil || t.mayHoldPayloads(s) || !t.in.view().MayWaitForQuota() {
@@ -60,7 +60,7 @@ func (t *task) isThrottled(s *flow.Step) bool {
 	return true
 }
 
-// mayHoldPayloads reports whether the event belongs to work that has begun, and that frees its payloads only by going on.
+// mayHoldPayloads reports whether the event belongs to work in progress, which must continue in order to free its payloads.
 func (t *task) mayHoldPayloads(s *flow.Step) bool {
 	e, in := t.at.Event, t.in.view()
 	if e.Payload != nil || in.Lease != nil || IsNested(e) || flow.ContextIn(e).Caller.Workflow {

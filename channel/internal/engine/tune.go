@@ -13,36 +13,33 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/payload"
 )
 
-// Tuning has the settings of an Engine that can change while it runs. Zero means the default.
+// Tuning holds the settings that can change while an Engine runs. A zero field selects the default.
 type Tuning struct {
-	// ByteBudget bounds the bytes of events in memory. 0: 256 MiB.
+	// ByteBudget limits the bytes of events in memory. The default is 256 MiB.
 	ByteBudget int64
-	// DiskBudget bounds the bytes in the SpoolDir of Config.Claims. 0: 4 GiB; negative: none.
+	// DiskBudget limits the bytes in the SpoolDir of Config.Claims. The default is 4 GiB. A negative value disables spooling.
 	DiskBudget int64
-	// CheckpointAfter bounds the work at risk: once a chain has run for so
-	// long, its next hop is stored. 0: 1 s; negative: every hop is.
+	// CheckpointAfter limits the work that a crash can repeat: once a chain has run this long, its event is stored before the
+	// next step. The default is 1 s. If negative, the event is stored before every step.
 	CheckpointAfter time.Duration
-	// Threshold is the most bytes of data that travel in a record (0: 256 KiB): more goes to
-	// Config.Claims. MaxEventBytes is the most that are taken at all (0: 5 GiB), and LinkTTL
-	// how long a link to them may be used (0: 1 hour). Without Claims they mean nothing.
+	// Threshold is the size in bytes above which event data goes to Config.Claims instead of the record (default 256 KiB).
+	// MaxEventBytes is the largest data accepted (default 5 GiB). LinkTTL is how long a payload URL is valid (default 1 hour).
+	// All three are ignored without Config.Claims.
 	Threshold     int
 	MaxEventBytes int64
 	LinkTTL       time.Duration
 	// DeadLetters limits the dead letters that are kept because they have no sink.
 	DeadLetters letters.DeadLetterLimits
-	// RetainBytes is how many bytes of delivered events are kept for one subscription, payloads
-	// included, where its channel has Retain. 0: 1 GiB.
+	// RetainBytes limits the delivered events that each subscription retains for replay, including payloads. The default is 1 GiB.
 	RetainBytes int64
-	// LogQuota and PayloadQuota are how many bytes the logs and the payloads of each namespace
-	// may have. 0: as many as are still free; negative: any number.
+	// LogQuota and PayloadQuota limit the bytes of each namespace's logs and payloads. With 0, the limit is the remaining free
+	// space. A negative value means no limit.
 	LogQuota, PayloadQuota int64
-	// AnswerBase is the URL, without a slash at its end, under which LateAnswerPath is reached from outside. "": where
-	// links to payloads are served.
+	// AnswerBase is the external base URL for LateAnswerPath, without a trailing slash. It defaults to the base of payload URLs.
 	AnswerBase string
 }
 
-// Tune changes the settings of a running Engine, for events that come and the next step of
-// each chain. New does the same with Config.Tuning. An error changes nothing.
+// Tune changes the settings at run time. They apply to new events and to the next step of each chain. On error, nothing changes.
 func (eng *Engine) Tune(t Tuning) error {
 	if eng.Claims != nil {
 		if err := Fits(cmp.Or(t.Threshold, payload.DefaultThreshold), eng.maxRecordBytes); err != nil {
@@ -61,7 +58,7 @@ func (eng *Engine) Tune(t Tuning) error {
 	return nil
 }
 
-// Fits reports whether a record may hold as much data as is not stored elsewhere.
+// Fits returns an error if threshold bytes of data, plus attributes, would exceed the backend's record size limit.
 func Fits(threshold, record int) error {
 	if limit := record - MaxAttributeBytes; threshold > limit {
 		return fmt.Errorf("claim check: the threshold is %d bytes, but the backend takes %d at most beside an event's attributes",
@@ -70,7 +67,7 @@ func Fits(threshold, record int) error {
 	return nil
 }
 
-// setQuotas limits the bytes that each namespace may keep, as far as backend and store can tell.
+// setQuotas sets the per-namespace quotas on the backend and the payload store, where they are supported.
 func (eng *Engine) setQuotas(logs, payloads int64) {
 	if q, ok := eng.Backend.(backend.Quoter); ok {
 		q.SetQuota(logs)
@@ -94,14 +91,14 @@ func (eng *Engine) oneNamespace() bool {
 	return !slices.ContainsFunc(all, func(c *flow.Channel) bool { return c.Namespace != all[0].Namespace })
 }
 
-// Spent is a namespace that has used up a quota.
+// Spent identifies a namespace that has used up a quota.
 type Spent struct {
 	Namespace string
-	// Payloads: that for payloads, else that for logs.
+	// Payloads is true for the payload quota, and false for the log quota.
 	Payloads bool
 }
 
-// Spent returns the quotas that are used up now.
+// Spent returns the quotas that are currently exhausted.
 func (eng *Engine) Spent() (all []Spent) {
 	if q, ok := eng.Backend.(backend.Quoter); ok {
 		for _, e := range q.Exceeded() {
@@ -116,10 +113,10 @@ func (eng *Engine) Spent() (all []Spent) {
 	return all
 }
 
-// CheckpointAfter returns the present value of that setting of Tuning.
+// CheckpointAfter returns the current value of Tuning.CheckpointAfter.
 func (eng *Engine) CheckpointAfter() time.Duration {
 	return time.Duration(eng.checkpointAfter.Load())
 }
 
-// AnswerBase returns the present value of that setting of Tuning.
+// AnswerBase returns the current value of Tuning.AnswerBase.
 func (eng *Engine) AnswerBase() string { return *eng.answerBase.Load() }

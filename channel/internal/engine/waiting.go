@@ -13,42 +13,39 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// An event that has to wait does so in its task if that is short, and not many do. Otherwise it is
-// stored in a side log, with the attempts so far (see flow/progress.go), and its record is settled.
-// So waiting events hold up nothing, however many they are:
+// An event waits in memory if the wait is short and few others are waiting. Otherwise it is stored in a side log with its
+// attempts so far (see flow/progress.go), and its record is acked. Waiting events therefore cannot fill the window:
 //
 //	leg --> action wait --> leaveWindow -- in a side log ---> the task ends
 //	 ^                            '------- in memory -------> await --+-- over ---> leg
 //	 |                                                                '-- fetching has ended ---> leave
 //
-// A step with a rate gets the next event when its turn has come. A task that waits for a turn holds no View,
-// and so sees a rate that was changed.
+// A task that waits for a step's rate limiter holds no View, so it sees changes to the rate.
 const (
 	// ShortWait is the longest wait in memory.
 	ShortWait = time.Second
-	// waitShare is the share of the window that may wait in memory.
+	// At most 1/waitShare of the window may wait in memory.
 	waitShare = 8
-	// sideLogAgain is when a task tries again to store its event in a side log.
-	sideLogAgain = 10 * time.Second
+	// sideLogRetryInterval is the longest pause before a task retries a failed write, such as to a side log.
+	sideLogRetryInterval = 10 * time.Second
 )
 
-// Pauses of a task that waits for the backend, or for a dead letter sink that has refused all
-// attempts of its policy. They grow up to a maximum, and the task never gives up. Pauses for a sink
-// may be longer, as many tasks may wait for the same one.
+// The backoff of a task that waits for the backend, or for a dead letter sink whose retries are used up. Such a task never gives
+// up. The maximum is higher for sinks, because many tasks may be retrying the same sink.
 const (
 	minStuckPause = 200 * time.Millisecond
 	maxStuckPause = 30 * time.Second
-	sinkPauseMax  = 4 * time.Minute
+	maxSinkPause  = 4 * time.Minute
 )
 
-// leaveWindow has a task that has to wait do so in a side log, if it can: its slot of the window is then free.
+// leaveWindow moves a waiting event to a side log, which frees its window slot. Short waits and unmovable events stay in memory.
 func (t *task) leaveWindow(s *flow.Step, a action) action {
 	if a.stays || a.turnAt != nil || !t.in.movable(&t.at) {
 		return a
 	}
 	if err := t.r.eng.Sides.Takes(sidelog.Retry(a.wait)); err != nil {
 		if errors.Is(err, backend.ErrUnavailable) {
-			a.wait = min(a.wait, sideLogAgain)
+			a.wait = min(a.wait, sideLogRetryInterval)
 		}
 		return a
 	}
@@ -64,40 +61,39 @@ func (t *task) leaveWindow(s *flow.Step, a action) action {
 		t.r.eng.Logger.Warn("events that wait for their next attempt cannot be stored in side logs: they wait in memory, and may hold up others",
 			"log", t.r.log, "subscription", t.r.uid, "error", err)
 	}
-	a.wait = min(a.wait, sideLogAgain)
+	a.wait = min(a.wait, sideLogRetryInterval)
 	if errors.Is(err, ErrNotOurs) {
-		a.wait = min(a.wait, letGoAfter)
+		a.wait = min(a.wait, yieldAfter)
 	}
 	return a
 }
 
-// beginsSleep reports whether a workflow's run has yet to be stored for a sleep of more than ShortWait. Its first pause may
-// be shorter than that: see sidelog.NextPause.
+// beginsSleep reports whether a workflow run is starting a sleep longer than ShortWait, and so must be stored. The length of the
+// first pause does not show this, because sidelog.NextPause may split the sleep.
 func (t *task) beginsSleep() bool {
 	e := t.at.Event
 	return e != nil && e.Type == flow.StoredRunType && UntilDue(e) > ShortWait && (t.in.head == nil || !flow.SameState(e, t.in.head))
 }
 
-// holdsUp reports whether this event may be holding up others of its key while more than half of
-// the window is in use.
+// holdsUp reports whether this event may be blocking others with the same key while more than half the window is in use.
 func (in *input) holdsUp() bool {
 	return in.r.keyTasks != nil && in.rec.Key != "" && len(in.r.slots) > cap(in.r.slots)/2
 }
 
-// movable reports whether the event may wait elsewhere.
+// movable reports whether the event may be moved to a side log to wait.
 func (in *input) movable(at *LegState) bool {
 	switch {
 	case in.r.fetch.Err() != nil && in.trigger == "" && !in.r.suspended.Load() && !at.unrepeatable:
-		return false // its record is left unsettled
-	case in.r.keyTasks != nil && in.rec.Key != "" && (in.r.session.Err() != nil || !in.r.order.able()):
-		return false // its record is given back, with the later ones of its key
+		return false // shutting down: leave the record unacked
+	case in.r.keyTasks != nil && in.rec.Key != "" && (in.r.session.Err() != nil || !in.r.order.usable()):
+		return false // to keep the order, the record is redelivered with the later records of its key
 	case at.Leg == flow.ToSpill, at.inputUnknown:
 		return false
 	}
 	return true
 }
 
-// storeWaiting stores the event in a side log, where it waits out a pause.
+// storeWaiting stores the event in a side log, to be resumed after pause.
 func (t *task) storeWaiting(s *flow.Step, pause time.Duration) error {
 	p := flow.Progress{Tried: t.at.Tried, Leg: t.at.legInSideLog(), Pauses: t.at.Pauses}
 	p.Tried.NotBefore = time.Now().Add(pause)
@@ -118,14 +114,13 @@ func (t *task) storeWaiting(s *flow.Step, pause time.Duration) error {
 	return t.out.storeInSideLog(s, purpose, e, answer, &p)
 }
 
-// storeInSideLog stores e in a side log of s, with how far it has come, and with the step's answer,
-// if these are not nil.
+// storeInSideLog stores e in a side log of s, together with the step's answer reply and the progress p. Both may be nil.
 func (out *writer) storeInSideLog(s *flow.Step, purpose string, e, reply *event.Event, p *flow.Progress, extra ...backend.Header) error {
 	if err := out.r.eng.Sides.Takes(purpose); err != nil {
 		return err
 	}
 	steps := out.at.Steps
-	if s.UID != out.at.uid { // after an edit
+	if s.UID != out.at.uid { // an edit is moving the event to another step
 		steps = s.Steps()
 	}
 	headers := steps.AppendTo(repliesLeftHeader(out.chain.RepliesLeft))
@@ -149,7 +144,7 @@ func (out *writer) storeInSideLog(s *flow.Step, purpose string, e, reply *event.
 	}
 	rec.Dedup = out.in.dedup(s, out.at.legInSideLog(), e.Payload)
 	if sidelog.HasQueues(purpose) {
-		rec.Key, rec.Dedup = out.in.rec.Key, out.r.eng.Nonces.Next() // a new Dedup: its key's queue relies on this record being stored
+		rec.Key, rec.Dedup = out.in.rec.Key, out.r.eng.Nonces.Next() // bypass deduplication: the key's queue relies on this record being stored
 	}
 	err = out.r.eng.Sides.Publish(out.r.work, s, purpose, &rec)
 	if err == nil && isWaiting && p != nil {
@@ -174,7 +169,7 @@ func (out *writer) recordFor(s *flow.Step, e *event.Event, extra ...backend.Head
 	return rec, err
 }
 
-// await waits as an action says, and reports whether the task may go on here.
+// await performs a wait action. It returns false if the runner's session ends first.
 func (t *task) await(a action) bool {
 	if a.turnAt == nil {
 		t.r.waiting.Add(1)
@@ -186,9 +181,8 @@ func (t *task) await(a action) bool {
 	return t.turn || t.r.session.Err() == nil
 }
 
-// leave ends a task that waits when nothing is fetched any more. If that is for a pause, or the step must
-// not run twice, the attempts so far and the step's answer are kept; else the record's next owner begins
-// anew, and may as well do the waiting.
+// leave ends a task that was waiting when fetching stopped. If the step was paused or must not run twice, it saves the attempts
+// and the step's answer in a side log. Otherwise the record is redelivered, and its next owner starts over.
 func (t *task) leave(a action) flow.Ending {
 	if !t.r.suspended.Load() && !t.at.unrepeatable || t.r.work.Err() != nil || a.stays || !t.in.movable(&t.at) ||
 		a.turnAt != nil && t.at.Tried.None() {
@@ -202,7 +196,7 @@ func (t *task) leave(a action) flow.Ending {
 	return flow.GivenBack
 }
 
-// StuckPause returns the nth pause of an event that waits for as long as it takes, with jitter.
+// StuckPause returns the nth pause of an exponential backoff with jitter, for waits that have no retry limit.
 func StuckPause(n int, maxPause time.Duration) time.Duration {
 	d := sleep.Doubled(minStuckPause, n-1, maxPause)
 	return d/2 + rand.N(d/2)

@@ -13,19 +13,19 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/trap"
 )
 
-// Warner is a logger that keeps a warning about a step from being repeated for each event.
+// Warner is a logger that rate-limits warnings about a step, so that they are not repeated for each event.
 type Warner struct {
 	*slog.Logger
 	tables     *flow.Tables
 	traps      loggedTraps
-	storeNeeds sync.Map // a storeNeed by the UID of a step
+	storeNeeds sync.Map // step UID to storeNeed
 
 	mu     sync.Mutex
 	warned map[string]bool
 	since  time.Time // when warned was last emptied
 }
 
-// MayWarn reports true once in ten minutes for each UID of a step, or other text.
+// MayWarn returns true once per ten-minute period for each key. The key is a step's UID or any other string.
 func (w *Warner) MayWarn(uid string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -37,16 +37,16 @@ func (w *Warner) MayWarn(uid string) bool {
 	return first
 }
 
-// storeNeed says for what an event has waited for the payload store, and when.
+// storeNeed records why and when an event last waited for the payload store.
 type storeNeed struct {
 	text string
 	at   time.Time
 }
 
-// storeNeedLasts is longer than the pauses of a task that waits for the payload store.
+// storeNeedLasts is how long a storeNeed is reported. It exceeds the longest backoff of a task that waits for the payload store.
 const storeNeedLasts = maxStuckPause * 3 / 2
 
-// StoreNeed returns for what events of a subscription have just waited for the payload store in this process, or "".
+// StoreNeed returns why a subscription's events recently waited for the payload store in this process, or "".
 func (w *Warner) StoreNeed(uid string) string {
 	if last, ok := w.storeNeeds.Load(uid); ok && time.Since(last.(storeNeed).at) < storeNeedLasts {
 		return last.(storeNeed).text
@@ -54,10 +54,10 @@ func (w *Warner) StoreNeed(uid string) string {
 	return ""
 }
 
-// SayStoreAway logs, now and then, for what the events of a subscription wait for the payload store. err may be nil.
+// SayStoreAway logs a rate-limited warning that a subscription's events wait for the payload store. need says why. err may be nil.
 func (w *Warner) SayStoreAway(uid, need string, err error) {
 	if _, known := w.storeNeeds.Swap(uid, storeNeed{need, time.Now()}); !known {
-		for other := range w.storeNeeds.Range { // so that removed steps do not pile up
+		for other := range w.storeNeeds.Range { // prune old entries, so that removed steps do not pile up
 			if w.StoreNeed(other.(string)) == "" {
 				w.storeNeeds.Delete(other)
 			}
@@ -72,7 +72,7 @@ func (w *Warner) SayStoreAway(uid, need string, err error) {
 	}
 }
 
-// loggedTraps are the traps that the log has named. Each is named once, when the first event meets it.
+// loggedTraps is the set of traps (likely mistakes in a flow) that have been logged. Each is logged once, when an event first hits it.
 type loggedTraps struct {
 	mu  sync.RWMutex
 	all map[stepTrap]bool
@@ -81,10 +81,10 @@ type loggedTraps struct {
 type stepTrap struct {
 	uid  string
 	kind trap.Kind
-	task string // of a workflow
+	task string // the workflow task, if any
 }
 
-// add reports whether a trap is new.
+// add adds t to the set, and reports whether it is new.
 func (l *loggedTraps) add(t stepTrap) bool {
 	l.mu.RLock()
 	known := l.all[t]
@@ -118,7 +118,7 @@ func (w *Warner) warnOfTrap(s *flow.Step, k trap.Kind, text string, e *event.Eve
 	w.Warn(text, "trap", string(k), "subscription", s.FullName(), "id", flow.RunOf(e).ID)
 }
 
-// trapsOfAnswer is told of the answers of steps that call no URL, or that answer late.
+// trapsOfAnswer warns of likely flow mistakes that an answer reveals. It is used for steps that call no URL or that answer late.
 func (eng *Engine) trapsOfAnswer(s *flow.Step, answer *event.Event) {
 	switch {
 	case answer == nil:
@@ -129,22 +129,22 @@ func (eng *Engine) trapsOfAnswer(s *flow.Step, answer *event.Event) {
 	}
 }
 
-// trapsOfFailure is told of the last result of an event that becomes a dead letter.
+// trapsOfFailure warns if an event becomes a dead letter after one retryable failure, because its step has no retries.
 func (eng *Engine) trapsOfFailure(s *flow.Step, e *event.Event, last egress.Result) {
 	if trap.Has(s, trap.NoRetries) && last.Attempts == 1 && egress.Retryable(last) {
 		eng.logTrap(s, trap.NoRetries, e)
 	}
 }
 
-// bodyDiscarded is told that s has answered e with a body that is no event. A sink may well say "OK"; so may the
-// step of a Trigger, which always has a reply.
+// bodyDiscarded warns that s answered e with a body that is not a CloudEvent, if an answer was expected. A plain "OK" is normal
+// from a sink, and from a Trigger's subscriber, even though every Trigger has a reply address.
 func (eng *Engine) bodyDiscarded(s *flow.Step, e *event.Event) {
 	if s.Reply != nil && s.Channel.Trigger == nil || s.JoinsAnswer() || wantsAnswer(e) {
 		eng.logTrap(s, trap.BodyDiscarded, e)
 	}
 }
 
-// LogTrap logs a trap of one task of a workflow, unless it has before.
+// LogTrap warns once about a likely mistake in a workflow task.
 func (w *Warner) LogTrap(s *flow.Step, task string, k trap.Kind, text string, e *event.Event) {
 	if w.traps.add(stepTrap{s.UID, k, task}) {
 		w.warnOfTrap(s, k, text, e)

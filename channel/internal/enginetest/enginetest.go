@@ -1,4 +1,4 @@
-// Package enginetest lets a subsystem be tested without a running engine.
+// Package enginetest provides fakes for testing a subsystem without a running engine.
 package enginetest
 
 import (
@@ -19,8 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// Idle returns an engine that runs nothing, with stores in memory, and the one step of its table. That is in the
-// channel ns/c, and has the UID u.
+// Idle returns an unstarted engine with in-memory stores, and its only step, which has the UID "u" and the channel "ns/c".
 func Idle(t *testing.T, sub *flow.Subscription) (*engine.Engine, *flow.Step) {
 	t.Helper()
 	must := func(err error) {
@@ -38,7 +37,7 @@ func Idle(t *testing.T, sub *flow.Subscription) (*engine.Engine, *flow.Step) {
 	must(err)
 	eng, err := engine.New(engine.Config{
 		Backend: membackend.New(membackend.Options{}), Key: key, Budget: budget.New(engine.DefaultBudget), Claims: claims,
-		Observer: deaf{}, Logger: slog.New(slog.DiscardHandler),
+		Observer: noObserver{}, Logger: slog.New(slog.DiscardHandler),
 	})
 	must(err)
 	t.Cleanup(func() { must(eng.Close(context.Background())) })
@@ -55,16 +54,16 @@ func Idle(t *testing.T, sub *flow.Subscription) (*engine.Engine, *flow.Step) {
 	return eng, view.Step(sub.UID)
 }
 
-type deaf struct{}
+type noObserver struct{}
 
-func (deaf) Hop(*flow.Hop) {}
-func (deaf) End(*flow.End) {}
+func (noObserver) Hop(*flow.Hop) {}
+func (noObserver) End(*flow.End) {}
 
-// Task is a fake of the methods that say where a task stands. The test of a subsystem adds those that do something.
+// Task fakes the state accessors of engine.Task. A subsystem's tests add any other methods that they need.
 type Task struct {
-	// State is for the test to change, as the engine would after an outcome.
+	// State is returned by At. Tests modify it as the engine would after an outcome.
 	State engine.LegState
-	// Mark is that of the last Checkpoint.
+	// Mark is the function passed to the last Checkpoint call.
 	Mark func() error
 
 	t     *testing.T
@@ -73,7 +72,7 @@ type Task struct {
 	chain engine.Chain
 }
 
-// NewTask stores an event with an id for s, and returns its task.
+// NewTask stores an event with the given id in the log of s, and returns a Task for it.
 func NewTask(t *testing.T, eng *engine.Engine, s *flow.Step, id string) *Task {
 	t.Helper()
 	e := &event.Event{SpecVersion: "1.0", ID: id, Source: "test", Type: "t", DataContentType: "application/json", Data: []byte("{}")}
@@ -106,7 +105,7 @@ func (t *Task) Chain() *engine.Chain      { return &t.chain }
 
 func (t *Task) Checkpoint(_ string, mark func() error) { t.Mark = mark }
 
-// Reporter is a fake of engine.TaskReporter that reports to nobody.
+// Reporter is a no-op fake of engine.TaskReporter.
 type Reporter struct{}
 
 func (Reporter) Hop(_ *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop {

@@ -6,18 +6,18 @@ import (
 	"time"
 )
 
-// Holder gets permits for the calls of one task, and lets them wait in memory. It belongs to one goroutine.
+// Holder acquires permits for the calls of one task while they wait in memory. It is not safe for concurrent use.
 type Holder struct {
 	lim     *Limiter
 	granted chan struct{}
 
-	// The Limiter's lock guards these.
+	// Limiter.mu guards the fields below.
 	spare  []*Permit
 	queued map[Ref]Queue
 	last   Ref
 }
 
-// Holder returns a Holder, which has to be closed. woken is the permit for which the task was started, or nil.
+// Holder returns a new Holder, which the caller must close. woken is the permit whose grant started the task, or nil.
 func (lim *Limiter) Holder(woken *Permit) *Holder {
 	h := &Holder{lim: lim, granted: make(chan struct{}, 1), queued: map[Ref]Queue{}}
 	if woken != nil {
@@ -26,7 +26,7 @@ func (lim *Limiter) Holder(woken *Permit) *Holder {
 	return h
 }
 
-// Take returns a permit that the Holder was granted, or else is Limiter.Try.
+// Take returns a permit already granted to h for queue, or else the result of Limiter.Try.
 func (h *Holder) Take(queue Queue) *Permit {
 	if t := h.takeSpare(queue); t != nil {
 		return t
@@ -44,7 +44,7 @@ func (h *Holder) takeSpare(queue Queue) (t *Permit) {
 	return t
 }
 
-// WaitIn has the Holder wait in these queues, and in no others.
+// WaitIn replaces the set of queues in which h waits.
 func (h *Holder) WaitIn(queues ...Queue) {
 	unwanted, added := h.replace(queues)
 	for _, t := range unwanted {
@@ -76,7 +76,7 @@ func (h *Holder) replace(queues []Queue) (unwanted []*Permit, added map[Ref]Queu
 	return unwanted, added
 }
 
-// Granted yields a value when Take may have a permit. h may be nil.
+// Granted returns a channel that is signalled when Take may succeed. h may be nil.
 func (h *Holder) Granted() <-chan struct{} {
 	if h == nil {
 		return nil
@@ -84,7 +84,7 @@ func (h *Holder) Granted() <-chan struct{} {
 	return h.granted
 }
 
-// Close leaves all queues, and ends the permits that were not taken.
+// Close leaves all queues, and releases the permits that were granted but not taken.
 func (h *Holder) Close() { h.WaitIn() }
 
 // Waits implements Owner.

@@ -10,50 +10,52 @@ import (
 )
 
 const (
-	// ahead is how long before its turn a call may get its permit, and maxUnsent how many calls of a key may have one by then.
+	// ahead is how long before its send time a call may get its permit. maxUnsent limits each key's granted but unsent calls.
 	ahead     = 100 * time.Millisecond
 	maxUnsent = 16
-	// margin stretches the time between calls. They take unequal times to arrive, and a server refuses the one too many in its second.
+	// margin lengthens the interval between calls, so that network jitter does not push them over a server's per-second limit.
 	margin = 1.04
-	// catchUp is how late a call may be without delaying the next. It must be less than the margin of a second.
+	// catchUp is how late a call may be without delaying the next one. It must be less than the time that margin adds to a second.
 	catchUp = 15 * time.Millisecond
-	// maxOvertaken is how many younger calls a call may pass as it joins a queue. Calls are stored side by side, and so join out of order.
+	// maxOvertaken is how many newer calls a call may overtake when it is queued. Calls can arrive out of order because
+	// they are stored concurrently.
 	maxOvertaken = 1024
 
-	// maxKeys of all limits are counted apart, and shared among namespaces by budget.Usage. Further keys of a limit share
-	// overflowKeys queues, which is stricter than they need. Beyond maxOverflowKeys of those, they share the one lastKey.
+	// Up to maxKeys keys are tracked individually, across all limits, and budget.Usage divides them among namespaces. Further
+	// keys are hashed into overflowKeys shared queues per limit, which limits them more strictly than configured. Once there are
+	// maxOverflowKeys shared queues in total, new keys use the single queue lastKey.
 	maxKeys         = 1 << 20
 	overflowKeys    = 1 << 12
 	maxOverflowKeys = 16 * overflowKeys
 	lastKey         = overflowKeys
 )
 
-// limit has the keys of which something has to be remembered: a call, a permit, a pause, or a turn that is yet to come.
+// limit is the state of one limit. It tracks only keys with a queued call, a permit, a pause, or an unexpired rate interval.
 type limit struct {
 	lim          *Limiter
 	name         Name
-	rule, former Rule // see Queue.Rule
+	rule, former Rule // the rule in effect, and the fallback if the table lacks the limit: see Queue.Rule
 
 	keys    map[uint64]*key
-	peak    int // the most keys that the map has had
+	peak    int // the largest size of the keys map
 	agenda  agenda
-	turns   uint64 // numbers the entries of the agenda
+	turns   uint64 // a sequence number that breaks ties in the agenda
 	permits int
 	timer   *time.Timer
 }
 
 type key struct {
 	hash            uint64
-	caller          unique.Handle[string] // the namespace that it counts for
+	caller          unique.Handle[string] // the namespace that the key is charged to
 	waiters         []waiter
-	sent, paused    moment // when its last call was sent, and until when it is paused; 0: never
+	sent, paused    moment // when the last call was sent, and when the pause ends; 0 means never
 	permits, unsent int32
-	// gate is held by the one call that waits for its exact turn, or for a slot at the server. So keys take turns there, too.
+	// gate lets only one call per key wait for its send time or for a server slot, so that keys share the slots fairly.
 	gate chan struct{}
 
 	due  moment
 	turn uint64
-	at   int // in the agenda, or -1
+	at   int // the index in the agenda, or -1
 }
 
 type waiter struct {
@@ -64,8 +66,7 @@ type waiter struct {
 
 func (w waiter) isGone() bool { return !w.owner.Waits(w.ref) }
 
-// push adds a waiter behind the older waiters. Waiters that are gone are dropped whenever the queue has to grow, which keeps
-// the average cost constant.
+// push inserts w in order of age. It drops stale waiters only when the slice must grow, which keeps the amortized cost constant.
 func (k *key) push(w waiter) {
 	if len(k.waiters) == cap(k.waiters) {
 		k.waiters = slices.DeleteFunc(k.waiters, waiter.isGone)
@@ -91,7 +92,7 @@ func (l *limit) currentRule() Rule {
 	return l.former
 }
 
-// key returns the key with a hash, or a shared one if the caller's namespace has no room for it.
+// key finds or creates the key for hash. It returns a shared overflow key if the caller's namespace has too many keys.
 func (l *limit) key(hash uint64, caller string) *key {
 	if l.keys[hash] == nil && !l.lim.keys.Admits(caller, maxKeys) {
 		if hash %= overflowKeys; l.keys[hash] == nil && !l.lim.overflow.Admits(caller, maxOverflowKeys) {
@@ -100,7 +101,7 @@ func (l *limit) key(hash uint64, caller string) *key {
 	}
 	if l.keys[hash] == nil {
 		k := &key{hash: hash, caller: unique.Make(caller), at: -1}
-		if shared := cmp.Or(l.keys[hash%overflowKeys], l.keys[lastKey]); shared != nil { // Its last call may have been counted there.
+		if shared := cmp.Or(l.keys[hash%overflowKeys], l.keys[lastKey]); shared != nil { // the key's last call may have used an overflow key
 			k.sent, k.paused = shared.sent, shared.paused
 		}
 		l.keys[hash] = k
@@ -109,7 +110,7 @@ func (l *limit) key(hash uint64, caller string) *key {
 	return l.keys[hash]
 }
 
-// count notes a key that is remembered (1) or forgotten (-1).
+// count adjusts the number of keys charged to k's namespace. change is 1 or -1.
 func (lim *Limiter) count(k *key, change int64) {
 	if k.hash <= lastKey {
 		lim.overflow.Add(k.caller.Value(), change)
@@ -118,8 +119,8 @@ func (lim *Limiter) count(k *key, change int64) {
 	}
 }
 
-// forget deletes a key. Maps and slices do not shrink, so they are made anew when most keys are gone: else each limit could
-// keep the memory of maxKeys.
+// forget deletes a key. Maps and slices never shrink, so it reallocates them when most keys are gone. Otherwise every limit could
+// retain the memory for maxKeys keys.
 func (l *limit) forget(k *key) {
 	if l.keys[k.hash] != k {
 		return
@@ -148,11 +149,11 @@ func (l *limit) next(k *key) moment {
 	return max(k.sent+l.interval(), k.paused)
 }
 
-// free returns how many more permits all keys may have. A call with a permit holds a slot in a window.
+// free returns how many more permits the limit may grant across all keys. Permits are capped because each occupies a window slot.
 func (l *limit) free() int { return max(l.lim.window, 2*l.rule.MaxInFlight) - l.permits }
 
-// opens returns when a key may have one more permit. It is not open if one of its calls has to be sent or answered first. A key may
-// have as many permits as it leaves free, so there are some for a new key however slow the calls of the others are.
+// opens returns when k may get its next permit. open is false if one of its calls must first be sent or answered. A key may hold
+// only as many permits as remain free, so that slow keys cannot starve a new key.
 func (l *limit) opens(k *key) (at moment, open bool) {
 	booked, permits := time.Duration(k.unsent)*l.interval(), int(k.permits)
 	full := l.rule.MaxInFlight > 0 && permits >= l.rule.MaxInFlight || permits > 0 && permits >= l.free()
@@ -169,13 +170,13 @@ func (l *limit) issue(k *key) *Permit {
 	return &Permit{limit: l, key: k, gate: k.gate}
 }
 
-// changed is called after each change of a key.
+// changed reschedules k and grants any permits that are due. Call it after every change to a key.
 func (l *limit) changed(k *key) {
 	l.schedule(k)
 	l.serve()
 }
 
-// schedule puts a key on the agenda for when it is to be served or forgotten.
+// schedule puts k on the agenda for the time when it can get a permit or, if idle, be deleted.
 func (l *limit) schedule(k *key) {
 	now := l.lim.now()
 	at, listed := l.opens(k)
@@ -191,7 +192,7 @@ func (l *limit) schedule(k *key) {
 	}
 	if k.at >= 0 {
 		if listed && max(at, now) == max(k.due, now) {
-			return // it keeps its place
+			return // the due time is unchanged, so k keeps its position
 		}
 		heap.Remove(&l.agenda, k.at)
 	}
@@ -202,7 +203,7 @@ func (l *limit) schedule(k *key) {
 	}
 }
 
-// serve gives a permit to each key that is due, in turn, and sets the timer for the next.
+// serve grants permits to the due keys, round-robin, and sets the timer for the next key.
 func (l *limit) serve() {
 	for len(l.agenda) > 0 && l.free() > 0 {
 		k := l.agenda[0]
@@ -239,7 +240,7 @@ func (l *limit) serveAfter(wait time.Duration) {
 	})
 }
 
-// agenda is a heap of keys. The first has been due for the longest time.
+// agenda is a min-heap of keys, ordered by due time.
 type agenda []*key
 
 func (a agenda) Len() int { return len(a) }

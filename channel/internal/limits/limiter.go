@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// Limiter has the limits of one process. Its methods may be called from any goroutine.
+// Limiter enforces all per-key limits of one process. It is safe for concurrent use.
 type Limiter struct {
 	tables   *flow.Tables
 	window   int
@@ -22,41 +22,41 @@ type Limiter struct {
 	began    time.Time
 
 	mu     sync.Mutex // guards all limits, keys, permits and holders
-	epoch  uint64     // of the table that rules are from
+	epoch  uint64     // the epoch of the table that rules was built from
 	rules  map[Name]Rule
-	limits map[Name]*limit // that have keys
+	limits map[Name]*limit // only limits that currently track keys
 
-	keys, overflow budget.Usage // see maxKeys
+	keys, overflow budget.Usage // the numbers of individual and overflow keys per namespace: see maxKeys
 }
 
-// Declared yields the limits that the tasks of a workflow name.
+// Declared yields the named limits that a workflow's tasks declare.
 type Declared func(*flow.Workflow) iter.Seq2[string, Rule]
 
-// New returns a Limiter. window is how many records of one log a process works on at once.
+// New returns a Limiter. window is the process's maximum number of in-flight records per log.
 func New(tables *flow.Tables, window int, declared Declared) *Limiter {
 	return &Limiter{tables: tables, window: window, declared: declared, seed: maphash.MakeSeed(), began: time.Now(), limits: map[Name]*limit{}}
 }
 
-// Owner has calls that wait in queues. Its methods must not block, nor call the Limiter.
+// Owner is the owner of queued calls. Its methods must not block or call the Limiter.
 type Owner interface {
-	// Waits reports whether a call still waits. Calls do not leave their queues when they are cancelled, or wake for another reason.
+	// Waits reports whether a call is still waiting. A call that is cancelled or woken otherwise stays in its queue as a stale entry.
 	Waits(Ref) bool
-	// Grant hands over a permit, which has to be ended.
+	// Grant gives a waiting call its permit. The Owner must eventually call End on the permit.
 	Grant(Ref, *Permit)
 }
 
-// Ref tells a call from the others of its Owner.
+// Ref identifies a call within its Owner.
 type Ref struct {
 	Key join.Key
 	ID  join.ID
 }
 
-// moment is a time in few bytes: since the Limiter began, from 1 on.
+// moment is a compact timestamp: the time since the Limiter was created, plus 1 so that 0 can mean "never".
 type moment = time.Duration
 
 func (lim *Limiter) now() moment { return time.Since(lim.began) + 1 }
 
-// Follow applies the numbers of the current table to the calls that wait.
+// Follow applies the current table's limits to the calls that are already waiting.
 func (lim *Limiter) Follow() {
 	lim.mu.Lock()
 	defer lim.mu.Unlock()
@@ -82,12 +82,12 @@ func (lim *Limiter) follow() {
 	}
 }
 
-// rulesOf returns the limits of a table. Where tasks differ about one, the lowest numbers count.
+// rulesOf returns the limits of a table. If a limit is declared more than once, the strictest values win.
 func (lim *Limiter) rulesOf(v *flow.View) map[Name]Rule {
 	current, removed := map[Name]Rule{}, map[Name]Rule{}
 	for s := range v.Steps() {
 		rules := current
-		if s.Channel.Draining || s.Channel.Closed || s.Removed() { // nobody can edit its numbers
+		if s.Channel.Draining || s.Channel.Closed || s.Removed() { // a removed step cannot be edited, so its limits are only a fallback
 			rules = removed
 		}
 		add := func(t *egress.Target) {
@@ -129,7 +129,7 @@ func (lim *Limiter) UsedBy(s *flow.Step) bool {
 	return false
 }
 
-// find returns the state of a queue, which it makes if there is none. The caller ends with limit.changed.
+// find returns the state of a queue, creating it if needed. The caller must call limit.changed afterwards.
 func (lim *Limiter) find(queue Queue) (*limit, *key) {
 	lim.follow()
 	l := lim.limits[queue.Name]
@@ -140,7 +140,7 @@ func (lim *Limiter) find(queue Queue) (*limit, *key) {
 	return l, l.key(maphash.String(lim.seed, queue.Key), queue.Caller)
 }
 
-// Try returns a permit if a call need not wait, and else nil.
+// Try returns a permit if one is available now, or nil.
 func (lim *Limiter) Try(queue Queue) (t *Permit) {
 	lim.mu.Lock()
 	defer lim.mu.Unlock()
@@ -152,10 +152,10 @@ func (lim *Limiter) Try(queue Queue) (t *Permit) {
 	return t
 }
 
-// maxInheritedPause bounds the pause of a key whose last call is not known. Else restarts would keep a slow queue from moving at all.
+// maxInheritedPause caps the initial pause of a key whose last call time is unknown, so that restarts cannot stall a slow queue.
 const maxInheritedPause = time.Minute
 
-// Enqueue puts a call into a queue. inherited: another process, or an earlier one, may have just made a call of that key.
+// Enqueue adds a call to a queue. Set inherited if another or an earlier process may have just made a call with the same key.
 func (lim *Limiter) Enqueue(queue Queue, o Owner, r Ref, since time.Time, inherited bool) {
 	lim.mu.Lock()
 	defer lim.mu.Unlock()
@@ -201,7 +201,7 @@ func (lim *Limiter) PausedUntil(queue Queue) (until time.Time) {
 	return until
 }
 
-// Stop ends the timers. It is called when no call is made any more.
+// Stop stops the timers. Call it after the last call has finished.
 func (lim *Limiter) Stop() {
 	lim.mu.Lock()
 	defer lim.mu.Unlock()

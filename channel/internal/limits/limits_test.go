@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// parked is an Owner that keeps its permits.
+// parked is a fake Owner that collects its permits without releasing them.
 type parked struct {
 	gone    bool
 	asked   int

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Permit is the right to make one call. It counts as in flight until End, and for the rate once it is sent. It implements engine.Permit.
+// Permit implements engine.Permit, the right to make one call. It counts as in flight until End, and against the rate once sent.
 type Permit struct {
 	limit       *limit
 	key         *key
@@ -58,7 +58,7 @@ func (t *Permit) noteSent() {
 	} else {
 		k.sent = min(max(l.next(k), now-catchUp), now)
 	}
-	if !t.sent { // else the call is repeated with a new token
+	if !t.sent { // a call that is resent with a new auth token must not be counted twice
 		k.unsent--
 	}
 	t.sent = true
@@ -68,7 +68,7 @@ func (t *Permit) noteSent() {
 // MaxRetryAfter is the longest pause that a server may ask for, unless a policy says otherwise.
 const MaxRetryAfter = time.Hour
 
-// Answered is End for a call that was made. A 429 with Retry-After pauses the key.
+// Answered releases the permit after its call was made. A 429 with Retry-After pauses the key.
 func (t *Permit) Answered(res *egress.Result, p *egress.Policy) {
 	maxPause := MaxRetryAfter
 	switch {
@@ -80,7 +80,7 @@ func (t *Permit) Answered(res *egress.Result, p *egress.Policy) {
 	t.end(min(res.RetryAfter, maxPause))
 }
 
-// End gives the permit back. It may be called again, and t may be nil.
+// End releases the permit. It is idempotent, and t may be nil.
 func (t *Permit) End() { t.end(0) }
 
 func (t *Permit) end(pause time.Duration) {
@@ -104,7 +104,7 @@ func (t *Permit) end(pause time.Duration) {
 	l.changed(k)
 }
 
-// isFor reports whether the permit is unused, and is one of a queue. It is called with the Limiter's lock held.
+// isFor reports whether t belongs to queue and has not been released. Limiter.mu must be held.
 func (t *Permit) isFor(queue Queue) bool {
 	hash := maphash.String(t.limit.lim.seed, queue.Key)
 	return !t.ended && t.limit.name == queue.Name && (t.key.hash == hash || t.key.hash == hash%overflowKeys || t.key.hash == lastKey)

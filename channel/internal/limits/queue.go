@@ -12,13 +12,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// Rule is what a limit allows each key. 0 is any number.
+// Rule is the rate and concurrency that a limit allows each key. 0 means unlimited.
 type Rule struct {
 	Rate        float64 `json:"rate,omitempty"`
 	MaxInFlight int     `json:"maxInFlight,omitempty"`
 }
 
-// and returns the rule that keeps to both.
+// and combines two rules, taking the stricter value of each field.
 func (r Rule) and(other Rule) Rule {
 	return Rule{stricter(r.Rate, other.Rate), stricter(r.MaxInFlight, other.MaxInFlight)}
 }
@@ -30,10 +30,10 @@ func stricter[N int | float64](a, b N) N {
 	return min(a, b)
 }
 
-// Name tells a limit from all others. It has the first two fields, or the others.
+// Name identifies a limit. A workflow's limit sets Namespace and Declared, and a Service's limit sets the other fields.
 type Name struct {
 	Namespace string `json:"namespace,omitempty"`
-	Declared  string `json:"name,omitempty"` // by tasks
+	Declared  string `json:"name,omitempty"` // the name that workflow tasks give the limit
 
 	Server  string `json:"server,omitempty"`
 	Service string `json:"service,omitempty"` // see egress.Target.LimitKey
@@ -44,11 +44,11 @@ type Name struct {
 type Queue struct {
 	Name
 	Key string `json:"key,omitempty"`
-	// Caller is the namespace whose share of memory a new key takes. Several namespaces may call one Service.
+	// Caller is the namespace that is charged for a new key's memory. Several namespaces may call one Service.
 	Caller string `json:"-"`
-	// Rule counts if the table no longer has the limit, as for a run of a former definition.
+	// Rule applies if the table no longer has the limit, for example for a run of an older workflow definition.
 	Rule
-	// Paused is until when the key was paused as the call was stored.
+	// Paused is the end of the key's pause, as of when the call was stored.
 	Paused time.Time `json:"paused,omitzero"`
 }
 
@@ -64,7 +64,7 @@ func OfTarget(t *egress.Target) (Name, Rule) {
 	return name, Rule{t.Rate, t.MaxInFlight}.and(Rule{t.PerKey.Rate, t.PerKey.MaxInFlight})
 }
 
-// QueueAt returns the queue of a namespace's event at a Service with a limit.
+// QueueAt returns the queue for sending e to the limited Service t. caller is the sending namespace.
 func QueueAt(caller string, t *egress.Target, e *event.Event) Queue {
 	name, _ := OfTarget(t)
 	key := e.Get(name.By)
@@ -79,7 +79,7 @@ func QueueAt(caller string, t *egress.Target, e *event.Event) Queue {
 		key = e.DataContentType
 	}
 	if whole, fraction, _ := strings.Cut(key, "."); fraction != "" && strings.Trim(fraction, "0") == "" && isInteger(whole) {
-		key = whole // 1042.0 is 1042. An attribute does not say whether it was a number.
+		key = whole // treat 1042.0 as 1042, because an attribute does not record whether it was a number
 	}
 	return Queue{Name: name, Key: notation.LimitKey(key), Caller: caller}
 }
@@ -89,18 +89,18 @@ func isInteger(text string) bool {
 	return digits != "" && strings.Trim(digits, "0123456789") == ""
 }
 
-// Encode returns queues as the text of a header, with their pauses.
+// Encode serializes queues, including their current pauses, as a header value.
 func (lim *Limiter) Encode(queues ...Queue) string {
 	stored := make([]Queue, len(queues))
 	for i, l := range queues {
 		l.Paused = lim.PausedUntil(l)
 		stored[i] = l
 	}
-	text, _ := json.Marshal(stored) // it has no value that fails
+	text, _ := json.Marshal(stored) // cannot fail for these values
 	return base64.RawURLEncoding.EncodeToString(text)
 }
 
-// Decode undoes Encode. A damaged text has no queues.
+// Decode reverses Encode. It returns nil for a malformed header.
 func Decode(header string) (queues []Queue) {
 	text, err := base64.RawURLEncoding.DecodeString(header)
 	if err != nil || json.Unmarshal(text, &queues) != nil {

@@ -1,10 +1,10 @@
-// Package lineage shares the versions of edited flows between processes, by notes in the payload store. A process that has
-// started after an edit, or has missed one, then finds the same steps and makes the same keys as one that has seen it.
+// Package lineage shares the versions of edited flows between processes, through notes (small objects in the payload store). A
+// process that missed an edit, or started after it, then picks the same steps and idempotency keys as a process that saw it.
 //
 //	an edit is applied --> Write --> the flow's note --> Recall <-- an event from before the edit comes
 //
-// A flow that was never edited or deleted has no such note, and its events cause no read.
-// Standalone processes with a common key have a second note for each flow, which says which version is newer: see order.go.
+// A flow that was never edited or deleted has no note, and its events cause no reads. Standalone processes that share a signing
+// key keep a second note per flow, which records the order of its versions: see order.go.
 package lineage
 
 import (
@@ -22,10 +22,10 @@ import (
 )
 
 const (
-	// kept is how long a note stays after its flow's last edit: as long as an event may wait.
-	kept = 366 * 24 * time.Hour
-	// readAgain is how soon a note is read again for an event whose version it lacked.
-	readAgain = time.Second
+	// noteTTL is how long a note is kept after its flow's last edit. It matches the longest time that an event may wait.
+	noteTTL = 366 * 24 * time.Hour
+	// rereadInterval is how soon a note is read again if it lacked an event's version.
+	rereadInterval = time.Second
 	// storeTimeout limits each call of the store.
 	storeTimeout = 8 * time.Second
 )
@@ -36,7 +36,7 @@ type Notes interface {
 	PutGlobalNote(ctx context.Context, name string, text []byte, ttl time.Duration) error
 }
 
-// Write notes the versions that v knows of the flow of s, unless the note has them already.
+// Write saves the versions of s's flow that v knows to the payload store, unless they are already saved.
 func Write(ctx context.Context, notes Notes, v *flow.View, s *flow.Step) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -48,11 +48,11 @@ func Write(ctx context.Context, notes Notes, v *flow.View, s *flow.Step) error {
 	all := v.Versions(s)
 	same := func(a, b flow.Version) bool { return a.Steps == b.Steps }
 	if len(all) <= len(noted) && slices.EqualFunc(all, noted[:len(all)], same) {
-		return nil // a process that is ahead of this one has written it
+		return nil // another process has already saved these versions
 	}
 	text, err := json.Marshal(all)
 	if err == nil {
-		err = notes.PutGlobalNote(ctx, nameOf(s), text, kept)
+		err = notes.PutGlobalNote(ctx, nameOf(s), text, noteTTL)
 	}
 	if err != nil {
 		return fmt.Errorf("note the versions of flow %s/%s: %w", s.Namespace, s.Part.Flow, err)
@@ -60,11 +60,11 @@ func Write(ctx context.Context, notes Notes, v *flow.View, s *flow.Step) error {
 	return nil
 }
 
-// Recall adds the noted versions of the flow of s to v, for an event that names some versions. It reads the note once
-// for each View, and again while a version is unknown. After an error all that v knows is as before.
+// Recall loads the saved versions of s's flow into v. named lists the versions that an event refers to. The store is read once
+// per View, and again while one of them is unknown. On error, v is unchanged.
 func Recall(ctx context.Context, notes Notes, v *flow.View, s *flow.Step, named ...flow.Steps) error {
 	unknown := slices.ContainsFunc(named, func(steps flow.Steps) bool { return !v.Knows(s, steps) })
-	if last := v.Recalled(s); !last.IsZero() && (!unknown || time.Since(last) < readAgain) {
+	if last := v.Recalled(s); !last.IsZero() && (!unknown || time.Since(last) < rereadInterval) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
@@ -73,7 +73,7 @@ func Recall(ctx context.Context, notes Notes, v *flow.View, s *flow.Step, named 
 	if err != nil && unknown {
 		return err
 	}
-	v.Recall(s, noted) // a version that this process has seen needs no store
+	v.Recall(s, noted) // a read error does not matter if all named versions are already known
 	return nil
 }
 
@@ -85,7 +85,7 @@ func read(ctx context.Context, notes Notes, s *flow.Step) (all []flow.Version, _
 	case err != nil:
 		return nil, fmt.Errorf("read the versions of flow %s/%s: %w", s.Namespace, s.Part.Flow, err)
 	case json.Unmarshal(text, &all) != nil:
-		return nil, nil // it is signed, so another release has written it
+		return nil, nil // the note is signed, so it is not corrupt but in another release's format
 	}
 	return all, nil
 }

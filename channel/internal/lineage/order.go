@@ -18,21 +18,21 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Versions have no numbers, and processes that read files may get an edit at any time. To agree on which of two versions is newer,
-// they note when each was first applied. A process writes that before it applies an edit, and so before any event has the version.
-// An edit back to an earlier version gives that version a new time. A start does not, since its files may be late.
+// Flow versions are not numbered, and each process may read an edited file at a different time. To agree on which version is
+// newer, processes record a timestamp for each version before they apply it, and thus before any event uses it. Reverting to an
+// earlier version gives it a new timestamp. Starting a process does not, because its files may be outdated.
 
 const (
-	maxNoted    = 64 // versions of a flow
-	notesAtOnce = 32
-	// reportedFor is how long a flow is reported as behind after an event has waited. It is longer than that event's pauses.
+	maxNoted           = 64 // the maximum number of versions recorded per flow
+	maxConcurrentNotes = 32
+	// reportedFor is how long a flow is reported as outdated after an event waited for a newer version. It exceeds the event's backoff.
 	reportedFor = time.Minute
 )
 
-// Order tells which versions of flows are newer than the versions of this process. The zero value is not in use.
+// Order determines whether an event's flow version is newer than this process's. It is inactive until Edit is called.
 type Order struct {
 	notes atomic.Pointer[claimcheck.Checkroom]
-	flows sync.Map // *orderedFlow by flowKey
+	flows sync.Map // flowKey to *orderedFlow
 }
 
 type flowKey struct {
@@ -44,10 +44,10 @@ func keyOf(s *flow.Subscription) flowKey {
 	return flowKey{s.Namespace, cmp.Or(s.Part.Flow, s.Name), s.Part.Filter}
 }
 
-// appliedAt has the time of each version, in Unix nanoseconds. Times only grow, so two writers of a note can be merged.
+// appliedAt maps each version to when it was applied, in Unix nanoseconds. Times only increase, so concurrent writes can be merged.
 type appliedAt map[flow.Steps]int64
 
-// makeNewest gives a version a time after all others, whatever the clocks say.
+// makeNewest gives version a timestamp later than all others, even if clocks are skewed.
 func (a appliedAt) makeNewest(version flow.Steps, at time.Time) {
 	newest := at.UnixNano()
 	for _, other := range a {
@@ -59,19 +59,19 @@ func (a appliedAt) makeNewest(version flow.Steps, at time.Time) {
 type orderedFlow struct {
 	key      flowKey
 	workflow atomic.Pointer[workflowVersion]
-	awaited  sync.Map // when an event has last waited for a version, by flow.Steps
+	awaited  sync.Map // version (flow.Steps) to the time when an event last waited for it
 
 	mu      sync.Mutex
 	unnoted []edit
 
-	// turn guards the fields below. It is no mutex, as the store may take seconds.
+	// turn is a lock that guards the fields below. It is a channel so that waiting can be cancelled, as the store may take seconds.
 	turn  chan struct{}
 	times appliedAt
 	read  time.Time // when the last read of the note began, or failed
-	err   error     // of that read
+	err   error     // the error of the last read
 }
 
-// edit has the versions that this process has gone through, its own last. At a start with unchanged files there is one.
+// edit lists the versions that this process went through, ending with its current one. A start with unchanged files lists only one.
 type edit struct {
 	versions []flow.Steps
 	at       time.Time
@@ -93,7 +93,7 @@ func (o *Order) flow(key flowKey) *orderedFlow {
 	return f.(*orderedFlow)
 }
 
-// OfWorkflow returns the version of a workflow, which is the sum of its definition.
+// OfWorkflow returns the version of a workflow, which is a hash of its definition.
 func (o *Order) OfWorkflow(s *flow.Subscription) flow.Steps {
 	f := o.flow(keyOf(s))
 	last := f.workflow.Load()
@@ -104,7 +104,7 @@ func (o *Order) OfWorkflow(s *flow.Subscription) flow.Steps {
 	return last.sum
 }
 
-// Own returns the version that v has of the flow of s, or "".
+// Own returns the current version of s's flow in v, or "".
 func (o *Order) Own(v *flow.View, s *flow.Step) flow.Steps {
 	if s.Workflow != nil {
 		return o.OfWorkflow(s.Subscription)
@@ -115,7 +115,7 @@ func (o *Order) Own(v *flow.View, s *flow.Step) flow.Steps {
 	return ""
 }
 
-// versionsIn returns the versions that a table remembers of each flow, the oldest first.
+// versionsIn returns the version history of each flow in t, oldest first.
 func (o *Order) versionsIn(t *flow.Table) map[flowKey][]flow.Steps {
 	all, byLog := make(map[flowKey][]flow.Steps), make(flow.Unapplied)
 	byLog.Add(t)
@@ -133,7 +133,7 @@ func (o *Order) versionsIn(t *flow.Table) map[flowKey][]flow.Steps {
 	return all
 }
 
-// Edit remembers that this process is about to go from one table to the next. Flush tells the other processes.
+// Edit records that this process is about to replace the table former with next. Flush shares that with the other processes.
 func (o *Order) Edit(notes *claimcheck.Checkroom, former, next *flow.Table) {
 	first, before := o.notes.Swap(notes) == nil, o.versionsIn(former)
 	for key, versions := range o.versionsIn(next) {
@@ -154,10 +154,10 @@ func (o *Order) Edit(notes *claimcheck.Checkroom, former, next *flow.Table) {
 	}
 }
 
-// Flush writes the edits that are not noted yet.
+// Flush writes pending edits to the payload store.
 func (o *Order) Flush(ctx context.Context) error {
 	all, ctx := errgroup.WithContext(ctx)
-	all.SetLimit(notesAtOnce)
+	all.SetLimit(maxConcurrentNotes)
 	for _, f := range o.flows.Range {
 		if f := f.(*orderedFlow); len(f.edits()) > 0 {
 			all.Go(func() error { return f.inTurn(ctx, func() error { return f.sync(ctx, o.notes.Load()) }) })
@@ -182,7 +182,7 @@ func (f *orderedFlow) inTurn(ctx context.Context, do func() error) error {
 	}
 }
 
-// sync merges the flow's note with what this process knows, and writes it if it lacked anything.
+// sync merges the flow's stored timestamps with this process's, and writes the result back if it differs.
 func (f *orderedFlow) sync(ctx context.Context, notes Notes) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -197,7 +197,7 @@ func (f *orderedFlow) sync(ctx context.Context, notes Notes) (err error) {
 	if err != nil && !errors.Is(err, claimcheck.ErrNotFound) {
 		return err
 	}
-	_ = json.Unmarshal(text, &noted) // a missing or damaged note is written anew
+	_ = json.Unmarshal(text, &noted) // a missing or corrupt note is rewritten below
 	for version, at := range noted {
 		f.times[version] = max(f.times[version], at)
 	}
@@ -209,7 +209,7 @@ func (f *orderedFlow) sync(ctx context.Context, notes Notes) (err error) {
 	}
 	if !maps.Equal(noted, f.times) {
 		if text, err = json.Marshal(f.times); err == nil {
-			err = notes.PutGlobalNote(ctx, name, text, kept)
+			err = notes.PutGlobalNote(ctx, name, text, noteTTL)
 		}
 		if err != nil {
 			return err
@@ -228,35 +228,35 @@ func (a appliedAt) add(e edit) {
 		return
 	}
 	var last int64
-	for _, v := range earlier { // a slower process may yet apply a version that this process has passed over
+	for _, v := range earlier { // record the earlier versions too, because a slower process may still apply one of them
 		a[v] = cmp.Or(a[v], last+1)
 		last = max(last, a[v])
 	}
 	if len(earlier) == 0 && time.Since(e.at) > storeTimeout {
-		a[own] = e.at.UnixNano() // the store was away at the start, and others may have made edits since
+		a[own] = e.at.UnixNano() // use the start time: the store was down then, and others may have made edits since
 		return
 	}
 	a.makeNewest(own, e.at)
 }
 
-// Event has what tells whether an event is newer than a process.
+// Event holds the facts about an event that IsNewer needs.
 type Event struct {
-	// Steps is the version that its record names, and Follows the version whose order it follows.
+	// Steps is the flow version in the event's record. Follows is the version whose step order the event follows.
 	Steps, Follows flow.Steps
-	// Stored is when it was first stored with Steps; zero if that is not known. Received is when this process got it.
+	// Stored is when the event was first stored with that version, or zero if unknown. Received is when this process got the event.
 	Stored, Received time.Time
 }
 
-// IsNewer reports whether an event at s has to wait for a version that v lacks. While the store is away it judges by what it has read before.
+// IsNewer reports whether an event at s has a newer flow version than v. While the store is down, it uses cached timestamps.
 func (o *Order) IsNewer(ctx context.Context, v *flow.View, s *flow.Step, e Event) bool {
 	own := o.Own(v, s)
 	if own == "" || cmp.Or(e.Steps, own) == own && cmp.Or(e.Follows, own) == own {
 		return false
 	}
 	f, newer := o.flow(keyOf(s.Subscription)), true
-	_ = f.inTurn(ctx, func() error { // after an error the process is stopping
+	_ = f.inTurn(ctx, func() error { // fails only if the process is stopping
 		// An edit may have made an old version the newest since the last read.
-		if age := time.Since(f.read); age >= storeTimeout || f.err == nil && (age >= readAgain || f.read.Before(e.Received)) {
+		if age := time.Since(f.read); age >= storeTimeout || f.err == nil && (age >= rereadInterval || f.read.Before(e.Received)) {
 			_ = f.sync(ctx, o.notes.Load()) // the next call tries again
 		}
 		newer = f.isNewer(own, e, s.Workflow == nil && v.Knows(s, e.Steps))
@@ -270,7 +270,7 @@ func (o *Order) IsNewer(ctx context.Context, v *flow.View, s *flow.Step, e Event
 	return newer
 }
 
-// isNewer is called in the flow's turn. known says that this process has had the version e.Steps.
+// isNewer implements IsNewer. f.turn must be held. known is true if this process has seen the version e.Steps.
 func (f *orderedFlow) isNewer(own flow.Steps, e Event, known bool) bool {
 	since := f.times[own]
 	for _, unnoted := range f.edits() {
@@ -278,19 +278,19 @@ func (f *orderedFlow) isNewer(own flow.Steps, e Event, known bool) bool {
 	}
 	switch {
 	case since == 0:
-		return !known // the flow was deleted before any note, or this process is behind by more than the note has
+		return !known // our version has no timestamp: the flow was deleted before one was written, or the timestamp was evicted
 	case f.times[e.Steps] > since, f.times[e.Follows] > since:
 		return true
 	case f.times[e.Steps] != 0, known, e.Stored.IsZero():
 		return false
 	case e.Stored.UnixNano() >= since:
-		return true // the process that has the version has not been able to note it yet
+		return true // the process with the new version has not yet managed to record it
 	}
-	f.times[e.Steps] = 1 // it is from before the note, and stays older when its events are stored again
+	f.times[e.Steps] = 1 // the version predates the note: mark it as oldest, so that storing its events again cannot make it look new
 	return false
 }
 
-// Release makes the version that v has of the flow of s the newest, so that no stored event waits for another one.
+// Release declares v's version of s's flow the newest, so that stored events stop waiting for another version.
 func (o *Order) Release(ctx context.Context, v *flow.View, s *flow.Step) error {
 	f := o.flow(keyOf(s.Subscription))
 	return f.inTurn(ctx, func() error {
@@ -308,7 +308,7 @@ func (o *Order) Release(ctx context.Context, v *flow.View, s *flow.Step) error {
 	})
 }
 
-// Awaits reports whether events of a version have just had to wait in the flow of s.
+// Awaits reports whether events in s's flow recently had to wait for the given version.
 func (o *Order) Awaits(s *flow.Step, version flow.Steps) bool {
 	f, known := o.flows.Load(keyOf(s.Subscription))
 	if !known {
@@ -318,7 +318,7 @@ func (o *Order) Awaits(s *flow.Step, version flow.Steps) bool {
 	return waited && time.Since(at.(time.Time)) < reportedFor
 }
 
-// Behind counts the flows in which events have just had to wait.
+// Behind counts the flows in which events recently had to wait for a newer version.
 func (o *Order) Behind() int {
 	behind := make(map[flowKey]bool)
 	for _, f := range o.flows.Range {

@@ -21,13 +21,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// A log cannot give up one record. So the cancellation is stored by itself (cancellations.go), and each task looks for it:
+// A single record cannot be deleted from a log. A cancellation is therefore stored separately (cancellations.go), and tasks check it:
 //
 //	Cancel --+--> a task, before each leg and after each call --> its record is settled
 //	         +--> the leader of a join -------------------------> the run's parts are withdrawn
 //	         '--> notes for the run's links and its caller -----> 410
 //
-// A record that waits stays in its log until it is due, unless it holds up others of its key.
+// A cancelled run's waiting record stays in its log until it is due, unless it blocks other events with the same key.
 
 // Errors of Cancel.
 var (
@@ -36,17 +36,16 @@ var (
 		MaxCancellations, sharedCancellations, KeepCancellations/(24*time.Hour))
 )
 
-// SeveralRunsError says that a choice is true of more than one run. Runs has one place of each, or of the first ones.
+// SeveralRunsError means that more than one run matches. Runs holds one record per run, and may be truncated.
 type SeveralRunsError struct{ Runs []StoredRun }
 
 func (e *SeveralRunsError) Error() string { return fmt.Sprintf("%d runs have this id", len(e.Runs)) }
 
-// maxCancelledWaits limits Cancellation.Waits. Further waits stay until their time is up, and go on no more.
+// maxCancelledWaits limits Cancellation.Waits. Any further waits remain until they time out, and are then discarded.
 const maxCancelledWaits = 64
 
-// Cancel cancels the one run that has the Namespace, ID, Source and Entry of c. From then on this process begins no
-// step for it; other processes learn of that by LearnCancellation or WatchCancellations. If the run is cancelled
-// already, Cancel does again what an error may have left undone.
+// Cancel cancels the single run that matches c's Namespace, ID, Source and Entry. This process starts no more steps for the run;
+// others find out through LearnCancellation or WatchCancellations. Cancelling again finishes any cleanup that failed.
 func (cn *Canceller) Cancel(ctx context.Context, c RunChoice) (Cancellation, error) {
 	if cn.Claims == nil {
 		return Cancellation{}, fmt.Errorf("cancel a run without a payload store: %w", errors.ErrUnsupported)
@@ -55,7 +54,7 @@ func (cn *Canceller) Cancel(ctx context.Context, c RunChoice) (Cancellation, err
 		return Cancellation{}, errors.New("cancel a run: want its id or its entry")
 	}
 	q := &runSearch{reg: cn.Registry, RunChoice: RunChoice{Namespace: c.Namespace, ID: c.ID, Source: c.Source, Entry: c.Entry, Limit: journalBatch}}
-	var asleep atomic.Pointer[StoredRun] // with its data, which the search lets go of
+	var asleep atomic.Pointer[StoredRun] // a copy of a sleeping run that keeps its data, which the search drops
 	q.Fits = func(r *StoredRun) bool {
 		if r.Waits == ForDelay && engine.UntilDue(r.Event) > time.Minute {
 			asleep.Store(new(*r))
@@ -73,22 +72,22 @@ func (cn *Canceller) Cancel(ctx context.Context, c RunChoice) (Cancellation, err
 	if err != nil {
 		return Cancellation{}, err
 	}
-	// The run may have gone on to another wait before the cancellation was there.
+	// Search again, because the run may have moved to another wait before the cancellation was stored.
 	q.ID, q.Source, q.Entry = "", "", cancelled.Entry
-	if run := stored[0].Run; c.ID != "" && c.ID != run.ID || c.Source != "" && c.Source != run.Source { // only one of its events has that name
+	if run := stored[0].Run; c.ID != "" && c.ID != run.ID || c.Source != "" && c.Source != run.Source { // c matched only one event of the run, so rescan all logs
 		q.logs = nil
 	}
 	later, err := q.round(ctx)
 	stored = append(stored, later...)
 	if r := asleep.Load(); r != nil && err == nil && !slices.ContainsFunc(stored, func(o StoredRun) bool { return o.Cursor != r.Cursor }) {
-		cn.DiscardFiles(ctx, r.Step.Channel, r.Event) // its only record may not be read for days
+		cn.DiscardFiles(ctx, r.Step.Channel, r.Event) // delete the files now, because the run's only record may not be read for days
 	}
 	for i := range stored {
 		if r := &stored[i]; !slices.ContainsFunc(stored[:i], func(o StoredRun) bool { return o.Step == r.Step && o.Run == r.Run }) {
 			err = errors.Join(err, cn.Record(ctx, r.Step, r.context.On(r.Event)))
 		}
 	}
-	if err = errors.Join(err, cn.endWaits(ctx, waitsOf(stored)), cn.tellCancelled(ctx, stored)); err != nil {
+	if err = errors.Join(err, cn.endWaits(ctx, waitsOf(stored)), cn.notifyCancelled(ctx, stored)); err != nil {
 		err = fmt.Errorf("the run is cancelled, but its links or its caller may not say so: cancel it again: %w", err)
 	}
 	return *cancelled, err
@@ -114,7 +113,7 @@ func (reg *Registry) oneRun(stored []StoredRun) ([]StoredRun, error) {
 	return slices.DeleteFunc(stored, func(r StoredRun) bool { return r.Run.Entry != entry }), nil
 }
 
-// cancelledBefore returns the last cancellation that fits c if no such run is stored any more, and else err.
+// cancelledBefore returns the latest cancellation that matches c, if err is ErrNoRun and there is one. Otherwise it returns err.
 func (reg *Registry) cancelledBefore(c *RunChoice, err error) (Cancellation, error) {
 	for _, cancelled := range slices.Backward(reg.Cancellations()) {
 		if errors.Is(err, ErrNoRun) && cancelled.Fits(c) {
@@ -124,14 +123,14 @@ func (reg *Registry) cancelledBefore(c *RunChoice, err error) (Cancellation, err
 	return Cancellation{}, err
 }
 
-// Fits reports whether c is about a run with the Namespace, ID, Source and Entry of a choice.
+// Fits reports whether the cancelled run matches the Namespace, ID, Source and Entry of choice.
 func (c *Cancellation) Fits(choice *RunChoice) bool {
 	is := func(want, got string) bool { return want == "" || join.Short(want) == got }
 	return is(choice.Namespace, namespaceOf(c.Channel)) && (is(choice.ID, c.ID) || choice.ID == c.WorkflowID) &&
 		is(choice.Source, c.Source) && is(choice.Entry, c.Entry)
 }
 
-// putCancellation stores the cancellation of the run that has some records, unless it has one.
+// putCancellation stores a cancellation for the run that the given records belong to, or returns the existing one.
 func (cn *Canceller) putCancellation(ctx context.Context, namespace string, stored []StoredRun) (*Cancellation, error) {
 	first := &stored[0]
 	if c := cn.known.of(first.Run.Entry, first.Step, first.context); c != nil {
@@ -187,8 +186,8 @@ func waitsOf(stored []StoredRun) (all []CancelledWait) {
 	return all
 }
 
-// tellCancelled has the links and the caller of a run say that it is cancelled.
-func (reg *Registry) tellCancelled(ctx context.Context, stored []StoredRun) (err error) {
+// notifyCancelled marks a run's callback links as cancelled, and stores a "cancelled" answer for its caller.
+func (reg *Registry) notifyCancelled(ctx context.Context, stored []StoredRun) (err error) {
 	told := make(map[flow.Caller]bool)
 	for i := range stored {
 		r := &stored[i]
@@ -211,7 +210,7 @@ func (r *StoredRun) stepName() string {
 	return r.For.StepName()
 }
 
-// endWaits withdraws the parts of cancelled runs from the waits in the joins that this process leads.
+// endWaits removes the events of cancelled runs from the joins that this process leads.
 func (cn *Canceller) endWaits(ctx context.Context, all []CancelledWait) (err error) {
 	for _, w := range all {
 		err = errors.Join(err, cn.Withdraw(ctx, w.Host, w.Key))
@@ -219,7 +218,7 @@ func (cn *Canceller) endWaits(ctx context.Context, all []CancelledWait) (err err
 	return err
 }
 
-// TellCancelled tells the links and callers of those parts of a wait that are of cancelled runs, and deletes their files.
+// TellCancelled cleans up the join parts that belong to cancelled runs: it notifies their links and callers, and deletes their files.
 func (reg *Registry) TellCancelled(ctx context.Context, host *flow.Step, parts []*backend.Record) error {
 	var stored []StoredRun
 	for _, part := range parts {
@@ -228,7 +227,7 @@ func (reg *Registry) TellCancelled(ctx context.Context, host *flow.Step, parts [
 			reg.DiscardFiles(ctx, host.Channel, r.Event)
 		}
 	}
-	return reg.tellCancelled(ctx, stored)
+	return reg.notifyCancelled(ctx, stored)
 }
 
 // IsCancelled reports whether the run of an event at s is cancelled.
@@ -240,7 +239,7 @@ func (reg *Registry) IsCancelled(s *flow.Step, e *event.Event) bool {
 	return reg.known.of(run.Run.Entry, s, run) != nil
 }
 
-// Check is Undecided unless the task's run is cancelled.
+// Check stops a task whose run is cancelled. It makes the task wait while that is unknown, and otherwise returns Undecided.
 func (reg *Registry) Check(t Task, s *flow.Step) engine.Outcome {
 	m := &reg.known
 	if m.now.Load() == nil {
@@ -248,37 +247,37 @@ func (reg *Registry) Check(t Task, s *flow.Step) engine.Outcome {
 	}
 	if !m.isRead() && reg.awaitsStore(t, s) {
 		reg.Logger.SayStoreAway(s.UID, "to learn which runs of their namespace are cancelled", nil)
-		return engine.Outcome{Verdict: engine.BackendAway} // it stays in its log
+		return engine.Outcome{Verdict: engine.BackendAway} // wait without moving the record to a side log
 	}
-	// The parts of a lease may be of several runs, so package waits asks for each.
+	// A lease may cover parts from several runs, so package waits checks each part itself.
 	if _, joining := t.At().Detour.(engine.Lease); joining || !reg.IsCancelled(s, t.At().Event) {
 		return engine.Outcome{}
 	}
 	cancelled := engine.Outcome{Verdict: engine.Cancelled}
-	// Cancel misses a run that is on its way into a wait, so history has to hear of it from this task.
+	// Cancel misses a run that is just entering a wait, so this task must record the cancellation in the history.
 	if p, ok := join.PartOf(&t.Input().Record.Record); ok && t.At().Detour != nil && t.At().Event == t.Input().Event && p.AwaitsAnswer() {
 		return cancelled.At(s, engine.Position{Event: t.At().Event})
 	}
 	return cancelled
 }
 
-// awaitsStore reports whether the task cannot go on before the cancellations are read.
+// awaitsStore reports whether the task must wait until the cancellations are loaded.
 func (reg *Registry) awaitsStore(t Task, s *flow.Step) bool {
 	at := t.At()
 	if at.Detour == nil && reg.Nonces.Made(flow.RunOf(at.Event).Entry) {
-		return false // this process has accepted the run, after all cancellations that it has missed
+		return false // this process accepted the run, so no cancellation from before its start applies
 	}
 	select {
 	case <-reg.known.read:
 		return false
-	case <-time.After(time.Until(reg.known.began.Add(storeAwaited))):
+	case <-time.After(time.Until(reg.known.began.Add(firstReadWait))):
 		return reg.mayBeCancelled(t.Fetching(), s, at.Event)
 	}
 }
 
-// Ended tells the links of an event that its run is cancelled, and deletes its files.
+// Ended marks the callback links of a cancelled event as cancelled, and deletes the run's files.
 func (reg *Registry) Ended(ctx context.Context, s *flow.Step, e *event.Event) {
-	_ = reg.Links.Cancel(ctx, s, flow.ContextOf(e).Late.Key) // its verdict is tried again in the background
+	_ = reg.Links.Cancel(ctx, s, flow.ContextOf(e).Late.Key) // a failed write is retried in the background
 	if keys := waits.LinksOfRun(e); keys != "" && reg.Signer.IsStoredRun(s.Channel, e) {
 		reg.Links.Close(ctx, s, keys, waits.LinkCancelled)
 	}

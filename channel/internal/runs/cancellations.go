@@ -19,47 +19,47 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Each process has the Cancellations of all runs in memory. They are notices in the payload store, which no edit of a
-// flow and no move of a backend touches.
+// Cancellations are stored as notices in the payload store, where they survive flow edits and backend moves. Each process caches
+// all of them in memory.
 const (
-	// CancellationsPoll is how often WatchCancellations looks for the cancellations of other processes.
+	// CancellationsPoll is how often WatchCancellations polls for cancellations made by other processes.
 	CancellationsPoll = 2 * time.Second
 	// MaxCancellations limits the cancellations that are remembered for one namespace.
 	MaxCancellations = 10_000
-	// sharedCancellations limits those of all namespaces, with the reserve of budget.Usage.
+	// sharedCancellations limits the cancellations of all namespaces together. budget.Usage divides it among them.
 	sharedCancellations = 5 * MaxCancellations
-	// KeepCancellations is how long a cancellation is remembered at least. It also stays while its run has a record.
+	// KeepCancellations is the minimum time that a cancellation is kept. It is kept longer while its run still has a record.
 	KeepCancellations = 30 * 24 * time.Hour
 
-	// storeAwaited is how long tasks wait for the first reading before they ask for the flags.
-	storeAwaited  = time.Second
+	// firstReadWait is how long after startup tasks wait for the cancellations to load, before falling back to flags.go.
+	firstReadWait = time.Second
 	readTimeout   = 5 * time.Minute
 	pruneInterval = time.Hour
 )
 
-// Cancellation says that a run goes on no further. It is a stored format.
+// Cancellation records that a run was cancelled. Its JSON is a stored format.
 type Cancellation struct {
-	// Namespace is where it holds, with the flows that are called from there; "": everywhere.
+	// Namespace restricts the cancellation to one namespace and the flows called from it. "" means all namespaces.
 	Namespace string `json:"namespace,omitempty"`
-	// Entry, Source and ID are the run's. Long names are cut.
+	// Entry, Source and ID identify the run. Long values are truncated.
 	Entry  string    `json:"entry"`
 	Source string    `json:"source"`
 	ID     string    `json:"id"`
 	Time   time.Time `json:"time"`
-	// Channel, Subscription and Step name a place at which the run was stored, and Broker the channel of a Trigger's Broker.
+	// Channel, Subscription and Step say where the run was stored. If that was at a Trigger, Broker is the channel of its Broker.
 	Broker       string `json:"broker,omitempty"`
 	Channel      string `json:"channel,omitempty"`
 	Subscription string `json:"subscription,omitempty"`
 	Step         string `json:"step,omitempty"`
-	// WorkflowID is the run's $workflow.id at that place, if it is a workflow.
+	// WorkflowID is the run's $workflow.id, if the step is a workflow.
 	WorkflowID string `json:"workflowId,omitempty"`
-	// Tasks has the first task at which such a run was stored.
+	// Tasks holds the first workflow task at which the run was waiting, if any.
 	Tasks []string `json:"tasks,omitempty"`
-	// Waits are the run's waits in joins, for their leaders to end.
+	// Waits lists the joins in which the run was waiting. The leader of each join ends the wait.
 	Waits []CancelledWait `json:"waits,omitempty"`
 }
 
-// CancelledWait is a key of the join that the subscription with the UID Host has.
+// CancelledWait identifies a wait by the UID of the subscription that hosts the join, and by the join key.
 type CancelledWait struct {
 	Host string `json:"host"`
 	Key  string `json:"key"`
@@ -71,7 +71,7 @@ func noticeName(namespace, entry string) string {
 
 func (c *Cancellation) name() string { return noticeName(c.Namespace, c.Entry) }
 
-// holdsFor reports whether c stops an event with a Context at s. An operator of one namespace must not stop the flows of another.
+// holdsFor reports whether c applies to an event at s. An operator of one namespace must not be able to stop another's flows.
 func (c *Cancellation) holdsFor(s *flow.Step, run flow.Context) bool {
 	for namespace := s.Channel.Namespace; c.Namespace != "" && c.Namespace != namespace; {
 		if run.Returns == "" {
@@ -84,28 +84,28 @@ func (c *Cancellation) holdsFor(s *flow.Step, run flow.Context) bool {
 	return true
 }
 
-// cancellations has the cancellations that this process knows.
+// cancellations is this process's cache of all cancellations.
 type cancellations struct {
-	// now is nil while there are none, so that a hop pays one load.
+	// now is the current snapshot. It is nil if there are no cancellations, so that the usual check is a single atomic load.
 	now atomic.Pointer[snapshot]
 
 	began   time.Time
-	read    chan struct{} // closed when the store was read
+	read    chan struct{} // closed after the first successful load
 	opening sync.Once
 
-	mu      sync.Mutex // held while now is replaced
+	mu      sync.Mutex // serializes updates of the snapshot
 	reading sync.Mutex // held while the store is read; guards version
 	version string
 }
 
-// snapshot is the cancellations at one moment. It does not change.
+// snapshot is an immutable set of cancellations.
 type snapshot struct {
 	byName  map[string]*Cancellation
 	byEntry map[string][]*Cancellation
-	waits   map[string]bool // by their keys
+	waits   map[string]bool // the set of cancelled join keys
 }
 
-// of returns the cancellation of the run with an entry, for an event with a Context at s, or nil.
+// of returns the cancellation that applies at step s to the run with the given entry ID and Context, or nil.
 func (m *cancellations) of(entry string, s *flow.Step, run flow.Context) *Cancellation {
 	if set := m.now.Load(); set != nil {
 		for _, c := range set.byEntry[entry] {
@@ -117,7 +117,7 @@ func (m *cancellations) of(entry string, s *flow.Step, run flow.Context) *Cancel
 	return nil
 }
 
-// CancelledWaits returns the keys of the waits that cancellations name. Nobody may change the result.
+// CancelledWaits returns the join keys of all cancelled waits. The caller must not modify the result.
 func (reg *Registry) CancelledWaits() map[string]bool {
 	if set := reg.known.now.Load(); set != nil {
 		return set.waits
@@ -132,7 +132,7 @@ func (m *cancellations) byName() map[string]*Cancellation {
 	return nil
 }
 
-// change has edit change a copy of the cancellations by their names.
+// change calls edit on a copy of the cancellations, keyed by name, and publishes the result as the new snapshot.
 func (m *cancellations) change(edit func(map[string]*Cancellation)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -145,7 +145,7 @@ func (m *cancellations) change(edit func(map[string]*Cancellation)) {
 			set.waits[w.Key] = true
 		}
 	}
-	if len(set.byName) == 0 && m.isRead() { // until then Check has to look closer
+	if len(set.byName) == 0 && m.isRead() { // before the first load, keep a snapshot so that Check does not take its fast path
 		set = nil
 	}
 	m.now.Store(set)
@@ -160,7 +160,7 @@ func (m *cancellations) isRead() bool {
 	}
 }
 
-// open lets the tasks go on that wait for the first reading.
+// open unblocks the tasks that wait for the first load.
 func (m *cancellations) open() {
 	m.opening.Do(func() {
 		close(m.read)
@@ -178,7 +178,7 @@ func (cn *Canceller) Load(ctx context.Context) {
 	cn.known.open()
 }
 
-// readCancellations learns the cancellations and migrations that other processes have stored.
+// readCancellations loads the cancellations and migrations that other processes have stored.
 func (cn *Canceller) readCancellations(ctx context.Context) (err error) {
 	defer panics.AsError(&err)
 	m, store := &cn.known, cn.Claims.Room()
@@ -204,7 +204,7 @@ func (cn *Canceller) readCancellations(ctx context.Context) (err error) {
 	return errors.Join(away, err, cn.learn(ctx, texts))
 }
 
-// learn takes on the cancellations among some notices, and ends their waits in the joins that this process leads.
+// learn caches the cancellations found in notices, and ends their waits in the joins that this process leads.
 func (cn *Canceller) learn(ctx context.Context, notices map[string][]byte) (err error) {
 	found := make(map[string]*Cancellation)
 	for name, text := range notices {
@@ -222,7 +222,7 @@ func (cn *Canceller) learn(ctx context.Context, notices map[string][]byte) (err 
 	return err
 }
 
-// LearnCancellation has this process know at once of a cancellation that another one has made. ErrNoRun: there is none.
+// LearnCancellation immediately loads a cancellation made by another process. It returns ErrNoRun if there is none.
 func (cn *Canceller) LearnCancellation(ctx context.Context, namespace, entry string) error {
 	if cn.Claims == nil {
 		return ErrNoRun
@@ -232,7 +232,7 @@ func (cn *Canceller) LearnCancellation(ctx context.Context, namespace, entry str
 	switch {
 	case err == nil:
 		err = cn.learn(ctx, map[string][]byte{name: text})
-	case errors.Is(err, claimcheck.ErrNotFound): // it may hold for another namespace, or for all
+	case errors.Is(err, claimcheck.ErrNotFound): // the cancellation may be stored under another namespace, or for all namespaces
 		err = cn.readCancellations(ctx)
 	}
 	if err != nil {
@@ -253,7 +253,7 @@ func (reg *Registry) Cancellations() (all []Cancellation) {
 	return all
 }
 
-// WatchCancellations learns the cancellations and migrations of other processes, and removes old ones, until ctx ends.
+// WatchCancellations polls for other processes' cancellations and migrations, and prunes old ones, until ctx ends.
 func (cn *Canceller) WatchCancellations(ctx context.Context) {
 	if cn.Claims == nil {
 		return
@@ -276,8 +276,8 @@ func (cn *Canceller) WatchCancellations(ctx context.Context) {
 	}
 }
 
-// prune returns the entries of the old cancellations whose runs have no record. It removes those that were unused
-// the last time as well: one search may miss a record that moves.
+// prune finds old cancellations whose runs have no records left, and returns their entry IDs. It deletes only those that the
+// previous call also returned (before), because a single search can miss a record that is moving between logs.
 func (reg *Registry) prune(ctx context.Context, before map[string]bool) (unused map[string]bool) {
 	unused = make(map[string]bool)
 	for _, c := range reg.known.byName() {
@@ -292,7 +292,7 @@ func (reg *Registry) prune(ctx context.Context, before map[string]bool) (unused 
 	defer cancel()
 	stored, err := (&runSearch{reg: reg, RunChoice: RunChoice{entries: unused}}).find(ctx)
 	if err != nil {
-		return nil // they stay until the next time
+		return nil // keep all cancellations until the next prune
 	}
 	for i := range stored {
 		delete(unused, stored[i].Run.Entry)

@@ -16,16 +16,16 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// A process that starts while the payload store is away cannot know which runs are cancelled or migrated. So the backend says in
-// which namespaces there are any, by an empty side log at one of their steps. Only those namespaces wait for the store.
+// A process that starts during a payload store outage cannot know which runs are cancelled or migrated. Each namespace with such
+// runs is therefore flagged in the backend, by an empty side log at one of its steps. Only flagged namespaces wait for the store.
 
-// cancelledFlag is the purpose of these side logs.
+// cancelledFlag names the empty side logs that flag a namespace as having cancellations.
 const cancelledFlag = backend.FlagPrefix + "cancelled"
 
-// flagsInterval is how often a process that knows cancellations looks for missing flags.
+// flagsInterval is how often a process with cancellations checks for missing flags.
 const flagsInterval = 30 * time.Second
 
-// flags are the side logs of that purpose, by namespace.
+// flags maps each namespace to the names of its cancelledFlag side logs.
 type flags map[string][]string
 
 func (reg *Registry) listFlags(ctx context.Context) (flags, error) {
@@ -46,8 +46,8 @@ func namespaceOf(log string) string {
 	return namespace
 }
 
-// raiseFlag flags the namespace of s, for as long as s has its log. A backend that refuses is asked again by keepFlags: it must
-// not keep a run from being cancelled.
+// raiseFlag flags the namespace of s, for as long as the log of s exists. A backend error must not prevent a cancellation, so it
+// is only logged, and keepFlags retries later.
 func (reg *Registry) raiseFlag(ctx context.Context, s *flow.Step) {
 	if !reg.Sides.Possible() {
 		return
@@ -58,8 +58,8 @@ func (reg *Registry) raiseFlag(ctx context.Context, s *flow.Step) {
 	}
 }
 
-// keepFlags raises the flags that are missing: an older release has made the cancellation, or the flag has gone with its step.
-// With lower it also deletes those of namespaces without cancellations.
+// keepFlags creates missing flags. A flag is missing if an older release made the cancellation, or if its step was deleted. If
+// lower is true, keepFlags also deletes the flags of namespaces without cancellations.
 func (reg *Registry) keepFlags(ctx context.Context, lower bool) {
 	wanted := make(map[string]bool)
 	for _, c := range reg.known.byName() {
@@ -73,12 +73,12 @@ func (reg *Registry) keepFlags(ctx context.Context, lower bool) {
 	}
 	raised, err := reg.listFlags(ctx)
 	if err != nil {
-		return // until the next time
+		return // the next call tries again
 	}
 	for namespace, names := range raised {
 		if lower && !wanted[namespace] && !reg.known.holdsEverywhere() {
 			for _, name := range names {
-				_ = reg.Backend.DeleteLog(ctx, name) // likewise
+				_ = reg.Backend.DeleteLog(ctx, name) // on failure, a later call tries again
 			}
 		}
 		delete(wanted, namespace)
@@ -91,7 +91,7 @@ func (reg *Registry) keepFlags(ctx context.Context, lower bool) {
 	}
 }
 
-// holdsEverywhere reports whether some cancellation is for all namespaces, and so may have flags in any.
+// holdsEverywhere reports whether any cancellation applies to all namespaces. Its flags could then be in any namespace.
 func (m *cancellations) holdsEverywhere() bool {
 	for _, c := range m.byName() {
 		if c.Namespace == "" {
@@ -101,7 +101,7 @@ func (m *cancellations) holdsEverywhere() bool {
 	return false
 }
 
-// flagCache has the last list of flags, which all tasks share while the cancellations are not known.
+// flagCache caches the list of flags for all tasks, until the cancellations are loaded.
 type flagCache struct {
 	listing singleflight.Group
 	last    atomic.Pointer[listedFlags]
@@ -111,10 +111,10 @@ type listedFlags struct {
 	flags
 	err   error
 	at    time.Time
-	epoch uint64 // a newer table may have brought another backend
+	epoch uint64 // the table's epoch; a newer table may add a backend, and so invalidates the list
 }
 
-// mayBeCancelled reports whether a namespace that could cancel an event at s has a flag, or the backend does not say.
+// mayBeCancelled reports whether any namespace that could cancel e is flagged. It also returns true if listing the flags fails.
 func (reg *Registry) mayBeCancelled(ctx context.Context, s *flow.Step, e *event.Event) bool {
 	list, epoch := reg.flags.last.Load(), reg.Tables.Current().Epoch()
 	if list == nil || list.epoch != epoch || time.Since(list.at) > CancellationsPoll {

@@ -22,30 +22,30 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// Migration says that some runs of a workflow get another definition when they next wake. Like a Cancellation it is a notice, which
-// each process has in memory. It is a stored format, and does not change.
+// Migration switches some runs of a workflow to another definition when they next wake. Like a Cancellation, it is a notice in
+// the payload store that every process caches. It is immutable, and its JSON is a stored format.
 type Migration struct {
-	// Workflow is "namespace/name", and Definition the name under which package workflows has stored the new one.
+	// Workflow is "namespace/name". Definition is the name under which package workflows stored the new definition.
 	Workflow   string `json:"workflow"`
 	Definition string `json:"definition"`
-	// Time orders the migrations of a workflow. By Until all its runs have ended.
+	// Time orders the migrations of a workflow. Until is the time by which all migrated runs will have ended.
 	Time  time.Time `json:"time"`
 	Until time.Time `json:"until"`
-	// Renames are as the operator gave them. Paths are the new paths of the tasks at which the runs stood, where those differ.
+	// Renames holds the operator's task renames. Paths maps old to new paths, for the changed tasks at which runs were waiting.
 	Renames map[string]string `json:"renames,omitempty"`
 	Paths   map[string]string `json:"paths,omitempty"`
-	// Runs are the hashes of their ids, sorted, one after the other.
+	// Runs holds the hashes of the run IDs, sorted and concatenated.
 	Runs []byte `json:"runs"`
 
-	name string // of its notice
+	name string // the name of the notice in the payload store
 }
 
 const (
 	migrationPrefix = "migration-"
-	// maxMigrations limits the notices of all namespaces to 32 MiB, with the reserve of budget.Usage. Each has up to runsOfANotice.
-	maxMigrations = 4096
-	runsOfANotice = 1024
-	runHashBytes  = 8
+	// maxMigrations limits the migration notices of all namespaces to 32 MiB of run hashes. budget.Usage divides it among them.
+	maxMigrations    = 4096
+	maxRunsPerNotice = 1024
+	runHashBytes     = 8
 )
 
 func runHash(workflowID string) []byte {
@@ -58,7 +58,7 @@ func (m *Migration) has(hash []byte) bool {
 	return found
 }
 
-// migrations are those that this process knows.
+// migrations is this process's cache of all migrations.
 type migrations struct {
 	byWorkflow atomic.Pointer[map[string][]*Migration] // the oldest first
 
@@ -72,7 +72,7 @@ func (ms *migrations) all() map[string]*Migration {
 	return maps.Clone(ms.byName)
 }
 
-// change adds the migrations among some notices, and forgets others.
+// change caches the migrations found in notices, and removes those listed in gone.
 func (ms *migrations) change(notices map[string][]byte, gone ...*Migration) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
@@ -95,7 +95,7 @@ func (ms *migrations) change(notices map[string][]byte, gone ...*Migration) {
 	ms.byWorkflow.Store(&byWorkflow)
 }
 
-// Migrations returns those of the workflow s, the oldest first. Nobody may change the result.
+// Migrations returns the migrations of the workflow s, oldest first. The caller must not modify the result.
 func (reg *Registry) Migrations(s *flow.Step) []*Migration {
 	if all := reg.migrations.byWorkflow.Load(); all != nil && len(*all) > 0 {
 		return (*all)[s.FullName()]
@@ -103,7 +103,7 @@ func (reg *Registry) Migrations(s *flow.Step) []*Migration {
 	return nil
 }
 
-// MigrationsOf returns the Migrations that name a run.
+// MigrationsOf returns the migrations that apply to run.
 func (reg *Registry) MigrationsOf(s *flow.Step, run flow.Run) (its []*Migration) {
 	all := reg.Migrations(s)
 	if len(all) == 0 {
@@ -118,7 +118,7 @@ func (reg *Registry) MigrationsOf(s *flow.Step, run flow.Run) (its []*Migration)
 	return its
 }
 
-// renameTasks gives a run that has not woken since a migration the paths at which it will wake.
+// renameTasks updates r.Tasks to the new task paths, if the run was migrated and has not woken since.
 func (reg *Registry) renameTasks(r *StoredRun) {
 	for _, m := range reg.MigrationsOf(r.Step, r.Run) {
 		for i, task := range r.Tasks {
@@ -129,7 +129,7 @@ func (reg *Registry) renameTasks(r *StoredRun) {
 	}
 }
 
-// PutMigration stores m for the runs of s that have these values of $workflow.id.
+// PutMigration stores m for the runs of s whose $workflow.id is in ids.
 func (reg *Registry) PutMigration(ctx context.Context, s *flow.Step, m Migration, ids []string) error {
 	m.Workflow = s.FullName()
 	var all budget.Usage
@@ -139,8 +139,8 @@ func (reg *Registry) PutMigration(ctx context.Context, s *flow.Step, m Migration
 	if !all.Admits(s.Channel.Namespace, maxMigrations) {
 		return errors.New("too many migrations of the namespace wait for their runs to wake: migrate again when those have")
 	}
-	empty, _ := json.Marshal(m)                                                         // it has no value that fails
-	fitting := min(runsOfANotice, (claimcheck.MaxNotice-len(empty))/4*3/runHashBytes-1) // in Base64
+	empty, _ := json.Marshal(m)                                                            // cannot fail for these values
+	fitting := min(maxRunsPerNotice, (claimcheck.MaxNotice-len(empty))/4*3/runHashBytes-1) // the hashes are Base64-encoded
 	if fitting < 1 {
 		return errors.New("too many tasks are renamed at once: rename them in several edits")
 	}
@@ -162,7 +162,7 @@ func (reg *Registry) PutMigration(ctx context.Context, s *flow.Step, m Migration
 	return nil
 }
 
-// RemoveMigrations removes some that no run needs any more. One that the payload store keeps does no harm.
+// RemoveMigrations deletes migrations that no run needs any more. A failed deletion is harmless, and is ignored.
 func (reg *Registry) RemoveMigrations(ctx context.Context, done []*Migration) {
 	reg.migrations.change(nil, slices.DeleteFunc(done, func(m *Migration) bool { return reg.Claims.Room().RemoveNotice(ctx, m.name) != nil })...)
 }
@@ -172,7 +172,7 @@ func (reg *Registry) pruneMigrations(ctx context.Context) {
 	reg.RemoveMigrations(ctx, slices.DeleteFunc(all, func(m *Migration) bool { return time.Now().Before(m.Until) }))
 }
 
-// LearnMigrations has this process know at once of the migrations that others have stored.
+// LearnMigrations immediately loads the migrations that other processes have stored.
 func (cn *Canceller) LearnMigrations(ctx context.Context) error {
 	if cn.Claims == nil {
 		return fmt.Errorf("migrate runs without a payload store: %w", errors.ErrUnsupported)

@@ -26,7 +26,7 @@ type Registry struct {
 
 // Deps are the stores that a Registry uses.
 type Deps struct {
-	// It reads the logs, and works out why each record waits.
+	// These are used to read the logs and to work out why each record is waiting.
 	Backend  backend.Backend
 	Tables   *flow.Tables
 	Sides    *sidelog.Logs
@@ -37,7 +37,7 @@ type Deps struct {
 	Versions *lineage.Order
 	Logger   *engine.Warner
 
-	// It stores cancellations, and cleans up after their runs. Claims and Answers may be nil.
+	// These are used to store cancellations and to clean up cancelled runs. Claims and Answers may be nil.
 	Claims       *payload.Claims
 	Answers      *callers.Notes
 	Nonces       *engine.Nonces
@@ -55,11 +55,11 @@ func New(deps Deps) *Registry {
 	return reg
 }
 
-// Canceller puts cancellations into a Registry, its own and those of other processes, and acts on them. It is built after the
-// subsystems that it calls, which in turn only need the Registry.
+// Canceller adds cancellations from this and other processes to a Registry, and carries them out. It is a separate type to avoid
+// a dependency cycle: it calls subsystems that themselves need the Registry.
 type Canceller struct {
 	*Registry
-	// HurryOrders releases the events that wait behind a cancelled one of their key.
+	// HurryOrders unblocks events that are queued behind a cancelled event with the same key.
 	HurryOrders func()
 	// Withdraw takes the parts of cancelled runs out of a wait.
 	Withdraw func(ctx context.Context, host, key string) error
@@ -67,7 +67,7 @@ type Canceller struct {
 	Record func(context.Context, *flow.Step, *event.Event) error
 }
 
-// Task says where a task stands: see the engine's type of this name.
+// Task is the subset of engine.Task that this package uses.
 type Task interface {
 	Fetching() context.Context
 	At() engine.LegState

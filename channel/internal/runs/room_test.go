@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 )
 
-// start returns the Canceller of a process that has just read the cancellations.
+// start simulates a process start: it returns a new Canceller that has loaded the cancellations.
 func start(t *testing.T, eng *engine.Engine) *Canceller {
 	cn := &Canceller{
 		Registry: New(Deps{

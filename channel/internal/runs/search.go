@@ -26,52 +26,51 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// An unfinished run has a record in a channel's log or in a side log, and each record names its run. So any process finds
-// a run by reading these logs once through. There is no index, which every hop would have to pay for.
+// Every unfinished run has a record in a channel's log or a side log, and every record names its run. Any process can therefore
+// find a run by scanning those logs. There is no index, because maintaining one would slow down every hop.
 
-// RunChoice chooses among the records of unfinished runs. Every field that is set must match.
+// RunChoice is a filter for the records of unfinished runs. Every field that is set must match.
 type RunChoice struct {
-	// Namespace is that of the channels; "": any. Of selects among their steps; a run that such a step has handed to
-	// an inner flow is chosen there.
+	// Namespace selects channels, and "" means all. Of selects steps, including their runs that are currently in a nested flow.
 	Namespace string
 	Of        func(*flow.Channel, *flow.Subscription) bool
-	// ID and Source are the sender's, or those of the stored event. ID may also be a $workflow.id. Entry is flow.Run.Entry.
+	// ID and Source match the run's original event or the stored event. ID may also be a $workflow.id. Entry matches flow.Run.Entry.
 	ID, Source, Entry string
-	// Fits selects single records.
+	// Fits filters individual records.
 	Fits func(*StoredRun) bool
-	// Limit is the most that are returned. 0: any number. After is the Cursor of a record: only later ones are returned.
+	// Limit is the maximum number of results, or 0 for no limit. After is the StoredRun.Cursor after which to resume.
 	Limit int
 	After string
 	// Events keeps the events in the result, with their data.
 	Events bool
 
-	entries map[string]bool // any of these
+	entries map[string]bool // if set, the run's entry ID must be in this set
 }
 
-// ErrRunCursor says that a text is not the Cursor of a StoredRun.
+// ErrRunCursor is returned if RunChoice.After is not a valid cursor.
 var ErrRunCursor = errors.New("this is not the cursor of a run")
 
 // runLog is a log in which records wait for a step.
 type runLog struct {
 	sidelog.Source
 	step *flow.Step
-	held bool             // the step is of Table.Held, and so in no View
-	read backend.Position // the search goes on behind it
-	// answered are the keys of the waits whose answers are stored, and wait for the step to be resumed.
+	held bool             // the step belongs to a removed flow (Table.Held), so no View contains it
+	read backend.Position // the search resumes after this position
+	// answered holds the keys of waits whose answers have arrived, but cannot be processed until the step is resumed.
 	answered map[join.Key]bool
 }
 
-// key orders the logs of a list.
+// key returns the log's sort key.
 func (l *runLog) key() string { return l.step.Channel.LogName() + " " + l.step.UID + " " + l.Name }
 
-// runCursor is the place of a record in a list of runs.
+// runCursor is a record's position in a listing of runs.
 type runCursor struct {
 	Log string           `json:"l"`
 	At  backend.Position `json:"p"`
 }
 
 func (c runCursor) String() string {
-	text, _ := json.Marshal(c) // it has no value that fails
+	text, _ := json.Marshal(c) // cannot fail for these field types
 	return base64.RawURLEncoding.EncodeToString(text)
 }
 
@@ -83,8 +82,8 @@ func parseRunCursor(text string) (c runCursor, _ error) {
 	return c, nil
 }
 
-// Runs returns the places at which the chosen runs are stored, step by step, the oldest of each log first. A run that
-// is in several branches has several. Of a cancelled run only dead letters are returned.
+// Runs returns the stored records of the runs that match c, ordered by step and, within a log, oldest first. A run that is in
+// several branches appears once per branch. For a cancelled run, only dead letters are returned.
 func (reg *Registry) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error) {
 	fits := c.Fits
 	c.Fits = func(r *StoredRun) bool {
@@ -95,7 +94,7 @@ func (reg *Registry) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error)
 	return all, err
 }
 
-// IsStored reports whether a log of a namespace has a record of a run.
+// IsStored reports whether any log in the namespace holds a record of the run with the given entry ID.
 func (reg *Registry) IsStored(ctx context.Context, namespace, entry string) (bool, error) {
 	all, err := (&runSearch{reg: reg, RunChoice: RunChoice{Namespace: namespace, Entry: entry, Limit: 1}}).find(ctx)
 	return len(all) > 0, err
@@ -105,7 +104,7 @@ func (reg *Registry) IsStored(ctx context.Context, namespace, entry string) (boo
 func (reg *Registry) Vanished(ctx context.Context, entries map[string]bool) (map[string]bool, error) {
 	var mu sync.Mutex
 	missing := maps.Clone(entries)
-	// Records are not collected, as they may be large. But only the end of a journal tells whether a part still waits.
+	// Records may be large, so collect only join parts. Whether a part still waits is known only at the end of its journal.
 	fits := func(r *StoredRun) bool {
 		mu.Lock()
 		defer mu.Unlock()
@@ -121,11 +120,10 @@ func (reg *Registry) Vanished(ctx context.Context, entries map[string]bool) (map
 	return missing, err
 }
 
-// addLatestDeadlines gives the waits for late answers the times that their links were given. Without the payload store
-// they keep their first deadlines.
+// addLatestDeadlines updates Until for late answers whose deadline was extended. If the payload store is down, Until is unchanged.
 func (reg *Registry) addLatestDeadlines(ctx context.Context, all []StoredRun) {
 	reading, ctx := errgroup.WithContext(ctx)
-	reading.SetLimit(logsAtOnce)
+	reading.SetLimit(maxConcurrentLogs)
 	for i := range all {
 		r := &all[i]
 		if key, ok := join.ParseKey(r.Key); ok && r.Waits == ForAnswer && reg.Claims != nil && ctx.Err() == nil {
@@ -141,21 +139,21 @@ func (reg *Registry) addLatestDeadlines(ctx context.Context, all []StoredRun) {
 	_ = reading.Wait()
 }
 
-// runSearch is one search. Each round reads the records that the logs have got since the last one.
+// runSearch is the state of one search. Each round reads only the records added since the previous round.
 type runSearch struct {
 	reg *Registry
 	RunChoice
-	logs      map[string]*runLog // by key
-	storeAway atomic.Bool        // see isRepeat
-	// inner are the steps that are searched only for the runs of chosen outer steps, by UID. Both are of view.
+	logs      map[string]*runLog // keyed by runLog.key
+	storeDown atomic.Bool        // set after a payload store error, so that isRepeat stops querying the store
+	// inner holds the UIDs of the nested steps in view that are searched only for runs called from a selected outer step.
 	inner map[string]bool
 	view  *flow.View
 }
 
-// logsAtOnce limits how many logs one search reads at a time.
-const logsAtOnce = 16
+// maxConcurrentLogs limits how many logs one search reads at a time.
+const maxConcurrentLogs = 16
 
-// find looks for a named run a second time if it is not found: it may have moved to a log that was read already.
+// find runs the search. If a specific run is not found, it tries once more, as the run may have moved to a log that was already read.
 func (q *runSearch) find(ctx context.Context) ([]StoredRun, error) {
 	all, err := q.round(ctx)
 	if err == nil && len(all) == 0 && q.ID+q.Entry != "" {
@@ -169,9 +167,9 @@ func (q *runSearch) round(ctx context.Context) (all []StoredRun, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	atOnce := logsAtOnce
+	atOnce := maxConcurrentLogs
 	if q.Events && q.Limit > 1 { // Each log could yield a whole page of large events.
-		atOnce = max(1, logsAtOnce/q.Limit)
+		atOnce = max(1, maxConcurrentLogs/q.Limit)
 	}
 	for some := range slices.Chunk(logs, atOnce) {
 		found := make([][]StoredRun, len(some))
@@ -194,12 +192,12 @@ func (q *runSearch) round(ctx context.Context) (all []StoredRun, _ error) {
 	return all, q.checkUnmoved(ctx, logs)
 }
 
-// checkUnmoved returns ErrLogMoved if a search may have missed runs because of a move that the table does not show yet.
+// checkUnmoved returns ErrLogMoved if the search may have missed runs, because of a backend move that the table does not show yet.
 func (q *runSearch) checkUnmoved(ctx context.Context, logs []*runLog) error {
 	b, moves := q.reg.Backend.(interface {
 		IsBehind(ctx context.Context, log string) (bool, error)
 	})
-	asked := make(map[string]bool) // a namespace moves as a whole
+	asked := make(map[string]bool) // one check per namespace is enough, because its logs move together
 	for _, l := range logs {
 		if c := l.step.Channel; moves && !l.held && !asked[c.Namespace] {
 			asked[c.Namespace] = true
@@ -241,7 +239,7 @@ func (q *runSearch) listLogs(ctx context.Context) (logs []*runLog, _ error) {
 		}
 	}
 	for g, l := range steps {
-		if l.step.Channel.Moved { // its runs would be taken for lost or finished
+		if l.step.Channel.Moved { // fail, or the moved channel's runs would look lost or finished
 			return nil, fmt.Errorf("channel %s: %w", g.Log, flow.ErrLogMoved)
 		}
 	}
@@ -290,21 +288,21 @@ func (q *runSearch) readLog(ctx context.Context, l *runLog) (all []StoredRun, _ 
 	return all, nil
 }
 
-// isRepeat reports whether a record will be settled unseen when its turn comes. Without the payload store it is taken for a run.
+// isRepeat reports whether rec is a duplicate that will be acked without delivery. It returns false if the payload store is down.
 func (q *runSearch) isRepeat(ctx context.Context, rec *backend.Delivery) bool {
 	reservation := engine.ReservationOf(&rec.Record)
-	if reservation == nil || q.reg.Claims == nil || q.storeAway.Load() {
+	if reservation == nil || q.reg.Claims == nil || q.storeDown.Load() {
 		return false
 	}
-	reservation.Optional = false // so that an outage is told
+	reservation.Optional = false // make First return an error during an outage
 	first, err := q.reg.Names.First(ctx, reservation)
 	if err != nil {
-		q.storeAway.Store(true)
+		q.storeDown.Store(true)
 	}
 	return first != nil
 }
 
-// names reports whether a record of s has the chosen name and entry. It is asked of every record, and so decodes few.
+// names reports whether rec matches q's ID, Source and Entry. It runs on every record, so it avoids decoding where it can.
 func (q *RunChoice) names(s *flow.Step, rec *backend.Delivery) bool {
 	if q.ID == "" && q.Source == "" && q.Entry == "" && q.entries == nil {
 		return true
@@ -325,12 +323,12 @@ func (q *RunChoice) names(s *flow.Step, rec *backend.Delivery) bool {
 	return err == nil && is(e.ID, e.Source)
 }
 
-// HasID reports whether a record of s is of a run that RunChoice.ID would choose.
+// HasID reports whether r, a record of s, matches RunChoice{ID: id}.
 func (*Registry) HasID(s *flow.Step, r *backend.Record, id string) bool {
 	return (&RunChoice{ID: id}).names(s, &backend.Delivery{Record: *r})
 }
 
-// takes reports whether r is chosen, and lets go of its event unless that is wanted.
+// takes reports whether r matches the search. It also drops r's event data, unless q.Events is set.
 func (q *runSearch) takes(r *StoredRun) bool {
 	chosen := q.chooses(cmp.Or(r.For, r.Step))
 	if q.inner[r.Step.UID] {
@@ -343,49 +341,49 @@ func (q *runSearch) takes(r *StoredRun) bool {
 	return fits
 }
 
-// Wait says why a run is stored.
+// Wait says what a stored run is waiting for.
 type Wait string
 
-// The reasons.
+// The values of Wait.
 const (
-	ForTurn      Wait = "turn"   // its step is to get it, or has it now
+	ForTurn      Wait = "turn"   // the event is queued for its step, or being delivered
 	ForRetry     Wait = "retry"  // an attempt has failed
-	ForDelay     Wait = "delay"  // it is to be delivered later
-	ForResume    Wait = "pause"  // its step is paused
-	ForAnswer    Wait = "answer" // its step has given a link away, or it is a workflow's and waits in its mailbox
+	ForDelay     Wait = "delay"  // the event is scheduled for later delivery
+	ForResume    Wait = "pause"  // the step is paused
+	ForAnswer    Wait = "answer" // the run waits for a step's late answer, or for a signal in its workflow mailbox
 	ForParts     Wait = "join"
-	ForLimit     Wait = "limit"   // a limit by key does not allow its call yet
-	ForFlow      Wait = "removed" // its flow or step is removed: see Table.Held
+	ForLimit     Wait = "limit"   // a per-key limit does not allow the call yet
+	ForFlow      Wait = "removed" // the flow or step was removed: see Table.Held
 	AsDeadLetter Wait = "dead-letter"
 )
 
-// StoredRun is one place at which a run is stored.
+// StoredRun describes one stored record of an unfinished run.
 type StoredRun struct {
 	Run flow.Run
 	// Event has only its id, source and type, unless RunChoice.Events is set.
 	Event *event.Event
-	// Step has the record. For is the step that it is for, which is another one after an edit; nil: that was removed.
+	// Step is the step whose log holds the record. For is the step that will receive it: after an edit, another step or nil if removed.
 	Step, For *flow.Step
 	Waits     Wait
-	// Since is when the wait began. Until is when it ends by itself, or zero.
+	// Since is when the wait began. Until is when it is due to end, or zero.
 	Since, Until time.Time
-	// Progress has the failed attempts; nil: there were none.
+	// Progress holds the failed attempts, or nil if there were none.
 	Progress *flow.Progress
-	// StoreNeed says for what events of the step wait for the payload store, if the run waits for its turn there.
+	// StoreNeed says why the step's events are waiting for the payload store, if they are. It is set only with ForTurn.
 	StoreNeed string
 	// NewerVersion says that the run waits for a process with a newer version of its flow than this process has.
 	NewerVersion bool
-	// Letter is set for a dead letter, which may have failed at another step than For.
+	// Letter is set for a dead letter. The step at which it failed may differ from For.
 	Letter *letters.Letter
-	// Key and Subject are the wait's in a join, as in join.Part. Missing are the names of the parts that have not come.
+	// Key and Subject identify a wait in a join: see join.Part. Missing names the parts that have not arrived.
 	Key, Subject string
 	Missing      []string
-	// Limit is the name of the limit that it waits for, or a Service's limit-by, or else its address. LimitKey is its key there.
+	// Limit identifies the awaited limit by its name, or a Service's limit-by attribute, or its address. LimitKey is the run's key.
 	Limit, LimitKey string
-	// Tasks are the paths at which a workflow's run stood when it was stored.
+	// Tasks holds the paths of the tasks that a workflow run had reached when it was stored.
 	Tasks  []string
 	Cursor string
 
 	context flow.Context
-	links   join.Keys // of a workflow's run
+	links   join.Keys // the keys of a workflow run's callback links
 }

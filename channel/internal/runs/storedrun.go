@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// storedRun tells why a record of a log waits. It returns false if the record is no run's, or is for no step.
+// storedRun describes rec and why it is waiting. It returns false if rec does not represent a run, or if no step will receive it.
 func (reg *Registry) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, bool) {
 	entered, _, _ := flow.Disclose(&rec.Record)
 	e, err := reg.Codec.Decode(&entered, l.step.Channel.LogName())
@@ -35,14 +35,15 @@ func (reg *Registry) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 		steps = flow.Steps(r.context.Late.Steps)
 	}
 	if l.held {
-		r.For = l.step // its flow may come back in any shape
+		r.For = l.step // the removed flow may be recreated with any steps, so assume the same step
 	} else if r.For, err = l.step.StepFor(steps, r.context.Run.Way); r.For == nil && err == nil && l.Purpose != sidelog.DeadLetters {
-		return r, false // the branch is newer than the event
+		return r, false // the branch was added after the event was stored
 	}
-	if p, _ := reg.Signer.Progress(&entered, e, l.step.UID); p != nil && !p.Tried.None() { // the task ignores a forged one, too
+	if p, _ := reg.Signer.Progress(&entered, e, l.step.UID); p != nil && !p.Tried.None() { // ignore a forged header, as the engine does
 		r.Progress = p
 	}
-	// Any sender can write the attribute. A run in its mailbox may be read without its data, and so without a seal that fits.
+	// Any sender can set the tasks attribute, so trust only records that we wrote. The signature of a run in its mailbox cannot
+	// be checked, because the run may have been read without its data.
 	if l.step.Workflow != nil && (l.Purpose == sidelog.DeadLetters || part.Role == join.RunRole || r.Progress != nil && r.Progress.Leg == flow.ToDeadLetter ||
 		e.Type == flow.StoredRunType && reg.Signer.IsStoredRun(l.step.Channel, e)) {
 		r.Tasks = flow.TasksOf(e)
@@ -87,13 +88,13 @@ func (reg *Registry) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 	return r, true
 }
 
-// limitOf names the first of the queues that a part waits in.
+// limitOf returns the limit name and the key of the first queue that p waits in.
 func limitOf(p *join.Part) (limit, key string) {
 	queue := append(limits.Decode(p.Lines), limits.Queue{})[0]
 	return cmp.Or(queue.Declared, queue.By, queue.Service, queue.Server), queue.Key
 }
 
-// readAnswered sets l.answered. Nobody takes the answers out of the inbox of a paused step.
+// readAnswered fills l.answered from the inbox of a paused step, where answers stay until the step resumes.
 func (reg *Registry) readAnswered(ctx context.Context, l *runLog) error {
 	l.answered = nil
 	if l.held || l.Purpose != sidelog.JoinJournal && l.Purpose != sidelog.JoinInbox || !l.step.Paused && l.step.Full() == nil {
@@ -114,12 +115,12 @@ func (reg *Registry) readAnswered(ctx context.Context, l *runLog) error {
 	return nil
 }
 
-// journalBatch limits how many waits one reading of a journal has in memory.
+// journalBatch limits how many waits one scan of a journal keeps in memory.
 const journalBatch = 4096
 
-// readJournal is readLog for the journal of a join. Only its end tells which parts have gone on.
+// readJournal is like readLog, for a join's journal. It must read to the end to know which parts are still waiting.
 func (q *runSearch) readJournal(ctx context.Context, l *runLog) (all []StoredRun, _ error) {
-	if q.ID+q.Entry != "" && l.read.Incarnation != "" && !q.namedBehind(ctx, l) {
+	if q.ID+q.Entry != "" && l.read.Incarnation != "" && !q.hasNewRecord(ctx, l) {
 		return nil, nil
 	}
 	for {
@@ -130,8 +131,8 @@ func (q *runSearch) readJournal(ctx context.Context, l *runLog) (all []StoredRun
 	}
 }
 
-// namedBehind reports whether a journal may have got a record of the chosen run since it was read.
-func (q *runSearch) namedBehind(ctx context.Context, l *runLog) bool {
+// hasNewRecord reports whether a record of the selected run may have been added to the journal since the last scan.
+func (q *runSearch) hasNewRecord(ctx context.Context, l *runLog) bool {
 	for rec, err := range records.All(ctx, q.reg.Backend, l.Name, l.read) {
 		if err != nil || q.names(l.step, rec) {
 			return true
@@ -140,11 +141,11 @@ func (q *runSearch) namedBehind(ctx context.Context, l *runLog) bool {
 	return false
 }
 
-// surveyJournal reads a whole journal, and returns the next chosen waits behind l.read. There may be more.
+// surveyJournal scans a whole journal, and returns the next batch of matching waits after l.read. more is true if others may follow.
 func (q *runSearch) surveyJournal(ctx context.Context, l *runLog) (all []StoredRun, more bool, _ error) {
 	var survey join.Survey
 	var parts []join.Part
-	branches := make(map[join.Key]flow.Steps) // that the Parallel had, by the first part of a chosen wait that knows them
+	branches := make(map[join.Key]flow.Steps) // the Parallel's version for each matching wait, from the first part that records it
 	after := l.read
 	for rec, err := range records.All(ctx, q.reg.Backend, l.Name, backend.Position{}) {
 		if err != nil {
@@ -184,7 +185,7 @@ func (q *runSearch) surveyJournal(ctx context.Context, l *runLog) (all []StoredR
 	return waiting, more, nil
 }
 
-// missingNames returns the names of the slots that the key of a part at a host waits for.
+// missingNames returns the display names of the parts that p's join is still waiting for. slots holds their indexes.
 func missingNames(host *flow.Step, p *join.Part, branches flow.Steps, slots []int) (names []string) {
 	if p.AwaitsAnswer() || p.IsLimited() {
 		return nil
@@ -194,7 +195,7 @@ func missingNames(host *flow.Step, p *join.Part, branches flow.Steps, slots []in
 	}
 	known := waits.SlotNames(host, []join.Piece{{Part: *p, Branches: string(branches)}})
 	for _, slot := range slots {
-		name := strconv.Itoa(slot) // the join was edited
+		name := strconv.Itoa(slot) // fall back to the index if the join was edited
 		if len(known) == p.ID.Slots() {
 			name = host.Join.DisplayName(known[slot], slot)
 		}

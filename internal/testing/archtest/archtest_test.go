@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// pkg is what "go list -json" tells of a package.
+// pkg is a package as printed by "go list -json".
 type pkg struct {
 	ImportPath string
 	Standard   bool
@@ -19,7 +19,7 @@ type pkg struct {
 
 type graph map[string]pkg
 
-// load lists our packages and all that they are made of, without their tests.
+// load lists this module's packages and all their dependencies, excluding tests.
 func load(t *testing.T) graph {
 	t.Helper()
 	cmd := exec.Command("go", "list", "-deps", "-json=ImportPath,Standard,Imports", module+"/...")
@@ -58,8 +58,7 @@ func TestArchitecture(t *testing.T) {
 	}
 }
 
-// violations of a rule, each as a chain of imports, and how many packages the
-// rule is about.
+// violations returns the number of packages that r applies to, and each violation as a chain of imports.
 func (g graph) violations(r rule) (about int, found []string) {
 	for path := range g {
 		name, ours := local(path)
@@ -73,14 +72,13 @@ func (g graph) violations(r rule) (about int, found []string) {
 	return about, found
 }
 
-// search walks the imports of a package, breadth first: the chain that is
-// reported is a shortest one.
+// search walks a package's imports breadth first, so that it reports the shortest chain to each violation.
 func (g graph) search(r rule, from string) (found []string) {
 	chains := map[string]string{from: short(from)}
 	for queue := []string{from}; len(queue) > 0; queue = queue[1:] {
 		at := queue[0]
 		if at != from && (!r.deep || g[at].Standard) {
-			continue // what the standard library imports is its own affair
+			continue // do not follow the standard library's own imports
 		}
 		for _, path := range g[at].Imports {
 			if _, seen := chains[path]; seen {
@@ -97,7 +95,7 @@ func (g graph) search(r rule, from string) (found []string) {
 	return found
 }
 
-// crosses reports whether the rule forbids to import a package.
+// crosses reports whether r forbids importing path.
 func (g graph) crosses(r rule, path string) bool {
 	name := short(path)
 	if r.only != nil {
@@ -106,7 +104,7 @@ func (g graph) crosses(r rule, path string) bool {
 	return anyMatch(r.never, name) && !anyMatch(r.unless, name)
 }
 
-// local is the path of one of our packages within the module.
+// local returns path relative to the module root, and whether the package is in this module.
 func local(path string) (string, bool) {
 	if path == module {
 		return "", true
@@ -133,13 +131,13 @@ func match(pattern, name string) bool {
 	return name == pattern
 }
 
-// A rule that never fails proves nothing.
+// Check that the rules detect violations, because a rule that can never fail proves nothing.
 func TestRulesSeeWhatCrossesThem(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		rule    string
-		imports [][2]string // who imports whom; ours are without the module
-		want    string      // "" for none
+		imports [][2]string // pairs of importer and imported package; our paths omit the module prefix
+		want    string      // the expected violation, or "" for none
 	}{
 		{"the data plane has no Kubernetes in its import graph", [][2]string{{"channel/egress", "example.com/x"}, {"example.com/x", "k8s.io/api"}}, "channel/egress imports example.com/x imports k8s.io/api"},
 		{"the data plane has no Kubernetes in its import graph", [][2]string{{"kube/watch", "k8s.io/api"}, {"kube/watch", "channel"}}, ""},
@@ -191,8 +189,7 @@ func TestRulesSeeWhatCrossesThem(t *testing.T) {
 	}
 }
 
-// graphOf makes a graph of pairs. Paths without a dot that have no folder of
-// ours at their beginning are of the standard library.
+// graphOf builds a graph from import pairs. A path counts as standard library if it has no dot and is not under one of our folders.
 func graphOf(imports [][2]string) graph {
 	ours := []string{"channel/...", "sequence/...", "colocate/...", "internal/...", "kube/...", "cmd/...", "hack/..."}
 	full := func(name string) (string, bool) {

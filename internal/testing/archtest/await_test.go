@@ -8,14 +8,14 @@ import (
 	"testing"
 )
 
-// poller matches a function that takes a condition and sleeps until a deadline.
+// poller matches a hand-written polling helper: a function that takes a condition and sleeps in a loop.
 var poller = regexp.MustCompile(`(?m)^func .*what string, \w+ func\(\) (bool|error)\) \{\n(\t.*\n){0,3}\tfor .*time\.Sleep\(`)
 
 func TestTestsWaitWithPackageAwait(t *testing.T) {
 	t.Parallel()
 	root := os.DirFS("../../..")
 	err := fs.WalkDir(root, ".", func(path string, entry fs.DirEntry, err error) error {
-		// The modules under hack/ cannot all import ours.
+		// Skip hack/, because some of its modules cannot import this one.
 		if path != "." && entry != nil && entry.IsDir() && (path == "hack" || path[0] == '.') {
 			return fs.SkipDir
 		}

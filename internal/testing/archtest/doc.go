@@ -1,4 +1,4 @@
-// Package archtest checks that packages import only the layers beneath them. It has tests only.
+// Package archtest contains only tests. They check a few coding conventions, and that packages import only the layers beneath them.
 //
 //	cmd --> { kube, internal/standalone, internal/natsserver/store } --> { channel, sequence, claimcheck, colocate }
 //	                                               |

@@ -9,10 +9,10 @@ import (
 	"testing"
 )
 
-// knativeName matches a line of code, not a comment, with a part of a name that Knative gives to a channel.
+// knativeName matches a non-comment line with "-kn-" in a string. Knative uses that infix in the channel names that it generates.
 var knativeName = regexp.MustCompile(`(?m)^[ \t]*[^/* \t\n].*["'\x60].*-kn-.*$`)
 
-// Tests and the tools in hack/ write such names out, as users do.
+// Tests and the tools in hack/ are exempt: they spell out Knative's channel names, as users do.
 func TestOneFileKnowsKnativeNames(t *testing.T) {
 	t.Parallel()
 	const owner = "sequence/names.go"

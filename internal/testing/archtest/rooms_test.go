@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// wholeOfTheEngine matches a line of code, not a comment, that names a type through which a subsystem could reach more than it has declared.
+// wholeOfTheEngine matches non-comment uses of engine names that would give a subsystem more access than it has declared.
 var wholeOfTheEngine = regexp.MustCompile(`(?m)^[^/\n]*\bengine\.(Engine|Parts|Config|Task\w*|Inbox|New)\b.*$`)
 
 func TestRoomsDeclareWhatTheyNeed(t *testing.T) {
@@ -20,7 +20,7 @@ func TestRoomsDeclareWhatTheyNeed(t *testing.T) {
 		}
 		for _, name := range files {
 			if strings.HasSuffix(name, "_test.go") {
-				continue // a test wires its subsystem, as package channel does
+				continue // tests may use the whole engine to set up their subsystem
 			}
 			text, err := os.ReadFile(name)
 			if err != nil {

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// The engine's LegState says what an event does next. By convention it is always called at.
+// Only route.go may modify the engine's LegState. This test relies on the convention that a LegState field is named "at".
 func TestOnlyRouteSetsTheLeg(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("../../../channel/internal/engine/*.go")
@@ -52,7 +52,7 @@ func TestTheRuleOfTheLegSeesWrites(t *testing.T) {
 	}
 }
 
-// legWrites returns where a file assigns to a LegState, or gives a pointer into one a name.
+// legWrites returns the positions at which a file assigns to a LegState, or stores a pointer into a LegState in a variable.
 func legWrites(t *testing.T, name string, source any) (found []string) {
 	t.Helper()
 	positions := token.NewFileSet()
@@ -60,7 +60,7 @@ func legWrites(t *testing.T, name string, source any) (found []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var pointers []string // to a LegState, in the function at hand
+	var pointers []string // the names of the current function's *LegState parameters and receiver
 	check := func(e ast.Expr) {
 		if isInLegState(e, pointers) {
 			found = append(found, positions.Position(e.Pos()).String())

@@ -4,23 +4,22 @@ import (
 	"slices"
 )
 
-// module is the path that all of ours begin with.
+// module is the import path prefix of this module's packages.
 const module = "github.com/sidestep-dev/sidestep"
 
-// rule is one line that imports must not cross. Patterns are import paths, with
-// "/..." at the end for all beneath as well; ours are without the module.
+// rule restricts imports. Its patterns are import paths, without this module's prefix. A trailing "/..." includes subpackages.
 type rule struct {
-	// name is the rule, as its test is called; instead says what to do.
+	// name states the rule and names its subtest. instead is the advice printed for a violation.
 	name, instead string
-	// of are the packages that the rule is about, but for those in except.
+	// The rule applies to packages that match a pattern in "of" and none in "except".
 	of, except []string
-	// deep: what their imports import counts, too.
+	// deep extends the rule to transitive imports.
 	deep bool
-	// never may be imported; or else only, beside a package's own kind, may.
+	// never is a denylist of imports. only, if set, is an allowlist that is used instead.
 	never, only []string
-	// unless are those that may be imported although never names them.
+	// unless lists exceptions to the denylist.
 	unless []string
-	// later: there may be no such packages yet.
+	// later allows the rule to match no packages yet.
 	later bool
 }
 
@@ -36,13 +35,13 @@ var (
 	dataPlane = []string{"channel/...", "sequence/...", "claimcheck/...", "colocate/...", "internal/...", "with/..."}
 )
 
-// subsystems are the engine and the packages around it, from the lowest up.
+// subsystems lists the engine and its subsystems, lowest layer first.
 var subsystems = []string{
 	"channel/internal/engine", "channel/internal/limits", "channel/internal/waits",
 	"channel/internal/runs", "channel/internal/recording", "channel/internal/workflows",
 }
 
-// subsystemRule keeps one of the subsystems from importing those above it.
+// subsystemRule forbids subsystems[i] to import the subsystems in higher layers.
 func subsystemRule(i int) rule {
 	return rule{
 		name:    subsystems[i] + " imports no subsystem above it",
@@ -129,7 +128,7 @@ var rules = []rule{
 		name:    "the Kafka transport knows nothing of groups, catalog or channels",
 		instead: "keep it to brokers, topics and records: kafkabackend knows what they are for",
 		of:      []string{"channel/backend/kafkabackend/internal/transport"}, deep: true,
-		never: dataPlane, unless: []string{"channel/backend", "internal/base/sleep"}, // the seam for its Record and its errors
+		never: dataPlane, unless: []string{"channel/backend", "internal/base/sleep"}, // channel/backend is needed for Record and the error values
 	},
 	{
 		name:    "percent-encoding needs nothing of ours",
@@ -234,7 +233,7 @@ var rules = []rule{
 			"channel/...", "sequence/...", "claimcheck/...", "colocate/...", "internal/dispatcher/replica/...", "internal/dispatcher/telemetry/...",
 			"k8s.io/client-go/kubernetes/...", "sigs.k8s.io/controller-runtime/...", "knative.dev/...",
 			"github.com/nats-io/...", "github.com/twmb/...", "github.com/prometheus/...", "github.com/aws/...", "gocloud.dev/...",
-		}, unless: []string{"channel/address", "channel/letters/listed", "sequence"}, // which need nothing, and say how things are named and shown
+		}, unless: []string{"channel/address", "channel/letters/listed", "sequence"}, // lightweight packages for naming and formatting
 	},
 	{
 		name:    "addresses are shown without anything of ours",
@@ -260,7 +259,7 @@ var rules = []rule{
 		instead: "apply it from outside: kube/watch and internal/standalone do",
 		of:      []string{"internal/dispatcher/replica"}, deep: true, never: slices.Concat(backends, []string{
 			"sequence/...", "kube/...", "internal/standalone/...",
-		}), unless: []string{"sequence"}, // which is pure, and knows the names of channels
+		}), unless: []string{"sequence"}, // sequence does no I/O, and defines the channel names
 	},
 	{
 		name:    "the controller and the dispatcher share objects and their translation, and no more",
@@ -342,7 +341,7 @@ var rules = []rule{
 		of:      []string{"..."}, except: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
 			"internal/testing/historytest", "internal/testing/postgrestest",
-			"channel/internal/enginetest", "claimcheck/storetest/...", "internal/testing/kafkabroker", "internal/testing/await", "internal/testing/envoy", "internal/base/panics", // which asks whether it is in a test binary
+			"channel/internal/enginetest", "claimcheck/storetest/...", "internal/testing/kafkabroker", "internal/testing/await", "internal/testing/envoy", "internal/base/panics", // package panics checks whether it runs in a test binary
 		},
 		never: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// scriptImport leaves out the imports of types, which are only in comments.
+// scriptImport matches relative JavaScript imports. It skips type imports, which appear only in comments.
 var scriptImport = regexp.MustCompile(`\b(?:from|import) "\./([^"]+)"`)
 
 func TestPageScripts_HaveNoImportCycle(t *testing.T) {
@@ -37,7 +37,7 @@ func TestPageScripts_HaveNoImportCycle(t *testing.T) {
 		for _, next := range imports[name] {
 			visit(append(path, name), next)
 		}
-		delete(imports, name) // it leads to no cycle
+		delete(imports, name) // this script leads to no cycle, so do not visit it again
 	}
 	for name := range imports {
 		visit(nil, name)

@@ -24,7 +24,7 @@ func readBackoffMax(channel []byte) map[types.UID]string {
 			} `json:"subscribers"`
 		} `json:"spec"`
 	}
-	_ = json.Unmarshal(channel, &c) // a value that is no string is left out
+	_ = json.Unmarshal(channel, &c) // non-string values are ignored
 	all := make(map[types.UID]string)
 	for _, s := range c.Spec.Subscribers {
 		all[s.UID] = s.Delivery.BackoffMax

@@ -13,7 +13,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// crd is the CRD that is installed for a kind.
+// crd returns the CRD that we ship for kind.
 func crd(t *testing.T, kind string) *apiextensionsv1.CustomResourceDefinition {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("..", "..", "..", "config", "100-"+strings.ToLower(kind)+".yaml"))
@@ -60,7 +60,7 @@ func TestTheCRDIsAChannelForKnative(t *testing.T) {
 	}
 }
 
-// What the schema does not name is pruned, unless it says otherwise.
+// By default the API server prunes fields that the schema does not list, so the schema must cover every Go field.
 func TestTheCRDKeepsEveryFieldOfTheTypes(t *testing.T) {
 	schema := crd(t, Kind).Spec.Versions[0].Schema.OpenAPIV3Schema
 	walk(t, "spec", reflect.TypeFor[SidestepChannelSpec](), schema.Properties["spec"])
@@ -86,7 +86,7 @@ func TestTheCRDOfWorkflowsIsAddressableAndKeepsEveryField(t *testing.T) {
 	walk(t, "status", reflect.TypeFor[SidestepWorkflowStatus](), schema.Properties["status"])
 }
 
-// walk looks for every field of a type in a schema.
+// walk checks recursively that the schema has every field of a Go type.
 func walk(t *testing.T, path string, of reflect.Type, schema apiextensionsv1.JSONSchemaProps) {
 	t.Helper()
 	switch of.Kind() {
@@ -105,10 +105,10 @@ func walk(t *testing.T, path string, of reflect.Type, schema apiextensionsv1.JSO
 		return
 	}
 	if schema.Type != "object" {
-		return // it is written as a string: a URL, a time
+		return // the type is serialized as a string, like a URL or a time
 	}
 	if keeps := schema.XPreserveUnknownFields; keeps != nil && *keeps && len(schema.Properties) == 0 {
-		return // all of it, whatever it is: filters have filters in them
+		return // the schema preserves all fields here, which recursive types such as filters need
 	}
 	for i := range of.NumField() {
 		f := of.Field(i)

@@ -1,5 +1,4 @@
-// Package v1alpha1 is the API group messaging.sidestep.dev/v1alpha1: the kinds SidestepChannel and
-// SidestepWorkflow, as users write them and as Knative's controllers read them.
+// Package v1alpha1 defines the API group messaging.sidestep.dev/v1alpha1, with the kinds SidestepChannel and SidestepWorkflow.
 //
 //	user, Sequence, Channel ----> spec.delivery, ordering, shortCircuit
 //	subscription controller ----> spec.subscribers --+
@@ -9,7 +8,7 @@
 //	status: address, subscribers, conditions <-------+
 //	        backend, positions ------------> dispatchers: the table
 //
-// The CRDs are config/100-*.yaml; a test holds them and the types together.
+// The CRDs in config/100-*.yaml are not generated. A test checks that they match these types.
 //
 // +kubebuilder:object:generate=true
 // +groupName=messaging.sidestep.dev

@@ -6,7 +6,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// The names of the kind.
+// The API names of SidestepChannel.
 const (
 	Group    = "messaging.sidestep.dev"
 	Version  = "v1alpha1"
@@ -17,10 +17,10 @@ const (
 // WorkflowKind is the kind of a SidestepWorkflow.
 const WorkflowKind = "SidestepWorkflow"
 
-// RoleLabel is on the objects that Sidestep makes for channels and sidecars, and names their role.
+// RoleLabel names the role of each object that Sidestep creates for channels and sidecars.
 const RoleLabel = "messaging.sidestep.dev/role"
 
-// GroupVersion of this package.
+// GroupVersion is the API group and version of this package's kinds.
 var GroupVersion = schema.GroupVersion{Group: Group, Version: Version}
 
 // AddToScheme adds the kinds of this package to a scheme.

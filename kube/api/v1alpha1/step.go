@@ -6,18 +6,18 @@ import (
 	duckv1 "knative.dev/pkg/apis/duck/v1"
 )
 
-// Step has the annotations of the object that a subscriber's ref names. The Service at the subscriber's address may
-// have others: all JobSinks share one, and Serving never takes an annotation off the Service that it has made.
+// Step holds the annotations of the object that a subscriber's ref points to. Those of the Service at the subscriber's address
+// may differ: all JobSinks share one Service, and Knative Serving never removes an annotation from a Service that it created.
 type Step struct {
-	// Generation of the subscription when its ref was read.
+	// Generation is the subscription's generation when its ref was read.
 	Generation int64 `json:"generation"`
-	// Ref is nil if no object is asked. Dispatchers then read the Service at the subscriber's address.
+	// Ref is the object that the annotations come from. If nil, dispatchers read the Service at the subscriber's address.
 	// +optional
 	Ref *ObjectRef `json:"ref,omitempty"`
-	// URL is the subscriber's address that Ref led to.
+	// URL is the address that Ref resolved to.
 	// +optional
 	URL string `json:"url,omitempty"`
-	// Annotations of the object, as far as they are about steps.
+	// Annotations holds the object's step-related annotations.
 	// +optional
 	Annotations map[string]string `json:"annotations,omitempty"`
 }
@@ -29,9 +29,9 @@ type ObjectRef struct {
 	Name       string `json:"name"`
 }
 
-// StepRef returns the object that has the annotations of a subscriber in a namespace, or nil. Dispatchers watch
-// Services themselves, channels and flows have no such annotations, and the annotations of another namespace's
-// object must not be copied here. r may be nil.
+// StepRef returns the object to read a subscriber's annotations from. It returns nil for a nil r, for Services (which dispatchers
+// watch themselves), for channels and flows (which have no step annotations), and for objects in other namespaces (whose
+// annotations must not be copied).
 func StepRef(r *duckv1.KReference, namespace string) *ObjectRef {
 	if r == nil || r.Namespace != "" && r.Namespace != namespace {
 		return nil

@@ -9,8 +9,7 @@ import (
 	eventingv1 "knative.dev/eventing/pkg/apis/eventing/v1"
 )
 
-// SidestepChannel is a channel: a durable log with an address, and the
-// subscriptions that its events go to.
+// SidestepChannel is an addressable, durable log of events, together with the subscriptions that receive them.
 //
 // +kubebuilder:object:root=true
 type SidestepChannel struct {
@@ -20,67 +19,60 @@ type SidestepChannel struct {
 	Spec   SidestepChannelSpec   `json:"spec,omitempty"`
 	Status SidestepChannelStatus `json:"status,omitempty"`
 
-	// Unreadable is why Spec is empty although the API server has one, "" if it could be read: see
-	// UnmarshalJSON.
+	// Unreadable is the decoding error that left Spec empty, or "" if the object was decoded: see UnmarshalJSON.
 	Unreadable string `json:"-"`
-	// BackoffMax has delivery.backoffMax of spec.subscribers by their UIDs, and under "" the channel's own. Knative
-	// 1.24 writes that field, and the Go types that we use of an older Knative lack it.
+	// BackoffMax maps each subscriber's UID to its delivery.backoffMax, and "" to the channel's own. Knative 1.24 writes that
+	// field, but the older Knative Go types that we use lack it.
 	BackoffMax map[types.UID]string `json:"-"`
 }
 
-// SidestepChannelSpec is a channel's desired state. Subscribers is written by the subscription
-// controller alone, the rest by users.
+// SidestepChannelSpec is a channel's desired state. Only the subscription controller writes Subscribers. Users write the rest.
 type SidestepChannelSpec struct {
 	eventingduckv1.ChannelableSpec `json:",inline"`
 
-	// Ordering is Unordered, the default, or PerKey: the events of one
-	// partitionkey are delivered one after the other. Fixed when the channel
-	// is made.
+	// Ordering is Unordered (the default) or PerKey, which delivers events with the same partitionkey one at a time. It is immutable.
 	// +optional
 	Ordering Ordering `json:"ordering,omitempty"`
-	// ShortCircuit says when a step of a Sequence may hand its answer to the
-	// next one past the log: Colocated, Always or Never. "" leaves it to
-	// config-sidestep, and where that says nothing to status.defaultShortCircuit.
+	// ShortCircuit says when a Sequence step's answer may bypass the log and go straight to the next step: Colocated, Always or
+	// Never. If empty, the value comes from config-sidestep, or else from status.defaultShortCircuit.
 	// +optional
 	ShortCircuit ShortCircuit `json:"shortCircuit,omitempty"`
-	// KeepDeadLetters is how long events are kept that failed for good and have no dead letter
-	// sink, such as "72h"; "0s" drops them, and "" leaves it to config-sidestep.
+	// KeepDeadLetters is how long to keep events that failed permanently and have no dead letter sink, such as "72h". "0s" drops
+	// them. If empty, the value comes from config-sidestep.
 	// +optional
 	KeepDeadLetters string `json:"keepDeadLetters,omitempty"`
-	// Retain is how long events are kept that were delivered, to be sent again, such as "24h". ""
-	// and "0s": they are not.
+	// Retain is how long to keep delivered events for replay, such as "24h". "" and "0s" disable retention.
 	// +optional
 	Retain string `json:"retain,omitempty"`
-	// MaxBacklog is how many events the slowest subscription may have left before the channel takes no
-	// more. 0 leaves it to config-sidestep.
+	// MaxBacklog is the backlog of the slowest subscription, in events, at which the channel refuses new events. If 0, the value
+	// comes from config-sidestep.
 	// +optional
 	MaxBacklog int64 `json:"maxBacklog,omitempty"`
-	// Carry names the attributes that the answer of each step inherits from the event that the step got. "data"
-	// gives each step a link to the large data of the event that entered.
+	// Carry names the attributes that each step's answer inherits from its input. The special name "data" gives each step a link
+	// to the large data of the flow's original event.
 	// +optional
 	Carry []string `json:"carry,omitempty"`
 	// Join, in the channelTemplate of a Parallel, sends the answers of all branches to its reply as one event.
 	// +optional
 	Join *Join `json:"join,omitempty"`
-	// AwaitFlows has a step that is a Sequence, a Parallel with a join, or a channel answer like any other step.
-	// Otherwise an event that such a step has taken goes no further.
+	// AwaitFlows makes the flow wait for the answer of a step that is itself a Sequence, a Parallel with a join, or a channel.
+	// Otherwise the outer flow ends once such a step accepts the event.
 	// +optional
 	AwaitFlows bool `json:"awaitFlows,omitempty"`
-	// Deduplicate is how long posts with one source and id are one run, such as "24h". "": each is a run.
+	// Deduplicate is the period, such as "24h", in which events with the same source and id start only one run. "" disables it.
 	// +optional
 	Deduplicate string `json:"deduplicate,omitempty"`
-	// History says what is remembered of the runs that begin in the channel. nil: a week of a workflow's, and else nothing.
+	// History configures the history of runs that start in the channel. If nil, only workflow runs are recorded, for a week.
 	// +optional
 	History *History `json:"history,omitempty"`
-	// Answers says whether senders that wait, and flows with AwaitFlows, get the answer to an event. nil leaves it to
-	// config-sidestep.
+	// Answers says whether waiting senders, and flows with AwaitFlows, receive an event's answer. If nil, config-sidestep decides.
 	// +optional
 	Answers *bool `json:"answers,omitempty"`
-	// Partitions of the log: as many dispatchers can share the work of the channel, also where it
-	// is PerKey. 0 leaves it to config-sidestep. An Unordered channel can get more, and none fewer.
+	// Partitions is the number of log partitions, which lets that many dispatchers share even a PerKey channel. If 0, the value
+	// comes from config-sidestep. It can be raised on an Unordered channel, and never lowered.
 	// +optional
 	Partitions int `json:"partitions,omitempty"`
-	// Kafka is for the channel's own topics, while its log is there.
+	// Kafka configures the channel's topics. It applies only while the log is on Kafka.
 	// +optional
 	Kafka *KafkaTopics `json:"kafka,omitempty"`
 	// Broker is set on a Broker's channel, and Trigger on a Trigger's channel. Our controller alone
@@ -94,12 +86,12 @@ type SidestepChannelSpec struct {
 	Workflow *WorkflowOfChannel `json:"workflow,omitempty"`
 }
 
-// History says what is remembered of a flow's runs.
+// History configures the run history of a flow.
 type History struct {
-	// Keep is how long a run is remembered after its end. "": a week; "0s": not at all.
+	// Keep is how long a run's history is kept after the run ends. The default is a week, and "0s" disables history.
 	// +optional
 	Keep string `json:"keep,omitempty"`
-	// Data has inputs, outputs and the details of errors remembered, too.
+	// Data also records inputs, outputs and error details.
 	// +optional
 	Data *bool `json:"data,omitempty"`
 	// Labels names the attributes by which runs can be found.
@@ -107,10 +99,9 @@ type History struct {
 	Labels []string `json:"labels,omitempty"`
 }
 
-// KafkaTopics overrides settings for the topics of one channel. Fields that are left out come from
-// config-sidestep.
+// KafkaTopics overrides settings for the topics of one channel. Omitted fields come from config-sidestep.
 type KafkaTopics struct {
-	// ReplicationFactor of new topics. Existing topics keep theirs.
+	// ReplicationFactor applies to new topics only.
 	// +optional
 	ReplicationFactor int `json:"replicationFactor,omitempty"`
 	// Retention is how long events are kept, delivered or not, such as "72h".
@@ -118,11 +109,11 @@ type KafkaTopics struct {
 	Retention string `json:"retention,omitempty"`
 }
 
-// Join says how long the parts of one whole wait for each other.
+// Join configures how long a join waits for all of its parts.
 type Join struct {
 	// Within is a duration such as "24h".
 	Within string `json:"within"`
-	// OnTimeout is DeadLetter, the default, or Continue: the parts that have come go on.
+	// OnTimeout is DeadLetter (the default) or Continue, which proceeds with the parts that have arrived.
 	// +optional
 	OnTimeout string `json:"onTimeout,omitempty"`
 }
@@ -134,7 +125,7 @@ type TriggerJoin struct {
 	By    string   `json:"by"`
 }
 
-// BrokerOfChannel is the Broker whose events go into a channel.
+// BrokerOfChannel identifies the Broker that owns a channel.
 type BrokerOfChannel struct {
 	// Name of the Broker, in the channel's namespace.
 	Name string    `json:"name"`
@@ -151,20 +142,19 @@ type TriggerOfChannel struct {
 	Attributes map[string]string `json:"attributes,omitempty"`
 	// +optional
 	Filters []eventingv1.SubscriptionsAPIFilter `json:"filters,omitempty"`
-	// Join is what the Trigger's annotations ask for.
+	// Join is the join configured by the Trigger's annotations.
 	// +optional
 	Join *TriggerJoin `json:"join,omitempty"`
-	// Ref is the Trigger's spec.subscriber.ref, if that object is asked for annotations: see Step.
+	// Ref is the Trigger's spec.subscriber.ref, if step annotations are read from that object: see Step.
 	// +optional
 	Ref *ObjectRef `json:"ref,omitempty"`
-	// BackoffMax is delivery.backoffMax of the Trigger, or of the Broker whose delivery it has.
+	// BackoffMax is the Trigger's delivery.backoffMax, or the Broker's if the Trigger inherits its delivery settings.
 	// +optional
 	BackoffMax string `json:"backoffMax,omitempty"`
-	// Workflow is the UID of the SidestepWorkflow that has asked for these events, and stands for the Trigger.
+	// Workflow is the UID of the SidestepWorkflow that subscribes to these events in place of a Trigger.
 	// +optional
 	Workflow types.UID `json:"workflow,omitempty"`
-	// Subscriber has the UID of the Trigger, and a generation that grows whenever anything
-	// here changes.
+	// Subscriber holds the Trigger's UID, and a generation that increases whenever this struct changes.
 	Subscriber eventingduckv1.SubscriberSpec `json:"subscriber"`
 }
 
@@ -182,16 +172,16 @@ func (s *SidestepChannelSpec) Consumers() []eventingduckv1.SubscriberSpec {
 	return s.Subscribers
 }
 
-// Ordering of a channel's deliveries.
+// Ordering is the order in which a channel delivers its events.
 type Ordering string
 
-// The orderings.
+// The values of spec.ordering.
 const (
 	Unordered Ordering = "Unordered"
 	PerKey    Ordering = "PerKey"
 )
 
-// ShortCircuit of the hop to a channel's subscription.
+// ShortCircuit says when an event may reach a channel's subscription without being stored in the log.
 type ShortCircuit string
 
 // The values of spec.shortCircuit.
@@ -205,117 +195,109 @@ const (
 type SidestepChannelStatus struct {
 	eventingduckv1.ChannelableStatus `json:",inline"`
 
-	// Backend that keeps the channel's log ("embedded", "nats"); "" until the
-	// log exists. Dispatchers know the channel from then on.
+	// Backend names the log's backend, such as "embedded" or "nats". It is "" until the log exists, and dispatchers ignore the
+	// channel until then.
 	// +optional
 	Backend string `json:"backend,omitempty"`
-	// Place is where the log is, by the IDs of backends in the ConfigMap
-	// sidestep-state. It is written before a log moves on, and all dispatchers go by it.
+	// Place says which backends hold the log, using the IDs in the ConfigMap sidestep-state. It is written before each phase of a
+	// move, and all dispatchers follow it.
 	// +optional
 	Place *Place `json:"place,omitempty"`
-	// EarlyDeletion says whether dispatchers may delete a payload as soon as its one
-	// subscription has settled it.
+	// EarlyDeletion says whether dispatchers may delete a payload as soon as the channel's only subscription has acked its record.
 	// +optional
 	EarlyDeletion EarlyDeletion `json:"earlyDeletion,omitempty"`
-	// DefaultShortCircuit applies where neither spec.shortCircuit nor config-sidestep is set. It is
-	// written once, when the channel is new; "": the channel is older than the present default, and
-	// keeps Colocated.
+	// DefaultShortCircuit applies if neither spec.shortCircuit nor config-sidestep sets a value. It is written once, on creation.
+	// It is "" on channels that predate the current default, which keep using Colocated.
 	// +optional
 	DefaultShortCircuit ShortCircuit `json:"defaultShortCircuit,omitempty"`
-	// Lag is how many records the slowest subscription has yet to settle.
-	// Looked at every 5 seconds; more rarely where there are more than 50 channels, and at least
-	// once a minute.
+	// Lag is the number of records that the slowest subscription has not yet acked. It is measured every 5 seconds. With more
+	// than 50 channels it is measured less often, but at least once a minute.
 	// +optional
 	Lag *int64 `json:"lag,omitempty"`
-	// OldestUnsettled is when the oldest of them was stored.
+	// OldestUnsettled is when the oldest unacked record was stored.
 	// +optional
 	OldestUnsettled *metav1.Time `json:"oldestUnsettled,omitempty"`
-	// Positions are the groups of the log: one for each subscription, and for subscriptions that have
-	// left and may come back. It is written before a group is made and after it is deleted, so that
-	// none is forgotten.
+	// Positions lists the log's consumer groups: one per subscription, including removed subscriptions that may return. An entry
+	// is added before its group is created and removed after the group is deleted, so that no group is leaked.
 	// +optional
 	Positions []Position `json:"positions,omitempty"`
 }
 
-// Place is where a log is: see swapbackend.Place.
+// Place says which backends hold a log: see swapbackend.Place.
 type Place struct {
-	// Home takes new records.
+	// Home is the backend that receives new records.
 	Home string `json:"home"`
-	// Next takes them as soon as Home is sealed; "" unless the log is to move.
+	// Next is the backend that takes over once Home is sealed. It is "" unless the log is about to move.
 	// +optional
 	Next string `json:"next,omitempty"`
-	// Former hold records that have yet to be settled, the oldest first.
+	// Former lists earlier backends that still hold unacked records, oldest first.
 	// +optional
 	Former []string `json:"former,omitempty"`
-	// Partitions take new records; 0: there is one.
+	// Partitions is the number of partitions that receive new records. 0 means one.
 	// +optional
 	Partitions int `json:"partitions,omitempty"`
-	// Growing is how many there are to be, while the others are being made.
+	// Growing is the target number of partitions while new ones are being created.
 	// +optional
 	Growing int `json:"growing,omitempty"`
 }
 
-// EarlyDeletion says whether payloads may be deleted as soon as their record is settled. That is
-// safe where a log has only one group. Before another group is made, every dispatcher must know.
+// EarlyDeletion says whether payloads may be deleted as soon as their record is acked. That is safe only if the log has a single
+// group, so every dispatcher must stop doing it before a second group is created.
 type EarlyDeletion string
 
-// The states of EarlyDeletion; "" is not allowed.
+// The states of EarlyDeletion. The empty value means that early deletion is off.
 const (
-	// EarlyAllowed: there is one group, and none will be made.
+	// EarlyAllowed means that the log has one group, and no other will be created in this state.
 	EarlyAllowed EarlyDeletion = "Allowed"
-	// EarlyEnding: not any more, and dispatchers have yet to learn of it.
+	// EarlyEnding means that early deletion is being turned off, but some dispatchers may not know yet.
 	EarlyEnding EarlyDeletion = "Ending"
 )
 
 // Position is a subscription's cursor in the log.
 type Position struct {
-	// Subscriber is the last that was known of the subscription. While it is
-	// in spec.subscribers, that counts.
+	// Subscriber is the subscription's last known spec. An entry in spec.subscribers takes precedence.
 	Subscriber eventingduckv1.SubscriberSpec `json:"subscriber"`
 	State      PositionState                 `json:"state"`
-	// Group is the UID of a former subscription of the same name, whose stored events this one has adopted. Dispatchers
-	// know the subscription by it.
+	// Group is the UID of an earlier subscription with the same name, whose stored events this one has adopted. If set,
+	// dispatchers use it as the subscription's UID.
 	// +optional
 	Group string `json:"group,omitempty"`
-	// Restoring pauses the subscription until the other flows of its backup are there.
+	// Restoring pauses the subscription until the other flows from its backup have been restored.
 	// +optional
 	Restoring bool `json:"restoring,omitempty"`
-	// Format in which the subscription wants events, as its Subscription says: Knative
-	// does not hand that on. "": it was not asked yet.
+	// Format is the Subscription's delivery format, which Knative does not copy to the channel. It is "" until it has been read.
 	// +optional
 	Format Format `json:"format,omitempty"`
-	// Step is what the subscriber's ref leads to: Knative hands on only an address. nil: it was not asked yet.
+	// Step describes the object behind the subscriber's ref, as Knative copies only its address. It is nil until it has been read.
 	// +optional
 	Step *Step `json:"step,omitempty"`
-	// Since when the subscription is gone; nil while it is not.
+	// Since is when the subscription was removed, or nil if it still exists.
 	// +optional
 	Since *metav1.Time `json:"since,omitempty"`
 }
 
-// Format of the events that a subscription gets.
+// Format is the encoding in which a subscription receives events.
 type Format string
 
-// The formats; FormatOfChannel is the format in spec.delivery, for a Subscription without a delivery.
+// The values of Format. FormatOfChannel means that the Subscription has no delivery spec, so the channel's spec.delivery applies.
 const (
 	FormatBinary    Format = "binary"
 	FormatJSON      Format = "json"
 	FormatOfChannel Format = "channel"
 )
 
-// PositionState is where in its life a Position is.
+// PositionState is the lifecycle state of a Position.
 type PositionState string
 
-// The states of a Position, in their order. A subscription that comes back is
-// Active again at once.
+// The states of a Position, in lifecycle order. A removed subscription that returns becomes Active again immediately.
 const (
-	// Pending: the group is being made.
+	// Pending: the group is being created.
 	Pending PositionState = "Pending"
 	// Active: the group exists.
 	Active PositionState = "Active"
 	// Draining: the subscription is gone, and its stored events are still delivered.
 	Draining PositionState = "Draining"
-	// Held: nothing is delivered; the group is kept for the case that the
-	// subscription comes back.
+	// Held: nothing is delivered, but the group is kept in case the subscription returns.
 	Held PositionState = "Held"
 	// Moving: events that could not be delivered are moved to a channel of their own.
 	Moving PositionState = "Moving"

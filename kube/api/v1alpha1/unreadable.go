@@ -5,9 +5,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/json"
 )
 
-// UnmarshalJSON reads a channel. Where its spec or its status has something in it that cannot be
-// read, such as a URL with a wrong escape, it notes that in Unreadable and returns no error: the
-// API server sends channels as a list, and an error would hide every other channel from the caller.
+// UnmarshalJSON decodes a channel. If the spec or status is invalid, such as a badly escaped URL, it sets Unreadable instead of
+// returning an error. The API server sends channels as a list, so one error would hide all other channels.
 func (c *SidestepChannel) UnmarshalJSON(b []byte) error {
 	type plain SidestepChannel
 	c.Unreadable, c.BackoffMax = "", readBackoffMax(b)

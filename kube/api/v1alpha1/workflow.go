@@ -8,7 +8,7 @@ import (
 	duckv1 "knative.dev/pkg/apis/duck/v1"
 )
 
-// SidestepWorkflow runs a file of the Open Workflow Specification. The controller makes a SidestepChannel of its name.
+// SidestepWorkflow runs an Open Workflow Specification file. The controller creates a SidestepChannel with the same name for it.
 //
 // +kubebuilder:object:root=true
 type SidestepWorkflow struct {
@@ -19,11 +19,11 @@ type SidestepWorkflow struct {
 	Status SidestepWorkflowStatus `json:"status,omitempty"`
 }
 
-// SidestepWorkflowSpec has the file. Its settings are in its document.metadata, as without a cluster.
+// SidestepWorkflowSpec holds the workflow file. Settings go in the file's document.metadata, just as in standalone mode.
 type SidestepWorkflowSpec struct {
-	// Definition is the file as text, since kubectl would read its key "on" as true.
+	// Definition is the workflow file. It is a string because kubectl would parse the YAML key "on" as the boolean true.
 	Definition string `json:"definition"`
-	// Env overrides the values of $env that the definition declares. A pointer keeps the spec comparable, as it was released.
+	// Env overrides the $env values that the definition declares. It is a pointer because this released struct must stay comparable.
 	// +optional
 	Env *map[string]string `json:"env,omitempty"`
 }
@@ -34,7 +34,7 @@ type SidestepWorkflowStatus struct {
 	duckv1.AddressStatus                      `json:",inline"`
 	eventingduckv1.AppliedEventPoliciesStatus `json:",inline"`
 
-	// Auth names the account whose tokens the workflow shows, for EventPolicies that refer to it.
+	// Auth names the service account that the workflow authenticates as, so that EventPolicies can refer to the workflow.
 	// +optional
 	Auth *duckv1.AuthStatus `json:"auth,omitempty"`
 }
@@ -49,47 +49,46 @@ type SidestepWorkflowList struct {
 	Items []SidestepWorkflow `json:"items"`
 }
 
-// WorkflowOfChannel is the last definition of a SidestepWorkflow that was valid, with its references resolved.
+// WorkflowOfChannel is the last valid definition of a SidestepWorkflow, with its references resolved.
 type WorkflowOfChannel struct {
-	// Definition is the file as JSON. It is "" until the references have been resolved once: the channel has an address by
-	// then, so that two workflows can name each other, but takes no events.
+	// Definition is the workflow file as JSON, or "" until its references are first resolved. Until then the channel accepts no
+	// events, but already has an address, so that two workflows can refer to each other.
 	// +optional
 	Definition string `json:"definition,omitempty"`
-	// Hosts may be called.
+	// Hosts lists the hosts that the workflow may call.
 	// +optional
 	Hosts []string `json:"hosts,omitempty"`
 	// Broker is "namespace/name" of the channel of the workflow's Broker.
 	// +optional
 	Broker string `json:"broker,omitempty"`
-	// Listens choose the events of the Broker that runs may wait for, also runs of former definitions.
+	// Listens holds the filters for Broker events that runs may wait for, including runs of earlier definitions.
 	// +optional
 	Listens []Listen `json:"listens,omitempty"`
-	// Targets are the steps and flows that tasks name.
+	// Targets holds the addresses of the steps and flows that the workflow's tasks refer to.
 	// +optional
 	Targets map[string]duckv1.Addressable `json:"targets,omitempty"`
-	// Durability is "calls" or "start". It is "" while an older dispatcher may run, which counts as "start".
+	// Durability is "calls" or "start". While an older dispatcher may be running it is "", which means "start".
 	// +optional
 	Durability string `json:"durability,omitempty"`
-	// BackoffMax belongs to the Subscriber's delivery.
+	// BackoffMax is the delivery.backoffMax of Subscriber.
 	// +optional
 	BackoffMax string `json:"backoffMax,omitempty"`
-	// Subscriber has the UID and name of the SidestepWorkflow, its reply, delivery and identity, and a generation that grows
-	// whenever anything here changes.
+	// Subscriber holds the workflow's UID, name, reply, delivery and identity. Its generation increases whenever this struct changes.
 	Subscriber eventingduckv1.SubscriberSpec `json:"subscriber"`
 }
 
-// Listen is a flow.Listen.
+// Listen is a filter for events that workflow runs may wait for: see flow.Listen.
 type Listen struct {
 	Filter string `json:"filter"`
 	// +optional
 	Attributes map[string]string `json:"attributes,omitempty"`
-	// Until is set if an edit has removed the filter: by then no run has it any more.
+	// Until is set if an edit has removed the filter. It is the time after which no run can still be using the filter.
 	// +optional
 	Until *metav1.Time `json:"until,omitempty"`
 }
 
-// consumers leaves out the reply. A dispatcher that knows no workflows then finds nothing to deliver to, and reads no event;
-// else it would pass stored runs on to the reply.
+// consumers returns the workflow's subscriber without its reply. An older dispatcher without workflow support then has no
+// destination and reads nothing. Otherwise it would forward stored runs to the reply address.
 func (w *WorkflowOfChannel) consumers() []eventingduckv1.SubscriberSpec {
 	if w.Definition == "" {
 		return nil
@@ -97,13 +96,13 @@ func (w *WorkflowOfChannel) consumers() []eventingduckv1.SubscriberSpec {
 	return []eventingduckv1.SubscriberSpec{{UID: w.Subscriber.UID, Name: w.Subscriber.Name, Generation: w.Subscriber.Generation}}
 }
 
-// The conditions of a SidestepWorkflow, beside ConditionAddressable and ConditionEventPoliciesReady. Ready sums them up.
+// The conditions of a SidestepWorkflow, besides ConditionAddressable and ConditionEventPoliciesReady. Ready summarizes them all.
 const (
-	// ConditionDefinitionValid: spec.definition has no mistake. The message names the line of each.
+	// ConditionDefinitionValid is True when spec.definition is valid. Otherwise the message gives the line of each error.
 	ConditionDefinitionValid apis.ConditionType = "DefinitionValid"
-	// ConditionReferencesResolved: its Broker, targets, reply and dead letter sink have addresses.
+	// ConditionReferencesResolved is True when the workflow's Broker, targets, reply and dead letter sink all have addresses.
 	ConditionReferencesResolved apis.ConditionType = "ReferencesResolved"
-	// ConditionChannelReady: every dispatcher runs the definition, and brings it the events of its Broker that it wants.
+	// ConditionChannelReady is True when every dispatcher runs the definition and routes the matching Broker events to it.
 	ConditionChannelReady apis.ConditionType = "ChannelReady"
 )
 
@@ -120,7 +119,7 @@ func (*SidestepWorkflow) GetGroupVersionKind() schema.GroupVersionKind {
 	return GroupVersion.WithKind(WorkflowKind)
 }
 
-// Conditions returns the workflow's conditions, to read and to set.
+// Conditions returns a manager for reading and setting the workflow's conditions.
 func (w *SidestepWorkflow) Conditions() apis.ConditionManager {
 	return workflowConditions.Manage(&w.Status.Status)
 }

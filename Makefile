@@ -44,11 +44,12 @@ PLAIN := ./cmd/dispatcher ./cmd/sidestep ./internal/workflow ./internal/workflow
 
 # On an empty cache most of its time is compiling: "make lint" vets, and what needs a cluster is left out.
 # With more memory the compiler, the linker and the simulations need less processor time.
+# It does not shuffle, as that would turn off Go's test cache.
 TESTFLAGS ?= -short
 test: export GOGC ?= 400
 test: export SIDESTEP_FEW_SEEDS ?= 1
 test: ## what to run after a change: every package, without what takes long
-	$(GO) test $(TESTFLAGS) -vet=off -shuffle=on -timeout 40m $(PACKAGES)
+	$(GO) test $(TESTFLAGS) -vet=off -timeout 40m $(PACKAGES)
 
 check: ## every test, with the race detector, on real brokers, and those of the modules beside the main one
 	@$(MAKE) --no-print-directory check-plain

@@ -47,6 +47,16 @@ func TestKillingTheDispatcherLosesNoAcceptedEvent(t *testing.T) {
 	})
 }
 
+func TestSmoke_AKilledDispatcherLosesNoAcceptedEvent(t *testing.T) {
+	t.Parallel()
+	const events, clients = 1000, 8
+	r := newTrial(t)
+	r.begin(t, sequenceYAML("Always", patient, r.steps[:]...), "", events, clients)
+	r.killAtRandom(t, 1)
+	awaitAll(t, r.sender, r.end)
+	r.alive(t)
+}
+
 // killing summarizes a series of kills.
 type killing struct {
 	kills int

@@ -23,10 +23,13 @@ import (
 // patience is the timeout of every wait. It only serves to end a stuck test, so it is long enough for very slow machines.
 const patience = 2 * time.Minute
 
-// TestMain lets the test binary double as a broker process (see brokertest), and deletes the dispatcher binary after the tests.
+// TestMain lets the test binary double as a broker (see brokertest) or a dispatcher, and deletes the built program at the end.
 func TestMain(m *testing.M) {
 	if brokertest.IsBroker() {
 		os.Exit(brokertest.Serve())
+	}
+	if len(os.Args) > 1 && os.Args[1] == "standalone" {
+		main()
 	}
 	http.DefaultClient.Transport = new(http.Transport) // httptest.Server.Close closes the default transport's idle connections
 	code := m.Run()
@@ -42,9 +45,13 @@ var built struct {
 	err  error
 }
 
-// dispatcherBinary builds the program once for all tests. With -short it skips the test.
+// dispatcherBinary builds the program once for all tests. With -short it skips the test, except for smoke tests: they run
+// the test binary as the dispatcher, which saves the build.
 func dispatcherBinary(t testing.TB) string {
 	t.Helper()
+	if self, err := os.Executable(); err == nil && testing.Short() && strings.HasPrefix(t.Name(), "TestSmoke_") {
+		return self
+	}
 	if testing.Short() {
 		t.Skip("builds the dispatcher and starts it: run it without -short")
 	}

@@ -412,6 +412,18 @@ func (b *Backend) deleteConsumer(ctx context.Context, e *entry, name, group stri
 
 // Lag implements backend.Admin.
 func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, error) {
+	lag, err := b.readLag(ctx, log, group)
+	if lag.Records > 0 || backend.IgnoreNotFound(err) != nil || !b.needsFence(log) || b.isProvenEmpty(ctx, log) {
+		return lag, err
+	}
+	if !sleep.For(ctx, stepDownPause) {
+		return lag, contextError(ctx)
+	}
+	return b.readLag(ctx, log, group)
+}
+
+// readLag trusts whichever node answers first.
+func (b *Backend) readLag(ctx context.Context, log, group string) (backend.Lag, error) {
 	e, err := b.entryOf(ctx, log)
 	if err != nil {
 		return backend.Lag{}, fmt.Errorf("lag: %w", err)

@@ -1,0 +1,42 @@
+package natsbackend
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+)
+
+// A node that wakes from a freeze answers reads from its old state until it learns that it is no longer the leader. It may call
+// a log missing or empty that has records by now. A fenced read rules that out: it first writes a message, which takes a quorum,
+// and accepts only an answer that includes this message.
+
+// stepDownPause gives a deposed leader time to step down before a doubtful read is repeated.
+const stepDownPause = time.Second
+
+// needsFence selects the side logs in which events wait for their key. If one is wrongly taken for empty, newer events overtake.
+func (b *Backend) needsFence(log string) bool {
+	_, _, purpose, _ := backend.ParseSideLog(log)
+	return b.config.Replicas > 1 && b.catalog.supportsTTL.Load() && strings.HasPrefix(purpose, "retry") && strings.HasSuffix(purpose, backend.OrderedSuffix)
+}
+
+// isProvenEmpty reports whether a fenced read shows that a log has no records, or does not exist.
+func (b *Backend) isProvenEmpty(ctx context.Context, log string) bool {
+	stream, fence, subject := b.names.catalogStream(), b.names.lease("fence"), b.names.logEntry(log)
+	if e, exists := b.catalog.lastSeen(log); exists {
+		stream, fence, subject = b.names.shardStream(e.shard), b.names.anchorSubject(e.shard), e.subject
+	}
+	ctx, cancel := context.WithTimeout(ctx, b.config.RequestTimeout/askTries)
+	defer cancel()
+	written, err := b.js.Publish(ctx, fence, nil, jetstream.WithMsgTTL(time.Second))
+	if err != nil {
+		return false
+	}
+	answer, err := b.nc.RequestWithContext(ctx, b.config.api()+".STREAM.INFO."+stream, []byte(`{"subjects_filter":"`+subject+`"}`))
+	var i jetstream.StreamInfo
+	return err == nil && json.Unmarshal(answer.Data, &i) == nil && i.State.LastSeq >= written.Sequence && i.State.Subjects[subject] == 0
+}

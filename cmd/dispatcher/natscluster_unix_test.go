@@ -292,3 +292,30 @@ func TestNATSCluster_AProcessWaitsForItsElection(t *testing.T) {
 		return arrived
 	})
 }
+
+// The builds take turns, each on streams of its own. The test runs alone, and only logs the rates.
+func TestNATSCluster_RateBesideInterestRetention(t *testing.T) {
+	if os.Getenv("SIDESTEP_FAULTS") == "" {
+		t.Skip("builds an older release: run make test-nats")
+	}
+	const rounds, clients = 4, 32
+	builds := []string{releasedBinary(t, "85a56ca7", "SIDESTEP_FORMAT_5"), dispatcherBinary(t)}
+	cluster := brokertest.StartCluster(t)
+	for mode, events := range map[string]int{"Always": 12_000, "Never": 8_000} {
+		var seconds [2]float64
+		for n := range 2 * rounds {
+			r, build := newTrial(t), (n+n/2)%2
+			r.installation = install(t, sequenceYAML(mode, patient, r.steps[:]...)+fmt.Sprintf(`---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: config-sidestep}, data: {backend: nats,
+  nats: '{url: "%s", replicas: 3, prefix: %s%d}'}}`, cluster.URL(), strings.ToLower(mode), n), "")
+			r.binary = builds[build]
+			r.sender = send(t, r.start(t), 0, events, clients)
+			began := time.Now()
+			awaitAll(t, r.sender, r.end)
+			seconds[build] += time.Since(began).Seconds()
+			t.Logf("%s, build %d: %.0f events/s", mode, build, float64(events)/time.Since(began).Seconds())
+			r.terminate(t)
+		}
+		t.Logf("%s: %.2f of the older build's rate", mode, seconds[0]/seconds[1])
+	}
+}

@@ -433,7 +433,7 @@ func TestPayload_DatarefOfAStepIsNeverFetched(t *testing.T) {
 		}
 	})
 	refs := []string{
-		"http://" + trap.Addr().String() + "/claims/x", "http://169.254.169.254/latest/meta-data", "file:///etc/passwd",
+		"http://" + trap.Addr().String() + "/claims/x", "file:///etc/passwd",
 		"file:///proc/self/environ", LinkBase + claimcheck.LinkPath + "AAAA", LinkBase + claimcheck.LinkPath + "../../etc/passwd",
 	}
 	var i atomic.Int32

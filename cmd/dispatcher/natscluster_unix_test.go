@@ -35,7 +35,7 @@ type natsTrial struct {
 
 	mu       sync.Mutex
 	accepted map[string]int          // by key, which begins with the flow's name
-	arrived  map[string]map[int]bool // likewise
+	arrived  map[string]map[int]bool // by key and event number
 	failed   map[string]bool         // the events whose first attempt has failed
 	holding  string                  // the flow whose step takes no event yet
 }
@@ -61,7 +61,7 @@ func newNATSTrial(t *testing.T) *natsTrial {
 		i.args = []string{"--key", key}
 		r.dispatchers = append(r.dispatchers, i)
 	}
-	r.addFlow() // these two stay
+	r.addFlow() // The first two flows run for the whole test.
 	r.addFlow()
 	return r
 }
@@ -259,6 +259,7 @@ func TestNATSCluster_LosesNothingInAnUpgradeAndBack(t *testing.T) {
 		}
 		r.awaitStreams(want.String()+" retention", func(i *jetstream.StreamInfo) bool { return i.Config.Retention == want })
 	}
+	awaitPlacement(t, r.cluster)
 	r.dispatchers[1].binary = older
 	r.dispatchers[1].start(t)
 	run(0, newer, jetstream.InterestPolicy)
@@ -293,28 +294,43 @@ func TestNATSCluster_AProcessWaitsForItsElection(t *testing.T) {
 	})
 }
 
-// The builds take turns, each on streams of its own. The test runs alone, and only logs the rates.
+// awaitPlacement waits until a new cluster can create a stream on all its nodes. The older release does not wait by itself.
+func awaitPlacement(t *testing.T, cluster brokertest.Cluster) {
+	js := cluster.Connect(t)
+	defer js.Conn().Close()
+	await.For(t, "all nodes", func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "probe", Replicas: len(cluster)})
+		return err
+	})
+}
+
+// The builds take turns, each on a new cluster. The test runs alone, and only logs the rates.
 func TestNATSCluster_RateBesideInterestRetention(t *testing.T) {
 	if os.Getenv("SIDESTEP_FAULTS") == "" {
 		t.Skip("builds an older release: run make test-nats")
 	}
 	const rounds, clients = 4, 32
 	builds := []string{releasedBinary(t, "85a56ca7", "SIDESTEP_FORMAT_5"), dispatcherBinary(t)}
-	cluster := brokertest.StartCluster(t)
 	for mode, events := range map[string]int{"Always": 12_000, "Never": 8_000} {
 		var seconds [2]float64
 		for n := range 2 * rounds {
-			r, build := newTrial(t), (n+n/2)%2
+			r, cluster, build := newTrial(t), brokertest.StartCluster(t), (n+n/2)%2
 			r.installation = install(t, sequenceYAML(mode, patient, r.steps[:]...)+fmt.Sprintf(`---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: config-sidestep}, data: {backend: nats,
-  nats: '{url: "%s", replicas: 3, prefix: %s%d}'}}`, cluster.URL(), strings.ToLower(mode), n), "")
+  nats: '{url: "%s", replicas: 3}'}}`, cluster.URL()), "")
 			r.binary = builds[build]
+			awaitPlacement(t, cluster)
 			r.sender = send(t, r.start(t), 0, events, clients)
 			began := time.Now()
 			awaitAll(t, r.sender, r.end)
 			seconds[build] += time.Since(began).Seconds()
 			t.Logf("%s, build %d: %.0f events/s", mode, build, float64(events)/time.Since(began).Seconds())
-			r.terminate(t)
+			r.kill()
+			for _, node := range cluster {
+				node.Kill()
+			}
 		}
 		t.Logf("%s: %.2f of the older build's rate", mode, seconds[0]/seconds[1])
 	}

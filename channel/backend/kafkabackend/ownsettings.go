@@ -24,7 +24,7 @@ type ownSettings struct {
 
 func (e *logEntry) ownKey() []byte { return key(kindOwnSettings, []byte(e.Incarnation)) }
 
-// applyOwn applies a catalog record with a log's own settings. The caller must hold k.mu.
+// applyOwn updates k.own from a catalog record that holds a log's replicas and retention. The caller must hold k.mu.
 func (k *catalog) applyOwn(incarnation string, w *transport.Record) {
 	var s ownSettings
 	if w.Null || json.Unmarshal(w.Value, &s) != nil {
@@ -48,7 +48,7 @@ func (k *catalog) ownOf(log string) ownSettings {
 	return k.own[e.Incarnation]
 }
 
-// hasOwn reports whether a log has settings of its own.
+// hasOwn reports whether a log overrides the configured replicas or retention.
 func (k *catalog) hasOwn(incarnation string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -67,8 +67,8 @@ func (b *Backend) adjusted(l backend.Log) bool {
 	return backend.MainLog(l.Name) != l.Name || b.catalog.ownOf(l.Name) == ownSettings{l.Replicas, l.Retention}
 }
 
-// adjust stores a log's own settings in the catalog. Every process then applies the retention to
-// the log's topics; the replicas apply to new topics only.
+// adjust stores l's Replicas and Retention in the catalog. Every process then applies the retention to the log's topics. The
+// number of replicas affects only topics that are created later.
 func (b *Backend) adjust(ctx context.Context, e *logEntry, l backend.Log) error {
 	if b.adjusted(l) {
 		return nil

@@ -82,7 +82,7 @@ func TestTopicsFollowTheRetentionOfTheirLog(t *testing.T) {
 		{time.Hour, hour},
 		{0, day},
 		{7 * 24 * time.Hour, week},
-		{0, week}, // lowering to the default would delete events without the user asking for it
+		{0, week}, // stays a week: lowering it to the default of a day would delete events unasked
 	} {
 		l.Retention, l.Replicas = tt.own, 3
 		ensure(t, b, l)
@@ -101,7 +101,7 @@ func TestTopicsFollowTheRetentionOfTheirLog(t *testing.T) {
 	ensure(t, b, l)
 	keepsFor(t, address, topics[0], hour)
 	must(t, other.Close(ctxOf(t)))
-	setTopic(t, address, topics[0], map[string]*string{retentionTime: value("-1")}) // an older release would reset the retention like this
+	setTopic(t, address, topics[0], map[string]*string{retentionTime: value("-1")}) // simulate an older release, which resets the retention
 	connectTo(t, c)
 	keepsFor(t, address, topics[0], hour)
 }
@@ -159,7 +159,7 @@ func TestEventsThatWaitForLongerThanTheirLogKeepsThemAreToldOf(t *testing.T) {
 	if keeps := b.retention.finite[l.Name]; keeps != time.Minute {
 		t.Errorf("it is taken to keep its records for %v", keeps)
 	}
-	b.retention.finite[l.Name] = time.Millisecond // as if a minute had passed
+	b.retention.finite[l.Name] = time.Millisecond // shorten the cached retention, so that the record seems about to expire
 	b.retention.mu.Unlock()
 	b.retention.checkAge(ctxOf(t))
 	if err := b.Kept(l.Name); !errors.Is(err, ErrExpiring) || !strings.Contains(err.Error(), "set a longer retention for the channel") {
@@ -167,7 +167,7 @@ func TestEventsThatWaitForLongerThanTheirLogKeepsThemAreToldOf(t *testing.T) {
 	}
 }
 
-// A topic whose retention is too long puts no events at risk.
+// If a topic's retention is too long and cannot be lowered, its events must not be reported as at risk.
 func TestATopicThatCannotBeMadeToKeepLessIsNoRisk(t *testing.T) {
 	t.Parallel()
 	fakes := startFake(t, 1)

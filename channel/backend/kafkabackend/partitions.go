@@ -49,11 +49,11 @@ func parsePartitionGroupID(g string) (first string, partition int) {
 	return first, partition
 }
 
-// remoteShare divides a member's window for partitions that another process leads. Each process is busy enough with its own
-// partitions, and remote delivery is expensive, because all processes read every grant and ack.
+// remoteShare is the factor by which a subscriber's window shrinks for a partition that another process leads. Delivery between
+// processes is expensive, because all processes read its messages, and each is busy enough with its own partitions.
 const remoteShare = 16
 
-// remoteWindow returns how many records of group g a member in another process may hold.
+// remoteWindow returns how many unacked records of group g the leader may give to a subscriber in another process.
 func remoteWindow(g string, window int) int {
 	if _, partition := parsePartitionGroupID(g); partition > 0 {
 		return max(window/remoteShare, 1)

@@ -43,13 +43,13 @@ type peers struct {
 	leaseChanged chan struct{}          // closed and replaced when leaseEnd advances
 	beating      bool
 
-	leaseEnd atomic.Int64 // earliest time at which we could be expelled, in nanoseconds since the variable epoch
+	leaseEnd atomic.Int64 // see holdsLease: until then no peer can expel this process; in nanoseconds since epoch (the variable)
 }
 
 type joinState int
 
 const (
-	notJoined joinState = iota // no subscription has needed the other processes yet
+	notJoined joinState = iota // initial state: the process joins only when a subscription needs it to
 	joining
 	joined
 	departed
@@ -65,7 +65,7 @@ func newPeers(b *Backend, c *transport.Cluster, ackWait time.Duration, log *slog
 	return ps
 }
 
-// skipped is called when messages were removed before this process read them.
+// skipped is called when the broker deleted the peers' messages before offset to, and this process had not read them yet.
 func (ps *peers) skipped(to int64) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -101,7 +101,7 @@ func (ps *peers) newIdentity() {
 	ps.state, ps.membership.me, ps.seq = joining, rand.Text(), 0
 	clear(ps.sent)
 	ps.sendLocked(message{Kind: msgJoin, Instance: ps.b.config.Instance, Clock: ps.membership.clock})
-	if before != "" { // the other peers may still consider our old identity alive
+	if before != "" { // expel our old ID, because the other peers may still consider it alive
 		ps.sendLocked(message{Kind: msgExpel, Peer: before, Upto: expelAnyway})
 	}
 	if !ps.beating {
@@ -110,8 +110,8 @@ func (ps *peers) newIdentity() {
 	}
 }
 
-// joinAndRead joins, and reads the fleet topic until the backend is closed. It starts far enough back to see a message from every
-// live peer.
+// joinAndRead announces this process to its peers, and then reads their messages until the backend is closed. It starts far
+// enough back in the topic to see a message from every live peer.
 func (ps *peers) joinAndRead() {
 	backoff := sleep.Backoff{First: 5 * time.Millisecond, Max: time.Second}
 	for ps.b.life.Err() == nil {
@@ -121,7 +121,7 @@ func (ps *peers) joinAndRead() {
 			ps.membership.clock = clock
 			ps.membership.skip(from)
 			if ps.state == joining {
-				ps.newIdentity() // join only now, so that the join message is stored at or after offset from
+				ps.newIdentity() // sends the join message; if sent earlier, it might be stored before the reader's start offset
 			}
 			ps.mu.Unlock()
 			ps.reader.Advance(from)
@@ -136,7 +136,8 @@ func (ps *peers) joinAndRead() {
 	}
 }
 
-// whereToBegin returns the offset of the fleet topic that lies 3*AckWait before its last record, and that record's timestamp.
+// whereToBegin returns the offset at which to start reading the peers' messages: 3*AckWait before the last one. clock is the
+// timestamp of the last message.
 func (ps *peers) whereToBegin() (from, clock int64, err error) {
 	ctx, cancel := context.WithTimeout(ps.b.life, ps.b.config.RequestTimeout)
 	defer cancel()
@@ -144,7 +145,7 @@ func (ps *peers) whereToBegin() (from, clock int64, err error) {
 	if err != nil || end[0] == 0 {
 		return 0, 0, err
 	}
-	// Use the last record's timestamp, so that only the broker's clock matters.
+	// Take the last record's timestamp as the current time, so that the result does not depend on the local clock.
 	at, err := ps.c.StoredAt(ctx, ps.reader.Partition, end[0]-1, func(int64) bool { return false })
 	if err != nil || at.IsZero() {
 		return 0, 0, err
@@ -194,7 +195,7 @@ func (ps *peers) leaseRenewed() <-chan struct{} {
 	return ps.leaseChanged
 }
 
-// apply processes one record. The TopicReader calls it, in order.
+// apply processes one record with messages from a peer. The TopicReader calls it in offset order.
 func (ps *peers) apply(offset int64, w *transport.Record) {
 	var e envelope
 	if json.Unmarshal(w.Value, &e) != nil || e.From == "" {
@@ -211,8 +212,8 @@ func (ps *peers) apply(offset int64, w *transport.Record) {
 	}
 }
 
-// renewLease extends the lease after this process has read back one of its own records. All peers can read that record too, so
-// none will expel us within AckWait of its sending.
+// renewLease extends leaseEnd when this process reads back its own record number seq. The other peers see that record as a sign
+// of life, so they will not expel this process until at least AckWait after it was sent.
 func (ps *peers) renewLease(seq uint64) {
 	if at, ok := ps.sent[seq]; ok {
 		ps.leaseEnd.Store(int64(at.Sub(epoch) + ps.ackWait*3/4))
@@ -254,7 +255,8 @@ func (ps *peers) heard(from string, m *message) {
 	}
 }
 
-// ownBeatRead implements membershipListener. It expels peers whose hello is overdue, using our own heartbeats as the clock.
+// ownBeatRead implements membershipListener. It expels peers that take too long to report their unacked records (msgHello) after
+// this process became a group's leader. The time is counted in our own heartbeats.
 func (ps *peers) ownBeatRead() {
 	debtors := make(map[string]string)
 	for id, g := range ps.groups {
@@ -280,8 +282,7 @@ func (ps *peers) admitted() {
 	}
 }
 
-// expelled implements membershipListener. Our members' records go to others, and this process joins
-// again under a new identity.
+// expelled implements membershipListener. This process gives up its unacked records, and joins again with a new peer ID.
 func (ps *peers) expelled() {
 	if ps.state == departed || ps.state == notJoined {
 		return

@@ -9,8 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// Acks that a leader had received but not committed when it died must be sent again to the next
-// one.
+// If a group's leader dies before committing the acks that it received, the subscribers must resend them to the new leader.
 func TestAcksThatADeadLeaderDidNotCommitAreNotLost(t *testing.T) {
 	t.Parallel()
 	address := startFake(t, 1).ListenAddrs()[0]
@@ -21,7 +20,7 @@ func TestAcksThatADeadLeaderDidNotCommitAreNotLost(t *testing.T) {
 		cut.Dial = through(p)
 		a, b := connectTo(t, cut), connectTo(t, c)
 		log := makeLog(t, a, false, "g")
-		// The first member's window holds only one record, so the leader assigns further records to the second member.
+		// The first subscriber can hold only one unacked record, so all further records go to the second subscriber.
 		first := subscribe(t, a, log, "g", backend.Options{Window: 1})
 		publish(t, b, log, "held")
 		held := receive(t, first)
@@ -32,7 +31,7 @@ func TestAcksThatADeadLeaderDidNotCommitAreNotLost(t *testing.T) {
 		for range 20 {
 			must(t, second.Ack(receive(t, second)))
 		}
-		p.Cut() // a may or may not have committed the acks yet
+		p.Cut() // disconnect process a, which may not have committed the acks yet
 		must(t, second.Close())
 		third := subscribe(t, b, log, "g", backend.Options{})
 		if d := receive(t, third); string(d.Data) != string(held.Data) {
@@ -65,7 +64,7 @@ func TestAProcessThatWasExpelledTakesPartAgain(t *testing.T) {
 		}
 		return nil
 	})
-	// Either process may get the record now, and the stale ack has no effect.
+	// The record was received before the expulsion, so acking it must have no effect: it is redelivered.
 	must(t, sub.Ack(stale))
 	must(t, sub.Close())
 	d := receive(t, other)

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// script feeds scripted fleet topic messages to one process.
+// script drives one process by feeding it made-up messages from its peers.
 type script struct {
 	t      *testing.T
 	b      *Backend
@@ -78,8 +78,8 @@ func ranked(peers ...string) string {
 	}
 }
 
-// A joining process learns of a group's members one at a time, so it computes interim leaders that never really led. It must not
-// wait for them.
+// A joining process learns of a group's members one at a time, so it may briefly take the wrong one for the leader. It must not
+// wait for a handover from such a member.
 func TestAJoinerDoesNotWaitForLeadersThereNeverWere(t *testing.T) {
 	t.Parallel()
 	s := newScript(t)
@@ -115,8 +115,8 @@ func TestAJoinerDoesNotWaitForLeadersThereNeverWere(t *testing.T) {
 	}
 }
 
-// An ack that is resent to a new leader stays unconfirmed until that leader confirms the resent copy. A confirmation of earlier
-// offsets does not count.
+// An ack that is resent to a new leader counts as committed only when that leader confirms the resent message. A confirmation
+// that covers only the original message is not enough.
 func TestAnAckThatIsSaidAgainWaitsForItsOwnConfirmation(t *testing.T) {
 	t.Parallel()
 	s := newScript(t)
@@ -164,7 +164,7 @@ func TestAnAckThatIsSaidAgainWaitsForItsOwnConfirmation(t *testing.T) {
 	}
 }
 
-// numberOf returns the number of the unconfirmed ack, or 0 if there is none.
+// numberOf returns the sequence number of the one ack message that the leader has yet to confirm, or 0 if there is none.
 func (s *script) numberOf(sh *localGroup) uint64 {
 	s.t.Helper()
 	sh.mu.Lock()
@@ -188,7 +188,7 @@ func (g *localGroup) openAssigners() error {
 	return nil
 }
 
-// A retired assigner may still hold uncommitted acks of a member. Close must wait for its final commit.
+// A process that has just lost a group's leadership may still have acks to commit. Closing a subscription must wait for that.
 func TestAMemberLeavesWhenFormerAssignersHaveCommitted(t *testing.T) {
 	t.Parallel()
 	s := newScript(t)

@@ -62,18 +62,18 @@ func simulate(t *testing.T, seed uint64) {
 		w.step()
 	}
 	for n := range 3 * maxOwedBeats {
-		w.peace = n > 2*maxMissedBeats // by then all dead processes have been expelled
+		w.peace = n > 2*maxMissedBeats // from this round on, dead processes have timed out, so nobody may be expelled
 		w.round()
 	}
 	w.check()
 }
 
-// world is a fleet topic and the processes that read it.
+// world is the simulation's state: the processes, and the topic through which they exchange messages.
 type world struct {
 	rnd    *rand.Rand
 	clock  int64 // the broker's time, in ms
 	topic  []stored
-	judge  *membership // reference state that has read every message
+	judge  *membership // the true membership, as seen by an observer that has read every message
 	late   []envelope  // records to store again later, as duplicates
 	procs  []*simulated
 	ids    int
@@ -112,7 +112,7 @@ type simulatedRole struct {
 	role
 	members  int
 	assigner bool   // an assigner is active and has uncommitted state
-	retired  []bool // one per retired assigner; true if it has uncommitted state
+	retired  []bool // one entry per stopped assigner; true if it still has positions to commit
 }
 
 var simulatedGroups = []string{"g1", "g2", "g3"}
@@ -323,7 +323,7 @@ func (p *simulated) toggle(g string) {
 	p.act(g, 0)
 }
 
-// finish simulates the final commit of a retired assigner.
+// finish simulates the last commit that a process makes after losing the leadership of group g.
 func (p *simulated) finish(g string) bool {
 	s := p.parts[g]
 	if s == nil || len(s.retired) == 0 {
@@ -334,7 +334,7 @@ func (p *simulated) finish(g string) bool {
 	return true
 }
 
-// act mirrors localGroup.act.
+// act performs the actions in do for group g. It is the simulated version of localGroup.act.
 func (p *simulated) act(g string, do duties) {
 	s := p.parts[g]
 	if do&doRetire != 0 {

@@ -25,7 +25,8 @@ const (
 	positionTag = "s1"
 	// metadataBytes is a broker's default limit on a commit's metadata (offset.metadata.max.bytes).
 	metadataBytes = 4096
-	// spanLimit is how far delivery may run ahead of the oldest unacked record. A bitmap of that many offsets fits in the metadata.
+	// spanLimit is how many offsets delivery may run ahead of the oldest unacked record, so that a bitmap of the acks fits in
+	// metadataBytes.
 	spanLimit = (metadataBytes-2)/4*3*8 - 64
 )
 
@@ -64,13 +65,13 @@ func (p *position) encode() string {
 		b = bitmap
 	}
 	if base64.StdEncoding.EncodedLen(len(b))+len(positionTag) > metadataBytes {
-		return "" // cannot happen within spanLimit; dropping the acks only causes redeliveries
+		return "" // too long, which spanLimit should prevent; omitting the acks is safe and only causes redeliveries
 	}
 	return positionTag + base64.StdEncoding.EncodeToString(b)
 }
 
-// decodePosition decodes a commit. For another program's metadata it returns an error, together
-// with a usable position made of the prefix alone.
+// decodePosition decodes a committed offset (prefix) and its metadata. If the metadata is not in our format, it returns an error,
+// but also a usable position with only prefix set.
 func decodePosition(prefix int64, metadata string) (position, error) {
 	p := position{prefix: prefix}
 	if metadata == "" {

@@ -23,7 +23,7 @@ func (b *Backend) Publish(ctx context.Context, log string, r *backend.Record) er
 		if err == nil || !(errors.Is(err, backend.ErrNotFound) || errors.Is(err, backend.ErrTooLarge)) {
 			return failure("publish", err)
 		}
-		// The log may have been deleted or sealed by another process.
+		// Fall through to the slow path: these errors may mean that another process has deleted or sealed the log.
 	}
 	return failure("publish", b.publishAfterSync(ctx, log, r))
 }
@@ -41,7 +41,7 @@ func (b *Backend) publishAfterSync(ctx context.Context, log string, r *backend.R
 			return fmt.Errorf("log %q does not take records again yet: %w", log, backend.ErrUnavailable)
 		}
 		if e.Incarnation == by {
-			return refused // the record really is too large
+			return refused // the log is not sealed, so the record really is too large
 		}
 		if err = b.publishTo(ctx, e, r); !errors.Is(err, backend.ErrTooLarge) {
 			return err
@@ -58,7 +58,7 @@ func (b *Backend) openLog(ctx context.Context, log string) (*logEntry, error) {
 		e, err = b.catalog.find(ctx, log)
 		return err
 	})
-	if err == nil && !e.Made { // the log's creator died, or has not created the topic yet
+	if err == nil && !e.Made { // create the missing topic: the log's creator has died or has not got that far yet
 		e, err = b.makeLog(ctx, e)
 	}
 	if err == nil && b.catalog.isSealed(e) {

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A broker refuses records for a sealed log as too large. A log may be sealed at any moment, also
-// after a publisher has asked the catalog.
+// Brokers reject a sealed log's records as too large. Publish must report that the log is sealed instead, even if it was sealed
+// just after Publish checked the catalog.
 func TestALogThatIsSealedDuringAPublishIsNotTakenForALargeRecord(t *testing.T) {
 	t.Parallel()
 	fakes := startFake(t, 1)

@@ -22,7 +22,7 @@ func (b *Backend) restoreCatalog(ctx context.Context) error {
 	}
 	lostBefore, truncations := starts[0], k.truncations.Load()
 	if truncations != k.restored {
-		lostBefore = math.MaxInt64 // any claim may be lost
+		lostBefore = math.MaxInt64 // the topic lost its newest records, so treat every entry as lost
 	}
 	if lostBefore == 0 {
 		return nil
@@ -53,7 +53,8 @@ func (b *Backend) restoreCatalog(ctx context.Context) error {
 	return nil
 }
 
-// rewrite writes a log's catalog entries again, including its groups, settings and saved positions. Concurrent changes win.
+// rewrite writes a log's catalog entries again, including its groups, settings and saved positions. It skips any entry whose log
+// or group has changed meanwhile.
 func (k *catalog) rewrite(ctx context.Context, e *logEntry, lostBefore int64) error {
 	put := func(key []byte, value any, changed func() bool) error {
 		_, err := k.claim(ctx, key, value, changed)
@@ -84,7 +85,7 @@ func (k *catalog) rewrite(ctx context.Context, e *logEntry, lostBefore int64) er
 	}
 	again := *e
 	if again.Birth = &e.birth; lostBefore == math.MaxInt64 {
-		again.Birth = nil // Birth may exceed the truncated topic's end, and readers would then ignore the entry
+		again.Birth = nil // omit the original offset: it may lie past the truncated topic's end, and readers would then ignore the entry
 	}
 	return put(e.key(), &again, changed)
 }

@@ -68,7 +68,7 @@ func TestRecordsOutliveAPurgeOfTheCatalog(t *testing.T) {
 	}
 }
 
-// A broker that loses the catalog's last records reuses their offsets for new ones.
+// After a broker loses the catalog's last records, an entry may be restored at a lower offset than before. It must still be valid.
 func TestClaimsThatAreWrittenBackAfterATruncationCountForANewProcess(t *testing.T) {
 	t.Parallel()
 	brokers := startFake(t, 1).ListenAddrs()

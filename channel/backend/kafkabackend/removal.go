@@ -80,7 +80,7 @@ func (r *remover) runOnce(ctx context.Context) error {
 	return err
 }
 
-// remove deletes the records of logs that all our groups have acked. It returns for how many logs that was impossible, and why.
+// remove deletes the records that all groups have acked from the given logs. growing counts the logs where it could not.
 func (r *remover) remove(ctx context.Context, logs []*logEntry) (growing int, err error) {
 	if len(logs) == 0 {
 		return 0, nil
@@ -150,7 +150,7 @@ func highestRanked(peers []string, of string) (first string) {
 // span is the range of offsets that a partition has.
 type span struct{ start, end int64 }
 
-// removable returns the partitions that still hold records from before the previous pass.
+// removable returns each partition's candidates for deletion: the offsets that already existed in the remover's previous pass.
 func (r *remover) removable(ctx context.Context, logs []*logEntry) (map[transport.Partition]span, error) {
 	var all []transport.Partition
 	for _, l := range logs {
@@ -190,7 +190,7 @@ func (b *Backend) settledByAll(ctx context.Context, l *logEntry, left map[transp
 	}
 	if own := l.ownGroup(); own != "" {
 		if _, made := b.catalog.lookupGroup(l.Incarnation, own); !made {
-			return nil // the side log's group does not exist yet, and will need all records
+			return nil // delete nothing: the group that reads this side log does not exist yet, and will need all records
 		}
 	}
 	for _, g := range b.catalog.groupsOf(l.Incarnation) {

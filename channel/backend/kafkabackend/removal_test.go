@@ -24,7 +24,7 @@ func firstOf(t *testing.T, b *Backend, log string) int64 {
 	return start[0]
 }
 
-// settleTen publishes ten records. The group acks the leading ones; first says how many.
+// settleTen publishes ten records, and acks as many of the oldest ones as the parameter first says.
 func settleTen(t *testing.T, b *Backend, log, group string, first int) {
 	t.Helper()
 	sub := subscribe(t, b, log, group, backend.Options{})
@@ -37,7 +37,7 @@ func settleTen(t *testing.T, b *Backend, log, group string, first int) {
 		}
 	}
 	must(t, sub.Close())
-	await.For(t, "commit", unsettled(t, b, log, group, 10-first)) // Close does not wait for a broker that stalls
+	await.For(t, "commit", unsettled(t, b, log, group, 10-first)) // poll, because Close may return before a slow broker has the commit
 }
 
 // removeTwice runs two passes of the remover, because a pass deletes only records that existed at the previous one.
@@ -223,8 +223,8 @@ func TestWhatAShareGroupHasYetToReadStays(t *testing.T) {
 	}
 }
 
-// shareGroupOf acks two records and then two more in another program's share group. It returns the position that the broker has
-// stored, which may not include the last acks yet.
+// shareGroupOf reads topic with a share group, as another program would, and acks four records in two rounds. at is the group's
+// position on the broker, which may not include the last acks yet.
 func shareGroupOf(t *testing.T, address, topic string) (c *kgo.Client, at int64) {
 	t.Helper()
 	group, plain := "share-"+newID(), client(t, address)

@@ -14,8 +14,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A fence is a temporary seal on a log and its side logs, with an ID that is stored in their catalog entries. It also covers side
-// logs created later, because any process that reads their entries has read the fence first.
+// DeleteIf blocks publishing to a log and its side logs while it checks that they are drained. This temporary seal is called a
+// fence, and its ID is stored in their catalog entries. It also covers side logs created later, because the catalog is read in
+// order.
 //
 // Lifting a fence first changes its ID, so that the DeleteIf that set it no longer deletes the log. The main log's entry is
 // unsealed last, so that the next EnsureLog repeats an interrupted lift.
@@ -23,13 +24,13 @@ import (
 var _ backend.Remover = (*Backend)(nil)
 
 const (
-	// refusalLimit is how long to wait for the brokers to start rejecting the records of a fenced log.
+	// refusalLimit is how long DeleteIf waits for the brokers to start rejecting a log's records.
 	refusalLimit = 10 * time.Second
-	// catalogLag is how long to wait for publishers to see a fence in the catalog, if the brokers cannot enforce it.
+	// catalogLag is how long DeleteIf gives publishers to read that a log is sealed, if the brokers cannot enforce the seal.
 	catalogLag = 2 * time.Second
-	// reopenLag is how long brokers may keep rejecting records after a fence is lifted.
+	// reopenLag is how long brokers may keep rejecting records after a log is unsealed.
 	reopenLag = time.Minute
-	// liftLimit is the timeout for lifting a fence, which continues even if the caller's context has ended.
+	// liftLimit is the timeout for unsealing a log that DeleteIf did not delete. The caller's context does not apply to that.
 	liftLimit = 10 * time.Second
 )
 
@@ -62,7 +63,8 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 	return false, failure(what, err)
 }
 
-// deleteIf fences a log, and marks it as deleted in the catalog if it is drained and the fence still stands.
+// deleteIf seals a log temporarily, under the ID fence. If the log is drained and nobody has lifted that seal meanwhile, it marks
+// the log as deleted in the catalog.
 func (b *Backend) deleteIf(ctx context.Context, e *logEntry, fence string, drained backend.Drained) (bool, error) {
 	if err := b.setFence(ctx, e, fence); err != nil {
 		return false, err
@@ -89,7 +91,7 @@ func (k *catalog) hasFence(e *logEntry, fence string) bool {
 	return err == nil && now.Fence == fence
 }
 
-// isFenced reports whether e, or its main log if e is a side log, is fenced. The caller must hold k.mu.
+// isFenced reports whether DeleteIf has temporarily sealed e. For a side log it checks the main log. The caller must hold k.mu.
 func (k *catalog) isFenced(e *logEntry) bool {
 	if e.Owner == nil {
 		return e.Fence != ""
@@ -98,7 +100,7 @@ func (k *catalog) isFenced(e *logEntry) bool {
 	return ok && main.Fence != ""
 }
 
-// isSealed reports whether a log rejects records because it is sealed or fenced.
+// isSealed reports whether a log rejects records, either permanently (Seal) or temporarily (DeleteIf).
 func (k *catalog) isSealed(e *logEntry) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -149,8 +151,8 @@ func (b *Backend) eachOf(e *logEntry, f func(*logEntry) error) error {
 	return all.Wait()
 }
 
-// refuseRecords makes the brokers reject records for a fenced log and its side logs. If the service or missing permissions forbid
-// changing a topic, it relies on publishers seeing the fence in the catalog.
+// refuseRecords makes the brokers reject records for a log and its side logs. If a topic's settings cannot be changed, it waits
+// for catalogLag instead, so that publishers can read in the catalog that the log is sealed.
 func (b *Backend) refuseRecords(ctx context.Context, e *logEntry, fence string) error {
 	return b.eachOf(e, func(l *logEntry) error {
 		if l.Owner != nil {
@@ -159,7 +161,7 @@ func (b *Backend) refuseRecords(ctx context.Context, e *logEntry, fence string) 
 			}
 		}
 		if !l.Made {
-			return nil // no topic yet; a publisher that learns of one will have read the fence first
+			return nil // no topic to seal; if one is created later, publishers will already have read the seal in the catalog
 		}
 		limited, cancel := context.WithTimeout(ctx, refusalLimit)
 		defer cancel()
@@ -178,7 +180,7 @@ func (b *Backend) refuseRecords(ctx context.Context, e *logEntry, fence string) 
 	})
 }
 
-// lift removes a log's fence, unless another process sets a new one meanwhile.
+// lift removes the temporary seal (fence) that DeleteIf put on a log. It stops if another process sets a new fence meanwhile.
 func (b *Backend) lift(ctx context.Context, e *logEntry) error {
 	fence := newID()
 	if err := b.setFence(ctx, e, fence); err != nil {
@@ -206,8 +208,8 @@ func (b *Backend) lift(ctx context.Context, e *logEntry) error {
 	return b.rewrite(ctx, e, reopen)
 }
 
-// stillRefuses is called when the brokers reject a record for an unsealed log as too large. It reports whether the cause is the
-// size limit of a lifted fence, and resets that limit if necessary.
+// stillRefuses reports whether a "too large" error comes from the tiny size limit that sealed the topic earlier, and not from the
+// record's size. If that limit is still set although the log is open again, it restores the normal one.
 func (b *Backend) stillRefuses(ctx context.Context, e *logEntry) bool {
 	if e.Reopened.IsZero() {
 		return false
@@ -216,7 +218,7 @@ func (b *Backend) stillRefuses(ctx context.Context, e *logEntry) bool {
 		return time.Since(e.Reopened) < reopenLag
 	}
 	if !b.catalog.hasFence(e, "") {
-		return true // the log has been fenced again
+		return true // keep the limit: another DeleteIf has sealed the log again
 	}
 	if err := b.admit(ctx, e.Topic); err != nil {
 		b.config.Logger.Warn("kafka: a topic still refuses records, although its log is to stay", "topic", e.Topic, "error", err)

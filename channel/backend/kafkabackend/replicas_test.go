@@ -27,7 +27,7 @@ func TestTopicsHaveAsManyCopiesAsIsUsual(t *testing.T) {
 	for _, tt := range []struct {
 		brokers, set, want int
 		inSync             string
-		old                bool // a broker from before KIP-464
+		old                bool // simulate a broker that requires an explicit replication factor (before KIP-464)
 	}{
 		{3, 0, 3, "2", false},
 		{3, 0, 3, "1", true},

@@ -103,7 +103,7 @@ func (b *Backend) Expiring() int {
 // lost counts and logs n records that the broker deleted before they were acked.
 func (b *Backend) lost(g *localGroup, partition int32, n int64) {
 	if backend.IsRetained(string(g.log.Name)) {
-		return // not a loss: this log holds copies of delivered events
+		return // expiry is expected here: this log only holds copies of events that were already delivered
 	}
 	b.expired.Add(n)
 	b.retention.lost(string(g.log.Name), n)
@@ -121,7 +121,7 @@ func (k *retentionChecker) lost(log string, n int64) {
 	k.losses[log] = loss{l.records + n, time.Now()}
 }
 
-// run checks topics that are new or were last checked long ago, and saves positions.
+// run periodically checks the topics' retention settings, and saves the groups' positions to the catalog.
 func (k *retentionChecker) run() {
 	tick := time.NewTicker(k.b.config.Refresh)
 	defer tick.Stop()
@@ -253,7 +253,7 @@ func (k *retentionChecker) note(topics []topicRules, has map[string]map[string]s
 				k.b.config.Logger.Warn("kafka: a topic keeps its records for longer than its log is to; allow AlterConfigs on it",
 					"log", t.log, "topic", t.topic, "wanted", t.keeps(), "error", refused)
 			}
-			k.checked[t.topic] = lastCheck{time.Now(), t.keeps()} // topics at risk are not recorded here, so the next pass checks them again
+			k.checked[t.topic] = lastCheck{time.Now(), t.keeps()} // the topic is safe, so it needs no check for a while
 			delete(k.risks, t.log)
 			continue
 		}
@@ -279,7 +279,7 @@ func (k *retentionChecker) checkAge(ctx context.Context) {
 	for _, g := range k.b.leads() {
 		log := string(g.log.Name)
 		if backend.IsRetained(log) {
-			continue // records in such a log are never acked
+			continue // skip logs that only keep copies of events: their records are never acked, and are meant to expire
 		}
 		k.mu.Lock()
 		maxAge, expires := k.finite[log]
@@ -297,7 +297,7 @@ func (k *retentionChecker) checkAge(ctx context.Context) {
 		}
 		where := ""
 		if own > 0 {
-			where = " for the channel" // a change to the topic alone would be reverted
+			where = " for the channel" // point the user to the channel's setting, because we would revert a change to the topic
 		}
 		aging[log] = fmt.Sprintf("subscription %s has %d events to settle, the oldest of %s, and the topic keeps them for %v; set a longer retention%s",
 			g.entry.Group, lag.Records, lag.Oldest.UTC().Format(time.RFC3339), maxAge, where)

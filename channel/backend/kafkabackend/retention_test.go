@@ -55,7 +55,8 @@ func inForce(t *testing.T, address, topic string) map[string]string {
 	return has
 }
 
-// The test's broker retains only 1 MiB per partition, unless the topic overrides that. Topics from early releases did not.
+// The broker's default retention.bytes, here 1 MiB, must not delete records, even in topics that early releases created without
+// that setting.
 func TestNothingIsRemovedForItsSize(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it starts a broker of its own")
@@ -66,7 +67,7 @@ func TestNothingIsRemovedForItsSize(t *testing.T) {
 		"log.retention.bytes": "1048576", "log.segment.bytes": "1048576", "log.retention.ms": "100000000",
 		"log.retention.check.interval.ms": "200", "log.initial.task.delay.ms": "1",
 	}})
-	// With SettledKeep topics have the broker's small segments. The open segment is never removed.
+	// SettledKeep leaves topics with the broker's small segments. The test needs them, because only closed segments expire.
 	c := Config{Brokers: []string{broker.Address}, Prefix: newPrefix(), Refresh: 100 * time.Millisecond, Settled: SettledKeep}
 	b := connectTo(t, c)
 	for _, older := range []bool{false, true} {
@@ -207,8 +208,7 @@ func refuseChanges(fakes *kfake.Cluster) {
 	})
 }
 
-// Records that have waited for most of the retention are reported before they expire, and also
-// afterwards.
+// The backend reports unacked records that are about to expire, and reports them again once they have expired.
 func TestEventsThatExpireAreToldOf(t *testing.T) {
 	t.Parallel()
 	fakes := startFake(t, 1)

@@ -23,12 +23,12 @@ type role struct {
 	status      roleStatus
 	me          string
 	leader      string
-	since       int64           // offset at which the leader's term began, or at which we entered if that was later
+	since       int64           // offset of the message that chose the current leader, or of our own msgEnter if that came later
 	leading     bool            // we lead, and have an assigner
-	begun       bool            // the assigner has begun
-	awaited     map[string]bool // peers whose hello the assigner waits for
-	waited      int             // our own heartbeats read while waiting for hellos
-	greeted     bool            // we have sent our hello to the current, remote leader
+	begun       bool            // doBegin was returned for the current assigner
+	awaited     map[string]bool // peers that must send msgHello before the assigner may start
+	waited      int             // how long we have waited for those peers, counted in our own heartbeats
+	greeted     bool            // we have sent msgHello to the current leader, which is another process
 	uncommitted int             // number of retired assigners that have yet to make their final commit
 }
 
@@ -108,17 +108,17 @@ func (r *role) proceed() (do duties) {
 	return do
 }
 
-// isForThisTerm reports whether we are the leader, and a message was sent during our current term. at is the last offset that the
-// sender had read.
+// isForThisTerm reports whether this process leads the group and a message's sender already knew that. at is the last offset that
+// the sender had read.
 func (r *role) isForThisTerm(at int64) bool { return r.leading && at >= r.since }
 
-// hello records a member's hello in this term.
+// hello records that peer from has reported its unacked records (msgHello), so the leader no longer waits for it.
 func (r *role) hello(from string) duties {
 	delete(r.awaited, from)
 	return r.proceed()
 }
 
-// finished records the last commit of one of our former assigners.
+// finished records that an assigner which doRetire stopped has made its final commit.
 func (r *role) finished() duties {
 	r.uncommitted--
 	return r.proceed()
@@ -141,7 +141,7 @@ func (r *role) enterOrExit(wanted bool) duties {
 	return 0
 }
 
-// countBeat counts one of our own heartbeats. It returns the peers to expel because their hello is overdue.
+// countBeat is called for each heartbeat of this process. After maxOwedBeats it returns the peers that still have not sent msgHello.
 func (r *role) countBeat() (expel []string) {
 	if !r.leading || r.begun || len(r.awaited) == 0 {
 		return nil
@@ -156,12 +156,12 @@ func (r *role) countBeat() (expel []string) {
 	return expel
 }
 
-// reset starts over outside the group, with a new peer ID.
+// reset returns r to its initial state, outside the group, with the new peer ID me. Pending final commits are still counted.
 func (r *role) reset(me string) {
 	*r = role{me: me, uncommitted: r.uncommitted}
 }
 
-// declared returns the membership that this process has announced.
+// declared reports whether this process has told its peers that it is in the group, and that it is willing to lead.
 func (r *role) declared() (member, mayLead bool) {
 	switch r.status {
 	case entering, in:

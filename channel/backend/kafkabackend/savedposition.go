@@ -36,7 +36,7 @@ func (e *groupEntry) positionKey() []byte {
 	return key(kindPosition, []byte(e.Incarnation), []byte(e.Group), []byte(e.ID))
 }
 
-// applyPosition processes a position that a leader saved. k.mu is held.
+// applyPosition updates k.saved from a catalog record with a group's positions. The caller must hold k.mu.
 func (k *catalog) applyPosition(incarnation, group, id string, w *transport.Record) {
 	var at []savedPosition
 	c := k.groups[incarnation][group]
@@ -59,7 +59,7 @@ func (b *Backend) restore(ctx context.Context, g *groupEntry, at []position, mis
 	if len(missing) == 0 {
 		return nil
 	}
-	if err := b.catalog.reader.Sync(ctx); err != nil { // the previous leader may have just saved a position
+	if err := b.catalog.reader.Sync(ctx); err != nil { // catch up first, because the previous leader may have just saved a position
 		return err
 	}
 	for _, s := range b.catalog.savedOf(g.ID) {
@@ -88,7 +88,7 @@ func (a *assigner) toSave() (at []savedPosition) {
 	return at
 }
 
-// save writes the positions to the catalog if they have changed. A retired assigner calls it before the next leader starts.
+// save writes the positions to the catalog if they have changed. An outgoing leader calls it before the next one starts.
 func (a *assigner) save(ctx context.Context) {
 	g := a.group
 	g.mu.Lock()

@@ -103,7 +103,7 @@ func TestPositionsAreSavedWhileAGroupRests(t *testing.T) {
 	wantSome(t, next, log)
 }
 
-// A committed position takes precedence over a saved one, because it is newer or was rewound on purpose.
+// An offset committed to Kafka wins over the backup in the catalog, because the commit is newer or was rewound on purpose.
 func TestACommittedPositionComesFirst(t *testing.T) {
 	t.Parallel()
 	c := Config{Brokers: startFake(t, 1).ListenAddrs(), Prefix: newPrefix()}

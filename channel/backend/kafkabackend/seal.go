@@ -55,7 +55,7 @@ func (b *Backend) refuse(ctx context.Context, topic string) error {
 	return b.limitBatches(ctx, topic, sealedBytes)
 }
 
-// admit restores a topic's size limit after refuse, so that it accepts records again.
+// admit restores a sealed topic's normal size limit, so that it accepts records again.
 func (b *Backend) admit(ctx context.Context, topic string) error {
 	return b.limitBatches(ctx, topic, b.largestBatch())
 }

@@ -82,7 +82,7 @@ func (k *catalog) owned(e *logEntry) bool {
 	return ok && g.ID == e.Owner.Group
 }
 
-// lookupSide returns the winning claim for a side log: the earliest one whose owner still exists.
+// lookupSide chooses among competing catalog entries for a side log. It returns the earliest whose main log and group still exist.
 func (k *catalog) lookupSide(c *claims[*logEntry]) (holds *logEntry, found bool) {
 	for _, e := range c.live {
 		if (!found || e.birth < holds.birth) && k.owned(e) {
@@ -92,7 +92,7 @@ func (k *catalog) lookupSide(c *claims[*logEntry]) (holds *logEntry, found bool)
 	return holds, found
 }
 
-// noteSide adds e to the index k.sides, or removes it. The index avoids scanning all logs. The caller must hold k.mu.
+// noteSide adds e to k.sides if there is true, and else removes it. That index avoids scanning all logs. The caller must hold k.mu.
 func (k *catalog) noteSide(e *logEntry, there bool) {
 	if e == nil || e.Owner == nil {
 		return
@@ -181,7 +181,7 @@ func (b *Backend) removeOrphans(ctx context.Context, incarnation string) error {
 	if len(b.catalog.orphans(incarnation)) == 0 {
 		return nil
 	}
-	// Catch up first: a stale copy of the catalog may lack an owner that exists.
+	// Catch up with the catalog first. In a stale copy, a side log can look orphaned although its log and group exist.
 	if err := b.catalog.reader.Sync(ctx); err != nil {
 		return err
 	}
@@ -192,8 +192,8 @@ func (b *Backend) removeOrphans(ctx context.Context, incarnation string) error {
 	return errors.Join(errs...)
 }
 
-// removeLeft deletes orphaned side logs that a dead process or an older release left behind. It deletes an orphan only when it
-// sees it for the second time, because another process may be about to adopt it.
+// removeLeft deletes orphaned side logs that a dead process or an older release left behind. It deletes only those that the
+// previous call saw too, because another process may be about to attach a new orphan to a recreated log.
 func (b *Backend) removeLeft(ctx context.Context) error {
 	before := b.orphansSeen
 	b.orphansSeen = make(map[string]bool)
@@ -233,7 +233,7 @@ func (b *Backend) removeOrphan(ctx context.Context, e *logEntry) error {
 	return b.catalog.forget(ctx, keys)
 }
 
-// deleteSidesOf deletes the side logs that were created before their group. Deleting the group does not cover them.
+// deleteSidesOf deletes a group's side logs. Those created before the group lack its ID, so they are not deleted automatically.
 func (b *Backend) deleteSidesOf(ctx context.Context, incarnation, group string) error {
 	b.catalog.mu.Lock()
 	sides := b.catalog.sidesOf(incarnation, group)

@@ -51,8 +51,8 @@ func TestTopicsOfSideLogsSayWhatTheyAre(t *testing.T) {
 	}
 }
 
-// asBefore marks a log or group as deleted without cleaning up its side logs. An older release does that, and so does a process
-// that dies right after writing the marker.
+// asBefore marks a log or group as deleted in the catalog, but leaves its side logs behind. This simulates an older release, or a
+// process that dies during the deletion.
 func asBefore(t *testing.T, b *Backend, log, group string) {
 	t.Helper()
 	e, err := b.catalog.find(ctxOf(t), log)

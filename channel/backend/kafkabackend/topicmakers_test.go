@@ -46,7 +46,7 @@ func claimed(t *testing.T, by *Backend) *logEntry {
 	return e
 }
 
-// The catalog must answer this case: asking the brokers about a topic that was never created would take seconds each time.
+// If a side log's topic was never created, ErrNotFound must come from the catalog. Asking the brokers would take seconds each time.
 func TestASideLogWhoseMakerDiedIsNotFoundUntilItsFirstRecord(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Brokers: startFake(t, 1).ListenAddrs()})

@@ -9,10 +9,9 @@ import (
 // rule is a requirement on a topic setting, so that the topic keeps its records.
 type rule struct {
 	name, want string
-	// enough reports whether a value keeps at least as much as want.
+	// enough reports whether a topic with this value keeps its records at least as well as one with the value want.
 	enough func(value string) bool
-	// notOnCreate leaves the setting out of a new topic, as some services refuse topics that
-	// set it. The default is right there.
+	// notOnCreate omits the setting when a topic is created. Some hosted services reject it, and their default is correct.
 	notOnCreate bool
 	// exact requires the value to equal want, so that a longer retention is corrected too.
 	exact bool

@@ -27,8 +27,8 @@ const (
 
 type setting struct{ name, value string }
 
-// batchSlack is the maximum encoding overhead of a batch on top of MaxRecordBytes. It covers the batch and record headers, and
-// length prefixes beyond the 4 bytes per header that Record.Size counts.
+// batchSlack is how many bytes an encoded batch may need beyond MaxRecordBytes. It covers Kafka's batch and record framing, and
+// header lengths that need more than the 4 bytes that Record.Size assumes.
 const batchSlack = 16 << 10
 
 func (b *Backend) largestBatch() int {
@@ -54,7 +54,7 @@ func replicated(replicas int) []setting {
 	return []setting{{minInSync, strconv.Itoa(replicas - 1)}}
 }
 
-// peersRetention returns how long messages in the fleet topic are kept.
+// peersRetention returns the retention of the fleet topic, which carries the messages between processes.
 func (b *Backend) peersRetention() time.Duration { return max(10*time.Minute, 10*b.config.AckWait) }
 
 // makeOwnTopics creates the catalog and fleet topics if they are missing.

@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// trace keeps the last lines that a connection logs, most of which are messages that it read in
-// the fleet topic, and shows them if the test fails.
+// trace keeps a Backend's last log lines, and prints them if the test fails. Most of them show messages between processes.
 type trace struct {
 	mu    sync.Mutex
 	lines *ring.Ring

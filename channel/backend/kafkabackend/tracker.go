@@ -32,7 +32,7 @@ func (t *tracker) of(offset int64) state {
 	return t.states[t.begin+int(offset-t.base)]
 }
 
-// set updates a record's state and reports whether it changed. The state settled is final.
+// set updates a record's state and reports whether it changed. An acked (settled) record never changes again.
 func (t *tracker) set(offset int64, s state) bool {
 	old := t.of(offset)
 	if old == s || old == settled {

@@ -13,8 +13,8 @@ type Backend struct {
 	store *Store
 	// The store's lock guards these.
 	subs   map[*subscription]struct{}
-	life   int            // value of Store.lives at Connect
-	made   map[string]int // by log, the value of Store.lives at this connection's last EnsureLog
+	life   int            // how often the store had been wiped (Store.Empty) when this connection was opened
+	made   map[string]int // by log: how often the store had been wiped when this connection last called EnsureLog
 	cut    bool
 	closed bool
 }
@@ -31,7 +31,7 @@ func (s *Store) Connect() *Backend {
 	return &Backend{store: s, subs: make(map[*subscription]struct{}), life: s.lives, made: make(map[string]int)}
 }
 
-// checkNotLost returns ErrLost for a lost log that this connection has not recreated yet. The caller must hold the store's lock.
+// checkNotLost returns ErrLost if Store.Empty wiped the log and this connection has not recreated it. The store's lock must be held.
 func (b *Backend) checkNotLost(log string) error {
 	if at := b.store.lost[log]; at > max(b.life, b.made[log]) {
 		return fmt.Errorf("log %s: %w", log, backend.ErrLost)

@@ -104,5 +104,5 @@ func TestLateAckOfDeletedGroupDoesNotMakeRoom(t *testing.T) {
 	s, d := receive(t, b, "g1")
 	must(t, b.DeleteGroup(t.Context(), quotaLog, "g1"))
 	must(t, s.Ack(d))
-	wantFull(t, b, 1) // the other group has not acked the first record yet
+	wantFull(t, b, 1) // only one more record fits, because group g2 has not acked the first
 }

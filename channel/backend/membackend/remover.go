@@ -48,7 +48,7 @@ func (b *Backend) DeleteIf(ctx context.Context, name string, drained backend.Dra
 	return gone, err
 }
 
-// isFenced reports whether DeleteIf has fenced the log or, for a side log, its main log. The caller must hold s.mu.
+// isFenced reports whether DeleteIf is blocking publishes to the log. For a side log it checks the main log. s.mu must be held.
 func (s *Store) isFenced(name string) bool {
 	main := s.logs[backend.MainLog(name)]
 	return main != nil && main.fence != 0

@@ -41,7 +41,7 @@ type Store struct {
 }
 
 type log struct {
-	// fence is the ID of DeleteIf's current fence, or 0 if there is none. fences is the counter that generates these IDs.
+	// fence is a nonzero ID while DeleteIf blocks publishes to the log. fences is the counter that generates these IDs.
 	fence, fences int
 
 	name        string
@@ -67,10 +67,10 @@ type record struct {
 	refs   int // number of groups that have not acked the record
 }
 
-// group is a cursor: its unacked records in log order, each with its holder.
+// group holds a consumer group's unacked records in log order, and which subscription has received each.
 type group struct {
 	pending []*pending
-	free    int           // all records in pending[:free] are held by a member
+	free    int           // where to start searching for a deliverable record: all of pending[:free] are in flight
 	owner   *subscription // the member that receives all records of an ordered log
 	term    uint64        // the owner's leadership term
 }
@@ -134,7 +134,7 @@ func (s *Store) ensureLog(l backend.Log) (backend.Incarnation, error) {
 	}
 	n.ensureGroups(l.Groups.All())
 	if _, own, _, side := backend.ParseSideLog(l.Name); side && !backend.IsPartition(l.Name) {
-		n.ensureGroups([]backend.Group{{Name: own}}) // a side log's own group must get every record; see backend.SideKeeper
+		n.ensureGroups([]backend.Group{{Name: own}}) // create a side log's group at once, so that it misses no record (backend.SideKeeper)
 	}
 	s.logs[l.Name] = n
 	return n.incarnation, nil
@@ -280,7 +280,7 @@ func (g *group) next() *pending {
 	return nil
 }
 
-// owns reports whether sub is the member that receives the records of an ordered log. If there is none yet, sub becomes it.
+// owns reports whether sub is the one subscription that receives an ordered log's records. The first caller becomes that owner.
 func (g *group) owns(sub *subscription) bool {
 	if g.owner == nil {
 		g.owner, g.term = sub, backend.NewTerm()
@@ -291,7 +291,7 @@ func (g *group) owns(sub *subscription) bool {
 // deliver returns the next record for sub, or nil if there is none for it now.
 func (s *Store) deliver(l *log, g *group, sub *subscription) *backend.Delivery {
 	if l.ordered && !g.owns(sub) {
-		return nil // another member gets all records until it leaves
+		return nil // an ordered log delivers only to its owner, which is another subscription
 	}
 	p := g.next()
 	if p == nil {

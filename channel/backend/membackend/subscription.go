@@ -16,7 +16,7 @@ type subscription struct {
 	group  *group
 	window int
 	held   map[*pending]struct{} // this member's unacked records; guarded by the store's lock
-	// given queues the records that other members have sent to this member's address with Give.
+	// given queues the records that other subscriptions have forwarded to this one with Give.
 	given   []*backend.Delivery
 	address string
 	closed  bool
@@ -143,7 +143,7 @@ func (s *subscription) Give(d *backend.Delivery, address string) bool {
 	return true
 }
 
-// wasGiven reports whether a record from Give is ready to be received. It drops those that have since returned to the group.
+// wasGiven reports whether a record forwarded with Give is waiting in s.given. It drops those that are no longer assigned to s.
 func (s *subscription) wasGiven() bool {
 	for len(s.given) > 0 {
 		if p, _ := s.given[0].Token.(*pending); p.holder == s {
@@ -166,8 +166,7 @@ func (s *subscription) Term() (term uint64, known bool) {
 	return s.group.term, true
 }
 
-// holding returns how many records the member holds, not counting records that went to other
-// members meanwhile.
+// holding returns the number of unacked records that are still assigned to s, and removes all others from s.held.
 func (s *subscription) holding() int {
 	for p := range s.held {
 		if p.holder != s {
@@ -188,7 +187,7 @@ func (s *subscription) Ack(d *backend.Delivery) error {
 	}
 	delete(s.held, p)
 	if s.closed || s.b.closed || s.b.cut {
-		return nil // the ack is lost, so the record will be redelivered
+		return nil // simulate a lost ack on a closed or broken connection; the record will be redelivered
 	}
 	st.ack(s.log, s.group, p)
 	return nil

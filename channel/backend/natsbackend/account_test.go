@@ -98,7 +98,7 @@ func TestAccountsWithLimits(t *testing.T) {
 	c.MaxBytes, c.Streams = 100_000_000, 4
 	everything(t, connectTo(t, c))
 
-	// The stored stream count wins over a later process's setting.
+	// A later process that asks for 64 streams must keep using the 4 that the first one stored.
 	var l testlog.Buffer
 	c.Streams, c.Logger = 64, l.Logger()
 	b := connectTo(t, c)
@@ -127,7 +127,7 @@ func TestTooManyStreamsForAnAccountSayWhatToDo(t *testing.T) {
 	}
 }
 
-// A catalog that has logs but no stream count comes from an earlier release, which always used all 64 streams.
+// Earlier releases always used 64 streams and did not store that number. Their logs must stay in the same streams after an upgrade.
 func TestLogsOfBeforeStayWhereTheyAre(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, ServerConfig{})

@@ -40,7 +40,7 @@ type ackFiles struct {
 	buf   []byte
 	files []*ackFile // new acks are appended to the last file
 	next  int
-	// left holds the acks inherited from closed members and from the previous process, keyed by consumer.
+	// left holds, by consumer, the acks of closed subscriptions and of the previous process. The next subscription takes them over.
 	left map[string]recentAcks
 }
 
@@ -48,7 +48,7 @@ type ackFile struct {
 	name  string
 	began time.Time
 	file  *os.File          // nil unless open for writing
-	last  map[string]uint64 // highest sequence in the file, for each consumer whose acks are still needed
+	last  map[string]uint64 // by consumer: the highest acked sequence in this file; removed once the server has processed it
 }
 
 // openAckFiles reads the ack files that the previous process left in dir.
@@ -82,7 +82,7 @@ func openAckFiles(dir string, adds bool, log *slog.Logger) (*ackFiles, error) {
 	return a, nil
 }
 
-// take removes and returns the acks inherited from the consumer's previous member.
+// take removes and returns the acks that an earlier subscription or process saved for the consumer.
 func (a *ackFiles) take(consumer string) recentAcks {
 	if a == nil {
 		return recentAcks{}
@@ -94,7 +94,7 @@ func (a *ackFiles) take(consumer string) recentAcks {
 	return acks
 }
 
-// leave saves the acks of a closing member for the next member of the same consumer.
+// leave saves the acks of a closing subscription, so that the consumer's next subscription can recognize redeliveries.
 func (a *ackFiles) leave(consumer string, acks recentAcks) {
 	if a == nil || acks.len() == 0 {
 		return

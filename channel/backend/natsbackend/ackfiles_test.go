@@ -78,7 +78,7 @@ func TestAckFilesOutliveTheirProcessAndNotTheirUse(t *testing.T) {
 	}
 }
 
-// A server that processes acks slowly may redeliver records that were acked long ago.
+// An ack must be remembered until the server has processed it, because a slow server may redeliver the record until then.
 func TestRecentAcksAreKeptUntilTheServerHasSettledThem(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{SyncAlways: true})})

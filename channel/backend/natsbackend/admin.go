@@ -55,7 +55,7 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log, read entryReader
 			err = errConflict
 		}
 	case err != nil:
-	case e.State == deleting: // a process died while deleting the log
+	case e.State == deleting: // finish an interrupted deletion of the log, then retry (errConflict)
 		if _, err = b.finishDelete(ctx, e); err == nil {
 			err = errConflict
 		}
@@ -67,7 +67,7 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log, read entryReader
 		if e.State == live {
 			b.late.note(e.Incarnation, l.Quiet)
 		}
-	case l.Quiet: // publishUncached adds the subject with the first record
+	case l.Quiet: // a rarely used log gets its subject only when its first record is published
 	case made, unsure && e.State == live:
 		err = b.addSubject(ctx, e)
 	}
@@ -82,8 +82,8 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log, read entryReader
 	return e.Incarnation, err
 }
 
-// addSubject adds a new log's subject to its stream, so that the log accepts records. It checks for a concurrent deletion only
-// for side logs and recently deleted names, because startup creates thousands of other logs.
+// addSubject adds a new log's subject to its stream, so that the log accepts records. For a side log or a recently deleted name,
+// it also checks that the log was not deleted meanwhile. Other logs skip that check, because startup creates thousands of them.
 func (b *Backend) addSubject(ctx context.Context, e entry) error {
 	if e.Of == "" && !e.reused {
 		return b.shards[e.shard].add(ctx, e.subject)
@@ -93,7 +93,7 @@ func (b *Backend) addSubject(ctx context.Context, e entry) error {
 		return errConflict
 	}
 	if errors.Is(err, backend.ErrLost) {
-		return nil // publishUncached adds the subject once the log is no longer marked as lost
+		return nil // not an error: the log is being recreated after a data loss, and a later Publish adds the subject
 	}
 	return err
 }
@@ -107,7 +107,7 @@ func (b *Backend) ensureEntry(ctx context.Context, l backend.Log, read entryRead
 		return e, false, err
 	}
 	if e, err = read(ctx, l.Name); err != nil || e.State != deleted {
-		if err == nil && e.Of != of { // a side log left over from a deleted main log
+		if err == nil && e.Of != of { // this side log belongs to an earlier, deleted main log, so mark it for deletion
 			e, err = b.condemn(ctx, e)
 		}
 		return e, false, err
@@ -136,7 +136,7 @@ func (b *Backend) ensureEntry(ctx context.Context, l backend.Log, read entryRead
 // DeleteLog implements backend.Admin.
 func (b *Backend) DeleteLog(ctx context.Context, log string) error { return b.deleteLog(ctx, log, "") }
 
-// deleteLog implements DeleteLog. If of is set, it deletes a side log only if it belongs to that incarnation of the main log.
+// deleteLog implements DeleteLog. If the parameter "of" is set, log is deleted only if it is a side log of that incarnation.
 func (b *Backend) deleteLog(ctx context.Context, log string, of backend.Incarnation) error {
 	for {
 		e, err := b.catalog.read(ctx, log)
@@ -300,7 +300,8 @@ func (b *Backend) ensureConsumer(ctx context.Context, e entry, group string) err
 		}
 	}
 	if errors.Is(err, jetstream.ErrStreamNotFound) && e.State == live {
-		// Adding the anchor subject creates the stream. The log's own subject is added with its first record, unless it is fenced.
+		// Create the missing stream by adding its placeholder (anchor) subject. The log's own subject is left to Publish, which
+		// does not add it while DeleteIf has sealed the log.
 		if err = b.shards[e.shard].add(ctx, b.names.anchorSubject(e.shard)); err == nil {
 			err = b.createConsumer(ctx, e, group)
 		}
@@ -320,7 +321,7 @@ const beginsWithin = 10 * time.Second
 // request, which fetches nothing.
 func (b *Backend) awaitBegin(ctx context.Context, shard int, consumer string) error {
 	if b.config.Server != nil {
-		return nil // an embedded server is never clustered
+		return nil // only a cluster needs the wait, and an embedded server is never clustered
 	}
 	ctx, cancel := context.WithTimeout(ctx, b.config.RequestTimeout)
 	defer cancel()
@@ -355,10 +356,10 @@ func (b *Backend) createConsumer(ctx context.Context, e entry, group string) err
 		AckPolicy:     jetstream.AckExplicitPolicy,
 		AckWait:       b.config.AckWait,
 		MaxDeliver:    -1,
-		MaxAckPending: -1, // unlimited, because each member enforces its own window
+		MaxAckPending: -1, // unlimited, because each subscription limits its own unacked records
 	}
 	if b.config.trims() {
-		// With DeliverNew, a leader that lacks the consumer's state would start at the end of its own copy.
+		// Start at an explicit sequence. With DeliverNew, a new leader that lacks the consumer's state would skip to the stream's end.
 		last, err := b.shards[e.shard].find(ctx, fields{"last_by_subj": e.subject})
 		if err != nil {
 			return err
@@ -368,7 +369,7 @@ func (b *Backend) createConsumer(ctx context.Context, e entry, group string) err
 	err := b.shards[e.shard].createConsumer(ctx, c)
 	if errors.Is(err, jetstream.ErrConsumerExists) || hasCode(err, codeConsumerExists) ||
 		hasCode(err, codeConsumerNameExists) {
-		return nil // the consumer exists with other settings, but only its position matters
+		return nil // an existing consumer is good enough, even if its settings differ
 	}
 	return err
 }
@@ -422,7 +423,7 @@ func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, erro
 	return b.readLag(ctx, log, group)
 }
 
-// readLag trusts whichever node answers first.
+// readLag queries a group's lag once. In a cluster, the answer may come from a node with stale state.
 func (b *Backend) readLag(ctx context.Context, log, group string) (backend.Lag, error) {
 	e, err := b.entryOf(ctx, log)
 	if err != nil {
@@ -440,8 +441,8 @@ func (b *Backend) readLag(ctx context.Context, log, group string) (backend.Lag, 
 	// The oldest unacked record is the log's first record above the ack floor.
 	floor := ackFloor(i)
 	if lag.Records == 0 {
-		// The server updates a consumer's pending count shortly after it confirms a publish. Look for such an uncounted record,
-		// or the caller might delete the log as drained.
+		// Do not trust a count of 0, because the server updates it only after confirming a publish. Assume one record and look
+		// for it below. Otherwise the caller might delete a log that is not empty.
 		lag.Records, floor = 1, max(floor, i.Delivered.Stream)
 	}
 	oldest, err := b.nextRecord(ctx, &e, floor+1)
@@ -470,7 +471,7 @@ func (b *Backend) consumerInfo(ctx context.Context, shard int, name string) (*je
 			if err != nil || b.config.Replicas == 1 {
 				return c, err
 			}
-			// A starting node that has not loaded the consumer's state answers with zeros and no cluster info. Retry in that case.
+			// Accept only a complete answer. A node that is still loading the consumer reports no cluster info or no pending acks.
 			if i := c.CachedInfo(); i.Cluster != nil && (!lacksPending(i) || time.Since(began) > b.config.RequestTimeout/askTries/2) {
 				return c, nil
 			}
@@ -486,7 +487,7 @@ func (b *Backend) consumerInfo(ctx context.Context, shard int, name string) (*je
 		switch {
 		case err == nil && stream == nil:
 			return nil, backend.ErrNotFound
-		case err == nil: // the stream has just been created
+		case err == nil: // the stream has just been created, so ask again
 			c, err = ask(ctx, b.catalog.requests, b.config.RequestTimeout, look)
 		}
 	}

@@ -23,7 +23,7 @@ const (
 	ttlHeader      = "Nats-TTL"
 )
 
-// use counts the bytes of a record about to be published, and requests an anchor when one is due.
+// use counts the bytes of a record about to be published. It requests an anchor (a dummy message) when one is due.
 func (s *shard) use(size int) {
 	n := s.used.Add(int64(size))
 	if n > int64(size) && n < anchorBytes {
@@ -31,18 +31,18 @@ func (s *shard) use(size int) {
 	}
 	select {
 	case s.b.unanchored <- s:
-	default: // the queue is full; the next publish or tick triggers the anchor
+	default: // the queue is full; drop the request, because the next publish or tick repeats it
 	}
 }
 
-// touch flags the shard as needing an anchor after a publish, ack or deletion. It loads the flag first to avoid write contention.
+// touch marks the stream as changed, so that the next tick appends an anchor (a dummy message). The Load avoids write contention.
 func (s *shard) touch() {
 	if !s.touched.Load() {
 		s.touched.Store(true)
 	}
 }
 
-// anchor publishes anchor messages to the streams that this process uses, until the Backend is closed.
+// anchor keeps publishing short-lived dummy messages (anchors) to the active streams, until the Backend is closed.
 func (b *Backend) anchor() {
 	t := time.NewTicker(anchorInterval)
 	defer t.Stop()
@@ -51,7 +51,7 @@ func (b *Backend) anchor() {
 		case s := <-b.unanchored:
 			if s.used.Load() >= anchorBytes || time.Since(s.anchored) > anchorInterval {
 				s.used.Store(0)
-				s.anchor() // if records in flight land after this anchor, touch triggers another
+				s.anchor() // records still in flight may be stored after this anchor; the next tick then adds another
 			}
 		case <-t.C:
 			for i := range b.shards {
@@ -66,15 +66,16 @@ func (b *Backend) anchor() {
 	}
 }
 
-// anchor publishes an anchor. If that fails, the next activity or reconnect publishes another.
+// anchor publishes a short-lived dummy message to the stream. Failures are ignored: the next activity or reconnect tries again.
 func (s *shard) anchor() {
 	if !s.b.catalog.supportsTTL.Load() {
 		return // without TTL support the anchor would never expire
 	}
 	subject := s.b.names.anchorSubject(s.number)
-	// With limits retention the anchor needs no consumer. Creating one would make us look like an older release (olderprocesses.go).
+	// Create the anchor's consumer once. Skip it with limits retention (trims): it is not needed there, and other processes would
+	// take it as a sign that an older release is running (olderprocesses.go).
 	if life := s.b.catalog.life.Load(); s.anchorable.Load() != life && !s.b.config.trims() {
-		// Set this before the request, because a deletion advisory that clears it may arrive before the response.
+		// Mark the consumer as created before the request. Doing it afterwards could overwrite a reset by watchDeletions.
 		s.anchorable.Store(life)
 		// The anchor needs a consumer, because interest retention drops messages that match none.
 		ctx, cancel := context.WithTimeout(s.b.ctx, s.b.config.RequestTimeout)

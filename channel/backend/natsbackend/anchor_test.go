@@ -41,7 +41,7 @@ func TestAStreamThatIsNotPublishedToHasNoAnchor(t *testing.T) {
 	const used, idle = 3, 4
 	log := makeLogInShard(t, b, used)
 	makeLogInShard(t, b, idle)
-	for range 2 { // the second anchor comes from the periodic tick, which visits all shards
+	for range 2 { // wait for two anchors, so that the periodic tick has run and has had a chance to anchor the idle stream
 		publish(t, b, log, "")
 		was, err := anchors(t, b, used)
 		if err != nil {

@@ -37,9 +37,9 @@ type Backend struct {
 	limits    backend.Limits
 	holder    []byte // identifies this connection as a lease holder
 
-	// deliveries receives the messages for all members; one goroutine distributes them.
+	// deliveries receives the messages for all subscriptions; one goroutine distributes them.
 	deliveries chan *nats.Msg
-	// large is a semaphore that limits concurrent fetches of records too large for a member's buffer.
+	// large is a semaphore that limits concurrent fetches of records too large for a subscription's buffer.
 	large chan struct{}
 	// unanchored queues the shards that may need a new anchor message.
 	unanchored chan *shard
@@ -51,7 +51,7 @@ type Backend struct {
 	spreads   spreads
 	giving    giving
 	consumers knownConsumers
-	notedAt   uint64 // catalog revision of the stored stream count; watchLosses uses it to detect a purge
+	notedAt   uint64 // sequence of the catalog message with the stream count; watchLosses checks it to detect a purged catalog
 
 	mu      sync.RWMutex
 	members map[*nats.Subscription]*member
@@ -155,7 +155,7 @@ func (b *Backend) open(ctx context.Context) error {
 			return nil
 		}
 		if b.nc != nil {
-			// A request without permission times out just like one during an election, but waiting would not help.
+			// Report a missing permission as such. It causes a timeout, which would otherwise be mistaken for a leader election.
 			if denied := b.nc.LastError(); errors.Is(err, ErrNoLeader) && errors.Is(denied, nats.ErrPermissionViolation) {
 				err = fmt.Errorf("%w: grant the subjects of docs/permissions.md: %w", denied, backend.ErrUnavailable)
 			}
@@ -257,7 +257,7 @@ func (b *Backend) options(d *dialer) ([]nats.Option, error) {
 	if err != nil {
 		return nil, err
 	}
-	if b.config.secure() && b.config.Plain == nil { // if plain text is allowed as a fallback, the dialer decides about TLS
+	if b.config.secure() && b.config.Plain == nil { // require TLS; with a plain-text fallback (Plain), our dialer decides instead
 		if _, err := b.config.tls(); err != nil {
 			return nil, err
 		}
@@ -319,12 +319,12 @@ func (b *Backend) disconnected(err error) {
 func (b *Backend) reconnected() {
 	b.publisher.connected()
 	b.config.Logger.Info("JetStream connection is back", "server", b.nc.ConnectedServerName())
-	// Reset the members again, because requests sent just after disconnected ran may have been lost too.
+	// Reset the subscriptions, although the disconnect handler did too: pull requests sent since then may also be lost.
 	b.eachMember((*member).reconnected)
 	b.side.doubt.Store(true)
 	b.quota.again.Store(true)
 	b.spawn(func() {
-		// Recheck the catalog and the anchors: this may be a different server, and an anchor may have been lost.
+		// Check that the catalog still exists, and then check the server: it may be a different one, or have lost data.
 		for attempts := 0; ; attempts++ {
 			err := b.catalog.renew(b.ctx)
 			if err == nil {
@@ -341,7 +341,8 @@ func (b *Backend) reconnected() {
 	})
 }
 
-// checkServer warns about an old server and anchors the streams. It runs after every connect, as the server may have changed.
+// checkServer warns if the server is too old, and protects each stream's last record from a server bug (lastmessage.go). It runs
+// after every connect, because the server may have changed.
 func (b *Backend) checkServer() {
 	if !b.catalog.supportsTTL.Load() && b.ctx.Err() == nil {
 		b.config.Logger.Warn("the NATS server is older than 2.11, or one of its cluster is", "error", errNoTTL)
@@ -385,7 +386,7 @@ func (b *Backend) Close(ctx context.Context) error {
 // flush waits until the broker has received the last acks and naks.
 func (b *Backend) flush(ctx context.Context) error {
 	if !b.nc.IsConnected() {
-		return nil // the broker redelivers the unacked records
+		return nil // nothing can be flushed; records whose acks were lost will be redelivered
 	}
 	ctx, cancel := context.WithTimeout(ctx, b.config.RequestTimeout)
 	defer cancel()
@@ -395,7 +396,7 @@ func (b *Backend) flush(ctx context.Context) error {
 	return nil
 }
 
-// hand routes each incoming message to the member that requested it.
+// hand routes each incoming message to the subscription that requested it.
 func (b *Backend) hand() {
 	for {
 		select {
@@ -406,7 +407,7 @@ func (b *Backend) hand() {
 			if to != nil {
 				to.arrive(m)
 			} else if m.Reply != "" {
-				_ = b.nc.Publish(m.Reply, nak) // the member has closed
+				_ = b.nc.Publish(m.Reply, nak) // the subscription has closed, so return the record to the broker
 			}
 		case <-b.ctx.Done():
 			b.returnAll()

@@ -27,9 +27,8 @@ const (
 	keyAttribute = "ce-partitionkey"
 )
 
-// wireOverhead is the maximum number of bytes by which a message exceeds Record.Size. It covers the version line, the message ID
-// and the key header. In a packed record it covers the length prefixes of headers above 16 KiB, which need more than the 4 bytes
-// that Size counts.
+// wireOverhead is how many bytes a NATS message may need beyond Record.Size. It covers the version line, the message ID and the
+// key header. If the headers are packed into the payload, it also covers the longer length prefixes of those above 16 KiB.
 const wireOverhead = 4096
 
 // maxHeaders is the maximum size in bytes of record headers sent as NATS headers. JetStream allows 64 KiB, including the message ID.
@@ -78,9 +77,9 @@ func appendHeaders(dst []byte, r *backend.Record) []byte {
 	return dst
 }
 
-// expressible reports whether r survives a round trip through NATS headers. If not, r must be packed. That is the case if its
-// headers are too large, invalid, or reserved by the broker or a client library. A record with neither headers nor key is packed
-// too, because the absence of headers is what identifies a packed record.
+// expressible reports whether r's headers and key can be sent as NATS headers. If not, they must be packed into the payload. It
+// returns false for headers that are too large, invalid or reserved. It also returns false if r has neither headers nor key,
+// because readers take a message without headers for a packed one.
 func expressible(r *backend.Record) bool {
 	if len(r.Header) == 0 && r.Key == "" {
 		return false
@@ -217,8 +216,8 @@ func decodeHeaders(lines string, r *backend.Record) bool {
 	return bound
 }
 
-// decodePayload decodes a message without record headers: a packed record, or another program's
-// event in structured mode.
+// decodePayload decodes a message whose metadata is in the payload. That is either our own format (appendPacked), or another
+// program's CloudEvent in structured mode.
 func decodePayload(p []byte, r *backend.Record) error {
 	if len(p) > 0 && p[0] == packedVersion {
 		return decodePacked(p, r)

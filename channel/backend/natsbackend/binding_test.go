@@ -167,7 +167,7 @@ func FuzzDecodeMessage(f *testing.F) {
 		var r backend.Record
 		err := decodeMessage(p, headed, &r)
 		runtime.ReadMemStats(&after)
-		// A one-byte line can allocate a 32-byte header. The remaining allowance is for the fuzzer's other goroutines.
+		// Allow 64 bytes per input byte, because a one-byte line can allocate a 32-byte header, plus 1 MiB for the fuzzer itself.
 		if got, most := after.TotalAlloc-before.TotalAlloc, uint64(64*len(p)+1<<20); got > most {
 			t.Fatalf("%d bytes had %d allocated", len(p), got)
 		}
@@ -200,7 +200,7 @@ func client(t *testing.T, s *Server) jetstream.JetStream {
 
 func subjectOf(t *testing.T, b *Backend, log string) (stream, subject string) {
 	t.Helper()
-	// A cluster that has just lost a node may not answer at once.
+	// Retry, because a cluster that has just lost a node may not answer at once.
 	await.For(t, "catalog", func() error {
 		e, err := b.catalog.read(ctxOf(t), log)
 		if err == nil {
@@ -262,7 +262,7 @@ func TestWhatOthersPublishIsDelivered(t *testing.T) {
 			{Data: []byte(`{"partitionkey":"k"}`)},
 			{},
 			{Data: []byte("NATS/1.0\r\na: b\r\n\r\n")},
-			{Header: nats.Header{"Nats-Msg-Id": {log}, "a": {"b"}}}, // the ID must be unique, as both logs may share a stream
+			{Header: nats.Header{"Nats-Msg-Id": {log}, "a": {"b"}}}, // use the log's name as the ID, or logs that share a stream would be deduplicated
 		} {
 			m.Subject = subject
 			if _, err := js.PublishMsg(ctxOf(t), m); err != nil {
@@ -291,7 +291,7 @@ func TestWhatOthersPublishIsDelivered(t *testing.T) {
 	}
 }
 
-// Records stored by an earlier release must stay readable. They are packed, with the message ID as their only header.
+// Records stored by an earlier release must stay readable. It put the record's headers into the payload, not into NATS headers.
 func TestRecordsFromBeforeTheBindingAreRead(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

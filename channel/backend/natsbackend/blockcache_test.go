@@ -9,12 +9,12 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// The test reads each record right after appending it, as the leader of a join does. It measures the heap, so it is not parallel.
+// Reading each record right after publishing it must not pin the server's cache. The test measures the heap, so it is not parallel.
 func TestRecordsThatAreReadAsTheyComeDoNotStayInMemory(t *testing.T) {
 	const size, records, most = 1 << 20, 96, 64 << 20
 	inUse := func() int {
 		var m runtime.MemStats
-		for range 4 { // freeing a block takes several GC cycles: a cleanup, then a sync.Pool
+		for range 4 { // the server's cached blocks take several GC cycles to be freed: they pass through a cleanup and a sync.Pool
 			runtime.GC()
 		}
 		runtime.ReadMemStats(&m)
@@ -42,7 +42,7 @@ func TestRecordsThatAreReadAsTheyComeDoNotStayInMemory(t *testing.T) {
 		publish(t, b, side, data)
 		read, _ = readAfter(read)
 	}
-	// Keep rereading all records, because the server would evict a block by itself after ten idle seconds.
+	// Keep rereading all records. Otherwise the server would drop its cache after ten idle seconds, which would hide a leak.
 	for end := time.Now().Add(testTimeout); ; {
 		if _, n := readAfter(backend.Position{}); n != records {
 			t.Fatalf("%d of %d records are read", n, records)

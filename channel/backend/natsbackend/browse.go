@@ -23,8 +23,8 @@ import (
 //
 // An embedded server's store is read directly, without requests.
 const (
-	// maxBrowseRequests limits the records requested in parallel, and browseBatch those read at once from an embedded server. The
-	// batch size grows only while a batch totals less than browseBytes.
+	// maxBrowseRequests is the largest batch of records requested in parallel. browseBatch is the largest batch read directly
+	// from an embedded server. Batches start small, and double as long as they are below browseBytes.
 	maxBrowseRequests = 32
 	browseBatch       = 512
 	browseBytes       = 256 << 10
@@ -37,7 +37,8 @@ var _ backend.GroupBrowser = (*Backend)(nil)
 
 // Browse implements backend.Browser.
 func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
-	// A call log is read after every write, so try the cached entry first. Finding new records proves that the log still exists.
+	// Fast path for the log of a workflow's call results, which is read after every write: use the cached catalog entry. If that
+	// finds records, the log still exists, and the catalog need not be queried.
 	if e, known := b.catalog.lastSeen(log); known && e.Incarnation == after.Incarnation && strings.HasSuffix(log, backend.CallLog) {
 		shown := false
 		err := b.browse(ctx, &e, 1, after, func(d *backend.Delivery) bool {
@@ -49,7 +50,7 @@ func (b *Backend) Browse(ctx context.Context, log string, after backend.Position
 		}
 	}
 	e, err := b.entryOf(ctx, log)
-	if errors.Is(err, backend.ErrLost) { // another process may have recreated the log, and browsing needs no groups
+	if errors.Is(err, backend.ErrLost) { // reread the entry: if another process has recreated the log, it can be browsed
 		if now, failed := b.catalog.read(ctx, log); failed != nil || now.State == live {
 			e, err = now, failed
 		}
@@ -84,7 +85,7 @@ func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after back
 	})
 }
 
-// browse calls show for the log's records, starting at sequence from and skipping those up to the position after.
+// browse calls show for each record of the log that has a sequence of at least "from" and lies beyond the position "after".
 func (b *Backend) browse(ctx context.Context, e *entry, from uint64, after backend.Position, show func(*backend.Delivery) bool) error {
 	if after.Incarnation == e.Incarnation {
 		from = max(from, after.Offset+1)
@@ -128,8 +129,8 @@ func (b *Backend) recordsFrom(ctx context.Context, e *entry, from uint64, limit 
 	if err := g.Wait(); err != nil {
 		return nil, err
 	}
-	// The requests are answered at different moments. If one found the end of the log, later answers may have
-	// skipped a record that was stored in between.
+	// Stop at the first request that found no record. The following ones may have been answered later, and using their results
+	// could skip a record that was stored in between.
 	records := found[:0]
 	for _, d := range found {
 		if d == nil {
@@ -179,7 +180,7 @@ func (b *Backend) nextRecord(ctx context.Context, e *entry, from uint64) (*backe
 	if !errors.Is(err, errNoStream) {
 		return d, err
 	}
-	// A log's catalog entry is written before its stream is created. The creating process may not have finished, or may have died.
+	// Treat a stream that was never created as an empty log. The log's creator may not have got that far yet, or may have died.
 	if stream, err := b.shards[e.shard].stream(ctx); err != nil || stream == nil {
 		return nil, adminError("read a record", err)
 	}

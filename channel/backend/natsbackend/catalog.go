@@ -33,7 +33,7 @@ type catalog struct {
 
 	renewing sync.Mutex   // guards created and missing
 	created  time.Time    // when the catalog's stream was created
-	founded  time.Time    // the last result of foundedAt
+	founded  time.Time    // when the stream count was stored, which identifies a replicated catalog; see foundedAt
 	missing  time.Time    // when the catalog was first found missing in a cluster
 	emptied  func(int)    // called with the number of logs that were lost with the stream
 	life     atomic.Int64 // generation, incremented when the catalog is replaced or restored after a purge
@@ -49,7 +49,7 @@ type entry struct {
 	Incarnation backend.Incarnation `json:"incarnation"`
 	Ordered     bool                `json:"ordered,omitempty"`
 	State       state               `json:"state"`
-	// Unfenced is the state to restore when the log's fence is lifted. It is empty if the log is not fenced.
+	// Unfenced is set while DeleteIf has temporarily sealed the log. It is the state to restore if the log is not deleted.
 	Unfenced state `json:"unfenced,omitempty"`
 	// Of is set for a side log. It is the incarnation of the main log that the side log belongs to.
 	Of backend.Incarnation `json:"of,omitempty"`
@@ -130,12 +130,12 @@ func (c *catalog) ensureStream(ctx context.Context) (jetstream.Stream, error) {
 func catalogStream(ctx context.Context, js jetstream.JetStream, n names, c jetstream.StreamConfig, keepCopies bool) (jetstream.Stream, error) {
 	s, err := js.Stream(ctx, c.Name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		// Without the catalog, the records in the other streams cannot be traced to their logs.
+		// Refuse to create an empty catalog if a stream with records exists, because they could not be traced to their logs.
 		var orphan string
 		if orphan, err = anyStream(ctx, js, n.logSubject(">")); err != nil {
 			return nil, err
 		}
-		s, err = js.Stream(ctx, c.Name) // another process may have just created both streams
+		s, err = js.Stream(ctx, c.Name) // look again: another process may have just created the catalog and that stream
 		if errors.Is(err, jetstream.ErrStreamNotFound) && orphan != "" {
 			return nil, fmt.Errorf("stream %s, which says whose records stream %s holds, is gone: see in the broker's log why, and restore it; or, "+
 				"to begin anew without those records, delete the streams %s-*: %w", c.Name, orphan, n.prefix, backend.ErrUnavailable)
@@ -184,8 +184,8 @@ func (c *catalog) lastSeen(log string) (entry, bool) {
 	return e, ok
 }
 
-// probable is like read, but saves the request if the catalog started out empty: it assumes that an unseen log does not exist. If
-// that guess is wrong, writing the entry fails with errConflict.
+// probable is a cheaper version of read. If the catalog was empty at startup, it reports an uncached log as deleted without
+// asking the broker. If that guess is wrong, writing the entry fails with errConflict.
 func (c *catalog) probable(ctx context.Context, log string) (entry, error) {
 	if _, seen := c.lastSeen(log); c.fresh.Load() && !seen {
 		return entry{Name: log, State: deleted}, nil
@@ -207,7 +207,7 @@ func (c *catalog) liveIn(shard int) (logs []entry) {
 
 // fetch reads the entry of a log from the broker. It returns the same errors as lookup.
 func (c *catalog) fetch(ctx context.Context, log string) (entry, error) {
-	wasLost := c.isLost(log) // check first too: the log may be recreated just after the broker reports it missing
+	wasLost := c.isLost(log) // check before the read too, because a concurrent EnsureLog may clear the flag after the read found nothing
 	e, err := c.read(ctx, log)
 	if err != nil {
 		return entry{}, err
@@ -232,7 +232,7 @@ func (c *catalog) read(ctx context.Context, log string) (entry, error) {
 			if err := c.renew(ctx); err != nil {
 				return entry{}, err
 			}
-			if _, same := c.lastSeen(log); same { // the catalog was not replaced, but may have been purged
+			if _, same := c.lastSeen(log); same { // still the same catalog stream, so the entry may have been purged: write it back
 				if restored, err := c.restore(ctx, before); err != nil {
 					return entry{}, err
 				} else if restored {
@@ -255,7 +255,7 @@ func (c *catalog) read(ctx context.Context, log string) (entry, error) {
 	if err := json.Unmarshal(m.Data, &e); err != nil {
 		return entry{}, fmt.Errorf("catalog entry of log %q: %w", log, err)
 	}
-	e.Name, e.revision = log, m.Sequence // JSON mangles names that are not UTF-8
+	e.Name, e.revision = log, m.Sequence // use the caller's name, because JSON mangles names that are not UTF-8
 	e.complete(c.names)
 	if seen && e.Incarnation != before.Incarnation {
 		if err := c.renew(ctx); err != nil {
@@ -355,8 +355,8 @@ type lease struct {
 	other    overdue
 }
 
-// acquire takes or renews the lease. It returns errConflict if another holder has it. A lost lease stays lost until acquire
-// succeeds again.
+// acquire takes or renews the lease. It returns errConflict if another process has it. After that, held returns false until a
+// later acquire succeeds.
 func (l *lease) acquire(ctx context.Context) error {
 	began := time.Now()
 	r, err := l.c.put(ctx, l.subject, l.holder, l.revision, jetstream.WithMsgTTL(l.ttl))
@@ -377,7 +377,7 @@ func (l *lease) acquire(ctx context.Context) error {
 // held reports whether we are certain to still hold the lease.
 func (l *lease) held() bool { return l.revision != 0 && time.Now().Before(l.until) }
 
-// release gives up the lease. If we do not hold it, release saves what we saw of the current holder, for the next contender.
+// release gives up the lease. If we never got it, release remembers when it should expire, for this process's next attempt.
 func (l *lease) release(ctx context.Context) {
 	if l.revision == 0 {
 		l.c.watched.leave(l.subject, l.other)

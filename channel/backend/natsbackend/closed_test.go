@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// A publisher adds the missing subject of a live log. Here the log is sealed or deleted between the publisher's check and that change.
+// Publish adds a log's subject to the stream if it is missing. That must not reopen a log that is sealed or deleted at that moment.
 func TestAPublisherDoesNotOpenALogThatIsClosedMeanwhile(t *testing.T) {
 	t.Parallel()
 	for state, want := range map[state]error{sealed: backend.ErrSealed, deleting: backend.ErrNotFound} {

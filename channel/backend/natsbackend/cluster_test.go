@@ -53,8 +53,8 @@ func TestALostNodeLosesNoRecord(t *testing.T) {
 	}
 }
 
-// A starting node reports zeros and no cluster info for a consumer whose state it has not loaded. A node being elected reports
-// the deliveries, but not yet which of them are unacked.
+// A node that is starting or being elected wrongly reports that a consumer has no unacked records. The backend must ignore such
+// an answer and ask again.
 func TestTheEmptyAnswerOfANodeThatStartsIsNotBelieved(t *testing.T) {
 	t.Parallel()
 	const records = 20
@@ -66,7 +66,7 @@ func TestTheEmptyAnswerOfANodeThatStartsIsNotBelieved(t *testing.T) {
 	if _, err := b.nc.Subscribe(b.config.api()+".CONSUMER.INFO.*.*", func(m *nats.Msg) {
 		switch asked.Add(1) % 4 {
 		case 1:
-			_ = m.Respond([]byte(`{"name":"starting"}`)) // a starting node often responds before the leader
+			_ = m.Respond([]byte(`{"name":"starting"}`)) // fake the empty answer of a starting node, which often beats the leader's
 		case 3:
 			_ = m.Respond([]byte(`{"name":"elected","cluster":{},"delivered":{"consumer_seq":20,"stream_seq":1000}}`))
 		}
@@ -89,7 +89,7 @@ func inSync(t *testing.T, b *Backend, log string) {
 	stream, _ := subjectOf(t, b, log)
 	for _, name := range []string{stream, b.names.catalogStream()} {
 		await.For(t, "replicas", func() error {
-			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // nobody answers during an election
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // time out early and retry, because nobody answers during an election
 			defer cancel()
 			s, err := b.js.Stream(ctx, name)
 			if err != nil {

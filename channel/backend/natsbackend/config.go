@@ -58,11 +58,12 @@ type Config struct {
 	// MaxBytes limits the total size of all streams, for accounts that require a limit (max_bytes_required). Each stream gets a
 	// fixed share. 0 means unlimited.
 	MaxBytes int64
-	// AccountLimits declares that the account has a storage limit that the user may query ($JS.API.INFO). By default a namespace
-	// may then use no more space than remains free; see Backend.SetQuota. Setting Server has the same effect.
+	// AccountLimits declares that the account has a storage limit that the user may query ($JS.API.INFO). Each namespace's
+	// default quota is then the account's remaining free space; see Backend.SetQuota. Setting Server has the same effect.
 	AccountLimits bool
-	// OwnStore declares that the server is Sidestep's own store. Backend.Room then reserves part of the account's limit for
-	// events in flight, new consumers are announced to the replicas, and streams keep any replicas that the store has added.
+	// OwnStore declares that the NATS server is the one that Sidestep itself deploys. Backend.Room then reserves part of the
+	// storage for events in flight. Also, new consumers are announced to the replicas, and a stream's replica count is never
+	// lowered.
 	OwnStore bool
 	// Memory keeps new streams in memory: their records are lost when the server stops.
 	Memory bool

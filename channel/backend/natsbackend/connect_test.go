@@ -153,8 +153,8 @@ func TestAConnectionRefusedIsUnavailable(t *testing.T) {
 	}
 }
 
-// The object store uses its own connection. Some of its messages look like records, with headers and an ack subject, but they
-// must not be rewritten.
+// The Backend's own connection rewrites incoming records (see wire). A connection from Dial, as the object store uses, must leave
+// its messages unchanged, even if they look like records.
 func TestAnotherConnectionIsNotForRecords(t *testing.T) {
 	t.Parallel()
 	o := server.Options{Authorization: secret}

@@ -20,7 +20,7 @@ func TestAStreamTakesMoreConsumersThanTheServersDefault(t *testing.T) {
 	for _, g := range groups {
 		wantReceived(t, subscribe(t, b, log, g, backend.Options{}), "1")
 	}
-	makeLogInShard(t, b, shardOf(log)) // rewrites the stream's configuration
+	makeLogInShard(t, b, shardOf(log)) // adding a log rewrites the stream's configuration, which must keep the raised limit
 	stream, err := b.js.Stream(ctxOf(t), b.names.shardStream(shardOf(log)))
 	if err != nil {
 		t.Fatal(err)

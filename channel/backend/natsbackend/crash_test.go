@@ -33,7 +33,7 @@ func TestALogWithoutItsSubjectDoesNotRefusePublishes(t *testing.T) {
 func TestALogWithoutItsSubjectDoesNotRefuseGroups(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})
-	for _, also := range []bool{false, true} { // whether the stream is missing too
+	for _, also := range []bool{false, true} { // true: first create the stream, by putting another log in it
 		log := halfMade(t, b)
 		if also {
 			makeLogInShard(t, b, shardOf(log))

@@ -318,7 +318,7 @@ func TestAClientCertificateIsAskedForAndRotated(t *testing.T) {
 	s := start(t, o)
 	p := brokertest.StartProxy(t, s.Addr().String())
 	c := Config{URL: "tls://" + p.Address(), CAFile: ours.file}
-	// With TLS 1.3 the server rejects the client after the handshake, so the client may see either an alert or a closed connection.
+	// Expect only a generic error: with TLS 1.3, a rejected client may see either an alert or a closed connection.
 	refused(t, c, "unavailable")
 	c.CertFile, c.KeyFile = theirs.client(t)
 	refused(t, c, "unavailable")
@@ -399,8 +399,7 @@ func TestPersistEndsWithItsContext(t *testing.T) {
 	wantError(t, "Connect", err, backend.ErrUnavailable)
 }
 
-// The server ends the connection with an error after which the client library
-// would give up.
+// The Backend must reconnect even after a server error that the client library normally treats as fatal.
 func TestAnErrorOfTheServerDoesNotEndTheBackend(t *testing.T) {
 	t.Parallel()
 	o := &server.Options{MaxPayload: 1 << 20}

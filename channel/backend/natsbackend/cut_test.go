@@ -81,7 +81,7 @@ func TestAcksWhileCutOffAreNotForgotten(t *testing.T) {
 	}
 }
 
-// Pull requests sent before a disconnect may still be open on the broker, in addition to those sent after it.
+// Reconnecting must not let a subscription exceed its window, although its old pull requests may still be open on the broker.
 func TestACutDoesNotHaveAMemberHoldMoreThanItsWindow(t *testing.T) {
 	t.Parallel()
 	const window, cuts, records = 4, 3, 40
@@ -101,7 +101,7 @@ func TestACutDoesNotHaveAMemberHoldMoreThanItsWindow(t *testing.T) {
 		if err := b.nc.FlushWithContext(ctxOf(t)); err != nil {
 			t.Fatal(err)
 		}
-		// The broker processes acks and pull requests concurrently, so it may briefly count both an acked record and its replacement.
+		// Poll, because the broker may briefly count both an acked record and the next delivery as unacked.
 		await.For(t, "window", func() error {
 			i, err := other.consumerInfo(ctxOf(t), sub.entry.shard, sub.consumer)
 			if err == nil && i.NumAckPending > window {
@@ -113,7 +113,7 @@ func TestACutDoesNotHaveAMemberHoldMoreThanItsWindow(t *testing.T) {
 	}
 }
 
-// The leader is disconnected while records are flowing, and the follower takes over.
+// An ordered log's active subscriber is disconnected mid-stream. The one that takes over must continue in order.
 func TestACutLeaderDoesNotBreakTheOrder(t *testing.T) {
 	t.Parallel()
 	const records = 60

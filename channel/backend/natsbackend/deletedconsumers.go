@@ -25,7 +25,7 @@ import (
 // deletions is the subject on which the broker announces deleted consumers.
 const deletions = "$JS.EVENT.ADVISORY.CONSUMER.DELETED.*.*"
 
-// knownConsumers maps the consumers that this process has seen to their groups, as a consumer's name is a hash.
+// knownConsumers maps the consumers that this process has seen to their groups. Consumer names are hashes, so they cannot be parsed.
 type knownConsumers struct {
 	anyDoubt atomic.Bool // whether doubted is non-empty; lets Publish skip the lock
 	// strangers counts the deletions of consumers that this process has not seen. Writes require mu.
@@ -39,12 +39,12 @@ type knownConsumers struct {
 type knownConsumer struct {
 	name, group string
 	log         entry
-	doubts      int  // times flagged as possibly deleted, so that a stale check cannot clear a newer flag
+	doubts      int  // counts reports that it may be deleted, so that trust can detect one that arrived during a check
 	lost        bool // the loss has already been logged
 }
 
-// sawConsumer records that a group's consumer exists. The caller passes the value that knownConsumers.strangers had before it
-// queried the server. If the counter has changed since, this consumer may already be deleted, and is flagged for a check.
+// sawConsumer records that a group's consumer exists. strangers is the count of deletions of unknown consumers, read before the
+// caller queried the server. If the count has grown, this consumer may be among them, so it is flagged for another check.
 func (b *Backend) sawConsumer(e *entry, name, group string, strangers uint64) {
 	if b.config.Server != nil {
 		return
@@ -71,7 +71,8 @@ func (k *knownConsumers) knows(name string) bool {
 	return k.all[name] != nil
 }
 
-// doubt flags a consumer as possibly deleted, so that Publish checks it first. It reports whether the consumer is newly lost.
+// doubt flags a consumer as possibly deleted, so that Publish checks it first. Pass lost if the deletion is certain. The result
+// is true only for the first such call, so that the loss is logged once.
 func (k *knownConsumers) doubt(name string, lost bool) (news bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -118,7 +119,8 @@ func (k *knownConsumers) inDoubt(selected func(*knownConsumer) bool) (copies []k
 	return copies
 }
 
-// watchDeletions subscribes to consumer deletion advisories. If the user lacks permission, only members and Lag notice a deletion.
+// watchDeletions subscribes to the server's notices of deleted consumers. Without permission for that, a deletion is noticed only
+// by a subscription or by Lag.
 func (b *Backend) watchDeletions() error {
 	if b.config.Server != nil {
 		return nil
@@ -131,7 +133,7 @@ func (b *Backend) watchDeletions() error {
 		}
 		_, stream := cutLast(rest)
 		for i := range b.shards {
-			if stream == (names{prefix: b.config.Prefix}).shardStream(i) { // b.names may still be being initialized
+			if stream == (names{prefix: b.config.Prefix}).shardStream(i) { // avoid b.names, which connect may still be writing
 				b.shards[i].anchorable.Store(0)
 			}
 		}
@@ -139,8 +141,8 @@ func (b *Backend) watchDeletions() error {
 	return err
 }
 
-// checkConsumers returns ErrLost if one of the log's consumers is lost. For a side log it recreates the consumer instead, because
-// the log's name identifies the group.
+// checkConsumers returns ErrLost if one of the log's consumers was deleted externally. A side log's consumer is recreated
+// instead, which is possible because the log's name contains the group's.
 func (b *Backend) checkConsumers(ctx context.Context, log backend.Incarnation) error {
 	if !b.consumers.anyDoubt.Load() {
 		return nil
@@ -166,7 +168,7 @@ func (b *Backend) resolveDoubt(ctx context.Context, c *knownConsumer) error {
 	if err != nil {
 		return err
 	}
-	if err := b.awaitBegin(ctx, c.log.shard, c.name); err != nil { // another process may still be creating the consumer
+	if err := b.awaitBegin(ctx, c.log.shard, c.name); err != nil { // wait until it has started: another process may be recreating it
 		return adminError("wait for consumer", err)
 	}
 	b.consumers.trust(c)
@@ -175,7 +177,7 @@ func (b *Backend) resolveDoubt(ctx context.Context, c *knownConsumer) error {
 
 // groupInfo is like consumerInfo, but returns ErrLost if the consumer is missing although its group and log were not deleted.
 func (b *Backend) groupInfo(ctx context.Context, e *entry, name, group string) (*jetstream.ConsumerInfo, error) {
-	known := b.consumers.knows(name) // check first, so that a consumer created concurrently is not logged as lost
+	known := b.consumers.knows(name) // read before the query, so that a consumer that is just being created is not logged as lost
 	strangers := b.consumers.strangers.Load()
 	info, err := b.consumerInfo(ctx, e.shard, name)
 	if err == nil {
@@ -216,13 +218,13 @@ func (b *Backend) noteDeletion(ctx context.Context, name string) error {
 		return nil
 	}
 	_, err := b.catalog.put(ctx, b.names.deletionNote(name), nil, 0, jetstream.WithMsgTTL(forgetAfter))
-	if errors.Is(err, errConflict) || errors.Is(err, backend.ErrFull) { // deleting must work even when the broker is full
+	if errors.Is(err, errConflict) || errors.Is(err, backend.ErrFull) { // ignore ErrFull too: deleting must work on a full broker
 		return nil
 	}
 	return err
 }
 
-// dropDeletionNote removes the catalog note left by noteDeletion, if any. It is called before a consumer is created.
+// dropDeletionNote removes the catalog's record that a consumer was deleted on purpose. It is called before a consumer is created.
 func (b *Backend) dropDeletionNote(ctx context.Context, name string) error {
 	if b.config.Server != nil {
 		return nil

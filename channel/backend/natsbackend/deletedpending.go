@@ -8,31 +8,31 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// If a record is deleted and its ack is lost in an election, nats-server 2.11 counts it as pending forever, which blocks the
-// leader of an ordered log. The server does not report which sequences are pending. A leader that has waited too long therefore
-// acks every delivered sequence that holds no record of its log.
+// If a record is deleted and its ack is lost in an election, nats-server 2.11 counts it as pending forever. The subscriber of an
+// ordered log would wait for its redelivery forever. The server does not say which sequences are pending, so after a timeout the
+// subscriber acks every delivered sequence at which its log has no record.
 
-// maxBlindAcks limits the acks sent by one call to advance, because a log's records may be far apart in the stream.
+// maxBlindAcks limits the acks per call of advance. It acks every sequence between two records of a log, and there may be many.
 const maxBlindAcks = 16 << 10
 
-// deletedSearch walks a consumer's sequences from its ack floor to its last delivery.
+// deletedSearch finds and acks deleted records that a consumer still counts as pending. It scans from the ack floor upwards.
 type deletedSearch struct {
 	m     *member
-	since time.Time // when the recovery began, or the last walk ended
-	done  uint64    // the sequence that the walk has reached
+	since time.Time // when the wait for redeliveries began, or the last scan ended
+	done  uint64    // the sequence that the scan has reached
 }
 
-// advance continues the search for a short time, acking sequences without a record. It waits until a redelivery is overdue.
+// advance scans for a short time, and acks the sequences that hold no record of the log. It does nothing for the first 1.5*AckWait.
 func (d *deletedSearch) advance(ctx context.Context, c *jetstream.ConsumerInfo) {
 	m := d.m
 	if !m.b.config.trims() || time.Since(d.since) < 3*m.b.config.AckWait/2 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, recoverPull) // The caller has a lease to renew.
+	ctx, cancel := context.WithTimeout(ctx, recoverPull) // return soon, because the caller must renew its lease
 	defer cancel()
 	s := &m.b.shards[m.entry.shard]
 	stream, err := s.info(ctx, m.entry.subject)
-	if err != nil || stream.Config.Retention != jetstream.LimitsPolicy { // With interest retention an ack could delete another log's record.
+	if err != nil || stream.Config.Retention != jetstream.LimitsPolicy { // give up: with interest retention, our acks could delete other logs' records
 		return
 	}
 	last, acks := min(c.Delivered.Stream, stream.State.LastSeq), 0

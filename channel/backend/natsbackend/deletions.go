@@ -25,13 +25,13 @@ type recordID struct {
 	stored   int64 // Unix nanoseconds
 }
 
-// deletionQueue holds a member's acked records that have not been deleted yet. It is guarded by member.mu.
+// deletionQueue holds a subscription's acked records that have not been deleted yet. It is guarded by member.mu.
 type deletionQueue struct {
 	records []*holding
 	done    chan struct{} // non-nil while deleteQueued is running
 }
 
-// queueDeletion queues a record to be deleted and then acked. After a failure, tend retries it. m.mu must be held.
+// queueDeletion queues a record to be deleted and then acked. The periodic member.tend retries failures. m.mu must be held.
 func (m *member) queueDeletion(h *holding) {
 	q := m.deletions
 	if !h.acked {
@@ -105,8 +105,8 @@ func (s *shard) deleteRecords(ctx context.Context, records []recordID) error {
 	return nil
 }
 
-// sequencesOf returns the records' sequences, omitting any that the stream may have reused. Once a record is verified, records
-// stored up to a second earlier need no check, because no cluster can lose records and recover that quickly.
+// sequencesOf returns the sequences that still hold the given records, because a stream that lost data reuses sequences. To save
+// requests, it trusts records up to a second older than a verified one: no cluster loses data and recovers that quickly.
 func (s *shard) sequencesOf(ctx context.Context, oldestFirst []recordID) (sequences []uint64, err error) {
 	var found recordID
 	for _, r := range slices.Backward(oldestFirst) {
@@ -125,7 +125,7 @@ func (s *shard) sequencesOf(ctx context.Context, oldestFirst []recordID) (sequen
 	return sequences, nil
 }
 
-// deleteSequences sends all its requests before it waits for their answers, so that they share entries of the Raft log.
+// deleteSequences deletes the given messages. It sends all requests before awaiting any, so that the cluster can batch them.
 func (s *shard) deleteSequences(ctx context.Context, sequences []uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout/2)
 	defer cancel()

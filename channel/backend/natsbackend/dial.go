@@ -76,7 +76,7 @@ const stuckAfter = 5 * time.Second
 // timeout returns the time limit of the next attempt.
 func (d *dialer) timeout() time.Duration {
 	if d.conn.Load() == nil {
-		return d.config.RequestTimeout // the first connect has only one attempt
+		return d.config.RequestTimeout // allow the full timeout, because the library does not retry the initial connect
 	}
 	return sleep.Doubled(firstAttempt, d.mute, d.config.RequestTimeout)
 }
@@ -161,7 +161,7 @@ func (d *dialer) greet(ctx context.Context, conn net.Conn, address string, wante
 			return nil, err
 		}
 		return &wire{Conn: secured, records: d.records, ready: info}, nil
-	case wanted && d.config.Plain != nil: // if Plain is nil, the library rejects the connection itself
+	case wanted && d.config.Plain != nil: // fail, so that Dial can ask Plain whether to fall back to plain text
 		return nil, fmt.Errorf("%w with server %s: it does not offer it", errNotSecured, address)
 	}
 	return plain, nil

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// A restarting server may accept a connection and then never respond on it.
+// A restarting server may accept a connection and never respond. The client must soon give up on it and dial again.
 func TestAConnectionThatNobodyAnswersIsGivenUpSoon(t *testing.T) {
 	t.Parallel()
 	to := strings.TrimPrefix(startListening(t, server.Options{}), "nats://")
@@ -68,7 +68,7 @@ func TestAConnectionThatNobodyAnswersIsGivenUpSoon(t *testing.T) {
 		if took := time.Since(began); took > 5*time.Second {
 			t.Errorf("it is back after %v", took)
 		}
-		await.For(t, "publish", func() error { // the Backend learns of the reconnect just after the client library
+		await.For(t, "publish", func() error { // retry, because the Backend learns of the reconnect slightly after the client library
 			return b.Publish(ctxOf(t), log, &backend.Record{Data: []byte("through")})
 		})
 	}

@@ -8,10 +8,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// diskInterval is how often free space is measured. The reserve allows for what can be written in one interval.
+// diskInterval is how often free space is measured. disk.reserve must absorb what is written between two measurements.
 const diskInterval = 250 * time.Millisecond
 
-// maxReserve is the space reserved for events already in a flow. A small disk reserves a tenth of its size instead.
+// maxReserve is the disk space, in bytes, kept free so that accepted events can finish. A small disk reserves a tenth of its size.
 const maxReserve = 64 << 20
 
 // disk tracks the free space of an embedded server. After one failed write the server accepts nothing until it is restarted, so

@@ -16,7 +16,7 @@ const elections = "$JS.EVENT.ADVISORY.CONSUMER.LEADER_ELECTED.*.*"
 // watchElections subscribes to leader election advisories. If the user lacks permission, recovery from an election is just slower.
 func (b *Backend) watchElections() error {
 	if b.config.Server != nil {
-		return nil // there is one server, and no election
+		return nil // an embedded server is not clustered, so it has no elections
 	}
 	_, err := b.nc.Subscribe(elections, b.elected)
 	return err

@@ -62,8 +62,8 @@ func (c *catalog) renew(ctx context.Context) error {
 	return nil
 }
 
-// foundedAt identifies a replicated catalog by the time at which its number of streams was stored. The stream's creation time
-// is not enough: if two processes create it at once, the nodes of a cluster can report different times.
+// foundedAt returns when the stream count was written to a replicated catalog. A change shows that the catalog was recreated. The
+// stream's creation time cannot show that: if two processes create it at once, the cluster's nodes may report different times.
 func (c *catalog) foundedAt(ctx context.Context) (time.Time, error) {
 	if c.replicas <= 1 {
 		return time.Time{}, nil
@@ -80,7 +80,7 @@ func (c *catalog) foundedAt(ctx context.Context) (time.Time, error) {
 	return m.Time, nil
 }
 
-// isElecting returns an error while a cluster without a catalog may still be electing the catalog's leader.
+// isElecting returns an error if the catalog has been missing for less than electionTime: the cluster may just be electing a leader.
 func (c *catalog) isElecting(ctx context.Context) error {
 	if c.js.Conn().ConnectedClusterName() == "" {
 		return nil
@@ -100,7 +100,7 @@ func (c *catalog) isElecting(ctx context.Context) error {
 	return nil
 }
 
-// emptied is called when the catalog was replaced, with the number of lost logs.
+// emptied ends all subscriptions with ErrLost after the server has lost its data. logs is the number of logs that were lost.
 func (b *Backend) emptied(logs int) {
 	subscriptions := 0
 	b.eachMember(func(m *member) {
@@ -115,7 +115,7 @@ func (b *Backend) emptied(logs int) {
 		"logs", logs, "subscriptions", subscriptions)
 }
 
-// lose marks a log as lost. It is called when the log's catalog entry has vanished; a regular deletion would have left one.
+// lose marks a log as lost because its catalog entry has vanished. DeleteLog, in contrast, leaves an entry in the state deleted.
 func (c *catalog) lose(log string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -112,7 +112,7 @@ func TestAServerEmptiedDuringSubscribeHasLostTheLog(t *testing.T) {
 	wantError(t, "subscribe", err, backend.ErrLost)
 }
 
-// afterRead runs a function when the catalog has answered, before the caller sees the answer.
+// afterRead wraps the catalog's stream to call run after a read, before the result is returned.
 type afterRead struct {
 	jetstream.Stream
 	run func(ctx context.Context)
@@ -141,7 +141,7 @@ func TestALostLogThatIsBeingMadeAnewIsNotTakenForDeleted(t *testing.T) {
 	wantError(t, "subscribe", err, backend.ErrLost)
 }
 
-// The client library blocks all publishers during a Write.
+// A Write to a hung server must time out, because the client library blocks all publishers until it returns.
 func TestAServerThatTakesNothingHoldsUpNobodyForLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()
@@ -166,7 +166,7 @@ func TestAServerThatTakesNothingHoldsUpNobodyForLong(t *testing.T) {
 	})
 }
 
-// While the client library connects, it blocks all publishers for up to RequestTimeout.
+// While disconnected, a publish must fail at once. In the client library it could block for RequestTimeout during a reconnect.
 func TestNobodyWaitsForAConnectionThatIsBeingMade(t *testing.T) {
 	p := &publisher{waiting: make(map[uint64]*pending)} // a publisher that has no connection
 	p.fail(backend.ErrUnavailable, false)

@@ -107,7 +107,7 @@ func hasCode(err error, code int) bool {
 // contextError returns the error for a call that ctx interrupted, and whose outcome is therefore unknown.
 func contextError(ctx context.Context) error {
 	err := ctx.Err()
-	if cause := context.Cause(ctx); cause != err { // errors.Is would hide a custom cause that wraps err
+	if cause := context.Cause(ctx); cause != err { // add a custom cause; errors.Is would miss one that wraps err
 		err = errors.Join(err, cause)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {

@@ -15,16 +15,18 @@ import (
 // a log missing or empty that has records by now. A fenced read rules that out: it first writes a message, which takes a quorum,
 // and accepts only an answer that includes this message.
 
-// stepDownPause gives a deposed leader time to step down before a doubtful read is repeated.
+// stepDownPause is the delay before a possibly stale read is repeated. It lets a former leader notice that it was replaced.
 const stepDownPause = time.Second
 
-// needsFence selects the side logs in which events wait for their key. If one is wrongly taken for empty, newer events overtake.
+// needsFence reports whether a claim that the log is empty must be verified with a quorum. That applies to replicated, ordered
+// retry logs: if one were wrongly taken for empty, newer events would overtake those that wait in it.
 func (b *Backend) needsFence(log string) bool {
 	_, _, purpose, _ := backend.ParseSideLog(log)
 	return b.config.Replicas > 1 && b.catalog.supportsTTL.Load() && strings.HasPrefix(purpose, "retry") && strings.HasSuffix(purpose, backend.OrderedSuffix)
 }
 
-// isProvenEmpty reports whether a fenced read shows that a log has no records, or does not exist.
+// isProvenEmpty reports whether a log is certainly empty or missing. To rule out a stale answer, it first writes a message to the
+// stream, and accepts only an answer that includes it.
 func (b *Backend) isProvenEmpty(ctx context.Context, log string) bool {
 	stream, fence, subject := b.names.catalogStream(), b.names.lease("fence"), b.names.logEntry(log)
 	if e, exists := b.catalog.lastSeen(log); exists {

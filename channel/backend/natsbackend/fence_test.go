@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// deposedLeader answers the first read of a subject as a node does that was frozen before the subject was written.
+// deposedLeader simulates a former leader with stale data: its first read of subject finds no message.
 type deposedLeader struct {
 	jetstream.Stream
 	subject  string

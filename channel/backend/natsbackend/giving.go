@@ -19,11 +19,11 @@ import (
 //
 // The record is sent to <prefix>.to.<connection>.<member>.<incarnation of the log>.
 
-// giving is a connection's state for receiving records from other members.
+// giving is a connection's state for receiving records that other subscribers forward with Give.
 type giving struct {
 	once sync.Once
-	name string      // identifies this connection in member addresses
-	open atomic.Bool // the probe sent to our own subject has arrived
+	name string      // identifies this connection in its subscriptions' addresses
+	open atomic.Bool // forwarding works: a test message that we sent to ourselves has arrived
 
 	mu      sync.Mutex // guards the fields below
 	last    uint64
@@ -88,7 +88,7 @@ func (g *giving) remove(address string) {
 // Give implements backend.Giver.
 func (m *member) Give(d *backend.Delivery, address string) bool {
 	h, ok := d.Token.(*holding)
-	// Check the incarnation, because a record moved from another broker carries the address of a member on that broker.
+	// The address must end in this log's incarnation. A record moved here from another broker carries an address that is invalid here.
 	if !ok || h.m != m || !isAddress(address) || !strings.HasSuffix(address, "."+string(m.entry.Incarnation)) {
 		return false
 	}
@@ -114,7 +114,7 @@ func isAddress(s string) bool {
 	})
 }
 
-// given handles a record that another member has sent.
+// given passes a forwarded record to the subscription that it is addressed to, or nacks it if that fails.
 func (b *Backend) given(msg *nats.Msg) {
 	if len(msg.Data) == 0 {
 		b.giving.open.Store(true)

@@ -62,7 +62,7 @@ func TestWhatIsPublishedWhileAGroupIsMadeIsKept(t *testing.T) {
 	working.Wait()
 	for i := range logs {
 		name := fmt.Sprintf("ns/log-%d", i)
-		await.For(t, name, func() error { // the server's count lags slightly behind a publish
+		await.For(t, name, func() error { // poll, because the server's count lags slightly behind a publish
 			lag, err := finder.Lag(ctxOf(t), name, "g")
 			if err == nil && lag.Records != records {
 				err = fmt.Errorf("it has %d records, want %d", lag.Records, records)

@@ -21,7 +21,7 @@ func TestEmbedded(t *testing.T) {
 	backendtest.Run(t, embedded(false))
 }
 
-// TestLateGroups runs the conformance suite with consumers that are created for a log's first record.
+// TestLateGroups runs the conformance suite with Config.LateGroups, which delays creating consumers until a log's first record.
 func TestLateGroups(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs the whole suite once more")
@@ -29,7 +29,7 @@ func TestLateGroups(t *testing.T) {
 	backendtest.Run(t, embedded(true))
 }
 
-// TestQuietLogs runs the conformance suite with quiet logs, whose subjects are added for their first record.
+// TestQuietLogs runs the conformance suite with Log.Quiet, which delays adding a log's subject until its first record.
 func TestQuietLogs(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs the whole suite once more")

@@ -54,7 +54,7 @@ func hold(url string) error {
 	}
 }
 
-// holder is a child process that runs hold.
+// holder is a child process that subscribes to a log, and prints and acks its records.
 type holder struct {
 	cmd   *exec.Cmd
 	stdin io.Closer

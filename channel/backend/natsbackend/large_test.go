@@ -80,7 +80,7 @@ func TestLargeRecordsDoNotStarveAnySubscription(t *testing.T) {
 	})
 }
 
-// More subscriptions have a large record waiting than there are slots for large records, and none of them calls Receive.
+// Only largeAtOnce large records are fetched at a time. Subscriptions that never call Receive must not use up those slots.
 func TestStalledSubscriptionsDoNotKeepThePlacesForLargeRecords(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})
@@ -139,7 +139,7 @@ func TestCancelledReceivesDoNotKeepThePlacesForLargeRecords(t *testing.T) {
 	}
 }
 
-// Receive is not called for longer than AckWait.
+// A subscription keeps its fetched records even if Receive is not called for longer than AckWait.
 func TestAStalledReceiveDoesNotGiveRecordsToOthers(t *testing.T) {
 	t.Parallel()
 	const records = 10

@@ -20,10 +20,10 @@ import (
 // We therefore publish an anchor (a dummy message) after each burst of records, so that only the anchor can be lost. If a process
 // dies before publishing the anchor, the next process to connect publishes it.
 
-// abandoned is how old a stream's last message must be before we assume that its publisher will not add an anchor.
+// abandoned is the age at which a record at the end of a stream shows that its publisher died before appending a dummy message.
 const abandoned = 10 * time.Second
 
-// secureLastMessages makes sure that each non-empty stream ends with an anchor message and not with a record.
+// secureLastMessages appends a dummy message (anchor) to each non-empty stream, because a server bug can lose the last message.
 func (b *Backend) secureLastMessages() {
 	for i := range b.names.streams {
 		if err := b.shards[i].secureLastMessage(b.ctx); err != nil {
@@ -48,7 +48,7 @@ func (s *shard) secureLastMessage(ctx context.Context) error {
 		return err
 	}
 	if s.outdated(stream) {
-		if err := s.add(ctx, s.b.names.anchorSubject(s.number)); err != nil { // any subject change also updates the stream's settings
+		if err := s.add(ctx, s.b.names.anchorSubject(s.number)); err != nil { // re-add a subject, only to trigger an update of the stream's settings
 			return err
 		}
 	}
@@ -57,14 +57,15 @@ func (s *shard) secureLastMessage(ctx context.Context) error {
 		return nil
 	}
 	s.touch()
-	// An embedded server needs no copy, because its files are repaired before it starts. Servers too old for TTLs lack the bug.
+	// Republish the last message only if the server might lose it. An embedded server's files are repaired before it starts, and
+	// servers too old for TTLs do not have that bug.
 	if c.Server != nil || c.Memory || !s.b.catalog.supportsTTL.Load() || time.Since(state.LastTime) < abandoned {
 		return nil
 	}
 	return s.copyLastMessage(ctx, stream, state.LastSeq)
 }
 
-// copyLastMessage republishes the stream's last message if it is a record, because it may already have a false tombstone.
+// copyLastMessage republishes the stream's last message if it is a record: the server may have wrongly marked it as deleted on disk.
 func (s *shard) copyLastMessage(ctx context.Context, stream jetstream.Stream, sequence uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout)
 	defer cancel()
@@ -78,7 +79,7 @@ func (s *shard) copyLastMessage(ctx context.Context, stream jetstream.Stream, se
 	if !strings.HasPrefix(m.Subject, s.b.names.logSubject("")) {
 		return nil
 	}
-	if i := stream.CachedInfo(); i.Config.Retention == jetstream.LimitsPolicy { // the record may be acked but not yet purged
+	if i := stream.CachedInfo(); i.Config.Retention == jetstream.LimitsPolicy { // acked records linger here, so skip the copy if all groups have acked
 		consumers, err := s.allConsumers(ctx, i.State.Consumers)
 		if err != nil || lowestFloor(readersOf(m.Subject, consumers), sequence) == sequence {
 			return err
@@ -89,7 +90,7 @@ func (s *shard) copyLastMessage(ctx context.Context, stream jetstream.Stream, se
 	id := jetstream.WithMsgID(fmt.Sprintf("copy of %d", sequence))
 	_, err = s.b.js.PublishMsg(ctx, &nats.Msg{Subject: m.Subject, Header: m.Header, Data: m.Data}, id)
 	if errors.Is(err, jetstream.ErrNoStreamResponse) {
-		return nil // the log is sealed, and is being emptied
+		return nil // the log is sealed and being drained, so it cannot take the copy
 	}
 	if err == nil {
 		s.b.config.Logger.Info("copied a stream's last record, which its server may lose: its groups may get it twice",

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// abandon leaves a record as the last message of its stream, as if its publisher had died before adding an anchor.
+// abandon leaves a record at the end of its stream, as if its publisher had died before appending the usual dummy message (anchor).
 func abandon(t *testing.T, b *Backend, log string) (sequence uint64) {
 	t.Helper()
 	_, subject := subjectOf(t, b, log)
@@ -62,7 +62,8 @@ func TestARecordThatWasLastForLongIsCopied(t *testing.T) {
 	var b *Backend
 	var log string
 	var last uint64
-	// Retry the setup if the startup anchor lands after the record, as it can on a slow machine. The record would then need no copy.
+	// The record must be the stream's last message. Repeat the setup if the dummy message from startup lands after it on a slow
+	// machine.
 	for tries := 0; tries == 0 || tries < 4 && endsAfter(t, b, log, last)() == nil; tries++ {
 		c = Config{URL: "nats://" + brokertest.Start(t).Address}
 		b = connectTo(t, c)

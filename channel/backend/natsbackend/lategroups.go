@@ -42,7 +42,7 @@ type lateLog struct {
 
 type lateGroup struct {
 	name    string
-	members []*member // members waiting for the consumer to be created
+	members []*member // subscriptions waiting for the consumer to be created
 }
 
 func newLateLogs() *lateLogs {
@@ -66,8 +66,8 @@ func (l *lateLogs) note(log backend.Incarnation, quiet bool) {
 	l.logs[log].quiet = quiet
 }
 
-// isQuiet reports whether a log is expected to get few records. A nil receiver returns true, because without Config.LateGroups
-// only quiet logs get their subject lazily.
+// isQuiet reports whether a log is expected to get few records (Log.Quiet). l is nil without Config.LateGroups. The result is
+// then true, because in that mode only quiet logs have their subject added lazily.
 func (l *lateLogs) isQuiet(log backend.Incarnation) bool {
 	if l == nil {
 		return true
@@ -136,7 +136,7 @@ func (l *lateLogs) add(e entry, consumer, group string) {
 // seal records that a log no longer accepts records. It does nothing on a nil receiver.
 func (l *lateLogs) seal(log backend.Incarnation) { l.setSealed(log, true) }
 
-// unseal undoes seal, when a fence is lifted.
+// unseal records that a log accepts records again.
 func (l *lateLogs) unseal(log backend.Incarnation) { l.setSealed(log, false) }
 
 func (l *lateLogs) setSealed(log backend.Incarnation, sealed bool) {
@@ -235,7 +235,7 @@ func (l *lateLogs) await(m *member) bool {
 	return g != nil
 }
 
-// leave removes an ending member from its group's list of waiting members.
+// leave removes a closing subscription from the list of those that wait for their consumer to be created.
 func (l *lateLogs) leave(m *member) {
 	if l == nil {
 		return
@@ -247,7 +247,7 @@ func (l *lateLogs) leave(m *member) {
 	}
 }
 
-// membersOf returns a connection's members that wait for a consumer.
+// membersOf returns b's subscriptions that are waiting for their consumer to be created.
 func (l *lateLogs) membersOf(b *Backend) (waiting []*member) {
 	if l == nil {
 		return nil
@@ -266,8 +266,8 @@ func (l *lateLogs) membersOf(b *Backend) (waiting []*member) {
 	return waiting
 }
 
-// entryOf returns the entry of a log. With late groups it uses the cache, as only this process
-// changes an embedded server's entries.
+// entryOf returns a log's catalog entry. With Config.LateGroups it trusts the cache, because the server is then embedded and no
+// other process can change the entry.
 func (b *Backend) entryOf(ctx context.Context, log string) (entry, error) {
 	if e, known := b.liveEntry(log); known {
 		return e, nil
@@ -366,7 +366,7 @@ func (m *member) joinLate() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.err != nil {
-		return nil // the member ended while it was waiting
+		return nil // the subscription was closed while it waited for its consumer
 	}
 	m.inbox, m.unproven = m.b.nc.NewInbox()+".", time.Now()
 	if err := m.b.join(m); err != nil {

@@ -152,8 +152,8 @@ func subjectsTaken(t *testing.T, b *Backend) map[string]bool {
 	return subjects
 }
 
-// Unused logs have no subject, so they cost the server nothing. A log's first record may also add the subjects of other logs,
-// which must not cause records to be lost.
+// A log's subject is added to its stream only with the first record, so that unused logs cost nothing. Other logs' subjects may
+// be added in the same update, and those logs must not lose records either.
 func TestALogGetsItsSubjectWithTheFirstRecord(t *testing.T) {
 	t.Parallel()
 	const logs, used = 60, 20
@@ -200,8 +200,8 @@ func TestALogGetsItsSubjectWithTheFirstRecord(t *testing.T) {
 	}
 }
 
-// The server compares each stream's subjects with those of all other streams. If quiet logs had subjects, each one would slow
-// down the first record of every other log. The number of requests per log must not grow with the number of logs either.
+// Publishing a log's first record must not take more work as the number of unused (Quiet) logs grows. They must have no subjects,
+// because the server compares each stream's subjects with those of all other streams.
 func TestFirstRecordsCostNoMoreAmongManyQuietLogs(t *testing.T) {
 	t.Parallel()
 	var perLog [2]float64

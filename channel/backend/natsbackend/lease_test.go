@@ -60,8 +60,8 @@ func TestALateRenewalDoesNotLeaveReceiveWaiting(t *testing.T) {
 	}
 }
 
-// A leads and holds r0. B takes over, acks r0, and is disconnected while holding later records. When A leads again, it must not
-// count its stale copy of r0 as one of B's unacked records.
+// Subscriber A receives r0 and loses the lease. B takes over, acks r0, and is cut off with later records unacked. When A gets the
+// lease back, it must wait until all those are redelivered, and not count its old copy of r0 as one of them.
 func TestARecordOfALostLeaseDoesNotStandForOneThatIsMissing(t *testing.T) {
 	t.Parallel()
 	c := brokertest.Start(t)
@@ -117,7 +117,7 @@ func takeLease(t testing.TB, b *Backend, from, to *member) {
 		if to.order.leads() {
 			return nil
 		}
-		// Delete the lease only if the old leader holds it. The new leader may have just acquired it, and could lose it again.
+		// Delete the lease only while "from" holds it. Otherwise we might delete the lease that "to" has just acquired.
 		subject := b.names.lease(from.consumer)
 		last, err := b.catalog.stream.GetLastMsgForSubject(ctxOf(t), subject)
 		if err == nil && bytes.Equal(last.Data, from.order.lease.holder) {
@@ -167,10 +167,10 @@ func TestAPausedHolderDoesNotDeliverOnceItsLeaseIsOver(t *testing.T) {
 	await.For(t, "records", settled(t, b, log, "g"))
 }
 
-// A suspended holder's pull requests stay open on the broker. Unless they expire, the broker keeps sending redeliveries to them.
+// A suspended subscriber's pull requests must expire with its lease, or the broker would keep sending records to it.
 func TestWhatAPausedHolderHasAskedForDoesNotOutliveItsLease(t *testing.T) {
 	t.Parallel()
-	const before = 18 // leaves two pull requests open, for far more records than remain
+	const before = 18 // after this many records, the child process has two pull requests open, for far more records than remain
 	c := brokertest.Start(t)
 	b := connectTo(t, Config{URL: "nats://" + c.Address})
 	log := makeLog(t, b, true, "g")

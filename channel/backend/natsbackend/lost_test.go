@@ -51,7 +51,7 @@ func TestAStreamThatIsGoneIsNotMadeAgain(t *testing.T) {
 	publish(t, b, makeLogInShard(t, b, shard), "to the stream made again")
 }
 
-// Without the catalog, stored records cannot be matched to their logs.
+// If only the catalog is gone, Connect must fail. With a new, empty catalog, stored records could not be matched to their logs.
 func TestACatalogThatIsGoneIsNotMadeAgain(t *testing.T) {
 	t.Parallel()
 	c := Config{URL: "nats://" + brokertest.Start(t).Address}
@@ -70,8 +70,8 @@ func TestACatalogThatIsGoneIsNotMadeAgain(t *testing.T) {
 	}
 }
 
-// Processes that start together create the same streams. One may find no stream, and then find the catalog note that another has
-// just written for it. It must not conclude that the stream was lost.
+// A process may find a stream missing, and then read in the catalog that it was created, because another process did so in
+// between. It must not conclude that the stream was lost.
 func TestAStreamThatIsBeingMadeIsNotTakenForGone(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long: it provokes a race over a hundred times")

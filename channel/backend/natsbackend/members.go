@@ -8,7 +8,7 @@ import (
 
 // This file tracks a Backend's members (its open subscriptions) and runs their periodic maintenance.
 
-// tick periodically calls member.tend on every member.
+// tick runs the periodic maintenance of every subscription, until the Backend is closed.
 func (b *Backend) tick() {
 	t := time.NewTicker(min(time.Second, b.config.AckWait/6))
 	defer t.Stop()
@@ -34,7 +34,7 @@ func (b *Backend) eachMember(f func(*member)) {
 	}
 }
 
-// endMembers ends the selected members, whose group is gone.
+// endMembers ends the selected subscriptions with ErrNotFound. It is called after their group was deleted.
 func (b *Backend) endMembers(which func(*member) bool) {
 	b.eachMember(func(m *member) {
 		if which(m) {
@@ -66,7 +66,7 @@ func (b *Backend) join(m *member) error {
 	return nil
 }
 
-// leave stops a member's deliveries, if they have begun. The broker drops its open requests.
+// leave unsubscribes from m's inbox, which makes the broker drop m's open pull requests.
 func (b *Backend) leave(m *member) {
 	b.mu.Lock()
 	sub := m.sub

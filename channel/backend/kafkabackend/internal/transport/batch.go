@@ -32,7 +32,7 @@ const (
 	attrControl     = 1 << 5
 )
 
-// maxInflated limits the decompressed size of another producer's batch.
+// maxInflated limits the size of a batch after decompression, in bytes. The batch may come from another program.
 const maxInflated = 64 << 20
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -103,7 +103,7 @@ type BatchReader struct {
 // ReadBatches returns a reader of a record set. The Records that it yields point into records.
 func ReadBatches(records []byte) BatchReader { return BatchReader{unread: records} }
 
-// Next finds the next complete batch. The broker may cut the last one short.
+// Next advances to the next batch. It returns false if that batch is incomplete, because brokers may truncate the last one.
 func (r *BatchReader) Next() bool {
 	if r.Err != nil || len(r.unread) < BatchHeaderBytes {
 		return false

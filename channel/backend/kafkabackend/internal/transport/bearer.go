@@ -44,8 +44,8 @@ func (m *bearer) Next(_ context.Context, challenge []byte) (bool, []byte, error)
 	return true, nil, nil
 }
 
-// drop discards a cached token that the broker rejected, probably as revoked or expired. It reports whether the login should be
-// retried with another token. A rejection of a brand-new token is not retried.
+// drop discards the cached token after the broker rejected the login message shown. It reports whether to retry the login: a
+// reused token may just have expired or been revoked, but if a new token was rejected, another would be too.
 func (m *bearer) drop(shown []byte) bool {
 	if m == nil || m.login.TokenURL == "" {
 		return false
@@ -53,7 +53,7 @@ func (m *bearer) drop(shown []byte) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !bytes.Equal(shown, bearerResponse(m.token)) {
-		return true // the token has already been replaced
+		return true // retry, because the cache already holds a newer token
 	}
 	m.until = time.Time{}
 	return m.reused

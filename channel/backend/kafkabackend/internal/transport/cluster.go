@@ -30,7 +30,7 @@ const (
 	TopicsPerRequest = 500
 )
 
-// usedRequests are the requests that are made through kafka-go. rawRequests has the others.
+// usedRequests lists the request types that kafka-go encodes for us. Those that this package encodes itself are in rawRequests.
 var usedRequests = map[protocol.ApiKey]bool{
 	protocol.Produce: true, protocol.Fetch: true, protocol.ListOffsets: true, protocol.Metadata: true,
 	protocol.OffsetCommit: true, protocol.OffsetFetch: true, protocol.FindCoordinator: true,
@@ -128,8 +128,8 @@ func (b *Broker) Call(ctx context.Context, msg protocol.Message) (protocol.Messa
 	return answer, err
 }
 
-// withLink calls do with a connection. The broker may have closed an idle connection: then do is
-// called again with a new one, so it must be safe to repeat.
+// withLink calls do with a pooled connection. If do fails on a reused connection, which the broker may have closed, it is called
+// again with another. So do must be safe to repeat.
 func (b *Broker) withLink(ctx context.Context, do func(context.Context, *link) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, b.c.timeout, fmt.Errorf("no answer within %v", b.c.timeout))
 	defer cancel()

@@ -11,7 +11,7 @@ import (
 func CodecOf(name string) (compress.Codec, error) {
 	switch name {
 	case "":
-		return nil, nil // no compression
+		return nil, nil
 	case "gzip":
 		return &compress.GzipCodec, nil
 	case "snappy":

@@ -47,7 +47,7 @@ func ContextError(ctx context.Context) error {
 	if errors.Is(cause, backend.ErrClosed) {
 		return cause
 	}
-	if cause != err { // not errors.Is, because a custom cause may wrap err
+	if cause != err { // add a custom cause; errors.Is would miss one that wraps err
 		err = errors.Join(err, cause)
 	}
 	return errors.Join(err, backend.ErrUnavailable)

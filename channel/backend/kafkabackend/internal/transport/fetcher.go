@@ -40,13 +40,13 @@ var pollWaits = []time.Duration{
 const (
 	// fetchBytes limits the size of a fetch response, unless a single batch is larger.
 	fetchBytes = 4 << 20
-	// idleLaneLimit is how many readers lane 0 may have before busy readers are sent to other lanes. Frequent responses in a
-	// large lane are expensive, because the broker scans all partitions of a poll for each one.
+	// idleLaneLimit is the number of readers in lane 0 above which active readers are sent to other lanes. They would make lane
+	// 0's poll return often, and the broker scans all of a poll's partitions for every response.
 	idleLaneLimit = 128
 )
 
-// PartitionReader receives the records of one partition from a Fetcher. Take is called with each fetch result and its start
-// offset, possibly twice for the same offset. Fetcher.Set sets the next offset to fetch.
+// PartitionReader receives the records of one partition from a Fetcher. Take is called with each fetch result and the offset that
+// was requested. It may be called twice for the same offset. Fetcher.Set sets the next offset to fetch.
 type PartitionReader struct {
 	Partition
 	Take func(f *Fetched, offset int64)
@@ -122,7 +122,7 @@ func (f *Fetcher) enqueue(u *PartitionReader) {
 	f.wakeOne(0)
 }
 
-// wakeOne wakes the first free lane with an index of at least from, so that it picks up the ready readers.
+// wakeOne wakes the first free lane in f.lanes[from:], so that it polls for the readers in f.ready.
 func (f *Fetcher) wakeOne(from int) {
 	for _, l := range f.lanes[min(from, len(f.lanes)):] {
 		if !l.busy {
@@ -166,8 +166,8 @@ func (l *lane) work() {
 	}
 }
 
-// nextPoll chooses the targets of the next poll: the lane's remaining readers, the ready readers,
-// and the idle readers of higher lanes. nil means that there are none, and that the lane is free.
+// nextPoll chooses the partitions of the lane's next fetch. It keeps the lane's own readers, adds those queued in f.ready, and
+// takes over idle readers from higher lanes. If there is nothing to fetch, it marks the lane as free and returns nil.
 func (l *lane) nextPoll() []fetchTarget {
 	f := l.f
 	f.mu.Lock()

@@ -9,7 +9,7 @@ type Goroutines struct {
 	wg     sync.WaitGroup
 }
 
-// Go starts a goroutine. It still does so after Close, but nobody waits for that goroutine: all it can do is report to a late
+// Go runs do in a goroutine that Close waits for. After Close, do still runs, but is not waited for, so that it can tell a late
 // caller that the backend is closed.
 func (c *Goroutines) Go(do func()) {
 	c.mu.Lock()

@@ -81,7 +81,7 @@ func (d *dialer) connect(ctx context.Context, address string) (*link, error) {
 		err = fmt.Errorf("connect to %s: %w", address, err)
 		again = l.oldToken
 	}
-	if ctx.Err() != nil { // dial and TLS errors do not include the context's cause
+	if ctx.Err() != nil { // report why ctx ended, which dial and TLS errors do not say
 		err = fmt.Errorf("connect to %s: %w", address, ContextError(ctx))
 	}
 	return nil, err
@@ -135,7 +135,7 @@ func (l *link) authenticate(ctx context.Context, mechanism func() (sasl.Mechanis
 	if err != nil {
 		return err
 	}
-	l.versions[protocol.SaslHandshake] = 1 // the version that wraps the SASL exchange in requests
+	l.versions[protocol.SaslHandshake] = 1 // use version 1, in which SASL messages are sent as ordinary Kafka requests
 	answer, err := l.roundTrip(ctx, &saslhandshake.Request{Mechanism: m.Name()})
 	if err != nil {
 		return fmt.Errorf("SASL: %w", err)

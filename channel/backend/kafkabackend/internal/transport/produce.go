@@ -18,8 +18,8 @@ import (
 const (
 	// produceLanes is the maximum number of produce requests in flight per broker.
 	produceLanes = 2
-	// MaxBatchBytes bounds a batch that holds more than one record, and requestBytes a whole request,
-	// unless a single record is larger. Event Hubs closes connections for more than 1,046,528 bytes.
+	// MaxBatchBytes limits the size of a batch, and requestBytes that of a request. A single large record may exceed both. Azure
+	// Event Hubs closes the connection if a request exceeds 1,046,528 bytes.
 	MaxBatchBytes = 256 << 10
 	requestBytes  = 1_000_000
 	// partitionOverhead is the maximum framing per partition in a request: topic name, length fields and batch header.
@@ -42,12 +42,12 @@ type pendingWrite struct {
 	err    error
 	done   chan struct{}
 
-	// mu keeps the caller from returning while the record is being read.
+	// mu is held while the producer encodes record, so that a cancelled caller cannot return and reuse it meanwhile.
 	mu   sync.Mutex
 	gone bool // the caller has stopped waiting
 }
 
-// producer sends records to one broker. Queued records are sent together as soon as another request may be in flight.
+// producer sends records to one broker. While produceLanes requests are in flight, records queue up and then share a request.
 type producer struct {
 	b       *Broker
 	timeout time.Duration
@@ -149,7 +149,7 @@ func (p *producer) take() *produceRequest {
 	return l
 }
 
-// encode writes the records into the request. After that their callers may reuse them.
+// encode copies the records into the request's buffer. After that, the publishers may reuse them.
 func (p *producer) encode(l *produceRequest) {
 	now := time.Now().UnixMilli()
 	for i := range l.batches {

@@ -25,9 +25,8 @@ var rawRequests = map[int16]bool{
 
 var ErrNoSuchRequest = errors.New("the broker does not know this request")
 
-// rawRequest sends a request whose body is encoded by the caller. It returns the answer's body,
-// which is valid until the next call. flexible is the first version whose header ends with a
-// tag (KIP-482).
+// rawRequest sends a request whose body the caller has encoded. It returns the response body, which is valid until the next call.
+// flexible is the first version of this request whose header has tagged fields (KIP-482).
 func (l *link) rawRequest(ctx context.Context, api, maxVersion, flexible int16, body []byte) ([]byte, error) {
 	version, ok := l.rawVersions[api]
 	if !ok {

@@ -103,7 +103,7 @@ func (t *TopicReader) Sync(ctx context.Context) error {
 	}
 }
 
-// Await returns once everything before an offset is applied.
+// Await waits until the reader has applied all records before offset.
 func (t *TopicReader) Await(ctx context.Context, offset int64) error {
 	t.mu.Lock()
 	restarts := t.restarts
@@ -245,8 +245,8 @@ func (t *TopicReader) poll(l *link) error {
 	return nil
 }
 
-// restart moves the reader back to the first record. It calls notify before it changes the ID, so that nobody mistakes the state
-// built from the old topic for that of the new one.
+// restart moves the reader to the first record of the topic with the given id. It calls notify first, so that the owner can
+// discard its old state before the new ID becomes visible.
 func (t *TopicReader) restart(id TopicID, notify func()) {
 	notify()
 	t.mu.Lock()
@@ -257,8 +257,8 @@ func (t *TopicReader) restart(id TopicID, notify func()) {
 	t.changed = make(chan struct{})
 }
 
-// outOfRange is called when the topic does not have the next record to read: the record was removed, or the
-// topic has lost records that were read.
+// outOfRange handles an OffsetOutOfRange error. If old records were deleted before they were read, the reader skips ahead. If the
+// topic now ends before the reader's position, the reader starts over.
 func (t *TopicReader) outOfRange(ctx context.Context) error {
 	start, err := t.c.Offsets(ctx, Earliest, t.Partition)
 	if err == nil && start[0] <= t.Position() {
@@ -276,7 +276,7 @@ func (t *TopicReader) outOfRange(ctx context.Context) error {
 	return err
 }
 
-// take applies batches of records. It wakes waiters once per batch, not per record, so that their follow-up lookups share few requests.
+// take applies the fetched records. It wakes waiting goroutines once per batch, so that their next requests can be batched too.
 func (t *TopicReader) take(records []byte) error {
 	next := t.Position()
 	r := ReadBatches(records)

@@ -14,7 +14,7 @@ const (
 
 type abortedTransaction struct{ producer, first int64 }
 
-// aborts follows the aborted transactions through the batches of one fetch.
+// aborts tracks which batches of a fetch response belong to aborted transactions.
 type aborts struct {
 	ahead []abortedTransaction // aborted transactions not reached yet, sorted by first offset
 	begun map[int64]bool       // IDs of producers that are inside an aborted transaction

@@ -23,13 +23,13 @@ type conn struct {
 	since    time.Time // when the connection became idle
 	deadline socket.Deadline
 
-	// Links to the other connections used for the same context, see aborts.
+	// Connections in use under the same context form a linked list, so that all can be closed when the context ends.
 	group      *abortGroup
 	prev, next *conn
 }
 
-// pool holds the lean client's idle connections to one host:port. It is shared by all URLs there and survives routing table
-// changes. net/http has its own connections, but the limiter counts the attempts of both clients.
+// pool holds the idle connections of our own HTTP client (lean.go) to one host:port. All URLs there share it, and it survives
+// routing table changes. Requests sent with net/http use other connections, but count against the same limiter.
 type pool struct {
 	addr    string
 	dial    dialFunc
@@ -60,7 +60,8 @@ func (c *Client) poolFor(addr, limitKey string) *pool {
 	p := c.pools[key]
 	if p == nil {
 		p = newPool(addr, c.Dial, c.MaxConnsPerHost)
-		if limitKey == forCalls { // calls and events share the server's slots
+		// HTTP calls from workflows get their own connections, but share the server's concurrency limit with events.
+		if limitKey == forCalls {
 			p.dial, p.limiter = dialForCalls(c.Dial), c.pool(addr).limiter
 		}
 		c.pools[key] = p
@@ -114,7 +115,7 @@ func (p *pool) pop() *conn {
 // ports would run out at 500 connections per second to one server.
 func resetOnClose(c net.Conn) {
 	if tcp, ok := c.(interface{ SetLinger(sec int) error }); ok {
-		_ = tcp.SetLinger(0) // the connection is closed in any case
+		_ = tcp.SetLinger(0) // ignore the error: the caller closes the connection anyway
 	}
 }
 
@@ -161,10 +162,8 @@ func (p *pool) close() {
 	}
 }
 
-// aborts closes the connections of attempts whose context has ended. The
-// engine passes one long-lived context per subscription: one registration with
-// the context serves all its attempts, and an attempt costs a list insertion
-// instead of a context.AfterFunc of its own.
+// aborts closes the connections of requests whose context has ended. The engine uses one long-lived context per subscription, so
+// aborts calls context.AfterFunc once per context. Each request then costs only a list insertion.
 type aborts struct {
 	mu     sync.RWMutex
 	groups map[<-chan struct{}]*abortGroup // keyed by the context's Done channel
@@ -256,7 +255,7 @@ func (g *abortGroup) end() {
 // Read buffers (inboxes) and write buffers (outboxes) are pooled separately from connections. An idle connection thus holds no
 // buffers, and one that awaits a response holds no outbox. A response header must fit in readerSize.
 const (
-	readerSize = event.HeaderRoom + 8<<10 // the header that ingress accepts, plus a server's own fields
+	readerSize = event.HeaderRoom + 8<<10 // fits the largest event header, plus 8 KiB for fields that a server adds
 	outboxSize = 4 << 10
 	keepOutbox = 32 << 10 // larger outboxes are not pooled
 )
@@ -280,8 +279,8 @@ func (b *buffers) inbox() *inbox {
 	return in
 }
 
-// read reads a header, overwriting the previous header. That is safe because event.FromFields
-// copies its strings.
+// read parses a response header into in, reusing the memory of the previous one. Events decoded earlier are unaffected, because
+// event.FromFields copies the strings.
 func (in *inbox) read(r *bufio.Reader) error {
 	if err := in.header.Read(r); err != nil {
 		return err

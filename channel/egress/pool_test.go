@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Connections are pooled per host, so they must survive a routing table with new paths, or a paused channel.
+// Connections are pooled per host, so they must stay open when a new routing table changes the paths or pauses a channel.
 func TestConnectionsSurviveNewTargets(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {
@@ -60,7 +60,7 @@ func TestMaxConnsPerHostBoundsAttemptsUnderWay(t *testing.T) {
 	})
 }
 
-// An attempt's timeout starts only once it has a slot. Only the context can end the wait for the slot.
+// Time spent waiting for a concurrency slot does not count toward an attempt's timeout. Only the context can end that wait.
 func TestWaitForAPlaceIsNotPartOfTheAttempt(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {

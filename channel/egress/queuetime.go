@@ -10,7 +10,8 @@ import (
 // FoundNoPlace reports whether a request was not sent because it gave up waiting for a slot at its server.
 func FoundNoPlace(r *Result) bool { return r.Waited > 0 && errors.Is(r.Err, ErrNoPlace) }
 
-// QueueTime measures how long sequential requests wait for slots. Unlike Result.Waited, any goroutine can read it during a wait.
+// QueueTime adds up how long a series of requests, sent one at a time, waits for concurrency slots. Any goroutine can read it,
+// even while a request is still waiting.
 type QueueTime struct {
 	mu     sync.Mutex
 	waited time.Duration

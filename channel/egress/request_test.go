@@ -36,7 +36,7 @@ func (s seen) want(t *testing.T, header map[string][]string) {
 	if s.length != int64(len(s.body)) {
 		t.Errorf("content length %d, body has %d bytes", s.length, len(s.body))
 	}
-	// Some firewalls answer 403 to a request without a User-Agent.
+	// A User-Agent must be sent, because some firewalls answer 403 without one.
 	if got := s.header["User-Agent"]; !slices.Equal(got, []string{"Sidestep"}) {
 		t.Errorf("User-Agent %q", got)
 	}
@@ -91,7 +91,7 @@ func TestRequestInStructuredMode(t *testing.T) {
 	})
 }
 
-// In binary mode the receiver would mistake the inner event for the message.
+// If an event's data is itself a CloudEvent, binary mode would make the receiver mistake that data for the whole event.
 func TestEventWithinAnEventIsSentInStructuredMode(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {

@@ -26,8 +26,8 @@ func (c *Client) RoundTrip(t *Target) time.Duration {
 
 // knowledge is the operating system's information about a connection.
 type knowledge struct {
-	// roundTrip is the shortest round-trip time of the last few minutes, or 0 if unknown. Longer samples may include the step's
-	// processing time, because its OS sends the TCP ACK together with the response.
+	// roundTrip is the shortest TCP round-trip time of the last few minutes, or 0 if unknown. The minimum is used because a
+	// server may delay its ACK until it responds, which adds its processing time to a sample.
 	roundTrip time.Duration
 	// open is false once the connection is closed by either side. It is true if that is unknown.
 	open bool

@@ -33,7 +33,7 @@ func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Du
 		return res
 	}
 	began, o := time.Now(), unclear
-	defer func() { res.Busy, res.Waited = g.release(l, began, o), waited }() // runs even after a panic
+	defer func() { res.Busy, res.Waited = g.release(l, began, o), waited }() // deferred, so that a panic also frees the slot
 	if r.BeforeSend != nil {
 		if err := r.BeforeSend(ctx); err != nil {
 			return Result{Err: err}
@@ -43,17 +43,22 @@ func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Du
 	if r.Called != nil {
 		r.Called.Store(began.UnixNano())
 	}
-	if c.Direct != nil && e.lean && (r.PreferReply || r.Quiet > 0) && !r.Once { // Once uses the gateway, which outlives pods
+	// Try to bypass the load balancer and send straight to a pod. Requests with Once set cannot be resent, so they stay with the
+	// load balancer, which remains reachable when a pod goes away.
+	if c.Direct != nil && e.lean && (r.PreferReply || r.Quiet > 0) && !r.Once {
 		res = c.reach(ctx, e, r, f, timeout)
 	} else {
 		res = c.attempt(ctx, e, r, f, clock{began: began, timeout: timeout})
 	}
-	if res.Status != 0 || ctx.Err() == nil { // an attempt that the caller cancelled says nothing about the server's load
+	// Report the outcome to the limiter. Skip attempts that the caller cancelled, which say nothing about the server's load.
+	if res.Status != 0 || ctx.Err() == nil {
 		o = r.outcomeOf(&res)
 	}
 	if len(res.Body) == 0 {
 		res.Body = res.why(timeout)
-	} else if !e.filter { // Error pages often echo secrets in the path. A broker filter's path has none, and its body must stay parsable.
+	} else if !e.filter {
+		// Hide the secrets of the URL path, which error pages often echo. Responses of the Knative broker filter are exempt:
+		// its path has no secrets, and its JSON must stay parsable.
 		tokens := address.TokensOf(r.Target.URL)
 		if res.Body = tokens.Hide(res.Body); res.Refusal != nil {
 			res.Refusal.Body = tokens.Hide(res.Refusal.Body)
@@ -68,8 +73,8 @@ func (c *Client) Crowded(t *Target) bool {
 	return err == nil && e.pool.limiter.crowded(e.lane)
 }
 
-// maxLean is the largest body that the lean client sends. That client writes the whole request before reading, so a receiver that
-// responds early and stops reading would block a larger write.
+// maxLean is the largest body, in bytes, that sendLean is used for. sendLean writes the whole request before reading, so a larger
+// write would block if the receiver responded early and stopped reading.
 const maxLean = 2 << 20
 
 // clock holds the timings of an attempt.
@@ -82,7 +87,7 @@ type clock struct {
 
 func (c clock) deadline() time.Time { return c.began.Add(c.timeout) }
 
-// attempt sends r with the lean client if possible, and otherwise with net/http.
+// attempt sends r with our own HTTP client (sendLean) if possible, and otherwise with net/http (sendFull).
 func (c *Client) attempt(ctx context.Context, e *endpoint, r *Request, f Format, t clock) Result {
 	if c.Token != nil && r.Target.Audience != "" && r.Target.Identity != "" {
 		with, err := c.identified(ctx, r)

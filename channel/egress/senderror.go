@@ -41,8 +41,8 @@ func (r *Result) why(timeout time.Duration) []byte {
 	return []byte(text[:min(len(text), MaxErrorBody)])
 }
 
-// filterError is the body with which the filter of Knative's own broker reports that a
-// Trigger's subscriber failed. The dead letter names that subscriber, and not the filter.
+// filterError is the JSON body that Knative's broker-filter service returns when a Trigger's subscriber fails. It is parsed so
+// that the dead letter can name that subscriber instead of the service.
 type filterError struct {
 	Destination string `json:"errdestination"`
 	Body        []byte `json:"errresponsebody"`

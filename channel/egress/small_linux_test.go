@@ -51,8 +51,8 @@ func small(t *testing.T, each time.Duration) (target *Target, done *atomic.Int64
 	return &Target{URL: "http://" + l.Addr().String()}, done
 }
 
-// Events are sent at a subscription's maximum concurrency, without retries. None may fail from overload, and the server must not
-// sit idle.
+// Send a burst of events to a server that handles one at a time, without retries. The client must throttle enough that no event
+// fails, but not so much that the server sits idle.
 func TestABurstToASmallServer(t *testing.T) {
 	t.Parallel()
 	const events, each = 256, 10 * time.Millisecond

@@ -5,14 +5,16 @@ import (
 	"time"
 )
 
-// A lane is stalled if it has had no answer for much longer than a waiting lane's response time. Its attempts are not releasing
-// their slots, so the other lanes stop counting them against the limit. The stalled lane itself still counts all attempts.
+// Stall detection keeps one hanging URL path (a lane) from using up a host's concurrency limit. A lane is stalled if it has been
+// silent for much longer than a waiting lane usually takes to answer. Other lanes then stop counting its requests against the
+// limit. The stalled lane itself still counts all requests.
 //
-// A small, overloaded server looks the same, until it refuses a connection or is slow to accept one. When that happens, stall
-// detection is suspended for a while.
+// A small, overloaded server can be mistaken for a stalled one. Detection is therefore suspended for a while when the server
+// refuses a connection or is slow to accept one.
 const (
 	stallTick = 100 * time.Millisecond
-	// minStall is the minimum stall timeout. firstStall is the maximum for a lane that has not completed an attempt yet.
+	// A lane must be silent for at least minStall to count as stalled. firstStall caps the required silence if the waiting lane
+	// has no response time to go by yet.
 	minStall   = 200 * time.Millisecond
 	firstStall = time.Second
 )
@@ -36,8 +38,8 @@ func (g *limiter) stallTimeout(l *lane) time.Duration {
 	return min(4*g.took, firstStall)
 }
 
-// findStalls marks silent lanes as stalled. It runs periodically while attempts wait at a host with several paths, and counts
-// ticks so that attempts need not read the clock.
+// findStalls marks lanes (URL paths) as stalled if they have not answered for too long. It runs every stallTick while requests
+// wait at a host with several paths. It measures silence in ticks, so that requests need not read the clock.
 func (g *limiter) findStalls() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

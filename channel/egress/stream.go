@@ -33,8 +33,8 @@ type Relay interface {
 	Lend(n int64) (size int64, giveBack func())
 }
 
-// slowAnswer is how long the next step is expected to tolerate a request whose data is still arriving. If it fails after that,
-// the slow previous step may be at fault.
+// slowAnswer is how long a step is expected to tolerate a request whose body is still being streamed. If the request fails after
+// that, the slow sender may be at fault, so Forward asks for a retry.
 const slowAnswer = time.Second
 
 // Stream is an answer that is still arriving, together with the attempt that forwards it to the next step. Whoever calls Forward
@@ -58,8 +58,8 @@ func newStream(size int64) *Stream {
 	return s
 }
 
-// Forward begins the attempt at the next step. r.Event is the offered answer, or a copy with other attributes.
-// timeout counts from Finish.
+// Forward starts sending the answer to the next step, in a new goroutine. r.Event is the event passed to Relay.Offer, or a copy
+// with other attributes. The timeout starts when Finish is called.
 func (s *Stream) Forward(ctx context.Context, sender Sender, r *Request, timeout time.Duration) {
 	ctx, s.cancel = context.WithCancelCause(ctx)
 	s.done, s.finished = make(chan struct{}), make(chan struct{})
@@ -74,12 +74,13 @@ func (s *Stream) Forward(ctx context.Context, sender Sender, r *Request, timeout
 		released := s.readerEnded(failed)
 		s.result.Again = failed && !released && time.Since(began) > slowAnswer
 		if errors.Is(s.result.Err, panics.ErrInternal) {
-			s.result.Again = true // retry without streaming, where the caller handles a second panic
+			s.result.Again = true // retry without streaming; if that panics too, the caller handles it
 		}
 	}()
 }
 
-// Finish sends the last byte and returns the attempt's result, with durations measured from this call. See Request.Called for called.
+// Finish sends the last byte to the next step and returns the result, with durations measured from this call. called, if not nil,
+// receives the time at which the timeout starts, in Unix nanoseconds.
 func (s *Stream) Finish(called *atomic.Int64) Result {
 	began := time.Now()
 	s.called = called
@@ -115,8 +116,8 @@ func (s *Stream) await() Result {
 	return s.result
 }
 
-// Rest returns the stored remainder of an answer whose beginning was discarded, or nil. The caller must delete it after Finish or
-// Abort.
+// Rest returns the tail of the answer that was put in storage because the next step fell behind midway, or nil. The caller must
+// delete it after Finish or Abort.
 func (s *Stream) Rest() event.Payload {
 	if !s.isPassed() {
 		return nil

@@ -17,8 +17,8 @@ const (
 	streamWindow = 8 << 20
 	// streamPart limits a single read or write, so that reader and writer wait little for each other.
 	streamPart = 512 << 10
-	// streamTimeout is the budget for waiting on the next step while the window is full. Each byte that the step reads refunds
-	// perByte, so a slow step exhausts the budget just as a stalled one does.
+	// streamTimeout is how long the writer may wait in total for the next step to read from a full buffer. Each byte transferred
+	// earns back perByte of that time, so only a slow or stalled step uses it up.
 	streamTimeout = 250 * time.Millisecond
 )
 
@@ -42,7 +42,7 @@ type buffer struct {
 	failed     bool          // the forwarding attempt failed
 }
 
-// update changes the state, and wakes the other side.
+// update calls change under the lock, and then wakes any waiting reader or writer.
 func (b *buffer) update(change func()) {
 	b.mu.Lock()
 	change()
@@ -123,8 +123,8 @@ func (b *buffer) free() int64 {
 	return window - (b.written - b.taken)
 }
 
-// unwanted reports whether the rest of the answer can be discarded, and if so marks the buffer as passed. This is the case once
-// the attempt is over, unless it failed and the complete answer can still be saved for a retry.
+// unwanted reports whether the rest of the answer can be discarded, and if so sets b.passed. That is normally so once forwarding
+// has ended. After a failure, though, an answer whose beginning is still buffered is kept for a retry.
 func (b *buffer) unwanted() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -244,7 +244,6 @@ func (r *bufferReader) readStored(n int64) ([]byte, error) {
 	return r.part[:k], unexpected(err)
 }
 
-// Close ends the reader.
 func (r *bufferReader) Close() error {
 	r.stop()
 	r.of.update(func() {

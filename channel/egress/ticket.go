@@ -7,14 +7,15 @@ import (
 	"time"
 )
 
-// Ticket is a permit for one request under a per-key limit. The caller does the counting; the Client only waits for the turn.
+// Ticket is a permit for one request under a per-key limit. The implementation enforces the limit; the Client only calls Await.
 type Ticket interface {
 	// Await waits for the request's turn and then calls acquire, which waits for a slot at the server. alone is true if no other
 	// request with this key is in flight. Await returns ErrNoPlace if the turn will not come soon.
 	Await(ctx context.Context, acquire func(alone bool) error) error
 }
 
-// acquire waits until r may be sent, and returns the lane that holds its slot. Calls pass their URL path, and events Target.Rate.
+// acquire waits for a concurrency slot for r. It returns the lane that the slot belongs to and the time waited. path is set only
+// for a workflow's HTTP calls, and rate (Target.Rate) only for events.
 func (e *endpoint) acquire(ctx context.Context, r *Request, path string, rate float64) (*lane, time.Duration, error) {
 	if r.Ticket != nil {
 		return e.acquireWith(ctx, r.Ticket, path, rate)
@@ -27,10 +28,11 @@ func (e *endpoint) acquireWith(ctx context.Context, t Ticket, path string, rate 
 	if q, measured := ctx.Value(queueTimeKey{}).(*QueueTime); measured {
 		q.start(since)
 		defer q.stop()
-		ctx = context.WithValue(ctx, queueTimeKey{}, nil) // keep the limiter from counting its wait a second time
+		ctx = context.WithValue(ctx, queueTimeKey{}, nil) // hide q from the limiter, which would record the same wait again
 	}
 	err := t.Await(ctx, func(alone bool) (err error) {
-		for rate > 0 && !e.pool.pacer.turn(ctx, e.paced, rate) { // workflows share this rate limit with plain steps, which use no Ticket
+		// Also wait for the target's rate limit, which is shared with requests that have no Ticket.
+		for rate > 0 && !e.pool.pacer.turn(ctx, e.paced, rate) {
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
@@ -41,10 +43,11 @@ func (e *endpoint) acquireWith(ctx context.Context, t Ticket, path string, rate 
 		l, _, err = e.pool.limiter.acquireAt(ctx, l, path, false)
 		return err
 	})
-	return l, cmp.Or(time.Since(since), 1), err // FoundNoPlace requires a nonzero wait
+	return l, cmp.Or(time.Since(since), 1), err // report at least 1ns, because FoundNoPlace ignores a zero wait
 }
 
-// outcomeOf is like Result.outcome, except that a 429 that pauses one key does not lower the limit for other keys.
+// outcomeOf classifies res for the limiter. If r is under a per-key limit, a 429 with Retry-After pauses only that key, and does
+// not lower the server's concurrency limit.
 func (r *Request) outcomeOf(res *Result) outcome {
 	if r.Ticket != nil && res.Status == http.StatusTooManyRequests && res.RetryAfter > 0 {
 		return keyPaused

@@ -18,12 +18,12 @@ const (
 // its transport headers.
 const MaxAttributes = 128
 
-// maxRecordAttributes allows for attributes added after ingress (carried and dead letter attributes), so that an accepted event
-// can always be read back from the log.
+// maxRecordAttributes limits the attributes of an event read from the log. It exceeds MaxAttributes because Sidestep adds
+// attributes after accepting an event, for example to a dead letter.
 const maxRecordAttributes = MaxAttributes + 32
 
-// MaxHeader limits the total size of the attributes and transport headers of an event received over HTTP. The size is always
-// measured in bytes as in binary mode, because an accepted event must fit in the requests that forward it.
+// MaxHeader limits the total bytes of the attributes and transport headers of an event received over HTTP. They are measured as
+// HTTP headers even if they arrived in JSON, because the event may be forwarded in binary mode.
 const MaxHeader = 24 << 10
 
 // HeaderRoom is how many bytes a reader must allow for the HTTP header of an event: MaxHeader plus a margin for other fields.
@@ -219,9 +219,8 @@ func (e *Event) checkTime() error {
 	return nil
 }
 
-// timestamp reports whether t is a timestamp as in RFC 3339, section 5.6, and returns it with T
-// and Z in capitals. Small letters are allowed, but many parsers refuse them, Go's among them.
-// Leap seconds are allowed as well, which Go's parser refuses.
+// timestamp reports whether t is a valid RFC 3339 timestamp (section 5.6), leap seconds included. It returns t in upper case,
+// because many parsers, Go's among them, reject the lower-case "t" and "z" that the RFC allows.
 func timestamp(t string) (string, bool) {
 	if _, err := time.Parse(time.RFC3339Nano, t); err == nil {
 		return t, true
@@ -236,8 +235,8 @@ func timestamp(t string) (string, bool) {
 	return t, err == nil
 }
 
-// checkHeader returns an error if e exceeds MaxHeader. The extensions of a dead letter do not
-// count, as the event was accepted without them.
+// checkHeader returns an error if e's HTTP headers would exceed MaxHeader. It ignores the knativeerror attributes, so that an
+// accepted event is not rejected once it has become a dead letter.
 func (e *Event) checkHeader() error {
 	const grown = 3 // escaping makes a value at most three times as long
 	n := len(e.ID) + len(e.Source) + len(e.Type) + len(e.DataContentType)
@@ -247,7 +246,7 @@ func (e *Event) checkHeader() error {
 		}
 	}
 	if grown*n < MaxHeader/2 {
-		return nil // small enough even when the separators around each header are added
+		return nil // far below the limit, so skip the exact count
 	}
 	n = 0
 	AppendHTTPHeader(func(name, value string) {
@@ -264,8 +263,8 @@ func (e *Event) checkHeader() error {
 // maxErrorValue is roughly the longest value of a dead letter's knativeerror extensions.
 const maxErrorValue = 2 << 10
 
-// mediaType reports whether a content type is valid as a header value. One taken from a JSON body could contain anything. It does
-// not check that the type exists.
+// mediaType reports whether the content type s can be sent as an HTTP header value. The check is needed because a content type
+// read from a JSON body can contain any character. Unknown media types pass.
 func mediaType(s string) bool {
 	for i := range len(s) {
 		if s[i] >= 0x7f {

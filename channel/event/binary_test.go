@@ -191,7 +191,7 @@ func TestWhatIsNoEventIsRefused(t *testing.T) {
 
 func TestDecodingTakesNoStringsOfTheRequest(t *testing.T) {
 	t.Parallel()
-	// Servers reuse the buffers that header names and values point into.
+	// Decode from a buffer and then clear it, because servers reuse their buffers. The event must have copied its strings.
 	buf := []byte("ce-foo value-long-enough text/plain")
 	alias := func(i, j int) string { return unsafeString(buf[i:j]) }
 	e := mustDecode(t, binary(alias(0, 6), alias(7, 24), "content-type", alias(25, 35), "knative-x", alias(7, 24)), "")

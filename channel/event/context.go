@@ -23,8 +23,8 @@ func (e *Event) WithContext(context any) *Event {
 // SetContext is like WithContext, but modifies e. Use it only while the event is being decoded.
 func (e *Event) SetContext(context any) { e.uncommon().context = context }
 
-// TakeContextOf gives e the Context of other if that needs no allocation, so that a later WithContextOf need not copy e. e must
-// not be shared yet.
+// TakeContextOf is an optimization that saves a later e.WithContextOf(other) from copying e. It sets e's Context to other's in
+// place, but does nothing if that would allocate. e must not be shared yet.
 func (e *Event) TakeContextOf(other *Event) {
 	if e.rare == nil && other.ContentEncoding() == "" && other.literals() == "" {
 		e.rare = other.rare
@@ -71,7 +71,7 @@ func (e *Event) Inherit(from *Event, names string) *Event {
 	return &c
 }
 
-// withOwnRare returns a copy of e whose field rare may be written.
+// withOwnRare returns a copy of e with its own copy of e.rare, which the caller may modify.
 func (e *Event) withOwnRare() *Event {
 	both := &struct {
 		event Event

@@ -55,7 +55,7 @@ func unquote(s string) string {
 	b := make([]byte, 0, len(s))
 	for i := 0; i < len(s); i++ {
 		if s[i] == '\\' {
-			i++ // quoted guarantees that a byte follows the backslash
+			i++ // skip the backslash; quoted(s) has checked that another byte follows
 		}
 		b = append(b, s[i])
 	}

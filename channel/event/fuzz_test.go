@@ -161,7 +161,7 @@ func wantSurvives(t *testing.T, e *Event) {
 		wantEqual(t, resend(t, e), e)
 	}
 	if e.SpecVersion == "0.3" && e.Get("datacontentencoding") != "" {
-		return // the round trip would decode the data; see structuredDeviation
+		return // skip the JSON round trip, which would decode the data and so change it
 	}
 	body := AppendStructured(nil, e)
 	if !json.Valid(body) {

@@ -91,8 +91,8 @@ func IsStructured(header iter.Seq2[string, string]) bool {
 	return false
 }
 
-// named reports whether any attribute is set. If so, the message is meant to be an event, and the error should name the missing
-// attribute.
+// named reports whether id, source, type or an optional attribute is set. It distinguishes an event that lacks its specversion
+// from a message that is no CloudEvent at all.
 func (e *Event) named() bool {
 	return e.ID != "" || e.Source != "" || e.Type != "" || len(e.Attributes) > 0
 }
@@ -121,7 +121,7 @@ func (d *decoder) take(name, value string) error {
 	case strings.HasPrefix(key, prefix):
 		attribute := key[len(prefix):]
 		if attribute == "datacontenttype" {
-			return nil // in binary mode, this attribute comes from Content-Type
+			return nil // ignore ce-datacontenttype: binary mode uses the Content-Type header instead
 		}
 		if attribute = required(attribute); attribute == "" {
 			attribute = d.add(key[len(prefix):])

@@ -83,7 +83,7 @@ func TestEveryTimestampOfRFC3339IsTaken(t *testing.T) {
 		"1990-12-31T23:59:60Z":         "",
 		"1990-12-31T15:59:60-08:00":    "",
 		"1937-01-01T12:00:27.87+00:20": "",
-		// Lower-case t and z are valid, but some parsers reject them.
+		// Lower-case t and z are converted to upper case, because some parsers reject them.
 		"1985-04-12t23:20:50.52z": "1985-04-12T23:20:50.52Z",
 		"1990-12-31t23:59:60.5z":  "1990-12-31T23:59:60.5Z",
 	} {

@@ -34,9 +34,9 @@ func (e *Event) DeliverAt() time.Time {
 	return time.Time{}
 }
 
-// schedule validates the delivery time and converts deliverafter to deliverat, since the arrival time is not known later.
-// deliverafter overrides a deliverat that is already due. That case arises when a step copies a delayed event, including its old
-// deliverat, and requests a new delay.
+// schedule validates the requested delivery time. It converts the relative deliverafter to an absolute deliverat, because the
+// arrival time is not known later. If both are set and deliverat has passed, deliverafter wins. That lets a step copy a delayed
+// event and request a new delay.
 func (e *Event) schedule() error {
 	at, after := e.index(deliverAt), e.index(deliverAfter)
 	if at < 0 && after < 0 {

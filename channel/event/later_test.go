@@ -71,7 +71,7 @@ func TestWhenToDeliverIsRefused(t *testing.T) {
 	}
 }
 
-// Earlier versions stored deliverat and deliverafter without validating them.
+// A stored record must stay readable even if its deliverat or deliverafter is invalid, since older releases did not check them.
 func TestRecordsAreReadWhateverTheySayOfDelivery(t *testing.T) {
 	t.Parallel()
 	e := mustDecode(t, binary(), "x").With(Attribute{deliverAt, "whenever"}, Attribute{deliverAfter, "soon"})

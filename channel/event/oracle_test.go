@@ -117,7 +117,7 @@ func wantSame(t *testing.T, ours *Event, theirs *sdk.Event) {
 	}
 }
 
-// Comparing with the SDK works only for messages that both decoders accept, such as these.
+// This package and the CloudEvents SDK must both accept these messages, and decode them to the same event.
 func TestSDKAgrees(t *testing.T) {
 	t.Parallel()
 	const head = `{"specversion":"1.0","id":"1","source":"http://h/s","type":"t","datacontenttype":`

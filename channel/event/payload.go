@@ -75,7 +75,7 @@ var (
 	ErrPayloadTooLarge = errors.New("payload too large")
 	// ErrPayloadLength: the data is longer or shorter than announced.
 	ErrPayloadLength = errors.New("payload has not the length that was announced")
-	// ErrPayloadSlow: the upload took about as long as the retention time of payloads, or longer.
+	// ErrPayloadSlow: the upload took so long that the payload has expired, or is about to.
 	ErrPayloadSlow = errors.New("payload took too long to come")
 )
 

@@ -74,7 +74,7 @@ func TestRecordsOfOthersAreRead(t *testing.T) {
 	})
 }
 
-// The CloudEvents SDK for Go writes NATS records this way.
+// The CloudEvents SDK for Go writes the content type of a NATS record in the header ce-datacontenttype.
 func TestRecordsWithTheContentTypeAsAnAttributeAreRead(t *testing.T) {
 	t.Parallel()
 	e, err := FromRecord(&backend.Record{

@@ -20,7 +20,7 @@ func StructuredStream(e *Event, data io.Reader) (doc io.Reader, length int64) {
 	case e.SpecVersion != "0.3":
 		head = append(head, `,"data_base64":"`...)
 	case e.Get("datacontentencoding") != "":
-		// The sender has already encoded the data.
+		// The sender has already encoded the data, so copy it without encoding it again.
 		head = append(head, `,"data":"`...)
 		data = &plainText{data}
 	default:
@@ -49,7 +49,7 @@ func (r *base64Reader) Read(p []byte) (int, error) {
 			return 0, r.err
 		}
 		n, err := io.ReadFull(r.src, r.raw[:])
-		if err == io.ErrUnexpectedEOF { // io.ReadFull does not wrap this error
+		if err == io.ErrUnexpectedEOF { // a short last chunk is the normal end; io.ReadFull never wraps this error
 			err = io.EOF
 		}
 		r.err = err

@@ -87,7 +87,8 @@ func (e *Event) literal(a *Attribute) bool {
 	for rest := e.literals(); rest != ""; {
 		var name string
 		if name, rest, _ = strings.Cut(rest, ","); name == a.Name {
-			return a.Value != "" && a.Value[0] != '"' && json.Valid([]byte(a.Value)) // the value may have changed since decoding
+			// Check that the value is still valid without quotes, since it may have been replaced after decoding.
+			return a.Value != "" && a.Value[0] != '"' && json.Valid([]byte(a.Value))
 		}
 	}
 	return false

@@ -24,8 +24,8 @@ type Trace struct {
 // Sampled reports whether the trace is recorded.
 func (t Trace) Sampled() bool { return t.Flags&1 != 0 }
 
-// Next derives the trace context of the next hop within the same pod. It is deterministic, so that the sidecar, which passes it
-// to the step, and the dispatcher, which later records the hop's span, get the same result.
+// Next derives the trace context for the call to the next step within the same pod. It is deterministic, because two processes
+// must get the same span ID: the sidecar that calls the step, and the dispatcher that later records the span.
 func (t Trace) Next() Trace {
 	// Derive the new span ID with splitmix64.
 	x := bits.BigEndian.Uint64(t.SpanID[:]) + 0x9e3779b97f4a7c15
@@ -119,13 +119,13 @@ func (e *Event) dropLostState() {
 	e.Transport = slices.DeleteFunc(e.Transport, func(a Attribute) bool { return a.Name == traceState })
 }
 
-// Continue copies the trace headers of the request event from to its reply e, unless e has its own traceparent. Most steps do not
-// propagate these headers, and the trace should not end there. e must not be shared yet.
+// Continue copies the trace headers of a request (from) to its reply (e), because most steps do not propagate them. It does
+// nothing if e has its own traceparent. e must not be shared yet.
 func (e *Event) Continue(from *Event) {
 	if len(from.Transport) == 0 || hasHeader(e.Transport, traceParent) {
 		return
 	}
-	own := e.Transport // snapshot, so that every value of a repeated header is copied
+	own := e.Transport // check against e's original headers only, so that a repeated header is copied with all its values
 	for _, a := range from.Transport {
 		switch a.Name {
 		case traceParent, traceState, baggage:

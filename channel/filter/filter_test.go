@@ -111,7 +111,7 @@ func TestFiltersChooseAsKnativesBroker(t *testing.T) {
 		t.Skip("Knative's filters have data races of their own: run it without -race")
 	}
 	t.Parallel()
-	r := rand.New(rand.NewPCG(1, 2)) // fixed seed
+	r := rand.New(rand.NewPCG(1, 2))
 	var theirs []eventfilter.Filter
 	var filters []*Filter
 	for range 200 {
@@ -224,7 +224,7 @@ func knative(t *testing.T, s Spec) eventfilter.Filter {
 
 func TestAttributesAreThoseOfKnativesBroker(t *testing.T) {
 	t.Parallel()
-	r := rand.New(rand.NewPCG(3, 4)) // fixed seed
+	r := rand.New(rand.NewPCG(3, 4))
 	for range 2000 {
 		e := randomEvent(r)
 		want := map[string]string{names[r.IntN(len(names))]: values[r.IntN(len(values))], names[r.IntN(len(names))]: ""}

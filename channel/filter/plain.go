@@ -51,7 +51,7 @@ func (s *Spec) plain(to []plain.Condition) (_ []plain.Condition, ok bool) {
 	}
 	inner, ok := s.Not.plain(nil)
 	switch {
-	case !ok || len(inner) > 1: // negating several conditions would need an OR
+	case !ok || len(inner) > 1: // give up: negating several conditions needs an OR, and the result can only express AND
 		return to, false
 	case len(inner) == 1:
 		inner[0].Not = !inner[0].Not

@@ -8,10 +8,11 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/filter/plain"
 )
 
-// A filter's plain conditions must match the same events as the filter. If Alone is true, no other filter may match those events.
+// The conditions from Filter.Plain must match the same events as the filter. If Index.Alone reports a filter as exclusive, no
+// other filter may match those events.
 func TestPlainConditionsChooseAsTheirFilter(t *testing.T) {
 	t.Parallel()
-	r := rand.New(rand.NewPCG(5, 6)) // fixed seed
+	r := rand.New(rand.NewPCG(5, 6))
 	known, unknown, alone := 0, 0, 0
 	for range 2000 {
 		filters := make([]*Filter, 3)

@@ -88,6 +88,6 @@ func verifyCorrelationID(e cloudevents.Event, args []any) (any, error) {
 func init() {
 	text, number := cesql.StringType, cesql.IntegerType
 	args := []cesql.Type{text, text, text, text, number, number}
-	// AddFunction fails only if the program has registered its own function under this name, which then takes precedence.
+	// Ignore the error. It only means that the program has registered its own function of this name, which then applies.
 	_ = runtime.AddFunction(function.NewFunction(verifyFunction, args, nil, cesql.BooleanType, verifyCorrelationID))
 }

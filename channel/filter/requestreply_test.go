@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// SetCorrelationId of Knative Eventing 0.50 made this id with this key, for the event order-7 in pod 3.
+// Knative Eventing 0.50 (SetCorrelationId) generated correlationID with replyKey, for event "order-7" in pod 3.
 const (
 	correlationID = "order-7:-o25aFeBzycr1mMBtchp90n3WcHvHI-d5UaIaW5o7vlagDQ=:3"
 	replyKey      = "0123456789abcdef0123456789abcdef"

@@ -19,7 +19,7 @@ type sqlEvent = cloudevents.Event
 // query is an expression in CloudEvents SQL.
 type query struct {
 	expression cesql.Expression
-	keys       *ReplyKeys // nil unless the expression may need them
+	keys       *ReplyKeys // nil unless the expression mentions KN_VERIFY_CORRELATION_ID
 	longest    int        // maximum attribute length for which evaluation stays within maxWork
 }
 
@@ -43,7 +43,7 @@ func parseSQL(text string, keys *ReplyKeys) (q *query, err error) {
 		return nil, fmt.Errorf("cesql: %w", err)
 	}
 	if !strings.Contains(strings.ToUpper(text), verifyFunction) {
-		keys = nil // passing the keys costs an allocation per event
+		keys = nil // this expression needs no keys, and passing them would cost an allocation per event
 	}
 	return &query{expression, keys, longest}, nil
 }

@@ -104,7 +104,7 @@ func nesting(tokens []antlr.Token) (deepest int) {
 				around, outer = outer[n], outer[:n]
 			}
 			depth = around
-		case gen.CESQLParserLexerIDENTIFIER, gen.CESQLParserLexerFUNCTION_IDENTIFIER_WITH_UNDERSCORE: // may be a function call
+		case gen.CESQLParserLexerIDENTIFIER, gen.CESQLParserLexerFUNCTION_IDENTIFIER_WITH_UNDERSCORE: // keep depth: a call's "(" may follow
 		default:
 			depth = around
 		}

@@ -25,7 +25,7 @@ func Enclose(r, answer *backend.Record) {
 	r.Data = slices.Concat(r.Data, answer.Data)
 }
 
-// Disclose undoes Enclose. It reports false if there is no answer.
+// Disclose splits a record made by Enclose into the step's input event and its answer. ok is false if r holds no answer.
 func Disclose(r *backend.Record) (entered, answer backend.Record, ok bool) {
 	n, err := strconv.Atoi(HeaderValue(r, answerBytes))
 	if err != nil || n < 0 || n > len(r.Data) {

@@ -1,18 +1,19 @@
 package flow
 
-// BehindApproval reports whether c comes after a step of its flow that may wait for a late answer. Posting an event directly to c
-// would bypass that step.
+// BehindApproval reports whether an earlier step of c's flow may wait for a callback, such as a person's approval. Posting an
+// event directly to c would bypass that step.
 func (v *View) BehindApproval(c *Channel) bool { return v.behindApproval[c] }
 
-// HasApproval reports whether a Trigger of the Broker may wait for a late answer. Other Triggers then trust the attribute "answer".
+// HasApproval reports whether one of the Broker's Triggers may wait for a callback, such as a person's approval. Senders must
+// then not set the "answer" attribute, because other Triggers read it as the approval's result.
 func (b *Broker) HasApproval() bool { return b.hasApproval }
 
-// IsApproval reports whether s, or a step in a flow that s calls, answers late and may therefore set the "answer" attribute.
+// IsApproval reports whether s, or a step in a flow that s calls, answers by callback. Such a step may set the "answer" attribute.
 func (v *View) IsApproval(s *Step) bool {
 	return v.reaches(s, nil, func(s *Step) bool { return s.AnswersWithin > 0 })
 }
 
-// mayAnswerLate is true for every workflow, as any of its calls may wait.
+// mayAnswerLate reports whether s may answer by callback. Every workflow counts, since any of its calls may wait for one.
 func mayAnswerLate(s *Step) bool { return s.AnswersWithin > 0 || s.Workflow != nil }
 
 func (v *View) findApprovals() {

@@ -45,8 +45,8 @@ func (c *Channel) Entrance() bool {
 	})
 }
 
-// Deduplicates reports whether Deduplicate applies to c. A flow's channel template also sets the field on inner channels, where
-// it is ignored because the event ids there come from steps.
+// Deduplicates reports whether c drops duplicate events. Only a flow's entry channel does. Inner channels inherit the Deduplicate
+// setting from the channel template but ignore it, because their event ids are chosen by steps.
 func (c *Channel) Deduplicates() bool { return c.Deduplicate > 0 && c.Entrance() }
 
 // CarriesData reports whether the steps of the channel get a link to the data that entered the flow.

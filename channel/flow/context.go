@@ -20,21 +20,21 @@ type Context struct {
 	Caller Caller
 	// Origin refers to the stored data of the flow's original event; see Channel.Carry.
 	Origin Origin
-	// Joins identifies the part that the event must contribute to the join of each enclosing Parallel.
+	// Joins has one ticket for each Parallel that the event is in. A ticket says which branch's result the event supplies.
 	Joins join.Tickets
-	// Takers names the branches responsible for the parts in Joins, for branches whose answer arrives later.
+	// Takers records which branch received each ticket in Joins, for branches whose answer arrives later.
 	Takers join.Takers
-	// Joined is the id of an event produced by a join. It is set if the event could otherwise be mistaken for a part.
+	// Joined is the id of a join's output event. It is set if that event may return to the join and be mistaken for an input.
 	Joined string
-	// Late is set while the event is at a step that answers late.
+	// Late is set while the event is at a step that answers by callback.
 	Late LateAnswer
-	// ChosenAt lists the UIDs of the steps at whose links a person made a choice for this event. A space precedes each UID.
+	// ChosenAt lists the approval steps at which a person has decided on this event. Each step's UID is preceded by a space.
 	ChosenAt string
 	// Returns is the call stack of nested flows. It says where the event continues when an inner flow ends.
 	Returns Returns
 	// Returning means that the inner flow ended without an answer, and the event only has to return to the outer flow.
 	Returning bool
-	// Unverified replaces all fields but Run if their signature cannot be verified. It is almost always nil.
+	// Unverified is set if the stored Context's signature could not be verified. All other fields except Run are then empty.
 	Unverified *Unverified
 }
 
@@ -43,8 +43,8 @@ func (c Context) WasChosenAt(s *Step) bool {
 	return c.ChosenAt != "" && strings.Contains(c.ChosenAt+" ", " "+s.UID+" ")
 }
 
-// LateAnswer is the state needed to resume an event when its late answer arrives. Key identifies the link, Steps is the flow's
-// version, and Replies is how many more times the event may return to a Broker.
+// LateAnswer is the state needed to resume an event when its step answers by callback. Key identifies the callback link. Steps
+// lists the steps that the flow had at the time. Replies is how many more times the event may return to a Broker.
 type LateAnswer struct{ Key, Steps, Replies string }
 
 // Caller identifies a client that wants a flow's answer. The zero value means that there is no such client.
@@ -96,7 +96,7 @@ func (c Context) On(e *event.Event) *event.Event {
 	if e == nil || *ContextIn(e) == c {
 		return e
 	}
-	attached := c // so that c escapes to the heap only here
+	attached := c // copy here: taking &c would allocate even on the early return
 	return e.WithContext(&attached)
 }
 
@@ -110,16 +110,17 @@ func (c Context) OnlyRun() Context { return Context{Run: c.Run} }
 func PassContext(s *Step, got, answer *event.Event) *event.Event {
 	before := ContextIn(got)
 	if s.exit == "" && before.ChosenAt == "" && before.Joined == "" && before.Run.Round == 0 {
-		return answer.WithContextOf(got) // the common case: a hop within a flow
+		return answer.WithContextOf(got) // the common case: the answer stays in the flow, and nothing needs resetting
 	}
 	c := *before
 	if !c.WasChosenAt(s) {
-		c.ChosenAt = "" // earlier choices do not apply to a new event
+		c.ChosenAt = "" // the answer is a new event, so forget decisions made at other approval steps
 	}
 	c.Joined = ""
 	switch c.Run.Round = 0; {
 	case s.exit == "", s.takesPart(c.Joins):
-	case s.JoinsAnswer() && !s.IsJoined(got): // the join was added after the event entered, so each branch answers separately
+	// The event entered before the Parallel had a join. Each branch's answer continues separately, so give each its own scope.
+	case s.JoinsAnswer() && !s.IsJoined(got):
 		c.Run = c.Run.Within(s.IdentityFor(c.Run.Way))
 	default:
 		c.Run = c.Run.After(s)
@@ -141,7 +142,7 @@ func WithoutCaller(e *event.Event) *event.Event {
 	return c.On(e)
 }
 
-// Detached returns e without its caller, outer flows and joins. Use it when those have already been answered in another way.
+// Detached returns e without the references to its waiting client, outer flows and joins, so that its answer reaches none of them.
 func Detached(e *event.Event) *event.Event {
 	c := ContextOf(e)
 	c.Caller, c.Returns, c.Joins, c.Takers = Caller{}, "", "", ""
@@ -150,7 +151,7 @@ func Detached(e *event.Event) *event.Event {
 
 // ContextSize returns how many bytes the Context of e takes in a record, at most.
 func ContextSize(e *event.Event) int {
-	c, ok := e.Context().(*Context) // use the pointer: a copy would allocate on every hop
+	c, ok := e.Context().(*Context) // avoid ContextOf, whose copy would allocate on every call
 	switch {
 	case !ok:
 		return 0
@@ -231,7 +232,7 @@ func (s *Signer) ParseContext(value string, e *event.Event, scope string) (Conte
 	if err != nil || !s.signed(mac, e, signedText(scope, text)) {
 		return Context{}, fmt.Errorf("read header %s: %w", ContextHeader, ErrForged)
 	}
-	values, err := url.ParseQuery(strings.Clone(text)) // value may be part of a server's buffer
+	values, err := url.ParseQuery(strings.Clone(text)) // clone, because the HTTP server may reuse the memory of value
 	if err != nil {
 		return Context{}, fmt.Errorf("read header %s: %w", ContextHeader, err)
 	}

@@ -26,8 +26,8 @@ const stepsHeader = "sidestep-steps"
 const (
 	// sumBytes is the length of a step's address hash in base64. 36 bits make a collision among a hundred steps very unlikely.
 	sumBytes = 6
-	// maxRecordedSteps is the length of the longest flow whose steps are listed in records. In longer flows, a stored event stays
-	// with its step number after an edit.
+	// maxRecordedSteps is the maximum number of steps that a record's header lists. Longer flows get no list, so after a change
+	// to such a flow, a stored event goes to whichever step now has its step number.
 	maxRecordedSteps = 128
 )
 
@@ -52,7 +52,7 @@ func RecordedSteps(r *backend.Record) Steps {
 
 func parseSteps(s string) Steps {
 	if len(s)%sumBytes != 0 || len(s) > maxRecordedSteps*sumBytes {
-		return "" // not written by Sidestep
+		return "" // ignore a malformed header, which Sidestep cannot have written
 	}
 	return Steps(s)
 }
@@ -83,17 +83,17 @@ func (s Steps) Len() int { return len(s) / sumBytes }
 
 func (s Steps) at(i int) Steps { return s[i*sumBytes : (i+1)*sumBytes] }
 
-// from returns the steps from number i on. Stored with an event in the first step's log, the result addresses the event to step i.
+// from returns s without its first i steps. A record stored at position 0 with this shortened list is meant for step i.
 func (s Steps) from(i int) Steps { return s[i*sumBytes:] }
 
 // ErrStepRemoved says that an event's step is no longer in its flow.
 var ErrStepRemoved = errors.New("step removed")
 
-// For is like StepFor, for an event without a Way.
+// For calls StepFor with a zero Way, for an event whose run records no flow version.
 func (s *Step) For(were Steps) (*Step, error) { return s.StepFor(were, Way{}) }
 
-// StepFor returns the step that should now receive an event that was stored for s under the flow version were. It returns nil if
-// s is a branch that was added after the event was stored.
+// StepFor returns the step that should receive an event stored for s, given that the flow may have changed since. were lists the
+// steps that the flow had then. The result is nil if s is a branch that was added later.
 func (s *Step) StepFor(were Steps, way Way) (*Step, error) {
 	r, n := s.row, s.Part.Number
 	switch {
@@ -112,12 +112,12 @@ func (s *Step) StepFor(were Steps, way Way) (*Step, error) {
 	case r.steps[to.now[0]] != nil:
 		return r.steps[to.now[0]], nil
 	}
-	return s, nil // the step is temporarily missing from the table
+	return s, nil // the right step is temporarily missing from the table, so leave the event at s
 }
 
-// Home returns the step whose logs should hold an event that is stored for s, and the Steps and Way to store with it. Normally
-// that is the event's own step. If a Sequence has lost both that step and the position of s, it is the first step, which always
-// exists.
+// Home returns where to keep an event stored for s after its flow has changed: a step, and the Steps and Way to record. Normally
+// that is the step that the event is meant for. If that step was removed from a Sequence and s's position is gone too, Home falls
+// back to the first step, which always exists.
 func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
 	if way.Began == "" {
 		way.Began = were
@@ -132,8 +132,8 @@ func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
 	return s.row.steps[0], order.from(i), way.following(order)
 }
 
-// PartlyChosen returns the UIDs of all steps in flows where chooses selects some steps but not all. After an edit, any log of
-// such a flow may hold events for both selected and unselected steps.
+// PartlyChosen finds the flows in which chooses is true for some steps but not all, and returns the UIDs of all their steps. If
+// such a flow's steps have been renumbered, any of its logs may hold events for both chosen and other steps.
 func (v *View) PartlyChosen(chooses func(*Step) bool) map[string]bool {
 	some, others := make(map[*row]bool), make(map[*row]bool)
 	for _, s := range v.steps {
@@ -154,13 +154,13 @@ func (v *View) PartlyChosen(chooses func(*Step) bool) map[string]bool {
 	return uids
 }
 
-// NewSince reports whether s was added to its flow after the version were.
+// NewSince reports whether s is a new step, compared with were, an earlier list of its flow's steps.
 func (s *Step) NewSince(were Steps) bool {
 	now := s.Steps()
 	return were != "" && now != "" && were != now && !slices.Contains(were.match(now), s.Part.Number)
 }
 
-// Steps returns the current version of the flow, for the record of an event at s. It returns "" if s is not in a flow.
+// Steps returns the current step list of s's flow, to be stored with each event for s. It returns "" if s is not in a flow.
 func (s *Step) Steps() Steps {
 	if !s.inFlow() {
 		return ""
@@ -192,10 +192,10 @@ func (t *Tables) Edits(uid string) Edits {
 	return Edits{}
 }
 
-// editsAfter returns the edit times of v's flows: those in earlier, updated for the flows that changed between former and v.
+// editsAfter returns when each flow in v was changed. Flows that differ from former get the time now; others keep theirs from earlier.
 func (v *View) editsAfter(former *View, earlier map[flowName]Edits, now time.Time) map[flowName]Edits {
 	all := make(map[flowName]Edits)
-	held := make(map[string]bool) // a removed flow whose events are held may be recreated with different steps
+	held := make(map[string]bool) // steps of deleted flows that still have events; recreating one counts as a change
 	for _, c := range former.table.Held {
 		for _, s := range c.Subscriptions {
 			held[s.UID] = s.Part.Flow != ""
@@ -218,6 +218,6 @@ func (s *Step) Removed() bool { return s.row != nil && !s.inFlow() }
 
 func (s *Step) inFlow() bool { return s.inRow }
 
-// Steps returns the flow version to record with an event that enters the channel. It returns "" outside a flow, and for the first
-// channel of a Sequence, whose events start at whichever step is first when they are read.
+// Steps returns the flow's current step list, to be stored with each event that enters c. It returns "" outside a flow. It also
+// does for a Sequence's first channel, whose events go to whichever step is first when they are read.
 func (c *Channel) Steps() Steps { return c.steps }

@@ -13,12 +13,12 @@ func (c *Channel) Answers() bool {
 	return !c.Broker && (len(c.Subscriptions) == 1 || c.Join != nil && len(c.Subscriptions) > 0 && c.Subscriptions[0].Part.Filter)
 }
 
-// Last reports whether the answer of s is the one that a caller gets. That is the case if s ends its Sequence, or replies to a
-// destination that a caller cannot follow. If the last step is itself a Sequence, the inner Sequence's answer is used.
+// Last reports whether the answer of s is the flow's final answer, which a waiting client receives. It is if s ends its Sequence,
+// or if the event cannot be tracked past s's reply address. If the last step is a Sequence, its answer is the final one.
 func (s *Step) Last() bool {
 	switch {
 	case s.Join != nil && s.Part.Parallel:
-		// After a branch, only the joined event continues. A manually created filter may reply to a destination outside its Parallel.
+		// A branch is last, because only the joined event continues. A filter is last if it replies to a Broker or another namespace.
 		return s.IsBranch() || s.ReplyBroker != nil || s.ReplyChannel != nil && s.ReplyChannel.Namespace != s.Channel.Namespace
 	case s.RepliesOverHTTP(), s.awaitsSuccessor():
 		return false

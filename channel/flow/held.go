@@ -1,6 +1,6 @@
 package flow
 
-// Held returns a View of Table.Held. It is not used for delivery, only to find the join inbox of a held Parallel.
+// Held returns a View of the removed channels that still have events (Table.Held). It is only for looking up their joins.
 func (v *View) Held() *View { return v.heldView() }
 
 // viewOfHeld builds a View of t.Held. It copies the channels, because NewView modifies its table and t is read concurrently.
@@ -15,7 +15,7 @@ func viewOfHeld(t *Table) *View {
 		held.Channels = append(held.Channels, &own)
 	}
 	v, err := NewView(0, held, nil)
-	if err != nil { // two objects have the same name, so fall back to an empty View
+	if err != nil { // NewView fails on duplicate names; use an empty View then
 		v, _ = NewView(0, new(Table), nil)
 	}
 	return v

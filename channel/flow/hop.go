@@ -103,7 +103,7 @@ func (t Travel) String() string {
 	return [...]string{"stored", "short-circuited", "colocated"}[t]
 }
 
-// SpillReason is why a chain of steps was interrupted and its event handed back.
+// SpillReason is why a pod or dispatcher stopped passing an event directly from step to step.
 type SpillReason uint8
 
 // The values of SpillReason.
@@ -113,7 +113,7 @@ const (
 	TimedOut               // the step did not answer in time
 	Refused                // the step was not listening, or hung up
 	Overloaded             // the step has no free slot, and another instance would be faster
-	Checkpoint             // a crash would now repeat too much work
+	Checkpoint             // too much work has been done since the event was last stored
 	TooLarge               // the event or the step's answer is too large; the step may have run
 	Misplaced              // the pod does not have the step
 	Away                   // nothing is available to run the step, so it has not seen the event
@@ -132,7 +132,7 @@ type Hop struct {
 	Channel      *Channel
 	Subscription *Subscription
 	Event        *event.Event
-	// Identity is Step.Identity. After an edit of the flow, it may belong to a different Subscription.
+	// Identity is the Step.Identity of the event's step. If the flow has changed, that step may not be Subscription.
 	Identity string
 	// Reference is true if a link to the event's data was sent instead of the data.
 	Reference bool
@@ -147,16 +147,16 @@ type Hop struct {
 	Result *egress.Result
 	// Method is the HTTP method of a workflow's call. "" means POST.
 	Method string
-	// Task is the path of the workflow task that made the call, failed, or at which the run is stored. It is "" outside
-	// workflows. Began lists the tasks started since the run's previous hop, and may be nil.
+	// Task is the path of the workflow task that this Hop is about, or "" outside workflows. Began lists the tasks started since
+	// the run's previous Hop, and may be nil.
 	Task  string
 	Began *Trail
-	// Halt is set if the hop is not an attempt but a notice: a workflow run ended or went to sleep, StepLeftOut, or WayEnded.
+	// Halt is set if this Hop reports no attempt, but a change of state, such as a workflow run ending or a step being skipped.
 	Halt Halt
 	// Pod is the pod whose sidecar ran the step, or "" if the step was called at its URL. If Pod is set, Event is the event that
 	// entered the pod.
 	Pod string
-	// Spilled is why a chain was interrupted before the event continued with this hop.
+	// Spilled is why direct step-to-step delivery was interrupted just before this attempt, if it was.
 	Spilled SpillReason
 	// Pause is how long the event waits after a failed attempt before the next one; 0 if
 	// there is none.
@@ -166,7 +166,7 @@ type Hop struct {
 	// For lists the Triggers for which a Broker stores the event, as comma-separated "namespace/name". If the event is a part of
 	// a join, For is the join key instead.
 	For string
-	// Late is true if the join is really a wait for a late answer.
+	// Late is true if the key in For identifies a wait for a step's callback, rather than a join.
 	Late bool
 }
 
@@ -192,7 +192,7 @@ const (
 	Replied                    // the reply reached the next channel or reply address
 	DeadLettered               // the dead letter sink accepted the event
 	Dropped                    // failed permanently and dropped, as there is no dead letter sink
-	Spilled                    // stored in the middle of a chain
+	Spilled                    // stored for a later step, instead of being passed to it directly
 	Poisoned                   // the record is not a valid event and cannot be processed
 	GivenBack                  // returned to the broker for redelivery
 	SetAside                   // moved to a side log to wait for its next attempt
@@ -240,8 +240,8 @@ type End struct {
 	Ending Ending
 	// Log and UID identify the channel and the subscription from which the record was read.
 	Log, UID string
-	// Cause is why the event failed permanently, or "". If it is set, Channel and Subscription identify the failed step, unless
-	// that is no longer in the table.
+	// Cause is why the event failed permanently, or "". Channel and Subscription then identify the failed step. They are unset if
+	// that step is no longer in the table.
 	Cause        Cause
 	Channel      *Channel
 	Subscription *Subscription
@@ -253,8 +253,8 @@ type End struct {
 	// Steps is the number of steps run. Took is the time since the record was received, or the duration of a redrive.
 	Steps int
 	Took  time.Duration
-	// Risk is the time since the chain began, which is the work that a crash would have repeated. Again counts the steps that may
-	// already have been run by a process that crashed.
+	// Risk is how long the event was processed without being stored, which is the work that a crash would have repeated. Again
+	// counts the steps that may already have been run by a process that crashed.
 	Risk  time.Duration
 	Again int
 }

@@ -32,8 +32,8 @@ func (s *Step) Sibling(identity string) *Step {
 // Events of one run that reach a step by different paths, or in a loop, thus get different idempotency keys.
 func (s *Step) Exit() string { return s.exit }
 
-// IdentityFor returns the step's Identity as of when an in-flight event entered the flow, or as of when the step was added if
-// that is later. Changing a step's address thus does not change the event's idempotency keys.
+// IdentityFor returns the Identity that s had when an event entered the flow (way.Began), so that changing a step's address does
+// not change the event's idempotency keys. For a step added since, it returns the step's first Identity.
 func (s *Step) IdentityFor(way Way) string {
 	r := s.row
 	if way.Began == "" || !s.inRow || way.Began == r.sums || r.sums == "" || s.Part.Filter {
@@ -42,14 +42,14 @@ func (s *Step) IdentityFor(way Way) string {
 	if identity := r.identitySince(way.Began, r.sums, s.Part.Number); identity != "" {
 		return identity
 	}
-	// The event's version is no longer remembered. If the step's address is unchanged, its identity can be recomputed from the hashes.
+	// The flow version that the event entered is forgotten. Recompute the identity, which works if the step kept its address.
 	if i := r.numberIn(way.Began, r.sums, s.Part.Number); i >= 0 && way.Began.at(i) == r.sums.at(s.Part.Number) {
 		return r.identityAt(way.Began, i, s.address())
 	}
 	return s.identity
 }
 
-// IdentityOf is like IdentityFor, but first resolves the event's step as StepFor does. It also works if that step was removed.
+// IdentityOf returns the identity of the step that an event stored for s is meant for, even if that step was moved or removed.
 func (s *Step) IdentityOf(were Steps, way Way) string {
 	if to, _ := s.StepFor(were, way); to != nil {
 		return to.IdentityFor(way)
@@ -58,7 +58,8 @@ func (s *Step) IdentityOf(were Steps, way Way) string {
 	return cmp.Or(s.row.identitySince(cmp.Or(way.Began, order), order, i), s.identity)
 }
 
-// identitySince returns the oldest Identity, from the version earlier on, of the step at number in version. It is "" if unknown.
+// identitySince returns the oldest known Identity of the step at index number in version, or "". It searches the flow's history
+// back to the version earlier.
 func (r *row) identitySince(earlier, version Steps, number int) string {
 	for _, v := range r.between(earlier, version) {
 		if i := r.numberIn(v.Steps, version, number); i >= 0 && i < len(v.Identities) {

@@ -7,18 +7,19 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// Join describes where the parts of a Parallel or a Trigger are combined. All filters and branches of a Parallel share one Join.
+// Join merges the answers of a Parallel's branches, or several events at a Trigger, into one event. A Parallel's steps share one.
 type Join struct {
 	*join.Spec
-	// Host is the step whose side logs hold the waiting parts: the Trigger's step, or the first branch. A Parallel's joined event
-	// continues as if it were the Host's answer.
+	// Host is the step under which the join's inputs are stored while they wait: the Trigger's step, or a Parallel's first
+	// branch. A Parallel's joined event continues as if it were this step's answer.
 	Host *Step
 	// Names are the step names of a Parallel's branches, or the event types that a Trigger joins.
 	Names []string
 }
 
-// addJoins finds the joins in the table. A Parallel's settings are read from its first branch's channel, because on a cluster the
-// channels are updated one by one. If that branch calls no step, the table lacks the Parallel's reply, and there is no join.
+// addJoins sets Step.Join for all steps that take part in a join. A Parallel's settings are read from its first branch only,
+// because a cluster updates the channels one by one. A Parallel whose first branch calls no step gets no join, because the table
+// then lacks its reply address.
 func (v *View) addJoins() {
 	parallels := make(map[string]*Join)
 	for _, s := range v.steps {
@@ -49,7 +50,7 @@ func (v *View) addJoins() {
 	}
 }
 
-// nameDraining adds the name of a branch of a deleted Parallel. Such a Parallel has no row, but still joins its stored events.
+// nameDraining adds a branch of a deleted Parallel to j.Names. The name is needed because the remaining events are still joined.
 func (j *Join) nameDraining(branch *Step) {
 	n := min(branch.Part.Number, join.MaxSlots)
 	for len(j.Names) <= n {
@@ -58,7 +59,7 @@ func (j *Join) nameDraining(branch *Step) {
 	j.Names[n] = branch.PartName()
 }
 
-// hostsBefore reports whether s is preferred as Host over another first branch, when one is draining. It is deterministic.
+// hostsBefore reports whether s rather than other should be Join.Host if both are branch 0. A live branch beats a removed one.
 func (s *Step) hostsBefore(other *Step) bool {
 	if s.inFlow() != other.inFlow() {
 		return s.inFlow()
@@ -80,13 +81,13 @@ func (s *Step) branchNames() (names []string) {
 	return names
 }
 
-// DisplayName returns the display name for a part: its branch's StepName if there is such a branch, and otherwise part itself.
+// DisplayName returns the display name of the branch whose PartName is part. If there is no such branch, it returns part.
 func (j *Join) DisplayName(part string, slot int) string {
 	if j == nil || j.Host.row == nil || !j.Host.IsBranch() {
 		return part
 	}
 	branches := j.Host.row.steps
-	for i := range branches { // start at the part's slot, but search all branches in case an edit moved it
+	for i := range branches { // try index slot first, then the others, in case the branches were reordered
 		if branch := branches[(slot+i)%len(branches)]; branch != nil && branch.PartName() == part {
 			return branch.StepName()
 		}
@@ -122,8 +123,8 @@ func (s *Step) IsJoined(e *event.Event) bool {
 	return e.Type == join.Type && e.Source == s.JoinSource()
 }
 
-// EntersBranchOverHTTP reports whether a request on this leg sends an event to the channel of a joined branch. This happens when
-// an EventPolicy must be checked.
+// EntersBranchOverHTTP reports whether s, a filter in a Parallel with a join, reaches its branch by an HTTP request of the given
+// kind (leg). HTTP is used when an EventPolicy must be checked.
 func (s *Step) EntersBranchOverHTTP(leg Leg) bool {
 	return s.Join != nil && s.Part.Filter && (leg == ToReply || leg == ToStep && s.Reply == nil)
 }

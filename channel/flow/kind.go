@@ -39,7 +39,7 @@ const (
 	RunInPod
 	// TakeFromMemory: the step may get a large event that is not in the payload store.
 	TakeFromMemory
-	// ReadEarly: the step may get the beginning of an event that may never become complete.
+	// ReadEarly: the step may start reading an event that is still arriving, and that may be cut off.
 	ReadEarly
 	// AnswerEarly: the step's answer may be streamed to the next step while it is still arriving.
 	AnswerEarly
@@ -56,7 +56,7 @@ func (s *Step) Can(a Ability) bool {
 		switch a {
 		case SkipLog:
 			return s.aloneOnLog()
-		case RunInPod: // limits are enforced by the dispatcher, so a sidecar must not bypass it
+		case RunInPod: // exclude steps with rate or concurrency limits, which only the dispatcher enforces
 			return !s.Apart() && !s.Limited()
 		case TakeFromMemory:
 			return !s.Subscriber.Reference
@@ -80,9 +80,9 @@ func (s *Step) Can(a Ability) bool {
 	return false
 }
 
-// aloneOnLog reports whether events may bypass the step's log. They may not if the log has other subscriptions or is ordered. An
-// unrepeatable step needs its own record, or it would run again whenever an earlier step's record is redelivered. The entrance of
-// a join and a step that answers late derive their keys from the record.
+// aloneOnLog reports whether an event may be handed to s without being stored in s's log. A shared or ordered log rules that out.
+// So does an unrepeatable step, which would run again if an earlier step's record were redelivered. Steps that start a join or
+// answer by callback also need a stored record, from which they derive their keys.
 func (s *Step) aloneOnLog() bool {
 	return len(s.Channel.Subscriptions) == 1 && !s.Channel.Ordered && !s.Unrepeatable && s.AnswersWithin == 0 && !s.StoppedHere() &&
 		(s.Join == nil || s.IsBranch())

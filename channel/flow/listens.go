@@ -9,24 +9,24 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// Listen is a filter for the Broker events that a Workflow's runs can wait for. The Broker stores matching events directly in the
-// inbox of the workflow's join, so no Trigger is needed.
+// Listen is a filter for the Broker events that a Workflow's runs can wait for. The Broker stores matching events for the
+// workflow directly, so no Trigger is needed.
 type Listen struct {
 	// Filter and Attributes are the Text and Attributes of a workflow.Filter.
 	Filter     string            `json:"filter"`
 	Attributes map[string]string `json:"attributes,omitempty"`
-	// Until is set once an edit removes the filter from the definition. It is the time by which no run can still be using it.
+	// Until is when a filter that was removed from the workflow expires, because no run can still need it. Otherwise it is zero.
 	Until time.Time `json:"until,omitzero"`
 }
 
 const (
 	longestRun = 366 * 24 * time.Hour
-	// maxRemovedListens bounds both the matching work per event and the size of the Kubernetes object's status.
+	// maxRemovedListens limits how many removed filters are kept, as each costs time per event and space in the Kubernetes status.
 	maxRemovedListens = 64
 )
 
-// KeepListens returns the listens in defined, plus those in former that stored runs may still be waiting on. The caller must save
-// the result, and pass it as former at the next edit.
+// KeepListens returns a workflow's current event filters (defined), plus the former ones that unfinished runs may still need. The
+// caller must save the result, and pass it as former when the workflow next changes.
 func KeepListens(defined, former []Listen, now time.Time) []Listen {
 	var removed []Listen
 	for _, l := range former {
@@ -37,7 +37,7 @@ func KeepListens(defined, former []Listen, now time.Time) []Listen {
 			removed = append(removed, l)
 		}
 	}
-	return slices.Concat(defined, removed[:min(len(removed), maxRemovedListens)]) // the most recently removed come first, and are kept
+	return slices.Concat(defined, removed[:min(len(removed), maxRemovedListens)]) // removed is newest first, so this drops the oldest
 }
 
 // Replacing returns a copy of w that also has the listens of former that are still needed; see KeepListens.

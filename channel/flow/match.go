@@ -89,8 +89,8 @@ func (s Steps) fatesInParallel(now Steps) []fate {
 	return all
 }
 
-// Find maps step number n in s to the step's number in the version now. A new address at the position of a removed one counts as
-// the same step. ok is false if the step was removed.
+// Find returns the index that step n of s has in a later step list, now. If its address is gone and a new one took its position,
+// that counts as the same step. ok is false if the step was removed.
 func (s Steps) Find(n int, now Steps) (number int, ok bool) {
 	if to := s.fatesInParallel(now)[n]; to.isOne() {
 		return to.now[0], true

@@ -2,8 +2,8 @@ package flow
 
 import "slices"
 
-// FollowPauses carries pauses over an edit. For each subscription of a live Sequence or Parallel in next, it returns whether that
-// should be paused. paused reports whether a subscription was paused in the former table.
+// FollowPauses keeps steps paused when their flow changes between the tables former and next. It returns, for each subscription
+// of a live Sequence or Parallel in next, whether to pause it. paused reports whether one was paused in former.
 //
 //	paused   edit                     paused then
 //	b        [a b c] --> [b c]        b            a pause follows its step, also to a new address
@@ -21,7 +21,7 @@ func FollowPauses(former, next *Table, paused func(*Subscription) bool) map[*Sub
 		if key.filter || old == nil || len(are[key].live) == 0 || !r.complete || r.sums == "" {
 			continue
 		}
-		sums := StepsAt(addressesOf(old.all)...) // if the flow was deleted, some of its channels may already be gone
+		sums := StepsAt(addressesOf(old.all)...) // fallback for a deleted flow, which may be missing from formerRows
 		if was := formerRows[key]; was != nil {
 			sums = was.sums
 		}

@@ -98,9 +98,9 @@ func (s *Signer) Header(e *event.Event, uid string, p *Progress) backend.Header 
 	return backend.Header{Name: triedHeader, Value: payload + ";" + b64(s.sign(e, payload))}
 }
 
-// Progress reads e's progress at the subscription uid. It returns nil if the record has no progress header, or one for another
-// subscription of the channel. Progress on the reply leg is returned even if the UID differs: an answer is stored for a single
-// subscription, so the UID differs only if the flow was deleted and recreated.
+// Progress reads e's retry state at the subscription uid from r. It returns nil if there is none, or if it belongs to another
+// subscription. The UID is not checked for a pending reply: its record is for one subscription only, so a different UID just
+// means that the flow was deleted and recreated.
 func (s *Signer) Progress(r *backend.Record, e *event.Event, uid string) (*Progress, error) {
 	value := HeaderValue(r, triedHeader)
 	if value == "" {

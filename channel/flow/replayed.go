@@ -5,7 +5,7 @@ import "slices"
 // A delivered event is retained under the number that its step had at the time, and edits do not change that number. This file
 // determines which steps receive the event when it is replayed.
 
-// First returns the first step of s's flow, or nil. That step holds the retained events of positions that the flow no longer has.
+// First returns the first step of s's flow, or nil. If a flow is shortened, this step inherits the events kept for replay at its end.
 func (s *Step) First() *Step {
 	if s.row == nil {
 		return nil
@@ -13,15 +13,15 @@ func (s *Step) First() *Step {
 	return s.row.steps[0]
 }
 
-// LostPosition returns a placeholder Step for a position that s's flow no longer has, for use with Replayed.
+// LostPosition returns a placeholder Step for a step number that s's flow no longer has, so that Replayed can be called on it.
 func (s *Step) LostPosition(number int) *Step {
 	part := s.Part
 	part.Number = number
 	return &Step{Subscription: &Subscription{Part: part}, row: s.row}
 }
 
-// Replayed returns the step, or nil, that receives the replay of an event retained at s under the flow version were. The steps in
-// others receive it only if no other record of the same run is meant for them.
+// Replayed returns the step to which an event retained at s is replayed, or nil. were lists the flow's steps when the event was
+// stored. The steps in others are fallbacks: they get the event only if its run has no other record for them.
 //
 // If entered is set, only the event that entered the flow is replayed, to the steps that the flow now begins with.
 func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*Step) {
@@ -34,7 +34,8 @@ func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*
 		switch {
 		case known && i > 0, !known && s.Part.Number > 0, r.steps[0] == nil:
 			return nil, nil
-		case known && way.Began != "" && way.Began != order: // the event may already have passed steps that were later removed
+		// The flow changed while the event was in it, so this may not be the run's first event. Replay it only as a fallback.
+		case known && way.Began != "" && way.Began != order:
 			return nil, r.steps[:1]
 		}
 		return r.steps[0], nil
@@ -45,8 +46,8 @@ func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*
 	return to, others
 }
 
-// withoutRecords returns the branches that may have no retained events from the version were, because they are newer or their
-// number was dropped since. All branches received the same events, so the first branch's records are replayed to them.
+// withoutRecords returns the branches that may have no events to replay from the flow version were: they were added later, or
+// their number was dropped since. They get the first branch's events instead, as all branches receive the same input.
 func (r *row) withoutRecords(were Steps) (all []*Step) {
 	lasting := min(were.Len(), r.sums.Len())
 	for _, v := range r.between(were, r.sums) {

@@ -14,7 +14,7 @@ type Return struct {
 	// UID identifies the calling step. Steps is the outer flow's version at the time of the call.
 	UID   string
 	Steps Steps
-	// Namespace, Flow and Number locate the step if an edit has removed its subscription. Older releases do not store them.
+	// Namespace, Flow and Number locate the calling step if UID no longer exists. Older releases do not store them.
 	Namespace, Flow string
 	Number          int
 	// Scope is Run.Scope before the call. Call uniquely identifies the call. Older releases store neither.
@@ -38,7 +38,7 @@ func (all Returns) Depth() int { return len(strings.Fields(string(all))) }
 func (all Returns) Push(r Return) Returns {
 	// Capitalized keys cannot collide with attribute names, which are lower case.
 	values := url.Values{"UID": {r.UID}, "Steps": {string(r.Steps)}}
-	// Newer fields are extra values of "UID", because older releases would treat a new key as an attribute.
+	// Store the other fields as extra values of "UID", because older releases would take any new key for an event attribute.
 	values["UID"] = append(values["UID"], r.Namespace, r.Flow, strconv.Itoa(r.Number), r.Scope, r.Call, string(r.Way.appendTo(nil)))
 	for _, a := range r.Carried {
 		values.Set(a.Name, a.Value)
@@ -77,15 +77,15 @@ func (c Context) Return() (Return, Context) {
 	return to, c
 }
 
-// StepOf returns a step and a flow version from which Step.StepFor can find the calling step of r. The step is nil if the outer
-// flow is gone, or if the calling branch was removed from its Parallel.
+// StepOf looks up the step that called a nested flow. The outer flow may have changed since, so pass the results on to
+// Step.StepFor. The step is nil if the outer flow or the calling branch was removed.
 func (v *View) StepOf(r Return) (*Step, Steps) {
 	if s := v.steps[r.UID]; s != nil {
 		return s, r.Steps
 	}
 	switch now := v.rows[rowKey{namespace: r.Namespace, flow: r.Flow}]; {
 	case now == nil:
-	case r.Steps == "" && r.Number < len(now.steps): // the flow was draining during the call, and was recreated with new UIDs
+	case r.Steps == "" && r.Number < len(now.steps): // the outer flow was deleted and recreated with new UIDs, so match by number
 		if s := now.steps[r.Number]; s != nil && s.Kind == CallsFlow {
 			return s, now.sums
 		}
@@ -98,7 +98,7 @@ func (v *View) StepOf(r Return) (*Step, Steps) {
 	return nil, ""
 }
 
-// InnerSteps returns the UIDs of the steps in the nested flows that the chosen steps call, excluding the chosen steps themselves.
+// InnerSteps returns the UIDs of the steps in all flows called by steps for which chooses is true. Those callers are excluded.
 func (v *View) InnerSteps(chooses func(*Step) bool) map[string]bool {
 	inner := make(map[string]bool)
 	var follow func(*Channel)
@@ -128,7 +128,7 @@ func (v *View) InnerSteps(chooses func(*Step) bool) map[string]bool {
 			}
 		}
 	}
-	// Events may still be in a flow that only a former version calls.
+	// Also include flows that are no longer called but were before a change, because events may still be in them.
 	for _, c := range v.byName {
 		if len(called) > 0 && called[StepsAt(c.log)] {
 			follow(c)

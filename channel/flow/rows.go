@@ -113,7 +113,7 @@ func (r *row) fill(m *members) {
 	}
 }
 
-// repliesOf returns Version.Replies.
+// repliesOf returns the concatenated hashes of the reply addresses of a Parallel's branches.
 func repliesOf(subs []*Subscription) (all Steps) {
 	for _, s := range subs {
 		if s.Part.Parallel {
@@ -123,7 +123,7 @@ func repliesOf(subs []*Subscription) (all Steps) {
 	return all
 }
 
-// fillWithFilters sets up a Parallel's filter row. Each entry includes the branch's address, since most branches have no filter.
+// fillWithFilters fills r with a Parallel's filters. Most filters have no address, so their branch's address helps identify them.
 func (r *row) fillWithFilters(m, branches *members) {
 	var addresses []string
 	for n, s := range m.live {
@@ -166,7 +166,7 @@ func sameDestination(a, b *Destination) bool {
 	return a == b || a != nil && b != nil && a.Channel == b.Channel && a.Target.URL == b.Target.URL
 }
 
-// isPartOf reports whether every subscription in m is a step of version, or a draining position beyond its end.
+// isPartOf reports whether m's subscriptions all match the steps in version. Draining ones beyond its last step are ignored.
 func isPartOf(m *members, version Steps) bool {
 	for n, s := range m.all[:min(len(m.all), version.Len())] {
 		if s != nil && StepsAt(s.address()) != version.at(n) {
@@ -198,7 +198,7 @@ func (all rows) join(one *Step) {
 	}
 }
 
-// enter returns c with the flow version to record for its events. If that changes a Channel that another View already uses, it
+// enter returns c with c.steps and c.begins set to its flow's current step list. If another View already uses c, it changes and
 // returns a copy.
 func (all rows) enter(c *Channel) *Channel {
 	var now, begins Steps

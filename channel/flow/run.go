@@ -24,14 +24,14 @@ type Run struct {
 	// Scope is a hash of the original event and of the flows that it has since left or is nested in. Idempotency keys are derived
 	// from it, so posting the same event again gives the same keys, while different paths to a step give different keys.
 	Scope string
-	// Round counts the failed waits for a late answer at the event's current step.
+	// Round counts how often the event has waited in vain for a callback from its current step.
 	Round int
-	// LastWait is the key of the last join or late-answer wait that the event completed, if any. The next wait's key depends on
-	// it, so an event that an edit sends through a step twice is not mistaken for a duplicate. It does not affect Key.
+	// LastWait is the key of the last join or callback that the event waited for, if any. It is mixed into the next WaitKey, so
+	// that passing a step twice after a change to the flow does not look like a duplicate. It does not affect Key.
 	LastWait string
-	// Way is the flow version that the event follows in its current flow. Within resets it.
+	// Way records which version of its current flow the event follows. Run.Within resets it.
 	Way Way
-	// Redrives counts the event's redrives, each of which permits an unrepeatable call once more. It does not affect Key.
+	// Redrives counts how often the event was resent as a dead letter. Each time, an at-most-once call may run again. Key ignores it.
 	Redrives int
 	// UnsignedLifecycle is set if the original event had the source of a lifecycle event, but not our signature.
 	UnsignedLifecycle bool
@@ -71,7 +71,7 @@ func (r Run) Within(texts ...string) Run {
 	return r
 }
 
-// NextRound returns the run with Round incremented, which gives the current step new idempotency keys and a new link.
+// NextRound returns r with Round incremented, which gives the current step new idempotency keys and a new callback link.
 func (r Run) NextRound() Run {
 	r.Round++
 	return r
@@ -183,7 +183,7 @@ func parseRun(text string) (r Run, ok bool) {
 		return Run{}, false
 	}
 	redrives := 0
-	if fields[8] != "" { // Atoi("") would allocate an error for every record
+	if fields[8] != "" { // skip the usual empty field, for which Atoi would allocate an error
 		redrives, _ = strconv.Atoi(fields[8])
 	}
 	return Run{

@@ -23,8 +23,8 @@ type Step struct {
 	// ReplyBroker and DeadLetterBroker are also set if the channels belong to Brokers.
 	ReplyChannel, DeadLetterChannel *Channel
 	ReplyBroker, DeadLetterBroker   *Broker
-	// Next is the step that may receive the reply without it being stored first, or nil. If CallNext is set, the dispatcher may
-	// pass the reply on. Otherwise only a pod that hosts both steps may.
+	// Next is the step that may receive this step's answer without it being stored first, or nil. A pod that runs both steps may
+	// always take that shortcut. The dispatcher may only if CallNext is set.
 	Next     *Step
 	CallNext bool
 	// Chain is the chain that begins with this step, or nil if the step does not call a URL.
@@ -35,7 +35,7 @@ type Step struct {
 	identity, exit string // see Identity and Exit
 
 	row     *row    // nil outside a Sequence or Parallel
-	inRow   bool    // false if an edit has removed this step from the row
+	inRow   bool    // false if this step has been removed from its flow
 	full    error   // why the step is paused: see Full
 	holders Holders // counts the tasks currently at this step
 }
@@ -52,9 +52,10 @@ func (s *Step) ReplyOwner() string {
 // StoppedHere reports whether this process delivers nothing to the step.
 func (s *Step) StoppedHere() bool { return s.Subscription.StoppedHere() || s.Full() != nil }
 
-// Full returns why the step is paused automatically, or nil. The reason is either repeated internal errors or full dead letter
-// storage. The latter does not pause a removed step, which has little time left to drain. Nor does it pause a step with a dead
-// letter sink, unless the sink is a Broker, where possibly no Trigger matches.
+// Full returns why the step is paused automatically, or nil: repeated internal errors, or full dead letter storage.
+//
+// Full storage does not pause a removed step, which has little time to drain, or a step with a dead letter sink. A Broker does
+// not count as a sink here, because it may have no matching Trigger.
 func (s *Step) Full() error {
 	if s.full == nil || (s.Channel.Draining || s.DeadLetter != nil && s.DeadLetterBroker == nil) && !errors.Is(s.full, panics.ErrInternal) {
 		return nil
@@ -70,10 +71,10 @@ func (s *Step) MayPassTo(next *Step, to *Channel) (_ *Step, call bool) {
 		return nil, false
 	}
 	if next.Channel.Namespace != s.Channel.Namespace {
-		return nil, false // next would use up the concurrency and memory budget of s's namespace
+		return nil, false // store the answer, or next would run on the concurrency and memory budget of s's namespace
 	}
 	if to.CarriesData() && !s.Channel.CarriesData() {
-		return nil, false // the next flow gives its steps a link to this answer's data, so it must be stored
+		return nil, false // store the answer, because the next flow's steps need a link to its data
 	}
 	return next, to.ShortCircuit == Always
 }
@@ -90,7 +91,7 @@ func (s *Step) NextInPod() *Subscription {
 // subscription is the next step. A Chain is immutable, and lives as long as its View.
 type Chain struct {
 	Steps []*Subscription // at least one, each with a Subscriber
-	// Followers is set if the chain is a single step that replies to a Broker. Each may run once after it, in any order.
+	// Followers are the Triggers that a pod may run next, each once, in any order. Only a lone step replying to a Broker has any.
 	Followers []Follower
 	// Memo is reserved for the Pods implementation, which caches its plan for this Chain here.
 	Memo atomic.Value
@@ -116,7 +117,7 @@ func newChain(s *Step) *Chain {
 			return c
 		}
 		if s.Next != nil && s.Next.Channel.Carry != s.Channel.Carry {
-			break // a pod carries the same attributes through all steps
+			break // end the chain, because a pod cannot change the set of inherited attributes between steps
 		}
 	}
 	if len(c.steps) == 0 {
@@ -142,8 +143,8 @@ func (c *Chain) StepOf(s *Subscription) *Step {
 // Follows reports whether the step uid is one of the Followers.
 func (c *Chain) Follows(uid string) bool { return c.followers[uid] != nil }
 
-// Ran returns the steps that a pod ran in the given order: the first step, and then some Followers. If order is empty, the chain
-// has no Followers, and Ran returns its own steps.
+// Ran converts order, the subscriptions that a pod ran, to their Steps: the chain's first step, then some Followers. order is
+// empty for a chain without Followers, and Ran then returns all steps of the chain.
 func (c *Chain) Ran(order []*Subscription) []*Step {
 	if len(order) == 0 {
 		return c.steps

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// ShortCircuit says when a hop to the next step may skip the store.
+// ShortCircuit says when an event may go from one step to the next without being stored.
 type ShortCircuit uint8
 
 // The values of spec.shortCircuit. Tables are stored with these numbers.
@@ -19,7 +19,7 @@ const (
 	Colocated ShortCircuit = iota
 	// Always: also to remote steps, directly from the dispatcher.
 	Always
-	// Never: every hop is stored.
+	// Never: the event is stored before every step.
 	Never
 	// Unsaid means unset. It may appear in settings, but never in a Table.
 	Unsaid
@@ -108,8 +108,8 @@ type Channel struct {
 	// Moved says that other processes have moved the log to a backend that this process does not read.
 	Moved bool `json:"-"`
 	// Shared means that the log may have consumer groups that are not in Subscriptions. They may still need a record's payload,
-	// so deleting payloads is left to the sweeper. A table with Shared set must be applied before a group is created for a
-	// Subscription that is not in the table yet. It must stay set until the groups of all removed Subscriptions are deleted.
+	// so only the periodic sweep deletes payloads. Apply a table with Shared set before creating such a group, and keep it set
+	// until the groups of all removed Subscriptions are deleted.
 	Shared bool
 	// Broker marks the channel of a Broker, whose events are routed to the channels whose Trigger names it. Its single
 	// Subscription has no Subscriber or Reply, and fans out the events that match several Triggers.
@@ -146,7 +146,7 @@ type Subscription struct {
 	Namespace, Name string
 	// Step is the optional name given by the step's author, such as a Service name.
 	Step string `json:",omitempty"`
-	// SharesHost means that Step was derived from a Service that merely has the same host and port, so it is not displayed.
+	// SharesHost means that Step is only a guess, taken from a Service with the same host and port. It is then not displayed.
 	SharesHost bool `json:",omitempty"`
 	// Subscriber is the step; nil sends every event straight to Reply.
 	Subscriber *egress.Target
@@ -169,8 +169,8 @@ type Subscription struct {
 	Unrepeatable bool `json:",omitempty"`
 	// Paused: events stay in the log, and none is delivered.
 	Paused bool `json:",omitempty"`
-	// Editing means that the subscription is Paused because an edit of its flow is only partly applied. Its answers also wait,
-	// because Reply may belong to another step or point to a channel that does not store events yet.
+	// Editing means that the subscription is Paused because a change to its flow is only partly applied. Its answers are not
+	// forwarded either, because Reply may be outdated or point to a channel that is not ready.
 	Editing bool `json:",omitempty"`
 	// Elsewhere means that another process delivers the events. A step with a low concurrency limit is served by a single
 	// process, so that the limit can be enforced.
@@ -198,8 +198,8 @@ func (s *Subscription) Limited() bool {
 	return s.Subscriber != nil && s.Subscriber.Limited()
 }
 
-// Apart reports whether a pod must not chain the step with others. That is the case if the step is unrepeatable, has a shadow
-// that needs its events and answers, or may answer late.
+// Apart reports whether the dispatcher must call the step itself, instead of letting a pod run it together with others. That is
+// so if the step is unrepeatable, has a Shadow that needs copies of its events, or may answer by callback.
 func (s *Subscription) Apart() bool { return s.Unrepeatable || s.Shadow != nil || s.AnswersWithin > 0 }
 
 // PassesOn reports whether the subscription has no step: its events go to Reply as they are.

@@ -22,8 +22,8 @@ type Tables struct {
 	old   []*View // replaced Views that may still be held, oldest first
 }
 
-// Holders is the reference count of a View or one of its steps. It can rise briefly on a replaced View, but such a holder
-// releases the View without using it.
+// Holders is the reference count of a View or one of its steps. A Hold that races with Replace may briefly increment the old
+// View's count, but never uses that View.
 type Holders struct{ n atomic.Int64 }
 
 // Release ends one hold.
@@ -83,7 +83,7 @@ func (t *Tables) count(h *Holders, v *View) bool {
 // with t.mu held.
 func (t *Tables) inUse() []*View {
 	t.old = slices.DeleteFunc(t.old, func(v *View) bool {
-		// A replaced table gets no new holders, so a released step need not be checked again.
+		// Drop the steps that nobody uses any more. A replaced View gains no new users, so they need not be checked again.
 		v.held = slices.DeleteFunc(v.held, func(s *Step) bool { return s.holders.n.Load() == 0 })
 		return len(v.held) == 0 && v.holders.n.Load() == 0
 	})
@@ -100,8 +100,8 @@ func (t *Tables) Observed() uint64 {
 	return t.current.Load().epoch
 }
 
-// ObservedOf is like Observed, but per channel ("namespace/name"). For each, it returns the epoch of the oldest table whose
-// holders may still reach that channel.
+// ObservedOf returns, for each channel ("namespace/name"), the epoch of the oldest table that is still used by work that may
+// reach the channel.
 func (t *Tables) ObservedOf(logs ...string) map[string]uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -114,7 +114,7 @@ func (t *Tables) ObservedOf(logs ...string) map[string]uint64 {
 		}
 		all := v.holders.n.Load() > 0
 		for _, log := range logs {
-			// Reaching a Broker means reaching all its Triggers, including those added after v.
+			// Count a Trigger's channel as reached if its Broker is. Check the current table too, for Triggers added after v.
 			reached := all || r.logs[log] || r.logs[v.brokerOf(log)] || r.logs[current.brokerOf(log)]
 			if _, older := epochs[log]; reached && !older {
 				epochs[log] = v.epoch

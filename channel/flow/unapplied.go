@@ -19,7 +19,7 @@ func (u Unapplied) Add(t *Table) {
 	}
 }
 
-// Remember is like the package-level Remember, but includes the versions that were read between the two tables.
+// Remember sets Channel.Versions for each changed flow in next. It includes the versions in u that were skipped since former.
 func (u Unapplied) Remember(former, next *Table) {
 	past, first := newRows(former, nil), firstChannels(next)
 	for key, versions := range u.upTo(next) {
@@ -34,8 +34,8 @@ func (u Unapplied) Remember(former, next *Table) {
 	}
 }
 
-// Applied drops the versions up to those in t, and the flows that are not in t. A deleted flow keeps its versions for as long as
-// it is in the table, because it may be recreated.
+// Applied removes from u the versions that are obsolete now that t is applied, and all flows that are not in t. A deleted flow
+// that is still in t keeps its versions, because it may be recreated.
 func (u Unapplied) Applied(t *Table) {
 	first, logs := firstChannels(t), make(map[string]bool, len(t.Channels))
 	for key, versions := range u.upTo(t) {

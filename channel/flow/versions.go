@@ -9,7 +9,7 @@ import (
 // A flow remembers its versions, because an event may wait through many edits. Comparing [a, b, c] directly with [a, x, y, c]
 // does not show what became of b. The intermediate version [a, y, c] does: b's address changed to y, and x was added later.
 
-// maxVersions limits the versions remembered per flow. An older event's version is compared directly with the current one.
+// maxVersions limits the versions remembered per flow. A forgotten version is compared directly with the current one.
 const maxVersions = 32
 
 // Version describes the steps of a Sequence or Parallel at one time. It holds only hashes, so it cannot leak a URL's password.
@@ -86,7 +86,7 @@ func (r *row) fates(from, to Steps) []fate {
 			all[n] = all[n].then(next)
 		}
 	}
-	// A step that was removed and put back is the same step.
+	// If a step was removed and its address later added again, treat the two as the same step.
 	for n, back := range from.match(to) {
 		taken := func(f fate) bool { return f.isOne() && f.now[0] == back }
 		if back < 0 || all[n].isOne() || slices.ContainsFunc(all, taken) {
@@ -101,13 +101,14 @@ func (r *row) fates(from, to Steps) []fate {
 	return all
 }
 
-// Heir returns a branch with the same reply address as a removed branch, to forward that branch's answer, or nil if there is
-// none. wanted is false if the removed branch had no reply address. were and way are as in StepFor.
+// Heir finds a branch to forward the answer of a removed branch: one with the same reply address, or nil. wanted is false if the
+// removed branch had no reply address. were and way come from the event's record, as for StepFor.
 func (s *Step) Heir(were Steps, way Way) (heir *Step, wanted bool) {
 	order, i, _ := s.row.locate(s, were, way)
 	all := s.row.versions()
 	at := lastIndex(all, order)
-	if at < 0 || i >= all[at].Replies.Len() { // the version is unknown, but s may be the removed branch itself, still draining
+	// The removed branch's reply address is unknown. Use s only if it is that very branch, which is still draining.
+	if at < 0 || i >= all[at].Replies.Len() {
 		if s.Removed() && i < order.Len() && order.at(i) == StepsAt(s.address()) {
 			return s, true
 		}
@@ -184,7 +185,8 @@ func (v *View) Recall(s *Step, seen []Version) {
 			return
 		}
 	}
-	for n := len(own); n > 0; n-- { // find the newest shared version up to which the other history includes ours
+	// Find the longest prefix of our history whose versions are all in seen, and replace it with seen's fuller account.
+	for n := len(own); n > 0; n-- {
 		if upTo := seen[:lastIndex(seen, own[n-1].Steps)+1]; hasInOrder(upTo, own[:n]) {
 			r.setVersions(slices.Concat(upTo, own[n:]))
 			return

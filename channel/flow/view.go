@@ -8,8 +8,7 @@ import (
 	"sync"
 )
 
-// View is an indexed Table with precomputed chains. Each publish and each leg of a chain uses a single View from start to finish;
-// see Tables.
+// View is an indexed Table with precomputed chains. Each publish or delivery uses one View from start to finish; see Tables.
 type View struct {
 	epoch   uint64
 	table   *Table
@@ -24,7 +23,7 @@ type View struct {
 	heldView       func() *View
 
 	holders Holders
-	held    []*Step // the steps that may have holders, once the View was replaced; guarded by Tables.mu
+	held    []*Step // steps that may still be in use after the View was replaced; guarded by Tables.mu
 }
 
 type name struct{ namespace, name string }

@@ -28,11 +28,11 @@ type Way struct {
 	Began Steps
 	// Follows is the version whose step order the event follows, if that differs from Began.
 	Follows Steps
-	// Branch is the original number of the event's branch in a Parallel. It is "" until an edit moves the event.
+	// Branch is the original number of the event's branch in a Parallel. It is "" until the branch is renumbered.
 	Branch string
 }
 
-// Leaving returns the Way of an event that an edit moves away from s.
+// Leaving returns w for an event that moves from s to another position. In a Parallel, it records the original branch number.
 func (w Way) Leaving(s *Step) Way {
 	if s.Part.Parallel && w.Branch == "" {
 		w.Branch = strconv.Itoa(s.Part.Number)
@@ -98,7 +98,7 @@ func (c *Channel) Enter(e *event.Event) *event.Event {
 	return c.Way().On(e)
 }
 
-// Unedited reports whether an event stored for s under the flow version were is unaffected by edits.
+// Unedited reports whether the flow is unchanged for an event stored for s. were and way come from the event's record.
 func (s *Step) Unedited(were Steps, way Way) bool {
 	r := s.row
 	if r == nil || r.sums == "" {
@@ -131,7 +131,7 @@ type Place struct {
 	Way   Way
 
 	Standing Standing
-	// Redriven means that an operator redrove the event. If an edit made its step ambiguous, it then visits every candidate.
+	// Redriven means that an operator resent the dead letter. If several new steps may have replaced its step, it visits them all.
 	Redriven bool
 	// Redelivered means that the broker has delivered the record before, so steps may already have seen the event.
 	Redelivered bool
@@ -150,12 +150,11 @@ type Turn struct {
 	LeftOut int
 }
 
-// StepLeftOut is the Halt that reports that an event skipped a step removed by an edit. Hop.Subscription is the event's position
-// at the time.
+// StepLeftOut reports that an event skipped a step that was removed from its flow. Hop.Subscription is where the event then was.
 const StepLeftOut Halt = "left-out"
 
-// WayEnded is the Halt that reports that an answer was not forwarded, because after an edit the event has no step left and the
-// flow has no reply address. This holds even if the step had a reply address when it was called.
+// WayEnded reports that a step's answer was not forwarded: the flow has changed, and now has neither a further step for the event
+// nor a reply address. Any reply address that the step had when it was called is ignored.
 const WayEnded Halt = "way-ended"
 
 // Errors of View.Turn.
@@ -176,12 +175,13 @@ func (v *View) Turn(p Place) (Turn, error) {
 		case keepsOrder(r.fates(p.Way.Order(), r.sums)):
 			return r.turnTo(0, Turn{Way: newest, Same: true})
 		case !p.Redelivered && !p.Redriven:
-			// Same is false, so the event is stored again and its new order survives a crash, unless that would break per-key ordering.
+			// The steps were reordered. Leave Same false, so that the event is stored again and its new order survives a crash.
+			// Ordered channels skip this, because storing again would break per-key ordering.
 			return r.turnTo(0, Turn{Way: newest, Same: p.Step.Channel.Ordered})
 		}
 	}
 	order, i, known := r.locate(p.Step, p.Steps, p.Way)
-	if !known || r.sums == "" { // without a version, go by the step number alone
+	if !known || r.sums == "" { // the flow's old or new step list is unknown, so the event stays at its step
 		return Turn{Step: p.Step, Way: p.Way, Same: true}, nil
 	}
 	way, fates := p.Way.following(order), r.fates(order, r.sums)
@@ -211,14 +211,15 @@ func (v *View) Turn(p Place) (Turn, error) {
 		next++
 	}
 	isBehind, isAhead := func(n int) bool { return n < next }, func(n int) bool { return n >= next }
-	// Our version may be older than the event's, in which case a step that looks removed may appear in the next table.
+	// Do not switch the event to our flow version if that may be older than its own: steps that look removed may yet appear.
 	forgets := r.between(order, r.sums) == nil && countRemoved(fates[:i]) > 0
 	switch newest := (Turn{Way: way.following(r.sums), LeftOut: countRemoved(fates[i:])}); {
 	case !forgets && keepsOrder(fates) && !slices.ContainsFunc(owed, isBehind) && !slices.ContainsFunc(passed, isAhead):
 		return r.turnTo(next, newest)
 	case len(owed) == 0:
 		return r.turnTo(len(r.steps), newest)
-	case slices.ContainsFunc(fates[i:], func(f fate) bool { return f.unclear }): // ambiguous steps have no position in the event's order
+	// It is unclear which new steps replace a remaining step. Fail, or after a redrive, visit all the candidates.
+	case slices.ContainsFunc(fates[i:], func(f fate) bool { return f.unclear }):
 		if !p.Redriven {
 			return Turn{}, ErrStepUnclear
 		}
@@ -231,8 +232,8 @@ func (v *View) Turn(p Place) (Turn, error) {
 	return r.turnTo(owed[0], Turn{Way: way, LeftOut: slices.IndexFunc(fates[i:], func(f fate) bool { return len(f.now) > 0 })})
 }
 
-// beforeRemoved returns the current numbers of the steps that preceded a step that the event passed and an edit later removed.
-// The event is past those positions too, although the current version no longer shows it.
+// beforeRemoved looks at the steps that an event has passed and that were later removed. It returns the current numbers of the
+// steps that once came before them. The event counts as having passed those too.
 func (r *row) beforeRemoved(order Steps, passed []fate) (numbers []int) {
 	if countRemoved(passed) == 0 {
 		return nil
@@ -309,7 +310,7 @@ func (r *row) locate(s *Step, were Steps, way Way) (order Steps, i int, known bo
 	}
 	switch order = way.Order(); {
 	case order == "" || order == were || r.parallel:
-	case n == 0 && strings.HasSuffix(string(order), string(were)): // see Steps.from
+	case n == 0 && strings.HasSuffix(string(order), string(were)): // Step.Home moved the event to step 0 and cut the passed steps off were
 		return order, order.Len() - were.Len(), true
 	default:
 		if i := r.numberIn(order, were, n); i >= 0 {
@@ -319,7 +320,7 @@ func (r *row) locate(s *Step, were Steps, way Way) (order Steps, i int, known bo
 	return were, n, true
 }
 
-// lastWith returns the newest version in which s's position had s's address, or "".
+// lastWith returns the newest flow version that has s's address at s's step number, or "".
 func (r *row) lastWith(s *Step) Steps {
 	for _, v := range slices.Backward(r.versions()) {
 		if n := s.Part.Number; n < v.Steps.Len() && v.Steps.at(n) == StepsAt(s.address()) {

@@ -46,8 +46,8 @@ func (s *Subscription) WorkflowID(r Run) string {
 	return r.Key(scope.Of(s.FullName(), s.Name), "")
 }
 
-// AnswerSubject returns the subject for a workflow's answer to e. That is the subject carried by the channel or an outer flow, if
-// any, and otherwise the run's id.
+// AnswerSubject returns the subject attribute for a workflow's answer to e. It is the run's id by default. If c or an outer flow
+// is configured to carry the subject along (Channel.Carry), that subject is used instead.
 func AnswerSubject(c *Channel, e *event.Event) string {
 	subject := new(event.Event).Inherit(e, c.Carry).Get("subject")
 	for outer := ContextIn(e).Returns; subject == "" && outer != ""; {
@@ -67,7 +67,7 @@ const sealAttribute = "sidestepseal"
 
 func sealedText(c *Channel, e *event.Event) string {
 	digest, workflow := Digest(e), c.LogName()
-	if c.Closed && c.IsWorkflow() { // c holds the runs of a removed workflow, whose name is on the subscription
+	if c.Closed && c.IsWorkflow() { // the workflow was removed and its runs moved to c, so use its original name
 		workflow = c.Subscriptions[0].FullName()
 	}
 	return "run " + workflow + " " + RunOf(e).Entry + " " + string(digest[:])

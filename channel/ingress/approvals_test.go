@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// pausedSequence returns the channels ns/NAME-0 to ns/NAME-3, after edit has changed the second step.
+// pausedSequence returns a paused Sequence with the channels ns/NAME-0 to ns/NAME-3. It calls edit on the second step.
 func pausedSequence(name string, edit func(second *channel.Subscription)) (all []*channel.Channel) {
 	for i := range 4 {
 		own := fmt.Sprint(name, "-", i)
@@ -45,7 +45,7 @@ func TestASenderCannotSkipAStepThatAnswersLate(t *testing.T) {
 			s.AnswersWithin, s.Reply = time.Hour, &channel.Destination{Target: egress.Target{URL: "http://posting-2.example"}}
 		}),
 	)
-	all[7].Subscriptions[0].Reply = &channel.Destination{Channel: "ns/plain-0"} // the approval's reply
+	all[7].Subscriptions[0].Reply = &channel.Destination{Channel: "ns/plain-0"} // the flow "approval" replies to "plain"
 	f := newFixture(t).serve()
 	for _, c := range all {
 		if _, err := f.memory.EnsureLog(t.Context(), c.Log()); err != nil {

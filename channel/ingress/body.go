@@ -39,7 +39,7 @@ type body struct {
 	stream      bool // a body over maxInMemory is streamed to the payload store
 	more        bool // more of the body is still unread
 
-	endStoring func() // returned by Claims.Begin; usually nil
+	endStoring func() // called by free if the payload is stored in the background; usually nil
 }
 
 func (b *body) free() {
@@ -102,7 +102,7 @@ func (x *exchange) read() (whole *body, _ error) {
 	b.pace()
 	b.more = length > int64(b.maxInMemory)
 	if b.more {
-		length = 0 // a large body is not read until the header proves to be an event
+		length = 0 // allocate nothing for a large body, which is streamed to the payload store later
 	}
 	defer func() {
 		if whole == nil { // after an error or a panic
@@ -236,7 +236,8 @@ func (x *exchange) store(e *event.Event, b *body) error {
 	return err
 }
 
-// beginStoring returns once the data has been read. If the first step can start early, storing may continue in the background.
+// beginStoring writes the data to the payload store. If the first step can start early, it returns as soon as the data has been
+// read, and the write finishes in the background.
 func (x *exchange) beginStoring(e *event.Event, b *body, in event.Incoming) (p event.Payload, err error) {
 	claims, ok := x.Payloads.(*channel.Claims)
 	if !ok || x.atLink || !x.Dispatcher.BeginsEarly(x.channel, e) || !b.upload.Take(disk.PartSize) {

@@ -18,7 +18,7 @@ func plain(method, path, contentType string) func(*http.Request) {
 	}
 }
 
-// promised waits until the dispatcher has processed the step's 202, which sets the terms of the late-answer link.
+// promised blocks until the dispatcher has processed the step's 202 responses, and expects the given number of callbacks.
 func (f *fixture) promised(waits int) {
 	f.t.Helper()
 	await.For(f.t, "the step's 202", func() bool {

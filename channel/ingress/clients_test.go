@@ -60,7 +60,7 @@ func TestClientThatLeavesBeforeItsAnswerIsCountedAs499(t *testing.T) {
 	f.wantBudgetFree()
 }
 
-// A slow upload must not hold a view of the table, because removing a channel waits until all older views are released.
+// A slow upload must not pin the routing table, because removing a channel waits until all older tables are released.
 func TestSlowBodyDoesNotHoldTheTable(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t).serve()
@@ -153,7 +153,7 @@ func TestConcurrentPostsDoNotMix(t *testing.T) {
 	f.wantBudgetFree()
 }
 
-// net/http treats a client that half-closes after sending as disconnected, and would answer 200 for an event that was not stored.
+// net/http treats a client that half-closes as gone, and by default answers 200. We must not, as the event was not stored.
 func TestClientThatClosesItsHalfIsNotToldThatItsEventWasAccepted(t *testing.T) {
 	t.Parallel()
 	g := newGate()

@@ -216,7 +216,6 @@ func request(ctx context.Context, base, body string, edit func(*http.Request)) *
 	return r
 }
 
-// answer is a response that was read.
 type answer struct {
 	status int
 	header http.Header
@@ -233,7 +232,6 @@ func read(t testing.TB, res *http.Response) answer {
 	return answer{res.StatusCode, res.Header, strings.TrimSpace(string(b))}
 }
 
-// post sends a request to the server.
 func (f *fixture) post(body string, edit func(*http.Request)) answer {
 	f.t.Helper()
 	res, err := client.Do(request(context.Background(), f.url, body, edit))

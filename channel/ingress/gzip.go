@@ -9,8 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 )
 
-// inflates reports whether the body is gzipped workflow input that ingress must decompress. Other flows pass data on unchanged,
-// and an event from another dispatcher must stay as it was signed. With KeepsInput, the run decompresses the input itself.
+// inflates reports whether ingress must decompress the body, which it does only for gzipped workflow input. Events from another
+// dispatcher are exempt, as they must stay as signed. So are workflows with KeepsInput and no webhook, whose runs decompress the
+// input themselves.
 func (x *exchange) inflates() bool {
 	return x.channel.IsWorkflow() && gunzip.Is(x.request.Field("Content-Encoding")) && x.request.Field(flow.ContextHeader) == "" &&
 		(!x.channel.KeepsInput || x.channel.Webhook != nil)
@@ -30,7 +31,7 @@ func (x *exchange) inflate(b *body) error {
 	case err != nil:
 		return err
 	}
-	if len(data) <= cap(b.bytes) { // the buffer is reused, and must not shrink
+	if len(data) <= cap(b.bytes) { // copy into the pooled buffer, so that a smaller one does not replace it
 		data = append(b.bytes[:0], data...)
 	}
 	b.bytes, x.request = data, without{x.request, "content-encoding"}

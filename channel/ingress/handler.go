@@ -46,7 +46,7 @@ type Handler struct {
 	// is read. It may return a second check, which is called with the decoded event. To reject the request, return an error made
 	// by Refuse; any other error results in a 503.
 	Admit func(ctx context.Context, c *channel.Channel, authorization string) (func(*event.Event) error, error)
-	// AdmitLink, if set, may reject requests to answer URLs and late-answer links, which otherwise need only their token.
+	// AdmitLink, if set, may reject requests that fetch a flow's answer or use a callback link. Otherwise their token is enough.
 	AdmitLink func() error
 	// OwnName, if set, reports whether a host name is certain to refer to this server. Browsers get answers only under such
 	// names, because an attacker could point any other name at this server (DNS rebinding).
@@ -173,7 +173,7 @@ type exchange struct {
 	view    *channel.View    // the table view in which channel was resolved; already released
 	bytes   int              // body bytes read so far
 	unread  bool             // too much of the body is unread to drain it
-	atLink  bool             // the request is for a late-answer link
+	atLink  bool             // the request is for a step's callback link
 	waiter  *waiter          // nil unless the client wants the flow's answer
 	remark  string           // tells the client why "Prefer: wait" was ignored
 	repeat  bool             // the event has been accepted before
@@ -185,7 +185,7 @@ func (h *Handler) handle(r request) (a answer) {
 	x := exchange{Handler: h, request: r, start: time.Now()}
 	defer x.contain(&a) // recovers from a panic in the Observer
 	a = x.serve()
-	if a.status != 0 && !x.atLink { // fetching or posting an answer does not count as a new event
+	if a.status != 0 && !x.atLink { // report only posted events, not callbacks or requests that fetch an answer
 		h.requested(x.channel, a.status, x.bytes, x.start)
 	}
 	return a
@@ -320,7 +320,8 @@ func (x *exchange) fit(e *event.Event, b *body) error {
 	if large {
 		return x.store(e, b)
 	}
-	if x.channel.KeepsInput && gunzip.Is(e.ContentEncoding()) { // the decompressed input may need the payload store
+	// Check the payload quota even for this small event, because its data may be large once the workflow decompresses it.
+	if x.channel.KeepsInput && gunzip.Is(e.ContentEncoding()) {
 		return x.Dispatcher.PayloadRoom(x.channel, -1)
 	}
 	return nil
@@ -344,7 +345,8 @@ func (x *exchange) admit() (func(*event.Event) error, error) {
 // limits returns how many bytes of a request's body may be in memory, and how many are accepted at all.
 func (x *exchange) limits() (memory int, all int64) {
 	memory = cmp.Or(x.MaxBodyBytes, x.MaxEventBytes)
-	if x.channel != nil && !x.atLink && (x.channel.Webhook != nil || x.inflates()) { // verified or inflated in memory, never streamed
+	// A body whose signature is checked, or that is decompressed, must fit in memory.
+	if x.channel != nil && !x.atLink && (x.channel.Webhook != nil || x.inflates()) {
 		memory = min(memory, workflow.MaxData)
 		return memory, int64(memory)
 	}
@@ -352,7 +354,7 @@ func (x *exchange) limits() (memory int, all int64) {
 	if x.Payloads == nil || length >= 0 && length <= int64(x.Payloads.Threshold()) {
 		return memory, int64(memory)
 	}
-	// An event in structured mode must be parsed before it is stored.
+	// An event in structured mode must fit in memory, because it has to be parsed before it is stored.
 	if event.IsStructured(x.request.Fields) {
 		return memory, int64(memory)
 	}

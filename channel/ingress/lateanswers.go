@@ -18,8 +18,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// Options for a late-answer link are query parameters, because most systems that call back can be configured only with a URL.
-// Unknown parameters are ignored unless they look like typos, since email clients add their own.
+// Query parameters of a callback link. Options go in the URL because most systems that call back accept nothing else. Unknown
+// parameters are ignored, since email clients add their own, but likely typos are rejected.
 const (
 	failedParameter = "failed"
 	withinParameter = "within"
@@ -120,7 +120,7 @@ func (x *exchange) openLink(page *linkPage) (answer, error) {
 	return answer{status: http.StatusAccepted, text: text}, x.postAnswer(link, want.choice)
 }
 
-// checkChoice rejects anything but the step's declared choices, if it has declared any. It does not read the body.
+// checkChoice rejects a callback that does not pick one of the choices that the step declared. Without choices, all pass.
 func (x *exchange) checkChoice(link *channel.Link, want linkRequest) error {
 	named := link.Choices()
 	switch {
@@ -246,8 +246,8 @@ func linkRequestOf(query string) (want linkRequest, err error) {
 	return want, nil
 }
 
-// meantParameter returns the link parameter that name resembles, or "". Ignoring a typo would let the event continue as a
-// success. Only one edit is allowed, because with two, "mailid" would count as a typo of "failed".
+// meantParameter returns the known query parameter that name is probably a typo of, or "". An ignored typo of "failed" would
+// count as success. The edit distance is at most 1, because 2 would also match "mailid".
 func meantParameter(name, value string) string {
 	name = strings.ToLower(name)
 	if name == "fail" || name == "failure" || name == "error" && value != "" {

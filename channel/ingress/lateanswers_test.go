@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// asking returns a fixture whose step promises a late answer within the given time, adding fields to its response header. link
-// posts an event and returns the path of its late-answer link. went receives what reaches the step's reply address.
+// asking returns a fixture whose step promises a callback within the given time, with fields as extra response headers. Calling
+// link posts an event and returns the callback path. The channel went receives what reaches the step's reply address.
 func asking(t *testing.T, within string, fields ...string) (f *fixture, link func() string, went <-chan string) {
 	t.Helper()
 	links, replies := make(chan string, 8), make(chan string, 8)

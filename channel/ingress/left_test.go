@@ -44,7 +44,7 @@ func TestALocationHasThePrefixOfAGateway(t *testing.T) {
 	const location = "/answers/ns/" + token
 	for says, want := range map[string]string{
 		"": "", "/": "", "/events": "/events", "/events/": "/events", "/a%20b, /v1.0": "/a%20b/v1.0",
-		// A Location never leads to another host, or out of the prefix.
+		// These X-Forwarded-Prefix values must not make the Location header point to another host or an unintended path.
 		"//stranger.example": "", "/, /stranger.example": "/stranger.example", `/\stranger.example`: "", "https://stranger.example": "",
 		"events": "", "/a?b": "", "/a#b": "", "/a b": "", "/a/../b": "", "/" + strings.Repeat("a", 300): "",
 	} {

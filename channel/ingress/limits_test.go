@@ -68,7 +68,7 @@ func TestHeaderThatIsTooLargeIsAnsweredAndNotReset(t *testing.T) {
 	f.wantBudgetFree()
 }
 
-// Both modes need the same limit, because attributes that arrive as JSON are forwarded as headers.
+// Binary and structured mode need the same size limit, because attributes that arrive as JSON are forwarded as headers.
 func TestAttributesHaveOneLimitInBothModes(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, func(s *setup) { s.store.MaxRecordBytes = 1 << 20 })

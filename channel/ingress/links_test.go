@@ -168,7 +168,6 @@ func TestManyReadLinksAtOnce(t *testing.T) {
 	wg.Wait()
 }
 
-// The client requests a payload and never reads it.
 func TestReaderOfALinkThatStopsReadingIsCutOff(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

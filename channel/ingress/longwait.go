@@ -42,7 +42,7 @@ func (s *Server) respond(ctx *fasthttp.RequestCtx, w *waiter) {
 	}
 	conn, ours := ctx.Conn(), make(chan struct{})
 	ctx.HijackSetNoResponse(true)
-	ctx.Hijack(func(net.Conn) { close(ours) }) // ignore fasthttp's wrapper, which would retain the buffers
+	ctx.Hijack(func(net.Conn) { close(ours) }) // use conn, not the wrapper passed here, which keeps fasthttp's buffers alive
 	later = true
 	s.lingering.conns.Go(func() { s.respondLater(conn, ours, w, r) })
 }
@@ -62,14 +62,15 @@ func (s *Server) respondLater(conn net.Conn, ours <-chan struct{}, w *waiter, r 
 	}
 	select {
 	case <-ours:
-	case <-time.After(writeTimeout): // the server could not send earlier responses, and has closed the connection
+	case <-time.After(writeTimeout): // stop waiting: fasthttp never hands over a connection after a failed write
 	}
 	r.Close = true
 	// Errors are ignored: either the client is gone, or it will notice the truncated body.
 	_ = panics.Contain(log, func() error {
 		defer r.Body.Close()
-		r.Body = io.NopCloser(r.Body) // we close the body ourselves, since r.Write does not after a panic
-		// Unbuffered, each header takes four system calls. Hide bufio's ReadFrom, which would write a large body in small pieces.
+		r.Body = io.NopCloser(r.Body) // leave closing to the defer above, which also runs after a panic
+		// Buffer the output, or each header costs four system calls. The struct wrapper hides bufio's ReadFrom method, which
+		// would write a large body in small pieces.
 		out := bufio.NewWriter(&givenConn{Conn: conn, idle: cmp.Or(s.handler.BodyIdle, DefaultBodyIdle)})
 		return errors.Join(r.Write(struct{ io.Writer }{out}), out.Flush())
 	})

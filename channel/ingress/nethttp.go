@@ -26,14 +26,13 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if a.waiter != nil {
 		waiter := a.waiter
-		n.ReadUntil(time.Time{}) // an expiring read deadline would cancel the request's context during the wait
+		n.ReadUntil(time.Time{}) // clear the read deadline, or its expiry would cancel the wait for the answer
 		answering := func(w http.ResponseWriter, r *http.Request) { respond(w, r, waiter) }
 		panics.Handler(h.Dispatcher.Logger, http.HandlerFunc(answering)).ServeHTTP(w, r)
 		return
 	}
 	if a.status == statusClientGone {
-		// A client that has closed half of its connection may still read, and without an answer
-		// net/http would send 200.
+		// Send an explicit 503. The client may only have half-closed its connection, and would then read net/http's default 200.
 		a = answer{status: http.StatusServiceUnavailable, text: "gone before the answer", closing: true}
 	}
 	header := w.Header()

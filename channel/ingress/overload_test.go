@@ -81,8 +81,7 @@ func TestPauseOfTheBackendIsNotSeenByTheClient(t *testing.T) {
 	})
 }
 
-// The deduplication window is 10 s: a publish that was tried for longer could
-// be stored twice.
+// Publish retries must end well within the broker's 10 s deduplication window, or the event could be stored twice.
 func TestUnavailableBackendIsReportedWellWithinTheDedupWindow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -94,7 +94,6 @@ func TestUploadThatTricklesIsRefused(t *testing.T) {
 	f.wantBudgetFree()
 }
 
-// A connection can be reused after a slow upload.
 func TestConnectionOfASlowUploadIsOfFurtherUse(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, withPayloads)

@@ -97,7 +97,7 @@ func TestAPanicCostsOnlyItsRequest(t *testing.T) {
 	}
 }
 
-// A large body is read by a goroutine of its own.
+// Both a small and a large body are tested, because a large one is read in a separate goroutine with its own panic recovery.
 func TestAPanicWhileABodyIsReadCostsOnlyItsRequest(t *testing.T) {
 	for _, size := range []int{100, 1 << 20} {
 		f, before := answering(t, echo), panics.Count()

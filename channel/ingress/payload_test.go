@@ -90,7 +90,7 @@ func TestDataInStructuredModeGoesToTheStoreByItsSize(t *testing.T) {
 	f.wantBudgetFree()
 }
 
-// A client that sends "Expect: 100-continue" is checked against the limit for its content mode.
+// With "Expect: 100-continue", an oversized body is refused before it is sent. Binary and structured mode have different limits.
 func TestBodyBeyondALimitIsNeverSentByWhoAsksFirst(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -206,7 +206,7 @@ func TestPayloadOfAnEventThatWasNotStoredIsDeletedIfThatIsCertain(t *testing.T) 
 	}
 }
 
-// If the client disconnects during the publish, its event may still reach the log.
+// If the client disconnects during the publish, its event may still reach the log, so the payload must not be deleted.
 func TestPayloadIsKeptWhenItsClientGoesDuringThePublish(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())

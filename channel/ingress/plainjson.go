@@ -29,7 +29,7 @@ func (x *exchange) nameRun(id string) {
 	if strings.ContainsFunc(id, func(r rune) bool { return r < ' ' || r > '~' }) {
 		id = url.PathEscape(id)
 	}
-	if x.run = strings.Clone(id); x.waiter != nil { // id may alias the body's buffer, which is reused
+	if x.run = strings.Clone(id); x.waiter != nil { // clone, because id may point into the body's buffer, which is reused
 		x.waiter.run = x.run
 	}
 }
@@ -52,7 +52,7 @@ func (x *exchange) plainEvent(data []byte) (*event.Event, error) {
 	if x.channel.KeepsInput {
 		return x.uploadEvent(data)
 	}
-	// Browsers must declare JSON, which forces a CORS preflight. Other clients, such as curl -d, may send any Content-Type.
+	// Require a JSON Content-Type from browsers, so that cross-site posts need a CORS preflight. Other clients may send any type.
 	if r.Field("Origin") != "" && !workflow.IsJSON(r.Field("Content-Type")) {
 		return nil, refusal{status: http.StatusUnsupportedMediaType, text: "want Content-Type: application/json, or a CloudEvent"}
 	}
@@ -83,8 +83,8 @@ func checkNoCoding(coding string) error {
 	return nil
 }
 
-// jsonEvent wraps JSON in an event. id must be escaped as for the ce-id header; if empty, a random id is used. Data in memory is
-// converted to UTF-8, while data that is not read yet (nil) keeps its charset.
+// jsonEvent wraps JSON data in an event, converting it to UTF-8. data is nil for a large body that is still unread, which keeps
+// its charset. id must be escaped as for the ce-id header; if it is empty, a random id is used.
 func (x *exchange) jsonEvent(id, contentType string, data []byte) (*event.Event, error) {
 	if err := checkNoCoding(x.request.Field("Content-Encoding")); err != nil {
 		return nil, err

@@ -47,7 +47,7 @@ func TestPlainJSONIsReadInItsCharset(t *testing.T) {
 		{"gbk", []byte("\"\xc5\xae\""), json, `"女"`},
 		{"utf-8", []byte("\"\xf6\""), refused, ""},
 		{"unheard", []byte(`"ö"`), refused, ""},
-		// A large body goes to the payload store unread.
+		// nil stands for a large body, which is stored without conversion and so keeps its charset.
 		{"gbk", nil, json + "; charset=gbk", ""},
 		{"utf-8", nil, json, ""},
 	} {

@@ -12,7 +12,7 @@ import (
 func TestPayloadsBeyondTheQuotaOfTheirNamespaceAreRefused(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, withPayloads).serve()
-	// Five payloads fit, with their trailers. A listing that overlaps with a post may count that payload twice.
+	// The quota fits five payloads. The test requires only four, because the usage scan may count a payload twice during its upload.
 	const quota = 55 * threshold
 	if err := f.dispatcher.Tune(channel.Tuning{Threshold: threshold, MaxEventBytes: maxEvent, PayloadQuota: quota}); err != nil {
 		t.Fatal(err)

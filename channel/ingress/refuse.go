@@ -60,7 +60,7 @@ func quotaSpent(whose, but string) refusal {
 // refuse returns the response for err.
 func (x *exchange) refuse(err error) answer {
 	r := classify(err, x.MaxEventBytes)
-	// net/http also cancels the context when we abort reading the body (r.cut), although the client is still there.
+	// A cancelled context means that the client is gone. The exception is r.cut: aborting the read ourselves also cancels it.
 	if x.request.Context().Err() != nil && !r.cut {
 		return answer{status: statusClientGone}
 	}
@@ -99,7 +99,7 @@ func classify(err error, limit int) refusal {
 			text:   fmt.Sprintf("the event is too large for the backend: at most %d bytes are accepted", limit),
 		}
 	case errors.Is(err, backend.ErrNotFound):
-		// The channel is in the table but has no log. By the next attempt, the log will exist or the table will have changed.
+		// The channel has no log. Ask for a retry, because soon either the log will exist or the channel will be gone.
 		return refusal{
 			status: http.StatusServiceUnavailable, retryAfter: retryAfter,
 			text: "the log of the channel is being made or removed; send the event again",

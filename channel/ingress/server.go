@@ -71,7 +71,7 @@ func NewServer(h *Handler, logger *slog.Logger) *Server {
 		CloseOnShutdown:       true,
 		SecureErrorLogMessage: true,
 		Logger:                debugLog{logger},
-		// net/http closes the connections that it takes over; see HandleLinks.
+		// Keep fasthttp from closing the connections that are handed over to net/http; see HandleLinks.
 		KeepHijackedConns: true,
 	}
 	return s
@@ -110,7 +110,7 @@ func writeAnswer(ctx *fasthttp.RequestCtx, a *answer) {
 	for name, value := range a.fields {
 		ctx.Response.Header.Set(name, value)
 	}
-	if a.closing { // the client may still be sending
+	if a.closing { // drain input before closing, because the client may still be sending
 		ctx.SetConnectionClose()
 		lingerOn(ctx)
 	}
@@ -180,7 +180,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	l := s.listener
 	s.mu.Unlock()
 	if l != nil {
-		// If Serve has only just started, fasthttp has not registered the listener yet and would never close it.
+		// Close the listener ourselves: if Serve has only just started, fasthttp does not know it yet and would leave it open.
 		l.Close()
 	}
 	err := s.fast.ShutdownWithContext(ctx)
@@ -223,7 +223,7 @@ func (h *Handler) expect(ctx *fasthttp.RequestCtx) (status int) {
 	_, limit := x.limits()
 	if length := x.request.Length(); length > limit {
 		writeText(ctx, tooLarge(length, limit).text+"\n")
-		lingerOn(ctx) // the client may have started sending without waiting
+		lingerOn(ctx) // drain input before closing, in case the client did not wait for 100 Continue
 		return http.StatusRequestEntityTooLarge
 	}
 	return http.StatusContinue
@@ -266,7 +266,6 @@ func (r *fastRequest) Field(name string) string {
 	return view(bytes.Join(values, []byte(",")))
 }
 
-// Body returns the request's body, or http.NoBody.
 func (r *fastRequest) Body() io.Reader {
 	if s := r.ctx().RequestBodyStream(); s != nil {
 		return s

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/ingress"
 )
 
-// A process may be asked to stop immediately after it starts.
+// Serve must return even if Shutdown is called right as it starts, as happens when a new process is stopped at once.
 func TestShutdownDoesNotMissAServeThatHasJustBegun(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

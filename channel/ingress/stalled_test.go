@@ -19,7 +19,8 @@ func (f *fixture) stall(n int) (stalled []net.Conn) {
 		used = f.budget.Used()
 		c := f.dial()
 		fmt.Fprintf(c, "%sContent-Length: %d\r\n\r\n%s", head, n, bytesOf(1, n/2))
-		// A namespace's uploads get 3/4 of the budget. Only near that limit is a short wait enough to conclude that it is reached.
+		// Wait for the upload to be charged to the budget. Near the namespace's limit (3/4) that may never happen, so wait
+		// briefly there.
 		wait := 100 * time.Millisecond
 		if begun := int64(len(stalled)); begun == 0 || used+2*used/begun <= f.budget.Total()*3/4 {
 			wait = testTimeout
@@ -53,8 +54,8 @@ func TestUploadsThatStandStillShutOutNoOtherNamespace(t *testing.T) {
 	}
 }
 
-// Stalled uploads are also evicted for events of their own namespace, and are told to retry. A slow upload that keeps making
-// progress is accepted.
+// A stalled upload is evicted and told to retry when an event of the same namespace needs its memory. A slow upload that keeps
+// making progress is accepted.
 func TestUploadsThatStandStillGiveWayAndSlowOnesDoNot(t *testing.T) {
 	t.Parallel()
 	for name, n := range map[string]int{"events in memory": threshold, "payloads": 20 * threshold} {

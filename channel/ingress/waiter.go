@@ -37,7 +37,7 @@ func (w *waiter) await(ctx context.Context, until time.Time) bool {
 		w.call.Accepted(ctx) // persist the token now, so that the client can poll even if this process dies
 	}
 	if w.asks && w.err == nil {
-		// Only requests with a known token may wait, so that strangers cannot use up the waiting slots.
+		// Look up the token before waiting, so that requests with made-up tokens cannot use up the waiting slots.
 		w.answer, w.err = w.call.Look(ctx)
 		if !errors.Is(w.err, callers.ErrPending) {
 			return true

@@ -49,7 +49,7 @@ func (x *exchange) acceptWebhook(allows func(*event.Event) error) error {
 	if err != nil {
 		return err
 	}
-	// Headers are not signed, so none may set an attribute.
+	// Hide the ce-* headers, so that they cannot set event attributes: the webhook's signature does not cover them.
 	x.request = without{x.request, "ce-"}
 	e, err := x.jsonEvent(idEscapes.Replace(delivery.ID), "application/json", delivery.Data)
 	if err != nil {

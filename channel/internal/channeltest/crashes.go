@@ -105,11 +105,12 @@ func (v *victim) Send(_ context.Context, q *egress.Request, _ egress.Format, _ t
 	}
 	o.judging.Lock()
 	defer o.judging.Unlock()
-	wasStruck := v.wakes.Load() != nil // read under the lock, as the process may be struck during the call
+	wasStruck := v.wakes.Load() != nil // read under the lock, as the process may be killed or frozen during the call
 	if wasStruck && o.Freeze > 0 {
 		o.byWoken[key] = time.Now()
 	}
-	// A woken process may repeat a call that its successor has in flight. At the same instant, either may arrive first.
+	// Tolerate a repeated call if a killed or frozen process made either copy. If both calls happen at the same simulated
+	// instant, the replacement process may be the one that arrives second.
 	mayBeLate := wasStruck || o.byWoken[key].Equal(time.Now())
 	if first, known := o.bodies[key]; known && first != body {
 		o.faults = append(o.faults, fmt.Sprintf("one key has the bodies %s and %s", first, body))
@@ -175,7 +176,7 @@ func (o *crashTrial) Undergo(calls int, edit func()) []string {
 			o.answerOne()
 		}
 	}
-	runs, _ := o.Dispatcher.Runs(o.t.Context(), channel.RunChoice{}) // fails only if the last process was just struck
+	runs, _ := o.Dispatcher.Runs(o.t.Context(), channel.RunChoice{}) // fails only if the last process was just killed or frozen
 	for _, run := range runs {
 		if run.Waits == channel.ForAnswer {
 			o.faults = append(o.faults, "a copy of the run still waits for an answer")
@@ -202,7 +203,7 @@ func (o *crashTrial) answerOne() {
 	}
 }
 
-// FirstMoment is the number of the first moment at which a trial can strike a run that is already accepted.
+// FirstMoment is the lowest useful key for Strikes. Moments 1 and 2 surround the write that accepts the run.
 const FirstMoment = 3
 
 type CutOffStore struct {

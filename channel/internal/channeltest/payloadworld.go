@@ -327,7 +327,7 @@ func (w *PayloadWorld) Open(link string) *channel.Link {
 	return l
 }
 
-// Answer posts e to a link without checking its state, as a dispatcher with stale knowledge would.
+// Answer posts e to a callback link without checking that the link is still open, as an out-of-date dispatcher would.
 func (w *PayloadWorld) Answer(link string, e *event.Event) {
 	w.World.T.Helper()
 	if err := w.Dispatcher.Answer(w.World.T.Context(), w.Open(link), e); err != nil {

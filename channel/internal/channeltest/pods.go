@@ -74,7 +74,7 @@ func (p *Pods) choose(r *channel.PodRun) (pod string, most int) {
 	return pod, most
 }
 
-// followers returns the chain's followers whose steps are in pod.
+// followers returns the Triggers in c.Followers whose steps run in pod, excluding the chain's first step.
 func (p *Pods) followers(pod string, c *channel.Chain) (in []channel.Follower) {
 	for _, f := range c.Followers {
 		if f.Step != c.Steps[0] && slices.Contains(p.Hold[pod], f.Step.UID) {
@@ -124,7 +124,8 @@ func (p *Pods) run(ctx context.Context, r *channel.PodRun, pod string, n int) ch
 			return lost
 		case t != NoTrouble && k == 0:
 			return channel.PodResult{}
-		case t == PodDown, t == PodBusy && r.Event.ID[0]%2 == 0: // simulations never inject PodDown, but must reach this case
+		// Treat about half of the PodBusy faults as PodDown, so that simulations, which never inject PodDown, cover this case.
+		case t == PodDown, t == PodBusy && r.Event.ID[0]%2 == 0:
 			return spill(k, channel.Away)
 		case t == PodBusy:
 			return spill(k, channel.Overloaded)

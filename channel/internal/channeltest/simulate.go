@@ -33,7 +33,7 @@ func Simulate(t *testing.T, n uint64, history func(t *testing.T, seed uint64)) {
 		return
 	}
 	if RaceEnabled || os.Getenv("SIDESTEP_FEW_SEEDS") != "" {
-		// The race detector makes a history twenty times as slow, and "make test" has to be quick. hack/test-without-race runs the rest.
+		// Use fewer seeds to keep "make test" quick: the race detector is twenty times slower. hack/test-without-race runs them all.
 		n = max(n/5, min(n, 8))
 	}
 	n = number("SIDESTEP_SEEDS", n)

@@ -147,7 +147,7 @@ func (w *World) Called(url string) []call {
 	return out
 }
 
-// Endings returns how the records ended. It sorts them, because a record that a chain stores may end before the chain's first one.
+// Endings returns the outcomes of all records so far. They are sorted, because the order in which records finish can vary.
 func (w *World) Endings() []channel.Ending {
 	w.Mu.Lock()
 	defer w.Mu.Unlock()

@@ -50,7 +50,7 @@ func TestAnswers_ArePendingIfAcceptedWhileThePayloadStoreIsFull(t *testing.T) {
 		post.Close()
 		w.Sleep(3 * time.Second)
 		w.Blobs.Down(nil)
-		for _, pause := range []time.Duration{0, time.Hour} { // the acceptance is first known from memory, and later from the store
+		for _, pause := range []time.Duration{0, time.Hour} { // check at once (served from memory) and later (from the store)
 			w.Sleep(pause)
 			get := w.Dispatcher.Calls().Resume(caller)
 			if _, err := get.Look(t.Context()); !errors.Is(err, callers.ErrPending) {

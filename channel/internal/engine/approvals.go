@@ -8,7 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// errBehindApproval keeps flows in other namespaces from bypassing an approval step. Their events skip the checks at ingress.
+// errBehindApproval refuses an event from another namespace that would bypass an approval step. The engine must check this
+// itself, because events sent between flows do not pass through ingress.
 
 var errBehindApproval = fmt.Errorf("%w, which takes no events from other namespaces, as they would skip a step that answers late: "+
 	"send to the flow's own address", errNoCapacity)
@@ -35,7 +36,8 @@ func (eng *Engine) forwardsSendersAnswer(s *flow.Step, broker *flow.Channel, e *
 	return !v.IsApproval(s) && !v.BehindApproval(v.ByLog(s.Channel.LogName()))
 }
 
-// carriedPast returns the attributes to restore when the flow called by s returns. An approval flow clears any earlier decision.
+// carriedPast returns the attributes of e to restore after the nested flow that s calls has ended. If that flow asks for an
+// approval, e's earlier approval decision is left out.
 func carriedPast(v *flow.View, s *flow.Step, e *event.Event) []event.Attribute {
 	if hasAnswer(e) && v.IsApproval(s) {
 		e = e.Drop(notation.ChoiceAttribute)

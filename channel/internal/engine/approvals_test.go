@@ -21,7 +21,7 @@ func forwarder(namespace, log string) *channel.Channel {
 func TestApproval_ABrokerDropsASendersChoiceOnlyIfATriggerAnswersLate(t *testing.T) {
 	for name, tt := range map[string]struct {
 		within  time.Duration
-		through string // the namespace of a forwarder
+		through string // if set, the event arrives through a forwarding channel in this namespace
 		run     flow.Run
 		shipped int
 	}{

@@ -17,7 +17,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// moving is a backend that moves its one event to another side log right after that log's lag was read.
+// moving is a backend that simulates a race: right after the backlog of the log m.to is read, an event moves there from m.from.
 type moving struct {
 	*membackend.Backend
 	t        *testing.T

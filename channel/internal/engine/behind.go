@@ -17,12 +17,12 @@ import (
 // event is requeued like a retry, so it eventually reaches a process that has the new version.
 
 const (
-	// shareTimeout is how long the payload store may delay an edit or startup.
+	// shareTimeout limits how long startup or a flow change waits to write the flow versions to the payload store.
 	shareTimeout = 3 * time.Second
-	// maxBehindPause caps the backoff of an event that waits for a newer version, so that it soon notices an edit or ReleaseVersions.
+	// maxBehindPause caps the backoff of an event that waits for a newer flow version, so that it continues soon after an update.
 	maxBehindPause = 8 * time.Second
-	// behindPauseEarly caps the backoff during the initial period behindEarly. Each retry is a chance for another process to take
-	// the event, and longer pauses would move it to new side logs, which other processes need several seconds to discover.
+	// behindPauseEarly is a lower backoff cap for events younger than behindEarly. Each retry lets an up-to-date process take the
+	// event. Longer pauses would also move it to new side logs, which other processes need seconds to discover.
 	behindPauseEarly = 2 * time.Second
 	behindEarly      = 2 * time.Minute
 )
@@ -51,12 +51,14 @@ func (eng *Engine) ShareVersions(ctx context.Context, former, next *flow.Table) 
 	})
 }
 
-// ReleaseVersions declares this process's versions of the selected flows the newest. It reports whether any shared flow was selected.
+// ReleaseVersions declares this process's version of each flow selected by want to be the newest, so that events stop waiting for
+// a newer one. found is false if want selects no flow whose versions are shared between processes.
 func (eng *Engine) ReleaseVersions(ctx context.Context, want func(*flow.Channel, *flow.Subscription) bool) (found bool, _ error) {
 	v := eng.Tables.Current()
 	for s := range v.Steps() {
 		wanted := want(s.Channel, s.Subscription)
-		if first := v.ByName(s.Namespace, s.Part.Flow); s.IsBranch() && first != nil { // filters and branches are versioned separately
+		// Selecting a Parallel's filters also selects its branches, which have a version history of their own.
+		if first := v.ByName(s.Namespace, s.Part.Flow); s.IsBranch() && first != nil {
 			wanted = wanted || slices.ContainsFunc(first.Subscriptions, func(filter *flow.Subscription) bool { return want(first, filter) })
 		}
 		if !eng.Versions.InUse() || s.Part.Number > 0 || !wanted || eng.Versions.Own(v, s) == "" {
@@ -80,14 +82,14 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 	case at.Leg == flow.ToDeadLetter, at.Leg == flow.ToSpill, at.Leg == flow.ToStep && s.StoppedHere():
 		return Outcome{}
 	case s.Workflow != nil && (at.Leg != flow.ToStep || t.workspace != nil || at.Event.Type == flow.StoredRunType):
-		return Outcome{} // a started run carries its own definition
+		return Outcome{} // no need to wait: a started run carries its own copy of the workflow definition
 	}
 	e := lineage.Event{Steps: at.Steps, Received: t.in.received}
 	if s.Workflow == nil {
 		e.Follows = flow.WayOf(at.Event).Order()
 		e.Steps = cmp.Or(e.Steps, e.Follows)
 	}
-	// If an edit moved the record to the first step's log, its Steps lists only the remaining steps of its version.
+	// isRest detects a record that a flow change moved to step 0. Its Steps is then only the tail of a version, not a full one.
 	isRest := e.Steps != e.Follows && s.Part.Number == 0 && strings.HasSuffix(string(e.Follows), string(e.Steps))
 	if t.in.lease == nil && at.Steps == t.in.steps && !isRest && !t.in.view().IsRedriven() {
 		e.Stored = t.in.due
@@ -106,7 +108,7 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 	if left := UntilDue(at.Event); left > 0 && at.Leg == flow.ToStep {
 		pause = sidelog.NextPause(left)
 	}
-	// Keep a redelivered workflow record in place: it identifies the calls that the run completed before a crash.
+	// Do not requeue a redelivered workflow record, because it identifies the calls that its run completed before a crash.
 	stays := s.Workflow != nil && t.in.view().Origin().Again
 	return waitFor(action{wait: max(pause, time.Until(at.Tried.NotBefore)), stuck: true, stays: stays})
 }

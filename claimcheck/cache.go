@@ -28,8 +28,7 @@ type cache struct {
 	taken  int              // total size of all buffers, in bytes
 }
 
-// maxCachedPayload is the size of the largest cached payload. For larger payloads, opening the
-// object is a small part of the cost.
+// maxCachedPayload is the size of the largest cached payload. Larger ones gain little, as opening them is a small part of the cost.
 const maxCachedPayload = 2 << 20
 
 // minCacheBuffer is the smallest buffer size. Buffer sizes double from there.
@@ -53,8 +52,7 @@ func newCache(bound int) *cache {
 	return &cache{bound: bound, byName: map[string]*cachedPayload{}, free: map[int][][]byte{}}
 }
 
-// begin returns a buffer for a payload of an announced length, or nil if it will not be cached.
-// The buffer must be released.
+// begin returns a buffer for a payload of the given length, or nil if it will not be cached. The caller must release the buffer.
 func (k *cache) begin(length int64) *cachedPayload {
 	if k == nil || length <= 0 || length > maxCachedPayload {
 		return nil
@@ -186,7 +184,6 @@ func (k *cache) delete(store, object string) {
 // storedName returns a name for an object that is unique across stores.
 func storedName(store, object string) string { return store + " " + object }
 
-// cacheReader reads a cached payload.
 type cacheReader struct {
 	notify Observer
 

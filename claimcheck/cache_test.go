@@ -24,7 +24,7 @@ func (f *fixture) keeping(t testing.TB, bytes int) *claimcheck.Checkroom {
 	return r
 }
 
-// store stores data with an announced length.
+// store stores data with Payload.Length set, which caching requires.
 func store(t testing.TB, r *claimcheck.Checkroom, data []byte) claimcheck.Claim {
 	t.Helper()
 	head := min(len(data), 1000)

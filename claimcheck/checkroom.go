@@ -42,8 +42,7 @@ func (c *Config) Validate() error {
 	return (&storeSet{c.Stores, c.Current}).validate()
 }
 
-// Checkroom stores payloads and hands out claims to them. It does not close its
-// stores. All methods may be called by many goroutines at once.
+// Checkroom stores payloads and hands out claims to them. It does not close its stores. It is safe for concurrent use.
 type Checkroom struct {
 	keys    *Keys
 	ttl     time.Duration
@@ -134,8 +133,7 @@ func (r *Checkroom) begin() (now *storeSet, end func()) {
 	}
 }
 
-// Storing returns the ids of the stores that this process may write to: the current store first,
-// then the stores with uploads in progress.
+// Storing returns the ids of the stores that this process may write to: the current one, then those with uploads in progress.
 func (r *Checkroom) Storing() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -148,8 +146,8 @@ func (r *Checkroom) Storing() []string {
 	return ids
 }
 
-// Holds reports whether a store contains any payload, note or notice, or this process is writing one to it. For a store that is
-// no longer current, a result of false is final.
+// Holds reports whether a store is still in use: it has payloads or metadata objects (notes, notices), or this process is writing
+// to it. For a store that is no longer current, a result of false is final.
 func (r *Checkroom) Holds(ctx context.Context, id string) (bool, error) {
 	s, err := r.store(id)
 	if err != nil {
@@ -170,8 +168,7 @@ func (r *Checkroom) Holds(ctx context.Context, id string) (bool, error) {
 	return false, nil
 }
 
-// store returns the store with an id. An unknown store may be configured later, so its payloads
-// count as unavailable, not gone.
+// store looks up a store by id. An unknown id yields the retryable ErrUnavailable, because the store may be configured later.
 func (r *Checkroom) store(id string) (Store, error) {
 	storage := r.storage.Load()
 	if s := storage.stores[id]; s != nil {
@@ -181,7 +178,7 @@ func (r *Checkroom) store(id string) (Store, error) {
 	return nil, fmt.Errorf("%w: store %q is not configured, only %q", ErrUnavailable, id, known)
 }
 
-// ParseHeader reads a claim from a record of owner.
+// ParseHeader verifies and decodes a claim from a record header. owner is the record's channel, as "namespace/name".
 func (r *Checkroom) ParseHeader(header, owner string) (Claim, error) {
 	return r.keys.ParseHeader(header, owner)
 }
@@ -221,8 +218,7 @@ func (r *Checkroom) Store(ctx context.Context, p Payload) (Claim, error) {
 	return c, nil
 }
 
-// Memory returns the most memory that Store needs for a payload of length bytes. length is negative
-// if it is not known.
+// Memory returns the most bytes of memory that Store needs for a payload of the given length, which is negative if unknown.
 func (r *Checkroom) Memory(length int64) int64 {
 	n := int64(readaheadChunks*chunkSize + macChunk)
 	if length >= 0 {
@@ -267,7 +263,7 @@ func (r *Checkroom) storePayload(ctx context.Context, p Payload) (Claim, error) 
 		defer rest.close()
 		src = rest
 	}
-	// A cached payload needs no MAC, because reads from the cache are not verified.
+	// Compute a MAC only if the payload is not cached, because reads from the cache are not verified.
 	cached, mac := r.cache.begin(p.Length), (*macWriter)(nil)
 	if cached == nil {
 		mac = r.macs.begin()
@@ -287,8 +283,8 @@ func (r *Checkroom) storePayload(ctx context.Context, p Payload) (Claim, error) 
 	return c, nil
 }
 
-// lateFor returns a function that reports whether the put of c has taken more than half of the TTL. By then the publisher would
-// have to renew the payload, and a sweeper could delete it first.
+// lateFor returns a function that reports whether the upload of c has taken more than half of the TTL. Such an upload must fail,
+// because the sweeper could delete the payload before its publisher renews it.
 func (r *Checkroom) lateFor(c *Claim) func() bool {
 	return func() bool { return c.Expires.Sub(r.now()) < r.ttl/2 }
 }

@@ -18,14 +18,13 @@ type Claim struct {
 	Owner string
 	// ContentType is the payload's content type, as its sender gave it. It may be empty.
 	ContentType string
-	// Size is the payload's size in bytes, without the trailer.
+	// Size is the payload's size in bytes. It excludes the verification data that is stored after the payload.
 	Size int64
 	// SHA256 is the payload's hash.
 	SHA256 [sha256.Size]byte
 	// Blocks is the SHA-256 of the trailer, which follows the payload in the object and is used to verify single blocks.
 	Blocks [sha256.Size]byte
-	// Expires is the time, in whole seconds, after which the object may be deleted unless an unacked record or a valid link still
-	// refers to it.
+	// Expires is when the object may be deleted, in whole seconds. An unacked record or a valid link keeps it longer.
 	Expires time.Time
 }
 

@@ -180,7 +180,7 @@ func TestAKilledProcessLeavesWholePayloadsOnly(t *testing.T) {
 	}
 }
 
-// killVictim runs TestVictim until it has answered n times, and returns all of its answers.
+// killVictim runs TestVictim as a child process, and kills it once it has printed n claim headers. It returns all that it printed.
 func killVictim(t *testing.T, dir string, n int) []string {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestVictim$", "-test.timeout=60s")
@@ -198,7 +198,7 @@ func killVictim(t *testing.T, dir string, n int) []string {
 		k, err := out.Read(p)
 		all = append(all, p[:k]...)
 		if bytes.Count(all, []byte("\n")) >= n {
-			_ = cmd.Process.Kill() // killing twice is harmless, and earlier answers remain in the pipe
+			_ = cmd.Process.Kill() // keep reading after the kill, to drain the pipe; killing again is harmless
 		}
 		if err != nil {
 			break

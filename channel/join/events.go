@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// EventPart returns the part for an event that waits under the key name for a run to listen. A filter may give one event several
-// such keys. usual is the first, and ensures that the event is delivered only once, under one key or several at a time.
+// EventPart returns the part for an event that waits, under the key name, until a run listens for it. A filter may file one event
+// under several keys. Pass the first of them as usual: deliveries are recorded under that key, so that the event is delivered
+// once.
 func EventPart(name, usual Key, source, id string, sent, until time.Time) Part {
 	p := PartFor(name, EventRole, name, source, id, sent, until)
 	p.Keys = p.Keys.With(usual)
@@ -23,8 +24,8 @@ func (p *Part) Names() (name, usual Key) {
 	return all[0], all[len(all)-1]
 }
 
-// delivery returns the marker entry that records that an event reached a mailbox. The part's own ID cannot serve, because it is
-// also marked when no run listened in time, and the sender may then retry.
+// delivery returns the key and ID under which the journal records that event p reached a run's mailbox. p.ID cannot be used for
+// this, because it is also recorded when the event expires undelivered, and the sender may then retry.
 func (p *Piece) delivery() ref {
 	_, usual := p.Names()
 	return ref{usual, newID(1, 2, "delivered", p.Event.Source, p.Event.ID)}
@@ -59,7 +60,7 @@ func (j *Journal) NoteDelivered(ctx context.Context, events []Piece) error {
 // Overdue returns the key under which k's events are kept after their deadline. Only redriven runs listen to that key.
 func (k Key) Overdue() Key { return KeyOf("overdue", k.String()) }
 
-// AsOverdue returns a copy of an event's part, marked Late, for keeping the event past its deadline. The event may be in a mailbox.
+// AsOverdue returns a copy of an expired event's part, with Late set and the new deadline until. p may have EventRole or LetterRole.
 func (p Part) AsOverdue(until time.Time) Part {
 	if p.Role == EventRole {
 		p.Key = p.Key.Overdue()
@@ -69,7 +70,7 @@ func (p Part) AsOverdue(until time.Time) Part {
 	return p
 }
 
-// HasRoomForOverdue reports whether another overdue event can be kept without using capacity that waiting runs need.
+// HasRoomForOverdue reports whether one more expired event can be kept for redriven runs, without crowding out waiting runs.
 func (j *Journal) HasRoomForOverdue() bool {
 	const maxEvents = 100_000
 	j.mu.Lock()

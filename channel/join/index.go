@@ -21,8 +21,8 @@ const (
 	// Consumed parts are remembered, within these limits on age and number, so that duplicates can be recognised.
 	rememberFor   = 10 * time.Minute
 	maxRemembered = 250_000
-	// grace is the extra wait for a part whose deadline passed while the join had no leader. The other parts may be in records
-	// that the broker has yet to redeliver.
+	// grace is the extra wait for a part whose deadline passed while no process was serving the join. It gives the broker time to
+	// redeliver the records with the other parts.
 	grace = 15 * time.Second
 )
 
@@ -37,7 +37,7 @@ const (
 	Full     // the join is at capacity
 	Released // an operator let the join proceed with the parts so far
 	Dropped  // an operator dropped the parts
-	Edited   // the Trigger or Parallel no longer joins these parts, or the step that was to answer is removed
+	Edited   // a change to the flow removed this join, or the step that was to answer
 )
 
 func (r Reason) String() string {
@@ -49,7 +49,6 @@ type tick uint32
 
 const tickLength = time.Second / 8
 
-// ref names a part.
 type ref struct {
 	key Key
 	id  ID
@@ -73,12 +72,12 @@ type index struct {
 
 	listeners listeners
 
-	// ended is the set of recently consumed parts. The value is true once the part's marker has been read from the journal.
+	// ended is the set of recently consumed parts. The value is true once the journal record that marks it consumed has been read.
 	ended map[ref]bool
 	order []endedAt // the entries of ended, oldest first
 	ends  uint64    // total number of parts ever added to order
-	// unmarked holds consumed parts that have a duplicate record after their last marker. They need another marker: the journal
-	// is trimmed from the front, so the duplicate would outlive the marker and wait again after a restart.
+	// unmarked holds consumed parts that were appended again after their "consumed" marker. Trim writes a new marker for each.
+	// Otherwise the old marker would be trimmed first, and the duplicate would count as waiting after a restart.
 	unmarked map[ref]struct{}
 }
 
@@ -91,14 +90,12 @@ func newIndex(now time.Time, s share) *index {
 	return x
 }
 
-// tickAfter returns the first tick after t.
 func (x *index) tickAfter(t time.Time) tick {
 	return tick(min(max(0, t.Sub(x.epoch)/tickLength)+1, math.MaxUint32))
 }
 
 func (x *index) timeOf(t tick) time.Time { return x.epoch.Add(time.Duration(t) * tickLength) }
 
-// partsOf returns the nodes of a key.
 func (x *index) partsOf(k Key) iter.Seq2[handle, *node] {
 	return func(yield func(handle, *node) bool) {
 		for h := x.first(k); h != 0 && yield(h, x.at(h)); h = x.at(h).next {
@@ -115,7 +112,6 @@ func (x *index) find(k Key, id ID) handle {
 	return 0
 }
 
-// waits reports whether a key has parts, and is not leased.
 func (x *index) waits(k Key) bool { return x.first(k) != 0 && x.leases[k] == nil }
 
 func (x *index) hasEnded(k Key, id ID) bool {
@@ -123,9 +119,9 @@ func (x *index) hasEnded(k Key, id ID) bool {
 	return ended
 }
 
-// hasRoom reports whether p may be added. The limits do not apply to a part that fills an empty slot of a waiting key or belongs
-// to a waiting single-use key, since it helps to end a wait. A late answer is also always accepted, because it cannot be
-// dead-lettered without its event.
+// hasRoom reports whether the capacity limits allow adding p. Exempt from the limits are:
+//   - a part that helps to end a wait: it fills an empty slot of a waiting key, or belongs to a waiting single-use key
+//   - a late answer, because it cannot be dead-lettered without its event
 func (x *index) hasRoom(p *Part, budget int64) bool {
 	var leased []leasedPart
 	if c := x.leases[p.Key]; c != nil {
@@ -154,7 +150,7 @@ func (x *index) insert(p *Part, size uint32, now time.Time) handle {
 	if h == 0 {
 		h = x.insertNew(p, size, now)
 	}
-	if p.Role == RunRole { // if a run is stored twice, the later copy determines what it listens for
+	if p.Role == RunRole { // also for a duplicate, so that the run's latest copy decides which events it listens for
 		x.listen(h, p)
 	}
 	return h
@@ -245,7 +241,7 @@ func (x *index) lease(k Key) *Claim {
 	return x.leases[k]
 }
 
-// release puts a leased key back to waiting. It does nothing if a marker has already ended the lease.
+// release puts a leased key back to waiting. It does nothing if the lease has already ended.
 func (x *index) release(c *Claim) {
 	if x.leases[c.Key] == c {
 		delete(x.leases, c.Key)
@@ -258,7 +254,7 @@ func (x *index) isDue(now time.Time) bool {
 	return x.dues.Len() > 0 && x.dues.due(0) < x.tickAfter(now)
 }
 
-// endByHand makes a key due immediately. It returns false if the key is not waiting, or is only throttled by a step's limit.
+// endByHand makes a key due immediately. It returns false for a key that is not waiting, and for an event throttled by a limit.
 func (x *index) endByHand(k Key, r Reason) bool {
 	if !x.waits(k) || x.find(k, limitedID) != 0 {
 		return false
@@ -269,7 +265,8 @@ func (x *index) endByHand(k Key, r Reason) bool {
 	return true
 }
 
-// end removes the parts listed in a marker. The key's other parts keep waiting. seen is true if the marker was read from the journal.
+// end removes the parts ids of key k, and remembers them as consumed. The key's other parts keep waiting. seen is true if the
+// caller read this fact from the journal, and false if it has just written it.
 func (x *index) end(k Key, ids []ID, seen bool, now time.Time) {
 	for _, id := range ids {
 		r := ref{k, id}
@@ -332,7 +329,8 @@ func (x *index) see(d *backend.Delivery, now time.Time) {
 		h := x.insert(&p, sizeOf(&d.Record), now)
 		x.at(h).position = d.Offset + 1
 		delete(x.cached, h)
-		if c := x.leases[p.Key]; c != nil { // drop the lease's cached record too: it is not charged to the budget, and leases can last long
+		// Free the lease's cached copy of the record too. That memory is not charged to the budget, and a lease can last long.
+		if c := x.leases[p.Key]; c != nil {
 			if i := slices.IndexFunc(c.parts, func(of leasedPart) bool { return of.id == p.ID }); i >= 0 {
 				c.parts[i].position, c.parts[i].record = d.Offset+1, nil
 			}

@@ -33,14 +33,14 @@ type Config struct {
 	// Renew prepares a part's record to be appended again, by extending the lifetime of its payload.
 	Renew func(ctx context.Context, r *backend.Record) (*backend.Record, error)
 
-	// Room tracks the capacity shared by a process's journals, charging this one to Namespace. If nil, nothing is shared.
+	// Room enforces the limits that all journals of a process share. This journal's parts count towards Namespace. Room may be nil.
 	Room      *Room
 	Namespace string
 	// Budget returns the process's memory budget in bytes, from which Room's limit is derived. If nil, there is no limit.
 	Budget func() int64
-	// Memo is optional. Without it, a new leader recognises duplicates only while their markers are still in the journal.
+	// Memo saves the recently consumed parts across restarts. If it is nil, a restart forgets those already trimmed from the journal.
 	Memo Memo
-	// Found, unless nil, is called with each new part that another process has appended since Open.
+	// Found is called with each new part that another process appends after Open. It may be nil.
 	Found func(*Part)
 }
 
@@ -93,7 +93,8 @@ func (j *Journal) Close() {
 	j.x.share.leave()
 }
 
-// Due is signalled when a key becomes ready before its deadline, unless Add returned the Claim for it.
+// Due returns a channel that is signalled when a key becomes ready before its deadline. There is no signal for a key that Add
+// completes, because Add returns its Claim directly.
 func (j *Journal) Due() <-chan struct{} { return j.due }
 
 // wakeIfDue signals Due if k is ready now. j.mu must be held.
@@ -151,8 +152,8 @@ func (j *Journal) see(d *backend.Delivery) (newPart, ok bool) {
 	return j.x.used > parts, true
 }
 
-// Behind reports whether CatchUp should be called: either this process has appended records, or a key is due that a former leader
-// may already have handled.
+// Behind reports whether CatchUp should be called. That is so if this process has appended records that it has not read back. It
+// is also so if a key is due, because another process may already have handled that key.
 func (j *Journal) Behind() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -180,7 +181,6 @@ func (j *Journal) Knows(p *Part) bool {
 	return j.x.hasEnded(p.Key, p.ID) || j.x.find(p.Key, p.ID) != 0
 }
 
-// store appends the record of a part.
 func (j *Journal) store(ctx context.Context, r *backend.Record) error {
 	if err := j.append(ctx, r); err != nil {
 		return err
@@ -194,7 +194,7 @@ func (j *Journal) store(ctx context.Context, r *backend.Record) error {
 	return nil
 }
 
-// add inserts a part into the index, and returns a Claim if it need not or cannot wait. j.mu must be held.
+// add inserts a part into the index. It returns a Claim if the part's key is now ready, or the join is full. j.mu must be held.
 func (j *Journal) add(p *Part, r *backend.Record) (c *Claim, ended bool) {
 	switch ended, full := j.insert(p, r); {
 	case ended:
@@ -253,7 +253,7 @@ func (j *Journal) Finish(ctx context.Context, c *Claim) error {
 	return j.mark(ctx, c, c.parts[0].id.once())
 }
 
-// mark appends a marker for a lease's parts and removes them. If closes is set, later parts for the key are Late.
+// mark records in the journal that c's parts are consumed, and removes them. If closes is set, later parts for the key are Late.
 func (j *Journal) mark(ctx context.Context, c *Claim, closes bool) error {
 	var ids []ID
 	if closes {
@@ -320,8 +320,8 @@ func (j *Journal) EndByHand(k Key, r Reason) bool {
 	return j.x.endByHand(k, r)
 }
 
-// Each scans the journal and calls show once for each waiting key with a part that satisfies want, roughly in arrival order. It
-// stops when show returns false.
+// Each calls show once for each waiting key, roughly in arrival order, until show returns false. It skips a key if none of its
+// parts satisfies want.
 func (j *Journal) Each(ctx context.Context, want func(*Part, *backend.Record) bool, show func(Key) bool) error {
 	if err := j.CatchUp(ctx); err != nil {
 		return err

@@ -19,7 +19,6 @@ import (
 
 var journalLog = backend.SideLog("ns/c", "u", "join-parts"+backend.OrderedSuffix)
 
-// fixture is a journal on a backend.
 type fixture struct {
 	*join.Journal
 	t *testing.T
@@ -247,7 +246,7 @@ func TestAWaitingKeyTakesLittleMemory(t *testing.T) {
 func TestManyKeysComeAndGoInAnyOrder(t *testing.T) {
 	f, r := newFixture(t), rand.New(rand.NewPCG(1, 2))
 	const keys = 3000
-	for round := range 2 { // the second round runs after the first has released its memory
+	for round := range 2 { // the second round checks that the index still works after it has freed its memory
 		seen := make(map[string]bool)
 		waiting := 0
 		for _, i := range r.Perm(2 * keys) {

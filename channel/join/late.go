@@ -31,7 +31,7 @@ func AnswerPart(k Key, id string, now time.Time, within time.Duration) Part {
 	return Part{Key: k, ID: answerID, Since: now, Deadline: now.Add(within), Outcome: Arrived, Subject: id, Name: lateNames[1]}
 }
 
-// AsFailure turns an AnswerPart into a failure report. It uses the outcome Lost, which older releases also dead-letter.
+// AsFailure turns an AnswerPart into a failure report. It uses the outcome Lost, so that older releases also treat it as a failure.
 func (p *Part) AsFailure(reason string) { p.Outcome, p.Name, p.Reason = Lost, failureName, reason }
 
 // IsFailure reports whether p was made by AsFailure.
@@ -56,7 +56,8 @@ func (j *Journal) AddAnswer(ctx context.Context, p *Part, r *backend.Record) (c 
 	first = j.x.leases[p.Key] == nil && !j.x.hasEnded(p.Key, closed) && !j.x.hasEnded(p.Key, p.ID)
 	if h := j.x.find(p.Key, p.ID); h != 0 && first {
 		first = false
-		if unstored := j.x.cached[h]; unstored != nil { // p may be a retry of an answer whose append failed
+		// The earlier answer's append may have failed. Accept p if it is a retry of that same answer.
+		if unstored := j.x.cached[h]; unstored != nil {
 			earlier, _ := PartOf(unstored)
 			first = earlier.Subject == p.Subject
 		}
@@ -78,8 +79,8 @@ func (j *Journal) Closed(k Key) bool {
 	return j.x.hasEnded(k, closed)
 }
 
-// Postpone releases a timed-out lease and extends the key's deadline. The extension is not persisted, so a new leader sees the
-// key as overdue.
+// Postpone releases a timed-out lease and extends the key's deadline. The extension is not persisted, so the next process to open
+// the journal sees the key as overdue.
 func (j *Journal) Postpone(c *Claim, until time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -8,8 +8,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// An event or run that is throttled by a limit also waits as a part, because the journal can find one among millions in constant
-// time. The caller decides when the wait ends. The limits are in a separate header, so that older releases still parse the part.
+// Events and runs that are throttled by a limit wait in the journal as parts, because it can find one among millions in constant
+// time. The caller decides when the wait ends. A part's limit queues have their own header, so that older releases can parse the
+// part.
 const (
 	linesHeader = "sidestep-limit"
 	limitedName = "a limited call"
@@ -36,10 +37,10 @@ func (p *Part) WaitIn(lines string) {
 	}
 }
 
-// IsLimited reports whether p waits for a limit. An older release may have dropped its Lines.
+// IsLimited reports whether p waits for a limit. It does not check p.Lines, because an older release may have dropped that field.
 func (p *Part) IsLimited() bool { return p.Role != "" && p.Name == limitedName }
 
-// Headers returns Header, and the header for Lines if there are any.
+// Headers returns the record headers that encode p: p.Header(), plus one for p.Lines if that is set.
 func (p *Part) Headers() []backend.Header {
 	if p.Lines == "" {
 		return []backend.Header{p.Header()}
@@ -82,7 +83,8 @@ func (x *index) has(k Key, id ID) bool {
 	return x.find(k, id) != 0
 }
 
-// Wake ends a part's wait early, by leasing its key as Complete. If c is nil, later reports whether an earlier lease is in the way.
+// Wake ends a part's wait early, and returns a lease on its key. It returns nil if the part is not waiting or the key is already
+// leased. later is true if the caller should retry once that lease has ended.
 func (j *Journal) Wake(k Key, id ID) (c *Claim, later bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Markers stay in the journal only for Linger, but duplicates must be recognised for rememberFor. The memo covers the difference
-// for the next leader. It consists of a version byte and one entry per consumed part, oldest first:
+// The journal lists a consumed part only for Linger, but duplicates must be recognised for rememberFor, even after a restart. So
+// consumed parts are also saved in a memo. It consists of a version byte and one entry per part, oldest first:
 //
 //	key (12 bytes) | id (8) | when it was consumed, unix ms (8)
 const (
@@ -24,7 +24,7 @@ type Memo interface {
 	Get(ctx context.Context) ([]byte, error)
 }
 
-// recall loads the memo. Open calls it before reading the journal, whose markers are newer.
+// recall loads the consumed parts from the memo. Open calls it before reading the journal, so that older entries come first.
 func (j *Journal) recall(ctx context.Context) {
 	if j.Memo == nil {
 		return
@@ -38,14 +38,14 @@ func (j *Journal) recall(ctx context.Context) {
 	for text = text[1:]; len(text) >= memoEntry; text = text[memoEntry:] {
 		numbers := text[len(Key{}):]
 		r := ref{Key(text), ID(binary.BigEndian.Uint64(numbers))}
-		j.x.ended[r] = true // treat its marker as seen, so that a leftover record of the part gets a new one
+		j.x.ended[r] = true // with true, a leftover record of this part is marked as consumed again (see index.unmarked)
 		j.x.order = append(j.x.order, endedAt{r, int64(binary.BigEndian.Uint64(numbers[8:]))})
 	}
 	j.x.forget(time.Now())
 }
 
-// memorize writes the memo if parts were consumed since the last write. It writes every linger/2, so a part reaches the memo
-// before its marker is trimmed. Only Trim calls it.
+// memorize writes the memo if parts were consumed since the last write. It writes every linger/2, so that a consumed part is in
+// the memo before it is trimmed from the journal. Only Trim calls it.
 func (j *Journal) memorize(ctx context.Context, linger time.Duration) {
 	if j.Memo == nil || time.Since(j.memo.written) < linger/2 {
 		return

@@ -15,7 +15,8 @@ type memoInMemory struct{ text []byte }
 func (m *memoInMemory) Put(_ context.Context, text []byte) error { m.text = text; return nil }
 func (m *memoInMemory) Get(context.Context) ([]byte, error)      { return m.text, nil }
 
-// A deleted flow's markers are trimmed immediately, but the flow may be recreated and receive a duplicate part.
+// A deleted flow's journal is trimmed at once. The memo must still list the consumed parts, because the flow may be recreated and
+// receive a duplicate.
 func TestAMemoHasThePartsOfMarksThatAreSettledEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)

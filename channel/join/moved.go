@@ -7,8 +7,8 @@ import (
 	"strconv"
 )
 
-// MovedID returns the ID for a Trigger's part that an edit moves to another key. It differs from EventID because the edit may be
-// undone, and the old key has already marked that ID as consumed.
+// MovedID returns a new ID for a part that moves to another key because its Trigger was changed. With its old ID, the part would
+// be dropped as a duplicate if the change were undone and it moved back.
 func MovedID(slot, slots int, former *Part) ID {
 	return newID(slot, slots, former.Key.String(), strconv.FormatUint(uint64(former.ID), 16))
 }
@@ -34,7 +34,8 @@ func (j *Journal) Moved(ctx context.Context, c *Claim, ids []ID) error {
 	j.mu.Lock()
 	parts := slices.DeleteFunc(slices.Clone(c.parts), func(p leasedPart) bool { return !slices.Contains(ids, p.id) })
 	j.mu.Unlock()
-	// Leave the key open when moving an early answer. Its event may still arrive here, and must wait to be moved too.
+	// Close a single-use key, except when moving an answer that came before its event. That event may still arrive under this
+	// key, and must then be able to wait until it is moved too.
 	return j.mark(ctx, &Claim{Key: c.Key, parts: parts}, parts[0].id.once() && parts[0].id != answerID)
 }
 

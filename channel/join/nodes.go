@@ -32,7 +32,7 @@ type nodes struct {
 	made   handle // highest handle allocated so far
 	free   handle // head of the free list
 	used   int
-	// inFirstSlot counts the used nodes of slot 0.
+	// inFirstSlot counts the parts whose ID.Slot is 0. In a workflow's journal, these are the waiting runs.
 	inFirstSlot int
 	limited     int // number of nodes throttled by a limit
 

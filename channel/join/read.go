@@ -91,7 +91,7 @@ func (j *Journal) partsAs(ctx context.Context, k Key, keep func(*backend.Record)
 		return all, nil
 	}
 	all, err := read()
-	if errors.Is(err, ErrMoved) { // we hold no lease, so Trim may have removed a record in the meantime
+	if errors.Is(err, ErrMoved) { // retry once: the key is not leased, so Trim may have removed a record during the read
 		return read()
 	}
 	return all, err
@@ -120,7 +120,6 @@ func (j *Journal) recordOf(ctx context.Context, p *leasedPart) (*backend.Record,
 	return &d.Record, nil
 }
 
-// firstAfter returns the first record after a position, or nil.
 func (j *Journal) firstAfter(ctx context.Context, after backend.Position) (*backend.Delivery, error) {
 	for d, err := range records.All(ctx, j.Backend, j.Log, after) {
 		return d, err

@@ -23,7 +23,8 @@ const (
 	partHeader   = "sidestep-join-part"
 	markerHeader = "sidestep-join-mark"
 	partFields   = 10
-	// workflowPartFields is the field count of a part with a Role or Keys. It adds those two, and the sub-millisecond part of Since.
+	// workflowPartFields is the number of header fields if the part has a Role or Keys. The extras are Role, Keys and Since's
+	// nanoseconds.
 	workflowPartFields = partFields + 3
 
 	// maxText limits a part's Subject, Name and Reason, in bytes.
@@ -59,7 +60,7 @@ func ParseKey(text string) (k Key, ok bool) {
 // bits), the number of slots (7), whether the key is single-use (1), and a hash.
 type ID uint64
 
-// closed is a pseudo-ID in a marker, which records that a single-use key is finished. No part has this ID.
+// closed is a pseudo-ID that no part has. Listing it as consumed records that a single-use key is finished.
 const closed ID = 0
 
 const onceBit ID = 1 << 15
@@ -107,7 +108,8 @@ type Part struct {
 	ID  ID
 	// Since is when the wait began, and Deadline is when it times out.
 	Since, Deadline time.Time
-	// Late means that the join may already have ended without this part. A join of only Late parts proceeds only if complete.
+	// Late means that the join may already have ended without this part. If all parts of a key are Late, they are passed on only
+	// if none is missing.
 	Late    bool
 	Outcome Outcome
 	// Subject is the human-readable key: the value of a Trigger's join attribute, or the id of the event that entered a Parallel.
@@ -171,7 +173,6 @@ func markerOf(k Key, ids []ID) *backend.Record {
 	return &backend.Record{Header: []backend.Header{{Name: markerHeader, Value: string(b)}}}
 }
 
-// parseMarker decodes a marker. It returns false if r is not a marker.
 func parseMarker(r *backend.Record) (k Key, ids []ID, ok bool) {
 	f := fields(r, markerHeader)
 	if len(f) < 3 {

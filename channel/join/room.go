@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	// One part may wait for every bytesPerPart of the memory budget, which allows 4,194,304 by default. Waiting parts are not
-	// charged to the budget, so that they cannot keep the missing parts from being read.
+	// The limit on waiting parts is the memory budget divided by bytesPerPart: 4,194,304 by default. The parts are not charged to
+	// the budget itself, or they could use up the memory needed to read the events that they wait for.
 	bytesPerPart = 64
 	// minParts is how many parts may wait, however small the budget is.
 	minParts = 100_000

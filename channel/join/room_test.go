@@ -44,7 +44,8 @@ func TestWaitingPartsCountForTheirProcessAndNamespace(t *testing.T) {
 	}
 }
 
-// The answer's sender has already been told that it was accepted, and without its event it cannot be dead-lettered.
+// Rejecting the answer would lose it: its sender was already told that it was accepted, and it cannot be dead-lettered without
+// its event.
 func TestAFullNamespaceTakesALateAnswerThatComesBeforeItsEvent(t *testing.T) {
 	j, err := join.Open(t.Context(), join.Config{
 		Backend: generated{parts: 50_000}, Append: func(context.Context, *backend.Record) error { return nil },

@@ -27,7 +27,7 @@ const (
 	AnswerRole Role = "answer" // an answer in a mailbox
 	LetterRole Role = "letter" // an event in a mailbox
 	EventRole  Role = "event"  // an event waiting for a run to listen
-	HeardRole  Role = "heard"  // an event in the inbox, whose keys are not known yet
+	HeardRole  Role = "heard"  // an event that has not been matched against the workflow's filters yet
 )
 
 // RoleNames returns the display names of the two slots used by parts with a Role.
@@ -66,7 +66,7 @@ func (ks Keys) All() iter.Seq[Key] {
 	}
 }
 
-// RunPart returns the part for a run that waits in its mailbox. wait distinguishes this wait from the run's others.
+// RunPart returns the part for a run that waits in its mailbox. The string wait must be different each time the run waits.
 func RunPart(mailbox Key, wait, id string, listens Keys, now, until time.Time) Part {
 	return Part{
 		Key: mailbox, ID: newID(0, 2, string(RunRole), wait), Since: now, Deadline: until, Outcome: Arrived,
@@ -148,7 +148,7 @@ func (x *index) mustTake(p *Part, others int) bool {
 	switch p.Role {
 	case AnswerRole:
 		return true
-	case RunRole: // a run that waits again reuses its own capacity
+	case RunRole: // accept a woken run that waits again, because it only replaces its own leased part
 		return x.leases[p.Key] != nil
 	case LetterRole:
 		return others < MaxPartsPerKey
@@ -181,8 +181,8 @@ func (j *Journal) Post(ctx context.Context, p *Part, r *backend.Record) (taken b
 	return true, err
 }
 
-// Widen extends a lease to the parts that arrived after it was taken. It does nothing and returns false if events for a leased
-// run have yet to be forwarded to its mailbox.
+// Widen adds to lease c the parts that have arrived under its key since it was taken. If c holds a run, and events for that run
+// are still on their way to its mailbox, Widen does nothing and returns false.
 func (j *Journal) Widen(c *Claim) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -110,7 +110,7 @@ func FromAnnotations(all map[string]string) (*Spec, error) {
 		}
 	}
 	if !asked {
-		return nil, nil // most Triggers join nothing
+		return nil, nil
 	}
 	for _, need := range [...][2]string{{TypesAnnotation, "order.paid, order.packed"}, {ByAnnotation, "orderid"}, {WithinAnnotation, "24h"}} {
 		if all[need[0]] == "" {

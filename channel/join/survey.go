@@ -8,14 +8,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Survey determines which parts of a journal are waiting, without being the join's leader. Feed it all markers and the parts of
-// interest, in journal order. The zero value is ready to use.
+// Survey works out which parts of a journal are waiting, without opening it as a Journal. In journal order, pass every record to
+// SeeMark, and the parts of interest to SeePart. The zero value is ready to use.
 type Survey struct {
 	parts map[Key][]ID
 	ended map[ref]struct{}
 }
 
-// SeeMark records r if it is a marker, and reports whether it is.
+// SeeMark reports whether r is a marker (a record that lists consumed parts). If so, it remembers those parts.
 func (s *Survey) SeeMark(r *backend.Record) bool {
 	k, ids, ok := parseMarker(r)
 	if ok && s.ended == nil {
@@ -27,8 +27,8 @@ func (s *Survey) SeeMark(r *backend.Record) bool {
 	return ok
 }
 
-// SeePart records a part, and reports whether it starts a run's wait. Duplicates, answers, events in a mailbox and further
-// branches of the same Parallel do not.
+// SeePart records a part, and reports whether it should be counted as one more waiting run. It returns false for duplicates,
+// answers, events in a mailbox, and all but the first branch of a Parallel.
 func (s *Survey) SeePart(p *Part) bool {
 	if s.parts == nil {
 		s.parts = make(map[Key][]ID)
@@ -41,7 +41,7 @@ func (s *Survey) SeePart(p *Part) bool {
 	return !p.ID.once() || len(before) == 0
 }
 
-// Waits reports whether p is still waiting, meaning that no marker lists it.
+// Waits reports whether p is still waiting, meaning that SeeMark has not seen it listed as consumed.
 func (s *Survey) Waits(p *Part) bool {
 	_, ended := s.ended[ref{p.Key, p.ID}]
 	return !ended
@@ -60,7 +60,7 @@ func (s *Survey) Missing(p *Part) (slots []int) {
 // AwaitsAnswer reports whether p is an event that waits for the late answer of its step, or a run in its mailbox.
 func (p *Part) AwaitsAnswer() bool { return p.ID == acceptedID || p.Role == RunRole }
 
-// IsOfOneRun reports whether all parts of p's key belong to one run, as those of a Parallel or a link do.
+// IsOfOneRun reports whether all parts of p's key belong to one run. That is true for a Parallel's branches and for a late answer.
 func (p *Part) IsOfOneRun() bool { return p.ID.once() }
 
 // Withdraw permanently removes the parts in gone, which share one key. The parts in staying keep waiting until their deadlines.

@@ -2,14 +2,14 @@ package join
 
 import "strings"
 
-// Taker records which branch step accepted an event that it will answer later, through a link or as a nested flow. It is needed
-// because an edit may replace the step before the answer arrives.
+// Taker identifies the step in a Parallel's branch that accepted an event and will answer it later. It is recorded because a
+// change to the Parallel may replace the step before the answer arrives.
 type Taker struct {
-	// Name is the step's part name. For Branches, see Piece.Branches.
+	// Name identifies the step, as in Part.Name. Branches is the Parallel's version, as in Piece.Branches.
 	Name, Branches string
 }
 
-// Takers holds a Taker for some of an event's Tickets. It is stored separately because older releases reject extra ticket fields:
+// Takers is an event's list of Takers, at most one per flow. It is separate from Tickets, where older releases reject extra fields:
 //
 //	<flow>.<name>.<branches>,...
 type Takers string

@@ -15,9 +15,9 @@ import (
 //	a1 a2 A b1 c1 c2 C      a1, a2 and their marker A are acked; b1 is still waiting, and blocks the rest
 //	        b1 c1 c2 C b1   once most records are obsolete, b1 is appended again and its old record is acked
 const (
-	// Linger is how long a marker stays in the journal, to catch parts that are redelivered after a crash.
+	// Linger is how long the journal lists a part as consumed, so that a copy that is redelivered after a crash is recognised.
 	Linger = time.Minute
-	// minCompact is the number of obsolete records up to which the journal is never compacted.
+	// The journal is compacted only if it has more than minCompact obsolete records.
 	minCompact = 1000
 	// trimTimeout is how long Trim waits to receive a record. The broker takes 12 s to release records held by a dead process.
 	trimTimeout = 20 * time.Second
@@ -34,8 +34,8 @@ const (
 	relocate         // the record's part is still waiting, and is moved to the end of the journal
 )
 
-// Trim acks the obsolete records at the front of the journal, keeping markers for linger. It does not contact the backend if
-// there can be nothing to trim. Calls must not overlap.
+// Trim acks the obsolete records at the front of the journal. Records that list consumed parts are kept for the duration linger.
+// If nothing can have become obsolete, it does not contact the backend. Calls must not overlap.
 func (j *Journal) Trim(ctx context.Context, linger time.Duration) (err error) {
 	j.memorize(ctx, linger)
 	j.mu.Lock()
@@ -64,7 +64,7 @@ func (j *Journal) Trim(ctx context.Context, linger time.Duration) (err error) {
 	if err != nil {
 		return err
 	}
-	// Compact only if, on average, each relocated part frees at least one obsolete record.
+	// Compacting rewrites every waiting part, so do it only if there are more obsolete records than waiting parts.
 	compact := lag.Records-parts > max(parts, minCompact)
 	front, err := j.firstAfter(ctx, backend.Position{})
 	if front == nil {
@@ -114,11 +114,11 @@ func (j *Journal) settleFront(ctx context.Context, group string, limit int64, li
 			return notYet, err
 		}
 	}
-	return notYet, nil // the next call finds out whether there are more
+	return notYet, nil // the limit is reached; notYet makes the next Trim check for more records
 }
 
-// judge decides what Trim does with a record. Before returning relocate it caches the record, so that no lease depends on the old
-// position.
+// judge decides what Trim does with a record. If the verdict is relocate, it caches the record, so that the part can still be
+// read after its old copy is acked.
 func (j *Journal) judge(d *backend.Delivery, linger time.Duration, compact bool) verdict {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -138,7 +138,7 @@ func (j *Journal) judge(d *backend.Delivery, linger time.Duration, compact bool)
 	}
 	p, ok := PartOf(&d.Record)
 	if !ok {
-		return settle // neither a part nor a marker
+		return settle // discard a record of unknown format
 	}
 	switch h := j.x.find(p.Key, p.ID); {
 	case h == 0:

@@ -26,12 +26,12 @@ type Piece struct {
 	Part
 	// Event is the part's event, or nil if the part is missing. The joined event includes it only if the Outcome is Arrived.
 	Event *event.Event
-	// Branches is the Parallel's version for this part, in the format of flow.Steps, or "" if unknown.
+	// Branches identifies the branches that the Parallel had for this part, in the format of flow.Steps. It is "" if unknown.
 	Branches string
 	// Data yields the data of an Event that has a Payload. The caller sets it before Whole.Data.
 	Data io.Reader
-	// Structured, if set, yields the event with its data in structured mode, in StructuredSize bytes. Event then has
-	// only the attributes.
+	// Structured optionally supplies the whole event, already encoded in CloudEvents structured mode. StructuredSize is its
+	// length in bytes. If it is set, Event has only the attributes.
 	Structured     io.Reader
 	StructuredSize int64
 }
@@ -43,8 +43,8 @@ type Whole struct {
 	First Piece
 }
 
-// Assemble combines one or more parts, given in arrival order, into a Whole. names labels the missing slots. It is ignored if an
-// edit has changed the number of slots.
+// Assemble combines one or more parts, given in arrival order, into a Whole. names has one label per slot, used for missing
+// parts. If the join's number of slots has changed since the parts arrived, slot numbers are used instead.
 func Assemble(parts []Piece, names []string) *Whole {
 	w := &Whole{First: parts[0]}
 	slots := w.First.ID.Slots()
@@ -88,8 +88,8 @@ func (w *Whole) Names(o Outcome) (names []string) {
 	return names
 }
 
-// Event returns the joined event without its data. Its id is the same whenever the same parts are joined. by is
-// Spec.By.
+// Event returns the joined event without its data. Joining the same parts always gives the same event id. The argument by names
+// the attribute that holds the join key (Spec.By).
 func (w *Whole) Event(source, by string, now time.Time) *event.Event {
 	ids := []string{w.First.Key.String()}
 	for i := range w.Pieces {

@@ -19,8 +19,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// This file finds the retained events that a ReplayChoice selects. After an edit, a step's events may be in the side logs of any
-// step of its flow; see flow.Step.Replayed.
+// This file finds the retained events that a ReplayChoice selects. If a flow's steps have changed, the events for one step may be
+// in the side logs of any other step of the flow; see flow.Step.Replayed.
 
 // deliveredFlow holds the selected steps of one Sequence or Parallel, or a single standalone subscription.
 type deliveredFlow struct {
@@ -67,7 +67,7 @@ func (st *Store) retainedFlows(ctx context.Context, c *ReplayChoice) ([]*deliver
 	return flows, nil
 }
 
-// byPosition splits the logs, so that events moved from each removed position of the flow get their own deliveredLog.
+// byPosition splits each deliveredLog by part.from. This separates a step's own events from those it inherited from removed steps.
 func byPosition(logs []*deliveredLog) (all []*deliveredLog) {
 	for _, l := range logs {
 		parts := make(map[int][]part)
@@ -143,7 +143,6 @@ func (st *Store) isEdited(ctx context.Context, v *flow.View, f *deliveredFlow) (
 	return false, nil
 }
 
-// countRetained returns how many records the logs of a flow have.
 func (st *Store) countRetained(ctx context.Context, f *deliveredFlow) (n int64, _ error) {
 	for _, l := range f.logs {
 		for _, p := range l.parts {
@@ -198,7 +197,9 @@ func (st *Store) eachDelivered(ctx context.Context, c *ReplayChoice, f *delivere
 		}
 		return nil
 	}
-	// Fallback records (standsIn) are rare, so only their runs are kept in memory. Two more passes over the logs resolve them.
+	// A record with standsIn set is offered only if its run has no regular record for the step. Pass 1 offers the regular
+	// records, and collects the runs of the rare stand-ins. Pass 2 drops the runs that have a regular record. Pass 3 offers the
+	// rest.
 	open := make(map[runAt]bool)
 	passes := []func(retainedFor) error{
 		func(r retainedFor) error {

@@ -47,7 +47,7 @@ func (st *Store) writeLetter(ctx context.Context, name string, rec *backend.Reco
 		e.Payload = nil
 	}
 	var line bytes.Buffer
-	if err := json.Compact(&line, event.AppendStructured(nil, e)); err != nil { // JSON data may contain line breaks
+	if err := json.Compact(&line, event.AppendStructured(nil, e)); err != nil { // compact to one line: JSON data may have line breaks
 		return err
 	}
 	_, err = w.Write(line.Bytes())

@@ -36,7 +36,7 @@ type keptLog struct {
 	known   sizes
 	// counted is how many dead letters there were when the log was last read.
 	counted int64
-	// uncounted is the number of dead letters found at startup. It is nonzero while the step is paused for measuring them.
+	// uncounted is the number of dead letters found at startup whose size is not known yet. The step is paused while it is nonzero.
 	uncounted int64
 	// fill is the used fraction of the step's dead letter capacity. At 1, the step is paused.
 	fill   float64
@@ -62,8 +62,7 @@ func (t *tally) add(n int) int {
 	return n
 }
 
-// keep returns how long c's dead letters are kept. c is nil for a deleted channel. If the result is
-// not positive, they are dropped.
+// keep returns how long channel c's dead letters are kept. Zero or less means not at all. Pass nil for a deleted channel.
 func (k *kept) keep(c *flow.Channel) time.Duration {
 	if c != nil && c.KeepDeadLetters != 0 {
 		return c.KeepDeadLetters
@@ -101,7 +100,7 @@ func (k *kept) found(names []string) {
 		}
 	}
 	for name, l := range k.logs {
-		if !there[name] && !l.paused && l.uncounted == 0 { // keep the entry until its step has been resumed
+		if !there[name] && !l.paused && l.uncounted == 0 { // forget a deleted log, but only once its step is no longer paused
 			delete(k.logs, name)
 		}
 	}

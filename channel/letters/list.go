@@ -66,8 +66,8 @@ type Letter struct {
 	// InJoin means that the event is in a branch that has reported its failure to a join. A redrive runs the branch again, but
 	// the answer is joined only if the join is still waiting for another branch.
 	InJoin bool
-	// For is the step that a redrive would call, or nil. After an edit it may differ from Subscription. Replaced is true if For
-	// has replaced the step that failed.
+	// For is the step that a redrive would call, or nil. It may differ from Subscription if the flow's steps have changed.
+	// Replaced is true if For has replaced the step that failed.
 	For      *flow.Step
 	Replaced bool
 	// Event is the step's input event, with the dead letter attributes added. It is nil if the record cannot be decoded.
@@ -76,11 +76,10 @@ type Letter struct {
 
 // LetterChoice selects stored dead letters. The zero value selects all.
 type LetterChoice struct {
-	// Of selects subscriptions; channel is "namespace/name". A subscription that is no longer in the
-	// table has only its UID. nil selects all.
+	// Of selects subscriptions; nil selects all. channel is "namespace/name". For a deleted subscription, only s.UID is set.
 	Of func(channel string, s *flow.Subscription) bool
-	// Stored makes Of match the subscription that stores a letter. By default Of matches the step that the letter is meant for,
-	// which differs if an edit has moved the step.
+	// Stored makes the Of filter apply to the subscription that stores a letter. By default it applies to the step that a redrive
+	// would call. The two differ if the step has moved to another position in its flow.
 	Stored bool
 	// Inner, if set, selects channels of nested flows. Their letters are included if a selected subscription called the flow.
 	Inner func(channel string) bool
@@ -114,7 +113,7 @@ func (st *Store) Letters(ctx context.Context, c LetterChoice) ([]Letter, error) 
 		if l.name < after.log {
 			continue
 		}
-		for rec, err := range records.All(ctx, st.Backend, l.name, after.at) { // a position from another log reads from the start
+		for rec, err := range records.All(ctx, st.Backend, l.name, after.at) { // after.at is ignored if it belongs to another log
 			if err != nil {
 				return all, fmt.Errorf("list dead letters of %s: %w", l, err)
 			}
@@ -137,11 +136,11 @@ type letterLog struct {
 	step          *flow.Step         // nil if the subscription is no longer in the table
 	// called is set for a step of a nested flow. It reports whether an event got there from a selected subscription.
 	called func(*event.Event) bool
-	// chooses is set if only some steps of the flow are selected. It is applied to each letter's step, which an edit may have moved.
+	// chooses reports whether the step that a letter is meant for is selected. It is set only if the flow is partly selected.
 	chooses func(*flow.Step) bool
 }
 
-// has reports whether a letter of l is chosen.
+// has reports whether c selects the given letter of this log.
 func (l *letterLog) has(c *LetterChoice, letter *Letter) bool {
 	if l.chooses != nil && !l.chooses(cmp.Or(letter.For, l.step)) {
 		return false
@@ -176,7 +175,7 @@ func (st *Store) letterLogs(ctx context.Context, c *LetterChoice) (logs []letter
 			return nil, fmt.Errorf("channel %s: %w", log, flow.ErrLogMoved)
 		}
 	}
-	if err != nil && names != nil { // an unavailable broker matters only if it hosts a selected log
+	if err != nil && names != nil { // a broker is down; fail only if it has one of the selected logs
 		_, err = st.Sides.ListOf(ctx, groupsIn(v, of))
 	}
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {

@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Move empties the side logs of a step that an edit removed, so that its log can be deleted. Dead letters move to their
-// flow.Step.Home, and retained events to the flow's first step.
+// Move empties the side logs of a step that was removed from its flow, so that its log can be deleted. Dead letters move to the
+// step that flow.Step.Home returns, and retained events to the flow's first step.
 func (st *Store) Move(s *flow.Step) {
 	l := &letterLog{name: sidelog.Name(s, sidelog.DeadLetters), channel: s.Channel.LogName(), sub: s.Subscription, step: s}
 	err := st.Sides.Carry(st.Fetching, l.name, records.Options{AtOnce: lettersAtOnce}, func(_ context.Context, rec *backend.Delivery) error {

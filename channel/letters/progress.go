@@ -19,14 +19,12 @@ type LetterProgress struct {
 	OrderLost bool
 }
 
-// progressReporter tracks and reports the progress of an operation on many events.
 type progressReporter struct {
 	mu     sync.Mutex
 	at     LetterProgress
 	report func(LetterProgress)
 }
 
-// note changes the progress, and reports it.
 func (p *progressReporter) note(change func(*LetterProgress)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -29,7 +29,7 @@ func (k *retained) found(names []string) {
 		return
 	}
 	k.looking, k.checked = true, time.Now()
-	k.store.Running.Go(func() { // safe, as the caller is counted in Running, too
+	k.store.Running.Go(func() { // cannot race with Running.Wait: the calling goroutine is in the same WaitGroup
 		for g, parts := range all {
 			if err := k.prune(k.store.Fetching, g, parts); err != nil && k.store.Fetching.Err() == nil {
 				k.store.Logger.Warn("cannot remove what was delivered and is too old or too much; trying again later",
@@ -67,7 +67,7 @@ func (k *retained) full(log string) error {
 func (k *retained) prune(ctx context.Context, g sidelog.Group, parts []part) error {
 	keep, known := k.keeps(g.Log)
 	if !known {
-		return nil // the channel may not be in our table yet; if it was deleted, its side logs are deleted with it
+		return nil // skip an unknown channel: it is either not loaded yet, or deleted along with its side logs
 	}
 	slices.SortFunc(parts, part.compare)
 	full := k.full(g.Log) != nil
@@ -83,7 +83,7 @@ func (k *retained) prune(ctx context.Context, g sidelog.Group, parts []part) err
 		if err := k.remove(ctx, g, p); err != nil {
 			return err
 		}
-		all, full = all-sizes[i], false // if the store is still full, the next round deletes more
+		all, full = all-sizes[i], false // delete only one side log for lack of space; the next prune checks again
 	}
 	return nil
 }
@@ -96,7 +96,8 @@ func (k *retained) sizes(ctx context.Context, g sidelog.Group, parts []part) (si
 		l := k.log(g.UID, p.large)
 		mean := l.all / max(1, l.records)
 		k.mu.Unlock()
-		if mean == 0 || p.from > 0 { // events moved from a removed step were already subject to that step's limit
+		// Count a side log as empty if its size is unknown, or if it came from a removed step, whose own size limit applied.
+		if mean == 0 || p.from > 0 {
 			continue
 		}
 		lag, err := k.store.Backend.Lag(ctx, backend.SideLog(g.Log, g.UID, p.purpose()), g.UID)
@@ -125,7 +126,7 @@ func (st *Store) DeleteDelivered(ctx context.Context, name string) error {
 	log, uid, purpose, _ := backend.ParseSideLog(name)
 	p, known := parsePart(purpose)
 	if !known {
-		return st.Backend.DeleteLog(ctx, name) // written by a later release; leave its payloads to the sweeper
+		return st.Backend.DeleteLog(ctx, name) // a newer release wrote this log, so leave its payloads to the sweeper
 	}
 	return st.retained.remove(ctx, sidelog.Group{Log: log, UID: uid}, p)
 }
@@ -153,7 +154,7 @@ func (k *retained) discard(ctx context.Context, g sidelog.Group, name string) er
 		if flow.HeaderValue(&rec.Record, ownHeader) == "" {
 			continue
 		}
-		if e, err := k.store.Codec.Decode(&rec.Record, g.Log); err == nil { // skip records that we cannot decode
+		if e, err := k.store.Codec.Decode(&rec.Record, g.Log); err == nil {
 			k.store.Codec.Claims.Delete(ctx, e.Payload)
 		}
 	}

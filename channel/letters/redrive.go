@@ -183,7 +183,8 @@ func (st *Store) record(s *flow.Step, rec *backend.Delivery, how flow.Ending, at
 	}
 	entered, _, _ := flow.Disclose(&rec.Record)
 	if e, err := st.Codec.Decode(&entered, s.Channel.LogName()); err == nil {
-		engine.LetterLeft(s, e, cmp.Or(flow.Due(&rec.Record), rec.Stored), how, at) // prefer the dispatcher's failure time to the broker's
+		// For the failure time, prefer the one that the dispatcher wrote into the record to the broker's timestamp.
+		engine.LetterLeft(s, e, cmp.Or(flow.Due(&rec.Record), rec.Stored), how, at)
 	}
 }
 
@@ -218,8 +219,10 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	r.Header = flow.RecordedSteps(&rec.Record).AppendTo(r.Header)
 	r.Dedup = records.Again(rec).Dedup
 	undo := func() {}
-	if engine, ok := st.Engine.(reopener); ok && !letter.InJoin { // in a join, the caller gets the join's answer instead
-		undo = engine.Reopen(st.Working, letter.Event) // before publishing, since the new answer may arrive immediately
+	// Clear the failure that the caller sees. Do it before publishing, since the new answer may arrive at once. A branch of a join
+	// is skipped, because its caller gets the join's answer.
+	if engine, ok := st.Engine.(reopener); ok && !letter.InJoin {
+		undo = engine.Reopen(st.Working, letter.Event)
 	}
 	if err = st.enterAgain(l.step, &r); err != nil {
 		undo()
@@ -227,14 +230,14 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	return err
 }
 
-// wouldSkipStep reports whether a redrive would skip the step at which the event failed. ErrStepUnclear does not count, because
-// it comes from an ambiguous edit rather than from the step.
+// wouldSkipStep reports whether the step at which the event failed has been removed, so that a redrive would skip it. It is false
+// for ErrStepUnclear, where no step failed: a change to the flow made the event's next step ambiguous.
 func (l *Letter) wouldSkipStep() bool {
 	return (l.For == nil || l.hasLostFilter()) && !l.Answered && !flow.ContextIn(l.Event).Returning && l.Reason != flow.ErrStepUnclear.Error()
 }
 
-// hasLostFilter reports whether the event failed at a filter that has since been removed from its branch. A letter moved by an
-// edit already records the new flow version, so only its cause or destination reveals this.
+// hasLostFilter reports whether the event failed at a branch filter that has since been removed. l.Replaced does not show this
+// once the letter was moved to another step, so the letter's cause and destination are checked too.
 func (l *Letter) hasLostFilter() bool {
 	if !l.For.LacksFilter() || l.Cause == flow.OtherKey {
 		return false
@@ -283,8 +286,8 @@ func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record
 	return r, err
 }
 
-// redriven returns e with its Context updated for a redrive, which includes dropping the used late-answer link. If the letter
-// failed because of a signing key that is still missing, the redrive is taken as the operator's decision to do without it.
+// redriven returns e prepared for a redrive: it counts the redrive, and drops the used late-answer link. If the letter failed for
+// a missing signing key, it also drops any context that is still unverified, since the operator chose to redrive without the key.
 func (l *Letter) redriven(e *event.Event) *event.Event {
 	run := flow.ContextOf(e)
 	run.Run.Redrives++

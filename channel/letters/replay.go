@@ -35,7 +35,7 @@ type ReplayChoice struct {
 	// Of selects subscriptions; channel is "namespace/name". nil selects all.
 	Of func(channel string, s *flow.Subscription) bool
 	// Entered replays the events that entered a Sequence or Parallel to its current first steps. Otherwise each step gets the
-	// events that were delivered to it, whatever its position was. The two differ only after an edit.
+	// events that were once delivered to it. This matters only if the flow's steps have changed.
 	Entered bool
 	// Since and Until, if not zero, limit the time of the original delivery.
 	Since, Until time.Time
@@ -128,7 +128,6 @@ func (st *Store) Replay(ctx context.Context, c ReplayChoice, to *egress.Target, 
 	return context.Cause(ctx)
 }
 
-// replay is the state of a running Replay.
 type replay struct {
 	store    *Store
 	to       *egress.Target
@@ -162,7 +161,7 @@ func (r *replay) flow(ctx context.Context, c *ReplayChoice, f *deliveredFlow) er
 // one replays a single event. It returns an error only if the failure would also affect other events.
 func (r *replay) one(ctx context.Context, s *flow.Step, e *event.Event) error {
 	run := flow.ContextOf(e)
-	run.Caller, run.Late = flow.Caller{}, flow.LateAnswer{} // the caller was already answered, and the link is used up
+	run.Caller, run.Late = flow.Caller{}, flow.LateAnswer{} // clear these: the original delivery already used them to answer
 	run.Run = run.Run.Within(r.nonce)                       // new idempotency keys, so that steps really run again
 	run.Run.Entry = scope.Of(cmp.Or(run.Run.Entry, rand.Text()), r.nonce)
 	run.Run.SenderReplay = false
@@ -186,7 +185,7 @@ func (r *replay) one(ctx context.Context, s *flow.Step, e *event.Event) error {
 			}
 		})
 	case r.to != nil:
-		return err // usually a problem with the target URL rather than the subscription
+		return err // do not name the subscription: the target URL is the likely cause
 	default:
 		return fmt.Errorf("subscription %s of channel %s: %w", s.FullName(), s.Channel.LogName(), err)
 	}
@@ -222,7 +221,7 @@ const (
 	postPause    = 200 * time.Millisecond
 )
 
-// post sends an event to the address. The answer is read and discarded.
+// post sends e to the replay's target URL, with retries, and discards the answer.
 func (r *replay) post(ctx context.Context, s *flow.Step, e *event.Event) error {
 	req := egress.Request{Target: r.to, Event: e, Namespace: s.Namespace, PreferReply: true, IdempotencyKey: flow.RunOf(e).Key(s.Identity())}
 	pauses := sleep.Backoff{First: postPause, Max: time.Minute}

@@ -38,8 +38,8 @@ const (
 	retainPause = 10 * time.Second
 	// pruneInterval is how often this process checks retained events against the age and size limits.
 	pruneInterval = time.Minute
-	// unretained is how long events are kept if their channel has no Retain. It is not 0, because another process may see a newly
-	// added Retain before this one does.
+	// unretained is how long retained events are kept if their channel seems to have no Retain setting. It is not 0, because the
+	// setting may be new, and another process may have seen it first.
 	unretained = time.Hour
 )
 
@@ -61,7 +61,7 @@ type retained struct {
 	looking bool
 }
 
-// retainedKey is the UID of a Subscription, and whether the events have their data in the payload store.
+// retainedKey identifies a subscription's small or large retained events. Large ones have their data in the payload store.
 type retainedKey struct {
 	uid   string
 	large bool
@@ -79,7 +79,7 @@ type retainedLog struct {
 	records, all int64
 }
 
-// Delivery is the first event of a chain that completed successfully.
+// Delivery is an event to be retained: the input of a chain of steps that completed successfully.
 type Delivery struct {
 	Event *event.Event
 	From  *backend.Delivery // the record that the event was read from
@@ -103,13 +103,13 @@ func (st *Store) Retain(ctx context.Context, s *flow.Step, delivered *Delivery) 
 
 func (k *retained) keep(ctx context.Context, s *flow.Step, delivered *Delivery) error {
 	if err := k.store.Sides.Supported(); errors.Is(err, errors.ErrUnsupported) {
-		return err // other errors only mean that support is not known yet
+		return err // give up only on a definite "unsupported"; any other error means "not known yet"
 	}
 	if k.store.Sides.IsShut() {
 		return sidelog.ErrBesideOlderRelease
 	}
 	if err := k.full(s.Channel.LogName()); err != nil {
-		return err // leave the remaining space to undelivered events
+		return err // space is short, so leave it to undelivered events
 	}
 	headers := []backend.Header{{Name: deliveredHeader, Value: strconv.FormatInt(time.Now().UnixMilli(), 10)}}
 	large := payload.Object(delivered.Event.Payload) != ""
@@ -120,7 +120,7 @@ func (k *retained) keep(ctx context.Context, s *flow.Step, delivered *Delivery) 
 	if err != nil {
 		return err
 	}
-	// The key must differ from the keys of everything else published for this record.
+	// The prefix keeps this deduplication key distinct from those of other records that are published for the same input.
 	rec.Dedup = fmt.Sprintf("delivered-%s-%d-%d", delivered.From.Incarnation, delivered.From.Partition, delivered.From.Offset)
 	size := int64(rec.Size())
 	if large {
@@ -175,7 +175,8 @@ func (k *retained) currentPart(ctx context.Context, s *flow.Step, large bool) (p
 		if !exists && making == nil {
 			making = make(chan struct{})
 			l.making = making
-			k.store.Running.Go(func() { k.make(s, p, making) }) // safe, as the calling task's runner is also counted in Running
+			// This cannot race with Running.Wait, because the goroutine that runs the calling task is in the same WaitGroup.
+			k.store.Running.Go(func() { k.make(s, p, making) })
 		}
 		k.mu.Unlock()
 		if exists {

@@ -27,7 +27,7 @@ const (
 	// its step is paused.
 	checkInterval     = time.Hour
 	fastCheckInterval = 10 * time.Second
-	// A log is also checked each time it has grown by 1/limitStep of its size limit.
+	// A dead letter log is checked ahead of schedule each time it has grown by 1/limitStep of its size limit.
 	limitStep = 8
 
 	// All dead letters together may take 1/lettersPart of the store. That space is divided among at least minSharers steps, and a
@@ -37,20 +37,20 @@ const (
 	// defaultShare is a step's share, in bytes, if the size of the store is unknown.
 	defaultShare = 1 << 30
 
-	// Fill levels of a share: a warning is logged at nearlyFull, and a paused step resumes under resumeBelow.
+	// Fractions of a step's dead letter capacity: a warning is logged at nearlyFull, and a paused step resumes under resumeBelow.
 	nearlyFull  = 0.8
 	resumeBelow = 0.9
 )
 
-// Limits on how much of a log count reads. A sample is enough to estimate the size of a log that other processes filled. The
-// whole log is read before deleting dead letters for lack of space, or pausing a step.
+// Limits on how much kept.count reads. A sample is enough to estimate a log's size. The whole log is read before dead letters are
+// deleted for lack of space, or a step is paused.
 var (
 	sample = sizes{records: 100_000, bytes: 64 << 20}
 	whole  = sizes{records: math.MaxInt64, bytes: math.MaxInt64}
 )
 
-// DeadLettersError reports that a step is paused because its dead letters fill its share of the store, Room bytes. Bytes is 0
-// while they are still being measured after startup.
+// DeadLettersError reports that a step is paused because its dead letters fill their space. Room is that space and Bytes their
+// size, both in bytes. Bytes is 0 while the size is still being measured after startup.
 type DeadLettersError struct{ Bytes, Room int64 }
 
 func (e *DeadLettersError) Error() string {
@@ -70,7 +70,7 @@ func (s *sizes) add(records, bytes int64) {
 	}
 }
 
-// of estimates the size of a number of records.
+// of estimates the total bytes of the given number of records, from the average size seen so far.
 func (s *sizes) of(records int64) int64 {
 	if s.records == 0 {
 		return 0
@@ -78,10 +78,9 @@ func (s *sizes) of(records int64) int64 {
 	return int64(float64(records) * float64(s.bytes) / float64(s.records))
 }
 
-// mostOf reports whether at least nine tenths of a log's records are counted.
+// mostOf reports whether s covers at least 90% of the given number of records.
 func (s *sizes) mostOf(records int64) bool { return s.records >= records-records/10 }
 
-// stored counts a dead letter that was stored.
 func (k *kept) stored(name string, bytes int64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -106,7 +105,6 @@ func (k *kept) taken(name string, bytes int64) {
 	}
 }
 
-// wakeChecker wakes up the run loop.
 func (k *kept) wakeChecker() {
 	select {
 	case k.wake <- struct{}{}:
@@ -135,7 +133,7 @@ func (k *kept) run() {
 			k.checked(name, err == nil)
 		}
 		if len(names) > 0 {
-			next = 0 // the checks may change when the next one is due
+			next = 0 // do not sleep: the checks just made may have changed what is due next
 		}
 		select {
 		case <-ctx.Done():
@@ -170,7 +168,7 @@ func (k *kept) due() (names []string, next time.Duration) {
 		case l.uncounted > 0 && k.hasStep(name):
 			every = 0
 		case l.uncounted > 0:
-			next = time.Second // the step may appear in the table soon
+			next = time.Second // poll until this process has loaded the log's step
 		case l.paused || l.grown > 0 && !limited:
 			every = fastCheckInterval
 		}
@@ -212,7 +210,7 @@ func (k *kept) check(ctx context.Context, name string) error {
 	}
 	switch {
 	case limit > 0:
-		size, room = 0, 1 // never pause the step: the oldest were removed
+		size, room = 0, 1 // with a size limit the step is never paused, so report its log as empty
 	case k.wouldPause(name, lag.Records, size, room):
 		if size, err = k.count(ctx, name, lag.Records, whole); err != nil {
 			return err
@@ -224,8 +222,8 @@ func (k *kept) check(ctx context.Context, name string) error {
 	return k.store.carryHeld(ctx, log, uid)
 }
 
-// wouldPause reports whether an estimated size would pause a log's step, or keep it paused although the log has
-// changed since it was read.
+// wouldPause reports whether the estimated size would pause the step or keep it paused, and so must be confirmed by reading the
+// log. It returns false for a paused step whose number of dead letters has not changed since the last read.
 func (k *kept) wouldPause(name string, records, size, room int64) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -236,7 +234,7 @@ func (k *kept) wouldPause(name string, records, size, room int64) bool {
 	return size >= room
 }
 
-// share returns how many bytes of dead letters a step of a channel may keep where no limit is set.
+// share returns how many bytes of dead letters each step of a channel may keep if no size limit is configured.
 func (k *kept) share(ctx context.Context, log string) (int64, error) {
 	store := int64(0)
 	if s, ok := k.store.Backend.(backend.StoreSizer); ok {
@@ -259,12 +257,12 @@ func (k *kept) share(ctx context.Context, log string) (int64, error) {
 	return max(DefaultDeadLetterBytes, store/lettersPart/max(minSharers, sharers)), nil
 }
 
-// size estimates a log's size in bytes. It reads the log only if this process has seen too few of the records, and there are
-// enough of them to come near the capacity.
+// size estimates a log's size in bytes, normally from the records that this process has seen. If it has seen too few, and the log
+// could be near its capacity of room bytes, it reads a sample.
 func (k *kept) size(ctx context.Context, name string, records, room int64) (int64, error) {
 	k.mu.Lock()
 	l := k.log(name)
-	if l.known.records > records { // another process has removed records
+	if l.known.records > records { // another process has removed records, so scale our totals down
 		l.known = sizes{records, l.known.of(records)}
 	}
 	known := l.known
@@ -280,7 +278,7 @@ func (k *kept) fewestToFill(room int64) int64 {
 	return room / int64(max(1, k.store.Backend.Limits().MaxRecordBytes))
 }
 
-// count measures a log that holds the given number of dead letters. It reads up to limit, and extrapolates the rest.
+// count returns the size in bytes of a log with the given number of dead letters. It reads up to limit, and extrapolates the rest.
 func (k *kept) count(ctx context.Context, name string, letters int64, limit sizes) (int64, error) {
 	var s sizes
 	for rec, err := range records.All(ctx, k.store.Backend, name, backend.Position{}) {
@@ -302,12 +300,11 @@ func (k *kept) count(ctx context.Context, name string, letters int64, limit size
 	return s.bytes, nil
 }
 
-// errEnough ends the removal of dead letters.
+// errEnough stops prune at the first dead letter that may stay.
 var errEnough = errors.New("the other dead letters are kept")
 
-// prune removes the oldest dead letters of a log until none is older than keep and the log is
-// within its limit. It takes the number and size of the log's dead letters, and returns the
-// remaining number and size.
+// prune removes a log's oldest dead letters until none is older than keep and the log is within its size limit. It takes the
+// number and total bytes of the dead letters, and returns what remains of both.
 func (k *kept) prune(ctx context.Context, name string, letters, size int64, keep time.Duration) (int64, int64, error) {
 	limit, gone, counted := k.limits.Load().Bytes, 0, false
 	err := k.store.Sides.Carry(ctx, name, records.Options{}, func(ctx context.Context, rec *backend.Delivery) (err error) {
@@ -387,7 +384,7 @@ func (st *Store) carryHeld(ctx context.Context, log, uid string) error {
 	return nil
 }
 
-// nameOf returns the name of a subscription, or its UID if it has left the table.
+// nameOf returns the name of a subscription, or its UID if it no longer exists.
 func (k *kept) nameOf(uid string) string {
 	v := k.store.Tables.Hold()
 	defer v.Release()

@@ -102,8 +102,7 @@ func (k *kept) pauseIfMany(ctx context.Context, name string) error {
 	return nil
 }
 
-// hasStep reports whether the table has the step of a side log. Only then is it known how long its dead letters
-// are kept.
+// hasStep reports whether this process has loaded the step that owns a side log, and so knows how long to keep its dead letters.
 func (k *kept) hasStep(name string) bool {
 	_, uid, _, _ := backend.ParseSideLog(name)
 	return k.store.Tables.Current().Step(uid) != nil

@@ -38,8 +38,7 @@ type Config struct {
 	Running *sync.WaitGroup
 }
 
-// DeadLetterLimits bound the dead letters that are kept because there is no sink for them. Zero means the
-// default.
+// DeadLetterLimits limit the dead letters that are stored because they have no sink. Zero means the default.
 type DeadLetterLimits struct {
 	// Keep is how long a dead letter is stored. If it is negative, dead letters are dropped.
 	Keep time.Duration

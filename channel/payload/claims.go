@@ -24,8 +24,7 @@ const (
 // ClaimsConfig says where payloads are stored and served. Room is required.
 type ClaimsConfig struct {
 	Room *claimcheck.Checkroom
-	// LinkBase is the URL at which links are served, without a path or trailing slash. If it is empty, payloads are always sent
-	// by value.
+	// LinkBase is the URL at which links are served, without a path or trailing slash. If empty, payloads are sent by value.
 	LinkBase string
 	// LinkAt, if set, overrides LinkBase. It is called for each link, so the base URL may change.
 	LinkAt func() string
@@ -174,12 +173,12 @@ func (c *Claims) IsLarge(e *event.Event) bool {
 // Delete deletes a payload that no record refers to any more. If that fails, the sweeper deletes it later.
 func (c *Claims) Delete(ctx context.Context, p event.Payload) {
 	if stored, ok := p.(*claimed); ok {
-		_, _ = c.room.Discard(ctx, stored.claim) // the Checkroom's observer has seen any failure
+		_, _ = c.room.Discard(ctx, stored.claim) // ignore the error: Discard has reported it to the metrics observer
 	}
 }
 
-// Rehome ensures that a record in channel to can refer to e's large data. It stores the data if it is only in memory or the
-// spool, and copies it if it belongs to another namespace. same, if not nil, is a payload that may have identical content.
+// Rehome stores e's large data where a record of the channel "to" can refer to it. Data in memory or on local disk is uploaded,
+// and data of another namespace is copied. same is an optional stored payload, which is reused if its content is identical.
 func (c *Claims) Rehome(ctx context.Context, to *flow.Channel, e *event.Event, same event.Payload) (*event.Event, error) {
 	if e.Payload == nil && c.IsLarge(e) {
 		p, err := c.StoreAccepted(ctx, event.Incoming{

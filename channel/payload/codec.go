@@ -52,7 +52,7 @@ func ownerOf(log string) string {
 	return namespace + "/" + name
 }
 
-// Attach reads the claim and the context of a record of log into e.
+// Attach sets e's Payload and flow.Context from the headers of rec, which was read from log.
 func (x *Codec) Attach(rec *backend.Record, log string, e *event.Event) {
 	x.readClaim(rec, log, e)
 	x.readContext(rec, log, e)

@@ -63,18 +63,18 @@ type discard struct {
 	Settled
 	claim claimcheck.Claim
 	due   time.Time
-	// last is true if the channel was draining and had no other group. It may then be deleted before the discard is due.
+	// last is true if no other group read the channel, which was draining. The payload is then deleted even if the channel is gone.
 	last bool
 }
 
-// Add queues p for deletion, unless it is not in the store or a workflow run still needs it.
+// Add queues p for deletion. It ignores a payload that is not in the store, or that a workflow run still needs.
 func (q *Discards) Add(p event.Payload, from Settled) {
 	if stored, ok := p.(*claimed); ok && !stored.lent {
 		q.add(discard{claim: stored.claim, Settled: from})
 	}
 }
 
-// Pin keeps p from being deleted until Unpin, for a reader that has no record.
+// Pin keeps p from being deleted until Unpin. Use it to read a payload after its record may have been acked.
 func (q *Discards) Pin(p event.Payload) { q.pin(Object(p), 1) }
 
 // Unpin undoes one Pin.
@@ -179,7 +179,7 @@ func (q *Discards) delete(ctx context.Context, due []discard) {
 		g.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, discardTimeout)
 			defer cancel()
-			// The observer has seen any failure, and the sweeper deletes the payload later.
+			// Ignore the error: Discard reports it to the metrics observer, and the sweeper deletes the payload later.
 			_, _ = q.claims.room.Discard(ctx, due[i].claim)
 			return nil
 		})
@@ -187,8 +187,8 @@ func (q *Discards) delete(ctx context.Context, due []discard) {
 	_ = g.Wait()
 }
 
-// alone reports whether no other consumer group can have received the record. Channel.Shared is set before another group is
-// created, so if it is not set yet, a new group will see only later records.
+// alone reports whether d's consumer group is the only one that can have received the record. Channel.Shared is set before a
+// second group is created. So if it is still false, any new group will see only later records.
 func (q *Discards) alone(d *discard) bool {
 	if d.Log == "" {
 		return true
@@ -226,7 +226,7 @@ func (q *Discards) settled(ctx context.Context, due []discard) func(*discard) bo
 	}
 	return func(d *discard) bool {
 		k := key{d.Source, d.Group}
-		if gone[k] { // a group that was deleted with its channel gets no redeliveries
+		if gone[k] { // no ack can be checked, but none is needed if the whole channel was drained and deleted
 			return d.last && q.tables.Current().ByLog(d.Log) == nil
 		}
 		at, known := oldest[k]

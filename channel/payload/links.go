@@ -19,8 +19,8 @@ import (
 //	event with payload <---Returned---- dataref: link, no data <---' (unchanged)
 //	event with data    <---Returned---- dataref: link, data <------' (attributes copied)
 
-// These mark an event whose data is behind a link. The attribute is from the CloudEvents Dataref extension, and the HTTP header
-// distinguishes our links from a client's.
+// dataref is the CloudEvents attribute that holds a link to the event's data. referenceField is an HTTP header that tells the
+// receiver that Sidestep made the link, and not a client.
 const (
 	dataref        = "dataref"
 	referenceField = "sidestep-claim"
@@ -36,7 +36,7 @@ type link struct {
 // sent by value, it returns e unchanged.
 func (c *Claims) ByReference(ctx context.Context, e *event.Event) (*event.Event, string, []event.Attribute, error) {
 	p, ok := e.Payload.(*claimed)
-	// Never overwrite a dataref that the client set.
+	// Send e unchanged if no link can be made, or if the link would overwrite a dataref that the client set.
 	if !ok || c == nil || c.LinkBase() == "" || e.Get(dataref) != "" {
 		return e, "", nil, nil
 	}
@@ -52,7 +52,6 @@ func (c *Claims) ByReference(ctx context.Context, e *event.Event) (*event.Event,
 // A link is reused during the first 1/linkShare of its lifetime, so that the steps of a chain can share it.
 const linkShare = 60
 
-// refer returns a link to the payload.
 func (p *claimed) refer(ctx context.Context) (*link, error) {
 	base, ttl := p.claims.LinkBase(), p.claims.LinkTTL()
 	if l := p.link.Load(); l != nil && l.base == base && time.Since(l.made) < ttl/linkShare {
@@ -113,7 +112,7 @@ func (c *Claims) Returned(ctx context.Context, reply *event.Event, to Handed) (*
 	return own, nil
 }
 
-// Referred is like Returned, for an answer that is only compared: it stores nothing.
+// Referred is like Returned, but never copies a payload. It is for a shadow's answer, which is compared and then discarded.
 func (c *Claims) Referred(reply *event.Event, to Handed) *event.Event {
 	if c == nil || reply == nil {
 		return reply
@@ -165,8 +164,7 @@ func (c *Claims) copied(ctx context.Context, claim claimcheck.Claim, owner strin
 	return c.Store(ctx, event.Incoming{Owner: owner, ContentType: claim.ContentType, Rest: &opened{from}, Length: claim.Size})
 }
 
-// unusable returns the error for an answer whose linked data cannot be read. An unavailable store
-// is not the step's fault; all else is.
+// unusable returns the error for an answer whose linked data cannot be read. It blames the step unless the store is unavailable.
 func unusable(err error) error {
 	if errors.Is(err, event.ErrPayloadUnavailable) {
 		return fmt.Errorf("read what the answer's dataref leads to: %w", err)

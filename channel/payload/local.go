@@ -65,7 +65,7 @@ type Local struct {
 	files []*disk.SpoolFile
 }
 
-// Adopt takes over the local copy of p, if p is Begun.
+// Adopt makes l responsible for releasing the local copy that Claims.Begin made of p, if there is one.
 func (l *Local) Adopt(p event.Payload) {
 	if c, ok := p.(*claimed); ok {
 		l.upload = c.upload
@@ -73,7 +73,7 @@ func (l *Local) Adopt(p event.Payload) {
 	}
 }
 
-// Attach makes own, the payload decoded from the record, read from the adopted local copy.
+// Attach lets the payload own be read from the local copy that Adopt took over. own is the payload decoded from the record.
 func (l *Local) Attach(own event.Payload) {
 	if c, ok := own.(*claimed); ok {
 		c.upload = l.upload

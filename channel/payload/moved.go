@@ -10,9 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// RenewRecord extends the lifetime of the payloads of a record that is copied unchanged, as Encode does for a new record. The
-// sweeper goes by record age, which copying resets. It returns the claim for the event's data, if any. room is nil until the
-// payload store is open.
+// RenewRecord extends the lifetime of a record's payloads before the record is copied. Without this, the sweeper could delete
+// them, because only records stored before a payload's expiry protect it. It returns the claim for the event's data, if any. room
+// may be nil if the payload store is not open yet.
 func RenewRecord(ctx context.Context, room *claimcheck.Checkroom, log string, rec *backend.Record) (*claimcheck.Claim, error) {
 	if entered, answer, answered := flow.Disclose(rec); answered {
 		if _, err := renewClaim(ctx, room, flow.HeaderValue(&answer, claimHeader), ownerOf(log)); err != nil {

@@ -38,7 +38,7 @@ func EnterFlow(c *flow.Channel, e *event.Event) (*event.Event, error) {
 	return run.On(e), nil
 }
 
-// origin returns the claim for e's origin payload. It returns false if there is none, or if its signing key has been removed.
+// origin returns the claim for the payload with which e entered its flow. It returns false if there is none, or its key is unknown.
 func (c *Claims) origin(e *event.Event) (claimcheck.Claim, bool) {
 	o := flow.ContextIn(e).Origin
 	if o.Claim == "" || c == nil {
@@ -69,7 +69,7 @@ func WithoutOriginLink(c *flow.Channel, e *event.Event) *event.Event {
 	return e.Drop(flow.OriginAttribute)
 }
 
-// appendContext adds the Context of e to the headers of a record or request of c, and renews the origin.
+// appendContext adds e's flow.Context to the headers of a record or request for c. It also renews the flow's original payload.
 func (x *Codec) appendContext(ctx context.Context, headers []backend.Header, c *flow.Channel, e *event.Event, scope string) ([]backend.Header, error) {
 	if flow.ContextIn(e).Origin == (flow.Origin{}) {
 		return x.Signer.AppendContext(headers, e, scope), nil

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// A claim signed with an unknown key is not honored, because anyone who can write to a log could have forged it. Like an
-// unverified flow.Context, it is stored again unchanged, so that it becomes valid if the key is restored.
+// A claim signed with an unknown key is not honored, because anyone who can write to a log could have forged it. But it is copied
+// unchanged to the event's next record, so that it becomes valid if the key is restored.
 
 // otherKeyError reports an unknown signing key. It wraps flow.ErrOtherKey, or event.ErrPayloadGone when returned from a read.
 type otherKeyError struct{ kind error }
@@ -30,8 +30,8 @@ func OtherKey(p event.Payload) error {
 	return nil
 }
 
-// brokerOf returns the Broker of a Trigger's log, or "". A claim with an unknown key cannot be re-signed for the Trigger, so it
-// still names the Broker.
+// brokerOf returns the Broker of a Trigger's log, or "" for any other log. A claim in a Trigger's log may name that Broker as its
+// owner, because a claim signed with an unknown key cannot be re-signed for the Trigger.
 func (x *Codec) brokerOf(log string) string {
 	if c := x.Tables.Current().ByLog(ownerOf(log)); c != nil && c.Trigger != nil {
 		return c.Trigger.Broker
@@ -39,7 +39,6 @@ func (x *Codec) brokerOf(log string) string {
 	return ""
 }
 
-// parseClaim verifies a claim in a record of log.
 func (x *Codec) parseClaim(header, log string) (claimcheck.Claim, error) {
 	claim, err := x.Claims.room.ParseHeader(header, ownerOf(log))
 	if errors.Is(err, claimcheck.ErrOwner) {

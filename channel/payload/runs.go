@@ -10,12 +10,12 @@ import (
 
 // The stored state of a workflow run can contain further claims; see channel/internal/workflows/runfiles.
 
-// RunRenewer renews the claims within a stored run, for a new record of c.
+// RunRenewer extends the lifetime of a stored workflow run's files, before the run is written to channel c.
 type RunRenewer interface {
 	RenewRun(ctx context.Context, c *flow.Channel, run *event.Event) (*event.Event, error)
 }
 
-// ClaimOf returns the claim to p if that is stored, and whether other records may refer to it.
+// ClaimOf returns the claim for p. shared reports whether other records may refer to p. stored is false if p is not in the store.
 func ClaimOf(p event.Payload) (_ claimcheck.Claim, shared, stored bool) {
 	c, stored := p.(*claimed)
 	if !stored {

@@ -28,7 +28,6 @@ type claimed struct {
 
 func (p *claimed) Size() int64 { return p.claim.Size }
 
-// SHA256 returns the digest of the data.
 func (p *claimed) SHA256() [sha256.Size]byte { return p.claim.SHA256 }
 
 // Hold implements event.Held.

@@ -46,7 +46,7 @@ func (p *Tracker) Answered(entering, reply event.Payload) {
 		return
 	}
 	if e, ok := entering.(*claimed); ok && e.claim.Object == r.claim.Object {
-		return // passed on unchanged
+		return // the step echoed its input, so there is no new payload
 	}
 	p.made = append(p.made, r.claim)
 }
@@ -65,7 +65,8 @@ func (p *Tracker) Withdraw(x event.Payload) {
 	}
 }
 
-// ReleasePart queues the payload of a consumed join part for deletion. It skips own and the payloads of answers, which Release handles.
+// ReleasePart queues the payload of a consumed join part for deletion. It skips the payloads that Release handles: the current
+// record's (own), and those of step answers.
 func (p *Tracker) ReleasePart(q *Discards, part, own event.Payload) {
 	c, ok := part.(*claimed)
 	if ok && p.Owns(part) && c.claim.Object != Object(own) && !slices.ContainsFunc(p.made, func(m claimcheck.Claim) bool { return m.Object == c.claim.Object }) {

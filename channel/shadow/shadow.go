@@ -166,8 +166,7 @@ type shadowEvent struct {
 // isOf reports whether x matches the shadow configuration of s.
 func (x *shadow) isOf(s *flow.Step) bool { return x.Shadow == *s.Shadow && x.step == s.Subscriber.URL }
 
-// get returns the running shadow of s. It returns nil if s has none, which is the usual case, or if the current table configures
-// a different one.
+// get returns the running shadow of s. It returns nil if s has no shadow, or if the shadow's configuration has since changed.
 func (x *Set) get(s *flow.Step) *shadow {
 	if s.Shadow == nil {
 		return nil
@@ -178,7 +177,7 @@ func (x *Set) get(s *flow.Step) *shadow {
 	return nil
 }
 
-// Offer queues e for the shadow of s, after attempt h has sent it to s. It never blocks. Retries are not passed to the shadow.
+// Offer queues e for the shadow of step s. h and res describe the call that sent e to s. It never blocks, and ignores retries.
 func (x *Set) Offer(s *flow.Step, e *event.Event, h *flow.Hop, res *egress.Result, timeout time.Duration) {
 	if one := x.get(s); one != nil && res.Status != 0 && !res.Busy && h.Attempt <= 1 {
 		one.offer(s, e, h.Took, res, timeout)
@@ -294,7 +293,7 @@ func (x *shadow) call(e *shadowEvent) {
 	case x.life.Err() != nil:
 		return // the shadow was stopped, so the result is not needed
 	case res.Busy, errors.Is(res.Err, egress.ErrPayload), errors.Is(res.Err, event.ErrPayloadUnavailable):
-		x.report.Skip() // not the shadow's fault
+		x.report.Skip() // skip the comparison, because this failure is not the shadow's fault
 		return
 	}
 	res.Reply = x.of.Claims.Referred(payload.WithoutOriginLink(e.channel, res.Reply), payload.Handed{Event: e.event, Link: link})

@@ -18,10 +18,9 @@ type Backlog struct {
 	Kept backend.Lag
 	// Retained counts the delivered events that are stored for replay.
 	Retained backend.Lag
-	// Journaled is how many of the Unsettled records are in join journals. These are waiting parts, recently consumed parts, and
-	// markers.
+	// Journaled is how many of the Unsettled records are in join journals. It includes bookkeeping for recently finished joins.
 	Journaled int64
-	// OldestDue is Unsettled.Oldest without delayed events and journals, which wait by design. Only BacklogOf sets it.
+	// OldestDue is like Unsettled.Oldest, but ignores delayed events and joins, which are meant to wait. Only BacklogOf sets it.
 	OldestDue time.Time
 }
 
@@ -66,7 +65,6 @@ func BacklogOf(ctx context.Context, b backend.Admin, groups ...Group) (Backlog, 
 	return left, err
 }
 
-// inSideLogs adds up the records in the side logs of groups.
 func inSideLogs(ctx context.Context, b backend.Admin, groups []Group) (Lags, error) {
 	keeper, ok := b.(backend.SideKeeper)
 	if !ok {
@@ -102,7 +100,7 @@ func LagsOf(ctx context.Context, b backend.Admin, names []string) (all Lags, _ e
 			return all, err
 		}
 		switch {
-		case purpose == History, purpose == Lifecycle, purpose == backend.CallLog: // not counted, as these refer to no payloads
+		case purpose == History, purpose == Lifecycle, purpose == backend.CallLog: // not backlog, and they keep no payload alive
 		case IsLater(purpose):
 			all.Later = Sum(all.Later, lag)
 		case purpose == JoinJournal:

@@ -40,7 +40,6 @@ func (e *BacklogError) Error() string {
 
 func (e *BacklogError) Unwrap() error { return backend.ErrFull }
 
-// withLimit returns the channels of t that have a limit.
 func withLimit(t *flow.Table) (all []*flow.Channel) {
 	for _, c := range t.Channels {
 		if c.MaxBacklog > 0 {
@@ -63,8 +62,7 @@ func (l *BacklogLimits) Room(c *flow.Channel) error {
 // Needed reports whether a channel of the current table has a limit.
 func (l *BacklogLimits) Needed() bool { return withLimit(l.Tables.Current().Table()) != nil }
 
-// Watch checks the channels that have a limit, until there are none or ctx ends. It returns at once if another Watch
-// is running.
+// Watch polls the channels that have a limit, until there are none or ctx ends. If a Watch is already running, it returns at once.
 func (l *BacklogLimits) Watch(ctx context.Context) {
 	for l.Needed() && ctx.Err() == nil && l.running.TryLock() {
 		l.watchAll(ctx)

@@ -14,7 +14,7 @@ import (
 //
 // Only the counted events are retried early. An event that fails again is stored behind them, and waits for its normal backoff.
 
-// Hurry makes a side log's runner retry events before they are due. A nil *Hurry never does.
+// Hurry tells the reader of a side log to retry events before they are due. A nil *Hurry requests no early retries.
 type Hurry struct {
 	asked chan struct{} // capacity 1
 
@@ -55,7 +55,7 @@ func (h *Hurry) Takes(rec *backend.Delivery) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if rec.Stored.After(h.at) {
-		h.events = 0 // rec is newer than the request, so other processes have retried the rest
+		h.events = 0 // stop hurrying: rec was stored after Ask, so other processes have taken the remaining older events
 		return false
 	}
 	h.events--

@@ -35,7 +35,7 @@ type Logs struct {
 
 	asked atomic.Bool   // the backend has been asked whether it supports side logs
 	known atomic.Bool   // the backend supports side logs
-	shut  atomic.Bool   // events wait in memory instead; see Shut
+	shut  atomic.Bool   // set if events must wait in memory instead of in side logs; see Shut
 	wake  chan struct{} // signals that there may be new side logs; capacity 1
 
 	making   singleflight.Group // keyed by side log name
@@ -122,7 +122,7 @@ func (s *Logs) Publish(ctx context.Context, of *flow.Step, purpose string, r *ba
 		return err
 	}
 	err = s.backend.Publish(ctx, name, r)
-	if err == nil && refused { // creation failed halfway earlier, and the backend has now completed it
+	if err == nil && refused { // the log exists although its creation failed earlier, so announce it now
 		s.refusals.note(name, nil)
 		s.made(name)
 	}
@@ -197,7 +197,7 @@ func (s *Logs) Carry(ctx context.Context, name string, o records.Options, store 
 	defer unlock()
 	_, uid, _, _ := backend.ParseSideLog(name)
 	return records.Carry(ctx, s.backend, name, uid, o, func(ctx context.Context, rec *backend.Delivery) (err error) {
-		defer panics.AsError(&err) // after a panic, the record stays in the side log
+		defer panics.AsError(&err) // turn a panic into an error, so that the record stays in the side log
 		return store(ctx, rec)
 	})
 }

@@ -49,7 +49,7 @@ type waits struct{ since, until time.Time }
 const (
 	// maxWaits limits the entries per subscription. Beyond it, Oldest may report a slightly newer event than the true oldest.
 	maxWaits = 64
-	// fetchedWithin is the time allowed after an event's backoff for fetching it and getting a slot.
+	// fetchedWithin is how long an event still counts as waiting after its retry is due, to allow for fetching and sending it.
 	fetchedWithin = 10 * time.Second
 )
 
@@ -77,7 +77,7 @@ func (o *Overdue) Add(uid string, since, until time.Time) {
 	o.of[uid] = all
 }
 
-// Read adds an event that was read from a side log, since an earlier process may have stored it.
+// Read calls Add for a record read from a side log, so that events stored by an earlier process are tracked too.
 func (o *Overdue) Read(uid string, rec *backend.Delivery) {
 	if flow.HeaderValue(&rec.Record, sinceHeader) != "" {
 		o.Add(uid, SinceOf(rec), flow.Due(&rec.Record))

@@ -17,7 +17,7 @@ const (
 	Redriven = retryPrefix + "redriven"
 	// Paused holds the backlog of a paused subscription whose log was moved to another backend.
 	Paused = retryPrefix + "held"
-	// JoinInbox holds parts on their way to a join's leader, and JoinJournal holds the parts that are waiting.
+	// JoinInbox holds events on their way to the process that runs a join. JoinJournal holds those that wait to be joined.
 	JoinInbox   = joinPrefix + backend.OrderedSuffix
 	JoinJournal = joinPrefix + "-parts" + backend.OrderedSuffix
 	// History buffers entries for the history database, and Lifecycle buffers events for a workflow's lifecycle sink. Their
@@ -74,8 +74,8 @@ var classes = []class{
 	{retryPrefix + "long", 0},
 }
 
-// Retry returns the purpose of the side log for a retry after pause. It allows for up to 10% of jitter, so that jitter alone does
-// not queue an event behind others that wait four times as long.
+// Retry returns the purpose (name suffix) of the side log for a retry after pause. Each log accepts pauses slightly over its
+// maximum, so that 10% of jitter does not push an event into the next log, where events wait four times as long.
 func Retry(pause time.Duration) string {
 	for _, c := range classes {
 		if pause <= c.maxPause+c.maxPause/8 {
@@ -85,7 +85,7 @@ func Retry(pause time.Duration) string {
 	return classes[len(classes)-1].purpose
 }
 
-// Later returns the purpose of the side log for a pause of a delayed event.
+// Later is like Retry, but for an event whose delivery is delayed on purpose.
 func Later(pause time.Duration) string {
 	return laterPrefix + strings.TrimPrefix(Retry(pause), retryPrefix)
 }

@@ -13,7 +13,7 @@ const (
 	// refusalPause is the minimum time between attempts to create a side log. Without it, every waiting event would send a
 	// request to a broker whose quota is exhausted.
 	refusalPause = time.Second
-	// refusalAge is how long a failed creation is remembered, since its step may have been removed.
+	// refusalAge is how long a failure to create a side log is remembered. Without a limit, entries of removed steps would pile up.
 	refusalAge = 10 * time.Minute
 )
 

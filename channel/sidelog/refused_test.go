@@ -90,7 +90,7 @@ func limitedKafka(t *testing.T) (_ backend.Backend, exhaust func(bool)) {
 
 var limitedBackends = map[string]func(*testing.T) (backend.Backend, func(bool)){"NATS": limitedNATS, "Kafka": limitedKafka}
 
-// Unless it is notified of a new side log, the engine does not read it until its next poll.
+// A side log that is created after an earlier refusal must be announced, or the engine would not read it until its next poll.
 func TestASideLogIsAnnouncedWhenItIsAllowedAtLast(t *testing.T) {
 	for name, limited := range limitedBackends {
 		t.Run(name, func(t *testing.T) {
@@ -106,7 +106,7 @@ func TestASideLogIsAnnouncedWhenItIsAllowedAtLast(t *testing.T) {
 			must(t, err)
 			publish := func() error { return logs.Publish(t.Context(), step, sidelog.Redriven, &backend.Record{}) }
 			exhaust(true)
-			for range 2 { // refused first by the backend, and then from the cached error
+			for range 2 { // the backend refuses the first attempt; the second gets the cached error
 				if publish() == nil {
 					t.Fatal("the side log was not refused")
 				}

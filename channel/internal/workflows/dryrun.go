@@ -24,8 +24,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// DryRun makes the calls of one run for "sidestep test", without a network, a store or a real clock. Hosts, logins, masks, OpenAPI and
-// retries go through the code that an activation uses.
+// DryRun makes the calls of one run for "sidestep test", without a network, a store or a real clock. It uses the same code as a
+// real run for host checks, authentication, masking of secrets, OpenAPI and retries.
 type DryRun struct {
 	*workflow.Run
 	// Secrets, Serve and Document must be set before the first Attempt.
@@ -155,7 +155,7 @@ func (*DryRun) ErrorOfFlow(fault *workflow.Error) *workflow.Error {
 	return errorOfFlow(&callers.Failure{Error: callers.JSON(fault.JSON())})
 }
 
-// drySender makes plain HTTP calls only: events are sent by the engine.Attempt.
+// drySender is the Sender of a DryRun. Its embedded Sender is nil, because events are sent through dryServer.Send instead.
 type drySender struct {
 	egress.Sender
 	egress.Caller
@@ -175,7 +175,8 @@ func (*dryServer) End(*egress.Result)    {}
 // Call implements egress.Caller.
 func (s *dryServer) Call(_ context.Context, c *egress.Call, timeout time.Duration) (*egress.Response, egress.Result) {
 	switch {
-	case c.MaxAnswer == maxAuthorityAnswer: // one response serves for both OIDC discovery and the token request
+	// This size limit identifies a request to an authorization server. One response fits both OIDC discovery and a token request.
+	case c.MaxAnswer == maxAuthorityAnswer:
 		issuer, _, _ := strings.Cut(c.URL.String(), "/.well-known/")
 		body, _ := json.Marshal(map[string]string{"issuer": issuer, "token_endpoint": issuer + "/token", "access_token": "test-token"})
 		return &egress.Response{Body: body}, egress.Result{Status: http.StatusOK}

@@ -11,7 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// Sort matches a Broker event against the filters of workflow s, and returns one part for each wait key that it matches.
+// Sort matches a Broker event against the listen filters of workflow s. It returns one join.Part for each key under which a run
+// could be waiting for the event.
 func (t runTask) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []join.Part, _ error) {
 	if s.Workflow == nil {
 		return nil, nil // the workflow was replaced by another kind of object with the same name
@@ -66,7 +67,6 @@ func (t runTask) Sort(s *flow.Step, e *event.Event, heard time.Time) (parts []jo
 
 func (runTask) EarlyEvent() time.Duration { return workflow.EarlyEvent }
 
-// parseEvent parses the event that the workflow built for an effect.
 func parseEvent(effect *workflow.Effect) (*event.Event, error) {
 	e, err := event.FromFields([]event.Attribute{{Name: "content-type", Value: event.StructuredContentType}}, effect.Event)
 	if err != nil {

@@ -27,7 +27,7 @@ func (rt *Runtime) filesAt(s *flow.Step, m *runMemory) runfiles.Store {
 func (w *activation) files() runfiles.Store { return w.rt.filesAt(w.step, w.memory) }
 func (c *call) files() runfiles.Store       { return c.rt.filesAt(c.step, c.memory.of) }
 
-// activationFiles implements workflow.FileStore, at no cost for a run without files.
+// activationFiles adapts an activation to workflow.FileStore. The conversion allocates nothing.
 type activationFiles activation
 
 func (w *activationFiles) SignedURL(f *workflow.File, from time.Time, life time.Duration) (string, time.Time, error) {
@@ -46,8 +46,9 @@ func (w *activation) keepsInput() bool {
 	return workflow.KeepsInput(w.definition)
 }
 
-// reserveFiles reserves payload store space for a new run, assuming answers as large as the input. It returns false if the run
-// must wait. A run that may have made calls never waits, because it would get a new record and lose its call log.
+// reserveFiles reserves payload store space for a new run's files, assuming each is as large as the input. It returns false if
+// the run must wait for space. A run that may already have made calls skips the reservation: waiting would move it to a new
+// record, and it would lose the saved results of those calls.
 func (w *activation) reserveFiles() bool {
 	e := w.At().Event
 	if w.rt.Claims == nil || e.Payload == nil || e.Type == flow.StoredRunType || !w.step.Channel.KeepsInput || w.memory.forRun != nil || w.mayHaveBegun() {
@@ -61,7 +62,7 @@ func (w *activation) reserveFiles() bool {
 	return false
 }
 
-// mayHaveBegun reports whether another process, or an earlier one, may have worked on the record.
+// mayHaveBegun reports whether another process, including one that has crashed, may already have started this run.
 func (w *activation) mayHaveBegun() bool {
 	return !w.Input().OthersUntil(w.Input().Received, w.rt.LastDeathAfter).IsZero()
 }
@@ -82,13 +83,15 @@ type takenInput struct {
 	file *workflow.File
 }
 
-// takeInput turns e's data into a file. It is then deleted when the run ends, not when the record (perhaps a duplicate) is acked.
+// takeInput turns the data of the input event e into a file of the run. The data is then deleted when the run ends, instead of
+// when e's record is acked.
 func (w *activation) takeInput(e *event.Event) (*workflow.File, error) {
 	if taken := w.memory.input; taken.of == e {
 		return taken.file, nil
 	}
 	store := w.files()
-	// Uncompressed input from a calling flow never waits for quota: the caller may hold that quota until it gets its answer.
+	// Wait for quota only if the run cannot have started yet. Do not wait with uncompressed input from a calling flow either,
+	// because that flow may occupy the quota until this run answers.
 	store.WaitsForQuota = w.Input().MayWaitForQuota() && !w.mayHaveBegun() && (gunzip.Is(e.ContentEncoding()) || len(flow.ContextIn(e).Returns) == 0)
 	f, err := store.Take(w.Context(), e)
 	if err != nil {
@@ -110,21 +113,23 @@ func (w *activation) save(e *event.Event) *event.Event {
 	return e
 }
 
-// output returns the answer of a run that has completed. A file that nothing else needs becomes the answer's own payload.
+// output returns the answer event of a completed run. If the output is a file that nothing else uses, the event takes ownership of it.
 func (w *activation) output(step workflow.Step) (*event.Event, error) {
 	answer, f := w.answer(WorkflowCompleted, step.Output), step.OutputFile
 	if f == nil {
 		return answer, nil
 	}
 	p, err := w.files().Payload(f, true)
-	if own := w.files().Owned(w.run.Files())[payload.Object(p)]; own != nil && !w.memory.recovering { // after a crash, an earlier copy of the answer may share the file
+	// Let the answer own the file. Skip this after a crash, because an answer sent before the crash may use the file too.
+	if own := w.files().Owned(w.run.Files())[payload.Object(p)]; own != nil && !w.memory.recovering {
 		p = own
 	}
 	answer.DataContentType = f.ContentType
 	return payload.With(answer, p), err
 }
 
-// releaseFiles returns a function, or nil, that deletes a finished run's files once o is durable. A dead letter keeps its files.
+// releaseFiles returns a function that deletes a finished run's files, to be called once outcome o is durable. It returns nil if
+// there is nothing to delete. A run that failed keeps its files for its dead letter.
 func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 	if o.Verdict != engine.Answered && o.Verdict != engine.Cancelled || w.run == nil || w.run.Files() == nil {
 		return nil
@@ -132,10 +137,12 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 	task, payloads, discards, store, files, input := w.Task, w.writer.Payloads(), w.rt.Discards, w.files(), w.run.Files(), w.memory.input
 	owned := store.Owned(files)
 	if o.Answer != nil && owned[payload.Object(o.Answer.Payload)] != nil {
-		owned[payload.Object(o.Answer.Payload)] = o.Answer.Payload // this value tracks whether the payload is lent out or goes to a caller
+		// Use the answer's Payload value for this file, because only that value records whether the data was passed on.
+		owned[payload.Object(o.Answer.Payload)] = o.Answer.Payload
 	}
 	if o.Verdict == engine.Cancelled && w.At().Event.Type == flow.StoredRunType {
-		w.SetEvent(runfiles.WithoutFiles(w.At().Event)) // the stored run's file list is out of date
+		// Keep the cancellation from deleting the files that the stored run lists, because that list is out of date.
+		w.SetEvent(runfiles.WithoutFiles(w.At().Event))
 	}
 	isInputAtHand := w.At().Event.Type != flow.StoredRunType
 	return func() error {
@@ -162,7 +169,7 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 // keepsAnswer reports whether the call must store its answer as a file. In a DryRun, the interpreter does that in memory instead.
 func (c *call) keepsAnswer() bool { return c.effect.Keeps && !c.rt.dry }
 
-// readBuffers is about the memory that reading a large file takes.
+// readBuffers is the approximate memory, in bytes, needed to stream a large file.
 const readBuffers = 1 << 20
 
 // stream configures a call to stream its request's files and to store its answer as a file. Call end once the outcome is set.
@@ -219,7 +226,7 @@ func (c *call) takeFile(ctx context.Context, e *event.Event) (f *workflow.File, 
 		return c.files().Copy(ctx, e)
 	}
 	if f, err = c.files().Take(ctx, e); f != nil && c.files().Is(c.effect.File, e.Payload) {
-		f.Shared = false // the step returned the same file that the run sent it
+		f.Shared = false // the step returned the run's own file, so the answer does not make it shared
 	}
 	return f, notStored(err)
 }

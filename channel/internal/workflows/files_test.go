@@ -241,7 +241,7 @@ func TestFiles_AnOldDeadLetterKeepsItsPayloadsOnAnotherBackend(t *testing.T) {
 	})
 }
 
-// same returns an answer with e's data, stored as the HTTP client stores an unchanged answer.
+// same returns an answer that repeats e's data. It stores the data as the HTTP client does when a step echoes its request.
 func (w *filmWorld) same(e *event.Event) *event.Event {
 	answer := NewEvent("same")
 	p, err := w.Claims.Store(w.World.T.Context(), event.Incoming{Owner: "ns/c0", ContentType: "image/png", Head: w.film, Length: e.Size(), Same: e.Payload})
@@ -251,7 +251,7 @@ func (w *filmWorld) same(e *event.Event) *event.Event {
 	return answer
 }
 
-// wantNoFiles checks that no file is left. It ignores small payloads, which at this low threshold include stored runs.
+// wantNoFiles checks that no file is left in the payload store. It ignores small objects, because they may be stored runs.
 func (w *filmWorld) wantNoFiles() {
 	w.World.T.Helper()
 	for o, err := range w.Blobs.List(w.World.T.Context(), "payload/") {
@@ -286,7 +286,7 @@ func TestFiles_CountAgainstTheQuotaAsTheyAreInflated(t *testing.T) {
 		if w.Sleep(15 * time.Minute); len(w.Called("http://show")) != 2 {
 			t.Errorf("%d runs have begun at once, want the 2 that fit", len(w.Called("http://show")))
 		}
-		w.Payload("ns/c0", make([]byte, 200_000)) // exceeds the quota, and is never freed
+		w.Payload("ns/c0", make([]byte, 200_000)) // put the namespace over its quota for the rest of the test
 		w.Sleep(time.Hour)
 		if letters := w.AllLetters(); len(w.shown) != 5 || len(letters) != 1 || !strings.Contains(letters[0].Reason, "quotas.payloads") {
 			t.Errorf("%d runs have completed, and the dead letters are %+v", len(w.shown), letters)
@@ -315,7 +315,9 @@ func TestQuota_ThrottlesSmallEventsWithLargeAnswers(t *testing.T) {
 				t.Fatal(err)
 			}
 			for i := range events {
-				w.Sleep(121 * time.Second) // until the last answer that was read is deleted; queued events would all take its space at once
+				// Wait for the previous answer's payload to be deleted. Otherwise events queue up, and all take the freed space at
+				// once.
+				w.Sleep(121 * time.Second)
 				w.Publish("c0", NewEvent(strconv.Itoa(i)))
 			}
 			if w.Sleep(10 * time.Minute); len(w.Called("http://cut")) > 4 || w.Dispatcher.Room(c0) == nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// This file records the history details that only an activation knows. Package recording detects the end of a run by itself. If a
-// workflow is not recorded, activation.page is nil.
+// This file writes a run's input, calls and waits to its history, through activation.page. That field is nil if the workflow
+// keeps no history. The end of a run is recorded by package recording.
 
 // recordOpening records the definition of a freshly loaded run and, for a new run, its input, which is either data or file.
 func (w *activation) recordOpening(e *event.Event, data []byte, file *workflow.File) {
@@ -55,14 +55,15 @@ func (w *activation) now() time.Time {
 	return time.Now()
 }
 
-// tapeStep saves the last history step for the call log. Task starts and signals need no saving, because a replay regenerates them.
+// tapeStep queues the latest history step for the call log, so that it survives a crash. It need not be called for task starts
+// and signals, because a replay regenerates those.
 func (w *activation) tapeStep() {
 	if step := w.page.Tape(); step != nil {
 		w.run.Note(noteStep, step)
 	}
 }
 
-// recordFiles records the run's files when the activation ends with o, so that "sidestep forget" can erase them.
+// recordFiles lists the run's files in its history, so that "sidestep forget" can erase them. o is the activation's outcome.
 func (w *activation) recordFiles(o *engine.Outcome) {
 	if w.page == nil || w.run == nil || len(w.run.Files()) == 0 {
 		return
@@ -104,7 +105,9 @@ func (w *activation) recordCall(c *call, h *flow.Hop, took time.Duration) {
 		}
 		if o := &c.outcome; c.link.Text != "" {
 			step.Output = p.Data(o.ContentType, c.link.Mask(o.Data), o.Attributes)
-		} else if res.Err != nil || c.abandoned { // successful answers are already on the tape, so recordAnswer adds them after tapeStep
+			// Only failed or abandoned calls get their output here. A successful answer is already in the call log, so recordAnswer adds
+			// it after tapeStep, to avoid logging it twice.
+		} else if res.Err != nil || c.abandoned {
 			step.Output = p.Data(o.ContentType, o.Data, o.Attributes)
 		}
 	}
@@ -185,7 +188,7 @@ func (w *activation) recordLoss(task string, fault *workflow.Error) {
 	}
 }
 
-// recordStep records the run's state after it has advanced: its end, its fault or, if it has no pending effects, its waits.
+// recordStep records in history where the run has stopped: at its end, at a fault, or at tasks that wait.
 func (w *activation) recordStep(step *workflow.Step) {
 	if w.page != nil && w.memory.recovering && (step.Output != nil || step.Fault != nil) {
 		w.page.EndedAt(w.now())

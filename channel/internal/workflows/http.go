@@ -22,7 +22,7 @@ func (w *activation) destinationOf(r *workflow.Request) (string, error) {
 	return workflow.ShownURL(r.URL), checkHost(w.hosts(), r.URL)
 }
 
-// hosts returns the hosts that the run may call. A run from before an edit also keeps the hosts that its own tasks name.
+// hosts returns the hosts that the run may call. A run with an older definition may also call the hosts named in that definition.
 func (w *activation) hosts() []string {
 	if own := w.run.Program(); own.Text != w.step.Workflow.Definition {
 		return slices.Concat(w.step.Workflow.Hosts, own.Hosts)
@@ -74,14 +74,15 @@ func (c *call) sendWith(ctx context.Context, access *workflow.Access, open *work
 			c.hide(&access.Mask)
 			return
 		}
-		refused = token // the cached token may have been revoked; a 401 is safe to retry with a new one
+		refused = token // retry once with a new token, because the 401 may mean that the cached one was revoked
 	}
 }
 
 // send sends r unchanged, and sets c.result and c.outcome. mask hides secrets in the content type of an answer stored as a file.
 func (c *call) send(ctx context.Context, r *workflow.Request, key string, mask *workflow.Mask) {
 	var link []event.Attribute
-	if c.link.Text != "" && key != "" { // an empty key means an OpenAPI document fetch, which gets no link
+	// Send the URL for a late answer as a header. Requests without a key only fetch an OpenAPI document, and do not get it.
+	if c.link.Text != "" && key != "" {
 		link = []event.Attribute{{Name: LinkHeader, Value: c.link.Text}}
 	}
 	options := &egress.Call{
@@ -112,11 +113,13 @@ func (c *call) exchange(ctx context.Context, r *workflow.Request, options *egres
 	}
 	options.Method, options.URL, options.Header, options.Body = r.Method, r.URL, r.Header, r.Body
 	options.Extra = append(options.Extra, traceFields(c.attempt.Hop().Event.Transport)...)
-	if c.permit != nil && options.IdempotencyKey != "" { // token and OpenAPI document requests are exempt from limits
+	// Apply the call's rate or concurrency limit. Requests without a key fetch a token or an OpenAPI document, and are exempt.
+	if c.permit != nil && options.IdempotencyKey != "" {
 		defer c.boundSlotWait(ctx, &options.Request)()
 	}
 	intent := c.intent
-	if options.IdempotencyKey == "" { // token and OpenAPI document requests are safe to repeat
+	// A request without a key only fetches a token or an OpenAPI document, so it needs no guard against being repeated.
+	if options.IdempotencyKey == "" {
 		intent = nil
 	}
 	var response *egress.Response

@@ -14,8 +14,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// A call with a limit needs a permit before it starts. It waits for one in memory while the run has other calls in flight;
-// otherwise the run is parked in its mailbox. This wait is invisible to the interpreter, and does not count as an attempt.
+// A call with a rate or concurrency limit needs a permit to start. While the run has other calls in flight, it waits for the
+// permit in memory. Otherwise the run is stored in its mailbox. The interpreter does not see this wait, and it counts as no
+// attempt.
 
 // DeclaredLimits implements limits.Declared.
 func DeclaredLimits(w *flow.Workflow) iter.Seq2[string, limits.Rule] {
@@ -40,7 +41,8 @@ type limitedCall struct {
 	permit *limits.Permit
 }
 
-// queueOf returns the limiter queue for a call whose task or target has a limit. The Sender always enforces a target's unkeyed limits.
+// queueOf returns the limiter queue in which a call waits. The task's limit takes precedence over its target's, which the Sender
+// enforces anyway. The exception is a target with a per-key limit: then the target's queue is used.
 func (w *activation) queueOf(e *workflow.Effect) limits.Queue {
 	target := w.step.Workflow.Targets[e.Target].Target
 	if l := e.Limit; l != nil && target.PerKey.By == "" {
@@ -51,7 +53,7 @@ func (w *activation) queueOf(e *workflow.Effect) limits.Queue {
 	}
 	sent, err := event.FromFields([]event.Attribute{{Name: "content-type", Value: event.StructuredContentType}}, e.Event)
 	if err != nil {
-		sent = new(event.Event) // the call will fail
+		sent = new(event.Event) // any queue will do, because a call with an invalid event fails anyway
 	}
 	return limits.QueueAt(w.step.Channel.Namespace, &target, sent)
 }
@@ -83,7 +85,7 @@ func (w *activation) admit(e *workflow.Effect) bool {
 	return c.permit != nil
 }
 
-// enqueue releases the permits that are no longer needed. If busy is set, it queues the throttled calls to wait in memory.
+// enqueue releases the permits of calls that are not in wanted. If busy is set, the calls that lack a permit wait for one in memory.
 func (w *activation) enqueue(wanted []*workflow.Effect, busy bool) {
 	l := &w.limited
 	if l.holder == nil {
@@ -113,15 +115,14 @@ func (w *activation) recordLimit(step workflow.Step) {
 	}
 }
 
-// givePermit hands a call its permit, if it has a limit.
 func (w *activation) givePermit(c *call) {
 	if admitted := w.limited.calls[c.effect]; admitted != nil {
 		c.permit, c.fetching, admitted.permit = admitted.permit, w.Fetching(), nil
 	}
 }
 
-// boundSlotWait bounds how long a request waits for a slot at the server. A call with a permit waits until shutdown instead,
-// because such calls are few, and timing out would cost this one its turn.
+// boundSlotWait limits how long req waits for a free request slot at its server. A call that holds a limiter permit may wait
+// until shutdown: such calls are few, and after a timeout it would have to queue for a permit again.
 func (c *call) boundSlotWait(ctx context.Context, req *egress.Request) (leave func()) {
 	if c.permit == nil {
 		req.Queue, leave = context.WithTimeoutCause(ctx, egress.PlaceWait, egress.ErrNoPlace)

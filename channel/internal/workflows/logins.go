@@ -63,7 +63,7 @@ func (c *call) secret(ctx context.Context, name string) (map[string]string, erro
 	switch {
 	case err != nil:
 		return nil, workflow.ConfigurationError("%v", err)
-	case !slices.Contains(newest.Secrets, name): // the run has an older definition
+	case !slices.Contains(newest.Secrets, name): // an older run asks for a secret that has since been removed
 		return nil, workflow.SecretError("the workflow no longer has the secret %s in use.secrets", name)
 	case c.rt.Secrets == nil:
 		return nil, workflow.SecretError("the secret %s is not granted: this process has no secrets; give it a folder of them with --secrets", name)
@@ -105,8 +105,8 @@ type tokenFetch struct {
 	err     error // if both err and token are empty, the fetching call was cancelled
 }
 
-// fetch returns a pending token request, or a finished one whose token is fresh and differs from refused. Otherwise it returns a
-// new tokenFetch with isNew set, and the caller must perform the request.
+// fetch returns the token request for name. It reuses one that is in flight, or whose token is still fresh and is not the refused
+// one. Otherwise it creates one and sets isNew, and the caller must then send the request.
 func (t *tokens) fetch(name tokenName, refused string) (f *tokenFetch, isNew, isDone bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -125,7 +125,7 @@ func (t *tokens) fetch(name tokenName, refused string) (f *tokenFetch, isNew, is
 	return f, true, false
 }
 
-// token returns an access token to use instead of refused, which may be "". isOld reports whether it came from the cache.
+// token returns an access token. refused is a token that the server just rejected, or "". isOld is true for a cached token.
 func (c *call) token(ctx context.Context, access *workflow.Access, refused string) (token string, isOld bool, err error) {
 	for ctx.Err() == nil {
 		f, isNew, isDone := c.rt.tokens.fetch(tokenName{c.step.Channel.Namespace, c.step.UID, access.Identity()}, refused)
@@ -214,8 +214,10 @@ func (c *call) hide(mask *workflow.Mask) {
 	switch {
 	case res.Err == nil:
 	case res.Status != 0:
-		res.Body = slices.Clone(o.Data[:min(len(o.Data), egress.MaxErrorBody)])                    // rebuild from the masked data: the old body may be cut mid-secret
-		if _, isOurs := res.Err.(*workflow.Error); !isOurs && res.Status < http.StatusBadRequest { // the error may quote a chunk or trailer
+		// Rebuild the error body from the masked data. The original may be cut in the middle of a secret, which masking would miss.
+		res.Body = slices.Clone(o.Data[:min(len(o.Data), egress.MaxErrorBody)])
+		// Mask errors from reading the response too, because they may quote an HTTP chunk or trailer.
+		if _, isOurs := res.Err.(*workflow.Error); !isOurs && res.Status < http.StatusBadRequest {
 			res.Err = masked(res.Err, mask)
 		}
 	default:

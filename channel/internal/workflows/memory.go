@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// runMemory charges the data of a task's run to the workflow's share of the budget: see engine.MemoryShares. It is the task's
-// engine.Workspace, and so outlasts short waits.
+// runMemory charges a run's data to its workflow's share of the memory budget (see engine.MemoryShares). It is kept in the task's
+// engine.Workspace, so it survives short waits.
 type runMemory struct {
 	*engine.MemoryHolder
 	loggedTask
@@ -33,7 +33,8 @@ const (
 	textCopies = 2
 	// unchargedData is the size below which data is not charged, to avoid taking the budget's lock.
 	unchargedData = 32 << 10
-	// shortText is the size up to which a text cannot decode to much more than unchargedData.
+	// shortText is the length, in bytes, up to which a text is decoded without reserving memory. The decoded form of such a text
+	// cannot be much larger than unchargedData.
 	shortText = 1 << 10
 )
 

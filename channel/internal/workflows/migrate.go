@@ -18,7 +18,6 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// MigrateOptions configures Migrate.
 type MigrateOptions struct {
 	// ID selects runs like runs.RunChoice.ID. Empty selects all runs.
 	ID string
@@ -38,12 +37,12 @@ type MigratedRun struct {
 	Moves       bool
 	// Stays is the reason why the run cannot be migrated, or nil.
 	Stays error
-	// Busy is set if the run is no longer waiting and has not applied the migration yet. Before it next checks for migrations, it
-	// may move past Tasks, finish, or reach a task that cannot be migrated.
+	// Busy is set if the run is executing and has not applied the migration yet. This report may then be out of date: the run may
+	// first move past Tasks, finish, or reach a task that cannot be migrated.
 	Busy bool
 }
 
-// ErrRenames says that the new name of a task is not in the newest definition, or the old name in no run's definition.
+// ErrRenames reports an invalid task rename: the newest definition lacks the new name, or no run's definition has the old name.
 var ErrRenames = errors.New("no run is moved")
 
 const (
@@ -54,7 +53,6 @@ const (
 	migrationKnown = 10 * time.Minute
 )
 
-// migrator holds the state of one Migrate call.
 type migrator struct {
 	MigrateOptions
 	rt       *Runtime
@@ -112,8 +110,8 @@ func (rt *Runtime) Migrate(ctx context.Context, s *flow.Step, o MigrateOptions, 
 	return nil
 }
 
-// checkOldNames refuses a rename of a task that no run's definition has. It passes if all runs have the newest definition, so
-// that the command can be repeated.
+// checkOldNames returns an error if a task to be renamed is not in the definition of any waiting run. If all runs are already
+// migrated it returns nil, so that the same command can be run twice.
 func (m *migrator) checkOldNames(ctx context.Context) error {
 	if len(m.Renames) == 0 {
 		return nil
@@ -144,7 +142,8 @@ func (m *migrator) find(ctx context.Context, after string, limit int, fits func(
 				r.Progress != nil && r.Progress.Leg != flow.ToStep || m.seen[m.step.WorkflowID(r.Run)] || !fits(r) {
 				return false
 			}
-			r.Event, r.Key = nil, "" // free the data, and skip the lookup of link deadlines
+			// Clear Event to free its memory, and Key so that Runs does not look up the deadlines of the run's late answers.
+			r.Event, r.Key = nil, ""
 			return true
 		},
 	})
@@ -152,7 +151,7 @@ func (m *migrator) find(ctx context.Context, after string, limit int, fits func(
 
 // page processes one batch of runs after the cursor. It returns the next cursor, or "" after the last batch.
 func (m *migrator) page(ctx context.Context, after string) (next string, _ error) {
-	var trials sync.Map // cursor -> *trial; may include records that turn out to be consumed
+	var trials sync.Map // maps StoredRun.Cursor to *trial; may have entries for runs that find does not return
 	found, err := m.find(ctx, after, migratePage, func(r *runs.StoredRun) bool {
 		trials.Store(r.Cursor, m.try(ctx, r))
 		return true

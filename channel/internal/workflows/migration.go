@@ -21,7 +21,6 @@ import (
 // Migrate (migrate.go) cannot rewrite a stored run: log records are immutable, and a second record would duplicate the run.
 // Instead it stores a runs.Migration, which the next task to load the run applies.
 
-// migrate applies any pending migrations to the run.
 func (w *activation) migrate() engine.Outcome {
 	if w.At().Event.Type != flow.StoredRunType {
 		return engine.Outcome{}
@@ -92,8 +91,8 @@ func (t runTask) learnMigration(s *flow.Step, run *event.Event, wakeUp *join.Pie
 
 func wakeUpID(m *runs.Migration) string { return strconv.FormatInt(m.Time.UnixMilli(), 10) }
 
-// A workflow may be edited again before a run wakes, so a migration's target definition is saved too. It is split into signed
-// notes (small objects in the payload store), because only small notes can be kept for longer than a day.
+// A migration saves its target definition, because the workflow may change again before a run wakes. The definition is split into
+// signed pieces of definitionPiece bytes, because the payload store keeps only small metadata objects for longer than a day.
 const (
 	definitionPiece = 15 << 10
 	migrationLasts  = workflow.MaxLife + 24*time.Hour
@@ -120,7 +119,6 @@ func (rt *Runtime) putDefinition(ctx context.Context, s *flow.Step) error {
 	return nil
 }
 
-// definitionOf returns the definition that a migration leads to.
 func (rt *Runtime) definitionOf(ctx context.Context, s *flow.Step, m *runs.Migration) (text string, _ error) {
 	if definitionName(s, s.Workflow.Definition) == m.Definition {
 		return s.Workflow.Definition, nil

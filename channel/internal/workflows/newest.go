@@ -25,7 +25,7 @@ func (rt *Runtime) WithNewest(ctx context.Context, s *flow.Step, e *event.Event,
 	c := rt.computerOf(s)
 	c.compute(func() {
 		if err = rt.move(run, s.Workflow.Definition, workflow.Move{At: rt.nextMove(s), Renames: renames}); err == nil {
-			run.SetBookmark("") // call log entries from the old definition cannot be replayed
+			run.SetBookmark("") // detach the run from its call log entries, which fit only the old definition
 			e = rt.Signer.StoreRun(s.Channel, e, run.Save())
 		}
 	})

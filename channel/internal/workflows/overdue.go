@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// failedAttribute records when a run was first dead-lettered. After a redrive, the run also receives the events that expired
-// since then (see waits/overdue.go). Forging it only makes the sender's own run receive older events.
+// failedAttribute records when a run was first dead-lettered. A redriven run uses it to receive the events that it missed since
+// then (see waits/overdue.go). A sender who forges it gains only that their own run receives older events.
 const failedAttribute = "sidestepfailed"
 
 // noteFailure sets failedAttribute on a failed run's dead letter, if the workflow listens for events.
@@ -28,7 +28,7 @@ func (w *activation) noteFailure(o *engine.Outcome) {
 
 func hasFailed(run *event.Event) bool { return run.Get(failedAttribute) != "" }
 
-// isStale reports whether an event expired before the run failed, which means that it was kept for a different dead letter.
+// isStale reports whether the event in signal had already expired when the run failed. The redriven run must ignore such an event.
 func isStale(signal *join.Piece, run *event.Event) bool {
 	failed, _ := time.Parse(time.RFC3339, run.Get(failedAttribute))
 	return signal.Late && signal.Since.Add(workflow.EarlyEvent).Before(failed)

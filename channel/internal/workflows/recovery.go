@@ -17,8 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// A record does not reliably show whether its run has executed before. If it has, the activation's first commit fails with
-// ErrOvertaken before any effect starts, and the activation restarts with a replay. Likely redeliveries are replayed right away.
+// This file resumes a run after a crash by replaying its call log. A record that looks redelivered is replayed right away. Any
+// other record is assumed to be new. If that is wrong, its first write to the call log fails with ErrOvertaken before any call is
+// made, and the run restarts with a replay.
 
 const (
 	// rivalTimeout is how long another task may go without writing to the call log before this task takes over the run. It
@@ -32,7 +33,9 @@ func (w *activation) recover() engine.Outcome {
 		return engine.Outcome{}
 	}
 	if w.suspect != nil {
-		w.memory.recovering = true // always replay, so that computations are numbered the same after each crash
+		// This run may have crashed a process. Always replay it, because crashwatch.go identifies the computation that crashed by
+		// its number, and the numbering must be the same after each restart.
+		w.memory.recovering = true
 		w.suspect.setReplaying(true)
 		defer w.suspect.setReplaying(false)
 	}
@@ -61,7 +64,8 @@ func (w *activation) recover() engine.Outcome {
 		w.run.Record(true)
 		return engine.Outcome{}
 	}
-	if o := w.checkHold(); o.Verdict != engine.Undecided { // the replayed entries may come from another process that was frozen too
+	// Check that the run has not finished elsewhere. Finding entries does not prove that, as a stale process may have written them.
+	if o := w.checkHold(); o.Verdict != engine.Undecided {
 		return o
 	}
 	w.rt.CallLogs.recovered.Add(1)
@@ -94,8 +98,8 @@ type replay struct {
 	*activation
 	workflow.Replayer
 	writes   int
-	gathered []byte // tape that was read but not yet replayed
-	left     byte   // noteLeft or noteParked if the tape ends with one, else 0
+	gathered []byte // call log data that was read but not yet replayed
+	left     byte   // how the replayed activation ended: noteLeft, noteParked, or 0 for neither
 	failure  error
 }
 
@@ -112,7 +116,8 @@ func (r *replay) take(tape []byte) (err error) {
 	return r.replayGathered()
 }
 
-// maxGathered is how much tape is batched into one CPU turn, because after a crash each turn costs two writes (crashwatch.go).
+// maxGathered is how many bytes of the call log are replayed in one batch. Batching matters because, after a crash, each
+// computation costs two writes to the payload store (see crashwatch.go).
 const maxGathered = 64 << 10
 
 func (r *replay) replayGathered() (err error) {
@@ -126,7 +131,8 @@ func (r *replay) replayGathered() (err error) {
 
 var errNoDefinition = errors.New("its definition is gone, or was signed with another key")
 
-// restoreDefinition reloads the run with its original definition if that has changed. It returns first without its definition header.
+// restoreDefinition reloads the run with the definition that it started with, if the workflow has changed since. first is the
+// run's first write to the call log, whose header identifies that definition. The result is the data after the header.
 func (r *replay) restoreDefinition(first []byte) (tape []byte, _ error) {
 	const size = len(calllog.Key{})
 	if len(first) < 2*size {
@@ -181,8 +187,8 @@ func (r *replay) delivered(_ *workflow.Effect, o workflow.Outcome) {
 	r.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
 }
 
-// endAgain repeats the outcome of an activation that had already ended before the crash. That outcome may have been stored, so
-// two identical copies may now exist. Whichever continues first causes the other to be discarded.
+// endAgain repeats the outcome of an activation that had already ended before the crash. If that outcome was stored the first
+// time too, the run now exists twice. The copy that continues first wins, and the other is discarded.
 func (r *replay) endAgain() engine.Outcome {
 	step, until := r.Step, time.Now()
 	if r.left == noteLeft {
@@ -200,7 +206,8 @@ func (r *replay) endAgain() engine.Outcome {
 	switch o := r.end(step); {
 	case o.Verdict != engine.Undecided:
 		return o
-	case r.left == noteParked: // wake at once to check the call log, since a duplicate may have consumed the signals
+	// Park the run, but wake it at once to check the call log. A duplicate of the run may have consumed the signals it waits for.
+	case r.left == noteParked:
 		return r.park(step, time.Now())
 	case len(step.Effects) == 0:
 		return r.sleep(step)
@@ -226,8 +233,8 @@ func (w *activation) returnSignals() bool {
 	}
 }
 
-// checkHold detects that another process finished the run while this one was frozen, so long ago that the call log has been
-// trimmed. It does so by asking the backend whether the record was acked. It returns Undecided if this task still owns the run.
+// checkHold checks that no other process finished the run while this one was frozen. After a long freeze the call log may no
+// longer show that, so it asks the backend whether the run's record was acked. It returns Undecided if the run may continue here.
 func (w *activation) checkHold() engine.Outcome {
 	since := w.Input().Origin().Due
 	if w.Input().Ahead || since.After(w.Input().Received) {

@@ -57,8 +57,8 @@ func TestRecovery_ARunTakesOneWayWhereverItsProcessesAreKilledOrFrozen(t *testin
 	}
 }
 
-// A process that wakes from a freeze repeats the call of an inner flow, and waits for the answer in memory. Its copy of the run
-// is stale, so the stored run must receive the answer too.
+// A frozen process resumes with a stale copy of a run, calls the inner flow again, and receives the answer. The up-to-date run,
+// which is stored and waiting, must receive that answer too.
 func TestRecovery_AStoredRunGetsTheAnswerThatItsStaleCopyHasTaken(t *testing.T) {
 	Bubble(t, "an inner flow", func(t *testing.T) {
 		w := NewPayloadWorld(t)

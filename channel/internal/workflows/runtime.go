@@ -41,7 +41,7 @@ type Runtime struct {
 	tokens        tokens
 	shortSleepers shortSleepers
 	starts        runfiles.Starts
-	// moving lets operator commands load only one run at a time, because their memory is not charged to the budget.
+	// moving is held while an operator command has a run in memory. Only one is loaded at a time, as it is not charged to the budget.
 	moving sync.Mutex
 	// definitions caches the target definitions of migrations, keyed by workflow and definitionName.
 	definitions cache[[2]string, string]
@@ -201,13 +201,14 @@ func (rt *Runtime) Outline(w *flow.Workflow) ([]workflow.Outlined, error) {
 
 var errNoWorkflow = fmt.Errorf("%w: the event is a run of a workflow, whose name another object has taken", flow.ErrStepRemoved)
 
-// Check fails a stored run whose workflow was replaced by the plain step s, which must not see the run's data. It returns
-// Undecided for all other events, including the stored runs of other channels that a dead letter sink receives.
+// Check handles a stored run whose workflow was replaced by an ordinary step s. It fails the run, because s must not see the
+// run's data. For any other event it returns Undecided. That includes another channel's run that reaches s as a dead letter.
 func (rt *Runtime) Check(at engine.LegState, s *flow.Step) engine.Outcome {
 	if at.Event.Type != flow.StoredRunType || s.Kind == flow.RunsWorkflow || at.Leg != flow.ToStep || at.Travel != flow.Stored {
 		return engine.Outcome{}
 	}
-	if s.StoppedHere() || engine.UntilDue(at.Event) > 0 || !rt.Signer.IsStoredRun(s.Channel, at.Event) { // the workflow may be restored before the run is due
+	// Fail only this channel's own runs, and only when they would be delivered: until then, the workflow may still be restored.
+	if s.StoppedHere() || engine.UntilDue(at.Event) > 0 || !rt.Signer.IsStoredRun(s.Channel, at.Event) {
 		return engine.Outcome{}
 	}
 	return engine.FailedAt(s.Channel.URL, egress.Result{Err: errNoWorkflow})

@@ -13,8 +13,9 @@ import (
 // scheduledType is the type of the event that starts a scheduled run. The event's id is the scheduled time.
 const scheduledType = "dev.sidestep.workflow.scheduled"
 
-// StartScheduled publishes the event that starts the run scheduled for due. Until next, any dispatchers that share a payload
-// store may call it, and only one run starts. They deduplicate by reserving a name that external senders cannot use.
+// StartScheduled publishes the event that starts the run scheduled for the time due. Several dispatchers may call it before the
+// next scheduled time. If they share a payload store, only one run starts: they compete for a name that external senders cannot
+// use.
 func (rt *Runtime) StartScheduled(ctx context.Context, log string, due, next time.Time) error {
 	view := rt.Tables.Hold()
 	defer view.Release()

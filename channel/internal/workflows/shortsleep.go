@@ -10,11 +10,12 @@ import (
 )
 
 // A sleeping run is normally serialized, and restored when it wakes. A loop with a short wait would then serialize all its data
-// in every iteration. So a large run spends short sleeps in memory instead, and keeps its slot in the window.
+// in every iteration. So a large run stays in memory during short sleeps, and still counts as one of the step's events in flight.
 const (
 	// largeRun is the size, in bytes, above which serializing a run costs more than a call.
 	largeRun = 4 << 10
-	// At most 1/shortSleepShare of the window may sleep in memory. Sleeps up to negligibleSleep are exempt: saving would take longer.
+	// Runs that sleep in memory may use at most 1/shortSleepShare of the step's limit on events in flight. Sleeps up to
+	// negligibleSleep are always allowed, because storing the run would take longer.
 	shortSleepShare = 8
 	negligibleSleep = 10 * time.Millisecond
 )
@@ -38,7 +39,8 @@ func (n *shortSleepers) add(uid string, runs int) int {
 	return n.of[uid]
 }
 
-// shortSleep sleeps in memory until step.Wake or shutdown, and returns Undecided. Runs that do not qualify are stored instead.
+// shortSleep sleeps in memory until step.Wake or shutdown, and returns Undecided. It stores the run instead if the run is small,
+// too many runs already sleep in memory, or the process is stopping.
 func (w *activation) shortSleep(step workflow.Step) engine.Outcome {
 	until := step.Wake
 	if w.stopping() || w.run.Size() < largeRun {

@@ -61,7 +61,7 @@ func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
 	if listens != "" && w.step.Workflow.Broker == "" {
 		return w.faulted(workflow.ConfigurationError("listen needs a Broker: name one with sidestep.dev/broker in document.metadata"))
 	}
-	since := time.Now() // taken before the writes below, which concurrent runs finish in any order
+	since := time.Now() // read the clock before the writes below, so that their duration cannot reorder waiting runs
 	if former, is := waits.InterruptedWait(w.Input().Lease); is && !w.unsaved && !w.hasCalled {
 		since = former
 	}
@@ -77,7 +77,9 @@ func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
 	if len(w.limited.queues) > 0 {
 		part.WaitIn(w.rt.Limits.Encode(w.limited.queues...))
 	}
-	if part.Deadline.After(part.Since) { // do not backdate an overdue part: the journal would extend its deadline further
+	// Backdate the start of the wait, but only if its deadline is still ahead. The journal grants an overdue part extra time of up
+	// to Deadline - Since, so backdating would delay it.
+	if part.Deadline.After(part.Since) {
 		part.Since = since
 	}
 	part.Reason = strconv.Itoa(w.Chain().RepliesLeft)
@@ -114,7 +116,8 @@ func (t runTask) withSignals(s *flow.Step, e *event.Event, signals []join.Piece)
 	if err := w.load(e, &reserved); err != nil {
 		return nil, err
 	}
-	w.run.SetBookmark(bookmarkOf(w.activationOf(e, strconv.Itoa(waits.WakesOf(e))))) // fix the activation's ID before adding signals, which may differ after a crash
+	// Set the next activation's call log ID now, so that it does not depend on the signals, which may differ after a crash.
+	w.run.SetBookmark(bookmarkOf(w.activationOf(e, strconv.Itoa(waits.WakesOf(e)))))
 	for i := range signals {
 		if p := &signals[i]; waits.IsWakeUp(p) {
 			if err := t.learnMigration(s, e, p); err != nil {
@@ -155,7 +158,7 @@ func (w *activation) signalOf(ctx context.Context, p *join.Piece, memory *memory
 		l.Failure = workflow.AnswerError(http.StatusInternalServerError, "Reported failure", p.Reason)
 	case p.Outcome == join.Failed:
 		var failure callers.Failure
-		_ = json.Unmarshal(data, &failure) // package waits produced this JSON
+		_ = json.Unmarshal(data, &failure) // cannot fail: package waits produced this JSON
 		l.Failure = errorOfFlow(&failure)
 	case p.Outcome == join.Empty:
 	case p.Role == join.AnswerRole && p.Event.Type == waits.ChoiceType:
@@ -167,7 +170,7 @@ func (w *activation) signalOf(ctx context.Context, p *join.Piece, memory *memory
 	return l, nil
 }
 
-// readSignal returns the data of a part, or its file, or both.
+// readSignal reads the content of an answer or event in the form that the run wants: as data, as a file, or both.
 func (w *activation) readSignal(ctx context.Context, p *join.Piece, memory *memoryReservation) (data []byte, file *workflow.File, err error) {
 	isAnswer := p.Role == join.AnswerRole && p.Event.Type != waits.ChoiceType && !slices.Contains([]join.Outcome{join.Lost, join.Failed, join.Empty}, p.Outcome)
 	if wantsData, wantsFile := w.run.WantsAnswer(string(p.Keys)); isAnswer && wantsFile {
@@ -179,7 +182,8 @@ func (w *activation) readSignal(ctx context.Context, p *join.Piece, memory *memo
 	return data, file, err
 }
 
-// dropEndedLinks removes and returns the links that the run no longer waits on, e.g. after a timeout or when another branch won.
+// dropEndedLinks removes from w.links the late-answer URLs that the run no longer waits on (e.g. after a timeout), and returns
+// their keys.
 func (w *activation) dropEndedLinks(step workflow.Step) (ended join.Keys) {
 	var open join.Keys
 	for key := range w.links.All() {

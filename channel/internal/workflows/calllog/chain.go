@@ -24,7 +24,7 @@ var (
 type Chain struct {
 	Log *Log
 	Activation
-	// Holder names the record that the task works on.
+	// Holder identifies the input record that the task is processing. It is stored in each entry that the task writes.
 	Holder uint64
 	// Retry is called after each backend error. It either sleeps and returns nil to retry, or returns an error to give up.
 	Retry func(err error, attempt int) error
@@ -54,7 +54,7 @@ func (c *Chain) check(x *index) error {
 		return ErrDone
 	}
 	if first, _ := x.after(c.Activation, 0); c.first != 0 && first.id != c.first {
-		return ErrOvertaken // the activation finished so long ago that its marker has expired
+		return ErrOvertaken // our first entry is gone, so another task finished the activation long ago
 	}
 	return nil
 }
@@ -105,7 +105,7 @@ func (c *Chain) unread(ctx context.Context) (links []link, err error) {
 	return links, err
 }
 
-// Latest returns the holder and the time of the activation's latest entry. The time is zero if the task knows all entries.
+// Latest returns the Holder and the write time of the activation's latest entry. Both are zero if c has no unread entries.
 func (c *Chain) Latest(ctx context.Context) (holder uint64, at time.Time, err error) {
 	err = c.persist(func() error {
 		links, err := c.unread(ctx)
@@ -181,7 +181,8 @@ func Before(p backend.Position) backend.Position {
 	return p
 }
 
-// Finish writes the marker that ends an activation. The marker is kept while any record that was due at or before due is unacked.
+// Finish writes a marker that says that activation s has ended. The marker is kept at least until the workflow has acked all
+// records that were due by the given time.
 func (l *Log) Finish(ctx context.Context, s Activation, due time.Time) error {
 	return l.do(ctx, &entry{flags: isMarker, Activation: s, at: time.Now().UnixMilli(), due: max(0, due.UnixMilli())}, nil)
 }
@@ -203,7 +204,8 @@ func (c *Chain) Share(ctx context.Context, name string, text func() []byte) (Key
 	if s.name == name && time.Since(s.at) < gap/2 {
 		return s.key, nil
 	}
-	now, key := time.Now(), KeyOf(name, strconv.Itoa(c.Log.maxRecordBytes)) // the record size determines how the text is split
+	// Include the record size in the key, because a different size splits the text into different entries.
+	now, key := time.Now(), KeyOf(name, strconv.Itoa(c.Log.maxRecordBytes))
 	if err := c.sharedChain(key).Append(ctx, text()); err != nil {
 		return key, err
 	}

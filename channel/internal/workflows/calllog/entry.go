@@ -9,7 +9,6 @@ import (
 // Key names a run, or a shared text.
 type Key [16]byte
 
-// KeyOf hashes a sequence of strings into a Key.
 func KeyOf(texts ...string) Key {
 	all := make([]byte, 0, 256)
 	for _, text := range texts {
@@ -29,9 +28,10 @@ type flags byte
 
 const (
 	isMarker flags = 1 << iota
-	// isCopy marks a winning entry that Trim copied forward. It still wins, even if a competing entry now precedes it.
+	// isCopy marks an entry that Trim copied to the end of the log. It keeps its place in its chain, even if a competing entry
+	// now comes earlier in the log.
 	isCopy
-	// isShared marks an entry of a text stored by Chain.Share. Markers do not apply to such entries.
+	// isShared marks an entry of a text stored by Chain.Share. Such entries belong to no run, so finishing a run does not remove them.
 	isShared
 	// beginsWrite and endsWrite delimit a write, which may span several entries. Readers skip a write that a crash left incomplete.
 	beginsWrite
@@ -43,7 +43,7 @@ type entry struct {
 	flags flags
 	Activation
 	at int64
-	// due is set only in markers. A marker is kept while any record that was due by this time is unacked.
+	// due is set only in markers. The marker is kept until the workflow has acked all records that were due by this time.
 	due int64
 
 	id, after uint64 // after is the predecessor's id, or 0 for the first entry

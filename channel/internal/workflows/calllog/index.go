@@ -6,7 +6,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// index tracks the winning entries, without their data. Indexing the same record again is harmless.
+// index records which entries form each chain and where they are in the log, but not their data. Indexing a record twice is harmless.
 type index struct {
 	runs  map[Key]*run
 	marks map[Key]marker

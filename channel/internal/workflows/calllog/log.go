@@ -12,9 +12,10 @@ import (
 )
 
 const (
-	// Linger is the minimum time that a marker is kept, to cover redelivered records and slow readers.
+	// Linger is the minimum time that an activation's end marker is kept, so that slow readers and redelivered runs still find it.
 	Linger = time.Minute
-	// gap is how long a process can go without reading before it may miss a marker. The other half of Linger allows for clock skew.
+	// gap is how long a process may go without reading the log and still see every marker. It is half of Linger, to allow for
+	// clock skew.
 	gap = Linger / 2
 	// recordBytes bounds a record, so that a large result holds up other runs only briefly.
 	recordBytes = 512 << 10
@@ -22,7 +23,6 @@ const (
 	timeout = 30 * time.Second
 )
 
-// Config configures a Log.
 type Config struct {
 	Backend   backend.Browser
 	Namespace string
@@ -60,7 +60,7 @@ func New(c Config) *Log {
 	return l
 }
 
-// request is a queued operation: write entry, read the log to its end, then call inspect on the index. Both are optional.
+// request is a queued operation: write entry, read the log to its end, then call inspect on the index. entry and inspect may be nil.
 type request struct {
 	entry   *entry
 	inspect func(*index) error
@@ -139,10 +139,11 @@ func (l *Log) write(ctx context.Context, record []byte) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return l.Append(ctx, &backend.Record{Key: "calls", Data: record}) // a single key preserves order in a move to another backend
+	// Give all records the same key, so that they stay in order if the log is moved to another backend.
+	return l.Append(ctx, &backend.Record{Key: "calls", Data: record})
 }
 
-// catchUp reads the log to its end. After a long pause it rebuilds the index, because it may have missed markers.
+// catchUp reads the log to its end. After a long pause it rebuilds the index, because records may have been trimmed unread.
 func (l *Log) catchUp(ctx context.Context) error {
 	for l.caughtUp = false; !l.caughtUp; {
 		inStep := true
@@ -159,11 +160,13 @@ func (l *Log) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// isInStep records a successful read. If the previous read was at least gap ago, it clears the index and returns false.
+// isInStep sets lastRead, and reports whether the index is still reliable. If the log went unread for the duration gap, it clears
+// the index and returns false.
 func (l *Log) isInStep() bool {
 	was := l.lastRead
 	l.lastRead = time.Now()
-	if max(l.lastRead.Sub(was), l.lastRead.Round(0).Sub(was)) < gap { // the monotonic clock stands still while a machine is suspended
+	// Check the wall clock too (Round(0)), because the monotonic clock stands still while a machine is suspended.
+	if max(l.lastRead.Sub(was), l.lastRead.Round(0).Sub(was)) < gap {
 		return true
 	}
 	l.x = newIndex()
@@ -171,8 +174,8 @@ func (l *Log) isInStep() bool {
 	return false
 }
 
-// MayHaveMissed reports whether this process was frozen or disconnected for so long that another process may have finished a
-// record, and its marker may have expired unseen. since is the earliest time at which work on the record could have started.
+// MayHaveMissed reports whether another process may have finished a run without this process noticing. That can happen if this
+// process was frozen or disconnected until the run's end marker expired. since is the earliest time the work could have started.
 func (l *Log) MayHaveMissed(since time.Time) bool {
 	ended := l.gapEnded.Load()
 	return ended != nil && time.Since(*ended) < Linger && ended.Sub(since) > gap

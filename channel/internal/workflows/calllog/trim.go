@@ -19,12 +19,14 @@ const (
 	TrimInterval = 10 * time.Second
 	// idlePollInterval is how often an empty log is read, in case another process crashed and left entries in it.
 	idlePollInterval = 10 * time.Minute
-	// orphanAge is the age at which entries without a marker are dropped. Their record expired, or an older release acked it.
+	// orphanAge is the age at which the entries of a run that was never marked as finished are dropped. Such entries remain if
+	// the run's record expired, or was acked by an older release.
 	orphanAge = 24 * time.Hour
-	// Remember is how long the marker of a run with more than one activation is kept. A process may freeze while moving such a
-	// run between logs, and store a stale copy when it resumes.
+	// Remember is how long the end marker is kept for a run with several activations. The marker must outlast a process that
+	// freezes while storing the run, because that process stores a stale copy when it resumes.
 	Remember = time.Hour
-	// maxMarks limits how many markers one log keeps beyond Linger, whether for Remember or because of a stuck record.
+	// maxMarks limits the end markers in one log. Above it, markers are dropped after Linger even if they would normally be kept
+	// longer.
 	maxMarks = 200_000
 	// sharedMarks is like maxMarks for all workflows combined. budget.Usage adds a reserve for small namespaces.
 	sharedMarks = 1_000_000
@@ -33,13 +35,14 @@ const (
 // trimming is the state kept between calls to Trim. Only Trim's caller may access it.
 type trimming struct {
 	last, running time.Time // when Trim last read the log, and since when it has been running regularly
-	// front is the last record seen by the previous Trim. Later records mostly belong to runs that are still executing.
+	// front is the last record seen by the previous Trim. Trimming stops there, because most later records are still in use.
 	front   backend.Position
 	marks   int  // number of markers at the start of the last Trim
 	crowded bool // the namespace has more than its share of sharedMarks
 }
 
-// ShareMarks decides which of a process's logs may keep markers beyond Linger in their next Trim. It must not run during a Trim.
+// ShareMarks enforces the process-wide limit sharedMarks. It flags the logs of namespaces that exceed their share, so that the
+// next Trim drops their markers early. It must not run during a Trim.
 func ShareMarks(logs []*Log) {
 	var marks budget.Usage
 	for _, l := range logs {
@@ -183,7 +186,7 @@ func (l *Log) ackUpTo(ctx context.Context, front backend.Position) error {
 		return l.copyForward(ctx, p.take(d.Data))
 	})
 	if err == nil || front == l.trimming.front && errors.Is(err, errPastFront) {
-		freed = p.bytes // count everything as freed, including records that another process acked
+		freed = p.bytes // trimming is complete, so also count the records that another process acked
 	}
 	l.locked(func(x *index) { x.bytes = max(0, x.bytes-freed) })
 	if errors.Is(err, errPastFront) || errors.Is(err, records.ErrHeld) {

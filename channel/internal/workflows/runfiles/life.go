@@ -18,8 +18,8 @@ import (
 // The sweeper keeps an expired payload while any record stored before its expiry is unacked. So a file lives as long as its run,
 // provided that it is renewed each time the run is stored, just like an event's payload.
 
-// renewAttribute is set on a stored run that has files. It holds the Unix time after which storing the run again must renew them.
-// Before that time, the run does not need to be parsed.
+// renewAttribute is set on a stored run that has files. It holds the Unix time at which the files are due for renewal, so that
+// this can be checked without parsing the run.
 const renewAttribute = "sidesteprenew"
 
 // Renew extends the files that expire soon, and re-signs all files with the current key. It returns run with the next renewal
@@ -33,7 +33,8 @@ func (s Store) Renew(ctx context.Context, run *event.Event, files []*workflow.Fi
 		claim, lost := s.claimOf(f)
 		if lost != nil {
 			_, header, _ := strings.Cut(f.Claim, " ")
-			_ = s.Claims.Room().RenewOfOtherKey(ctx, header) // keep the file in case its signing key is restored; using it reports the error
+			// The claim may be signed with a key that this process lacks. Try to keep the file anyway, in case the key is restored.
+			_ = s.Claims.Room().RenewOfOtherKey(ctx, header)
 			continue
 		}
 		if claim, err = s.Claims.Room().Carry(ctx, claim, claim.Owner); err == nil {
@@ -70,8 +71,8 @@ func (s Store) Owned(files []*workflow.File) map[string]event.Payload {
 // maxListed limits the files listed in a history entry, so that the entry fits easily in one record.
 const maxListed = 1000
 
-// ForHistory lists the files that may be erased with a run that has ended, and counts the others. Unlike Owned it includes those with
-// signed URLs. passedOn is the run's output if another flow may get that, else nil.
+// ForHistory lists the files that may be erased together with a finished run, and counts the rest. Unlike Owned, it also lists
+// files with signed URLs. passedOn, which may be nil, is an output that another flow may still need, so it is not listed.
 func (s Store) ForHistory(files []*workflow.File, ended bool, passedOn event.Payload) *history.Files {
 	out, needed := new(history.Files), map[string]bool{}
 	for _, f := range files {
@@ -121,14 +122,14 @@ func (r Renewer) RenewRun(ctx context.Context, c *flow.Channel, run *event.Event
 	if at, _ := strconv.ParseInt(due, 10, 64); time.Now().Unix() < at {
 		return run, nil
 	}
-	files, err := filesOf(ctx, run) // no need to verify the run: its claims are signed, and renewing only delays deletion
+	// Skip checking the run's signature: each file's claim has its own, and renewing only delays deletion.
+	files, err := filesOf(ctx, run)
 	if len(files) == 0 {
 		return run, err
 	}
 	return Store{Claims: r.Claims, Channel: c}.Renew(ctx, run, files)
 }
 
-// Discarder deletes the files of stored runs.
 type Discarder struct {
 	Claims   *payload.Claims
 	Signer   *flow.Signer

@@ -14,10 +14,10 @@ import (
 const (
 	// One process may reserve 1/freeShare of the store's free space.
 	freeShare = 3
-	// aloneAfter is how long a namespace must be idle before a run starts even though it does not seem to fit. Its answers may be
-	// smaller than estimated, and the files of earlier runs have been deleted by then.
+	// aloneAfter is the idle time after which a namespace may start one run even if the store seems too full. By then the files
+	// of earlier runs have been deleted, and the run may need less space than estimated.
 	aloneAfter = time.Minute
-	// smallNeed is the estimate, in bytes, below which a run starts without a reservation.
+	// A run that is expected to store fewer than smallNeed bytes starts without a reservation.
 	smallNeed = 1 << 20
 )
 

@@ -27,7 +27,8 @@ type Store struct {
 	Claims  *payload.Claims // nil if there is no payload store
 	Channel *flow.Channel
 	Memory  Memory // needed only to create files
-	// WaitsForQuota makes Put fail with event.ErrPayloadFull above the inputQuotas limit. It is set for the input of a new run.
+	// WaitsForQuota makes Put fail with event.ErrPayloadFull once the namespace uses inputQuotas times its quota. It is set for
+	// the input of a new run, which can wait and retry.
 	WaitsForQuota bool
 }
 
@@ -49,8 +50,8 @@ func (s Store) Usable() error {
 // namespace would stay full. The limit keeps a loop from filling the store.
 const filesBeyondQuota = 16
 
-// inputQuotas is the multiple of its quota that a namespace may use when it stores inputs as files. Waiting compressed inputs may
-// already fill the quota, and the first of them still needs space to be decompressed.
+// A namespace may use inputQuotas times its quota when it stores inputs as files. Without that headroom, queued compressed inputs
+// could fill the quota, and leave no space to decompress any of them.
 const inputQuotas = 2
 
 // Admit returns a *workflow.Error if a run that has the given number of files may not create another.
@@ -79,7 +80,8 @@ func (s Store) Put(ctx context.Context, d Data) (*workflow.File, error) {
 	const gzipMagic = "\x1f\x8b"
 	from := bufio.NewReader(d)
 	head, err := from.Peek(len(gzipMagic))
-	inflates := gunzip.Is(d.Encoding) && string(head) == gzipMagic // a proxy may have decompressed the data but kept the header
+	// Check the magic bytes too, because a proxy may have decompressed the data but kept the Content-Encoding header.
+	inflates := gunzip.Is(d.Encoding) && string(head) == gzipMagic
 	switch d.Reader = from; {
 	case err != nil && !errors.Is(err, io.EOF):
 		return nil, err
@@ -158,7 +160,7 @@ func (s Store) put(ctx context.Context, e *event.Event) (*workflow.File, error) 
 		return nil, err
 	}
 	if n := len(e.Data); s.WaitsForQuota && n > 4 && gunzip.Is(e.ContentEncoding()) {
-		// gzip ends with its inflated size, so an input that has to wait need not be inflated at each attempt.
+		// Check the quota against the size in the gzip trailer, so that an input that does not fit is not decompressed at each retry.
 		size := int64(binary.LittleEndian.Uint32(e.Data[n-4:]))
 		err := s.Claims.Admit(s.Channel.Namespace, size)
 		if full, is := errors.AsType[*claimcheck.QuotaError](err); is && size <= full.Quota && (full.Used+size)/inputQuotas > full.Quota {

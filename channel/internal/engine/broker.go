@@ -117,7 +117,7 @@ func (eng *Engine) acceptForTriggers(ctx context.Context, left *time.Duration, b
 	}
 	for i := range to {
 		to[i].headers = reservation.appendTo(to[i].headers)
-		// Once one log has the event its payload is needed, even if the other logs refuse it.
+		// Only the first write (i == 0) may delete the payload if it is refused. After that, a stored record needs the payload.
 		if err := eng.acceptFor(ctx, left, &to[i], e, replies, i == 0); err != nil {
 			return nil, err
 		}
@@ -134,7 +134,7 @@ func (eng *Engine) acceptFor(
 ) error {
 	moved, err := eng.Claims.Rehome(ctx, to.channel, e, nil)
 	if err != nil {
-		return err // the sweeper deletes the payload later
+		return err // no need to delete e's payload here: the periodic sweep of the payload store does that
 	}
 	return eng.acceptIn(ctx, left, to.channel, moved, first || moved != e, append(to.headers, repliesLeftHeader(replies)...)...)
 }
@@ -193,7 +193,7 @@ func (out *writer) publishToTriggers(s *flow.Step, leg flow.Leg, b *flow.Broker,
 	}
 	// Check capacity once, up front. A refusal halfway through would duplicate the event for the Triggers that already have it.
 	full := out.r.eng.capacityFor(s, b.Channel)
-	if full == nil && len(to) > 1 && out.r.eng.Claims.IsLarge(e) { // all records refer to one payload
+	if full == nil && len(to) > 1 && out.r.eng.Claims.IsLarge(e) { // store the large data once, so that all records share it
 		if e, err = out.rehome(to[0].channel, e); err != nil {
 			return true, err
 		}
@@ -258,7 +258,7 @@ func (eng *Engine) answersBroker(s *flow.Step, repliesLeft int) {
 // fanOut delivers the record's event to all of its Triggers concurrently.
 func (t *task) fanOut() flow.Ending {
 	wanted := t.in.triggers()
-	if t.r.hasLeftTable() { // keep the record: the removed Broker and its Triggers may be restored
+	if t.r.hasLeftTable() { // the Broker was removed: leave the record unacked, because the Broker may be restored
 		return flow.GivenBack
 	}
 	endings := make([]flow.Ending, len(wanted))
@@ -273,7 +273,7 @@ func (t *task) fanOut() flow.Ending {
 	return flow.Completed
 }
 
-// hasLeftTable reports whether the runner's subscription is gone from the table. If so, the remover keeps or deletes its records.
+// hasLeftTable reports whether the runner's subscription has been removed from the current table.
 func (r *runner) hasLeftTable() bool { return r.eng.Tables.Current().Step(r.uid) == nil }
 
 // triggers returns the Triggers named in the record's header, even if their filters have since changed. Without that header, it
@@ -319,8 +319,8 @@ func (t *task) processFor(s *flow.Step) (ending flow.Ending) {
 	return ending
 }
 
-// toOwnLog reports whether a fanned-out event that cannot wait in memory should move to its Trigger's own log. Redelivering the
-// Broker's record instead would duplicate the event for the other Triggers. It returns true at most once per task.
+// toOwnLog reports whether an event from a Broker's log should move to its Trigger's own log. It is called when the event cannot
+// wait in memory, because a redelivery would repeat the event for the other Triggers. It returns true at most once per task.
 func (t *task) toOwnLog() bool {
 	if t.in.trigger == "" || t.ownLog || t.at.Leg != flow.ToStep || t.r.work.Err() != nil {
 		return false
@@ -386,7 +386,7 @@ func (s *share) slow() bool {
 	elapsed := time.Since(s.since)
 	slow := elapsed*time.Duration(s.held)/time.Duration(s.released) > slowHold
 	if elapsed > 10*slowHold {
-		s.since, s.released = s.since.Add(elapsed/2), s.released/2 // decay old measurements
+		s.since, s.released = s.since.Add(elapsed/2), s.released/2 // halve the period and the count, so that old records weigh less
 	}
 	return slow
 }
@@ -398,7 +398,7 @@ func (eng *Engine) appendFor(ctx context.Context, c *flow.Channel, r *backend.Re
 	}
 	s := eng.Tables.Current().Step(c.Subscriptions[0].UID)
 	if s == nil {
-		return nil // the workflow has just been removed
+		return nil // drop the event: the workflow that listened for it has just been removed
 	}
 	return eng.Sides.Publish(ctx, s, sidelog.JoinInbox, r)
 }

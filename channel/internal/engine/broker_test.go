@@ -52,7 +52,7 @@ func TestBroker_AnEventGoesToTheTriggersThatWantIt(t *testing.T) {
 	})
 }
 
-// Triggers that answer one another form a chain. The event is stored only at its start, unless the short circuit is off.
+// When each Trigger's answer matches the next Trigger, only the first event is stored. With the short circuit off, all are.
 func TestBroker_ACascadeIsStoredOnce(t *testing.T) {
 	for mode, want := range map[channel.ShortCircuit]string{
 		channel.Always: "stored short-circuited short-circuited",
@@ -80,7 +80,7 @@ func TestBroker_ACascadeIsStoredOnce(t *testing.T) {
 	}
 }
 
-// As in a chain of channels, an event is stored before a step at which it may have to wait for a slot.
+// If a Trigger's step limits its concurrent calls, events for it are stored first, because they may have to wait.
 func TestBroker_ACascadeIsStoredBeforeALimitedStep(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -185,7 +185,7 @@ func TestBroker_StopsAndReportsACycleOfTriggers(t *testing.T) {
 			}
 		})
 	}
-	// An event forwarded by another Broker carries its remaining hop count.
+	// Another Broker that forwards an event sets knativebrokerttl. That limit on further replies must apply here too.
 	w := NewWorld(t)
 	defer w.Stop()
 	w.Apply(Broker(t, channel.Always)...)
@@ -197,7 +197,7 @@ func TestBroker_StopsAndReportsACycleOfTriggers(t *testing.T) {
 	}
 }
 
-// A reply that is sent to a Broker's URL must carry the remaining hop count, so that cycles still end.
+// A reply that is posted to a Broker's URL must carry the remaining knativebrokerttl, so that reply loops still end.
 func TestBroker_AReplyToItsURLCarriesTheRemainingTTL(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -210,7 +210,7 @@ func TestBroker_AReplyToItsURLCarriesTheRemainingTTL(t *testing.T) {
 		for id, ttl := range map[string]string{"1": "9", "2": "2"} {
 			w.Publish("b", Typed(id, "a").With(event.Attribute{Name: "knativebrokerttl", Value: ttl}))
 		}
-		time.Sleep(time.Hour) // the dead letter is stored only after its side log is created
+		time.Sleep(time.Hour) // allow time to create the side log for dead letters and to store one there
 		synctest.Wait()
 		if calls := w.Called("http://b.ns"); len(calls) != 1 || calls[0].Event.ID != "1" || calls[0].Event.Get("knativebrokerttl") != "8" {
 			t.Errorf("the Broker was sent %+v", calls)
@@ -271,7 +271,7 @@ func TestBroker_EventsGoToTheTriggersThatTheyWereAcceptedFor(t *testing.T) {
 	})
 }
 
-// A temporarily unusable Trigger appears in the table as paused, and matches no new events.
+// A Trigger that is temporarily unusable is paused. It matches no new events, but keeps those already accepted for it.
 func TestBroker_AcceptedEventsWaitForAnUnusableTrigger(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -378,7 +378,7 @@ func TestBroker_StoppingRepeatsNoTrigger(t *testing.T) {
 		w.Step("http://well", Accept)
 		w.Step("http://ill", Status(503, "away"))
 		table := Broker(t, channel.Always, [2]string{"well", "a"}, [2]string{"ill", "a"})
-		table[2].Subscriptions[0].Policy.Delay = 500 * time.Millisecond // short enough to wait in memory
+		table[2].Subscriptions[0].Policy.Delay = 500 * time.Millisecond // a delay this short makes the event wait for its retry in memory
 		w.Apply(table...)
 		w.Publish("b", Typed("1", "a"))
 		synctest.Wait()
@@ -466,7 +466,7 @@ func TestBroker_ACascadeRunsWithinAPod(t *testing.T) {
 		"one with an order": {channel.Colocated, func(table []*channel.Channel) { table[1].Ordered = true }, "[p:2 p:3]", "stored colocated stored"},
 		"one that an expression chooses": {channel.Always, func(table []*channel.Channel) {
 			table[1].Trigger.Filter, _ = filter.New(filter.Spec{CESQL: "type = 'c'"})
-		}, "[]", "stored short-circuited short-circuited"}, // a CESQL filter might overlap with the other filters
+		}, "[]", "stored short-circuited short-circuited"}, // no pod is used, as a CESQL filter might overlap with the other filters
 	} {
 		Bubble(t, name, func(t *testing.T) {
 			w := NewWorld(t)
@@ -495,7 +495,7 @@ func TestBroker_ACascadeRunsWithinAPod(t *testing.T) {
 	}
 }
 
-// A cycle of two Triggers reaches the same hop limit in a pod as outside.
+// Two Triggers that answer each other endlessly are stopped after 255 replies, whether or not they run in a pod.
 func TestBroker_StopsACycleWithinAPod(t *testing.T) {
 	var calls []int
 	for _, hold := range [][]string{nil, {"one", "two"}} {
@@ -519,7 +519,7 @@ func TestBroker_StopsACycleWithinAPod(t *testing.T) {
 			calls = append(calls, len(w.Called("http://one")), len(w.Called("http://two")))
 		})
 	}
-	// In a pod the last two steps run again, to recover the last step's input for the dead letter.
+	// Allow 2 more calls in a pod: the last two steps run again there, to recover the event for the dead letter.
 	if n := calls[0] + calls[1]; n != 255 || calls[2]+calls[3] < n || calls[2]+calls[3] > n+2 {
 		t.Errorf("calls %v, want 255 together, and up to 2 more in a pod", calls)
 	}
@@ -547,7 +547,7 @@ func TestBroker_TriggersGetTheSameHoweverEventsTravel(t *testing.T) {
 				name := fmt.Sprint("t", i)
 				triggers = append(triggers, [2]string{name, fmt.Sprint("type", i)})
 				w.Step("http://"+name, func(r *egress.Request) egress.Result {
-					// Some events go on, some skip a Trigger, and some end here.
+					// The answer's type depends on the event's id, so that some events go to the next Trigger and others skip one.
 					return Answering(fmt.Sprint("type", i+1+len(r.Event.ID)%2))(r)
 				})
 			}
@@ -586,7 +586,7 @@ func TestBroker_LosesNoEventInFlightWhenItIsRemovedAndRestored(t *testing.T) {
 		w.Step("http://two", Accept)
 		apply := func() {
 			all := Broker(t, channel.Always, [2]string{"one", "a"}, [2]string{"two", "a"})
-			all[0].Deduplicate = time.Hour // so that the slow store delays the event before its Triggers are looked up
+			all[0].Deduplicate = time.Hour // the duplicate check uses the slow store, so the Broker is removed in mid-delivery
 			w.Apply(all...)
 		}
 		apply()
@@ -613,7 +613,7 @@ func TestBroker_MovedRecordsReachTheirTriggersFromASideLog(t *testing.T) {
 		table[1].Join = nil
 		other := *table[1]
 		other.Name, other.Subscriptions = "bill", []*channel.Subscription{{UID: "bill", Namespace: "ns", Name: "bill", Subscriber: table[1].Subscriptions[0].Subscriber}}
-		table = append(table, &other) // with only one Trigger, the event would skip the Broker's log
+		table = append(table, &other) // add a second Trigger, because an event for only one is not stored in the Broker's log
 		w.Apply(Pausing(table, "broker")...)
 		w.Publish("broker", OfOrder("1", "paid", "7"))
 		table[0].Subscriptions[0].UID = "new"

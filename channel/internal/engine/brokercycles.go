@@ -64,7 +64,7 @@ func (c *cycleFinder) noteAnswer(s *flow.Step, depth int) (news []string) {
 		c.of[broker] = of
 	}
 	of.last = now
-	of.answers++ // depth alone proves no loop, because an event can arrive from outside with a low TTL
+	of.answers++ // count the answers too: a high depth alone proves no loop, as a sender can post an event with a low TTL
 	if i, known := slices.BinarySearch(of.triggers, s.FullName()); !known && len(of.triggers) < maxCycleTriggers {
 		of.triggers = slices.Insert(of.triggers, i, s.FullName())
 	}

@@ -38,8 +38,9 @@ type answerer struct {
 func (an *answerer) answerCaller(s *flow.Step, reply *event.Event) *event.Event {
 	var a callers.Answer
 	if reply != nil {
-		if reply = flow.WithoutCaller(reply); payload.Spooled(reply) { // an edit has made s the last step
-			reply, _ = an.out.rehome(s.Channel, reply) // after a failure, storeAnswer tries again
+		// The answer's data is only on local disk if a change to the flow made this step the last one. Move it to the payload store.
+		if reply = flow.WithoutCaller(reply); payload.Spooled(reply) {
+			reply, _ = an.out.rehome(s.Channel, reply) // ignore the error: storeAnswer tries again
 		}
 		switch {
 		case s.PassesOn():
@@ -47,7 +48,7 @@ func (an *answerer) answerCaller(s *flow.Step, reply *event.Event) *event.Event 
 			a.Failure = callers.NoRoom(s.StepName())
 		default:
 			a.Event = reply
-			payload.Share(reply) // the caller may still read the payload after all records are acked
+			payload.Share(reply) // keep the payload after the ack, because the caller may read it later
 			an.out.stored.Publishing(reply.Payload)
 		}
 	}
@@ -69,7 +70,7 @@ func (an *answerer) failCaller(s *flow.Step, res egress.Result) {
 	}
 	f := &callers.Failure{Step: s.StepName(), Attempts: res.Attempts, Status: res.Status, Error: callers.JSON(problemOf(res))}
 	if errors.Is(res.Err, flow.ErrStepRemoved) {
-		f.Step = "(removed)" // s is a different step that now has the removed step's position
+		f.Step = "(removed)" // do not name s: it only took over the position of the step that failed
 	}
 	if res.Err != nil {
 		f.Reason = history.Reason(res.Status, res.Err.Error(), string(res.Body))
@@ -86,10 +87,11 @@ func (an *answerer) notifyCaller(s *flow.Step, a callers.Answer) {
 		return
 	}
 	handed := waiting.Hand(caller, a)
-	if caller.Workflow { // wake the run even if Hand succeeded: the recipient may have been a stale copy of the run
+	if caller.Workflow { // always wake a calling workflow run: Hand may have given the answer to a stale copy of that run
 		an.wakes = &callers.Owed{Caller: caller, Answer: a}
 	}
-	// Always store an answer with a payload: if the request cannot read the payload, it points the caller to the stored answer.
+	// Store the answer if no waiting request took it, or if the caller may fetch it again (Named). Also store it if it has a
+	// payload, because a request that fails to read the payload refers the caller to the stored answer.
 	if !handed || caller.Named || a.Event != nil && a.Event.Payload != nil {
 		if a.Event != nil && a.Event.Payload == nil && !an.hasCapacity() {
 			a = callers.Answer{Failure: callers.NoRoom(s.StepName())}
@@ -98,7 +100,7 @@ func (an *answerer) notifyCaller(s *flow.Step, a callers.Answer) {
 	}
 }
 
-// storeEarly makes one attempt to store the answer before the flow's reply or a sink is called, which may take long.
+// storeEarly tries once to store the caller's answer now, so that a slow reply address or dead letter sink does not delay it.
 func (an *answerer) storeEarly() {
 	if an.tried == an.owed {
 		return
@@ -130,7 +132,7 @@ type problem interface {
 	JSON() []byte
 }
 
-// problemOf returns the problem in a result as JSON, "" if it has none.
+// problemOf returns the JSON form of res.Err, or "" if that error does not implement problem.
 func problemOf(res egress.Result) string {
 	if p, is := errors.AsType[problem](res.Err); is {
 		return string(p.JSON())

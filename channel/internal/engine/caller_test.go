@@ -75,7 +75,7 @@ func TestCaller_TheAnswerIsPendingAgainDuringARedrive(t *testing.T) {
 	})
 }
 
-// After a crash an event may run again, and fail although it was done.
+// After a crash, an event that had succeeded may run again and fail. That failure must not overwrite the stored answer.
 func TestCaller_AFailureDoesNotReplaceAnAnswerThatCannotBeReadJustNow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)

@@ -79,14 +79,14 @@ func TestChain_ALongChainIsCheckpointed(t *testing.T) {
 		w.Apply(Sequence(4, channel.Always, nil)...)
 		w.Publish("c0", NewEvent("1"))
 		time.Sleep(10 * time.Second)
-		// Steps 0 and 1 take 1.2 s together, so the event is stored before step 2.
+		// Expect two records: steps 0 and 1 take 1.2 s, more than CheckpointAfter, so the event is stored again before step 2.
 		if got := fmt.Sprint(w.Endings()); got != "[completed replied]" {
 			t.Errorf("records ended %s", got)
 		}
 	})
 }
 
-// Only the steps' own work counts towards a checkpoint, because storing a large event takes as long as transferring it.
+// Time spent transferring a large event does not count towards CheckpointAfter, because storing it would take just as long.
 func TestChain_TransferTimeCausesNoCheckpoint(t *testing.T) {
 	for _, together := range []int{0, 2} {
 		Bubble(t, fmt.Sprint(together, " steps in a pod"), func(t *testing.T) {
@@ -114,7 +114,7 @@ func TestChain_TransferTimeCausesNoCheckpoint(t *testing.T) {
 	}
 }
 
-// While the event waits for a slot at the first step, a crash would lose no work.
+// Time spent queueing for the first step does not count towards CheckpointAfter, because a crash then would lose no work.
 func TestChain_WaitingForTheFirstSlotCausesNoCheckpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -178,7 +178,7 @@ func TestChain_AttemptsAndDeadLettersAreTheSameWithAndWithoutShortCircuit(t *tes
 				if never != always {
 					t.Errorf("Never:\n%s\nAlways:\n%s", never, always)
 				}
-				// The same holds with pods, whichever steps they run.
+				// Running some or all of the steps in a pod must not change what the steps and sinks receive.
 				for _, hold := range []map[string][]string{
 					{"p0": {"u0", "u1", "u2"}}, {"p0": {"u0", "u1"}}, {"p0": {"u1", "u2"}},
 				} {
@@ -188,7 +188,7 @@ func TestChain_AttemptsAndDeadLettersAreTheSameWithAndWithoutShortCircuit(t *tes
 						}
 					}
 				}
-				// The last step's reply is discarded, so an invalid reply there is not a failure.
+				// Expect a dead letter in all cases but one: a bad reply from the last step is no failure, as nobody uses it.
 				if dead := strings.Contains(never, "http://dls"); dead != (name != "bad reply is final" || k < 2) {
 					t.Errorf("dead letter: %t\n%s", dead, never)
 				}
@@ -246,7 +246,7 @@ func TestChain_ASpilledEventKeepsItsBackoff(t *testing.T) {
 			t.Fatalf("%d attempts, want 3", len(calls))
 		}
 		for i, least := range []time.Duration{10 * time.Second, 20 * time.Second} {
-			// The due time in the record's header has millisecond precision.
+			// Allow 1 ms less, because the retry's due time is stored in whole milliseconds.
 			if got := calls[i+1].At.Sub(calls[i].At); got < least-time.Millisecond {
 				t.Errorf("pause %d was %v, want at least %v", i+1, got, least)
 			}
@@ -364,7 +364,7 @@ func (s *stuckPublisher) Publish(ctx context.Context, log string, r *backend.Rec
 	return s.Backend.Publish(ctx, log, r)
 }
 
-// publishTo publishes even while the stuckPublisher refuses.
+// publishTo writes e directly to the backend that s wraps, so it works even while s refuses publishes.
 func publishTo(w *World, t *testing.T, s *stuckPublisher, name string, e *event.Event) {
 	t.Helper()
 	r := event.ToRecord(e)

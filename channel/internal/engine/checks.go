@@ -6,7 +6,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/payload"
 )
 
-// Check is a test that runs before each leg of a delivery. The leg proceeds only if Ask returns Undecided.
+// Check runs before each leg (stage) of a delivery, such as calling the step. The leg runs only if Ask returns Undecided.
 type Check struct {
 	Name string
 	Ask  Work
@@ -51,7 +51,7 @@ func (t *task) do(s *flow.Step) Outcome {
 	return t.toDeadLetter(s)
 }
 
-// checkStep handles shutdown, and steps that were removed and have finished draining. It is the only check whose s may be nil.
+// checkStep interrupts the task on shutdown, or if its step has left the table. In that case s is nil, which no later check sees.
 func (t *task) checkStep(s *flow.Step) Outcome {
 	switch {
 	case t.r.work.Err() != nil:
@@ -59,16 +59,16 @@ func (t *task) checkStep(s *flow.Step) Outcome {
 	case s != nil:
 		return Outcome{}
 	case t.at.uid == t.in.trigger && !t.r.hasLeftTable():
-		return EndAs(flow.Completed) // the record is a Broker's, and other Triggers may still need it
+		return EndAs(flow.Completed) // only this Trigger was deleted: skip it, so that the Broker's record can still be acked
 	case t.at.uid == t.r.uid, t.at.uid == t.in.trigger:
-		return EndAs(flow.GivenBack) // the record belongs to the removed subscription, so the remover decides whether to keep it
+		return EndAs(flow.GivenBack) // leave the record unacked: the code that removes the subscription keeps or deletes it
 	}
 	return Outcome{Verdict: StepGone}
 }
 
 func (t *task) checkHeadStart(s *flow.Step) Outcome {
 	if t.in.ahead != nil && !t.at.mayGoAhead(s) {
-		return waitFor(action{}) // wait until the record is stored: see task.proceed
+		return waitFor(action{}) // the task started before its record was stored, and must now wait for that write
 	}
 	return Outcome{}
 }

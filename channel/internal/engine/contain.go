@@ -53,7 +53,7 @@ func (p *panicScores) passed(uids []string) {
 	}
 }
 
-// with returns the pause reasons in full, plus those of the steps paused for panics. It does not modify full.
+// with returns all reasons for pausing steps, by UID: those in the map full, plus the pauses for panics. It does not modify full.
 func (p *panicScores) with(full map[string]error) map[string]error {
 	if len(p.paused) == 0 {
 		return full
@@ -98,7 +98,7 @@ func (eng *Engine) pauseBuggy(uid string) {
 // applyAgain reapplies the current table, which starts any missing runners. eng.mu must be held.
 func (eng *Engine) applyAgain() {
 	if !eng.closed {
-		_, _ = eng.apply(eng.Tables.Current().Table()) // the same table was already applied successfully
+		_, _ = eng.apply(eng.Tables.Current().Table()) // ignore the error: this table has been applied successfully before
 	}
 }
 
@@ -142,10 +142,10 @@ func (r *runner) contained(work func() error) (err error) {
 	return work()
 }
 
-// advanceContained calls advance while holding the current table. If a leg panics, the event fails permanently at its step.
+// advanceContained pins the current table and calls advance. It turns a panic into a permanent failure of the event.
 func (t *task) advanceContained() (a action) {
 	s := t.hold()
-	defer func() { t.holders.Release() }() // t.holders may change before this runs
+	defer func() { t.holders.Release() }() // use a closure, because advance may replace t.holders
 	defer func() {
 		if v := recover(); v != nil {
 			a = t.afterPanic(t.view.Step(t.at.uid), v)
@@ -160,12 +160,12 @@ func (t *task) afterPanic(s *flow.Step, v any) action {
 		return EndAs(flow.GivenBack).action
 	}
 	if t.r.order != nil && t.in.rec.Key != "" {
-		t.restart() // the key's queue may list an event that was never stored
+		t.restart() // rebuild the per-key queues: the panic may have left an entry for an event that was never stored
 	}
 	return t.route(s, RefusedAt("", 0, panics.ErrInternal))
 }
 
-// containRest recovers from a panic outside any leg, and leaves the record as it is. A task's goroutine defers it.
+// containRest is deferred by a task's goroutine. It recovers from panics that advanceContained does not cover, and acks nothing.
 func (t *task) containRest() {
 	if v := recover(); v != nil {
 		t.caught(v)

@@ -36,7 +36,7 @@ func TestContext_CarriedAttributesReachEveryStepAndAStepsOwnWins(t *testing.T) {
 	}
 }
 
-// The original payload must outlive its record, and last several times its TTL.
+// A step's link to the flow's original payload must still work after the first record is acked and the payload's TTL has passed.
 func TestContext_TheLinkToTheOriginIsValidAfterARedriveAndInAReplay(t *testing.T) {
 	if RaceEnabled || testing.Short() {
 		t.Skip(DaysOfTicks)
@@ -181,7 +181,7 @@ func TestContext_TheFlowOfADeadLetterSinkDoesNotAnswerTheCaller(t *testing.T) {
 	})
 }
 
-// If an EventPolicy must be checked, an answer reaches the next channel by an HTTP request.
+// An answer is posted over HTTP to a channel that has an EventPolicy. The event's flow.Context must survive that request.
 func TestContext_FollowsAnAnswerToTheNextChannelOverHTTP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)

@@ -64,7 +64,7 @@ func TestDeadLetters_WaitUntilTheyCanBeStored(t *testing.T) {
 	}
 }
 
-// A process may start before it can reach any of its brokers.
+// The process starts while no broker is reachable. It must still store dead letters once a broker is up.
 func TestDeadLetters_AreStoredOnABrokerThatJustBecameAvailable(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -87,7 +87,7 @@ func TestDeadLetters_AreStoredOnABrokerThatJustBecameAvailable(t *testing.T) {
 	})
 }
 
-// The cause of a dead letter may make it too large for a record. Then the event is kept without the cause.
+// If the failure details make a dead letter too large for a record, the event is stored without them.
 func TestDeadLetters_AreStoredWithoutACauseThatDoesNotFit(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -120,7 +120,7 @@ func TestDeadLetters_AreStoredWithoutACauseThatDoesNotFit(t *testing.T) {
 func fullOfLetters(t *testing.T, limit int64, edit func([]*channel.Channel)) (w *World, refuse *atomic.Bool) {
 	w = NewWorld(t)
 	w.Stop()
-	w.Store = membackend.NewStore(membackend.Options{MaxBytes: 1 << 30}) // a step's share is 128 MiB
+	w.Store = membackend.NewStore(membackend.Options{MaxBytes: 1 << 30}) // of this 1 GiB, one step's dead letters may use 128 MiB
 	w.Backend = w.Store.Connect()
 	w.Start(func(c *channel.Config) { c.Tuning.DeadLetters.Bytes = limit })
 	refuse = new(atomic.Bool)
@@ -220,7 +220,7 @@ func TestDeadLetters_PauseTheirStepInAllProcesses(t *testing.T) {
 	})
 }
 
-// A move of the log does not wait until somebody redrives or drops the dead letters.
+// A step is paused because its dead letter storage is full. Its log must still be able to move to another backend.
 func TestDeadLetters_ALogMovesWhileItsStepIsPausedForDeadLetters(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w, refuse := fullOfLetters(t, 0, nil)
@@ -306,7 +306,7 @@ func TestDeadLetters_TheOldestAreDroppedAboveTheLimit(t *testing.T) {
 	})
 }
 
-// A process that has not stored the dead letters itself estimates their size from the oldest ones.
+// After a restart, the dead letters' total size is estimated from the oldest ones. Here those are large, so it is far too high.
 func TestDeadLetters_AnEstimateNeitherRemovesDeadLettersNorPausesTheirStep(t *testing.T) {
 	for _, limit := range []int64{0, 200_000_000} {
 		Bubble(t, fmt.Sprint("limit ", limit), func(t *testing.T) {
@@ -543,7 +543,6 @@ func TestDeadLetters_AChannelOverridesTheirRetention(t *testing.T) {
 	}
 }
 
-// A dead letter that waits for its sink is stored when the sink is removed.
 func TestDeadLetters_AreStoredWhenTheirSinkIsRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -581,7 +580,7 @@ func (b slowLag) Lag(ctx context.Context, log, group string) (backend.Lag, error
 	return b.Backend.Lag(ctx, log, group)
 }
 
-// restartSlowly starts the dispatcher again, on a slowLag.
+// restartSlowly restarts the dispatcher on a backend whose Lag calls take a second.
 func restartSlowly(w *World) {
 	w.Stop()
 	w.Backend = slowLag{w.Store.Connect()}

@@ -28,7 +28,7 @@ func pausedDeduplicating() []*channel.Channel {
 	return c
 }
 
-// acceptRequest stores e in the first channel as ingress does, which reserves the event's source and id at once.
+// acceptRequest stores e in the first channel as ingress does: it checks for a duplicate source and id before it returns.
 func acceptRequest(w *PayloadWorld, e *event.Event) {
 	w.World.T.Helper()
 	v := w.Dispatcher.Hold()
@@ -60,7 +60,7 @@ func TestDeduplication_AnIDIsRememberedForItsWindowFromTheFirstPost(t *testing.T
 	})
 }
 
-// The records are read hours later, when the reservations of their ids have expired or been replaced.
+// Whether two events are duplicates depends on when they were accepted, even if their records are read hours later.
 func TestDeduplication_ComparesTheTimesOfAcceptance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := deduplicatingWorld(t)

@@ -72,7 +72,7 @@ func (t *task) callURL(s *flow.Step) Outcome {
 		}
 	}
 	if t.at.Travel == flow.InPod {
-		return Outcome{Verdict: MustBeStored} // no other pod has capacity
+		return Outcome{Verdict: MustBeStored} // a pod returned the event and no other pod can take it, so queue it in the step's log
 	}
 	var link StepLink
 	if s.AnswersWithin > 0 {
@@ -130,8 +130,8 @@ func (t *task) wantsTurn(s *flow.Step) bool {
 	return paced && s.Subscriber.Rate > 0 && !t.turn
 }
 
-// call sends the event to the step. If the result goes to a Broker, it releases the table during the call, and uses the Triggers
-// that exist afterwards. Otherwise a new Trigger would not become ready until the slowest call had finished.
+// call sends the event to the step. If the reply or dead letter goes to a Broker, call unpins the table for the duration of the
+// request. Otherwise a new Trigger would not become ready until the slowest request had finished.
 func (t *task) call(s *flow.Step, link Link) (Outcome, *egress.Result) {
 	if s.ReplyBroker == nil && s.DeadLetterBroker == nil {
 		return t.sender.send(s, flow.ToStep, s.Subscriber, t.at.Event, link)
@@ -150,16 +150,16 @@ func (r *runner) mayPassNow(n *flow.Step, reply *event.Event, ran []string, risk
 	case r.fetch.Err() != nil:
 		return false // shutting down: store the event instead of continuing
 	case risk >= r.eng.CheckpointAfter():
-		return false // a crash would repeat too much work
+		return false // store the event now, or a crash would repeat too much work
 	case r.isForeign(n):
 		return false
 	}
-	return !r.eng.Tight(reply) // an event near the size limit could not be stored if n failed
+	return !r.eng.Tight(reply) // store an event near the size limit now: it might not fit once a failure at n is added to it
 }
 
 // toReply forwards the step's answer to its reply destination. At the end of a nested flow, it then returns to the outer flow.
 func (t *task) toReply(s *flow.Step) Outcome {
-	if hasCaller(t.at.Event) && !IsNested(t.at.Event) && s.Last() { // happens when a join's combined event is redriven
+	if hasCaller(t.at.Event) && !IsNested(t.at.Event) && s.Last() { // the caller is still unanswered, as after a redrive of a joined event
 		t.caller.answerCaller(s, t.at.Reply)
 		t.setEvent(flow.WithoutCaller(t.at.Event))
 		return Outcome{}
@@ -223,8 +223,8 @@ type sender struct {
 	replies budget.Replies
 	relay   relay
 	local   payload.Local
-	permit  Permit    // the current attempt's permit under a per-key limit; usually nil
-	intents []*Intent // the intents of attempts that may have reached their servers
+	permit  Permit    // allows the current attempt if the step has a per-key limit; usually nil
+	intents []*Intent // one for each attempt at an unrepeatable call that may have reached its server
 }
 
 func (snd *sender) endPermit() {
@@ -299,7 +299,7 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 	if !errors.Is(res.Err, ErrCopyFinished) && !errors.Is(res.Err, errCopyInFlight) {
 		eng.EndHop(h, span)
 		snd.hops.noteSent(h)
-	} else if span != nil { // a duplicate of this event made the call and reports the hop, so only end the span
+	} else if span != nil { // only end the span: a duplicate of this event makes the call, and reports it to the Observer
 		span.End(h)
 	}
 	snd.hops.spilled = flow.NoSpill
@@ -392,7 +392,9 @@ func (snd *sender) complete(s *flow.Step, leg flow.Leg, req *egress.Request) (re
 		req.Event, err = eng.Claims.WithOriginLink(snd.r.work, s.Channel, req.Event)
 	case leg == flow.ToReply && s.RepliesOverHTTP():
 		req.Extra, err = eng.Codec.AppendContextField(snd.r.work, req.Extra, s.Channel, req.Event)
-	case leg == flow.ToReply && (s.Part.Filter || s.Channel.Trigger != nil): // sent over HTTP because the destination has an EventPolicy
+	// This reply uses HTTP only because its destination has an EventPolicy. Send the run's identity along, so that the run
+	// continues.
+	case leg == flow.ToReply && (s.Part.Filter || s.Channel.Trigger != nil):
 		req.Extra, err = eng.Codec.AppendContextField(snd.r.work, req.Extra, s.Channel, flow.ContextOf(req.Event).OnlyRun().On(req.Event))
 	}
 	return ref, err
@@ -410,7 +412,7 @@ func (snd *sender) complete(s *flow.Step, leg flow.Leg, req *egress.Request) (re
 func replyMemory(s *flow.Step, m egress.ReplyMemory) egress.ReplyMemory {
 	switch {
 	case s.Shadow != nil:
-		return nil // the answer is compared with the shadow's, which also goes to the store
+		return nil // store the answer, because it is compared with the shadow's answer, which is stored too
 	case s.ReplyChannel == nil, s.ReplyBroker != nil && s.ReplyChannel.ShortCircuit == flow.Always,
 		s.Next != nil && s.CallNext && s.Next.Can(flow.TakeFromMemory):
 		return m
@@ -427,7 +429,7 @@ func (snd *sender) keep(reply *event.Event) {
 	snd.out.stored.Answered(snd.at.Event.Payload, reply.Payload)
 }
 
-// Inherit returns reply with the Context and the carried attributes (Channel.Carry) of got, the event that s received.
+// Inherit copies the Context and the attributes listed in Channel.Carry from the step's input, got, to its reply.
 func Inherit(s *flow.Step, got, reply *event.Event) *event.Event {
 	if s.Channel.Carry != "" {
 		reply = reply.Inherit(got, s.Channel.Carry)

@@ -22,7 +22,7 @@ import (
 //   - If its step has changed position, the event is stored in a side log at the new position, with its attempts.
 //   - If its step has answered or was removed, the event is stored in the log of its next step, or leaves the flow.
 //
-// Only events that predate an edit are affected. They skip optimizations that assume the current step order and idempotency keys.
+// This affects only events that entered the flow before it changed. They use neither pods nor streaming, which assume the new steps.
 
 // Edits returns when this process saw edits to a subscription's flow. An edit can move waiting events to another subscription
 // without notifying the Observer.
@@ -43,11 +43,11 @@ func (t *task) leaveAfterEdit(s *flow.Step) Outcome {
 	case s.Unedited(t.at.Steps, way) && !t.at.answerSeeksRoute(s):
 		return Outcome{}
 	case s.StoppedHere() && t.at.legInSideLog() == flow.ToStep:
-		return Outcome{} // store the event unchanged, and check it again when s resumes
+		return Outcome{} // the step is paused, so postpone the rerouting until it resumes
 	case t.in.ahead != nil:
-		return waitFor(action{}) // wait until the record is stored: see task.proceed
+		return waitFor(action{}) // the task started before its record was stored, so wait for that write before rerouting
 	case t.at.Leg == flow.ToDeadLetter && errors.Is(t.at.failed.Result.Err, flow.ErrStepRemoved):
-		return Outcome{} // moving this dead letter would lose its failure reason and its saved answer
+		return Outcome{} // leave this dead letter here: moving it would lose its failure reason and its saved answer
 	case t.at.Leg == flow.ToDeadLetter, flow.ContextIn(t.at.Event).Returning:
 		to, _ := s.StepFor(t.at.Steps, way)
 		return t.moveIfOther(s, to)
@@ -81,7 +81,7 @@ func (t *task) recallVersions(s *flow.Step, way flow.Way) bool {
 	return lineage.Recall(t.r.work, eng.Claims.Room(), t.view, s, way.Began, cmp.Or(way.Follows, way.Began)) == nil
 }
 
-// noteVersions shares the flow edits between former and v with other processes. eng.mu must be held.
+// noteVersions saves the versions of flows that differ between the two tables, for other processes to read. eng.mu must be held.
 func (eng *Engine) noteVersions(former, v *flow.View) {
 	eng.writeVersions(eng.Tables.Current, slices.Collect(v.EditedSince(former)))
 	// Save the versions of deleted flows too. Such a flow may be recreated with other steps while its events are still stored.
@@ -104,18 +104,18 @@ func (eng *Engine) writeVersions(view func() *flow.View, edited []*flow.Step) {
 	})
 }
 
-// answerSeeksRoute reports whether an answer may still have steps to visit, although s ends its Sequence in the current table.
+// answerSeeksRoute reports whether s is now the last step of its Sequence, but its answer may follow a version with more steps.
 func (at *LegState) answerSeeksRoute(s *flow.Step) bool {
 	return at.Leg == flow.ToReply && s.Exit() != "" && !s.Part.Parallel && flow.WayOf(at.Reply).Began != ""
 }
 
-// editLag is how long an edit may take to reach this process after another has applied it. A task checks for it every editPoll.
+// editLag is how long a change to a flow may take to reach all processes. A task that waits for the change polls every editPoll.
 const (
 	editLag  = 10 * time.Second
 	editPoll = 200 * time.Millisecond
 )
 
-// mayLackEdit reports whether an edit may still be on its way here: the record is recent, and names an unknown flow version.
+// mayLackEdit reports whether this process may have an outdated flow: the record is recent, and names a version unknown here.
 func (t *task) mayLackEdit(s *flow.Step, way flow.Way) bool {
 	if t.r.eng.Versions.InUse() {
 		return false // awaitVersion has already checked that the event's version is not newer than ours
@@ -133,12 +133,12 @@ func (t *task) mayLackEdit(s *flow.Step, way flow.Way) bool {
 	return false
 }
 
-// isAffectedByEdit reports whether a flow edit keeps the answer of s from following the task's table. earlier is Outcome.Earlier.
+// isAffectedByEdit reports whether the answer of s needs rerouting because its flow has changed. earlier is Outcome.Earlier.
 func (t *task) isAffectedByEdit(s *flow.Step, earlier bool) bool {
 	if s.Part.Flow == "" || s.Part.Parallel {
 		return false
 	}
-	if s.Kind == flow.PassesOn && !earlier || s.Removed() && !earlier { // s produces no answer of its own, or is no longer in the flow
+	if s.Kind == flow.PassesOn && !earlier || s.Removed() && !earlier { // nothing to reroute: the step only forwards events, or was removed
 		return false
 	}
 	if !s.Unedited(t.at.Steps, flow.WayOf(t.at.Event)) {
@@ -150,7 +150,9 @@ func (t *task) isAffectedByEdit(s *flow.Step, earlier bool) bool {
 // isEditedSince reports whether the Sequence of s was edited during the call to s.
 func (t *task) isEditedSince(s *flow.Step) bool {
 	now := t.r.eng.Tables.Current()
-	return (now != t.view || s.ReplyBroker != nil || s.DeadLetterBroker != nil) && now.HasEdited(s) // with a Broker, task.call has replaced t.view
+	// An unchanged t.view normally rules out an edit. That shortcut fails if s sends to a Broker, because task.call refreshes
+	// t.view.
+	return (now != t.view || s.ReplyBroker != nil || s.DeadLetterBroker != nil) && now.HasEdited(s)
 }
 
 // isRemovedSince reports whether an edit may have removed s during the call to s.
@@ -164,7 +166,7 @@ func (t *task) isRemovedSince(s *flow.Step) bool {
 
 // followVersion routes the event at s, or its answer, to the right step of the edited Sequence.
 func (t *task) followVersion(s *flow.Step) Outcome {
-	if o := t.awaitVersion(s); o.Verdict != Undecided { // late answers and returns from nested flows have not been checked yet
+	if o := t.awaitVersion(s); o.Verdict != Undecided { // late answers and returns from nested flows get here without this check
 		return o
 	}
 	at := t.at
@@ -174,7 +176,7 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 		if o, left := t.followReply(s, p.Way); left {
 			return o
 		}
-		fallthrough // an older release has stored the answer
+		fallthrough // an older release stored this answer without a flow version; route it like any other answer
 	case at.Leg == flow.ToReply:
 		p.Standing = flow.HasAnswer
 	case !at.Tried.None():
@@ -204,7 +206,7 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 	}
 	answer := next.Event
 	if _, handsOver := turn.Step.HandsOver(); handsOver {
-		answer = nil // the table lacks the flow's reply address, and the inner flow must not receive the event twice
+		answer = nil // drop the answer: the last step's reply leads into another flow, which must not receive the event twice
 	}
 	if at.Leg == flow.ToReply && turn.LeftOut == 0 && (answer == nil || turn.Step.Reply == nil) {
 		t.hops.reportHalt(s, flow.WayEnded)
@@ -212,8 +214,8 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 	return AnsweredWith(answer).At(turn.Step, next)
 }
 
-// followReply is like followVersion, for an answer that records no flow version. It reports whether the answer has already left
-// its Sequence, either for the reply address or for another flow that its step hands over to.
+// followReply reroutes an answer that records no flow version. left is true if the answer has no more steps to visit in its
+// Sequence, because it is bound for the reply address or for another flow.
 func (t *task) followReply(s *flow.Step, way flow.Way) (_ Outcome, left bool) {
 	if to, _ := s.StepFor(t.at.Steps, way); to != nil {
 		if _, handsOver := to.HandsOver(); handsOver {
@@ -228,7 +230,7 @@ func (t *task) followReply(s *flow.Step, way flow.Way) (_ Outcome, left bool) {
 		return Outcome{Verdict: OthersAway}, true
 	}
 	if _, handsOver := end.Step.HandsOver(); handsOver {
-		return EndAs(flow.Completed), true // the edited flow has no reply address in the table
+		return EndAs(flow.Completed), true // drop the answer: the Sequence now ends in another flow, and has no reply address
 	}
 	t.setEvent(end.Way.On(t.at.Event))
 	if end.Step.UID == s.UID {
@@ -246,9 +248,9 @@ func (t *task) followBranch(s *flow.Step, way flow.Way) Outcome {
 	case to != nil:
 		return t.moveIfOther(s, to)
 	case err == nil:
-		return EndAs(flow.Completed) // the branch was added after the event was stored
+		return EndAs(flow.Completed) // skip this branch, because it was added after the event was stored
 	case answered && s.IsJoined(t.at.Reply):
-		return Outcome{} // the joined answer is forwarded by whichever branch is first now
+		return Outcome{} // no move is needed: whichever branch is first now may forward the join's combined answer
 	case answered:
 		if heir, _ := s.Heir(t.at.Steps, way); heir != nil {
 			return t.moveIfOther(s, heir)
@@ -269,7 +271,7 @@ func (at *LegState) isRefused() bool {
 	return at.legInSideLog() == flow.ToStep && (at.Tried.Final || last.Status >= http.StatusMultipleChoices && !egress.Retryable(last))
 }
 
-// refusedByRemovedStep dead-letters an event that a step rejected before being removed. s now has that step's position.
+// refusedByRemovedStep dead-letters an event that was rejected by a step that has since been removed. s has taken its position.
 func (at *LegState) refusedByRemovedStep(s *flow.Step) Outcome {
 	refusal := at.Tried.Last
 	refusal.Err = fmt.Errorf("%w (%w)", refusal.Err, flow.ErrStepRemoved)
@@ -278,8 +280,8 @@ func (at *LegState) refusedByRemovedStep(s *flow.Step) Outcome {
 
 var errReplyRemoved = fmt.Errorf("%w, and no branch has its reply: put it back, and redrive", flow.ErrStepRemoved)
 
-// atRemovedStep adjusts the outcome o of a wait whose step was removed by an edit. It also returns the branch that forwards the
-// answer instead, or nil. s is the subscription that stored the wait, and may be a different step by now.
+// atRemovedStep adjusts the outcome o for an event whose step was removed while the event waited. If another branch must forward
+// the answer, it returns that branch too. s is the subscription at which the event waited, and may serve another step by now.
 func (t *task) atRemovedStep(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	if o.Verdict == Failed {
 		o.Failure.Dest, o.Failure.Result.Err = s.Channel.URL, fmt.Errorf("%w (%w)", o.Failure.Result.Err, flow.ErrStepRemoved)
@@ -306,7 +308,7 @@ func (rep *reporter) reportLeftOut(s *flow.Step, steps int) {
 	}
 }
 
-// reportHalt reports an edit's effect on the event to the Observer, as a Hop with no attempt.
+// reportHalt tells the Observer that a change to the flow made the event skip a step or end early. The Hop has Attempt 0.
 func (rep *reporter) reportHalt(s *flow.Step, why flow.Halt) {
 	h := rep.call(s, flow.ToStep, "", rep.at.Event)
 	h.Halt, h.Attempt, h.Result = why, 0, new(egress.Result)
@@ -324,16 +326,16 @@ func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 	return t.moveOrGo(s, to)
 }
 
-// moveOrGo either stores the event for the given step, or continues the task at that step without moving the record.
+// moveOrGo transfers the event from step s to step to. It normally stores the event there, but may just continue in memory.
 func (t *task) moveOrGo(s, to *flow.Step) Outcome {
 	if !to.StoppedHere() && t.isOfAnotherTable(s) {
-		return Outcome{Verdict: StepMoved, Step: to} // do not move the record: the process that stored it would move it back
+		return Outcome{Verdict: StepMoved, Step: to} // continue in memory: a process with another flow version would move a record back
 	}
 	return t.moveTo(to)
 }
 
-// isOfAnotherTable reports whether the event was stored by a process that currently runs a different version of the flow. After
-// an edit is reverted, both processes know both versions, so only the record's timestamp can decide.
+// isOfAnotherTable reports whether the event was stored by a process that runs a different version of the flow. That is assumed
+// if the version is unknown here, or if the record was stored after this process last saw the flow change.
 func (t *task) isOfAnotherTable(s *flow.Step) bool {
 	if t.at.Leg != flow.ToDeadLetter && !flow.ContextIn(t.at.Event).Returning && !t.view.Knows(s, t.at.Steps) {
 		return true
@@ -365,8 +367,8 @@ func (t *task) moveTo(to *flow.Step) Outcome {
 	return Outcome{Verdict: BackendAway}
 }
 
-// isElsewhere reports whether an event waiting at a removed position now belongs to another step. Such an event is moved before
-// it is due, so that the position can be deleted. Records stored after the runner was created are excluded.
+// isElsewhere reports whether a change to the flow has assigned the waiting event rec to another subscription. Such an event
+// moves before it is due, so that r's log can be deleted. It returns false for records stored after r was created.
 func (r *runner) isElsewhere(rec *backend.Delivery) bool {
 	s := r.eng.Tables.Current().Step(r.uid)
 	if s == nil || !rec.Stored.Before(r.created) {
@@ -377,8 +379,8 @@ func (r *runner) isElsewhere(rec *backend.Delivery) bool {
 	return to != s
 }
 
-// moveLetters moves dead letters away from a position that an edit has removed. It repeats until r stops, because other processes
-// and new failures may add more.
+// moveLetters moves the dead letters out of a subscription that is no longer part of its flow. It repeats until r stops, because
+// other processes and new failures may add more.
 func (eng *Engine) moveLetters(r *runner) {
 	for pauses := (sleep.Backoff{First: time.Second, Max: time.Minute}); ; {
 		if s := eng.Tables.Current().Step(r.uid); s != nil && s.Removed() {

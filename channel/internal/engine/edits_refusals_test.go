@@ -64,7 +64,9 @@ func TestRefusal_StandsWhenOnlyTheFilterOfItsBranchIsRemoved(t *testing.T) {
 			defer w.Stop()
 			w.Step("http://f0", After(takes, Status(403, "fraud")))
 			w.Step("http://b0", Accept)
-			table := func(filtered ...int) []*channel.Channel { // only a filter in the middle of a chain stores its refusal
+			// Put a step before the Parallel, because a filter's 403 is saved with the event only if the filter is not the first
+			// step called.
+			table := func(filtered ...int) []*channel.Channel {
 				front := Steps("a", egress.Policy{})[0]
 				front.ShortCircuit, front.Subscriptions[0].Reply = channel.Always, &channel.Destination{Channel: "ns/p"}
 				return append(Joining(1, nil, filtered...), front)

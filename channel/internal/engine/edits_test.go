@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
-// Depending on the delay, the event waits for its next attempt in memory or in a side log.
+// Test both places where an event can wait for a retry: in memory (short pause) and in a side log (long pause).
 func TestEdits_AnEventKeepsItsAttemptsWhenItsStepMoves(t *testing.T) {
 	for _, pause := range []time.Duration{time.Second / 2, time.Minute} {
 		Bubble(t, fmt.Sprint(pause), func(t *testing.T) {
@@ -57,7 +57,7 @@ func routesOf(w EditWorld) string {
 	return strings.Join(all, " ")
 }
 
-// When the flow is edited, the event is either waiting for a retry at b, or is a dead letter of b that is redriven later.
+// The flow changes while an event is stuck at step b, awaiting a retry or a redrive. Each letter in the table is a step.
 func TestEdits_AWaitingEventKeepsItsRoute(t *testing.T) {
 	for _, tt := range []struct{ name, versions, want string }{
 		{"its step is removed", "abc ac", "ac"},
@@ -177,7 +177,8 @@ func TestEdits_ACallThatOutlastsAnEditContinuesWithTheNewVersion(t *testing.T) {
 	}
 }
 
-// If the order changed, a step would receive the same idempotency key with different data, and repeat its earlier answer.
+// A redelivered event must visit its steps in the original order. Otherwise a step would get a known idempotency key with
+// different data, and repeat its earlier answer.
 func TestEdits_AnEventThatBeginsAgainAfterACrashKeepsItsOrder(t *testing.T) {
 	for name, tt := range map[string]struct{ before, during, after, want string }{
 		"steps are swapped during the call":                {"abc", "abc", "cba", "abc"},
@@ -192,7 +193,7 @@ func TestEdits_AnEventThatBeginsAgainAfterACrashKeepsItsOrder(t *testing.T) {
 			w.Publish("c0", NewEvent("1"))
 			w.Edit(tt.during)
 			time.Sleep(time.Second)
-			w.Apply() // the call is cut off, and its record is redelivered
+			w.Apply() // simulate a crash: an empty table aborts the call, so its record is redelivered
 			w.Heal(tt.during[:1])
 			w.Edit(tt.after)
 			if got := routesOf(w); got != tt.want {
@@ -228,7 +229,7 @@ func TestEdits_ADeadLetterKeepsItsKeyIfItsStepIsRemovedWhileTheSinkFails(t *test
 	})
 }
 
-// On a cluster, the channels of a Sequence are created and deleted one at a time.
+// On Kubernetes, a Sequence's channels change one at a time. A step that is briefly missing must not count as removed.
 func TestEdits_AHalfAppliedVersionRemovesNoStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewEditWorld(t, 500)
@@ -250,7 +251,7 @@ func TestEdits_AHalfAppliedVersionRemovesNoStep(t *testing.T) {
 	})
 }
 
-// The log of a removed step is deleted soon, while the event is due in an hour.
+// An event that is due in an hour must move now, because the log of a removed step is deleted long before then.
 func TestEdits_WaitingEventsLeaveTheLogOfARemovedStepAtOnce(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -278,7 +279,7 @@ func TestEdits_WaitingEventsLeaveTheLogOfARemovedStepAtOnce(t *testing.T) {
 	})
 }
 
-// The edit removes the flow's last channel, and moves the last step to an earlier one.
+// Shortening a flow deletes its last channel. The dead letters there must follow their step to its new channel.
 func TestEdits_DeadLettersLeaveTheLogOfARemovedStep(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewWorld(t)
@@ -308,7 +309,7 @@ func TestEdits_DeadLettersLeaveTheLogOfARemovedStep(t *testing.T) {
 	})
 }
 
-// Another dispatcher has applied the edit a moment earlier, and has stored an event for the new step.
+// Another dispatcher already has the new flow, and stores an event for a step that this dispatcher does not know yet.
 func TestEdits_AnEventForANewStepWaitsForTheEditToArrive(t *testing.T) {
 	for name, arrives := range map[string]bool{"it arrives": true, "it was undone": false} {
 		Bubble(t, name, func(t *testing.T) {
@@ -339,7 +340,7 @@ func TestEdits_AnEventForANewStepWaitsForTheEditToArrive(t *testing.T) {
 	}
 }
 
-// The task still uses the table from before the edit, while the edit gives the calling step's subscription to another step.
+// Step v is inserted into the outer flow while the inner flow (n) is finishing. The inner flow's answer must still go to z.
 func TestEdits_AFlowThatReturnsDuringAnEditDoesNotGetItsOwnAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -363,7 +364,7 @@ func TestEdits_AFlowThatReturnsDuringAnEditDoesNotGetItsOwnAnswer(t *testing.T) 
 	})
 }
 
-// Another process has the branches in another order. If both moved the event to their own position, neither would call the step.
+// Another process, which has the branches in reverse order, stored the event. Moving it would bounce it between the two forever.
 func TestEdits_ABranchIsCalledInPlaceForAnEventOfAnUnknownVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -387,8 +388,8 @@ func TestEdits_ABranchIsCalledInPlaceForAnEventOfAnUnknownVersion(t *testing.T) 
 	})
 }
 
-// A chain with a head start switches to the newest table before it stores an answer. On a cluster that table may hold half an
-// edit: a reply to a new channel whose subscription does not exist yet.
+// On Kubernetes, a change to a flow arrives in parts, so a step may reply to a new channel that has no subscription yet. A task
+// that started before its record was stored switches to such a table midway, and must not lose its answer there.
 func TestEdits_AHalfAppliedEditLosesNoAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := onSlowStore(t, faultbackend.Fault{Delay: time.Millisecond})

@@ -73,8 +73,8 @@ type Engine struct {
 	Shares   *MemoryShares
 	Names    UniqueNames
 	Versions lineage.Order
-	Answers  *callers.Notes // nil without Claims
-	Callers  *callers.Calls // nil without Claims
+	Answers  *callers.Notes // nil without a payload store (Config.Claims)
+	Callers  *callers.Calls // nil without a payload store
 	Warner   *Warner
 
 	maxRecordBytes  int
@@ -107,7 +107,7 @@ type Engine struct {
 	running                   sync.WaitGroup // tracks runners and background loops
 	cleaning                  sync.WaitGroup // tracks the goroutine that deletes payloads
 
-	intents *intentStore // nil without Claims
+	intents *intentStore // nil without a payload store (Config.Claims)
 }
 
 // ErrStopped is the cancellation cause for work that is in flight when an Engine stops. Unacked records are redelivered.
@@ -207,7 +207,7 @@ func (eng *Engine) apply(t *flow.Table) (uint64, error) {
 		case r.suspended.Load():
 			delete(eng.runners, uid) // the suspended runner exits by itself, and a new one is started below
 		case s.Removed() != r.removed:
-			r.suspend() // replace the runner: a removed step's runner immediately forwards events that now belong to other steps
+			r.suspend() // the step left or rejoined its flow, so replace the runner: r.removed is fixed when a runner is created
 			delete(eng.runners, uid)
 		default:
 			r.startPartitions(s)
@@ -291,7 +291,7 @@ func (eng *Engine) Timeout(s *flow.Step) time.Duration {
 	return s.Policy.Timeout
 }
 
-// Tight reports whether e, with its progress header, may exceed the backend's record limit.
+// Tight reports whether e may exceed the backend's record size limit once a header with its failed attempts is added.
 func (eng *Engine) Tight(e *event.Event) bool {
 	size := event.RecordSize(e) + flow.ContextSize(e)
 	switch {

@@ -36,11 +36,11 @@ import (
 //	process A: task ---------------- waits for the record ---> goes on as the record's task
 //	process B: receives the record --- gives it to A --^
 
-// lastRecords is how long a closing subscription waits for the records of tasks that had a head start.
+// lastRecords is how long a closing subscription keeps receiving, for tasks that started before their records were stored.
 const lastRecords = time.Second
 
-// recordTimeout is how long a task waits for its record at the end of its chain. After a network partition, another process may
-// have kept the record, in which case the steps run twice.
+// recordTimeout is how long a task that started before its record was stored waits to receive that record. After a network
+// partition another process may have kept the record, and the steps then run twice.
 const recordTimeout = 30 * time.Second
 
 // headStartHeader holds "id@address", which identifies the task that waits for the record and its process: see backend.Giver.
@@ -64,7 +64,7 @@ type headStart struct {
 	received chan *backend.Delivery // capacity 1
 	refused  chan struct{}          // closed if storing the record returned an error
 	closed   <-chan struct{}        // closed when the subscription is closed
-	written  atomic.Bool            // the event's payload, if it has any, is no longer being stored
+	written  atomic.Bool            // true once the write of the event's payload has ended, or if there is no payload
 }
 
 func (h *headStarts) open(sub backend.Subscription) {
@@ -154,7 +154,7 @@ func (eng *Engine) BeginsEarly(c *flow.Channel, e *event.Event) bool {
 	return r.headStartAddress() != ""
 }
 
-// earlyRunner returns the runner that may give e a head start in c, or nil.
+// earlyRunner returns the runner that may start delivering e before e is stored in c, or nil if e must be stored first.
 func (eng *Engine) earlyRunner(c *flow.Channel, e *event.Event, large bool) *runner {
 	if !eng.HeadStart(c.LogName()) || len(c.Subscriptions) != 1 || c.Trigger != nil || UntilDue(e) > 0 || e.Get(letters.ReplayAttribute) != "" {
 		return nil
@@ -166,7 +166,7 @@ func (eng *Engine) earlyRunner(c *flow.Channel, e *event.Event, large bool) *run
 		return nil
 	}
 	if s.Channel.Partitions > 1 {
-		return nil // the runner of another partition may get the record
+		return nil // store e first, because its record may go to another partition's runner
 	}
 	if large && (!s.Can(flow.TakeFromMemory) || c.CarriesData()) {
 		return nil // the step needs a payload URL, so the data must be stored first
@@ -264,7 +264,7 @@ func (r *runner) give(rec *backend.Delivery) bool {
 	return ok && g.Address() != address && g.Give(rec, address)
 }
 
-// endHeadStart waits for a head start's record so that it can be acked. It returns e, or GivenBack if the record never arrives.
+// endHeadStart lets a task that started early wait for its record, to ack it. It returns e, or GivenBack if none arrives.
 func (in *input) endHeadStart(e flow.Ending) flow.Ending {
 	switch {
 	case in.ahead == nil:
@@ -276,7 +276,7 @@ func (in *input) endHeadStart(e flow.Ending) flow.Ending {
 	return e
 }
 
-// mayGoAhead reports whether the current leg at s may run before the task's record is stored.
+// mayGoAhead reports whether the task may continue before its record is stored. Only a first attempt at a step may.
 func (at *LegState) mayGoAhead(s *flow.Step) bool {
 	return at.Leg == flow.ToStep && at.Tried.None() && s.Can(flow.RunUnrecorded)
 }

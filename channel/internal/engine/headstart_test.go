@@ -35,7 +35,7 @@ func TestHeadStart_StepsRunWhileTheRecordIsWritten(t *testing.T) {
 		w.Step("http://s0", PassOn(0))
 		w.Step("http://s1", Accept)
 		w.Apply(Sequence(2, channel.Always, nil)...)
-		synctest.Wait() // until the subscriptions are open
+		synctest.Wait() // wait until the subscriptions are open
 		began := time.Now()
 		if err := tryToPublish(w, "1"); err != nil {
 			t.Fatal(err)
@@ -138,7 +138,7 @@ func TestHeadStart_IsOffWhereItIsUnsafe(t *testing.T) {
 	}
 }
 
-// A step that is paused during a head start receives the event only once, provided that the record is stored soon.
+// A step is called before its record is stored, and is then paused. It is called again only if the write outlasts lastRecords.
 func TestHeadStart_APauseRepeatsTheStepOnlyIfTheWriteIsSlow(t *testing.T) {
 	for written, want := range map[time.Duration]int{lastRecords / 2: 1, 2 * lastRecords: 2} {
 		synctest.Test(t, func(t *testing.T) {
@@ -172,5 +172,5 @@ func TestHeadStart_APauseRepeatsTheStepOnlyIfTheWriteIsSlow(t *testing.T) {
 	}
 }
 
-// lastRecords is how long a closing subscription waits for the records of its head starts.
+// lastRecords mirrors the engine's constant: how long a closing subscription waits for records that are still being written.
 const lastRecords = time.Second

@@ -19,7 +19,7 @@ import (
 type Hooks struct {
 	// Kinds implements additional kinds of step. A new kind gets no optimizations until flow.Step.Can enables them.
 	Kinds map[flow.Kind]Work
-	// Checks run in order before each leg: see checks.go.
+	// Checks run in order before each stage of a delivery (step, reply, dead letter): see checks.go.
 	Checks []Check
 
 	Branches      Branches
@@ -49,7 +49,7 @@ type Hooks struct {
 // Work processes a task's event at a step. Both step kinds and checks have this signature.
 type Work func(Task, *flow.Step) Outcome
 
-// Detour is work that a subsystem must do before the next leg. The subsystem's Check picks it up from LegState.Detour.
+// Detour is work that a subsystem must do before delivery continues, such as adding an answer to a join: see LegState.Detour.
 type Detour interface {
 	// Host returns the UID of the subscription whose stored state the work changes.
 	Host() string
@@ -61,7 +61,8 @@ type Lease interface {
 	Detour
 	// ID identifies the lease. It is part of the deduplication key of the records that the task stores.
 	ID() string
-	// Since returns when the lease became due (only if the task was started for it), and when this process became the leader.
+	// Since returns when the leased work became due, and when this process became the leader. due is set only if the task was
+	// started for this lease.
 	Since() (due, led time.Time)
 	// Settle records that the task's outcome is durable. It is retried until it succeeds.
 	Settle(flow.Ending) error
@@ -120,7 +121,7 @@ type Links interface {
 // Failing is an event that is about to become a dead letter. Reply is set if the step answered but forwarding the answer failed.
 type Failing struct {
 	Event, Reply *event.Event
-	// InBranch means that the failure is reported to a join (through Detour, or already), instead of to the caller.
+	// InBranch means that the event is in a branch of a join, so the join is told of the failure instead of the caller.
 	InBranch bool
 	Detour   Detour
 }

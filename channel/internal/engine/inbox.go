@@ -81,7 +81,7 @@ func (in Inbox) Serve(ctx context.Context, end context.CancelCauseFunc, loops ..
 // Job is a task that a subsystem wants to start.
 type Job struct {
 	Record *backend.Delivery
-	// Detour, if set, runs before the step. If it is a Lease, Record is synthetic, and only serves to derive deduplication keys.
+	// Detour, if set, runs before the step. If it is a Lease, Record comes from no log and is used only for deduplication keys.
 	Detour Detour
 	// Settle, if set, is called instead of Ack, for a Record that was not read from the inbox. It is retried until it succeeds.
 	Settle func(context.Context) error

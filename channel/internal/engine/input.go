@@ -22,7 +22,7 @@ type input struct {
 
 	head          *event.Event   // the record's event
 	answer        *event.Event   // the step's answer, if the record was waiting to retry its reply address
-	progress      *flow.Progress // the saved leg and attempts; nil for a new event
+	progress      *flow.Progress // how far delivery had got when the record was stored; nil for a new event
 	repliesAtHead int            // how many more times head may return to a Broker
 	steps         flow.Steps     // the flow version when the record was stored
 	due           time.Time      // when the event first became due: see sidelog.SinceOf
@@ -30,11 +30,11 @@ type input struct {
 	trigger string
 	effect  string // the key of the event that a workflow is currently emitting
 
-	checkpoint checkpoint // usually zero
+	checkpoint checkpoint // set by TaskWriter.Checkpoint; usually zero
 
-	lease Lease      // usually nil
+	lease Lease      // the task's exclusive right to stored state, such as a join's; usually nil
 	job   *Job       // nil unless a subsystem has started the task
-	ahead *headStart // set during a head start, while rec is only a placeholder; usually nil
+	ahead *headStart // set while the task runs before its record is stored; rec is then a placeholder
 }
 
 // checkpoint names an intermediate state of the task's event: see TaskWriter.Checkpoint.
@@ -66,13 +66,15 @@ func (in *input) open() error {
 			"log", in.r.log, "subscription", in.r.uid, "offset", in.rec.Offset, "error", err)
 	}
 	if answered != (in.progress != nil && in.progress.Leg == flow.ToReply) {
-		in.progress = nil // the progress header is forged or signed with an old key, so run the step again
+		// A record holds an answer exactly if its progress says ToReply. A mismatch means that the progress header is forged or
+		// signed with an old key, so discard the progress and run the step again.
+		in.progress = nil
 	}
 	if in.due = in.rec.Stored; in.r.sideLog {
 		in.due = sidelog.SinceOf(in.rec)
 	}
 	eng.Codec.Attach(rec, in.r.log, e)
-	if run := flow.RunOf(e); run.Entry == "" { // an older release or another program has stored the record
+	if run := flow.RunOf(e); run.Entry == "" { // records of older releases and other programs lack an Entry, so derive one
 		run.Entry = flow.EntryAt(in.rec)
 		if e = run.On(e); in.answer != nil {
 			in.answer = run.Within("answer").On(in.answer)
@@ -138,17 +140,18 @@ func (in Input) Position() []string {
 // nameHeader holds a unique name for a record in a workflow's log. Older releases ignore it.
 const nameHeader = "sidestep-record"
 
-// addEntry adds the headers of a record that enters c.
+// addEntry adds the headers that joins and workflows need to a record that is about to be stored in c.
 func (eng *Engine) addEntry(c *flow.Channel, r *backend.Record) {
 	if eng.hooks.Branches.AddEntry(c, r); c.IsWorkflow() && c.Durability != flow.DurableStart {
 		r.Header = append(r.Header, backend.Header{Name: nameHeader, Value: eng.Nonces.Next()})
 	}
-	if c.IsWorkflow() && eng.Versions.InUse() && !eng.hooks.Listeners.IsHeard(c, r) { // record the version, so that no older definition starts the run
+	// Record the workflow's version, so that a process with an older definition does not start the run.
+	if c.IsWorkflow() && eng.Versions.InUse() && !eng.hooks.Listeners.IsHeard(c, r) {
 		r.Header = eng.Versions.OfWorkflow(c.Subscriptions[0]).AppendTo(r.Header)
 	}
 }
 
-// Name uniquely identifies the record. In a workflow's log, the name is known before the record is stored, and survives a move.
+// Name uniquely identifies the record. In a workflow's log it comes from a header, and so survives a move to another backend.
 func (in Input) Name() string {
 	if name := cmp.Or(flow.HeaderValue(&in.Record.Record, nameHeader), flow.HeaderValue(&in.Record.Record, headStartHeader)); name != "" && !in.IsRedriven() {
 		return name
@@ -168,8 +171,8 @@ type Origin struct {
 	Again bool
 }
 
-// Origin returns the record's Origin. It ignores Redelivered for a delayed side log record, because a runner returns such records
-// to the broker whenever it sleeps.
+// Origin returns the record's Origin. Again is always false for a side log record with a later due time. Such records are
+// redelivered whenever their runner sleeps, so Redelivered does not mean that anyone has processed them.
 func (in Input) Origin() Origin {
 	o := Origin{Due: in.Record.Stored, Again: in.Record.Redelivered}
 	if in.Lease != nil {
@@ -188,7 +191,9 @@ func (in Input) Origin() Origin {
 // received is when this process got the record, and lastDeathAfter is Hooks.LastDeathAfter.
 func (in Input) OthersUntil(received time.Time, lastDeathAfter func(time.Time) time.Time) time.Time {
 	o := in.Origin()
-	if o.Again || in.Record.Redelivered && received.Sub(o.Due) > ShortWait { // too late to be explained by a runner that slept until the due time
+	// Another process may have worked on a redelivered record until now. A redelivery right at the due time does not count: it is
+	// normal after the runner has slept.
+	if o.Again || in.Record.Redelivered && received.Sub(o.Due) > ShortWait {
 		return received
 	}
 	if in.Lease != nil {

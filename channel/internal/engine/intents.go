@@ -28,7 +28,7 @@ import (
 const (
 	// intentTTL is when an intent expires if its process exits without deleting it.
 	intentTTL = 30 * 24 * time.Hour
-	// intentLinger is how long an intent is kept after its record is acked, to stop duplicate records and stalled processes.
+	// intentLinger is how long an intent outlives its record's ack, so that a duplicate or a stalled process cannot repeat the call.
 	intentLinger = time.Hour
 	// maxLingeringIntents and maxUnsentIntents bound the memory of an intentStore.
 	maxLingeringIntents = 200_000
@@ -62,12 +62,12 @@ func (n intentName) note() string { return claimcheck.OncePrefix + "intent-" + s
 // intentNote is the content of an intent. Its JSON is a stored format.
 type intentNote struct {
 	intentName `json:"-"`
-	// Token identifies the task that created the note.
+	// Token identifies the task that created the intent.
 	Token string `json:"token"`
 	// Record is a hash that identifies the task's record. Tasks of duplicate records wait for the outcome until Deadline.
 	Record   string    `json:"record"`
 	Deadline time.Time `json:"deadline,omitzero"`
-	// Route is a hash of the answer's routing. Once the intent is Finished, duplicates with the same Route are discarded.
+	// Route is a hash of where the answer goes next. Once Finished is set, a duplicate event with the same Route is discarded.
 	Route    string `json:"route"`
 	Finished bool   `json:"finished,omitempty"`
 }
@@ -84,7 +84,7 @@ type intentStore struct {
 
 	mu        sync.Mutex
 	lingering []lingeringIntent // intents awaiting deletion, oldest first
-	// unsent holds the tokens of unused intents that a failed store request may have left behind. A retry reuses the token.
+	// unsent has the tokens of intents that a store error may have left behind unused. A retry reuses the token to own the intent.
 	unsent     map[intentName]string
 	lastUnsent time.Time
 }
@@ -217,13 +217,13 @@ const IntentNeed = "to store the intent of a call that is not repeatable"
 
 // Intent ensures that an attempt at an unrepeatable call is sent at most once. Repeatable calls use a nil Intent.
 type Intent struct {
-	// Logged means that a workflow's call log resolves duplicates of the event, so this intent neither delays nor discards them.
+	// Logged means that a workflow's own log of calls handles duplicate events, so the Intent need not delay or discard them.
 	Logged bool
 
 	sender   *sender
 	note     intentNote
 	timeout  time.Duration // how long duplicates of the event wait for the outcome
-	stored   bool          // true if this task created the note
+	stored   bool          // true if this task wrote the intent to the payload store
 	err      error         // why the attempt was not sent
 	answered bool
 }
@@ -238,7 +238,7 @@ func (snd *sender) newIntent(s *flow.Step, key string, number int) *Intent {
 	}
 	var lease string
 	if in.lease != nil {
-		lease = in.lease.ID() // under a different lease, the joined event may contain more parts
+		lease = in.lease.ID() // include the lease in Route, because a join that is redone under a new lease may combine more answers
 	}
 	return &Intent{sender: snd, timeout: min(eng.Timeout(s), Patience), note: intentNote{
 		intentName: intentName{
@@ -252,14 +252,14 @@ func (snd *sender) newIntent(s *flow.Step, key string, number int) *Intent {
 
 // Guard calls send, which must send req, and ensures that the intent is stored first. Any goroutine may call it.
 func (i *Intent) Guard(ctx context.Context, req *egress.Request, send func() egress.Result) egress.Result {
-	if i == nil || i.stored { // within one attempt a request is sent again only after a 401
+	if i == nil || i.stored { // nothing to store: the call is repeatable, or this is the same attempt, resent after a 401
 		return send()
 	}
 	var res egress.Result
 	if _, ours := i.sender.r.eng.Sender.(*egress.Client); ours {
 		req.BeforeSend = i.store // store the intent at the last moment, not while the request is queued for a slot
 		res = send()
-	} else if i.store(ctx) == nil { // a custom Sender may ignore BeforeSend
+	} else if i.store(ctx) == nil { // store the intent up front, because a custom Sender may ignore BeforeSend
 		res = send()
 	}
 	if i.err != nil {
@@ -284,8 +284,8 @@ func (i *Intent) Waits() bool {
 	return i != nil && i.err != nil && !errors.Is(i.err, errIntentCutOff) && !errors.Is(i.err, ErrCopyFinished)
 }
 
-// End records the attempt's result, and must run on the task's goroutine. If again is true, the server did not act and the
-// attempt number will be reused, so the intent is deleted. Otherwise it stays, as a redelivery may reset the count.
+// End records the attempt's result, and must run on the task's goroutine. Pass again if the server did not act and the same
+// attempt will be repeated: End then deletes the intent. Otherwise the intent stays, so that a redelivery cannot repeat the call.
 func (i *Intent) End(res *egress.Result, again bool) {
 	switch {
 	case i == nil, i.Waits(), !i.stored && i.err == nil:
@@ -304,8 +304,8 @@ func (snd *sender) forgetAnswers() {
 	}
 }
 
-// finishIntents marks answered intents as finished, so that duplicate records are discarded. It skips answers that are only
-// stored in a side log with their event: if such an answer is unreadable, the event runs again and must not be discarded.
+// finishIntents marks the intents of answered calls as finished, so that duplicate records are discarded. It does nothing if the
+// answer only waits in a side log: should that answer prove unreadable, the event runs again and must not be discarded.
 func (snd *sender) finishIntents(ending flow.Ending) {
 	if leg := snd.at.Leg; ending == flow.GivenBack || ending == flow.Repeated || leg == flow.ToDeadLetter || leg == flow.ToReply && ending == flow.SetAside {
 		return

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
-// forEachUnrepeatable runs test once for each way to declare that c0's call of http://s0 is unrepeatable, with the given retries.
+// forEachUnrepeatable runs test once for each way to declare a call unrepeatable. Channel c0 calls http://s0, with retry retries.
 func forEachUnrepeatable(t *testing.T, retry int, test func(*testing.T, *channel.Channel)) {
 	for _, kind := range []string{"a step", "a PerKey step", "a task", "a task without a call log", "a target"} {
 		Bubble(t, kind, func(t *testing.T) {
@@ -127,7 +127,7 @@ func TestIntent_ACallWaitsForThePayloadStoreAndForABusyServer(t *testing.T) {
 		w.Publish("c0", InputOf("1", "{}"))
 		wantCharges(w, t, 0, 0)
 		w.Blobs.SetPlan(func(op faultstore.Op, _ string) error {
-			if op == faultstore.Delete { // keeps the intent of the refused attempt in the store
+			if op == faultstore.Delete { // fail all deletes, so that the refused attempt's intent stays in the store
 				return claimcheck.ErrUnavailable
 			}
 			return nil

@@ -60,7 +60,6 @@ func newKeyQueues(term uint64, label string, known bool) *keyQueues {
 // numberHeader holds an event's sequence number and the label of the process that stored it.
 const numberHeader = "sidestep-number"
 
-// header returns the numberHeader for the given sequence number.
 func (l *keyQueues) header(number uint64) backend.Header {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -238,7 +237,8 @@ func (l *keyQueues) takeFirst(r *backend.Record) bool {
 	return false
 }
 
-// survey recomputes the earliest due time after a scan that began at since. It reports whether a due event was missed too often.
+// survey recomputes the earliest due time after a side log scan that began at since. It reports whether more than maxMissed scans
+// have failed to find an event that is due.
 func (l *keyQueues) survey(since time.Time) (missing bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

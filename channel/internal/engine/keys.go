@@ -14,8 +14,8 @@ import (
 
 // Idempotency keys derive from the flow.Run and the step's identity, so crashes, edits and new event ids do not change them.
 
-// idempotencyKey returns the Idempotency-Key for sending e on a leg of s, or "" if the target has disabled it. were is the flow
-// version under which e was stored.
+// idempotencyKey returns the Idempotency-Key for sending e to the step s, its reply address or its dead letter sink, as selected
+// by leg. It returns "" if the target has disabled keys. The argument "were" is the flow version under which e was stored.
 func idempotencyKey(s *flow.Step, were flow.Steps, leg flow.Leg, target *egress.Target, e *event.Event) string {
 	switch run := &flow.ContextIn(e).Run; {
 	case target.NoKey:
@@ -24,7 +24,7 @@ func idempotencyKey(s *flow.Step, were flow.Steps, leg flow.Leg, target *egress.
 		return run.Key(s.IdentityFor(run.Way))
 	case leg == flow.ToDeadLetter:
 		return run.Key(s.IdentityOf(were, run.Way), "dead letter")
-	default: // a reply needs no step identity, because its Run.Scope changed when it left the flow
+	default: // a reply: its key is unique without the step's identity, because the event got a new Run.Scope on leaving the flow
 		return run.Key("reply")
 	}
 }

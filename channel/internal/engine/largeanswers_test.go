@@ -50,10 +50,10 @@ func TestLargeAnswers_AreStoredOnlyIfNeededLater(t *testing.T) {
 		}, 2},
 		"the next step wants a link": {channel.Always, func(_ *PayloadWorld, i int, s *channel.Subscription) {
 			s.Subscriber.Reference = i == 2
-		}, 3}, // one put is the link's marker
+		}, 3}, // includes one put for the empty object that keeps a linked payload from being deleted
 		"the next step must not run twice": {channel.Always, func(_ *PayloadWorld, i int, s *channel.Subscription) {
 			s.Unrepeatable = i == 3
-		}, 4}, // two puts are for the intent
+		}, 4}, // includes two puts that record the start and the end of the unrepeatable call
 	} {
 		Bubble(t, name, func(t *testing.T) {
 			w := NewPayloadWorld(t)
@@ -79,7 +79,7 @@ func TestLargeAnswers_AreStoredOnlyIfNeededLater(t *testing.T) {
 				WantData(t, got, append(bytes.Clone(data), 0, 1, 2))
 			}
 			wantPuts(w, tt.puts)
-			if !c[2].Subscriptions[0].Subscriber.Reference { // a linked payload stays until the link expires
+			if !c[2].Subscriptions[0].Subscriber.Reference { // skip the check if a step got a link: its payload stays until the link expires
 				w.WantNoneLeft()
 			}
 		})
@@ -157,7 +157,7 @@ func TestLargeAnswers_ReachSinksAndTriggersComplete(t *testing.T) {
 	})
 }
 
-// The steps answer with and without a Content-Length.
+// Large answers must bypass the payload store whether or not they have a Content-Length.
 func TestLargeAnswers_StayInMemoryOverHTTP(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{1 << 20, 5 << 20} {

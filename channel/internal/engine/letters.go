@@ -37,8 +37,8 @@ func (t *task) toDeadLetter(s *flow.Step) Outcome {
 	return o
 }
 
-// awaitsKey reports whether to keep the dead letter instead of sending it to the sink, because it is signed with an unknown key.
-// The sink would receive neither its data nor its Context, and so could not resend it once the key is restored.
+// awaitsKey reports whether a dead letter must be stored locally because its event is signed with an unknown key. A sink would
+// receive it without its data and Context, and so could not resend it once the key is restored.
 func (t *task) awaitsKey(s *flow.Step) bool {
 	eng := t.r.eng
 	return errors.Is(t.at.failed.Result.Err, flow.ErrOtherKey) && eng.Letters.Keeps(s.Channel) && !errors.Is(eng.Sides.Supported(), errors.ErrUnsupported)
@@ -105,7 +105,7 @@ func (t *task) withoutSink(s *flow.Step) Outcome {
 // neverKept reports whether err, from storing a dead letter, is permanent.
 func (eng *Engine) neverKept(ctx context.Context, err error) bool {
 	if errors.Is(err, errors.ErrUnsupported) && eng.Sides.Possible() {
-		_, err = eng.Sides.List(ctx) // check again: a composite backend may have had no members at the first check
+		_, err = eng.Sides.List(ctx) // check again for side log support: no broker may have been connected at the first check
 	}
 	return errors.Is(err, errKeepNone) || errors.Is(err, errors.ErrUnsupported) || errors.Is(err, backend.ErrTooLarge)
 }
@@ -114,7 +114,7 @@ func (eng *Engine) neverKept(ctx context.Context, err error) bool {
 func (t *task) logDropped(s *flow.Step, err error) {
 	level, f := slog.LevelDebug, t.at.failed
 	if errors.Is(err, backend.ErrTooLarge) {
-		level = slog.LevelError // unlike other drops, this one was not configured
+		level = slog.LevelError // log an error, because the user's settings did not ask for this drop
 	}
 	t.r.eng.Logger.Log(t.r.work, level, "event dropped: it failed for good and there is no dead letter sink",
 		"channel", s.Channel.LogName(), "subscription", s.FullName(),
@@ -122,7 +122,6 @@ func (t *task) logDropped(s *flow.Step, err error) {
 		"destination", egress.Display(f.Dest), "status", f.Result.Status, "error", f.Result.Err, "not kept", err)
 }
 
-// keepLetter stores the dead letter.
 func (out *writer) keepLetter(s *flow.Step) error {
 	eng, f := out.r.eng, out.at.failed
 	h := out.hops.write(s, flow.ToDeadLetter, sidelog.Name(s, sidelog.DeadLetters), f.letter)
@@ -156,7 +155,7 @@ func (e lettersEngine) IsCancelled(s *flow.Step, of *event.Event) bool {
 	return e.eng.hooks.Cancellations.IsCancelled(s, of)
 }
 
-// Reopen clears the failure stored for the event's caller, unless the caller is a workflow, which has already handled the failure.
+// Reopen clears the failure stored for the event's caller. It skips a calling workflow, which has already handled the failure.
 func (e lettersEngine) Reopen(ctx context.Context, of *event.Event) (undo func()) {
 	caller := flow.ContextIn(of).Caller
 	if caller.ID != "" && !caller.Workflow && e.eng.Answers != nil {
@@ -169,7 +168,7 @@ func (e lettersEngine) Reopen(ctx context.Context, of *event.Event) (undo func()
 	return func() {}
 }
 
-// Post uses the shadows' connections if there are any, so that a replay does not slow the steps.
+// Post sends a replayed event. It prefers ShadowSender, so that a replay does not compete with live traffic for connections.
 func (e lettersEngine) Post(ctx context.Context, s *flow.Step, req *egress.Request) egress.Result {
 	sender := e.eng.ShadowSender
 	if sender == nil {
@@ -178,7 +177,7 @@ func (e lettersEngine) Post(ctx context.Context, s *flow.Step, req *egress.Reque
 	return sender.Send(ctx, req, s.Policy.Format, e.eng.Timeout(s))
 }
 
-// retain stores the chain's original event for replay if the chain succeeded. steps is the flow version when s was called.
+// retain keeps the task's original event for later replay, if delivery succeeded. steps is the flow version when s was called.
 func (out *writer) retain(s *flow.Step, steps flow.Steps, ending flow.Ending) {
 	if ending != flow.Completed && ending != flow.Replied && ending != flow.Spilled {
 		return
@@ -188,7 +187,7 @@ func (out *writer) retain(s *flow.Step, steps flow.Steps, ending flow.Ending) {
 	}
 	head := out.in.head
 	if out.chain.Replay != "" && !flow.RunOf(head).SenderReplay {
-		return // a replayed event is retained already
+		return // this event is itself a replay, so do not retain it a second time
 	}
 	if out.in.steps == "" && s.Part.Number == 0 && flow.WayOf(head).Order() != steps {
 		head = flow.Way{}.On(head) // the flow was edited before the event ran any step, so drop the old version

@@ -32,7 +32,7 @@ type MemoryShares struct {
 	mu      sync.Mutex
 	all     memoryShare
 	taken   int64                      // the part of all.held that is charged to the Budget
-	byName  map[shareName]*memoryShare // only shares that have members
+	byName  map[shareName]*memoryShare // a share is listed only while some MemoryHolder uses it
 	waiters []*shareWaiter
 	passing *MemoryHolder // the holder that may exceed its share once, by an amount not yet known
 	poll    *time.Timer   // set while there are waiters, because the Budget does not signal releases
@@ -50,7 +50,7 @@ type memoryShare struct {
 	blocked bool // set during grant if a larger holder is still waiting for this share
 }
 
-// shareWaiter is a MemoryHolder that waits.
+// shareWaiter is a Grow call that is blocked, waiting for n bytes.
 type shareWaiter struct {
 	*MemoryHolder
 	n       int64
@@ -65,7 +65,6 @@ const (
 	sharePollInterval    = 50 * time.Millisecond
 )
 
-// NewMemoryShares returns a MemoryShares that divides b.
 func NewMemoryShares(b *budget.Budget) *MemoryShares {
 	return &MemoryShares{budget: b, byName: make(map[shareName]*memoryShare)}
 }
@@ -270,13 +269,14 @@ func (s *MemoryShares) grant() {
 func (s *MemoryShares) admit(w *shareWaiter, free int64) bool {
 	beyond, waits := false, false
 	for _, of := range w.in {
-		if queued := of.blocked && of == w.in[0]; !queued && w.fits(of, w.n, free) { // only holders of the same step queue behind a larger waiter
+		// Go on to the next share if the request fits this one. In its step's share (w.in[0]), w must not overtake a larger waiter.
+		if queued := of.blocked && of == w.in[0]; !queued && w.fits(of, w.n, free) {
 			continue
 		}
 		beyond = true
 		if atWork := of.held - of.waiting; of.blocked || s.passing != nil || atWork > max(guaranteedShare, of.times*free/2) {
 			w.in[0].blocked, of.blocked, waits = true, true, true
-			break // a step at its own limit must not block other steps
+			break // leave the wider shares unblocked, so that a step at its own limit does not stall other steps
 		}
 	}
 	if beyond && !waits && w.n == 0 {

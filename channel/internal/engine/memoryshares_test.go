@@ -101,7 +101,7 @@ func TestHoldersThatGrowAgainAndAgainAllEndAndStayNearTheBudget(t *testing.T) {
 			const rounds, maxGrowth = 4, 5 * mib
 			b := budget.New([]int64{1, 16, 256}[seed%3] * mib)
 			s := NewMemoryShares(b)
-			var computing sync.Mutex // like the workflows' CPU limit, this bounds how many holders grow by unknown amounts at once
+			var computing sync.Mutex // lets only one holder at a time grow by an unknown amount; in production the CPU limit bounds this
 			var all sync.WaitGroup
 			for n := range uint64(100) {
 				all.Go(func() {

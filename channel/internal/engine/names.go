@@ -87,7 +87,7 @@ func parseReservation(text string) *Reservation {
 const (
 	// nameSlack is how long a name is kept beyond its window, to allow for clock skew and for records that are read late.
 	nameSlack = time.Hour
-	// noteTimeout limits one payload store operation on a name or an intent.
+	// noteTimeout limits one payload store request for a small object, such as a name's reservation.
 	noteTimeout = 5 * time.Second
 	// rememberedNames is the minimum capacity of the result cache, which lets a request and its task share one store lookup.
 	rememberedNames = 4096
@@ -122,14 +122,14 @@ func (n *UniqueNames) First(ctx context.Context, c *Reservation) (*Reservation, 
 	return repeated, nil
 }
 
-// isDecided reports whether the store's result for c is cached. It is not if First let an Optional reservation pass unchecked.
+// isDecided reports whether First has a cached result for c. It has none if it skipped the check because the store was down.
 func (n *UniqueNames) isDecided(c *Reservation) bool {
 	_, known := n.recall(c.Name + c.Entry)
 	return known
 }
 
 func (n *UniqueNames) reserve(ctx context.Context, c *Reservation) (*Reservation, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteTimeout) // other callers may share this lookup
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteTimeout) // ignore cancellation, as other callers may share this lookup
 	defer cancel()
 	text, err := n.store.FirstNote(ctx, c.Namespace, claimcheck.OncePrefix+scope.Key(c.Name), []byte(c.String()), c.Window+nameSlack, func(text []byte) bool {
 		held := parseReservation(string(text))
@@ -139,7 +139,8 @@ func (n *UniqueNames) reserve(ctx context.Context, c *Reservation) (*Reservation
 		return nil, err
 	}
 	held := parseReservation(string(text))
-	if held == nil || held.Entry == c.Entry || held.At.Sub(c.At) >= c.Window { // a reservation made after c's window is no conflict
+	// c is not a duplicate if the stored reservation is unreadable, is c's own, or was made after c's window had ended.
+	if held == nil || held.Entry == c.Entry || held.At.Sub(c.At) >= c.Window {
 		return nil, nil
 	}
 	return held, nil

@@ -37,7 +37,7 @@ func TestNamespaces_RepliesFromAnotherNamespaceWaitWhileAChannelIsFull(t *testin
 				w.Publish("c0", NewEvent(fmt.Sprint(i)))
 				time.Sleep(5 * time.Second)
 			}
-			w.Stop() // the answers wait in a side log, not in memory
+			w.Stop() // restart, to show that the waiting answers are stored and not just in memory
 			w.Start()
 			w.Apply(c...)
 			time.Sleep(time.Second)
@@ -101,7 +101,7 @@ func TestNamespaces_AStepOfAnotherNamespaceGetsNoLinkToTheOrigin(t *testing.T) {
 	}
 }
 
-// Subscriptions can be made by hand, with the names that Knative gives to a Parallel's Subscriptions.
+// A hand-made Subscription can pose as a Parallel's filter and reply to another namespace. The caller's flow must end there.
 func TestNamespaces_ACallerDoesNotFollowAFilterIntoAnotherNamespace(t *testing.T) {
 	JoinTest(t, func(w *World) {
 		table := Joining(2, &join.Spec{Within: time.Hour}, 1)
@@ -166,7 +166,7 @@ func TestNamespaces_AFlowOfAnotherNamespaceReturnsOnceForEachCall(t *testing.T) 
 			w.Publish("c0", NewEvent("1"))
 			w.Sleep(time.Minute)
 			seen := w.Called("http://s4")
-			for range 3 { // the inner flow's author could resend the event, with its context header
+			for range 3 { // resend the inner flow's event, as its author could; the outer flow must still continue only once
 				if err := w.Dispatcher.Publish(t.Context(), c[4], seen[len(seen)-1].Event); err != nil {
 					t.Fatal(err)
 				}

@@ -81,7 +81,7 @@ func (t *task) withoutOuterStep(s *flow.Step, answer *event.Event) Outcome {
 // that would let one namespace tie up another's window and memory budget.
 func (r *runner) isForeign(s *flow.Step) bool { return s.Channel.Namespace != r.namespace }
 
-// leaveNamespace hands the event to the runner of s if s is in another namespace and its reply or dead letter needs an HTTP request.
+// leaveNamespace hands the event to the runner of s, so that this runner sends no HTTP reply or dead letter for another namespace.
 func (t *task) leaveNamespace(s *flow.Step) Outcome {
 	switch {
 	case !t.r.isForeign(s):
@@ -94,5 +94,5 @@ func (t *task) leaveNamespace(s *flow.Step) Outcome {
 	if o := t.moveTo(s); o.Verdict != StepMoved {
 		return o
 	}
-	return Outcome{} // the backend has no side logs
+	return Outcome{} // the event cannot be handed over without side logs, so send the request from this task
 }

@@ -108,7 +108,7 @@ func TestNested_AFlowThatWasCalledByADrainingOneReturnsToItsSuccessorOfTheSameNa
 	})
 }
 
-// On a cluster, a flow that is deleted and recreated has new UIDs.
+// On Kubernetes, a flow that is deleted and recreated gets new UIDs. An answer that was waiting must still be delivered.
 func TestNested_AnAnswerThatWaitsForItsReplyContinuesUnderANewUID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)

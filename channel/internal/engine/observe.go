@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// Tracer creates trace spans for hops. It is called concurrently on the hot path, and must not block. A nil Tracer costs nothing.
+// Tracer creates a span for each call or log write (a Hop). It is called concurrently, and must not block. Nil costs nothing.
 type Tracer interface {
 	// Begin starts a span for h, whose fields are all set except the result. It returns the event to send, with the new trace
 	// context, and the Span, which is nil if the trace is not recorded. It must not retain h.
@@ -129,18 +129,18 @@ func (eng *Engine) UnderWay(f func(*UnderWay)) {
 	}
 }
 
-// reporter is the component of a task that reports its hops.
+// reporter is the component of a task that reports its calls and log writes (hops) to the Observer and the Tracer.
 type reporter struct {
 	r  *runner
 	at *LegState
 	in *input
 
-	hop      flow.Hop         // the current hop
+	hop      flow.Hop         // the current call or log write
 	inFlight attemptInFlight  // the current hop's entry in Engine.attempts
-	spilled  flow.SpillReason // why the chain was interrupted; cleared once the event moves on
+	spilled  flow.SpillReason // why the event could not go straight to its next step; cleared once it moves on
 	began    *flow.Trail      // workflow tasks that have started but are not yet reported
 	emitting string           // the workflow task whose emitted event is being stored
-	notes    Notes            // nil unless a run is recorded
+	notes    Notes            // writes the run's history; nil if none is recorded
 }
 
 // call returns the Hop of the next attempt to send e to dest.
@@ -162,7 +162,7 @@ func (rep *reporter) write(s *flow.Step, leg flow.Leg, log string, e *event.Even
 	return h
 }
 
-// begins lists h as an attempt in flight, until ends is called. steps is the value for UnderWay.Steps.
+// begins lists h as an attempt in flight, until ends is called. steps is how many steps a pod may run, or 0 for a direct call.
 func (rep *reporter) begins(h *flow.Hop, timeout time.Duration, steps int) {
 	u := &rep.inFlight
 	u.UnderWay = UnderWay{
@@ -180,7 +180,7 @@ func (rep *reporter) begins(h *flow.Hop, timeout time.Duration, steps int) {
 // ends removes the current attempt from the in-flight list.
 func (rep *reporter) ends() { rep.r.eng.attempts.remove(&rep.inFlight) }
 
-// taskBegins records that a workflow task has started. The next hop reports it.
+// taskBegins records that a workflow task has started. The Observer receives the name later, in the next Hop's Began field.
 func (rep *reporter) taskBegins(task string) {
 	if rep.began == nil {
 		rep.began = new(flow.Trail)
@@ -197,14 +197,13 @@ func (rep *reporter) takeBegan() (began *flow.Trail) {
 // nameTasks fills in the workflow task names of h.
 func (rep *reporter) nameTasks(h *flow.Hop) {
 	if h.Task = rep.emitting; h.Task != "" {
-		return // an emitted event has its own timeline
+		return // leave h.Began unset: the started tasks belong to the run's timeline, not to that of the event it emits
 	}
 	if h.Began = rep.takeBegan(); h.Leg == flow.ToDeadLetter || h.Leg != flow.ToStep && h.Event.Type == flow.StoredRunType {
 		h.Task = FirstTask(flow.TasksOf(h.Event))
 	}
 }
 
-// FirstTask returns tasks[0], or "" if tasks is empty.
 func FirstTask(tasks []string) string {
 	if len(tasks) == 0 {
 		return ""

@@ -12,7 +12,6 @@ type noObserver struct{ flow.Observer }
 
 func (noObserver) Hop(*flow.Hop) {}
 
-// Tracing must cost nothing where it is not used.
 func TestWithoutATracerAHopAllocatesNothing(t *testing.T) {
 	eng := &Engine{Config: Config{Observer: noObserver{}}}
 	e := &event.Event{SpecVersion: "1.0", ID: "1", Source: "s", Type: "t"}

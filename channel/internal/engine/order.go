@@ -54,13 +54,13 @@ const (
 	// checks whether other processes have written to the side log.
 	leaderPollInterval = 10 * time.Second
 	rescanInterval     = 5 * time.Minute
-	// yieldAfter is how long a former leader may keep its records, and so block the new leader.
+	// yieldAfter is how long a process that has lost the leadership keeps its unacked records. The new leader may be waiting for them.
 	yieldAfter = 2 * time.Second
 	// readPause is how long the reader waits for a record before it asks the backend whether there are any.
 	readPause = time.Second
 	// linger is how long the side log stays open when nothing there is due soon.
 	linger = 5 * time.Second
-	// After a scan, the reader pauses readRest times as long as it spent requeueing records, counting at least minReadCost for each.
+	// After a scan, the reader pauses for readRest times the time spent requeueing. Each record counts as at least minReadCost.
 	readRest    = 3
 	minReadCost = 50 * time.Microsecond
 )
@@ -104,7 +104,7 @@ func (o *order) holds(l *keyQueues) bool {
 	return term != 0 && l.term == term
 }
 
-// begin returns the queues and pins them until end is called. It returns nil unless they are loaded and this process leads.
+// begin returns the queues and pins them until end is called. It returns nil if they are not loaded or another process leads.
 func (o *order) begin() *keyQueues {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -237,8 +237,8 @@ func (o *order) forget(l *keyQueues) {
 	})
 }
 
-// yieldToLeader resubscribes to the channel's log once err has been ErrNotOurs for yieldAfter. That releases this process's
-// unacked records, which the new leader may be waiting for.
+// yieldToLeader releases this process's unacked records by resubscribing, because a new leader may be waiting for them. It does
+// so only after its calls have passed ErrNotOurs for the duration yieldAfter.
 func (o *order) yieldToLeader(err error) {
 	if !errors.Is(err, ErrNotOurs) {
 		o.lostAt.Store(0)
@@ -281,7 +281,7 @@ func (o *order) hurry() {
 	o.mu.Lock()
 	l := o.keyQueues
 	o.mu.Unlock()
-	if l != nil { // without queues, the first scan is still to come
+	if l != nil { // if the queues are not loaded yet, loading them will scan the side log anyway
 		l.hurry()
 		o.wake()
 	}
@@ -328,7 +328,7 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 	r := t.r
 	switch {
 	case r.session.Err() != nil:
-		return flow.GivenBack, true // the previous event of this key may be awaiting redelivery
+		return flow.GivenBack, true // have this event redelivered, or it could overtake an earlier one of its key that is being redelivered
 	case !r.sideLog && (!r.order.usable() || r.eng.Sides.IsShut()):
 		return 0, false
 	case r.sideLog && r.isCancelled(t.in.head):
@@ -344,7 +344,7 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 			return 0, false
 		}
 		if errors.Is(err, sidelog.ErrBesideOlderRelease) && !r.sideLog {
-			return 0, false // the older release would not wait either
+			return 0, false // deliver now: the older release that shares this log ignores the key queues too
 		}
 		if err == nil {
 			t.queue.requeued = r.sideLog
@@ -374,7 +374,7 @@ func (r *runner) isCancelled(e *event.Event) bool {
 	return s != nil && eng.hooks.Cancellations.IsCancelled(s, e)
 }
 
-// enter stores the event behind the others of its key, unless it is the first. It calls order.end to unpin l.
+// enter appends the event to the side log if earlier events of its key are waiting. It always unpins l by calling order.end.
 func (q *queueEntry) enter(l *keyQueues) (first bool, err error) {
 	defer q.r.order.end()
 	rank := q.rankIn(l)
@@ -416,7 +416,7 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 	l := o.beginFor(q.r)
 	if l == nil {
 		if q.r.sideLog {
-			q.r.reopen() // the new leader has to read all of the side log
+			q.r.reopen() // resubscribe to release our unacked records, because the new leader must read the whole side log
 		}
 		if term, _ := o.term(); term == 0 {
 			o.yieldToLeader(ErrNotOurs)
@@ -427,7 +427,7 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 	q.number = l.put(q.in.rec.Key, q.number, p.Tried.NotBefore)
 	err := q.storeInQueue(s, l, e, answer, p)
 	switch {
-	case err == nil && q.r.isCancelled(e): // the scan triggered by the cancellation may have missed this record
+	case err == nil && q.r.isCancelled(e): // the run is cancelled: rescan, because the scan for cancelled events may have missed this record
 		o.hurry()
 	case err == nil:
 		o.wake()
@@ -442,7 +442,7 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 func (q *queueEntry) storeInQueue(s *flow.Step, l *keyQueues, e, answer *event.Event, p *flow.Progress) error {
 	err := q.out.storeInSideLog(s, q.r.order.purpose, e, answer, p, l.header(q.number))
 	if err == nil && !q.r.order.holds(l) {
-		return ErrNotOurs // do not ack the original: the new leader's scan may have missed the new record
+		return ErrNotOurs // leadership was lost: fail, so that the original stays unacked in case the new leader missed the copy
 	}
 	q.queued = err == nil
 	return err

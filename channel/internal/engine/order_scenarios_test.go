@@ -44,7 +44,7 @@ func newOrdered(t *testing.T, edit ...func(*channel.Config)) *ordered {
 			if !o.killed {
 				t.Errorf("event %d of key %s came after %d", n, key, o.last[key])
 			}
-			return Accept(q) // not counted, so a first delivery out of order shows up as a missing event
+			return Accept(q) // do not count a late event: if it was no duplicate, the total comes out short and fails the test
 		}
 		o.last[key] = n
 		o.done++
@@ -56,7 +56,7 @@ func newOrdered(t *testing.T, edit ...func(*channel.Config)) *ordered {
 	o.table[0].Ordered = true
 	o.Apply(o.table...)
 	time.Sleep(2 * time.Second)
-	o.Publish("c0", Keyed("1", "first")) // makes the engine query the backend for waiting events
+	o.Publish("c0", Keyed("1", "first")) // warm up: the first event with a key makes the engine load its per-key queues
 	time.Sleep(time.Second)
 	o.Mu.Lock()
 	o.done = 0
@@ -152,8 +152,8 @@ func TestOrder_SurvivesRestartsAndKills(t *testing.T) {
 	}
 }
 
-// While an older release without side logs is running, an event does not wait for earlier events of its key in a side log. A
-// process that starts during that time does not wait to read the side log either.
+// While an older release without side logs is running, new events overtake those of their key that wait in a side log. A process
+// that starts during that time must deliver events without first reading the side log.
 func TestOrder_IgnoresSideLogsBesideAnOlderRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := newOrdered(t)
@@ -189,7 +189,7 @@ func TestOrder_SurvivesARollback(t *testing.T) {
 		const n = 500
 		for i := range n {
 			o.Publish("c0", Keyed(fmt.Sprint(i+1), fmt.Sprint("bad", i*i%7)))
-			time.Sleep(time.Second) // meanwhile the side log's records are read and stored again
+			time.Sleep(time.Second) // give the engine time to scan the side log and requeue its records between events
 		}
 		o.Dispatcher.SetBesideOlderRelease(true)
 		time.Sleep(time.Second)
@@ -343,7 +343,7 @@ func TestOrder_AFullWindowDoesNotKeepTheWaitingEventsFromTheNextProcess(t *testi
 				return Accept(q)
 			}
 			if attempts.Add(1) == 3 {
-				time.Sleep(time.Second) // the window fills
+				time.Sleep(time.Second) // let events pile up until the in-flight window is full
 				(*first.end.Load())()
 				time.Sleep(time.Millisecond)
 				close(lost)

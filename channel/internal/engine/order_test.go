@@ -59,7 +59,7 @@ type leading struct{ backend.Leader }
 
 func (leading) Term() (uint64, bool) { return 1, true }
 
-// With a slow backend, replacing the queues can take seconds.
+// Replacing the per-key queues can take seconds on a slow backend, so goroutines that need them must block rather than spin.
 func TestWhoeverNeedsTheQueuesSleepsUntilTheyAreReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		main := &runner{eng: idleEngine(t), log: "ns/c", source: "ns/c", session: t.Context()}

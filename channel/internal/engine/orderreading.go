@@ -37,9 +37,9 @@ type scan struct {
 	began   time.Time
 	total   int // the total number of records to read
 	left    int
-	term    uint64 // the side log subscription's term while the queues load; 0 if it has no single term
+	term    uint64 // the leadership term for the side log while the queues load; 0 if there is no single term
 	hasTerm bool   // true once the first record has set term
-	empty   bool   // the side log was empty, without even duplicates of finished events
+	empty   bool   // true if the side log was found to hold no records at all
 }
 
 // read receives records from the side log and starts their tasks, until an error occurs.

@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// Outcome is the result of running one leg. task.route chooses the next leg from it.
+// Outcome is the result of one leg (stage) of a delivery, such as calling the step. task.route chooses the next leg from it.
 type Outcome struct {
 	Verdict Verdict
 	// Step and Position are set if the leg moved the event to another step. Verdict then refers to that step.
@@ -27,7 +27,7 @@ type Outcome struct {
 	action   action
 }
 
-// Verdict says how a leg ended.
+// Verdict classifies an Outcome.
 type Verdict uint8
 
 // The values of Verdict.
@@ -42,15 +42,15 @@ const (
 	Delayed                       // the event is scheduled for a later time
 	CannotBeStored                // the event is too large for its step's log
 	AnswerIsBack                  // a pod could not hand the answer to the next step
-	StepMoved                     // an edit moved the step to another subscription; the record is not moved
+	StepMoved                     // the flow changed: continue at the step's new subscription without moving the record
 	InputNotKept                  // the step's input is needed but was not kept, so the chain runs again
 	StepGone                      // the step or its join has left the table
 	ChannelMissing                // the reply channel does not exist, but may appear in the next table
 	StoreAway                     // the payload store is unavailable, or a channel is full
 	OthersAway                    // the event waits for something else, such as a new table or a duplicate's call
 	BackendAway
-	MustDetour // a subsystem has work to do first, such as handing a part to its join
-	DetourDone // the detour has finished, so the leg can run
+	MustDetour // a subsystem has work to do first, such as adding a branch's answer to its join
+	DetourDone // the subsystem has finished Outcome.Detour, so delivery continues
 	LeaseTaken // Detour is a Lease, which the task holds from now on
 	LeaseLost  // another process has taken over
 	Dropped    // an operator ended the wait and dropped its event
@@ -74,7 +74,7 @@ func RefusedAt(dest string, status int, why error) Outcome {
 // EndAs is the outcome that ends the task.
 func EndAs(e flow.Ending) Outcome { return Outcome{Verdict: Acted, action: action{do: end, ending: e}} }
 
-// WaitFor is the outcome that repeats the leg after a pause, and counts no attempt.
+// WaitFor returns an outcome that makes the task pause and try again, without counting an attempt.
 func WaitFor(pause time.Duration) Outcome { return waitFor(action{wait: pause}) }
 
 func waitFor(a action) Outcome {
@@ -99,7 +99,7 @@ type Failure struct {
 	letter *event.Event
 }
 
-// action is what a task does between two legs.
+// action tells a task what to do next: proceed, wait or end.
 type action struct {
 	do     verb
 	ending flow.Ending
@@ -112,7 +112,7 @@ type action struct {
 type verb uint8
 
 const (
-	proceed verb = iota // run the leg in task.at
+	proceed verb = iota // continue with the work that task.at describes
 	wait                // wait, and then proceed
 	end
 )

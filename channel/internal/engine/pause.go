@@ -19,7 +19,7 @@ import (
 // A subscription is also treated as paused while another process delivers to it (Subscription.Elsewhere), and while its dead
 // letter storage is full (package letters).
 
-// HeldPurpose names the side log that receives a paused subscription's events during a move between backends. It is read on resume.
+// HeldPurpose names the side log that takes a paused subscription's events when its log changes backend. Resuming delivers them.
 const HeldPurpose = sidelog.Paused
 
 // errPaused cancels the wait for a slot when the step is paused. It wraps ErrStopped, so that observers do not count a failure.
@@ -67,7 +67,8 @@ func (t *task) atPausedStep(s *flow.Step) Outcome {
 	case t.at.uid == t.r.uid:
 		return EndAs(t.endPaused(s))
 	case t.at.Travel == flow.Stored && !t.toOwnLog():
-		return waitFor(action{wait: pausedPollInterval, stuck: true, stays: true}) // the event is too large for the log of s: see CannotBeStored
+		// Wait in memory for the step to resume, because the event was too large for the step's log: see CannotBeStored.
+		return waitFor(action{wait: pausedPollInterval, stuck: true, stays: true})
 	}
 	return Outcome{Verdict: MustBeStored}
 }

@@ -19,7 +19,7 @@ func pattern(seed byte, offset, size int64) io.Reader {
 	return io.LimitReader(&repeated{block: blockOf(seed), at: offset}, size-offset)
 }
 
-// blockOf returns the block that a pattern repeats. Its odd length matches no buffer size.
+// blockOf returns the bytes that a generated payload repeats. The length is odd, so that it never lines up with a buffer.
 func blockOf(seed byte) []byte {
 	b, _ := blocks.LoadOrStore(seed, append([]byte{seed}, RandomBytes(seed, 1<<20+6)...))
 	block, _ := b.([]byte)
@@ -57,7 +57,7 @@ func newGenerated(size int64) *generated {
 
 func (g *generated) Put(_ context.Context, name string, r io.Reader) error {
 	if !strings.HasPrefix(name, "payload/") {
-		return nil // markers need not be stored
+		return nil // discard the empty objects that only extend a payload's lifetime
 	}
 	var first [1]byte
 	if _, err := io.ReadFull(r, first[:]); err != nil {

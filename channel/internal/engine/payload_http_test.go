@@ -54,7 +54,7 @@ func newKeepingWire(t *testing.T, keep int, edit ...func(*channel.ClaimsConfig))
 	sender := egress.New(egress.Config{Payloads: w.Claims})
 	w.World = NewWorld(t, func(c *channel.Config) {
 		c.Claims, c.Sender = w.Claims, sender
-		c.Tuning.CheckpointAfter = time.Hour // this is real time, and a busy machine must not cause a checkpoint
+		c.Tuning.CheckpointAfter = time.Hour // the test runs in real time, so keep a slow machine from storing events between steps
 	})
 	t.Cleanup(func() { w.Stop(); sender.Close() })
 	return w
@@ -175,7 +175,7 @@ func TestPayload_IsDeliveredAsAnyOtherDataIs(t *testing.T) {
 	}
 }
 
-// A step that receives data by value must never see a corrupted payload as a complete request.
+// If a stored payload is corrupted, the request that carries it must be aborted before the step has received the whole body.
 func TestPayload_CorruptedPayloadIsNeverACompleteRequest(t *testing.T) {
 	t.Parallel()
 	data := RandomBytes(1, 3<<20)
@@ -217,7 +217,7 @@ func TestPayload_CorruptedPayloadIsNeverACompleteRequest(t *testing.T) {
 func TestPayload_AnswerGoesToTheStoreAndAnUnchangedOneDoesNot(t *testing.T) {
 	t.Parallel()
 	data, other := RandomBytes(1, 2<<20+1), RandomBytes(2, 3<<20)
-	// The answer goes to another step by value.
+	// run sends data through two steps. It checks that the second receives want, and that the payload store saw puts writes.
 	run := func(t *testing.T, answer http.HandlerFunc, want []byte, puts int) {
 		t.Parallel()
 		w := newWire(t)
@@ -294,8 +294,8 @@ func TestPayload_AnswerThatIsCutShortIsAFailure(t *testing.T) {
 	w.WantObjects(1, "after three answers that were cut")
 }
 
-// If a step closes the connection, or answers before it has read everything, that counts as its
-// answer, and not as a failure of the payload.
+// A step may respond or close the connection before it has read the whole request. That must count as the step's result, not as a
+// failure to read the payload.
 func TestPayload_AStatusCountsEvenIfTheStepHasNotReadEverything(t *testing.T) {
 	t.Parallel()
 	data := RandomBytes(1, 8<<20)
@@ -324,7 +324,7 @@ func TestPayload_AStatusCountsEvenIfTheStepHasNotReadEverything(t *testing.T) {
 				w.Publish("c0", w.Large(fmt.Sprint(i), data))
 			}
 			w.settled(n)
-			// If the step's status arrives too late, the call is retried. Any dead letter must still carry the step's real status.
+			// Every dead letter must have the step's real status and all the data, even if the call was retried.
 			want := fmt.Sprint(code, " ", len(data), " <nil>")
 			for len(sink) > 0 {
 				if got := <-sink; got != want {
@@ -584,7 +584,7 @@ func TestPayload_LargePayloadPassesInConstantMemory(t *testing.T) {
 	w.settled(1)
 	close(stop)
 	<-done
-	const maxGrowth = 64 << 20 // a quarter of one payload; the test transfers four
+	const maxGrowth = 64 << 20 // a quarter of one payload, so buffering a whole payload fails the test
 	if grown := int64(most) - int64(before); grown > maxGrowth {
 		t.Errorf("the heap grew by %d MiB", grown>>20)
 	} else {

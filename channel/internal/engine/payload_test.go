@@ -162,7 +162,7 @@ func TestPayload_IsSweptOnlyAfterItsLinkExpires(t *testing.T) {
 		w.Step("http://s0", Accept)
 		c := Sequence(1, channel.Never, func(_ int, s *channel.Subscription) { s.Subscriber.Reference = true })
 		w.Apply(c...)
-		// The payload is about to expire when the step receives the link.
+		// Delay the event, so that the step receives its link a minute before the payload would expire.
 		e := w.Large("1", RandomBytes(1, 10*Threshold))
 		w.Sleep(PayloadTTL - time.Minute)
 		w.Publish("c0", e)
@@ -278,7 +278,7 @@ func TestPayload_StoreThatIsDownBlocksLargeEventsAndLosesNone(t *testing.T) {
 	}
 }
 
-// The store fails in the middle of reading a payload.
+// The store fails in the middle of a read. The payload must be opened again and delivered complete.
 func TestPayload_StreamThatBreaksOffIsOpenedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -481,7 +481,7 @@ func TestPayload_DatarefOfAClientIsNeitherFollowedNorReplaced(t *testing.T) {
 	})
 }
 
-// A claim is valid only in a record of its own channel.
+// A claim (a signed reference to a payload) must be ignored if it is forged or belongs to another channel.
 func TestPayload_AForeignOrForgedClaimIsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -528,7 +528,7 @@ func TestPayload_AForeignOrForgedClaimIsIgnored(t *testing.T) {
 	})
 }
 
-// A stored object may be read from only one namespace.
+// A payload belongs to one namespace, so an event that enters another namespace needs its own copy.
 func TestPayload_IsCopiedWhenItEntersAnotherNamespace(t *testing.T) {
 	for _, mode := range []channel.ShortCircuit{channel.Never, channel.Always} {
 		Bubble(t, fmt.Sprint(mode), func(t *testing.T) {
@@ -581,7 +581,7 @@ func TestPayload_StaysIfTheAckFails(t *testing.T) {
 	})
 }
 
-// When the dispatcher stops, its last acks may not be stored yet.
+// At shutdown, a payload may be deleted only once its record's ack is durable, because a redelivery would need it.
 func TestPayload_IsDeletedAtShutdownOnceItsAckIsSafe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -601,7 +601,7 @@ func TestPayload_IsDeletedAtShutdownOnceItsAckIsSafe(t *testing.T) {
 	})
 }
 
-// An event for a channel without subscriptions is not stored in any log.
+// An event for a channel without subscriptions is not stored in any log, so nothing needs its payload.
 func TestPayload_IsDeletedIfItsChannelHasNoSubscription(t *testing.T) {
 	late := &channel.Subscription{UID: "late", Namespace: "ns", Name: "late", Subscriber: &egress.Target{URL: "http://late"}}
 	for name, tt := range map[string]struct {
@@ -650,7 +650,7 @@ func TestPayload_StaysIfAnEarlierDeliveryPassedItOn(t *testing.T) {
 		w.Apply(c...)
 		w.Publish("c0", w.Large("1", data))
 		synctest.Wait()
-		w.Stop() // no ack has reached the broker
+		w.Stop() // this acts as a crash, because the faulty backend has let no ack through
 		_ = w.Backend.Close(context.Background())
 
 		w.Step("http://s0", Reply(func(in *event.Event) *event.Event {
@@ -716,7 +716,7 @@ func TestPayload_StaysUntilAllBranchesAreDone(t *testing.T) {
 	})
 }
 
-// A retained event and its payload are deleted together. If another record has shared the payload, the sweeper deletes it instead.
+// An event kept for replay is deleted together with its payload. A payload that was passed on is left to the periodic sweep.
 func TestPayload_LivesAsLongAsItsRetainedEvent(t *testing.T) {
 	for name, left := range map[string]int{"the last step": 0, "passed on": 1} {
 		Bubble(t, name, func(t *testing.T) {

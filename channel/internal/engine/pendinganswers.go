@@ -101,7 +101,7 @@ func (an *answerer) storeAnswer() error {
 	return r.publishPending(rec)
 }
 
-// publishPending adds an answer to the side log of the runner's step. If an edit has removed that step, the flow's last step gets it.
+// publishPending appends rec to the step's side log of pending answers. If the step was removed, it uses the flow's last step.
 func (r *runner) publishPending(rec *backend.Record) error {
 	v := r.eng.Tables.Hold()
 	defer v.Release()
@@ -144,7 +144,8 @@ func (t *task) storePending() {
 // progress header signs the data, because the data decides which caller gets the answer. The header also sets a due time far in
 // the future, so that dispatchers of stored format 5 leave the record alone.
 
-// PendingAnswersPurpose names the side log of pending answers. Its prefix makes every release move and keep them like delayed events.
+// PendingAnswersPurpose names the side log of answers that wait for the payload store. The prefix "retry-later" makes older
+// releases preserve that log, as they do for delayed events.
 const PendingAnswersPurpose = "retry-later-answers"
 
 const pendingHeader = "sidestep-pending-answer"
@@ -156,7 +157,6 @@ type pendingNote struct {
 	Failure   *callers.Failure `json:"failure,omitempty"`
 }
 
-// IsPendingAnswer reports whether a record has a pending answer.
 func IsPendingAnswer(rec *backend.Record) bool { return flow.HeaderValue(rec, pendingHeader) != "" }
 
 // encodePendingAnswer returns the record of an answer. Large data has to be in the payload store already.
@@ -190,7 +190,7 @@ func DecodePendingAnswer(codec *payload.Codec, rec *backend.Record) (_ *callers.
 		return nil, fmt.Errorf("read pending answer: %w", err)
 	}
 	o := &callers.Owed{Caller: flow.Caller{Namespace: n.Namespace, ID: n.Caller}, Answer: callers.Answer{Failure: n.Failure}}
-	if o.Channel = codec.Tables.Current().ByLog(n.Log); o.Channel == nil { // an edit has removed the channel
+	if o.Channel = codec.Tables.Current().ByLog(n.Log); o.Channel == nil { // the channel was removed, so build a stand-in from its name
 		namespace, name, _ := strings.Cut(n.Log, "/")
 		o.Channel = &flow.Channel{Namespace: namespace, Name: name}
 	}

@@ -16,7 +16,7 @@ import (
 // Pods runs consecutive steps that share a pod, in a single request to that pod. If it finds no pod for a chain, the engine calls
 // each step by its address. It must be safe for concurrent use.
 type Pods interface {
-	// Run asks a pod to run up to r.Most steps. It returns when the pod answers or is given up, or ctx ends. It must not retain r.
+	// Run asks a pod to run up to r.Most steps. It blocks until the pod answers, the pod is lost, or ctx ends. It must not retain r.
 	Run(ctx context.Context, r *PodRun) PodResult
 }
 
@@ -76,11 +76,11 @@ type PodResult struct {
 	Pod     string
 	// Ran is the number of steps that succeeded.
 	Ran int
-	// Order is set if the Chain has Followers. It lists the steps that ran and, after a spill, the step that receives Event next.
+	// Order lists the steps that ran, and then the next step if the pod stopped early. It is set only if the Chain has Followers.
 	Order []*flow.Subscription
 	// Event is the answer of the last step that ran. It is nil if there was no answer or no step ran.
 	Event *event.Event
-	// Discarded is as in egress.Result, for the last step that ran.
+	// Discarded means that the last step answered with a body that is not a CloudEvent, which was dropped.
 	Discarded bool
 	// Entered is the input of the last step that ran. It is required only if that step has an external reply and a dead letter sink.
 	Entered *event.Event
@@ -112,11 +112,11 @@ func (ch *chainState) offer(s *flow.Step, wantsAnswer bool) int {
 	}
 	n := 1
 	if ch.r.fetch.Err() != nil || ch.riskLeft() <= 0 {
-		return n // run only one step, because its answer must be stored
+		return n // shutting down, or CheckpointAfter has passed: run only one step, so that its answer is stored
 	}
 	if len(c.Followers) > 0 {
 		if slices.ContainsFunc(ch.Ran, c.Follows) {
-			return n // no step is run twice in a chain
+			return n // run only s, or the pod might go on to a step that this task has already run
 		}
 		return max(n, min(flow.MaxSteps-len(ch.Ran), ch.RepliesLeft))
 	}
@@ -167,7 +167,7 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 	if res.Outcome == NotRun {
 		return PodResult{}
 	}
-	// A step may answer with a payload URL that it received in an earlier, direct call.
+	// Remove our payload URLs from the answer. A step may echo one that it received in an earlier call outside the pod.
 	if res.Event, err = eng.Claims.Returned(t.r.work, res.Event, payload.Handed{Event: h.Event, Owner: run.ReplyOwner}); err != nil {
 		res.Outcome, res.Err = PodLost, err
 	}
@@ -185,7 +185,7 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 // wantsAnswer reports whether a caller or an outer flow wants the last step's answer to e.
 func wantsAnswer(e *event.Event) bool { return hasCaller(e) || IsNested(e) }
 
-// fromPod prepares an event returned by a pod. It removes the origin link, and restores the Context of the event sent to the pod.
+// fromPod returns a pod's event e with the Context of the event sent there, and without the URL of the flow's original payload.
 func (at *LegState) fromPod(s *flow.Step, e *event.Event) *event.Event {
 	if e == nil {
 		return nil
@@ -222,7 +222,7 @@ func (at *LegState) lastInPod(c []*flow.Step, res *PodResult, steps flow.Steps) 
 	return Position{Event: afterSteps(c[:res.Ran-1], cmp.Or(res.Entered, at.Event)), Steps: steps, Travel: flow.InPod, inputUnknown: res.Entered == nil}
 }
 
-// afterSteps returns e with its flow.Run advanced past the steps in ran. The sidecar derives the same scopes.
+// afterSteps returns e with its flow.Run advanced past the steps in ran, just as the pod's sidecar does for idempotency keys.
 func afterSteps(ran []*flow.Step, e *event.Event) *event.Event {
 	run := flow.RunOf(e)
 	for _, s := range ran {
@@ -248,7 +248,7 @@ func (t *task) podSpilled(c []*flow.Step, res *PodResult) Outcome {
 	case elsewhere(res.Reason), res.Reason == flow.TooLarge && !t.r.eng.Tight(res.Event):
 		return Outcome{Verdict: MustBeStored}.At(next, back)
 	case c[0].ReplyBroker != nil:
-		t.chain.RepliesLeft++ // the answer has yet to go back to the Broker
+		t.chain.RepliesLeft++ // undo the last decrement by chain.passed: this answer is counted when it is published to the Broker
 	}
 	return Outcome{Verdict: AnswerIsBack, Answer: res.Event}.At(last, t.at.lastInPod(c, res, last.Steps()))
 }
@@ -280,15 +280,15 @@ func (t *task) podLost(res *PodResult) Outcome {
 func (ch *chainState) passed(c []*flow.Step, n int) {
 	for _, s := range c[:n] {
 		ch.Ran = append(ch.Ran, s.UID)
-		if c[0].ReplyBroker != nil { // only a chain that starts by replying to a Broker has Followers
+		if c[0].ReplyBroker != nil { // the pod passed the answer on in the Broker's place, so count it against the reply limit
 			ch.r.eng.answersBroker(s, ch.RepliesLeft)
 			ch.RepliesLeft--
 		}
 	}
 }
 
-// observe reports a hop for each step that a pod called. h is the first hop. Time spent outside the steps is attributed equally
-// to the request and the response.
+// observe reports a Hop for each step that a pod called, starting with h. To estimate the start times, it assumes that half of
+// the time spent outside the steps came before the first one.
 func (t *task) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span Span) {
 	rep, beside := &t.hops, time.Since(h.Start)
 	if res.Outcome == PodLost {

@@ -157,7 +157,7 @@ func TestPods_ABusyPodsEventIsHandedToAnotherPodAndNotStored(t *testing.T) {
 	})
 }
 
-// During a rollout, some steps of a pod have already stopped while others still run.
+// During a rollout, one step of a pod may stop before the others. Its events must go to another pod without using up a retry.
 func TestPods_AStepThatIsDownRunsInAnotherPodWithoutUsingAnAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)
@@ -267,7 +267,7 @@ func TestPods_TheStepsOfADeadPodRunAgainWithoutUsingAnAttempt(t *testing.T) {
 				}
 				w.Step("http://dls", Accept)
 				w.Apply(Sequence(3, channel.Colocated, func(_ int, s *channel.Subscription) {
-					s.DeadLetter = &channel.Destination{Target: egress.Target{URL: "http://dls"}} // no retries
+					s.DeadLetter = &channel.Destination{Target: egress.Target{URL: "http://dls"}} // retries are off, so any counted failure ends up here
 				})...)
 				w.Publish("c0", NewEvent("1"))
 				time.Sleep(time.Minute)
@@ -287,7 +287,7 @@ func TestPods_TheStepsOfADeadPodRunAgainWithoutUsingAnAttempt(t *testing.T) {
 	}
 }
 
-// When a pod dies, the dispatcher cannot know which of its steps have run.
+// A step that must not run twice is called directly, because if a pod dies, nobody knows which of its steps have run.
 func TestPods_NeverRunAnUnrepeatableStep(t *testing.T) {
 	for at := range 4 {
 		Bubble(t, fmt.Sprint(at), func(t *testing.T) {

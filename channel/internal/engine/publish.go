@@ -41,7 +41,7 @@ func (eng *Engine) Publish(ctx context.Context, c *flow.Channel, e *event.Event)
 	if route != nil {
 		eng.routed(route)
 	}
-	if err == nil && reservation == nil { // an event with a reservation may still turn out to be a duplicate
+	if err == nil && reservation == nil { // record the entry in the history only if the event cannot turn out to be a duplicate
 		eng.hooks.Recorder.Entered(nil, c, e)
 	}
 	return err
@@ -83,8 +83,8 @@ func (eng *Engine) accept(ctx context.Context, c *flow.Channel, e *event.Event, 
 	return route, err
 }
 
-// acceptIn stores e in c's log. *left is the remaining time, which it updates. If the backend definitely refuses e, the payload
-// is deleted, provided that the argument "only" says that no other record refers to it.
+// acceptIn stores e in c's log within the time *left, and subtracts the time that it took. Set "only" if no other record refers
+// to e's payload. The payload is then deleted if the backend definitely refuses e.
 func (eng *Engine) acceptIn(
 	ctx context.Context, left *time.Duration, c *flow.Channel, e *event.Event, only bool, headers ...backend.Header,
 ) error {
@@ -96,7 +96,7 @@ func (eng *Engine) acceptIn(
 	e = c.Enter(e)
 	steps := c.Steps()
 	if order := flow.WayOf(e).Order(); order != "" && steps != "" {
-		steps = order // the sending dispatcher chose this channel under that flow version
+		steps = order // keep the event's own flow version, because the sending dispatcher chose this channel by it
 	}
 	entering, err := payload.EnterFlow(c, e)
 	var r backend.Record
@@ -111,7 +111,9 @@ func (eng *Engine) acceptIn(
 	r.Dedup = eng.Nonces.Next()
 	eng.addEntry(c, &r)
 	var ahead *headStart
-	if eng.HeadStart != nil && ReservationOf(&r) == nil && !eng.hooks.Listeners.IsHeard(c, &r) { // deduplication needs a stored record
+	// Start delivery while the record is being written. Not for an event with a reservation: its duplicate check must follow the
+	// write.
+	if eng.HeadStart != nil && ReservationOf(&r) == nil && !eng.hooks.Listeners.IsHeard(c, &r) {
 		ahead = eng.headStart(c, e, &r)
 	}
 	if err = payload.AwaitStored(ctx, e.Payload); ahead != nil {
@@ -132,7 +134,7 @@ func (eng *Engine) acceptIn(
 	switch {
 	case err == nil:
 		if len(c.Subscriptions) == 0 {
-			eng.Discards.Add(e.Payload, payload.Settled{Log: c.LogName()}) // a log without groups keeps no record
+			eng.Discards.Add(e.Payload, payload.Settled{Log: c.LogName()}) // delete the payload: without subscriptions, the record is not kept
 		}
 	case backend.Transient(err):
 		// The record may have been stored without a confirmation, so keep the payload even if all retries fail.
@@ -223,32 +225,32 @@ func (eng *Engine) Full() (n int) {
 	return n
 }
 
-// dedup returns the deduplication key for the record that the task publishes on a leg of s. See the function dedup below.
+// dedup returns the deduplication key for a record that the task publishes for step s. It extends s.UID where that is ambiguous.
 func (in *input) dedup(s *flow.Step, leg flow.Leg, p event.Payload) string {
 	uid := s.UID
 	if in.trigger != "" {
-		uid = in.trigger + "/" + uid // the answers of two Triggers may reach the same third Trigger
+		uid = in.trigger + "/" + uid // add the Trigger, because two Triggers that share a record may both answer to the same step
 	}
 	if s.Part.Parallel && !in.r.sideLog {
-		// All filters of a Parallel read the same record. After an edit, two of them may forward it to the same position.
+		// Add the filter's UID: a Parallel's filters all read one record, and after a flow change two may forward it to the same step.
 		if own := in.r.eng.Tables.Current().Step(in.r.uid); own != nil && own.Part.Filter && own.Part.Flow == s.Part.Flow && own.Part.Number != s.Part.Number {
 			uid = own.UID + "/" + uid
 		}
 	}
 	if in.lease != nil {
-		uid += "/" + in.lease.ID() // a redelivered record may be joined with more parts
+		uid += "/" + in.lease.ID() // add the lease, because a join that is redone may combine more answers into a different event
 	}
 	if in.effect != "" {
-		uid += "/" + in.effect // a run may emit many events
+		uid += "/" + in.effect // add the emitted event's key, because a workflow run may emit many events
 	} else if in.checkpoint.name != "" {
-		uid += "/" + in.checkpoint.name // after a redelivery, the run may be stored at a later checkpoint
+		uid += "/" + in.checkpoint.name // add the checkpoint, so that a later state of a redelivered run is not dropped as a duplicate
 	}
 	return dedup(in.rec, uid, leg, p)
 }
 
-// dedup returns the deduplication key of a reply, spill or dead letter derived from rec. The key is stable across redeliveries,
-// so the backend stores the result once. It includes the payload's name, because a record from an earlier try would refer to an
-// earlier payload, which will be deleted.
+// dedup returns the deduplication key of a record that results from processing rec. The key is stable across redeliveries, so the
+// backend stores the result once. A new payload gives a new key, because the record of an earlier try refers to a payload that
+// will be deleted.
 func dedup(rec *backend.Delivery, uid string, leg flow.Leg, p event.Payload) string {
 	var buf [128]byte
 	b := append(buf[:0], rec.Incarnation...)
@@ -278,20 +280,20 @@ func (out *writer) publish(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event
 	return out.publishFor("", out.r.eng.capacityFor(s, c), s, leg, c, e, extra...)
 }
 
-// delivered maps each leg to the task's ending when the leg succeeds. The ToStep entry applies to calls of a nested flow.
+// delivered says how a task ends once it has handed its event on, by kind of destination. ToStep is for calls of a nested flow.
 var delivered = [...]flow.Ending{flow.ToStep: flow.Replied, flow.ToReply: flow.Replied, flow.ToSpill: flow.Spilled, flow.ToDeadLetter: flow.DeadLettered}
 
-// published returns the outcome of a publish to c, on any leg.
+// published converts err, the result of publishing the task's event to c, into an Outcome.
 func (t *task) published(c *flow.Channel, err error) Outcome {
 	if err == nil {
 		return EndAs(delivered[t.at.Leg])
 	}
 	switch leg, tooLarge, lost := t.at.Leg, errors.Is(err, backend.ErrTooLarge), errors.Is(err, event.ErrPayloadGone); {
-	case tooLarge && leg == flow.ToSpill: // mayPassNow checked the size, so the limit must have changed since
+	case tooLarge && leg == flow.ToSpill: // happens only if the record size limit has changed since mayPassNow checked it
 		return Outcome{Verdict: CannotBeStored}
 	case lost && leg == flow.ToDeadLetter:
 		return t.withoutPayload(err)
-	case leg == flow.ToSpill && lost, leg == flow.ToDeadLetter && tooLarge: // there is no fallback, so keep retrying
+	case leg == flow.ToSpill && lost, leg == flow.ToDeadLetter && tooLarge: // the event has nowhere else to go, so retry as in a backend outage
 	case tooLarge:
 		return RefusedAt(c.URL, http.StatusRequestEntityTooLarge, err)
 	case lost:
@@ -309,7 +311,7 @@ func (t *task) published(c *flow.Channel, err error) Outcome {
 	return Outcome{Verdict: BackendAway}
 }
 
-// errNoCapacity makes an event wait at its step.
+// errNoCapacity means that the next channel currently refuses events, so the event waits at its step.
 var errNoCapacity = errors.New("it waits for the next channel")
 
 // capacityFor returns an error if c currently refuses events from s. Events from another namespace are subject to the ingress
@@ -327,7 +329,7 @@ func (eng *Engine) capacityFor(s *flow.Step, c *flow.Channel) error {
 	return nil
 }
 
-// publishFor is like publish, and sets Hop.For to triggers. If full is not nil, it stores nothing and reports that error.
+// publishFor implements publish. triggers is reported in Hop.For. A non-nil full is a capacity error, which fails the write.
 func (out *writer) publishFor(triggers string, full error, s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.Event, extra ...backend.Header) error {
 	eng := out.r.eng
 	h := out.hops.write(s, leg, c.LogName(), e)
@@ -358,7 +360,7 @@ func (out *writer) store(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.E
 			return err
 		}
 	}
-	if leg != flow.ToSpill { // toSpill has already added the flow version header
+	if leg != flow.ToSpill { // add the flow version header; for ToSpill, extra already contains it
 		e, extra = c.Enter(e), c.Steps().AppendTo(extra)
 	}
 	rec, err := eng.Codec.Encode(out.r.work, c, e, out.chain.returned.appendTo(extra)...)
@@ -374,7 +376,7 @@ func (out *writer) store(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.E
 	return err
 }
 
-// forSink prepares a dead letter of s to enter its sink's flow. That flow must not answer the original caller or an outer flow.
+// forSink returns the dead letter e without its caller and return addresses, so that the sink's flow does not answer them.
 func (out *writer) forSink(s *flow.Step, e *event.Event) *event.Event {
 	run := flow.ContextOf(e)
 	run.Caller, run.Returns, run.Unverified = flow.Caller{}, "", nil

@@ -48,7 +48,7 @@ func TestPublish_ANestedFlowWithoutAGroupIsNotSkipped(t *testing.T) {
 			w := NewPayloadWorld(t)
 			defer w.Stop()
 			c := Nested(w, channel.Always)
-			c[4].Name, c[3].Subscriptions[0].Reply.Channel = "inner-1", "ns/inner-1" // Knative ends a channel's name with the step's number
+			c[4].Name, c[3].Subscriptions[0].Reply.Channel = "inner-1", "ns/inner-1" // name it as Knative would, ending in its step number
 			w.Apply(withoutGroup(c, late)...)
 			answer := w.Ask(WithOrder("1"))
 			w.Sleep(10 * time.Second)

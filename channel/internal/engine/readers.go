@@ -17,8 +17,8 @@ import (
 //
 // Events without an ordering key wait in the ordinary side logs, which all partitions share.
 
-// maxWindowShares caps the divisor when an ordered channel's window is split among its partitions. With more partitions than
-// this, other processes are expected to lead most of them.
+// An ordered channel's in-flight window is divided by its number of partitions, but by no more than maxWindowShares. If there are
+// more partitions, other processes are expected to read most of them.
 const maxWindowShares = 4
 
 // newReader returns a runner for one partition of a subscription's channel. eng.mu must be held.
@@ -48,7 +48,7 @@ func (r *runner) startPartitions(s *flow.Step) {
 	}
 }
 
-// orderOf returns the order that owns the side log named by purpose, or nil. r is the first partition's runner. eng.mu must be held.
+// orderOf returns the partition's order whose side log is named purpose, or nil. r must read partition 0. eng.mu must be held.
 func (r *runner) orderOf(purpose string) *order {
 	for _, p := range append([]*runner{r}, r.partitions...) {
 		if p.order != nil && p.order.purpose == purpose {
@@ -73,7 +73,7 @@ func (eng *Engine) foundSides(names []string, all bool) {
 	}
 }
 
-// ReadSides starts a runner for each named side log that is for waiting events and whose subscription is in the table.
+// ReadSides starts runners for the named side logs. It skips those of unknown subscriptions, and those not for waiting events.
 func (eng *Engine) ReadSides(names ...string) {
 	eng.mu.Lock()
 	defer eng.mu.Unlock()
@@ -85,9 +85,10 @@ func (eng *Engine) ReadSides(names ...string) {
 	}
 }
 
-// startSide starts a side log's runner, unless one is running or the log is not for waiting events. eng.mu must be held.
+// startSide starts the runner of a side log of waiting events, if none is running. It ignores other logs. eng.mu must be held.
 func (r *runner) startSide(purpose string) {
-	if purpose == sidelog.JoinInbox || purpose == sidelog.JoinJournal { // after a backend move only the journal may exist, as empty inboxes are not moved
+	// A join's journal starts the inbox reader too, because a move to another backend does not recreate an empty inbox.
+	if purpose == sidelog.JoinInbox || purpose == sidelog.JoinJournal {
 		r.startInbox()
 		return
 	}
@@ -103,7 +104,7 @@ func (r *runner) startSide(purpose string) {
 	}
 	side := r.eng.newRunner(r.uid, r.log, r.namespace, r.eng.Window)
 	side.source, side.sideLog, side.maxWait, side.removed = backend.SideLog(r.log, r.uid, purpose), true, longest, r.removed
-	side.broker = r.broker // a move between backends puts a paused Broker's records into a side log
+	side.broker = r.broker // a side log can hold Broker records too, if the Broker changed backend while it was paused
 	if order != nil {
 		side.keyTasks, side.order = new(keyTasks), order
 		order.side.Store(side)

@@ -20,13 +20,13 @@ type Recorder interface {
 
 // Notes records the history of one task.
 type Notes interface {
-	// At is called with the event's current step, at least before each leg.
+	// At reports the event's current step. It is called at least before each call, reply or dead letter.
 	At(*flow.Step, *event.Event)
 	// Sent is called after each HTTP attempt by the engine or a pod.
 	Sent(*flow.Hop)
-	// Joined is called for each part that leaves the join of s.
+	// Joined is called for each branch's event (part) when it leaves the join of s.
 	Joined(s *flow.Step, part *event.Event)
-	// Decided is called with the outcome of each leg.
+	// Decided is called with each Outcome, before the task acts on it.
 	Decided(*flow.Step, Outcome)
 	// End blocks until the history is durable, so that the record can be acked. It returns its argument, or GivenBack on failure.
 	End(flow.Ending) flow.Ending
@@ -39,7 +39,7 @@ func (t *task) notesFor(s *flow.Step, e *event.Event) Notes {
 	return t.hops.notes
 }
 
-// noteAt records in the history that e is at s. It skips detours, where e may be a signal rather than a run of that flow.
+// noteAt records in the history that e is at step s. It does nothing during a Detour, when e may be just a signal to a waiting run.
 func (t *task) noteAt(s *flow.Step, e *event.Event) {
 	if s != nil && t.at.Detour == nil && t.notesFor(s, e) != nil {
 		t.hops.notes.At(s, e)

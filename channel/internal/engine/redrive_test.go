@@ -173,7 +173,7 @@ func TestRedrive_LettersThatCannotBeSentAgainBlockNoOthers(t *testing.T) {
 	})
 }
 
-// A redrive receives no dead letters beyond the last chosen one, so these stay available to other readers.
+// A redrive stops reading at the last dead letter that was selected, so the later ones stay available to other readers.
 func TestRedrive_OneDeadLetterIsSentAgainWithoutReceivingAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var received atomic.Int64

@@ -32,7 +32,7 @@ type relay struct {
 	local       *payload.Local
 	step        *flow.Step
 	event       *event.Event // the step's input
-	ran         []string     // Chain.Ran before this step
+	ran         []string     // UIDs of the steps that the task ran before this one
 	repliesLeft int
 	risk        time.Duration // the time spent in the chain's earlier steps
 
@@ -48,7 +48,7 @@ type earlyAttempt struct {
 	span   Span
 }
 
-// Offer implements egress.Relay.
+// Offer implements egress.Relay. If the next step allows it, Offer starts streaming the answer there while it is still arriving.
 func (l *relay) Offer(answer *event.Event, stream *egress.Stream, worked time.Duration) {
 	eng := l.r.eng
 	answer = Inherit(l.step, l.event, payload.WithoutOriginLink(l.step.Channel, answer))
@@ -83,7 +83,7 @@ func (l *relay) Offer(answer *event.Event, stream *egress.Stream, worked time.Du
 	}, eng.Timeout(n))
 }
 
-// Spool implements egress.Spooler. An answer that is to be stored anyway goes straight to the store.
+// Spool implements egress.Spooler. It buffers the answer on local disk, or returns nil if it must go to the payload store anyway.
 func (l *relay) Spool(ctx context.Context, answer *event.Event, in event.Incoming, worked time.Duration) (event.Payload, error) {
 	answer = Inherit(l.step, l.event, new(*answer))
 	n := l.nextStep(answer)
@@ -124,10 +124,10 @@ func (eng *Engine) mayRunInPod(s *flow.Step) bool {
 	return !ok || planner.Holds(s.Chain, eng.AttemptTimeout)
 }
 
-// began reports whether the answer is already being streamed to s. If so, Offer has checked that s may skip its log.
+// began reports whether the answer is already being streamed to s. If so, Offer has checked that it need not be stored first.
 func (l *relay) began(s *flow.Step) bool { return l.early != nil && l.early.step.UID == s.UID }
 
-// leadsTo reports whether an early attempt exists and still matches the task's current leg. The table may have changed since Offer.
+// leadsTo reports whether the answer is being streamed to s, and that call is still the right one under the current table.
 func (l *relay) leadsTo(s *flow.Step, at *LegState) bool {
 	if !l.began(s) || at.Leg != flow.ToStep || !s.Can(flow.ReadEarly) || *s.Subscriber != *l.early.step.Subscriber {
 		return false
@@ -136,7 +136,7 @@ func (l *relay) leadsTo(s *flow.Step, at *LegState) bool {
 	return s.Unedited(at.Steps, way) && s.IdentityFor(way) == l.early.step.IdentityFor(way)
 }
 
-// needsPassedData reports whether the leg needs event data that was streamed or spooled and is no longer available.
+// needsPassedData reports whether the task now needs event data that it has streamed or spooled to a step and not kept.
 func (at *LegState) needsPassedData() bool {
 	return notKept(at.Reply) || at.Leg != flow.ToReply && notKept(at.Event)
 }

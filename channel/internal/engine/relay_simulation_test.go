@@ -31,7 +31,7 @@ func TestRelay_LosesNoEventInAnySimulatedHistory(t *testing.T) {
 	})
 }
 
-// This is the relay simulation with a spool: large events arrive through ingress, and some steps are behind a proxy.
+// Random faults must lose no event when large data is buffered on disk. Events arrive by ingress, and some steps have a proxy.
 func TestSpool_LosesNoEventInAnySimulatedHistory(t *testing.T) {
 	Simulate(t, PayloadSeeds(), func(t *testing.T, seed uint64) {
 		s := &relaySimulation{relayWorld: newSpoolWorld(t), proxied: seed, random: rand.New(rand.NewPCG(seed, 12)), ended: map[string]int{}}
@@ -43,7 +43,7 @@ func TestSpool_LosesNoEventInAnySimulatedHistory(t *testing.T) {
 
 type relaySimulation struct {
 	*relayWorld
-	proxied uint64 // has a bit for each step that cannot read early
+	proxied uint64 // a bit mask of the steps that are behind a proxy, and so cannot receive a streamed answer
 
 	dice    sync.Mutex
 	random  *rand.Rand

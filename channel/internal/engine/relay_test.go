@@ -150,7 +150,7 @@ func TestRelay_AnAnswerThatBreaksOffIsAFailedAttemptOfItsStep(t *testing.T) {
 	})
 }
 
-// If the answer was not kept in memory, the chain runs once more, and the first attempt does not count.
+// A step fails on a streamed input. If that input was not kept, the earlier steps run again, and the failure uses up no retry.
 func TestRelay_AStepThatFailsAfterReadingEarlyGetsTheWholeEventAgain(t *testing.T) {
 	t.Run("with its retry", func(t *testing.T) {
 		withEachSize(t, func(w *relayWorld) {
@@ -300,7 +300,7 @@ func TestRelay_ATimeoutDoesNotCountTheWritingOfTheStepBefore(t *testing.T) {
 	})
 }
 
-// A Broker's table can change during a call, so a Trigger may be paused while its step is already reading the answer.
+// A Trigger is paused while the previous step's answer is being streamed to it. That request must be aborted.
 func TestRelay_AStepThatIsPausedWhileItReadsEarlyNeverGetsTheWholeEvent(t *testing.T) {
 	withEachSize(t, func(w *relayWorld) {
 		table := func(paused bool) []*channel.Channel {

@@ -113,7 +113,6 @@ func (w *relayWorld) serveAt(host string, h http.HandlerFunc) {
 	w.handlers[host] = h
 }
 
-// ServeHTTP implements http.Handler.
 func (w *relayWorld) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	w.seen.Lock()
 	h := w.handlers[r.Host]
@@ -173,7 +172,7 @@ func (w *relayWorld) beginAnswer(rw http.ResponseWriter, r *http.Request) {
 	rw.Header().Set("Content-Length", strconv.Itoa(len(w.data)))
 }
 
-// inHalves returns a step that reads the event, and calls the function between after writing half of its answer.
+// inHalves returns a step that reads the event, writes half of its answer, calls between(), and writes the rest.
 func (w *relayWorld) inHalves(between func()) http.HandlerFunc {
 	return func(rw http.ResponseWriter, r *http.Request) {
 		readAll(r)
@@ -216,7 +215,7 @@ func unread(status int) http.HandlerFunc {
 	}
 }
 
-// afterReading returns a step that reads n bytes, calls f, and passes the request to the handler then.
+// afterReading returns a step that reads n bytes of the request, calls f, and leaves the rest to the given handler.
 func afterReading(n int, f func(), then http.HandlerFunc) http.HandlerFunc {
 	return func(rw http.ResponseWriter, r *http.Request) {
 		_, _ = io.CopyN(io.Discard, r.Body, int64(n))
@@ -259,7 +258,7 @@ func (w *relayWorld) connect(retry int, edit ...func(table []*channel.Channel)) 
 	}
 	w.serveAt("sink", ending(http.StatusAccepted))
 	w.Apply(table...)
-	w.Sleep(0) // until the subscriptions are open
+	w.Sleep(0) // wait until the subscriptions are open
 }
 
 // want checks the request counts. "s0 1, s1 1 cut 2" means one complete request to each step, and two aborted ones to s1.
@@ -281,7 +280,7 @@ func (w *relayWorld) want(want string) {
 	}
 }
 
-// pick returns the expectation that fits the world's answerSize.
+// pick returns kept if this test's answers fit in memory, and notKept otherwise.
 func pick[T any](w *relayWorld, kept, notKept T) T {
 	if w.kept {
 		return kept

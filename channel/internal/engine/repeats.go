@@ -50,7 +50,7 @@ func (eng *Engine) Accept(ctx context.Context, c *flow.Channel, e *event.Event, 
 		return nil, fmt.Errorf("%w: %w", ErrUndecided, err)
 	}
 	if first == nil {
-		if reservation == nil || eng.Names.isDecided(reservation) { // an unchecked event may still turn out to be a duplicate
+		if reservation == nil || eng.Names.isDecided(reservation) { // record the entry in the history only if e is certainly no duplicate
 			eng.hooks.Recorder.Entered(nil, c, e)
 		}
 		return nil, nil
@@ -83,7 +83,7 @@ func (eng *Engine) beginRun(c *flow.Channel, e *event.Event, sender string) (*ev
 		reservation = &Reservation{Name: scope.Of(c.Name, e.Source, e.ID), Window: c.Deduplicate}
 		run.Caller.Named = run.Caller.ID != "" // store the answer, so that a duplicate request can fetch it
 	case run.Caller.Named:
-		// Deduplicate is not set, so a store outage should not stop the flow. A join is the exception: its branches must agree.
+		// Deduplicate by the caller's token, but skip the check if the store is down. A join may not skip it: its branches must agree.
 		reservation = &Reservation{Name: scope.Of(c.Name, e.Source, e.ID, run.Caller.ID), Window: claimcheck.NoteTTL, Optional: c.Join == nil}
 	}
 	if reservation != nil {
@@ -136,7 +136,7 @@ func (eng *Engine) PublishOnce(ctx context.Context, c *flow.Channel, e *event.Ev
 	return err
 }
 
-// Forward stores e, an event of a run at step s, in channel c. For repliesLeft, see Chain.RepliesLeft.
+// Forward stores e, an event of a run at step s, in channel c. repliesLeft is how many more times e may return to a Broker.
 func (eng *Engine) Forward(ctx context.Context, s *flow.Step, c *flow.Channel, e *event.Event, reservation *Reservation, repliesLeft int) error {
 	if err := eng.capacityFor(s, c); err != nil {
 		return err

@@ -207,7 +207,7 @@ func TestRetain_IsLimitedByAgeAndSize(t *testing.T) {
 	})
 }
 
-// failingRetention is a backend that passes writes of retained events to publish, and stores none of them.
+// failingRetention is a backend that calls its publish function instead of storing an event that is retained for replay.
 type failingRetention struct {
 	backend.SideKeeper
 	publish func(context.Context) error
@@ -340,7 +340,7 @@ func TestReplay_AReplayAfterAnEditSendsEachEventOnceFromTheNamedStep(t *testing.
 		{"ab", "xab", delivered, "x", ""},
 		{"abc", "bc", delivered, "", "bc"},
 		{"abcd", "bcd", delivered, "c", "abcd"},
-		{"abc", "bc", delivered, "c", "abc"}, // the edit removes the channel that c had
+		{"abc", "bc", delivered, "c", "abc"}, // the shorter flow no longer has the third channel, where step c retained the event
 		{"abc", "c", delivered, "c", "abc"},
 		{"abc", "c", delivered, "", "c"},
 		{"abc", "ab", delivered, "a", "ab"},

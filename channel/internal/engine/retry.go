@@ -36,7 +36,7 @@ const (
 // maxAttempts returns the attempt limit for each destination of s, such as the step itself or its reply address.
 func (at *LegState) maxAttempts(s *flow.Step) int { return s.Policy.Retry + 1 }
 
-// noMoreAttempts reports whether the leg's attempts are used up, or the last result is not retryable.
+// noMoreAttempts reports whether the attempts at the current destination are used up, or the last result is not retryable.
 func (at *LegState) noMoreAttempts(s *flow.Step, tried *flow.Tried) bool {
 	return tried.Attempts > 0 && (tried.Attempts >= at.maxAttempts(s) || !egress.Retryable(tried.Last))
 }
@@ -47,7 +47,7 @@ func (at LegState) BeforeAttempt(s *flow.Step) Outcome {
 	tried := at.Tried
 	switch none, pause := at.noMoreAttempts(s, &tried), time.Until(tried.NotBefore); {
 	case none && at.Leg == flow.ToStep && succeededAnyway(s, tried.Last):
-		return unusableAnswer(tried.Last) // a pod reported the invalid answer as a failure, not knowing that the answer is unused
+		return unusableAnswer(tried.Last) // count it as a success: a pod saved the invalid answer as a failure, but nobody needs it
 	case none && at.Leg == flow.ToStep:
 		return FailedAt("", tried.Last)
 	case none && at.Leg == flow.ToReply:
@@ -136,14 +136,14 @@ func OutcomeUnknown(res egress.Result) bool {
 	switch res.Status {
 	case 0:
 		return res.Err != nil && !NotSent(res) && !errors.Is(res.Err, egress.ErrNoPlace) && problemOf(res) == "" &&
-			!strings.Contains(res.Err.Error(), egress.ErrDial.Error()) // a stored error has only its text
-	case http.StatusServiceUnavailable: // usually the target's own refusal, unless the body is Envoy's message for a reset
+			!strings.Contains(res.Err.Error(), egress.ErrDial.Error()) // compare by text, because an error read from a record has lost its type
+	case http.StatusServiceUnavailable: // a 503 is a definite refusal, except when Envoy reports a connection reset
 		return bytes.Contains(res.Body, []byte("reset before headers"))
 	}
 	return mayBeFromProxy(res)
 }
 
-// ReasonOf returns the spill reason for a failed attempt.
+// ReasonOf classifies a failed attempt as overloaded, failed, timed out or refused.
 func ReasonOf(res egress.Result) flow.SpillReason {
 	var timeout interface{ Timeout() bool }
 	switch {
@@ -166,7 +166,7 @@ func (at *LegState) uncounted(s *flow.Step, res egress.Result) bool {
 	case !res.Busy:
 		return false
 	case s.Unrepeatable && at.Leg != flow.ToDeadLetter && unanswered(res), s.Unrepeatable && at.Leg == flow.ToStep && mayBeFromProxy(res):
-		return false // even a busy target may have received the event, and must not receive it twice
+		return false // count the attempt: the target may have received the event, and a free retry could deliver it twice
 	}
 	return true
 }
@@ -212,7 +212,8 @@ func mayBeFromProxy(res egress.Result) bool {
 	return false
 }
 
-// withoutWaitForStore turns a failure to store the answer into a failed attempt. Waiting for the store would call the step again.
+// withoutWaitForStore turns a failure to store a step's answer into an ordinary failed attempt. Without this, the task would wait
+// for the payload store and then call an unrepeatable step again.
 func withoutWaitForStore(res egress.Result) egress.Result {
 	if !storeDown(res) || res.Status == 0 && !errors.Is(res.Err, egress.ErrReplyNotStored) {
 		return res

@@ -56,9 +56,9 @@ func (eng *Engine) RollBack(ctx context.Context, to Rollback) (waited, letters i
 		_, uid, purpose, _ := backend.ParseSideLog(name)
 		retained := backend.IsRetained(name)
 		switch {
-		case purpose == PendingAnswersPurpose: // pending answers are not events, so leave them for the next upgrade
+		case purpose == PendingAnswersPurpose: // leave answers for callers in place until the next upgrade: they are not events
 		case retained && to.Letters == nil:
-		case retained: // an older release would never delete retained events
+		case retained: // delete the events kept for replay now, because the older release never would
 			err = eng.Letters.DeleteDelivered(ctx, name)
 		case purpose == sidelog.DeadLetters && to.Letters == nil:
 		case purpose == sidelog.DeadLetters:
@@ -133,7 +133,7 @@ func (eng *Engine) rollBackRecord(ctx context.Context, rec *backend.Delivery, lo
 	return eng.Backend.Publish(ctx, to.Log().Name, &plain)
 }
 
-// plainRecord converts a side log record for the ordinary log of a channel whose subscription delivers to the same destination.
+// plainRecord re-encodes a side log record for the ordinary log of the channel "to", so that an older release can deliver it.
 func (eng *Engine) plainRecord(ctx context.Context, rec *backend.Record, log, uid string, to *flow.Channel) (backend.Record, error) {
 	if _, answer, answered := flow.Disclose(rec); answered {
 		e, err := eng.Codec.Decode(&answer, log)
@@ -157,7 +157,7 @@ func (eng *Engine) plainRecord(ctx context.Context, rec *backend.Record, log, ui
 	sub := to.Subscriptions[0]
 	former := flow.Progress{Tried: flow.Tried{Tried: p.Tried.Tried}}
 	if p.Leg == flow.ToDeadLetter {
-		// Restore the failure from the event's attributes. The attempts at the sink start again from zero.
+		// Mark the step's attempts as used up, with the original failure, so that the older release sends the event to the sink.
 		_, last := egress.FailureOf(e)
 		former.Tried.Tried = egress.Tried{Attempts: sub.Policy.Retry + 1, Last: last, NotBefore: time.Now()}
 	}

@@ -13,14 +13,14 @@ import (
 // This file decides what happens to an event next. task.do runs a leg and returns an Outcome, and task.route turns that into the
 // next leg. No other file may modify a LegState, which internal/testing/archtest enforces.
 
-// LegState is a task's current state: the next leg to run, and that leg's inputs.
+// LegState is a task's current state: its next leg (a stage such as calling the step or sending the reply) and the inputs for it.
 type LegState struct {
 	Leg flow.Leg
 	uid string // the UID of the current step
 	Position
 	Reply  *event.Event // the step's answer, for the ToReply leg
 	failed *Failure     // the failure, for the ToDeadLetter leg
-	Tried  flow.Tried   // the attempts made on this leg
+	Tried  flow.Tried   // the attempts made at the current destination
 	Pauses int          // the number of backoffs spent waiting for the backend or a sink
 
 	Detour Detour // work that a subsystem must do before the leg; usually nil
@@ -34,11 +34,11 @@ type Position struct {
 	Steps  flow.Steps // the flow version under which the event was routed; "" means whichever is current
 	pod    string     // the busy pod that returned the event, if any
 	Travel flow.Travel
-	// inputUnknown means that only a pod saw the step's input, or that its data was not kept. Event must not be stored then.
+	// inputUnknown means that Event must not be stored, because only a pod saw the step's real input, or its data was not kept.
 	inputUnknown bool
 }
 
-// route chooses the task's next leg from the outcome o at step s.
+// route updates the task's state from the outcome o at step s, and returns whether to proceed, wait or end.
 func (t *task) route(s *flow.Step, o Outcome) action {
 	s, o = t.arrive(s, o)
 	t.noteOutcome(s, &o)
@@ -53,10 +53,12 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 		}
 		return t.afterAnswer(s, o.Answer, o.Earlier)
 	case AttemptFailed:
-		if at.Leg == flow.ToStep && o.Retry.Final && t.isRemovedSince(s) { // fail now, while the held table still has the removed step's name and sink
+		// If the step was removed during its last attempt, fail the event now, while the task's table still has the step's name and
+		// sink.
+		if at.Leg == flow.ToStep && o.Retry.Final && t.isRemovedSince(s) {
 			return t.route(s, at.BeforeAttempt(s))
 		}
-		if midChain { // only the first step of a chain is retried by this task
+		if midChain { // the event skipped this step's log, so store it there and let that log's runner retry it
 			at.Leg, t.hops.spilled = flow.ToSpill, cmp.Or(t.hops.spilled, o.Retry.reason)
 		}
 	case Failed:
@@ -72,7 +74,7 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 		at.Leg, at.Reply = flow.ToReply, o.Answer
 	case StepMoved:
 		at.Leg, at.uid, at.Steps = at.legInSideLog(), o.Step.UID, o.Step.Steps()
-	case InputNotKept: // the chain runs again, and keeps the input of each step
+	case InputNotKept: // start over, and this time keep each step's input
 		t.chain.stepwise, t.chain.mayRepeat = true, true
 		fallthrough
 	case StepGone: // restart the chain from its record, using the current table
@@ -123,8 +125,8 @@ func (t *task) arrive(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	}
 	if at.unrepeatable = at.unrepeatable || o.Unrepeatable; o.Retry != nil {
 		at.Tried, at.Pauses = o.Retry.Tried, o.Retry.Pauses
-		if at.Leg != flow.ToDeadLetter { // a dead letter keeps its version, because its step may have been removed
-			at.Steps = cmp.Or(s.Steps(), at.Steps) // record the version, so that the event stays with s if an edit moves s
+		if at.Leg != flow.ToDeadLetter { // do not update a dead letter's flow version: its step may be missing from the new one
+			at.Steps = cmp.Or(s.Steps(), at.Steps) // save the current list of steps, to find this step again if the flow is reordered
 		}
 	}
 	return s, o
@@ -140,7 +142,7 @@ func (t *task) begin() {
 	if in.job != nil {
 		at.Detour = in.job.Detour
 	}
-	if at.Detour != Detour(in.lease) { // a task that was started for its lease keeps it
+	if at.Detour != Detour(in.lease) { // release a lease taken along the way, but not the one that the task was started with
 		in.releaseLease()
 	}
 	p := in.progress
@@ -163,9 +165,9 @@ func (t *task) begin() {
 // followEdit maps a delayed outcome at s, such as a late answer, to the current flow version. It returns the new step and outcome.
 func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	way := t.noteVersion(s)
-	t.recallVersions(s, way) // ignore a store outage: an answer checks again on its next leg, and a failure need not wait
+	t.recallVersions(s, way) // ignore a failure to load old versions: an answer loads them again later, and a failed event need not wait
 	if o.Verdict == Answered && o.Answer != nil && t.isAffectedByEdit(s, true) {
-		return s, o // afterAnswer routes the answer by the event's flow version
+		return s, o // change nothing here, because afterAnswer reroutes this answer
 	}
 	now, err := s.StepFor(t.at.Steps, way)
 	if err != nil {
@@ -179,7 +181,7 @@ func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	}
 	t.at.uid, t.at.Steps = now.UID, now.Steps()
 	t.holders.Release()
-	if now = t.hold(); now == nil { // pin the new step against deletion
+	if now = t.hold(); now == nil { // pin the current table, and check that it still has the step
 		return s, Outcome{Verdict: StepGone}
 	}
 	if now.Steps() != t.at.Steps { // the flow has been edited again
@@ -187,9 +189,9 @@ func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	}
 	switch next, handsOver := now.HandsOver(); {
 	case !handsOver || o.Answer == nil:
-	case next == nil: // the table lacks the flow's reply address, and the inner flow must not receive its own answer
+	case next == nil: // no step follows: drop the answer, or the step's reply would send it back into the inner flow
 		o.Answer = nil
-	default: // before the edit the step awaited its inner flow, so pass the answer to the next step
+	default: // the step now replies into the inner flow that gave this answer, so pass the answer straight to the next step
 		t.at = LegState{Leg: flow.ToStep, uid: next.UID, Position: Position{Event: Inherit(now, t.at.Event, o.Answer), Steps: next.Steps(), Travel: flow.ShortCircuited}}
 		return next, Outcome{Verdict: MustBeStored}
 	}
@@ -221,7 +223,7 @@ func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) acti
 		return at.toReply(s, answer)
 	case endsFlow && hasCaller(at.Event):
 		answer = t.caller.answerCaller(s, answer)
-		at.Event = flow.WithoutCaller(at.Event) // a later failure to deliver the reply must not replace the caller's answer
+		at.Event = flow.WithoutCaller(at.Event) // forget the caller, so that a later failure of the reply cannot overwrite its answer
 	}
 	if answer == nil || s.Reply == nil {
 		return EndAs(flow.Completed).action
@@ -242,12 +244,12 @@ func (t *task) seekRoute(s *flow.Step, answer *event.Event) action {
 	at.Leg, at.Reply, at.Tried, at.Pauses = flow.ToReply, flow.PassInside(at.Event, answer), flow.Tried{}, 0
 	t.holders.Release()
 	if t.hold(); t.in.ahead != nil || t.sender.relay.early != nil || !t.recallVersions(s, flow.WayOf(at.Event)) {
-		return action{} // the checks of the next leg deal with these cases
+		return action{} // too early to reroute: the checks in task.do will wait or clean up first, and then reroute
 	}
 	return t.route(s, t.followVersion(s))
 }
 
-// handOn passes an answer directly to the next step if it need not be stored. Otherwise it starts the ToReply leg.
+// handOn passes an answer directly to the next step if it need not be stored. Otherwise it routes it to the reply destination.
 func (t *task) handOn(s *flow.Step, answer *event.Event) action {
 	eng := t.r.eng
 	if t.chain.Replay != "" {
@@ -318,11 +320,11 @@ func (t *task) afterFailure(s *flow.Step, f *Failure) action {
 // setEvent replaces the current event with e, which must differ from it only in its Context.
 func (t *task) setEvent(e *event.Event) { t.at.Event = e }
 
-// keepBranchNumber records the original branch number in the event, before an edit moves the event within its Parallel.
+// keepBranchNumber saves the event's branch number in the event, before it moves to another position in a changed Parallel.
 func (t *task) keepBranchNumber(s *flow.Step) {
 	way := flow.WayOf(t.at.Event).Leaving(s)
 	if t.at.Event = way.On(t.at.Event); s.Part.Filter {
-		t.at.Reply = way.On(t.at.Reply) // a filter's answer stays in its branch
+		t.at.Reply = way.On(t.at.Reply) // a filter's answer continues in the same branch, so it needs the number too
 	}
 }
 
@@ -332,7 +334,7 @@ func (at *LegState) pause(stays bool) action {
 	return action{do: wait, wait: StuckPause(at.Pauses, maxStuckPause), stuck: true, stays: stays}
 }
 
-// legInSideLog returns the leg to resume after a wait in a side log. ToSpill becomes ToStep, as the event is then already stored.
+// legInSideLog returns the Leg to save with an event in a side log. ToSpill (store for the step) becomes ToStep (call it).
 func (at *LegState) legInSideLog() flow.Leg {
 	if at.Leg == flow.ToSpill {
 		return flow.ToStep

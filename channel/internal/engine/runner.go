@@ -31,7 +31,7 @@ const recordOverhead = 4 << 10
 // sideBuffer is the fetch buffer of a side log, most of whose records are not due yet.
 const sideBuffer = 64 << 10
 
-// maxHold is how long a runner holds a record that is not yet due. Holding costs memory and, on some backends, heartbeats.
+// maxHold is the longest wait for which a runner keeps a record in memory until it is due. On some backends that costs heartbeats.
 const maxHold = time.Minute
 
 // runner consumes one log of a subscription. It starts a task for each record, as far as the window and the memory budget allow.
@@ -164,7 +164,7 @@ func (r *runner) subscribe() (err error) {
 		return nil
 	}
 	if r.eng.Letters.AwaitStart(r.fetch); r.fetch.Err() != nil {
-		return r.fetch.Err() // the step may have been paused
+		return r.fetch.Err() // do not subscribe: the runner was stopped, perhaps because its dead letter storage is full
 	}
 	if r.ordered() {
 		if err := r.order.prepare(r); err != nil {
@@ -250,7 +250,7 @@ func (r *runner) receive() error {
 			return err // any record received stays unacked and will be redelivered
 		}
 		if r.starts.take(rec) || r.give(rec) {
-			<-r.slots // the record's task had a head start and already holds a slot, here or in another process
+			<-r.slots // free the slot: a task that started before the record was stored has taken it, and has its own slot
 			continue
 		}
 		if err := r.begin(rec, 0); err != nil {
@@ -345,10 +345,10 @@ func (r *runner) sleep() {
 	}
 	alarm := time.AfterFunc(math.MaxInt64, r.wakeFunc)
 	r.alarm = alarm
-	r.resting.Store(true) // from here on, another goroutine may own the runner
+	r.resting.Store(true) // after this line, wake may start another goroutine that uses r's fields
 	alarm.Reset(pause)
 	if r.fetch.Err() != nil {
-		r.wake() // fetching may have ended just before the runner began to sleep
+		r.wake() // wake up to exit: a stop just before resting was set could not wake the runner
 	}
 }
 
@@ -365,7 +365,7 @@ func (r *runner) rests() bool {
 		return false
 	}
 	if session.Err() != nil {
-		r.wake() // the session may have ended just before the runner became idle
+		r.wake() // wake up again: if the session ended just before resting was set, its wake call was lost
 	}
 	return true
 }

@@ -195,7 +195,7 @@ func TestRunner_WindowUsageCountsEventsInFlight(t *testing.T) {
 	})
 }
 
-// Steps that hang keep their events in memory until their timeout, which may be minutes away.
+// Steps that hang keep their events in memory for minutes. They must not use up the budget that other steps need.
 func TestBudget_HangingStepsLeaveMemoryForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const hanging, events = 6, 200
@@ -227,7 +227,7 @@ func TestBudget_HangingStepsLeaveMemoryForOthers(t *testing.T) {
 		if n := len(w.Called(fmt.Sprintf("http://s%d", hanging))); n != events {
 			t.Errorf("beside steps that hang %d of %d events have arrived", n, events)
 		}
-		time.Sleep(4 * time.Hour) // until the hanging steps have answered too
+		time.Sleep(4 * time.Hour) // let the hanging steps answer before the test ends
 	})
 }
 
@@ -243,7 +243,7 @@ func TestRunner_ParkedRecordsStopFetchingBeforeTheyFillTheWindow(t *testing.T) {
 			w.Publish("c0", NewEvent(fmt.Sprint(i)))
 		}
 		time.Sleep(time.Hour)
-		// Records that were already fetched when the limit was reached may exceed the limit.
+		// Fetching stops at 4 parked records, but accept more, because those already fetched get parked too.
 		if s, _ := w.Dispatcher.State("u0"); s.Parked < 4 || s.Parked > 16 {
 			t.Errorf("%d parked, want a quarter of the window", s.Parked)
 		}

@@ -236,7 +236,7 @@ func TestShadow_APayloadStaysUntilTheShadowHasReadIt(t *testing.T) {
 	})
 }
 
-// Like its step, a shadow may answer with the link that it received.
+// A shadow (a second target that gets copies of a step's events) receives a payload link too, and may answer with that link.
 func TestShadow_GetsTheSameReference(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex

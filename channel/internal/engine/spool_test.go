@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
-// newSpoolWorld returns a relayWorld with a spool, head starts, and answers too large for memory.
+// newSpoolWorld returns a relayWorld whose answers are buffered on disk, and whose steps start before an event is stored.
 func newSpoolWorld(t *testing.T) *relayWorld {
 	size := answerSizes[1]
 	size.budget = 3 << 20
@@ -51,7 +51,7 @@ func (w *relayWorld) wantUpload(data []byte, length, want int) {
 	}
 }
 
-// slowPuts makes each put outlast a task's timeout for a lost record. The put then checks the request counts, and returns err.
+// slowPuts delays each payload write beyond recordTimeout. The write then calls w.want(meanwhile), and returns err.
 func (w *relayWorld) slowPuts(meanwhile string, err error) {
 	w.Blobs.SetPlan(func(op faultstore.Op, _ string) error {
 		if op != faultstore.Put {
@@ -100,7 +100,7 @@ func TestSpool_HandlesFailuresWhileALargeEventIsStored(t *testing.T) {
 		w.serve(ending(http.StatusInternalServerError))
 		w.connect(1)
 		w.slowPuts("s0 1", claimcheck.ErrUnavailable)
-		for range 3 { // only the first post reaches the step
+		for range 3 { // all three posts must fail, and only the first may reach the step
 			w.wantUpload(w.data, len(w.data), http.StatusServiceUnavailable)
 		}
 		w.Sleep(time.Hour)
@@ -185,7 +185,7 @@ func TestSpool_AnAnswerWaitsInTheSpoolForAStepBehindAProxy(t *testing.T) {
 	withSpool(t, "there is no room", func(w *relayWorld) {
 		w.Claims.Spool().SetRoom(int64(len(w.data)) - 1)
 		w.serve(w.answering(), withoutLength(w), accepting)
-		check(w, "s0 1, s1 1, s2 1", 1, 2) // the second answer equals the first
+		check(w, "s0 1, s1 1, s2 1", 1, 2) // both answers miss the spool, but they are equal, so only one is stored
 	})
 	withSpool(t, "after long work it is stored at once", func(w *relayWorld) {
 		w.Claims.Spool().SetRoom(1)

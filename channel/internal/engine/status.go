@@ -148,8 +148,8 @@ func (eng *Engine) wanted(want func(*flow.Channel, *flow.Subscription) bool) (al
 	return all
 }
 
-// sideLogsOf returns the subscriptions' side logs for undelivered events, by group. If one of several brokers is down, it returns
-// the side logs on the others. The subscriptions on that broker later get Status.Unknown.
+// sideLogsOf returns the names of each subscription's side logs, except those of events retained for replay. If one of several
+// brokers is down, it returns the side logs on the others without an error.
 func (eng *Engine) sideLogsOf(ctx context.Context, all []Status) (map[sidelog.Group][]string, error) {
 	groups := make([]sidelog.Group, len(all))
 	for i := range all {
@@ -206,7 +206,7 @@ func (eng *Engine) busy() map[string]*busyStep {
 		}
 		uid := u.Subscription.UID
 		if s := v.Step(uid); s != nil {
-			uid = s.Sibling(u.identity).UID // an edit may have moved the step during the call
+			uid = s.Sibling(u.identity).UID // count the call at the step's current subscription, in case the flow has changed
 		}
 		at, since, due := of(uid), u.Start, u.Due
 		if u.Record != uid {

@@ -18,7 +18,7 @@ import (
 
 var errDown = errors.New("the former broker is away")
 
-// halfDown simulates two brokers, one of which is down. That broker holds the remaining records of log.
+// halfDown simulates two brokers, one of which is down. The log named by its log field is on the broker that is down.
 type halfDown struct {
 	backend.SideKeeper
 	log string
@@ -129,7 +129,7 @@ func TestStatus_RetriesDoNotResetTheAgeOfTheOldestEvent(t *testing.T) {
 				t.Fatalf("after %v the oldest event is due %v later than it is", time.Since(due), late)
 			}
 		}
-		// A new process learns the age from the records, once each of them has come up for a retry.
+		// The age must survive a restart. The new process reads it from the records, so wait until each has been retried.
 		w.Stop()
 		w.Start()
 		w.Apply(table...)
@@ -147,7 +147,7 @@ func TestStatus_RetriesDoNotResetTheAgeOfTheOldestEvent(t *testing.T) {
 	})
 }
 
-// A hanging call is visible while it is in flight, before any hop is reported for it.
+// A hanging call must show in the status while it is in flight, although the Observer hears of it only when it ends.
 func TestStatus_ShowsCallsInFlightAtTheirStep(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -19,8 +19,8 @@ func slowly(f func(*egress.Request) egress.Result) func(*egress.Request) egress.
 	}
 }
 
-// wantObserved checks the oldest table epoch still in use for each channel. It must be first for the channels in old, and the
-// current epoch for those in others.
+// wantObserved checks which table each channel still uses. The channels in old must be at the epoch given as first, and those in
+// others at the current epoch.
 func wantObserved(w *World, first uint64, old, others []string) {
 	w.T.Helper()
 	want := make(map[string]uint64)

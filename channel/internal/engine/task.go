@@ -39,7 +39,7 @@ import (
 type task struct {
 	r       *runner
 	at      LegState
-	view    *flow.View    // the table that the current leg uses
+	view    *flow.View    // the table that the task currently uses
 	holders *flow.Holders // pins view until released: see flow.Tables
 
 	in     input
@@ -50,7 +50,7 @@ type task struct {
 	sender sender
 	queue  queueEntry
 
-	workspace   Workspace // state that a subsystem keeps between legs, or nil
+	workspace   Workspace // state that a subsystem keeps across the task's short waits, or nil
 	beforeLease *LegState // the state to restore if the lease is lost
 
 	stepsAtHead flow.Steps // the flow version when the first step was called
@@ -60,7 +60,6 @@ type task struct {
 	turn        bool // the step's rate limiter has admitted the event
 }
 
-// newTask returns the task of a record, ready to be run.
 func (r *runner) newTask(in input) *task {
 	t := &task{r: r, in: in}
 	t.in.r, t.chain.r, t.in.received = r, r, time.Now()
@@ -78,9 +77,9 @@ type chainState struct {
 	Chain
 	r         *runner
 	ranFirst  [8]string    // the initial backing array of Ran, to avoid an allocation
-	returned  *Reservation // deduplicates the next record after a nested flow returns across namespaces; usually nil
+	returned  *Reservation // makes a return from a flow in another namespace count only once; usually nil
 	mayRepeat bool         // some step may have run more than once
-	// stepwise disables pods and streaming. It is set for replays, and after a flow edit, a lost pod or InputNotKept.
+	// stepwise makes the task call each step separately, without pods or streaming, for example in a replay or after losing a pod.
 	stepwise bool
 }
 
@@ -161,7 +160,6 @@ func (t *task) settleJob(ending flow.Ending) flow.Ending {
 	return ending
 }
 
-// ack acks the task's record, and reports whether that succeeded.
 func (t *task) ack() bool {
 	if err := t.in.sub.Ack(t.in.rec); err != nil {
 		t.r.eng.Logger.Warn("cannot settle; the record will come back",
@@ -208,7 +206,7 @@ func (t *task) report(ending flow.Ending, log, uid string) {
 	}
 	switch ending {
 	case flow.DeadLettered, flow.Kept, flow.Dropped:
-		// The last hop identifies the step that failed.
+		// Take the failed step's channel and subscription from the last call or write that the task reported.
 		end.Cause, end.Channel, end.Subscription = letters.CauseOf(&t.at.failed.Result), t.hops.hop.Channel, t.hops.hop.Subscription
 		end.Event = t.at.Event
 	}
@@ -228,7 +226,7 @@ func (t *task) work() flow.Ending {
 		return ending
 	}
 	t.chain.Replay = t.in.head.Get(letters.ReplayAttribute)
-	t.chain.stepwise = t.chain.Replay != "" // a pod would not copy the replay attribute from step to step
+	t.chain.stepwise = t.chain.Replay != "" // use no pods for a replay: they would not copy the replay attribute between steps
 	if t.r.broker {
 		return t.fanOut()
 	}
@@ -244,7 +242,7 @@ func (t *task) work() flow.Ending {
 	return t.proceed()
 }
 
-// proceed runs legs, and the waits between them, until the task ends.
+// proceed delivers the event, waiting in memory where needed, until the task ends.
 func (t *task) proceed() flow.Ending {
 	defer t.sender.relay.abort(&t.out.stored)
 	defer func() {
@@ -268,7 +266,7 @@ func (t *task) proceed() flow.Ending {
 			return flow.GivenBack
 		}
 		t.r.countStuck(t, a.stuck)
-		// If fetching ends during the wait, the task gives up. The record is still in the log, so its next owner can wait instead.
+		// Wait, and then try again. If the runner stops first, give up below: the record is still in the log for its next reader.
 		if t.await(a) {
 			continue
 		}
@@ -285,7 +283,7 @@ func (t *task) hold() (s *flow.Step) {
 	return s
 }
 
-// next returns the step for the next leg. If s was removed during its call, next still returns s so that its answer is forwarded.
+// next returns the step at which the task continues. If s was removed during its call, it still returns s, to forward the answer.
 func (t *task) next(s *flow.Step) *flow.Step {
 	if n := t.view.Step(t.at.uid); n != nil || t.at.uid != s.UID || t.at.Leg == flow.ToStep {
 		return n
@@ -298,7 +296,7 @@ func newest(v *flow.View, b *flow.Broker) *flow.Broker {
 	return cmp.Or(v.Broker(b.Channel.LogName()), b)
 }
 
-// advance runs legs, from step s on, until one has to wait or the task ends.
+// advance delivers the event from step s on, until the task has to wait or ends.
 func (t *task) advance(s *flow.Step) action {
 	for ; ; s = t.next(s) {
 		t.noteAt(s, t.at.Event)
@@ -308,7 +306,7 @@ func (t *task) advance(s *flow.Step) action {
 			continue
 		case a.do == end || s == nil || t.in.ahead != nil:
 			return a
-		case t.at.uid != s.UID: // the chain has restarted from its first step
+		case t.at.uid != s.UID: // the task has started over at its first step, so look that step up
 			if s = t.view.Step(t.at.uid); s == nil {
 				return a
 			}

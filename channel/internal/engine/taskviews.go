@@ -24,7 +24,7 @@ func (t Task) Context() context.Context { return t.t.r.work }
 // Fetching returns a context that is cancelled when the runner stops fetching. The task should then save its work and start no more.
 func (t Task) Fetching() context.Context { return t.t.r.fetch }
 
-// View returns the table that the current leg uses.
+// View returns the table that the task currently uses.
 func (t Task) View() *flow.View { return t.t.view }
 
 // At returns a copy of the task's current state.
@@ -58,7 +58,7 @@ func (t Task) Budget() TaskBudget { return TaskBudget(t) }
 
 // Workspace is state that a step implementation keeps in memory across a task's short waits.
 type Workspace interface {
-	// Release is called after the last leg.
+	// Release is called when the task has finished processing its event.
 	Release()
 }
 
@@ -90,8 +90,8 @@ func (t Task) Writer() TaskWriter { return TaskWriter(t) }
 // AwaitRecord waits for the task's record to be stored, if it had a head start. If it returns false, the task must end as GivenBack.
 func (t TaskWriter) AwaitRecord() bool { return t.t.in.ahead == nil || t.t.in.hasRecord() }
 
-// Checkpoint names the event's current state. Once that state or a later one is durable, mark is called before the ack, and
-// retried until it succeeds. mark is not called if the task reverts to an earlier state or sets another checkpoint.
+// Checkpoint names the event's current state, and registers mark to run before the ack, once that state or a later one is
+// durable. mark is retried until it succeeds. It is dropped if the task reverts to an earlier state or sets another checkpoint.
 func (t TaskWriter) Checkpoint(name string, mark func() error) {
 	t.t.in.checkpoint = checkpoint{name, mark}
 }
@@ -144,24 +144,24 @@ type TaskReporter Task
 // Reporter returns the view that reports the task's work.
 func (t Task) Reporter() TaskReporter { return TaskReporter(t) }
 
-// Hop returns a hop of e to dest, for the subsystem to complete and report. It is valid until the task's next hop.
+// Hop returns a report of an attempt to send e to dest, for the subsystem to complete. The task's next attempt overwrites it.
 func (t TaskReporter) Hop(s *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop {
 	return t.t.hops.call(s, leg, dest, e)
 }
 
-// Tell reports a Hop that the subsystem has built itself to the Observer.
+// Tell passes h, which the subsystem has built itself, to the Observer.
 func (t TaskReporter) Tell(h flow.Hop) {
 	t.t.hops.hop = h
 	t.t.r.eng.Observer.Hop(&t.t.hops.hop)
 }
 
-// Passes records that the named workflow task has started. The next hop reports it in Hop.Began.
+// Passes records that the named workflow task has started. The Observer receives the name in the next Hop's Began field.
 func (t TaskReporter) Passes(name string) { t.t.hops.taskBegins(name) }
 
-// Notes returns the task's Notes, or nil.
+// Notes returns the recorder of the task's history, or nil if none is recorded.
 func (t TaskReporter) Notes() Notes { return t.t.hops.notes }
 
-// Joined records in the history that a part has left the join of s.
+// Joined records in the history that part, the event of one branch, has left the join of s.
 func (t TaskReporter) Joined(s *flow.Step, part *event.Event) {
 	if notes := t.t.notesFor(s, part); notes != nil {
 		notes.Joined(s, part)

@@ -9,16 +9,16 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Small events pass the payload quota at ingress, but their answers may be large. Refusing an answer would repeat or lose the
-// call, so we throttle before the call instead. At "producers", steps that recently turned small events into payloads, events
-// wait and ingress refuses new ones. As a last resort, claimcheck refuses answers beyond the namespace's share of the store.
+// A small event passes the payload quota at ingress, but a step's answer to it may be large. Refusing that answer would repeat or
+// lose the call, so we throttle before calling a "producer", a step that recently gave such an answer: its events wait, and
+// ingress refuses new ones. As a last resort, claimcheck refuses answers beyond the namespace's share of the store.
 const (
 	// throttleQuotas is the multiple of its payload quota at which a namespace is throttled.
 	throttleQuotas = 2
-	// quotaTimeout limits how long an accepted event is throttled. The payloads that fill the quota may stay for days, or belong
-	// to runs and joins that are waiting for this very event.
+	// quotaTimeout limits how long an accepted event is throttled. Without it the event might wait forever, because the payloads
+	// that fill the quota may belong to runs and joins that are waiting for this very event.
 	quotaTimeout = time.Hour
-	// producerMemory is how long a step counts as a producer after its last payload.
+	// producerMemory is how long a step remains subject to throttling after it last turned a small event into a large one.
 	producerMemory = time.Hour
 )
 

@@ -78,7 +78,7 @@ func (eng *Engine) setQuotas(logs, payloads int64) {
 	eng.Claims.Room().SetQuota(payloads)
 	eng.mu.Lock()
 	defer eng.mu.Unlock()
-	if !eng.closed { // Close would not await a goroutine that starts now
+	if !eng.closed { // start no goroutine after Close, which would not wait for it
 		eng.Loop("quotas", func(ctx context.Context) { eng.Claims.Room().Watch(ctx, eng.oneNamespace) }) // returns at once if a Watch is running already
 	}
 }

@@ -20,8 +20,8 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// The step does its work and drops the connection once, which its proxy turns into an error status. The proxy has just answered
-// another event, so the step looks busy rather than down.
+// The step does its work but drops the connection, so its proxy returns an error status. Having just answered another event, the
+// step looks busy rather than down, which normally earns a free retry. An unrepeatable step must not get one.
 func TestUnrepeatable_AProxysStatusDoesNotProveThatAStepDidNothing(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
@@ -103,7 +103,7 @@ func TestUnrepeatable_OtherRefusalsOfABusyStepUseNoAttempt(t *testing.T) {
 	}
 }
 
-// The step crashes on a reused connection. The client must not mistake that for a closed idle connection, and resend the event.
+// The step crashes on a reused connection. That looks like a closed idle connection, but the client must not resend the event.
 func TestUnrepeatable_IsNotResentAfterACrashOnAReusedConnection(t *testing.T) {
 	t.Parallel()
 	w := newWire(t)
@@ -136,7 +136,7 @@ func TestUnrepeatable_IsNotResentAfterACrashOnAReusedConnection(t *testing.T) {
 	}
 }
 
-// A call that was sent and got no answer may have been carried out.
+// A call that got no answer may still have been carried out, so it is repeated only if the policy asks for retries.
 func TestUnrepeatable_AnUnansweredCallIsRepeatedOnlyByExplicitRetries(t *testing.T) {
 	for name, tt := range map[string]struct {
 		retry int
@@ -151,7 +151,7 @@ func TestUnrepeatable_AnUnansweredCallIsRepeatedOnlyByExplicitRetries(t *testing
 		Bubble(t, name, func(t *testing.T) {
 			w := NewWorld(t)
 			p := inOnePod(w, 2)
-			p.Trouble = func(string, int, bool) Trouble { return PodDies } // a pod would die with every event sent to it
+			p.Trouble = func(string, int, bool) Trouble { return PodDies } // make pods die, to expose any use of a pod for this step
 			defer w.Stop()
 			w.Step("http://s0", func(*egress.Request) egress.Result {
 				return egress.Result{Err: tt.err, Busy: tt.err != egress.ErrDial}

@@ -68,8 +68,8 @@ func (t *task) leaveWindow(s *flow.Step, a action) action {
 	return a
 }
 
-// beginsSleep reports whether a workflow run is starting a sleep longer than ShortWait, and so must be stored. The length of the
-// first pause does not show this, because sidelog.NextPause may split the sleep.
+// beginsSleep reports whether a workflow run is starting a sleep longer than ShortWait, and so must be stored. It checks the
+// event's due time, because sidelog.NextPause may split a long sleep into pauses of which the first is short.
 func (t *task) beginsSleep() bool {
 	e := t.at.Event
 	return e != nil && e.Type == flow.StoredRunType && UntilDue(e) > ShortWait && (t.in.head == nil || !flow.SameState(e, t.in.head))
@@ -114,13 +114,13 @@ func (t *task) storeWaiting(s *flow.Step, pause time.Duration) error {
 	return t.out.storeInSideLog(s, purpose, e, answer, &p)
 }
 
-// storeInSideLog stores e in a side log of s, together with the step's answer reply and the progress p. Both may be nil.
+// storeInSideLog stores e in a side log of s. The step's answer (reply) and the progress (p) are stored with it, if not nil.
 func (out *writer) storeInSideLog(s *flow.Step, purpose string, e, reply *event.Event, p *flow.Progress, extra ...backend.Header) error {
 	if err := out.r.eng.Sides.Takes(purpose); err != nil {
 		return err
 	}
 	steps := out.at.Steps
-	if s.UID != out.at.uid { // an edit is moving the event to another step
+	if s.UID != out.at.uid { // the flow has changed and the event is moving to another step, so save that step's flow version
 		steps = s.Steps()
 	}
 	headers := steps.AppendTo(repliesLeftHeader(out.chain.RepliesLeft))

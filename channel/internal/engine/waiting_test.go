@@ -109,7 +109,7 @@ func TestWaiting_RetriesSurviveRestarts(t *testing.T) {
 		}
 		last := began
 		for i, c := range calls {
-			// Delays have up to 10% jitter, and may end while no process is running.
+			// Allow for 10% jitter, and for 6 more minutes in case the retry fell due while no process was running.
 			least := time.Duration(i) * time.Hour
 			if pause := c.At.Sub(last); pause < least || pause > least+least/10+6*time.Minute {
 				t.Errorf("attempt %d came %v after the one before, want %v", i+1, pause, least)
@@ -240,7 +240,7 @@ func TestWaiting_APayloadLivesAsLongAsItsEventWaits(t *testing.T) {
 	})
 }
 
-// The sidestep-tried header of a spilled event must use its first format, so that older releases can read it.
+// An event that is stored after a failed attempt must have the original format of the sidestep-tried header, for older releases.
 func TestWaiting_TheTriedHeaderIsReadableByOlderReleases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)

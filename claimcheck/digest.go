@@ -20,17 +20,16 @@ import (
 //	'---------- payload, Size -------'---------- trailer ----------'
 //	  SHA256 of the claim               Blocks of the claim
 //
-// A state is SHA-256's intermediate hash value after a whole number of blocks (FIPS 180-4). So one
-// pass yields both the payload's hash and a check for each block: block i is intact if it leads
-// from state i to state i+1, or to the payload's hash if it is the last. Another block of the same
-// length that does so would be a collision.
+// A state is SHA-256's intermediate hash value after a whole number of blocks (FIPS 180-4). So one pass yields both the payload's
+// hash and a check for each block: block i is intact if hashing it, starting from state i, gives state i+1. The last block must
+// give the payload's hash. A different block of the same length could pass only through a SHA-256 collision.
 
 // digester computes the hash and the trailer of a payload as it is streamed.
 type digester struct {
 	sum     hash.Hash
 	inBlock int
 	size    int64
-	trailer []byte // 32 bytes per MiB
+	trailer []byte // the hash state after each full block: 32 bytes per MiB of payload
 }
 
 func newDigester() *digester { return &digester{sum: sha256.New()} }
@@ -54,7 +53,7 @@ func (d *digester) write(p []byte) {
 func (d *digester) finish() (whole, trailer [sha256.Size]byte) {
 	d.sum.Sum(whole[:0])
 	d.trailer = append(d.trailer, whole[:]...)
-	d.sum.Write(d.trailer) // d.sum now covers the entire object: payload and trailer
+	d.sum.Write(d.trailer) // hash the trailer too, so that payloadReader.SHA256 covers the entire stored object
 	return whole, sha256.Sum256(d.trailer)
 }
 
@@ -73,7 +72,7 @@ func stateOf(h hash.Hash) (state [sha256.Size]byte) {
 	var form [stateForm]byte
 	b, err := h.(encoding.BinaryAppender).AppendBinary(form[:0])
 	if err != nil || len(b) != stateForm || string(b[:len(stateMagic)]) != stateMagic {
-		panic("claimcheck: crypto/sha256 keeps its state in another form") // tests would catch a change of format
+		panic("claimcheck: crypto/sha256 keeps its state in another form")
 	}
 	copy(state[:], b[len(stateMagic):])
 	return state
@@ -86,7 +85,7 @@ func resume(state []byte, size int64) hash.Hash {
 	form = binary.BigEndian.AppendUint64(form, uint64(size))
 	h := sha256.New()
 	if err := h.(encoding.BinaryUnmarshaler).UnmarshalBinary(form); err != nil {
-		panic("claimcheck: crypto/sha256 keeps its state in another form") // tests would catch a change of format
+		panic("claimcheck: crypto/sha256 keeps its state in another form")
 	}
 	return h
 }
@@ -108,14 +107,14 @@ func blockIs(c *Claim, trailer []byte, at int64, block []byte) bool {
 // hashedStream hashes an incoming payload as it is read. It is a parallelHasher if the payload will be cached, and a readahead
 // otherwise.
 type hashedStream interface {
-	// next returns the next bytes, which are valid until the next call, and maybe the error that
-	// follows them. After io.EOF all bytes are hashed.
+	// next returns the next bytes, which are valid until the next call. Like Read, it may return both bytes and an error. Once it
+	// has returned io.EOF, all bytes have been hashed.
 	next(maxBytes int) ([]byte, error)
 	stop()
 }
 
-// payloadReader yields the content of an object: the payload, which it hashes and checks against
-// its limits, then the trailer. It must be closed.
+// payloadReader produces the bytes to store for a payload: first the payload itself, then a trailer of block hashes. It hashes
+// the payload and enforces its limits while reading. It must be closed.
 type payloadReader struct {
 	src     hashedStream
 	cached  *cachedPayload // nil if the payload will not be cached
@@ -209,7 +208,7 @@ func (r *payloadReader) Next(maxBytes int) ([]byte, error) {
 
 // more returns the next bytes of the payload and enforces its limits. At the end of the payload it sets r.trailer.
 func (r *payloadReader) more(maxBytes int) ([]byte, error) {
-	p, err := r.src.next(maxBytes) // only io.EOF itself is the end: a wrapped one is a failure
+	p, err := r.src.next(maxBytes) // err is compared with == below, because a wrapped io.EOF is a failure
 	r.size += int64(len(p))
 	switch {
 	case r.late != nil && r.late():
@@ -248,7 +247,7 @@ func readTrailer(ctx context.Context, s Store, c *Claim) ([]byte, error) {
 	return trailer, nil
 }
 
-// short turns an early end of an object into ErrCorrupt.
+// short converts an EOF error to ErrCorrupt, since the stored object is truncated. Other errors pass through.
 func short(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return fmt.Errorf("%w: shorter than it was", ErrCorrupt)

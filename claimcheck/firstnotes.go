@@ -34,7 +34,7 @@ func Create(ctx context.Context, s Store, name string, data []byte) error {
 	return s.Put(ctx, name, bytes.NewReader(data))
 }
 
-// OncePrefix is the name prefix for notes that are tiny (a few hundred bytes) but may number in the millions.
+// OncePrefix starts the names of notes (small named objects) that have a few hundred bytes but may number in the millions.
 const OncePrefix = "once-"
 
 // IsOnceNote reports whether an object is a note with OncePrefix. A Store may keep such notes apart from other objects.
@@ -50,14 +50,15 @@ func ListsOnceNotes(prefix string) bool {
 }
 
 const (
-	// maxSuccessions limits how many successors of an obsolete note FirstNote tries, when other processes keep winning.
+	// maxSuccessions limits FirstNote's attempts to replace an obsolete note, in case other processes keep replacing it first.
 	maxSuccessions = 16
 	// createTimeout is how long FirstNote waits for a note that another process is creating to become readable.
 	createTimeout = 10 * time.Second
 )
 
-// FirstNote stores text for ttl, unless the name already has a note for which holds returns true. It returns the winning text.
-// All callers in one process get the same text, and so do all processes if the store supports Create.
+// FirstNote stores text as a note for ttl, and returns text. If the name already has a note and holds reports it as still valid,
+// FirstNote returns that note's text instead. All callers in one process get the same text, and so do all processes if the store
+// supports Create.
 //
 // A store can create an object atomically, but cannot replace one conditionally. To replace an obsolete note, FirstNote therefore
 // creates a successor under a name derived from the old note's hash, and then copies it over the old note.

@@ -133,7 +133,7 @@ func (f *fixture) sweep(t testing.TB, live ...claimcheck.Claim) claimcheck.Swept
 	return swept
 }
 
-// refer returns an Oldest for logs that hold one record per live claim, each published as late as its claim allows.
+// refer fakes the sweeper's query for the oldest unacked record. Each live claim gets a record, ttl/2 before it expires.
 func refer(live ...claimcheck.Claim) claimcheck.Oldest {
 	return func(_ context.Context, namespace string) (oldest time.Time, _ error) {
 		for _, c := range live {
@@ -197,7 +197,7 @@ func randomBytes(seed byte, n int) []byte {
 	return b
 }
 
-// onlyReader hides all but Read, as a request's body does.
+// onlyReader returns a reader of b that has no method but Read, like an HTTP request body.
 func onlyReader(b []byte) io.Reader { return struct{ io.Reader }{bytes.NewReader(b)} }
 
 // spy is a store that counts calls and can simulate a crash. The start and the end of a call each count as a step, and after
@@ -206,7 +206,7 @@ type spy struct {
 	claimcheck.Store
 	mu       sync.Mutex
 	puts     int
-	dieAfter int // 0 for never
+	dieAfter int // number of steps before the simulated crash; 0 means no crash
 	steps    int
 	err      error // if set, every call fails with this error
 }

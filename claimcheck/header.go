@@ -23,7 +23,7 @@ var (
 // MaxHeader is how long an encoded claim can be, in characters.
 const MaxHeader = 2048
 
-// formatVersion is the first byte of a header's message.
+// formatVersion is the first byte of an encoded claim.
 const formatVersion = 1
 
 // urlText is URL-safe base64. It is strict, so that each claim has exactly one encoding.

@@ -15,8 +15,8 @@ const minKey = 32
 // keyIDSize is the length of a key id, in bytes. The id is derived from the secret.
 const keyIDSize = 4
 
-// These are the MAC lengths in bytes. A header has the full HMAC-SHA256. A link is short-lived and is sent with every hop, so it
-// has only half, the minimum that RFC 2104, section 5, recommends.
+// These are the MAC lengths in bytes. A header has the full HMAC-SHA256. A link is short-lived and is sent with every call to a
+// step, so its MAC is cut to half, the minimum that RFC 2104, section 5, recommends.
 const (
 	headerMAC = sha256.Size
 	linkMAC   = sha256.Size / 2
@@ -38,8 +38,8 @@ type signingKey struct {
 // Secret is a secret from which signing keys are derived.
 type Secret struct {
 	Bytes []byte
-	// RecordsOnly refuses links signed with this secret. It is for a secret that has leaked to people
-	// who could forge links with it, but cannot write records.
+	// RecordsOnly makes this secret valid for record headers only, so links signed with it are refused. Set it if the secret has
+	// leaked to people who could forge links but cannot write records.
 	RecordsOnly bool
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// A leaked key can still verify record headers, because outsiders cannot write records.
+// Outsiders can forge links with a leaked key, but cannot write records. So record headers signed with it stay valid.
 func TestALeakedKeyIsGoodForRecordsAndNotForLinks(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

@@ -34,7 +34,7 @@ type lateNote struct {
 }
 
 // PutNoteSoon is like PutNote, for a short text whose writer cannot wait. If the store is full or unavailable, it returns the
-// error and retries in the background for a minute. Meanwhile Note returns the text in this process.
+// error and retries in the background for a minute. During the retries, the Note method of this Checkroom already finds the text.
 func (r *Checkroom) PutNoteSoon(ctx context.Context, namespace, name string, text []byte) error {
 	return r.PutLastingNote(ctx, namespace, name, text, NoteTTL)
 }

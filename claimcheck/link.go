@@ -12,13 +12,13 @@ import (
 // LinkPath is the path prefix of links on the server of Checkroom.Handler.
 const LinkPath = "/claims/"
 
-// linkGrid is the interval to which a link marker's expiry is rounded up, so that many links to a payload share one marker.
+// Link writes a marker object to keep the payload alive. Its expiry is rounded up to linkGrid, so many links share a marker.
 const linkGrid = 15 * time.Minute
 
 // Link returns a URL path that grants read access to one payload for ttl. The caller prepends the server's address. The payload
 // is kept until the link expires, even if its records are acked.
 //
-// The path is signed. Because it is sent with every hop, it contains only what is needed to serve the payload:
+// The path is signed. Because it is sent with every call to a step, it contains only what is needed to serve the payload:
 //
 //	/claims/ base64url( version | store | object | content type | size | Blocks | expiry | key id | HMAC-SHA256, 16 bytes )
 func (r *Checkroom) Link(ctx context.Context, c Claim, ttl time.Duration) (string, error) {
@@ -38,7 +38,7 @@ func (r *Checkroom) Link(ctx context.Context, c Claim, ttl time.Duration) (strin
 	return r.SignLink(c, expires), nil
 }
 
-// SignLink is Link without any I/O, for a caller that keeps the payload by other means. c must be a claim that the Checkroom has made.
+// SignLink is like Link, but does no I/O, so the caller must keep the payload from expiring. c must come from this Checkroom.
 func (r *Checkroom) SignLink(c Claim, expires time.Time) string {
 	k, _ := parsePayload(c.Object)
 	return LinkPath + urlText.EncodeToString(r.keys.sign(forLink, appendLink(nil, &c, k, wholeSeconds(expires))))

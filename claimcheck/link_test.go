@@ -109,7 +109,7 @@ func TestALinkServesRanges(t *testing.T) {
 		{"bytes=-7", "", 206, data[len(data)-7:]},
 		{"bytes=100-200", etag, 206, data[100:201]},
 		{"bytes=100-200", `"other"`, 200, data},
-		{"bytes=0-0,5-5", "", 200, data}, // multiple ranges get the full payload, as each would cost a block
+		{"bytes=0-0,5-5", "", 200, data}, // a request for several ranges gets the whole payload
 		{"bytes=4000000-", "", 416, nil},
 		{"lines=1-2", "", 416, nil},
 	} {
@@ -241,7 +241,7 @@ func TestACorruptedPayloadIsNeverServedWhole(t *testing.T) {
 	}
 }
 
-// A link is sent in every request to a step and in every answer, so its length adds to the cost of each hop.
+// Links must be short, because one is sent in every request to a step and in every response.
 func TestALinkIsShort(t *testing.T) {
 	t.Parallel()
 	s := serve(t)
@@ -250,7 +250,7 @@ func TestALinkIsShort(t *testing.T) {
 	}
 }
 
-// The claim in a link has enough information to serve the link, but cannot be used for anything else.
+// The claim that ParseLink returns works with OpenRanges, and with nothing else.
 func TestALinksClaimIsForRangesAlone(t *testing.T) {
 	t.Parallel()
 	s := serve(t)

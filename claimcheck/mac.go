@@ -14,7 +14,7 @@ import (
 )
 
 // A process mostly delivers payloads that it has just stored itself. It verifies them with a MAC that it computed while storing
-// them, because recomputing SHA-256 would be most of the cost of a delivery by value.
+// them, because recomputing SHA-256 would be most of the cost of sending a payload to a subscriber.
 //
 //	in:  payload --> SHA-256, for the claim, which every process can check
 //	            '--> MAC, remembered by this process under the object's name
@@ -30,7 +30,7 @@ var macIsFast = cpu.X86.HasAES && cpu.X86.HasPCLMULQDQ || cpu.ARM64.HasAES && cp
 const (
 	macSize       = 16
 	macChunk      = 64 << 10
-	maxStoredMACs = 8192 // less than 200 bytes each
+	maxStoredMACs = 8192 // each remembered MAC takes less than 200 bytes
 )
 
 type mac [macSize]byte
@@ -76,7 +76,7 @@ func (s *macStore) begin() *macWriter {
 
 func (s *macStore) writer(number uint64) *macWriter {
 	b, _ := macBuffers.Get().(*macBuffer)
-	clear(b[:macSize]) // the first chunk has no MAC before it
+	clear(b[:macSize]) // these bytes hold the MAC of the preceding chunks, which starts as zero
 	return &macWriter{aead: s.aead, number: number, buf: b, n: macSize}
 }
 
@@ -163,7 +163,7 @@ func (s *macWriter) endChunk() {
 	var nonce [12]byte
 	binary.BigEndian.PutUint64(nonce[:], s.number)
 	binary.BigEndian.PutUint32(nonce[8:], s.chunk)
-	// The chunk is authenticated, and there is nothing to encrypt.
+	// Pass the chunk as additional data with no plaintext, so that Seal only computes a MAC.
 	var sum mac
 	s.aead.Seal(sum[:0], nonce[:], nil, s.buf[:s.n])
 	copy(s.buf[:], sum[:])

@@ -5,8 +5,8 @@ import (
 	"io"
 )
 
-// Meter returns a reader for Payload.Rest that charges the bytes it reads to a namespace's quota. Calling Room up front is not
-// enough for payloads of unknown length or for concurrent uploads. Close the reader once the payload is stored.
+// Meter wraps from, for use as Payload.Rest, and charges the bytes read to a namespace's quota. A single check with Room before
+// the upload would miss payloads of unknown length and concurrent uploads. Close the reader once the payload is stored.
 //
 // A read fails with a QuotaError when the namespace would exceed its quota multiplied by quotas; 0 disables this check. If the
 // payload alone exceeds the quota set by SetQuota, the error also wraps ErrTooLarge, because retrying would not help.
@@ -54,7 +54,7 @@ func (m *meter) count(n int64) error {
 	return m.err
 }
 
-// end releases the counted bytes immediately, so that if only one of two concurrent payloads fits, the other can finish.
+// end makes further reads fail with why. It releases the counted bytes at once, so that a concurrent upload can use them.
 func (m *meter) end(why error) {
 	if arriving := m.usage.arriving; m.counted > 0 {
 		if arriving[m.namespace] -= m.counted; arriving[m.namespace] == 0 {

@@ -72,7 +72,7 @@ func (k key) String() string {
 }
 func (k key) payload() string { return payloads + k.String() }
 
-// marker returns the name of the marker in folder that keeps k's payload until t.
+// marker returns the name of the empty object in folder that protects k's payload from deletion until t.
 func (k key) marker(folder string, t time.Time) string {
 	return k.markers(folder) + strconv.FormatInt(wholeSeconds(t).Unix(), 16)
 }

@@ -19,13 +19,14 @@ import (
 const (
 	notes       = "note/"
 	globalNotes = "global-note/"
-	noteVersion = 'n' // differs from formatVersion, as notes and headers are signed with the same key
+	// noteVersion differs from formatVersion, so that a note cannot pass for a claim header, which is signed with the same key.
+	noteVersion = 'n'
 
 	// NoteTTL is the default lifetime of a note.
 	NoteTTL = 24 * time.Hour
 	// maxNote limits the bytes that are read for a note. It exceeds the largest record of any backend.
 	maxNote = 128 << 20
-	// maxLastingNote is the size of the largest note that a sweep reads to check for a lifetime longer than NoteTTL.
+	// A sweep reads notes of up to maxLastingNote bytes to find their expiry. It deletes larger notes after NoteTTL, unread.
 	maxLastingNote = 16 << 10
 )
 
@@ -86,7 +87,7 @@ func (r *Checkroom) DeleteNote(ctx context.Context, namespace, name string) erro
 	return r.deleteNote(ctx, object)
 }
 
-// PutGlobalNote is PutNote for a text of a few KiB whose readers do not know its namespace. It counts towards no quota.
+// PutGlobalNote is like PutNote, for readers that do not know the namespace. text may have a few KiB, and no quota applies.
 func (r *Checkroom) PutGlobalNote(ctx context.Context, name string, text []byte, ttl time.Duration) error {
 	_, err := r.writeNote(ctx, globalNotes+name, text, ttl)
 	return err
@@ -181,7 +182,7 @@ func (w *sweep) note(ctx context.Context, o Object) error {
 		return nil
 	}
 	if o.Size <= maxLastingNote {
-		// The signature is not checked: a key that is missing now may be brought back.
+		// Check only the expiry, not the signature: a note signed with a missing key must survive until that key is restored.
 		signed, err := readSigned(ctx, w.s, o.Name)
 		if err == nil {
 			_, err = w.r.noteText(o.Name, signed)

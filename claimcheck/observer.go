@@ -33,7 +33,7 @@ const (
 	OpQuota  Op = "quota"
 )
 
-// unobserved is used when there is no Observer.
+// unobserved is the default Observer, which ignores all events.
 type unobserved struct{}
 
 func (unobserved) Stored(int64, time.Duration) {}

@@ -12,8 +12,8 @@ func (r *Checkroom) OtherKeyOwner(header string) (owner string, ok bool) {
 	return c.Owner, ok
 }
 
-// RenewOfOtherKey renews, as Carry does, the payload of a header that was signed with an unknown key, so that the payload still
-// exists when the key is restored. A forged header can only delay the sweeper.
+// RenewOfOtherKey extends the life of a payload whose header was signed with an unknown key, so that the payload still exists
+// when the key is restored. Trusting the unverified header is safe, because a forged one can only delay a deletion.
 func (r *Checkroom) RenewOfOtherKey(ctx context.Context, header string) error {
 	c, ok := r.keys.ofOtherKey(header)
 	if !ok || r.storage.Load().stores[c.Store] == nil {

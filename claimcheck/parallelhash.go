@@ -11,8 +11,8 @@ import (
 //	src --> buffer --> next
 //	          '------> hashing
 //
-// Unless the stream is short, one goroutine runs from newParallelHasher until stop returns. When next returns io.EOF, all bytes
-// have been hashed.
+// Hashing runs in a goroutine from newParallelHasher until stop returns. A short stream is hashed inline instead. When next
+// returns io.EOF, all bytes have been hashed.
 type parallelHasher struct {
 	src     io.Reader
 	rest    []byte // unfilled part of the buffer
@@ -62,7 +62,7 @@ func (b *parallelHasher) next(maxBytes int) ([]byte, error) {
 		}
 	}
 	if err == io.EOF { // not errors.Is: a wrapped io.EOF is a failure
-		// Return the last bytes first, and wait for the hash in the next call.
+		// Delay io.EOF until the next call, so that the caller can write the last bytes while they are being hashed.
 		b.ended = true
 		return p, nil
 	}

@@ -12,21 +12,21 @@ import (
 )
 
 // A namespace's quota is the value set by SetQuota, or by default the store's free space. Ingress calls Room to check it before
-// storing an event. Store itself ignores the quota, because the answers of steps must get through. It enforces only the
-// namespace's share of the store: see share.go.
+// storing an event. Checkroom.Store ignores the quota, so that the responses of steps can always be stored. It enforces only a
+// second limit, the namespace's share of the store: see share.go.
 //
 //	every 5 s: is more in use than free? --no--> any number is allowed
 //	                  |yes
 //	                  v
 //	        list: bytes per namespace --> Room, which adds payloads stored since
 const (
-	// quotaInterval is how often free space is checked. It is also checked as soon as 1/quotaStep of it has been used.
+	// quotaInterval is how often free space is checked. Using up 1/quotaStep of the free space triggers an early check.
 	quotaInterval = 5 * time.Second
 	quotaStep     = 8
 	// After listing the store, Watch pauses quotaShare times as long as the listing took, but no longer than quotaPause.
 	quotaShare = 20
 	quotaPause = 10 * time.Minute
-	// quotaList is how long a listing is reused while nothing is stored and no namespace is over its quota.
+	// quotaList is the maximum age of a cached store listing. A put, a delete or an exceeded quota invalidates it earlier.
 	quotaList = time.Minute
 )
 
@@ -65,7 +65,8 @@ type usage struct {
 	changed  bool             // whether anything was stored or deleted since the last listing began
 	listed   time.Time
 
-	alone    func() bool      // see Watch; nil disables shares, if the store is unbounded or the quota is off
+	// alone reports whether there is only one namespace. It is nil if the store is unbounded or the quota is off.
+	alone    func() bool
 	capacity int64            // the store is full when written() reaches this value
 	balance  int64            // bytes stored minus bytes deleted by this process
 	added    map[string]int64 // change in balance since the last check, per namespace
@@ -95,7 +96,7 @@ func (r *Checkroom) Room(namespace string, length int64) error {
 	return nil
 }
 
-// RoomForAnswers is Room for the answers of flows, which may fill only half of the quota: the rest is for events.
+// RoomForAnswers returns a QuotaError once half of the quota is used, so that flow results leave space for incoming events.
 func (r *Checkroom) RoomForAnswers(namespace string) error {
 	u := &r.usage
 	u.mu.Lock()
@@ -149,7 +150,7 @@ func (r *Checkroom) Watch(ctx context.Context, alone func() bool) {
 	for {
 		start := time.Now()
 		if err := r.refreshUsage(ctx, alone); err != nil && ctx.Err() == nil {
-			r.notify.Failed(OpQuota, err) // the previous result stays in force
+			r.notify.Failed(OpQuota, err) // only report the error, and keep using the previous usage figures
 		}
 		if !sleep.For(ctx, min(quotaShare*time.Since(start), quotaPause)) || !pause(ctx, quotaInterval, u.wake) {
 			return
@@ -186,7 +187,7 @@ func (r *Checkroom) refreshUsage(ctx context.Context, alone func() bool) error {
 			return err
 		}
 	}
-	alone = sync.OnceValue(alone) // alone is expensive: it may scan every channel
+	alone = sync.OnceValue(alone) // call alone at most once per refresh, because it may scan every channel
 	u.mu.Lock()
 	if u.alone = nil; limit >= 0 && free < math.MaxInt64/2 {
 		u.alone, u.capacity = alone, free+written

@@ -42,7 +42,7 @@ func watchedFixture(t *testing.T, alone func() bool) *fixture {
 // A namespace may use only as many bytes as remain free, which leaves space for the next namespace.
 func TestPayloadsOfOneNamespaceLeaveRoomForTheOthers(t *testing.T) {
 	t.Parallel()
-	list := make(chan struct{}, 1) // allows a single listing, so that none overlaps with a put or a discard
+	list := make(chan struct{}, 1) // lets Watch list the store only once, so that no listing races with a put or a discard
 	f := watchedFixture(t, func() bool {
 		select {
 		case <-list:
@@ -63,7 +63,7 @@ func TestPayloadsOfOneNamespaceLeaveRoomForTheOthers(t *testing.T) {
 	if err := f.Room("team-b", mib); err != nil {
 		t.Errorf("the other namespace: %v", err)
 	}
-	f.put(t, []byte("the answer of a step")) // the quota does not stop answers
+	f.put(t, []byte("the answer of a step")) // succeeds over quota, because Store itself does not check the quota
 	for _, c := range claims[:4] {
 		if done, err := f.Discard(t.Context(), c); !done || err != nil {
 			t.Fatal(done, err)

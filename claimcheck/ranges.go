@@ -25,7 +25,7 @@ func (r *Checkroom) openRanges(ctx context.Context, c Claim) (*ranged, error) {
 		trailer, err = readTrailer(ctx, s, &c)
 	}
 	if err == nil {
-		// The trailer, verified against Blocks, ends in the payload's hash, so a link need not repeat that hash.
+		// Take the payload's hash from the end of the verified trailer, because a claim parsed from a link has no SHA256.
 		whole := [sha256.Size]byte(trailer[len(trailer)-sha256.Size:])
 		if c.SHA256 != whole && c.SHA256 != [sha256.Size]byte{} {
 			err = fmt.Errorf("%w: SHA-256 differs", ErrCorrupt)

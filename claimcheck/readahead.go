@@ -59,7 +59,7 @@ func newReadahead(src io.Reader, length int64, hash func([]byte)) *readahead {
 		free: make(chan *chunk, readaheadChunks), read: make(chan *chunk, readaheadChunks), hashed: make(chan *chunk, readaheadChunks),
 	}
 	for range readaheadChunks {
-		a.free <- nil // chunks are allocated lazily
+		a.free <- nil // nil is a placeholder: the reading goroutine allocates the chunk on first use
 	}
 	a.running.Go(a.reading)
 	a.running.Go(a.hashing)

@@ -41,8 +41,7 @@ func (r *Checkroom) Open(ctx context.Context, c Claim) (io.ReadCloser, error) {
 	}, nil
 }
 
-// Hold returns a cached payload, or nil if it is not in memory. The data must not be changed, nor
-// used once it is released.
+// Hold returns a cached payload, or nil if it is not in memory. Do not modify data, and do not use it after calling release.
 func (r *Checkroom) Hold(c Claim) (data []byte, release func()) {
 	p := r.cache.get(&c)
 	if p == nil {
@@ -142,7 +141,7 @@ func (s *stream) finish() error {
 	if _, err := io.ReadFull(s.from, last); err != nil {
 		return s.fail(err)
 	}
-	// Read to the end: only then is the whole payload hashed.
+	// Read once more to reach io.EOF, because the hash is complete only then.
 	if n, err := s.from.Read(make([]byte, 1)); n > 0 {
 		return s.fail(fmt.Errorf("%w: longer than it was", ErrCorrupt))
 	} else if err != nil && !errors.Is(err, io.EOF) {

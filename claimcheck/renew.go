@@ -61,10 +61,10 @@ func (r *Checkroom) putMarker(ctx context.Context, c *Claim, folder string, unti
 	return s.Put(ctx, k.marker(folder, until), strings.NewReader(""))
 }
 
-// Discard deletes a payload before it expires, unless a link to it may still be valid. It reports whether it deleted the payload.
-// Use it only if nothing else can refer to the payload: it was delivered by value to the log's only group, and was neither
-// carried to another record nor dead-lettered. Call Discard after acking the record, so that a crash in between only leaves an
-// object to be swept.
+// Discard deletes a payload before it expires, and reports whether it did. It keeps a payload to which a link may still be valid.
+// Use it only if nothing else can refer to the payload: the data itself was delivered to the log's only consumer group, and the
+// claim was neither copied to another record nor dead-lettered. Call Discard after acking the record, so that a crash in between
+// only leaves an object to be swept.
 func (r *Checkroom) Discard(ctx context.Context, c Claim) (bool, error) {
 	done, err := r.discard(ctx, &c)
 	if err != nil {
@@ -85,7 +85,7 @@ func (r *Checkroom) Erase(ctx context.Context, namespace, store, object string) 
 		return false, nil
 	}
 	r.cache.delete(store, object)
-	if err := s.Delete(ctx, object); err != nil { // the payload's markers are left to expire
+	if err := s.Delete(ctx, object); err != nil { // the payload's renewal and link markers stay until they expire
 		r.notify.Failed(OpDelete, err)
 		return false, fmt.Errorf("erase payload of %s: %w", namespace, err)
 	}
@@ -109,7 +109,7 @@ func (r *Checkroom) discard(ctx context.Context, c *Claim) (bool, error) {
 			return false, nil
 		}
 	}
-	// Delete the payload first: if we die here, only markers remain, and they expire.
+	// Delete the payload before its renewal markers. A crash in between then leaves only markers, which expire.
 	r.cache.delete(c.Store, c.Object)
 	if err := s.Delete(ctx, c.Object); err != nil {
 		return false, err
@@ -120,17 +120,17 @@ func (r *Checkroom) discard(ctx context.Context, c *Claim) (bool, error) {
 	}
 	for o, err := range s.List(ctx, k.markers(renewals)) {
 		if err != nil {
-			return true, nil // the payload is gone, and its markers will expire
+			return true, nil // ignore the error: the payload is deleted, and leftover markers expire
 		}
 		_ = s.Delete(ctx, o.Name)
 	}
 	return true, nil
 }
 
-// over reports whether t has passed on the clocks of all processes, which may differ by the slack.
+// over reports whether t has passed on the clocks of all processes, allowing for a clock skew of r.slack.
 func (r *Checkroom) over(t time.Time) bool { return r.now().After(t.Add(r.slack)) }
 
-// recent remembers recently written markers, so that many links to one payload write only one marker. It is cleared when full.
+// recent is the set of marker objects that Link wrote recently, so that it need not write them again. It is cleared when full.
 type recent struct {
 	mu      sync.Mutex
 	markers map[string]struct{}

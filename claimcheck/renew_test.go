@@ -64,7 +64,7 @@ func TestTwoProcessesThatRenewDoNotUndoEachOther(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := short.Carry(t.Context(), c, owner); err != nil { // a later renewal with a shorter TTL
+	if _, err := short.Carry(t.Context(), c, owner); err != nil { // renew again with a shorter TTL, which must not shorten its life
 		t.Fatal(err)
 	}
 	f.clock.add(ttl - time.Minute)
@@ -128,7 +128,7 @@ func TestTheSweeperTakesOnlyWhatNobodyNeeds(t *testing.T) {
 	f := newFixture(t)
 	orphan, renewed := f.put(t, []byte("orphan")), f.put(t, []byte("renewed"))
 	stuck := f.putFor(t, "team-b/pics", []byte("stuck"))
-	// These unrelated objects have names that closely resemble ours.
+	// Add unrelated objects with names that resemble ours. The sweep must leave them alone.
 	foreign := []string{"other/file", "payload/x", orphan.Object + "0x", "renewed/x.1", "linked/" + strings.Repeat("0", 20) + "/y.1"}
 	for _, name := range foreign {
 		if err := f.store.Put(t.Context(), name, strings.NewReader("")); err != nil {
@@ -143,7 +143,7 @@ func TestTheSweeperTakesOnlyWhatNobodyNeeds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.clock.add(slack) // a process with a slow clock may still need the payloads
+	f.clock.add(slack) // expired, but within the allowed clock skew, so the sweep must keep the payloads
 	f.sweep(t)
 	wantPayload(t, f.Checkroom, orphan, []byte("orphan"))
 	f.clock.add(2 * time.Second)
@@ -179,7 +179,7 @@ func TestNothingIsSweptWhenTheOldestRecordIsNotKnown(t *testing.T) {
 	}
 }
 
-// The renewal has expired, but the record for which the payload was renewed is still unacked.
+// A sweep must keep a payload while its record is unacked, even after the payload's renewal has expired.
 func TestAStuckRecordKeepsItsPayloadHoweverLong(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
@@ -218,7 +218,7 @@ func TestANamespaceThatIsNotKnownDoesNotKeepTheOthers(t *testing.T) {
 	}
 }
 
-// The engine moves an event while the sweeper queries the logs, so the sweeper sees neither the old record nor the new one.
+// An event is republished during a sweep, which sees neither its old nor its new record. Its payload must survive.
 func TestAClaimCarriedForwardDuringASweepSurvives(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
@@ -300,7 +300,7 @@ func TestAnOldStoreStaysReadableUntilItIsEmpty(t *testing.T) {
 		}
 	}
 	holds(true)
-	// A payload that is passed on moves to the new store.
+	// Storing the same data again must copy it to the new store, not reuse the object in the old store.
 	moved, err := f.Store(t.Context(), claimcheck.Payload{
 		Owner: owner, ContentType: "image/png", Head: []byte("in the old one"), Length: -1, Same: &c,
 	})

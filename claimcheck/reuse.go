@@ -12,8 +12,8 @@ import (
 //	answer --> block by block --> all equal --------------------> the claim we have, renewed
 //	                          '-> first that differs, the kth --> put( object[0,k), that block, the rest )
 //
-// This takes the memory of one block. A payload that differs early, as most do, costs only the
-// reading of the block hashes; if it differs late, the equal part is read again from the store.
+// The comparison needs one block of memory. Most answers differ early, and cost only one read of the block hashes. If an answer
+// differs late, its matching start has already been consumed, and is read back from the store.
 
 func (p *Payload) reader() io.Reader {
 	rest := p.Rest
@@ -45,7 +45,8 @@ func (r *Checkroom) compare(ctx context.Context, p *Payload, src io.Reader) (sam
 	for at := int64(0); ; at += BlockSize {
 		var n int
 		var err error
-		for read := 0; n < BlockSize && err == nil; n += read { // io.ReadFull would confuse a short block with a broken source
+		// Fill the block by hand. With io.ReadFull, a short last block would look like a source that failed with ErrUnexpectedEOF.
+		for read := 0; n < BlockSize && err == nil; n += read {
 			read, err = src.Read(block[n:])
 		}
 		end := err == io.EOF

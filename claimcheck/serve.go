@@ -48,7 +48,7 @@ func (r *Checkroom) serve(w http.ResponseWriter, req *http.Request) {
 	}
 	defer content.Close()
 	head(w.Header(), content.claim)
-	// Each range takes the memory of a block. A request for several gets the whole payload.
+	// Answer a request for several ranges with the whole payload, because each range would cost a block of memory.
 	if strings.Contains(req.Header.Get("Range"), ",") {
 		req = req.Clone(req.Context())
 		req.Header.Del("Range")
@@ -56,7 +56,7 @@ func (r *Checkroom) serve(w http.ResponseWriter, req *http.Request) {
 	body := &errorRecorder{ReadSeeker: content}
 	http.ServeContent(w, req, "", time.Time{}, body)
 	if body.err != nil {
-		// The body is shorter than announced. Abort, so that the client notices on every version of HTTP.
+		// A read failed, so the body is truncated. Abort the response, so that the client notices on every HTTP version.
 		panic(http.ErrAbortHandler)
 	}
 }

@@ -1,13 +1,14 @@
 package claimcheck
 
-// The quota limits only payloads from outside, while the share limits all payloads. A namespace's share is three quarters of the
-// space that other namespaces do not use. Beyond that, the store is full for this namespace only. Notes are exempt, because runs
-// need them in order to finish.
+// Besides its quota, which limits only incoming events, each namespace has a share of the store, which limits all its payloads.
+// The share is three quarters of the space that other namespaces do not use. Beyond that, the store is full for this namespace
+// only. Notes (small named objects) are exempt, because runs need them in order to finish.
 
 // shareLeft returns how many bytes a namespace may add. The caller must hold u.mu. The result is meaningless if u.alone is nil.
 func (u *usage) shareLeft(namespace string) (left, held int64) {
 	held = u.uses[namespace]
-	if u.uses == nil { // Half of the store was free at the last check, so counting the bytes added since then is enough.
+	// Usage is not measured while half of the store is free. It is then enough to count the bytes added since the last check.
+	if u.uses == nil {
 		held = max(0, u.added[namespace])
 	}
 	held += u.writing.Of(namespace)
@@ -39,7 +40,7 @@ type charge struct {
 	ended     bool  // stops the counting, since a store may still read after its Put has returned
 }
 
-// add charges n bytes. It returns a QuotaError if they and the bytes known to follow do not fit in the namespace's share.
+// add charges n bytes. It returns a QuotaError if the namespace's share cannot hold them plus the following bytes still to come.
 func (c *charge) add(n, following int64) error {
 	u := c.usage
 	u.mu.Lock()

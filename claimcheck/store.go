@@ -34,15 +34,15 @@ type Object struct {
 	Partial bool
 }
 
-// Chunked is a reader whose bytes are in memory, so they can be written without a copy. The reader
-// passed to Store.Put and the reader that Checkroom.Open returns may implement it.
+// Chunked is a reader that exposes its own buffer, which saves the caller a copy. The reader passed to Store.Put and the reader
+// that Checkroom.Open returns may implement it.
 type Chunked interface {
 	// Next returns between 1 and maxBytes bytes, which are valid until the next call of any method. It returns the same errors as
 	// Read, but never both bytes and an error.
 	Next(maxBytes int) ([]byte, error)
 }
 
-// Buffering is a Store whose Put needs enough memory to count against a budget.
+// Buffering is a Store whose Put buffers data. It reports how much, so that callers can budget their memory.
 type Buffering interface {
 	// PutMemory returns the most memory that a Put of length bytes needs for itself, without shared
 	// buffers. length is negative if it is not known.

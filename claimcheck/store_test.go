@@ -200,7 +200,7 @@ func TestACorruptedOriginalDoesNotSpoilAnAnswer(t *testing.T) {
 		b[5] ^= 1
 		return b
 	})
-	// The first two blocks match, so Store would copy them from the corrupted object.
+	// The new data starts with the old object's first two blocks, so Store reads them from there and must notice the corruption.
 	data := append(bytes.Clone(old[:2*mib]), "and now for something else"...)
 	_, err := f.Store(t.Context(), claimcheck.Payload{
 		Owner: owner, ContentType: "image/png", Length: -1, Rest: onlyReader(data), Same: &c,

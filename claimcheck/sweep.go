@@ -75,10 +75,10 @@ type sweep struct {
 	unknown    error                // errors returned by oldest, joined
 }
 
-// candidate is a payload that has expired according to its name. A marker may still extend its life.
+// candidate is a payload that has expired according to its name. A renewal or a link may still extend its life.
 type candidate struct {
 	size int64
-	// until is the latest expiry among the payload's name and its markers.
+	// until is when the payload expires, including extensions by renewals and links.
 	until time.Time
 }
 
@@ -87,8 +87,8 @@ func (w *sweep) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Listings are unordered and some candidates survive, so the sweep cannot page through them. Instead it partitions them by
-	// the hash of their names, into parts of about sweepBatch each.
+	// To bound memory, split the expired payloads by name hash into parts of about sweepBatch, and sweep one part at a time.
+	// Paging would not work, because listings are unordered and some expired payloads are kept.
 	parts := uint64(n+sweepBatch-1) / sweepBatch
 	for part := range parts {
 		if err := w.part(ctx, part, parts); err != nil {
@@ -116,7 +116,7 @@ func (w *sweep) over(ctx context.Context, namespace string, until time.Time) boo
 	return oldest.IsZero() || oldest.After(until.Add(w.r.slack))
 }
 
-// survey counts the candidates, and deletes the remains of killed puts and the notes that have expired.
+// survey counts the payloads whose names say they have expired. It also deletes abandoned puts and expired notes.
 func (w *sweep) survey(ctx context.Context) (n int, err error) {
 	for o, err := range w.s.List(ctx, "") {
 		if err != nil {
@@ -158,7 +158,7 @@ func (w *sweep) part(ctx context.Context, part, parts uint64) error {
 		if err != nil {
 			return err
 		}
-		// Skip payloads that an unacked record may refer to. This check must come before reading the markers: see Sweep.
+		// Skip payloads that an unacked record may refer to. Do so before reading the renewals, or a concurrent one could be missed.
 		if k, ok := w.candidate(o); ok && maphash.String(w.seed, o.Name)%parts == part && w.over(ctx, k.namespace, k.expires) {
 			candidates[k] = candidate{o.Size, k.expires}
 		}
@@ -174,7 +174,7 @@ func (w *sweep) part(ctx context.Context, part, parts uint64) error {
 	return w.delete(ctx, candidates)
 }
 
-// extend moves each candidate's expiry forward to its latest marker in folder.
+// extend postpones each candidate's expiry to that of its latest renewal or link marker in folder.
 func (w *sweep) extend(ctx context.Context, folder string, candidates map[key]candidate) error {
 	for o, err := range w.s.List(ctx, folder) {
 		if err != nil {
@@ -205,8 +205,8 @@ func (w *sweep) delete(ctx context.Context, candidates map[key]candidate) error 
 	return nil
 }
 
-// markers deletes expired markers. Like a payload, a marker is kept while a record that was stored before its expiry is unacked,
-// because the marker shows that this record may still refer to the payload.
+// markers deletes expired renewal and link markers. It keeps a marker while any unacked record is older than the marker's expiry,
+// because that record may still need the payload that the marker protects.
 func (w *sweep) markers(ctx context.Context) error {
 	for _, folder := range []string{renewals, links} {
 		for o, err := range w.s.List(ctx, folder) {

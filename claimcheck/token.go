@@ -1,9 +1,9 @@
 package claimcheck
 
-// tokenVersion differs from linkVersion, as tokens and links are signed with the same key.
+// tokenVersion differs from linkVersion, so that a token cannot pass for a link, which is signed with the same key.
 const tokenVersion = 't'
 
-// Token returns text, signed as links are, for the path of a URL. It does not hide the text.
+// Token signs text with the key for links, and encodes it for use in a URL path. The text is not encrypted.
 func (r *Checkroom) Token(text string) string {
 	return urlText.EncodeToString(r.keys.sign(forLink, append([]byte{tokenVersion}, text...)))
 }

@@ -34,8 +34,8 @@ const uploadShare = 2
 // Begin is like Store, but may return as soon as the payload has been read. In that case it returns a non-nil Upload, on which
 // the caller must call End and Release. p.Same is ignored.
 //
-// After a put has failed, Begin blocks like Store until some put succeeds again. Otherwise processing would start for every retry
-// of an event that is then refused.
+// After a put has failed, Begin blocks like Store until some put succeeds again. Without this, each retry by a sender would start
+// processing an event that is then refused because its payload cannot be stored.
 func (r *Checkroom) Begin(ctx context.Context, p Payload, disk *disk.Spool) (Claim, *Upload, error) {
 	p.Same = nil
 	u := &Upload{checkroom: r, done: make(chan struct{})}

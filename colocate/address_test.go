@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// A Knative Service gets its handshake only when there is a chain for it. The URL path selects the step, both in a chain and in a
-// direct call.
+// A Knative Service must not be contacted until there are steps to run in it. Its steps share one address, so the URL path
+// selects the step, both through the sidecar and in a direct call.
 func TestStepsOfOneAddressAreNamedByThePath(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")

@@ -82,7 +82,7 @@ func TestACascadeRunsInItsPod(t *testing.T) {
 	}
 }
 
-// A single step is faster when called directly, but only its answer shows whether the chain would continue in the pod.
+// If a step's responses keep going to steps outside its pod, the dispatcher must learn to bypass the sidecar, which is faster.
 func TestAStepWhoseAnswersLeaveItsPodIsCalledByItsAddress(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")

@@ -33,8 +33,8 @@ func wantStory(t *testing.T, w *fixture, want string) {
 	}
 }
 
-// wantStoryInAnyOrder is like wantStory, for events that were stored mid-chain. Different goroutines report the parts before and
-// after that, so the order varies.
+// wantStoryInAnyOrder compares the recorded calls with want, ignoring their order. The order varies if an event is stored between
+// steps, because different goroutines then report the calls.
 func wantStoryInAnyOrder(t *testing.T, w *fixture, want string) {
 	t.Helper()
 	parts := func(story string) string {
@@ -81,8 +81,7 @@ func TestAnOlderSidecarRunsNoChainThatCarriesAttributes(t *testing.T) {
 	wantStory(t, w, "step a plain stored 200; step b plain short-circuited 200: completed")
 }
 
-// A step cannot tell from its request whether a sidecar called it: the short circuit changes
-// nothing but the time (docs/guarantees.md).
+// A step must get the same request whether a sidecar or the dispatcher calls it (docs/guarantees.md).
 func TestStepsAreSentTheSameWithAndWithoutASidecar(t *testing.T) {
 	t.Parallel()
 	edits := map[string]func(w *fixture){
@@ -152,7 +151,7 @@ func sentTo(t *testing.T, edit func(*fixture), pods bool) (all []string) {
 	return all
 }
 
-// Slips contain the steps' tokens, and have a size limit.
+// The routing slip sent to a sidecar holds each step's token and has a size limit, so long tokens must split the chain.
 func TestAChainWithLongTokensIsCut(t *testing.T) {
 	t.Parallel()
 	var names []string
@@ -180,7 +179,7 @@ func TestAChainWithLongTokensIsCut(t *testing.T) {
 	}
 }
 
-// Even after failures, tokens appear neither in logs nor in reported hops.
+// Even after failures, tokens must appear neither in logs nor in the calls reported to the observer.
 func TestTokensAreInNoLog(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b", "c")
@@ -204,7 +203,7 @@ func TestTokensAreInNoLog(t *testing.T) {
 	w.publish(ev("3"))
 	w.settled()
 	secrets := []string{"-for-secret"}
-	for shift := range 3 { // inside a slip, the token can have any of three base64 alignments
+	for shift := range 3 { // search for all three base64 alignments that the token can have in a routing slip
 		text := base64.RawURLEncoding.EncodeToString([]byte("xx"[:shift] + "ns/flow-for-secret"))
 		secrets = append(secrets, text[4:len(text)-4])
 	}
@@ -241,8 +240,6 @@ func TestWhoHasNoRoomForLargeEventsIsToldTheSetting(t *testing.T) {
 	}
 }
 
-// The golden test of the engine, with real sidecars and steps: attempts and dead
-// letters are the same in all modes.
 func TestAttemptsAndDeadLettersAreTheSameInAllModes(t *testing.T) {
 	t.Parallel()
 	for _, status := range []int{400, 503, 302} {
@@ -333,7 +330,7 @@ func TestABusyPodsChainGoesOnInAnotherPod(t *testing.T) {
 	}
 }
 
-// A pod can take over a later step even if the chain could not have started there.
+// When step b is busy, its event must move to another pod with step b, even though that pod lacks step a.
 func TestAnEventIsGivenBackForAPodThatHasNoneOfTheStepsBefore(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")
@@ -365,8 +362,8 @@ func TestAnEventIsGivenBackForAPodThatHasNoneOfTheStepsBefore(t *testing.T) {
 	}
 }
 
-// If all pods are busy, an event that one pod returns waits in another. Storing it would be unfair: it would fall behind all
-// stored events, or overtake the events that wait in the pods.
+// When a busy pod hands an event back and all other pods are busy too, the event must queue in another pod. Writing it to the log
+// instead would be unfair: it would fall behind all logged events, or overtake those queued in pods.
 func TestAChainThatABusyPodGaveBackWaitsInAnotherBusyPod(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")
@@ -495,7 +492,7 @@ func (w *fixture) impostor(answer http.HandlerFunc) *impostor {
 	return i
 }
 
-// The cases are answers from the earliest sidecar versions. Each step is allowed one attempt.
+// The dispatcher must understand the outcome headers of the earliest sidecar versions. Each step is allowed one attempt.
 func TestWhatSidecarsOfBeforeSayIsUnderstood(t *testing.T) {
 	t.Parallel()
 	text := func(s string) string { return ";error=" + base64.RawURLEncoding.EncodeToString([]byte(s)) }

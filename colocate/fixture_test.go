@@ -29,7 +29,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// fasthttp's idle worker cleaner finishes its sleep even after the sidecar has stopped.
+	// Ignore fasthttp's background goroutines, which keep sleeping after the sidecar has stopped.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.(*workerPool).Start.func2"),
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.updateServerDate.func1"))
 }
@@ -156,7 +156,7 @@ type fixture struct {
 	steps   []*step
 	m       Map
 	seq     []*channel.Channel
-	logger  *slog.Logger // used by the force method
+	logger  *slog.Logger // logger for the dispatcher that force creates
 
 	mu   sync.Mutex
 	hops []string
@@ -219,14 +219,14 @@ func (w *fixture) force(pods channel.Pods) {
 	var err error
 	w.d, err = channel.New(channel.Config{
 		Backend: w.backend, Sender: w.client, Pods: pods, Observer: w, Key: make([]byte, 32), Logger: w.logger,
-		Tuning: channel.Tuning{CheckpointAfter: testTimeout}, // or a busy machine would cut chains short
+		Tuning: channel.Tuning{CheckpointAfter: testTimeout}, // a long interval, so that no checkpoint splits a chain on a busy machine
 	})
 	if err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-// pod adds a pod that hosts steps. They are matched to the fixture's steps by name, and may be different servers.
+// pod adds a pod that hosts the given steps. Each stands in for the fixture's step of the same name.
 func (w *fixture) pod(id string, configure func(*sidecar.Config), steps ...*step) *localPod {
 	w.t.Helper()
 	p := startPod(w.t, id, configure, steps...)
@@ -322,13 +322,13 @@ func (w *fixture) End(e *channel.End) {
 	w.ends = append(w.ends, e.Ending.String())
 }
 
-// awaitReported waits until the end of n records has been reported, which happens after they are acked.
+// awaitReported waits until the observer has seen n records end. Waiting for their acks is not enough, as reports come later.
 func (w *fixture) awaitReported(n int) {
 	for end := time.Now().Add(testTimeout); len(w.lines()) < n && time.Now().Before(end); time.Sleep(time.Millisecond) {
 	}
 }
 
-// story returns the recorded history, and clears it.
+// story returns the recorded step calls and event outcomes as one line, and clears them.
 func (w *fixture) story() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -42,8 +42,8 @@ type Pod struct {
 	// not positive.
 	Zone   string
 	Weight int
-	// OnDemand delays the first handshake until there is a chain to run, because any request would start the pod. Such a Pod
-	// stands for all pods behind the URL, which all report the same UID.
+	// OnDemand marks a workload that any request would start, such as a Knative Service. The handshake is then delayed until
+	// there is a chain to run. Such a Pod stands for all pods behind the URL, which all report the same UID.
 	OnDemand bool
 	// Ports are the loopback ports of the pod's steps, by Service.Name.
 	Ports map[string]uint16

@@ -26,7 +26,7 @@ func (w *fixture) at(i int, url string) {
 	w.m.Services[i].Hosts = []string{HostOf(url)}
 }
 
-// An HTTP proxy forwards only the sidecar's first heartbeat.
+// An HTTP proxy forwards only the sidecar's first heartbeat. The silence that follows must not make a slow step run again.
 func TestALongStepInAPodRunsOnceInAMesh(t *testing.T) {
 	t.Parallel()
 	for name, protocol := range map[string]envoy.Protocol{"HTTP": envoy.HTTP, "TCP": envoy.TCP} {
@@ -52,7 +52,7 @@ func TestALongStepInAPodRunsOnceInAMesh(t *testing.T) {
 	}
 }
 
-// The pod's node disappears silently, while the dispatcher's own proxy keeps the connection open.
+// The dispatcher must give up on a pod whose node has vanished, even though its own mesh proxy keeps the connection open.
 func TestAPodThatFallsSilentInAMeshIsGivenUp(t *testing.T) {
 	t.Parallel()
 	mesh, w := envoy.New(t), newFixture(t, "a", "b")
@@ -113,7 +113,7 @@ func TestALargeEventPassesTheProxiesOfAPod(t *testing.T) {
 	}
 }
 
-// Without a Service for the sidecar's port, Istio sends calls to a pod's address in plaintext, and STRICT mTLS resets them.
+// Steps must be called directly if the mesh blocks the sidecar, as Istio's STRICT mTLS does for a port without a Service.
 func TestStepsAreCalledByTheirServicesWhileTheMeshRefusesTheSidecar(t *testing.T) {
 	t.Parallel()
 	mesh, w := envoy.New(t), newFixture(t, "a", "b")
@@ -132,7 +132,7 @@ func TestStepsAreCalledByTheirServicesWhileTheMeshRefusesTheSidecar(t *testing.T
 	wantStoryInAnyOrder(t, w, "step a plain stored 200; reply a plain stored 202; step b plain stored 200: replied completed")
 }
 
-// The step does its work and drops the connection, which Envoy turns into a 503.
+// The step does its work and drops the connection, which Envoy turns into a 503. That 503 must not cause a second call.
 func TestAStepThatMustNotRunTwiceRunsOnceInAMesh(t *testing.T) {
 	t.Parallel()
 	mesh, w := envoy.New(t), newFixture(t, "pay")
@@ -146,7 +146,7 @@ func TestAStepThatMustNotRunTwiceRunsOnceInAMesh(t *testing.T) {
 	w.seq[0].Subscriptions[0].Unrepeatable = true
 	mesh.Start()
 	w.apply()
-	for _, id := range []string{"harmless", "deadly"} { // after one success, a 503 makes the step look busy, not down
+	for _, id := range []string{"harmless", "deadly"} { // succeed once first, so that the 503 makes the step look busy, not down
 		w.publish(ev(id))
 		w.settled()
 	}
@@ -156,7 +156,7 @@ func TestAStepThatMustNotRunTwiceRunsOnceInAMesh(t *testing.T) {
 	}
 }
 
-// Sequential events reuse one connection, so the weights hold only if the mesh balances each request.
+// The mesh's traffic split and access rules must apply to step calls, even though sequential events reuse one connection.
 func TestTheMeshsWeightsAndRefusalsHoldForSteps(t *testing.T) {
 	t.Parallel()
 	mesh, w := envoy.New(t), newFixture(t, "a", "b")

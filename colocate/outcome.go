@@ -35,7 +35,7 @@ var errNoSidecar = errors.New("the answer has no outcome: it does not come from 
 
 // read validates the sidecar's outcome against the request, and sets a.wrong if it is invalid.
 func (a *attempt) read(got *egress.Result) {
-	if !a.parsed { // a.before has not run if the status rules out an event
+	if !a.parsed { // parse the outcome now: the client skips this hook for statuses without an event
 		a.before(got.Fields)
 	}
 	if a.wrong != nil {
@@ -59,20 +59,20 @@ func (a *attempt) read(got *egress.Result) {
 	}
 }
 
-// ordered reports whether Outcome.Order is valid: it must list the steps that ran and, after a spill, the next step.
+// ordered reports whether Outcome.Order is valid. It must list the steps that ran, plus the next if the chain stopped early.
 func (a *attempt) ordered() bool {
 	o := &a.outcome
 	want := len(o.Ran)
 	if o.Kind == wire.Spilled {
 		want++
-		if want == 1 && len(o.Order) == 0 { // the chain did not begin
+		if want == 1 && len(o.Order) == 0 { // no step ran and the order is empty, so the next step is step 0
 			o.Order = append(o.Order, 0)
 		}
 	}
 	return len(o.Order) == want && o.Order[0] == 0 && int(slices.Max(o.Order)) < a.n
 }
 
-// order returns the steps that ran, followed by the next step after a spill. It returns nil if the chain's order is fixed.
+// order returns the steps that ran, plus the next one if the chain stopped early. It returns nil if the order is fixed.
 func (a *attempt) order() []*channel.Subscription {
 	if !a.plan.chooses {
 		return nil
@@ -90,8 +90,8 @@ func (a *attempt) unanswered(ctx context.Context, got *egress.Result) (channel.P
 	case ctx.Err() != nil:
 		a.choice.Done(balance.Outcome{})
 	case errors.Is(got.Err, egress.ErrPayload), errors.Is(got.Err, event.ErrPayloadUnavailable):
-		// Reading the event's payload or storing the answer's payload failed, which is not the pod's fault. The engine falls back
-		// to a plain delivery.
+		// A payload could not be read or stored, so do not count a failure against the pod. The empty result makes the engine
+		// call the step directly.
 		a.choice.Done(balance.Outcome{})
 		return channel.PodResult{}, true
 	case errors.Is(got.Err, egress.ErrDial):
@@ -139,7 +139,7 @@ func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 	}
 	switch {
 	case a.tryAnotherPod():
-		// The pod is not busy, so waiting for it does not help.
+		// The step is down in this pod. Report Failed and not Saturated, because waiting for the pod would not help.
 		a.done(balance.Failed, got)
 		if o.Kind == wire.Busy || o.Step == 0 {
 			return channel.PodResult{}, false
@@ -172,7 +172,7 @@ func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 		a.done(balance.Succeeded, got)
 	}
 	if o.Step == 0 && !o.Reason.Attempted() {
-		return channel.PodResult{}, false // too large for this pod
+		return channel.PodResult{}, false // the event is too large for this pod, so try another
 	}
 	res.Outcome, res.Reason, res.Took = channel.PodSpilled, spillReasons[o.Reason], a.took()
 	if o.Reason.Attempted() {
@@ -182,7 +182,7 @@ func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 	return a.withRequestEvent(res), true
 }
 
-// withRequestEvent fills in res.Event if the sidecar omitted the event because it was the one in the request.
+// withRequestEvent sets a missing res.Event to the event that we sent, because the sidecar does not send that one back.
 func (a *attempt) withRequestEvent(res channel.PodResult) channel.PodResult {
 	if res.Event == nil && res.Ran > 0 {
 		res.Event = a.run.Event
@@ -204,8 +204,8 @@ func (a *attempt) tryAnotherPod() bool {
 	return true
 }
 
-// onlyAnswerUnusable reports whether the last step succeeded, and returned an invalid answer that is not needed anyway. Older
-// sidecars report this case as a failure.
+// onlyAnswerUnusable reports whether the last step returned 2xx with an invalid response that nobody needs. That is a success,
+// although older sidecars report it as a failure.
 func (a *attempt) onlyAnswerUnusable() bool {
 	o := &a.outcome
 	return o.Reason == wire.Status && o.Seen.Status >= 200 && o.Seen.Status <= 299 && !a.plan.chooses && !a.run.WantsAnswer &&

@@ -18,17 +18,17 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
 
-// plan records which steps of a Chain can run together, and in which pods. It is valid for one generation of the index.
+// plan records which steps of a Chain can run together, and in which pods. It is rebuilt when the usable pods change.
 type plan struct {
 	of         *Pods
 	generation uint64
 	timeout    time.Duration // for steps without a timeout of their own
 	calls      []call        // the chain's steps, up to the first that matches no Service
-	chooses    bool          // whether the answers select the later steps among Chain.Followers
+	chooses    bool          // whether each step's response selects the next step, as with a Broker's Triggers
 	runs       []run         // sorted longest first
 	alone      atomic.Int32  // consecutive requests in which only one step ran in the pod
-	skipped    atomic.Uint32 // counts calls of leavesPod since alone reached its limit
-	maxSteps   atomic.Int32  // number of steps that fit in a slip; 0 until a slip is too large
+	skipped    atomic.Uint32 // events since alone reached aloneRuns; used to retry the sidecar now and then
+	maxSteps   atomic.Int32  // number of steps that fit in a routing slip; 0 until one was too large
 }
 
 // call is a step as it is called within a pod.
@@ -39,12 +39,12 @@ type call struct {
 	key     wire.KeyStep
 }
 
-// run is a group of steps that can run in one pod, and the pods that host them all. The steps are a prefix of the chain, or its
-// first step and some of its Followers.
+// run is a group of steps that can run in one pod, and the pods that host them all. The steps are a prefix of the chain. If
+// responses select the next step, they are the first step and those possible successors that the pod hosts.
 type run struct {
 	calls []call
 	set   *set
-	// holders has, for each call, the pods that can take over if a sidecar returns the event before that call.
+	// holders[i] is the set of pods that can take over if a sidecar stops the chain before calls[i].
 	holders  []*set
 	keys     []string // keys[n-1] is the signer's cache key for a slip of n steps
 	keySteps string   // the calls, encoded for wire.KeysHeader
@@ -89,7 +89,7 @@ func (l *plan) findRuns(x *index) {
 			r.keySteps += calls[n].key.String()
 			r.keys = append(r.keys, number+"/"+strconv.Itoa(n+1))
 			s := r.set
-			if n > 0 && len(*s.holders.Load()) < 2 { // another pod may have this step, but not the earlier steps
+			if n > 0 && len(*s.holders.Load()) < 2 { // no second pod has all the steps, so let any pod with this step take over
 				s = l.of.set(services[n : n+1])
 			}
 			r.holders = append(r.holders, s)
@@ -137,7 +137,7 @@ func (l *plan) resolve(x *index, c *channel.Chain) {
 	}
 }
 
-// call finds the service of a step. It returns false if there is none.
+// call describes how a sidecar calls step s. It returns false if s matches no Service, or its timeout is too long.
 func (l *plan) call(x *index, s *flow.Step) (call, bool) {
 	u, err := url.Parse(s.Subscriber.URL)
 	if err != nil {
@@ -171,7 +171,7 @@ func (l *plan) call(x *index, s *flow.Step) (call, bool) {
 	return call{s.Subscription, service, w, key}, service != "" && w.Timeout <= wire.MaxTimeout
 }
 
-// slip builds the routing slip for calls in pod d, including any tokens that the steps need. Tokens outlive a cached slip.
+// slip builds the routing slip for calls in pod d. It can embed the steps' tokens, as they stay valid while it is cached.
 func (l *plan) slip(ctx context.Context, d *pod, uid string, calls []call) (*wire.Slip, error) {
 	s := &wire.Slip{Pod: uid, Namespace: d.Namespace, Steps: make([]wire.Step, len(calls)), Choose: l.chooses}
 	for i := range calls {
@@ -179,7 +179,7 @@ func (l *plan) slip(ctx context.Context, d *pod, uid string, calls []call) (*wir
 		s.Steps[i].Port = d.ports[calls[i].service]
 		t := calls[i].step.Subscriber
 		if l.of.token == nil || t.Audience == "" || t.Identity == "" || s.Steps[i].Authorization != "" {
-			continue // the same condition as in egress.Client
+			continue // this step gets no token; keep the condition in sync with egress.Client
 		}
 		token, err := l.of.token(ctx, t.Identity, t.Audience)
 		if err != nil {
@@ -188,11 +188,11 @@ func (l *plan) slip(ctx context.Context, d *pod, uid string, calls []call) (*wir
 		s.Steps[i].Authorization = "Bearer " + token
 	}
 	if l.chooses {
-		return s, nil // each answer goes to the Broker
+		return s, nil // leave Discard and Entering unset, because every response goes back to the Broker
 	}
 	last := calls[len(calls)-1].step
 	s.Discard = last.Reply == nil
-	s.Entering = last.Reply != nil && last.Reply.Channel == "" // the last step's input may become a dead letter
+	s.Entering = last.Reply != nil && last.Reply.Channel == "" // ask for the last step's input, which a dead letter may need
 	return s, nil
 }
 
@@ -211,7 +211,7 @@ func (l *plan) header(ctx context.Context, d *pod, uid string, r *run, n int, wa
 		s, err := l.slip(ctx, d, uid, r.calls[:n])
 		if err != nil {
 			failed = err
-			return new(wire.Slip) // an empty slip, which Sign refuses
+			return new(wire.Slip) // make signing fail with an empty slip; the real error is in failed
 		}
 		s.Discard = s.Discard && !wantsAnswer
 		return s
@@ -229,8 +229,8 @@ func timeoutOf(calls []call, budget time.Duration) time.Duration {
 	return min(sum, budget+longest, wire.MaxTimeout)
 }
 
-// A single step is faster when called directly. So after aloneRuns consecutive requests that ran only one step, only one event in
-// tryAgain still goes through the sidecar.
+// A sidecar only slows down a single step. So it is bypassed after aloneRuns consecutive requests that ran only one step. One in
+// every tryAgain events still goes through it, to notice when chains get longer.
 const (
 	aloneRuns = 16
 	tryAgain  = 64
@@ -241,7 +241,7 @@ func (l *plan) leavesPod() bool {
 	return l.chooses && l.alone.Load() >= aloneRuns && l.skipped.Add(1)%tryAgain != 0
 }
 
-// learn records how many steps ran in a request, for leavesPod.
+// learn counts consecutive sidecar requests that ran only one step, so that leavesPod can decide to bypass the sidecar.
 func (l *plan) learn(ran int) {
 	switch {
 	case !l.chooses:
@@ -252,7 +252,7 @@ func (l *plan) learn(ran int) {
 	}
 }
 
-// fit returns how many of n steps fit into one slip, as far as is known.
+// fit caps n at the number of steps that fit into a routing slip, if a slip has ever been too large.
 func (l *plan) fit(n int) int {
 	if maxSteps := int(l.maxSteps.Load()); maxSteps > 0 {
 		return min(n, maxSteps)

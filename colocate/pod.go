@@ -34,15 +34,15 @@ const (
 type pod struct {
 	Pod
 	target egress.Target
-	ports  map[string]uint16 // Pod.Ports, plus their withTLS names if the pod has a Certificate
+	ports  map[string]uint16 // Pod.Ports; with a Certificate, each port is also listed under withTLS(name)
 	steps  map[string]string // each step's name in load reports, keyed like ports
 	// usable is the sidecar's handshake, or nil while the pod must not be used.
 	usable atomic.Pointer[wire.Handshake]
 	cancel context.CancelFunc // ends a handshake; guarded by Pods.mu
 	// suspensions counts how often the pod was suspended since a chain last succeeded in it.
 	suspensions atomic.Int32
-	full        atomic.Bool               // whether logTooLarge has logged for this pod
-	vacated     atomic.Uint64             // counts chains that ended in this pod while no Run call was waiting for it
+	full        atomic.Bool               // set once the "event is too large" warning was logged for this pod
+	vacated     atomic.Uint64             // counts slots freed while nobody was waiting, to detect a missed wake-up
 	proxied     atomic.Bool               // whether the last successful handshake went through an HTTP proxy
 	heard       atomic.Pointer[time.Time] // time of the last successful handshake
 }

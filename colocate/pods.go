@@ -40,8 +40,8 @@ type Pods struct {
 	signer   atomic.Pointer[wire.Signer]
 	balancer *balance.Balancer
 	shaker   *handshaker
-	quiet    time.Duration // see defaultQuiet
-	maxWait  time.Duration // see defaultMaxWait
+	quiet    time.Duration // how long a sidecar may go without a heartbeat
+	maxWait  time.Duration // how long Run may wait for a busy pod
 	logger   *slog.Logger
 
 	waiting waitingRuns
@@ -70,7 +70,7 @@ type set struct {
 	used     atomic.Int64                    // time of last use, in Unix seconds
 }
 
-// setIdle is how long an unused set is kept.
+// setIdle is how long an unused set of pods stays cached.
 const setIdle = 10 * time.Minute
 
 // New returns a Pods with an empty Map. The caller must Close it.
@@ -192,7 +192,7 @@ func (p *pod) stop() {
 	}
 }
 
-// wakeOnDemand begins handshakes with OnDemand pods that hold more than one step of a chain.
+// wakeOnDemand starts handshakes with the OnDemand pods that host at least two of l's steps. One step needs no sidecar.
 func (p *Pods) wakeOnDemand(x *index, l *plan) {
 	for _, d := range x.sleeping[l.calls[0].service] {
 		if len(l.in(d)) < 2 {
@@ -263,7 +263,7 @@ func (p *Pods) suspend(d *pod, handshake *wire.Handshake) {
 	p.startHandshake(d)
 }
 
-// publish makes a new index, and updates the sets. It is called with p.mu held.
+// publish stores a new snapshot of the usable pods, and updates the balancer's sets to match. The caller must hold p.mu.
 func (p *Pods) publish() {
 	x := &index{
 		generation: p.index.Load().generation + 1,

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
 
-// limitsSeen is a Sender that notes the limits of the last chain.
+// limitsSeen is a Sender that records the limits header of the last request to a sidecar.
 type limitsSeen struct {
 	egress.Sender
 	last atomic.Value

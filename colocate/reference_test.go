@@ -53,8 +53,8 @@ func (w *fixture) keepPayloads() *channel.Claims {
 	return claims
 }
 
-// Many steps copy their input's attributes, including the payload link, into their answer. The link must not reach later steps,
-// which see the same events however they are called.
+// Many steps copy their input's attributes, including the payload link, into their response. The link must not reach later steps,
+// whether they are called directly or through a sidecar.
 func TestALinkEndsWithItsStepInAllModes(t *testing.T) {
 	t.Parallel()
 	for name, answer := range map[string]string{

@@ -130,8 +130,8 @@ func (r *recorder) reports() []string {
 	return slices.Clone(r.all)
 }
 
-// The maximum number of steps must fit in a report, however busy they are. An oversized report is rejected entirely, and an
-// omitted step looks idle.
+// A load report must fit its size limit even with the maximum number of busy steps. The dispatcher would reject an oversized
+// report, and would take an omitted step for idle.
 func TestAReportSpeaksOfAllSteps(t *testing.T) {
 	t.Parallel()
 	var c sidecar.Config
@@ -165,7 +165,7 @@ func TestChainsRunInPodsOfTheOwnZone(t *testing.T) {
 		w.settled()
 		wantStory(t, w, fmt.Sprintf(in, "near"))
 	}
-	// The dispatcher may learn its zone after it has learned about the pods.
+	// A change of the dispatcher's zone must take effect, because it may learn its zone after it has learned about the pods.
 	moved := w.m
 	moved.Zone = "east"
 	if err := w.pods.SetMap(&moved); err != nil {

@@ -19,8 +19,8 @@ const (
 	defaultQuiet = 30 * time.Second
 	// slack is added to the steps' timeouts to get the timeout of the entire chain.
 	slack = time.Minute
-	// maxTries limits how many pods Run tries between wake-ups, and defaultMaxWait limits its wait for a free slot. When either
-	// limit is reached, the steps are called directly.
+	// maxTries limits how many pods Run tries in a row; a freed slot resets the count. defaultMaxWait limits its wait for a free
+	// slot. When either limit is reached, the steps are called directly.
 	maxTries       = 16
 	defaultMaxWait = 5 * time.Second
 )
@@ -57,7 +57,7 @@ func (p *Pods) Run(ctx context.Context, r *channel.PodRun) channel.PodResult {
 		case missed:
 			return channel.PodResult{}
 		default:
-			missed = true // try once more: a pod's pause may have ended between choose and wait
+			missed = true // try once more: a busy pod's backoff may have ended between choose and wait
 		}
 	}
 	return channel.PodResult{}
@@ -71,11 +71,11 @@ type attempt struct {
 	minSteps int
 	exclude  []string
 	tries    int
-	again    bool // whether the one retry after a step's exit is used up
+	again    bool // set once the event was retried because a step exited, which is allowed only once
 
 	full     *pod          // the last pod that answered "busy" since the last wait
 	given    *pod          // the pod whose free slot woke this attempt; nil once a pod is chosen
-	vacated  uint64        // the value of pod.vacated when the last pod was chosen
+	vacated  uint64        // pod.vacated when the pod was chosen; a change means that a slot was freed since
 	deadline time.Time     // when to stop waiting; zero until the first wait
 	woken    chan struct{} // capacity 1
 
@@ -151,7 +151,7 @@ func (a *attempt) choose() bool {
 	return false
 }
 
-// take selects r, and decides how many of its steps go into the slip and how many may run.
+// take selects the steps in r. It decides how many are listed in the routing slip (a.n), and how many may run (a.maxSteps).
 func (a *attempt) take(r *run) {
 	a.steps, a.n = r, len(r.calls)
 	if !a.plan.chooses {
@@ -194,10 +194,10 @@ func (a *attempt) exchange(ctx context.Context) (channel.PodResult, bool) {
 	a.steps.set.used.Store(time.Now().Unix())
 	if err := a.prepare(ctx); err != nil {
 		a.choice.Done(balance.Outcome{})
-		if ctx.Err() == nil && !errors.Is(err, errToken) { // the direct call will report a token error itself
+		if ctx.Err() == nil && !errors.Is(err, errToken) { // do not log a token error, as the fallback call to the step reports it
 			a.pods.logger.Error("no slip for a chain; its steps are called by their addresses", "pod", a.pod.ID, "error", err)
 		}
-		return channel.PodResult{}, true // other pods would not do better
+		return channel.PodResult{}, true // call the steps directly, since any other pod would fail the same way
 	}
 	got := a.send(ctx)
 	if got.Status == 0 {
@@ -225,7 +225,7 @@ func (a *attempt) send(ctx context.Context) egress.Result {
 	a.request.Quiet = a.pods.quiet
 	switch {
 	case a.pod.OnDemand:
-		// Knative Serving forwards only the first heartbeat, so rely on the timeout. Serving itself answers if the pod is gone.
+		// Do not expect heartbeats, because Knative Serving forwards only the first. Serving itself answers if the pod is gone.
 		a.request.Quiet = timeout
 	case a.pod.proxied.Load():
 		a.request.Quiet = timeout
@@ -266,7 +266,7 @@ func (a *attempt) prepare(ctx context.Context) error {
 	return nil
 }
 
-// spillAfter returns how long the chain may wait for a slot within the pod.
+// spillAfter returns how long the sidecar may wait for a busy step before it hands the event back to the dispatcher.
 func (a *attempt) spillAfter() time.Duration {
 	limit := max(0, a.run.Budget)
 	size := a.run.Event.Size()

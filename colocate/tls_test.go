@@ -171,6 +171,6 @@ func TestASidecarWithAnotherCertificateIsNotUsed(t *testing.T) {
 		if err == nil {
 			t.Fatal("the handshake succeeded")
 		}
-		return strings.Contains(err.Error(), "certificate") // on a busy machine the handshake may time out first
+		return strings.Contains(err.Error(), "certificate") // keep waiting on other errors, such as a timeout on a busy machine
 	})
 }

@@ -8,10 +8,11 @@ import (
 	"time"
 )
 
-// A Run call whose pods are all busy waits in a queue. When a chain of this process ends in a pod, it wakes the first waiter that
-// can use that pod. Other processes' chains end unnoticed, so a waiter also retries when a pod's pause expires.
+// A pod that answers "busy" is paused for a while. If all its pods are paused, a Run call waits in a queue. When a chain of this
+// process ends in a pod, it wakes the first waiter that can use that pod. Other processes' chains end unnoticed, so a waiter also
+// retries when a pause expires.
 
-// pollInterval is how long to wait after a busy pod's refusal if the pod's pause has already expired.
+// pollInterval is how long to wait before retrying a busy pod if the balancer has no backoff pending for it.
 const pollInterval = 20 * time.Millisecond
 
 // waitingRuns is the queue of Run calls that wait for a free slot.
@@ -36,7 +37,7 @@ func (p *Pods) chainEnded(d *pod) {
 	d.vacated.Add(1)
 }
 
-// resume ends d's pause in all replica sets that the attempt can use. It returns false if d is in none of them.
+// resume ends the backoff of the busy pod d, so that this attempt can pick it. It returns false if the attempt cannot use d.
 func (a *attempt) resume(d *pod) (found bool) {
 	for i := range a.plan.runs {
 		if r := &a.plan.runs[i]; len(r.calls) >= a.minSteps && (*r.set.holders.Load())[d.ID] == d {
@@ -47,8 +48,8 @@ func (a *attempt) resume(d *pod) (found bool) {
 	return found
 }
 
-// wait waits for a slot if one is expected soon, and reports whether to try again. An event that a busy pod has returned does not
-// wait, because storing it is faster.
+// wait blocks until a busy pod may have a free slot, and reports whether to try again. It returns false at once for an event that
+// a pod has already handed back, because writing that event to the log is faster.
 func (a *attempt) wait(ctx context.Context) bool {
 	pause, full, first := a.nextFree(), a.full, a.deadline.IsZero()
 	if full != nil {
@@ -81,7 +82,7 @@ func (a *attempt) wait(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// nextFree returns the shortest remaining pause among the attempt's pods, or 0 if none is paused.
+// nextFree returns the time until the first of the attempt's busy pods may be tried again, or 0 if none is backing off.
 func (a *attempt) nextFree() (soonest time.Duration) {
 	for _, r := range a.plan.runs {
 		if d := r.set.NextFree(); len(r.calls) >= a.minSteps && d > 0 && (soonest == 0 || d < soonest) {
@@ -100,7 +101,7 @@ func (a *attempt) enqueue(full *pod, first bool) bool {
 	given := a.given
 	a.given = nil
 	switch {
-	case given != nil && a.resume(given): // a stale refusal paused the pod again after it woke us
+	case given != nil && a.resume(given): // we were offered a slot, but a late "busy" response hid the pod: retry now
 		return false
 	case full != nil && full.vacated.Load() != a.vacated && a.resume(full):
 		return false

@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// longPauses is a Sender that sets Retry-After to an hour on every refusal, so that only a wake-up can end the pause.
+// longPauses is a Sender that sets Retry-After to an hour on "busy" responses, so that only a freed slot ends the backoff.
 type longPauses struct {
 	egress.Sender
 	refusals, chains atomic.Int32
@@ -75,8 +75,8 @@ func (f runWith) Run(_ context.Context, r *channel.PodRun) channel.PodResult {
 	return channel.PodResult{}
 }
 
-// The pod refuses another run while its last chain is running, but the refusal arrives only after that chain has ended. The test
-// drives the stages of Run by hand, because it has to act between a run's wake-up and its choice of a pod.
+// A waiter that was woken for a free slot must get it, even if an outdated "busy" response from that pod arrives meanwhile. The
+// test calls the stages of Run by hand, to inject that response between the wake-up and the choice of a pod.
 func TestAWokenRunKeepsItsPlaceThoughAnOlderRefusalPausesThePod(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")
@@ -109,7 +109,7 @@ func TestAWokenRunKeepsItsPlaceThoughAnOlderRefusalPausesThePod(t *testing.T) {
 func TestARunGetsItsPodWheneverThePauseEnds(t *testing.T) {
 	t.Parallel()
 	for looks := range int64(4) {
-		var left atomic.Int64 // clock reads left before the clock jumps past the pause
+		var left atomic.Int64 // calls of Now that remain before the fake clock jumps past the pod's backoff
 		left.Store(math.MaxInt64)
 		began := time.Now()
 		w := newFixture(t, "a", "b")

@@ -84,7 +84,7 @@ func s3Client(ctx context.Context, c S3Config) (*s3.Client, *http.Transport, err
 				o.MaxAttempts, o.MaxBackoff = 3, time.Second
 			})
 		}),
-		// Not every server supports the newer checksums, and claimcheck verifies payloads itself.
+		// Use checksums only where required: not every server supports the newer ones, and claimcheck verifies payloads itself.
 		config.WithRequestChecksumCalculation(aws.RequestChecksumCalculationWhenRequired),
 		config.WithResponseChecksumValidation(aws.ResponseChecksumValidationWhenRequired),
 	}
@@ -93,7 +93,8 @@ func s3Client(ctx context.Context, c S3Config) (*s3.Client, *http.Transport, err
 	}
 	if c.CredentialsFile != "" {
 		options = append(options, config.WithSharedCredentialsFiles([]string{c.CredentialsFile}))
-		if _, err := c.credentials(ctx); err == nil { // if we cannot read keys from the file, the SDK handles it
+		// If the file has keys, use our own provider, which rereads it to pick up rotated keys. Otherwise leave the file to the SDK.
+		if _, err := c.credentials(ctx); err == nil {
 			options = append(options, config.WithCredentialsProvider(aws.NewCredentialsCache(aws.CredentialsProviderFunc(c.credentials))))
 		}
 	}

@@ -27,7 +27,7 @@ func likeGoogle(t *testing.T, srv *s3server.Server) (endpoint string) {
 	}
 	proxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
 		r.SetURL(to)
-		r.Out.Host = r.In.Host // the Host header is signed
+		r.Out.Host = r.In.Host // keep the original Host, because the request's signature covers it
 		r.Out.Header.Set("Accept-Encoding", r.In.Header.Get("Accept-Encoding")+",gzip(gfe)")
 	}}
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -126,7 +126,7 @@ func imitation(t *testing.T, handle http.HandlerFunc) claimcheck.Store {
 	return s
 }
 
-// A proxy answers 404 while it has no route to the server.
+// A plain 404 must not count as a missing object, because a proxy also answers 404 when it has no route to S3.
 func TestOnlyS3ItselfSaysThatAnObjectIsMissing(t *testing.T) {
 	for body, want := range map[string]error{
 		"<Error><Code>NoSuchKey</Code></Error>": claimcheck.ErrNotFound,

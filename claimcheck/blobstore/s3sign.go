@@ -13,7 +13,7 @@ const acceptEncoding = "Accept-Encoding"
 // proxies rewrite it, so all requests would fail with SignatureDoesNotMatch. No server requires it to be signed.
 func leaveEncodingUnsigned(stack *middleware.Stack) error {
 	if _, ok := stack.Finalize.Get("Signing"); !ok {
-		return nil // this request is not sent, or not signed
+		return nil // without a signing step there is nothing to change
 	}
 	before := middleware.FinalizeMiddlewareFunc("TakeEncodingAway", withHeader(func(r *smithyhttp.Request) {
 		r.Header.Del(acceptEncoding)

@@ -68,7 +68,7 @@ func (u *uploader) put(ctx context.Context, name string, src io.Reader) error {
 	return nil
 }
 
-// create puts a small object unless it already exists. A server answers 409 while another request is creating the same name.
+// create puts a small object, or returns ErrExists if the name is taken (412) or another request is creating it (409).
 func (u *uploads) create(ctx context.Context, name string, data []byte) error {
 	_, err := u.client.PutObject(ctx, &s3.PutObjectInput{
 		Bucket: &u.bucket, Key: aws.String(u.folder + name), ContentType: aws.String(contentType), Body: bytes.NewReader(data), IfNoneMatch: aws.String("*"),
@@ -152,8 +152,8 @@ func (up *upload) read() error {
 	return nil
 }
 
-// chunk gets a buffer. If a part is being sent and there are no spare chunks, it waits for that
-// part, whose buffers are then free.
+// chunk returns a buffer to read into. While a part is being sent, each buffer counts against the shared read-ahead limit. At the
+// limit, chunk waits until that part has been sent.
 func (up *upload) chunk() (*[storeio.CopySize]byte, error) {
 	if up.sent != nil {
 		select {
@@ -187,8 +187,8 @@ func (up *upload) send() {
 	}(up.sent)
 }
 
-// wait returns when no part is being sent. It releases the spare chunks, as the data read meanwhile
-// is now the current part.
+// wait blocks until the part in flight, if any, has been sent. The chunks read meanwhile then no longer count against the shared
+// read-ahead limit.
 func (up *upload) wait() error {
 	if up.sent == nil {
 		return nil
@@ -251,7 +251,6 @@ type part struct {
 // body returns a reader for the part. It is seekable, because the S3 client rewinds it for signing and retries.
 func (p *part) body() io.ReadSeeker { return io.NewSectionReader(p, 0, p.size) }
 
-// ReadAt implements io.ReaderAt.
 func (p *part) ReadAt(to []byte, at int64) (int, error) {
 	n := 0
 	for n < len(to) && at < p.size {

@@ -55,7 +55,7 @@ func faultyPart(t *testing.T, srv *s3server.Server, refusals int64) (endpoint st
 	}
 	proxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
 		r.SetURL(to)
-		r.Out.Host = r.In.Host // the Host header is signed
+		r.Out.Host = r.In.Host // keep the original Host, because the request's signature covers it
 	}}
 	refused = new(atomic.Int64)
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

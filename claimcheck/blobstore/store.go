@@ -21,12 +21,12 @@ import (
 type store struct {
 	bucket  *blob.Bucket
 	options blob.WriterOptions
-	// upload replaces the bucket's writer. It reads src itself, and undoes an upload whose reader fails. A
-	// context that ends in the middle of a request may leave an unfinished upload on the server.
+	// upload, if set, is used by Put instead of the bucket's writer. It aborts the upload if src fails. If ctx ends in the middle
+	// of a request, an unfinished upload may remain on the server.
 	upload func(ctx context.Context, name string, src io.Reader) error
-	// create replaces the bucket's writer in Create. It returns claimcheck.ErrExists itself.
+	// create, if set, is used by Create instead of the bucket's writer. It returns claimcheck.ErrExists if the name is taken.
 	create func(ctx context.Context, name string, data []byte) error
-	// part is the memory that a Put takes.
+	// part is how many bytes a Put buffers in memory at most.
 	part int64
 	// partials yields unfinished uploads, which the bucket does not list.
 	partials func(ctx context.Context, prefix string) iter.Seq2[claimcheck.Object, error]
@@ -83,7 +83,7 @@ func (s *store) put(ctx context.Context, name string, src *storeio.Source) error
 		return err
 	}
 	if err = src.CopyTo(w); err != nil {
-		cancel() // Close would publish the partial object
+		cancel() // cancel first, or Close would publish the partial object
 	}
 	return errors.Join(err, w.Close())
 }
@@ -112,7 +112,7 @@ const undoTime = 10 * time.Second
 func (s *store) uploadInOrder(ctx context.Context, name string, src *storeio.Source) error {
 	inner, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	// Once ctx ends, the next read of src fails and stops the upload. The timer is only needed if the server hangs.
+	// When ctx ends, reading src fails and the upload cleans up after itself. Cancel it after undoTime in case the server hangs.
 	stop := context.AfterFunc(ctx, func() {
 		select {
 		case <-time.After(undoTime):
@@ -137,7 +137,8 @@ func (s *store) Open(ctx context.Context, name string, offset, length int64) (io
 	}
 	r, err := s.bucket.NewRangeReader(ctx, name, offset, length, nil)
 	if err != nil {
-		if s.missing(err) && (s.certain == nil || length == 0 || s.certain(err)) { // length 0 uses HEAD, whose response has no error code
+		// Trust "not found" only if its error code shows that it is not a proxy's. Length 0 is exempt: a HEAD response has no code.
+		if s.missing(err) && (s.certain == nil || length == 0 || s.certain(err)) {
 			return nil, fmt.Errorf("open %q: %w", name, claimcheck.ErrNotFound)
 		}
 		return nil, storeio.Unavailable(ctx, "open", name, err)

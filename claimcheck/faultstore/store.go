@@ -52,8 +52,8 @@ func (s *Store) SetPlan(p Plan) {
 	s.plan, s.down = p, nil
 }
 
-// Down makes every call fail with err, until Down(nil) is called. Unlike a Plan, it also fails the background poll for new
-// notices. Calls never counts that poll.
+// Down makes every call fail with err, until Down(nil) is called. This includes a dispatcher's background polling of the object
+// "notices-version", which bypasses a Plan and is never counted.
 func (s *Store) Down(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,7 +95,7 @@ func (s *Store) Overwrite(ctx context.Context, name string, change func([]byte) 
 func (s *Store) do(op Op, name string) error {
 	s.mu.Lock()
 	p := s.plan
-	if op == Open && name == "notices-version" { // a dispatcher polls this object in the background, at any time
+	if op == Open && name == "notices-version" { // background polling comes at any time, so skip the plan and the count
 		defer s.mu.Unlock()
 		return s.down
 	}

@@ -47,7 +47,7 @@ func openFolder(dir string, d fileSystem) (*folder, error) {
 	return &folder{writer{dir: path, disk: d}}, nil
 }
 
-// folder is a claimcheck.Store.
+// folder is a claimcheck.Store that keeps each object as a file below one directory.
 type folder struct{ writer }
 
 var _ claimcheck.Spacious = (*folder)(nil)
@@ -208,8 +208,8 @@ func (f *folder) walk(prefix string) iter.Seq2[claimcheck.Object, error] {
 	}
 }
 
-// folderBatch is how many entries of a folder are in memory at a time. filepath.WalkDir would read and sort all, and a
-// folder of notes may have millions.
+// folderBatch is how many directory entries are read at a time. A directory may have millions, which rules out filepath.WalkDir:
+// it reads and sorts them all.
 const folderBatch = 1024
 
 // walkFolder calls visit for every non-directory entry below dir, and stops at the first error.

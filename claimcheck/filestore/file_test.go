@@ -80,7 +80,7 @@ func (f lookFunc) Read([]byte) (int, error) {
 	return 0, io.EOF
 }
 
-// A cleanup job may remove a folder that is briefly empty.
+// Put must recreate a missing folder, because a cleanup job may remove one that is briefly empty.
 func TestAFolderThatWasRemovedIsMadeAnew(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -94,7 +94,7 @@ func (p *powered) entries(path string) map[string]string {
 	all := map[string]string{}
 	found, err := os.ReadDir(path)
 	if err != nil {
-		panic(err) // unexpected, as the test created this folder
+		panic(err)
 	}
 	for _, e := range found {
 		all[e.Name()] = p.made[filepath.Join(path, e.Name())]
@@ -176,7 +176,7 @@ func putUntilPowerFails(t *testing.T, dir string, p *powered) (stored, all map[s
 	return stored, all
 }
 
-// faults describes what is wrong with the payloads in dir.
+// faults returns a message for each payload in dir that is lost or damaged.
 func faults(t *testing.T, dir string, stored, all map[string]string) (wrong []string) {
 	t.Helper()
 	for name, want := range all {
@@ -194,7 +194,7 @@ func faults(t *testing.T, dir string, stored, all map[string]string) (wrong []st
 	return wrong
 }
 
-// cut runs puts until p's power fails, and returns the faults found afterwards.
+// cut stores payloads until p simulates a power failure, and returns a message for each that was lost or damaged.
 func cut(t *testing.T, p *powered, all bool) (wrong []string, complete bool) {
 	t.Helper()
 	root, after := t.TempDir(), t.TempDir()
@@ -220,7 +220,7 @@ func TestWhatASyncedFolderHasStoredSurvivesALossOfPowerAtAnyMoment(t *testing.T)
 	}
 }
 
-// This checks that the power failure simulation detects a missing sync.
+// This tests the simulation itself: with syncs disabled, a power failure must lose data.
 func TestLossOfPowerTakesWhatWasNotSynced(t *testing.T) {
 	t.Parallel()
 	data, names := newPowered(-1), newPowered(-1)

@@ -16,9 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/internal/storeio"
 )
 
-// OpenSynced is Open for payloads that must survive a loss of power: when Put returns, the payload
-// and its name are on the disk. Use it with a log that syncs each write, since a record is of no
-// use without its payload.
+// OpenSynced is like Open, but payloads survive a power failure: Put syncs the file and its directory entry before it returns.
+// Use it with a log that syncs each write, since a record is of no use without its payload.
 func OpenSynced(dir string) (claimcheck.Store, error) { return syncedFile(dir, system{}) }
 
 func syncedFile(dir string, d fileSystem) (claimcheck.Store, error) {
@@ -92,7 +91,8 @@ func (s *writer) put(path string, src *storeio.Source) error {
 		return errors.Join(err, s.remove(part))
 	}
 	err = s.disk.SyncFolder(filepath.Dir(path))
-	if err != nil && noFormer != nil { // undo only a new object: a replaced object must never go missing
+	// The sync failed, so remove the file if it is new. If it replaced another, keep it: an object must never go missing.
+	if err != nil && noFormer != nil {
 		return errors.Join(err, s.remove(path))
 	}
 	return err
@@ -142,7 +142,7 @@ func (s *writer) create(path string) (diskFile, error) {
 		if again || !errors.Is(err, fs.ErrNotExist) {
 			return f, err
 		}
-		s.synced.Clear() // somebody has removed the folder
+		s.synced.Clear() // the folder was removed, so forget that it exists and create it again
 	}
 }
 

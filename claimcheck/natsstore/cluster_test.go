@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// replicated is storetest.Harness.Replicated on three servers. The client library makes the bucket, as in every release.
+// replicated implements storetest.Harness.Replicated with a cluster of three NATS servers.
 func replicated(t *testing.T) (claimcheck.Store, func()) {
 	if testing.Short() {
 		t.Skip("it starts three servers")
@@ -58,7 +58,7 @@ func replicated(t *testing.T) (claimcheck.Store, func()) {
 			emptied = cluster[1]
 		}
 		emptied.Empty(t)
-		// The leader considers a replica current until it learns otherwise, so check the replica's files too.
+		// Wait until the wiped replica has the data on disk, because the leader may report it as current too early.
 		await.For(t, "the refill", func() error {
 			if emptied.Bytes("OBJ_claims") < 24<<20 {
 				return fmt.Errorf("%s lacks the payloads", emptied.Address)

@@ -11,8 +11,8 @@
 // List reads the entries of all objects whatever the prefix, because JetStream indexes them only by their encoded names.
 // Deduplication notes, which can number in the millions, are therefore not stored as objects: see once.go.
 //
-// Only the stream's leader is trusted to report that something is missing, which entry is current, and where a listing ends: see
-// leader.go and scan.go.
+// Replicas may lag. So only the stream's leader is trusted to report that something is missing, which version of an object is
+// current, and where a listing ends: see leader.go and scan.go.
 //
 // The only goroutines are the NATS client's, and they end with the call that they serve. The caller owns the connection.
 //

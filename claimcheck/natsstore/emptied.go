@@ -17,9 +17,9 @@ const (
 	electionTime = 3 * time.Second
 )
 
-// recreateIfEmptied recreates the bucket if the server has lost all its data, and returns nil if the bucket now exists. A server
-// that still has other old streams may have skipped a damaged bucket at startup. In that case the result is an error, so that an
-// operator can restore the bucket.
+// recreateIfEmptied recreates a missing bucket if the server has lost all its data, and returns nil if the bucket now exists. If
+// other old streams have survived, the server may only have skipped a damaged bucket at startup. It then returns an error
+// instead, so that an operator can restore the bucket.
 func (s *store) recreateIfEmptied(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
@@ -52,7 +52,7 @@ func (s *store) recreateIfEmptied(ctx context.Context) error {
 
 func (s *store) makeBucket(ctx context.Context) error {
 	_, err := s.js.CreateObjectStore(ctx, s.config.bucket())
-	if errors.Is(err, jetstream.ErrBucketExists) { // another process was faster
+	if errors.Is(err, jetstream.ErrBucketExists) { // another process created it first, which is fine
 		return nil
 	}
 	return err

@@ -68,7 +68,7 @@ func TestABucketIsMadeAnewWhenTheServerHasLostAll(t *testing.T) {
 		t.Errorf("open what is lost: %v", err)
 	}
 
-	// A server that still has other streams may have skipped a damaged bucket at startup.
+	// If another stream has survived, a missing bucket must not be recreated: it may be damaged, and can be restored.
 	if _, err := s.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "other"}); err != nil {
 		t.Fatal(err)
 	}

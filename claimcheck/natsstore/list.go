@@ -24,7 +24,7 @@ func (s *store) list(ctx context.Context, prefix string, yield func(claimcheck.O
 	if err := s.reachable(); err != nil {
 		return err
 	}
-	// List the chunks before the entries, so that an upload that completes in between is not reported as partial.
+	// List the chunks before the objects, so that an upload that completes in between is not reported as partial.
 	orphans, err := s.subjects(ctx, prefix)
 	if err != nil {
 		return err
@@ -45,7 +45,7 @@ func (s *store) list(ctx context.Context, prefix string, yield func(claimcheck.O
 	return s.listMessages(ctx, prefix, yield)
 }
 
-// subjects returns the subjects of all chunks. Chunks carry no object name, so a non-empty prefix matches none of them.
+// subjects returns the subjects of all chunks. It returns nil for a non-empty prefix, because chunks have no name to match.
 func (s *store) subjects(ctx context.Context, prefix string) (map[string]uint64, error) {
 	if prefix != "" {
 		return nil, nil

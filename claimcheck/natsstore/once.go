@@ -10,10 +10,10 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// A note that matches claimcheck.IsOnceNote is stored as a single message in the bucket's stream, not as an object. An object
-// would cost the server two subjects, and every listing of payloads, links or notices would have to read it.
+// Deduplication notes (see claimcheck.IsOnceNote) are tiny and numerous, so each is stored as a single stream message. As an
+// object, each would cost the server two subjects, and would slow down every listing of other objects.
 
-// isMessage reports whether name is stored as a single message. Names with a dot are not, as they may be invalid in a subject.
+// isMessage reports whether name is stored as a single message. A name with a dot never is: it may be an invalid subject.
 func isMessage(name string) bool { return claimcheck.IsOnceNote(name) && !strings.Contains(name, ".") }
 
 // messageSubject returns a note's subject. It has one more token than a chunk subject, so that List does not mistake the note for

@@ -12,7 +12,6 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Open implements claimcheck.Store.
 func (s *store) Open(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error) {
 	if err := claimcheck.ValidName(name); err != nil {
 		return nil, fmt.Errorf("open %q: %w", name, err)
@@ -34,14 +33,15 @@ func (s *store) Open(ctx context.Context, name string, offset, length int64) (io
 const (
 	// openTries limits how often Open starts over because a concurrent Put replaced the object.
 	openTries = 256
-	// seekTries is how many consumers one seek may make.
+	// seekTries limits the search steps of one seek. Each step creates a JetStream consumer.
 	seekTries = 24
 )
 
 // errReplaced says that a Put has deleted the chunks that were being read.
 var errReplaced = fmt.Errorf("%w: the object was replaced while it was read", claimcheck.ErrUnavailable)
 
-// openObject fetches the first chunk immediately, so that a later Put cannot break the read of a single-chunk object.
+// openObject opens a range of an object. It fetches the first chunk at once, so that a single-chunk object stays readable even if
+// a Put replaces it.
 func (s *store) openObject(ctx context.Context, name string, offset, length int64) (*reader, error) {
 	info, entry, err := s.info(ctx, name)
 	if err != nil {
@@ -59,7 +59,7 @@ func (s *store) openObject(ctx context.Context, name string, offset, length int6
 	if info.Opts != nil {
 		r.size = int64(info.Opts.ChunkSize)
 	}
-	// Seek only in objects with our chunk sizes. Other writers may produce chunks of any size.
+	// Jump to the chunk at offset only if the chunk size is one of ours. Other tools may write chunks of unequal sizes.
 	if ours := r.size == smallChunk || r.size == largeChunk; ours && offset >= r.size {
 		if err := r.seek(uint64(offset/r.size), uint64(info.Chunks), entry); err != nil {
 			return nil, err
@@ -126,7 +126,7 @@ func (r *reader) message(seq uint64) (*message, error) {
 	return m, err
 }
 
-// whyGone returns the error for a chunk that the leader does not have.
+// whyGone returns an error that explains a missing chunk: the object was deleted, was replaced, or has lost its chunks.
 func (r *reader) whyGone() error {
 	switch now, _, err := r.s.info(r.ctx, r.name); {
 	case err != nil:
@@ -137,7 +137,7 @@ func (r *reader) whyGone() error {
 	return fmt.Errorf("%w: its chunks are lost", claimcheck.ErrNotFound)
 }
 
-// seek positions the reader at chunk k of n, or at an earlier chunk. entry is the stream sequence of the object's entry.
+// seek moves the reader as close as it can to chunk k of n, never past it. entry is the stream sequence of the metadata.
 func (r *reader) seek(k, n, entry uint64) error {
 	first, err := r.message(1)
 	if err != nil {
@@ -167,8 +167,8 @@ func (r *reader) seek(k, n, entry uint64) error {
 	return nil
 }
 
-// pending returns the number of chunks at or after seq. The cluster chooses the replica that counts them, and certain reports
-// whether that replica was the leader.
+// pending returns the number of chunks at or after seq. certain is false if the count came from a replica other than the leader,
+// which may lag.
 func (r *reader) pending(seq uint64) (n uint64, certain bool, _ error) {
 	ctx, cancel := context.WithTimeout(r.ctx, r.s.timeout)
 	defer cancel()

@@ -16,7 +16,7 @@ const (
 	// scanBatch is how many messages a scan fetches at a time. scanPause is how long the caller may take to process a batch.
 	scanBatch = 1024
 	scanPause = 10 * time.Minute
-	// scanAlone is how many messages a scan asks the leader for, one by one, before it tries another consumer.
+	// When its consumer stops early, a scan fetches scanAlone messages one by one from the leader, then tries a new consumer.
 	scanAlone = 256
 )
 
@@ -58,13 +58,13 @@ func (c *scan) run(ctx context.Context) error {
 
 func (c *scan) take(m *message) error {
 	if m.Sequence < c.next {
-		return nil // a replica that lags may begin earlier than it was asked to
+		return nil // skip it: a lagging replica may deliver messages from before the requested start
 	}
 	c.next = m.Sequence + 1
 	return c.show(m)
 }
 
-// fromConsumer scans through a new consumer until the consumer runs dry, fails or skips a message. These cases are not errors.
+// fromConsumer scans through a new consumer. If that runs dry, fails or skips a message, it returns nil and run takes over.
 func (c *scan) fromConsumer(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, c.s.timeout)
 	defer cancel()
@@ -75,7 +75,8 @@ func (c *scan) fromConsumer(ctx context.Context) error {
 	if err != nil {
 		return context.Cause(ctx)
 	}
-	defer func() { _ = c.s.stream.DeleteConsumer(context.WithoutCancel(ctx), consumer.CachedInfo().Name) }() // on failure, it expires
+	// Ignore a failed delete, because an idle consumer expires by itself.
+	defer func() { _ = c.s.stream.DeleteConsumer(context.WithoutCancel(ctx), consumer.CachedInfo().Name) }()
 	for seen := uint64(0); c.next <= c.last && ctx.Err() == nil; {
 		batch := fetch(consumer)
 		if len(batch) == 0 {
@@ -95,7 +96,7 @@ func (c *scan) fromConsumer(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// fetch drains an entire batch, so that no client goroutine leaks if the scan stops early.
+// fetch returns the consumer's next batch. It drains the batch, so that no client goroutine leaks if the scan stops early.
 func fetch(consumer jetstream.Consumer) (all []jetstream.Msg) {
 	batch, err := consumer.FetchNoWait(scanBatch)
 	if err != nil {

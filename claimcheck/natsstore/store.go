@@ -62,7 +62,7 @@ type store struct {
 	timeout time.Duration
 	limited bool // Config.AccountLimits
 	config  Config
-	seen    atomic.Int64 // when the bucket last answered, in nanoseconds
+	seen    atomic.Int64 // time of the last response from the bucket, in Unix nanoseconds
 
 	making  sync.Mutex // guards missing
 	missing time.Time  // when the bucket was first found missing
@@ -171,8 +171,8 @@ func (s *store) Delete(ctx context.Context, name string) error {
 	if err != nil {
 		return fmt.Errorf("delete %q: %w", name, err)
 	}
-	// Delete the entry first: if we die here, chunks without an entry are recognized as leftovers.
-	// The library's own Delete leaves a message behind for ever.
+	// Purge the metadata before the chunks, so that a crash in between leaves only orphaned chunks, which a sweep removes. The
+	// client library's Delete is not used, because it leaves a tombstone forever.
 	if err := s.purge(ctx, name, s.entry(name)); err != nil {
 		return err
 	}
@@ -192,7 +192,7 @@ func (s *store) purge(ctx context.Context, name, subject string) error {
 	return nil
 }
 
-// info returns the entry of an object, and its sequence in the stream.
+// info returns an object's metadata, and the stream sequence of the message that holds it.
 func (s *store) info(ctx context.Context, name string) (*jetstream.ObjectInfo, uint64, error) {
 	m, err := s.get(ctx, query{Last: s.entry(name)})
 	if err != nil {
@@ -257,7 +257,6 @@ func isFull(e *jetstream.APIError) bool {
 
 var errStop = errors.New("enough")
 
-// List implements claimcheck.Store.
 func (s *store) List(ctx context.Context, prefix string) iter.Seq2[claimcheck.Object, error] {
 	return func(yield func(claimcheck.Object, error) bool) {
 		err := s.list(ctx, prefix, yield)

@@ -102,7 +102,7 @@ func testStore(t *testing.T, srv *server.Server, replicated func(*testing.T) (cl
 			return s
 		},
 		Interrupt: func(t *testing.T, _ claimcheck.Store, _ string) {
-			// Write a chunk without an entry. The request returns once the stream has stored it.
+			// Simulate an interrupted Put: write a chunk but no metadata. The request returns once the chunk is stored.
 			if _, err := conn.RequestWithContext(t.Context(), "$O."+bucket+".C.TORN", []byte("torn")); err != nil {
 				t.Fatal(err)
 			}
@@ -130,7 +130,7 @@ func TestAFullBucketIsErrFullAndLeavesNothing(t *testing.T) {
 	}
 }
 
-// On a server that syncs its writes, each message costs one disk sync.
+// Large chunks must be used if the server allows them, because each message may cost a disk sync.
 func TestAnObjectIsInFewMessagesWhereTheyMayBeLarge(t *testing.T) {
 	const size = 5 << 20
 	data := make([]byte, size)
@@ -201,7 +201,7 @@ func TestObjectsAreThoseOfTheClientLibrary(t *testing.T) {
 	}
 }
 
-// A sweep deletes notes while it lists them, in several batches. On a busy machine a batch may come too late.
+// List must yield each name once, even if names are deleted meanwhile (as in a sweep) and its consumer loses messages.
 func TestManyNamesAreListedOnceEachWhileSomeAreDeletedAndSomeGetLost(t *testing.T) {
 	conn := connect(t, startServer(t))
 	s := open(t, conn, natsstore.Config{Bucket: "names"})
@@ -213,7 +213,7 @@ func TestManyNamesAreListedOnceEachWhileSomeAreDeletedAndSomeGetLost(t *testing.
 		}
 		lost := 0
 		for info := range stream.ListConsumers(t.Context()).Info() {
-			if c, err := stream.Consumer(t.Context(), info.Name); err == nil { // succeeds only for a pull consumer
+			if c, err := stream.Consumer(t.Context(), info.Name); err == nil { // steal a message from the listing's consumer
 				if _, err := c.Next(); err == nil {
 					lost++
 				}
@@ -248,7 +248,7 @@ func TestManyNamesAreListedOnceEachWhileSomeAreDeletedAndSomeGetLost(t *testing.
 	}
 }
 
-// The server stores the new entry, but its ack is lost. The entry now points to the new chunks, so they must not be deleted.
+// The server stores an object's new metadata, but the ack is lost. Put must then keep the chunks that the metadata points to.
 func TestAPutWithoutAnAnswerLeavesAWholeObject(t *testing.T) {
 	srv := startServer(t)
 	conn := connect(t, srv)
@@ -257,7 +257,7 @@ func TestAPutWithoutAnAnswerLeavesAWholeObject(t *testing.T) {
 	if err := s.Put(t.Context(), "x", strings.NewReader("old")); err != nil {
 		t.Fatal(err)
 	}
-	// A second subscriber of the entry's subject answers with nonsense, and races the stream's answer.
+	// Simulate a lost ack: a second subscriber replies to the metadata message with nonsense, racing the real ack.
 	other := connect(t, srv)
 	if _, err := other.Subscribe("$O.claims.M.>", func(m *nats.Msg) { _ = m.Respond([]byte("lost")) }); err != nil || other.Flush() != nil {
 		t.Fatal(err)

@@ -26,7 +26,7 @@ func (s *store) PutMemory(length int64) int64 {
 	if length < 0 {
 		return inFlight
 	}
-	return min(max(3*length, smallChunk), inFlight) // while a buffer grows, the old and the new one both exist
+	return min(max(3*length, smallChunk), inFlight) // 3x, because a growing buffer briefly exists in both sizes
 }
 
 // upload writes an object in the client library's format, which any NATS tool can read. It avoids the library's Put, which
@@ -103,7 +103,7 @@ func (u *uploader) run(name string, r io.Reader) error {
 		return err
 	}
 	err := u.complete(name, digest())
-	// Delete the chunks only if the entry was definitely not stored. Otherwise keep them: a sweep removes orphaned chunks.
+	// Delete the chunks only if the metadata was definitely not stored. After other errors the object may exist and need them.
 	if errors.Is(err, claimcheck.ErrExists) || errors.Is(err, claimcheck.ErrFull) {
 		u.undo(name)
 	}
@@ -140,7 +140,7 @@ func (u *uploader) sendAll(r io.Reader) error {
 func (u *uploader) undo(name string) {
 	u.ctx = context.WithoutCancel(u.ctx)
 	for i := range u.slots {
-		// A chunk still in flight would arrive after the purge.
+		// Wait for the chunks in flight, or they could arrive after the purge and be left behind.
 		if err := u.wait(&u.slots[i]); err != nil && u.s.reachable() != nil {
 			return
 		}
@@ -259,7 +259,7 @@ func (s *store) replace(ctx context.Context, subject string, data []byte, mustBe
 	return fault(err)
 }
 
-// JetStream error codes for an entry that already exists, and for an entry that is still being replicated.
+// JetStream rejects a conditional publish with these codes if the subject has a message, or one is still being replicated.
 const (
 	codeWrongLastSequence = 10071
 	codeEntryInFlight     = 10164

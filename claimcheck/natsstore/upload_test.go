@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/disk"
 )
 
-// The NATS client library verifies the digest that the Checkroom computed.
+// The store reuses the SHA-256 that claimcheck computed. The NATS client library must accept it as the object's digest.
 func TestEachWayIntoTheStoreMakesTheSameObject(t *testing.T) {
 	must := func(err error) {
 		t.Helper()

@@ -87,7 +87,7 @@ func anyRange(t *testing.T, h Harness) {
 	s := h.open(t)
 	const size = 3*mib + 17
 	data := payloadBytes(t, 1, size)
-	// Objects written at the same time may share storage, such as a stream.
+	// Write other objects concurrently, so that their chunks interleave with ours in a store that uses a single stream.
 	var others sync.WaitGroup
 	for i := range 3 {
 		others.Go(func() {

@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Callers draw final conclusions from a missing object: a link has expired, a name is free, a payload is lost or may be swept. A
-// store that is not sure whether an object exists must therefore return ErrUnavailable.
+// These tests check that a store returns ErrUnavailable when it is unsure whether an object exists. Callers treat a missing
+// object as final: a link has expired, a name is free, a payload is lost or may be swept.
 
 // readers is the number of goroutines that readWhile starts.
 const readers = 4
@@ -93,7 +93,7 @@ func refilled(t *testing.T, h Harness) {
 	}
 	both.Wait()
 	for i, err := range errs {
-		if errors.Is(err, claimcheck.ErrUnavailable) { // busy replicas may elect another leader
+		if errors.Is(err, claimcheck.ErrUnavailable) { // retry, because a leader election under load can fail a Put
 			store(payloads[i], large)
 		} else if err != nil {
 			t.Fatal(err)

@@ -281,7 +281,7 @@ func created(t *testing.T, h Harness) {
 	}
 }
 
-// onceNote matches claimcheck.IsOnceNote, so a store may keep it differently from other objects.
+// onceNote is an object name that matches claimcheck.IsOnceNote. A store may keep such objects in a special way.
 const onceNote = "note/ns/" + claimcheck.OncePrefix + "1"
 
 func onceNotes(t *testing.T, h Harness) {

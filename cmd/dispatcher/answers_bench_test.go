@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// BenchmarkAnswer measures how long a caller waits for the answer of a flow with five fast steps. It alternates with two
-// baselines that have no waiting caller: the time from the POST until the last step responds ("way"), and until a sixth endpoint
-// receives that response ("delivered").
+// BenchmarkAnswer measures how long a caller waits for the result of a flow with five fast steps. For comparison, each iteration
+// also posts two events without waiting. "way" is the time until the last step responds, and "delivered" is the time until a
+// sixth endpoint receives that response.
 //
 //	go test -run '^$' -bench Answer -benchtime 3000x ./cmd/dispatcher
 func BenchmarkAnswer(b *testing.B) {

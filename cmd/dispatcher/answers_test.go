@@ -188,7 +188,7 @@ func TestAChainInAPodCarriesItsContextAndAnswers(t *testing.T) {
 	for size, want := range map[int]string{10: "7 0", 300 << 10: "7 307200"} {
 		await.For(t, "all three steps to run in the pod", func() bool {
 			var before, after int
-			_, _ = fmt.Sscan(chains(), &before) // fails if the sidecar is not listening yet
+			_, _ = fmt.Sscan(chains(), &before) // ignore the error: the sidecar may not be listening yet
 			if status, text := callFlow(url, "7", make([]byte, size)); status != http.StatusOK || text != want {
 				t.Fatalf("got %d, %q; want %q", status, text, want)
 			}
@@ -226,7 +226,7 @@ func TestDocumentedWebServiceAsksAFlow(t *testing.T) {
 	}
 }
 
-// With DNS rebinding, a foreign web page can reach this machine under the page's own host name.
+// A request with a foreign Host header must not get a flow's result: it may come from a web page that uses DNS rebinding.
 func TestAWebPageUnderAnotherNameGetsNoAnswer(t *testing.T) {
 	t.Parallel()
 	step := startEndpoint(t, forgetful(func(*http.Request) string { return "secret" }))

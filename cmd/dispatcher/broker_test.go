@@ -27,7 +27,7 @@ data:
 		for _, at := range r.moments(kills, r.events*9/10) {
 			await.For(t, "events to be accepted", func() bool { return t.Failed() || int(r.count.Load()) >= at })
 			b.Kill()
-			// Events that have not been accepted yet are refused from now on.
+			// Before restarting the broker, wait until the outage has made ingress refuse an event.
 			refused := r.refused.Load()
 			await.For(t, "ingress to refuse an event", func() bool { return r.refused.Load() > refused || r.done() })
 			accepted := r.count.Load()

@@ -23,7 +23,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/serve"
 )
 
-// clusterCommands are the commands that need the Kubernetes libraries, which make up half of the code to compile.
+// clusterCommands need the Kubernetes libraries. Build tags can omit these commands, which halves the code to compile.
 var clusterCommands = []cli.Command{runCommand, storeCommand, historyCommand}
 
 var runCommand = cli.Command{

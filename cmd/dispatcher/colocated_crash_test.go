@@ -100,7 +100,7 @@ func podsYAML(t testing.TB, pods ...*localPod) string {
 	return b.String()
 }
 
-// newPods prepares two pods: one with the trial's steps, and one with a second set of steps.
+// newPods prepares two pods. The first runs r.steps, and the second runs its own copies of them.
 func (r *trial) newPods(t *testing.T, pub string) []*localPod {
 	t.Helper()
 	binary := sidecarBinary(t)

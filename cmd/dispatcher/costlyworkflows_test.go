@@ -12,7 +12,7 @@ import (
 // This file generates workflows, inputs and OpenAPI documents that are short but expensive to run. The output depends only on the
 // seed. Most of it is within the documented limits, and some exceeds them.
 
-// costlyGenerator is not safe for concurrent use.
+// costlyGenerator generates random workflows and inputs that are expensive to run. It is not safe for concurrent use.
 type costlyGenerator struct{ *rand.Rand }
 
 func newCostlyGenerator(seed uint64) costlyGenerator {
@@ -44,7 +44,7 @@ func valueRow(n int, text string) string {
 	return all.String()
 }
 
-// filling returns a valueRow of random length that fits in the given number of bytes.
+// filling returns a random number of comma-separated copies of text, at most bytes long in total.
 func (g costlyGenerator) filling(bytes int, text string) string {
 	return valueRow(g.upTo(bytes/(len(text)+1+4*strings.Count(text, "#"))), text)
 }
@@ -253,7 +253,7 @@ func (g costlyGenerator) tasks(server string, depth int) string {
 
 func (g costlyGenerator) task(server string, depth int) string {
 	expression := func() string { return quoted("${ " + g.Expression() + " }") }
-	seeded := func(path string) string { // the seed varies with the run
+	seeded := func(path string) string { // returns a URL expression whose seed depends on the run's id
 		return quoted(fmt.Sprintf(`${ "%s%s?seed=\(%d + ($workflow.id | explode | add) %% 8)" }`, server, path, g.Uint32()))
 	}
 	kinds := []func() string{

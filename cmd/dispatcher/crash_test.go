@@ -33,8 +33,8 @@ func TestKillingTheDispatcherLosesNoAcceptedEvent(t *testing.T) {
 		awaitQuiet(t, r.end)
 		r.alive(t)
 
-		// Duplicates are limited to the deliveries in flight, plus those whose acks had not been persisted yet: at most one per
-		// step call within ackFlush of a kill.
+		// Each kill may duplicate the deliveries in flight, plus the step calls just before it (k.calls), whose acks may not have
+		// reached the disk.
 		bound := k.kills*len(r.steps)*window + k.calls
 		duplicates := r.end.duplicates()
 		t.Logf("%s: %d kills, %d events, %.0f events/s accepted, %d posts refused and %d without an answer, "+
@@ -67,7 +67,7 @@ type killing struct {
 // before they are ready.
 func (r *trial) killAtRandom(t *testing.T, n int) (k killing) {
 	t.Helper()
-	const limit = 95 // percent of the trial, so that events remain for the last kill
+	const limit = 95 // kill only in the first 95% of the run, so that events remain for the last kill
 	for i, at := range r.moments(n, 2*r.events*limit/100) {
 		await.For(t, "events to move on", func() bool { return t.Failed() || r.progress() >= at })
 		time.Sleep(time.Duration(r.dice.roll(30)) * time.Millisecond)

@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Clients open more connections than the process has file descriptors. On each of its addresses, the process must wait until they
-// disconnect, and log the problem once.
+// Clients open more connections than the process has file descriptors, on each of its listeners in turn. The process must survive
+// until they disconnect, and log the problem once.
 func TestTooManyClientsDoNotEndTheProcess(t *testing.T) {
 	t.Parallel()
 	var delivered atomic.Int64
@@ -72,7 +72,7 @@ spec:
 			held = append(held, c)
 		}
 		await.For(t, "the process to say what it lacks", func() bool { return i.stderr.count("LimitNOFILE") > 0 })
-		if address == i.listen { // the admin server must still respond
+		if address == i.listen { // a flood on the event listener must not block the admin server
 			a, err := client.Get("http://" + i.admin + "/healthz")
 			if err != nil {
 				t.Fatal(err)

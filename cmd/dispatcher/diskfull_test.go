@@ -141,7 +141,7 @@ func TestDiskFullToTheLastByteLosesNoAcceptedEvent(t *testing.T) {
 		r := newTrial(t)
 		r.begin(t, sequenceYAML(mode, patient, r.steps[:]...), filepath.Join(dir, "data"), scaled(events, 5*events), clients)
 		rounds := scaled(2, 20)
-		// Start early, so that enough events are left by the time the disk is full.
+		// Fill the disk within the first third of the events, so that enough are left to be refused.
 		for _, at := range r.moments(rounds, r.events/3) {
 			await.For(t, "events to be accepted", func() bool { return t.Failed() || int(r.count.Load()) >= at })
 			refused := r.refused.Load()

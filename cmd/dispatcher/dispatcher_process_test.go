@@ -31,7 +31,8 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "standalone" {
 		main()
 	}
-	http.DefaultClient.Transport = new(http.Transport) // httptest.Server.Close closes the default transport's idle connections
+	// Use a separate transport, because httptest.Server.Close closes the idle connections of the default one.
+	http.DefaultClient.Transport = new(http.Transport)
 	code := m.Run()
 	os.RemoveAll(built.dir)
 	os.Exit(code)
@@ -45,8 +46,8 @@ var built struct {
 	err  error
 }
 
-// dispatcherBinary builds the program once for all tests. With -short it skips the test, except for smoke tests: they run
-// the test binary as the dispatcher, which saves the build.
+// dispatcherBinary builds the dispatcher once for all tests, and returns its path. With -short nothing is built: smoke tests get
+// the test binary, which can act as the dispatcher, and other tests are skipped.
 func dispatcherBinary(t testing.TB) string {
 	t.Helper()
 	if self, err := os.Executable(); err == nil && testing.Short() && strings.HasPrefix(t.Name(), "TestSmoke_") {
@@ -122,7 +123,7 @@ func (i *installation) launch(t testing.TB) io.Reader {
 	i.cmd.SysProcAttr = childAttr()
 	i.cmd.Env = append(os.Environ(), i.env...)
 	i.cmd.Stderr = &i.stderr
-	stdout, w, err := os.Pipe() // not StdoutPipe: the reader below outlives Wait
+	stdout, w, err := os.Pipe() // Wait would close a StdoutPipe while it is still being read
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,7 +36,7 @@ func blocks(t testing.TB, path, language string) []string {
 	return found
 }
 
-// saved writes a page's first YAML block to a new folder, as a reader would.
+// saved writes the first YAML block of a documentation page to a new folder, and returns the folder.
 func saved(t *testing.T, path string) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -34,7 +34,7 @@ func seed(t testing.TB) uint64 {
 	return n
 }
 
-// eachMode runs a test twice: with hops that bypass the store, and with every hop stored.
+// eachMode runs f twice: with events passed directly from step to step ("Always"), and stored between steps ("Never").
 func eachMode(t *testing.T, f func(t *testing.T, shortCircuit string)) {
 	t.Helper()
 	for _, mode := range []string{"Always", "Never"} {
@@ -100,7 +100,7 @@ func (r *trial) begin(t *testing.T, yaml, data string, events, clients int) {
 // progress returns the number of accepted events plus the number that have reached the last step.
 func (r *trial) progress() int { return int(r.count.Load()) + r.end.reached() }
 
-// moments returns n random progress values below limit, in ascending order.
+// moments returns n random numbers below limit, in ascending order. Tests inject a fault when progress reaches each one.
 func (r *trial) moments(n, limit int) []int {
 	m := make([]int, n)
 	for i := range m {

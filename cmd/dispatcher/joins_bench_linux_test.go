@@ -57,7 +57,7 @@ func median[T time.Duration | float64](all []T) float64 {
 }
 
 // BenchmarkJoinBeyondTheSlowerBranch measures a join's latency, from the slower branch's response to the call of the reply
-// address. The baseline is one hop of a Sequence.
+// address. For comparison, it also measures the time between two steps of a Sequence.
 func BenchmarkJoinBeyondTheSlowerBranch(b *testing.B) {
 	j := newJoinBench(b, 2*time.Millisecond)
 	var took [2][]time.Duration
@@ -72,8 +72,8 @@ func BenchmarkJoinBeyondTheSlowerBranch(b *testing.B) {
 	b.ReportMetric(median(took[1])/median(took[0]), "hops/join")
 }
 
-// BenchmarkJoinWithAMillionKeys reports memory use, how soon a restarted dispatcher leads the join after kill -9, and the speed
-// of other events compared with a dispatcher without waiting keys. It takes minutes.
+// BenchmarkJoinWithAMillionKeys leaves a million keys waiting in a join. It reports the memory use, the join's recovery time
+// after kill -9, and how much the keys slow down other events. It takes minutes.
 func BenchmarkJoinWithAMillionKeys(b *testing.B) {
 	transport, _ := http.DefaultTransport.(*http.Transport)
 	transport.MaxIdleConnsPerHost = 64

@@ -165,7 +165,7 @@ func partsIn(t *testing.T, data []byte) []partOfJoined {
 	return whole.Parts
 }
 
-// Waiting keys must survive kill -9 and a move to another backend, even if parts arrive during the kill.
+// A join's waiting keys must survive kill -9 and a move to another backend, even if their events arrive during the kill.
 func TestJoinsFireOnceThroughKillsAndMoves(t *testing.T) {
 	t.Parallel()
 	for name, start := range map[string]func(testing.TB) outside{"nats": startNATS, "kafka": startKafka} {
@@ -212,13 +212,13 @@ func joinThroughKills(t *testing.T, backend string, other outside) {
 		i.configure(t, flow+configYAML(config))
 		await.For(t, "the logs to have moved", func() bool { return round == 0 || i.home(t, backend) })
 		second := broker
-		if round > 0 { // add a second dispatcher, so that one must forward its parts to the join's leader
+		if round > 0 { // add a second dispatcher, so that one must forward events to the join's leader
 			sharer := install(t, flow+configYAML(config), "")
 			sharer.args = i.args
 			second, dispatchers = sharer.start(t), append(dispatchers, sharer)
 		}
 		from, to := round*keys/2, (round+1)*keys/2
-		// Post these events before the kill. If a sender had to retry, the Parallel would join its event twice.
+		// Finish the posts to the Parallel before the kill, because a retried post would be joined twice.
 		each(from, to, func(k string) { postPart(t, i.parallel(), k, "request", nil) })()
 		posted := each(from, to, func(k string) {
 			postPart(t, []string{broker, second}[k[len(k)-1]%2], "packed"+k, "order.packed", nil, "Ce-Orderid", k)

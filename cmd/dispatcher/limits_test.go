@@ -128,7 +128,7 @@ func (r *limitTrial) post(customer string, events int) {
 	all.Wait()
 }
 
-// small starts twenty customers per second with ten calls each, and returns their mean completion time.
+// small posts ten events for each new customer, at twenty customers a second. It returns their mean completion time.
 func (r *limitTrial) small(name string, customers int) (mean time.Duration) {
 	began := make([]time.Time, customers)
 	for i := range began {
@@ -154,7 +154,7 @@ func (r *limitTrial) throughKills(calls int) {
 	r.api.await(r.t, "killed", calls)
 }
 
-// waiting returns the number of calls that are queued for the limit.
+// waiting returns the number of calls that the rate limit is holding back.
 func (r *limitTrial) waiting() (calls float64) {
 	for _, d := range r.dispatchers {
 		calls += d.sum(r.t, "sidestep_subscription_waiting_runs", `reason="limit"`)
@@ -162,7 +162,7 @@ func (r *limitTrial) waiting() (calls float64) {
 	return calls
 }
 
-// awaitAllRead waits until all posted events have been queued for the limit. It only times out if the queues stop growing.
+// awaitAllRead waits until all posted events are queued behind the rate limit. It times out only if the queues stop growing.
 func (r *limitTrial) awaitAllRead() {
 	const events = 10
 	r.post("behind", events)
@@ -174,7 +174,7 @@ func (r *limitTrial) awaitAllRead() {
 	for !isRead() {
 		before := r.waiting()
 		await.For(r.t, fmt.Sprintf("more than %.0f waiting calls", before), func() bool {
-			time.Sleep(time.Second) // scraping the metrics is expensive
+			time.Sleep(time.Second) // poll slowly, because scraping the metrics is expensive
 			return isRead() || r.waiting() > before
 		})
 	}
@@ -197,7 +197,7 @@ func TestTwoDispatchersKeepToALimitByKeyThroughKills(t *testing.T) {
 	r := startLimitTrial(t, "task", onJetStream(t))
 	r.small("small", 3)
 	r.throughKills(80)
-	r.wantRefusedUnder(20) // on a busy machine, calls reach the server in bursts
+	r.wantRefusedUnder(20) // tolerate 20%, because a busy machine delivers calls in bursts
 }
 
 func TestLimitsByKeyAtFullSize(t *testing.T) {
@@ -236,7 +236,7 @@ func TestLimitsByKeyAtFullSize(t *testing.T) {
 		t.Run("backlog/"+kind, func(t *testing.T) {
 			r := startLimitTrial(t, kind, onJetStream(t))
 			began := time.Now()
-			r.post("large", 110_000) // some of these are delivered while the rest are posted
+			r.post("large", 110_000) // a tenth extra, because some are delivered while the rest are posted
 			posted := time.Now()
 			r.awaitAllRead()
 			t.Logf("posting took %v, and reading %v more; %.0f calls wait", posted.Sub(began), time.Since(posted), r.waiting())

@@ -17,13 +17,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/flowmodel"
 )
 
-// modelTimeout exceeds a Kafka restart on an overloaded machine, since all concurrent histories must wait for that restart.
+// modelTimeout must outlast a Kafka restart on an overloaded machine, because all concurrent scenarios wait for the restart.
 const modelTimeout = 8 * time.Minute
 
 // This test plays the reference model's scenarios against a real dispatcher and a real broker, and kills both.
 func TestProcessesDoWhatTheModelSays(t *testing.T) {
 	t.Parallel()
-	// Starting Kafka takes more CPU time than twenty histories, so the histories share their processes.
+	// Run several scenarios at once on shared processes, because starting Kafka takes more CPU time than twenty of them.
 	atOnce, batches := uint64(scaled(2, 20)), uint64(scaled(1, 5))
 	var both sync.WaitGroup
 	for i, name := range []string{"nats", "kafka"} {
@@ -38,7 +38,7 @@ func TestProcessesDoWhatTheModelSays(t *testing.T) {
 	both.Wait()
 }
 
-// playHistories plays n histories concurrently on one dispatcher.
+// playHistories runs n generated scenarios ("histories") concurrently on one dispatcher.
 func playHistories(t *testing.T, broker outside, first, n uint64) {
 	shared := &modelProcesses{installation: install(t, "", ""), broker: broker, flows: make([]string, n)}
 	shared.api = &adminapi.Client{URL: "http://" + shared.admin}
@@ -50,7 +50,7 @@ func playHistories(t *testing.T, broker outside, first, n uint64) {
 		h = flowmodel.New(flowmodel.Options{Seed: first + i, Server: "http://" + steps.address, Tick: 50 * time.Millisecond, Patience: modelTimeout, Recorded: true})
 		all.Go(func() {
 			s := &modelInstallation{modelProcesses: shared, number: i, namespaces: h.Namespaces()}
-			defer s.declare() // in case -run skips this subtest
+			defer s.declare() // unblock the other scenarios even if -run skips this subtest
 			t.Run(fmt.Sprint(first+i), func(t *testing.T) {
 				s.t = t
 				if err := h.Run(s); err != nil {
@@ -63,21 +63,21 @@ func playHistories(t *testing.T, broker outside, first, n uint64) {
 	shared.alive(t)
 }
 
-// modelProcesses are the dispatcher and the broker that several histories share.
+// modelProcesses are the dispatcher and the broker that several scenarios share.
 type modelProcesses struct {
 	*installation
 	broker   outside
 	api      *adminapi.Client
-	declared sync.WaitGroup // done once every history has written its initial flows
+	declared sync.WaitGroup // done once every scenario has written its initial flows
 	started  sync.Once
-	// disturbed is held for as long as a disturbance lasts.
+	// disturbed is locked while a scenario stops and restarts the dispatcher or the broker.
 	disturbed sync.Mutex
 
 	mu    sync.Mutex
-	flows []string // the YAML of each history
+	flows []string // the YAML of each scenario
 }
 
-// modelInstallation is a flowmodel.System.
+// modelInstallation implements flowmodel.System for one scenario, on the shared processes.
 type modelInstallation struct {
 	*modelProcesses
 	t          *testing.T
@@ -88,7 +88,7 @@ type modelInstallation struct {
 
 func (s *modelInstallation) declare() { s.once.Do(s.declared.Done) }
 
-// Apply does not wait for an edit to take effect, since the model's edits never change a result.
+// Apply writes the scenario's flows. It need not wait for a reload, because the model's changes never affect a result.
 func (s *modelInstallation) Apply(yaml string) {
 	s.write(yaml)
 	s.declare()
@@ -120,7 +120,7 @@ func (s *modelInstallation) Do(r *http.Request) (*http.Response, error) {
 
 func (s *modelInstallation) Disturb(r *rand.Rand) {
 	how := r.IntN(6)
-	if !s.disturbed.TryLock() { // another history is already disturbing the shared processes
+	if !s.disturbed.TryLock() { // another scenario is restarting the processes, so just wait for it
 		s.disturbed.Lock()
 		how = -1
 	}
@@ -162,7 +162,7 @@ func (s *modelInstallation) Cancel(source, id string) (cancelled bool) {
 		_, err := s.api.Cancel(s.t.Context(), adminapi.Choice{Source: source, ID: id}, true)
 		refused := new(adminapi.Error)
 		if cancelled = err == nil; errors.As(err, &refused) && refused.Status < http.StatusInternalServerError {
-			return nil // no run matches, or several do
+			return nil // do not retry a 4xx: no run matches, or several do
 		}
 		return err
 	})

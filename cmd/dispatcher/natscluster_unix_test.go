@@ -22,7 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// natsTrial is two dispatchers on three stock NATS servers, under load. Flows come and go, and every other one is PerKey.
+// natsTrial runs two dispatchers on three NATS servers under load, while adding and removing flows. Half of them are PerKey.
 type natsTrial struct {
 	*testing.T
 	cluster     brokertest.Cluster
@@ -37,7 +37,7 @@ type natsTrial struct {
 	accepted map[string]int          // by key, which begins with the flow's name
 	arrived  map[string]map[int]bool // by key and event number
 	failed   map[string]bool         // the events whose first attempt has failed
-	holding  string                  // the flow whose step takes no event yet
+	holding  string                  // name of the flow whose calls all fail for now
 }
 
 type natsFlow struct {
@@ -66,8 +66,8 @@ func newNATSTrial(t *testing.T) *natsTrial {
 	return r
 }
 
-// ServeHTTP is the step of all flows. It fails some first attempts, so that events wait in side logs. The PerKey flow that stays
-// is spared: the queue of a key drains more slowly than its sender fills it.
+// ServeHTTP is the step of all flows. It fails one event of each key once, so that events have to wait for a retry. The
+// long-lived flow ordered0 is exempt, because its ordered queue would never catch up with its sender.
 func (r *natsTrial) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 	key, id := q.Header.Get("Ce-Partitionkey"), q.Header.Get("Ce-Id")
 	n, _ := strconv.Atoi(id)
@@ -157,7 +157,8 @@ func (r *natsTrial) drain(f *natsFlow) {
 	})
 }
 
-// round makes a flow while a node suffers one of the faults. The flow's events wait until that node is back and leads everything.
+// round injects a random fault into one NATS node, and adds a flow meanwhile. That flow's step rejects all events until the node
+// has recovered and been elected leader.
 func (r *natsTrial) round(faults ...string) {
 	node, fault := r.cluster[r.dice.roll(len(r.cluster))], faults[r.dice.roll(len(faults))]
 	r.Logf("%s flow %d: %s %s", time.Now().Format(time.TimeOnly), r.made, fault, node.Address)
@@ -232,14 +233,15 @@ func TestNATSCluster_LosesNothingWhileNodesFail(t *testing.T) {
 	for _, i := range r.dispatchers {
 		i.start(t)
 	}
-	r.round("election") // This flow creates the last stream, for which nats-server 2.11 needs all nodes.
+	r.round("election") // start with all nodes up, which nats-server 2.11 needs to create the last stream
 	for range faults {
 		r.round(nodeFaults...)
 	}
 	r.finish()
 }
 
-// Beside an older process the streams keep that release's fault, so nodes fail only after the conversion.
+// The test upgrades two dispatchers, then downgrades them. It injects node failures only while both are upgraded, because the
+// older release's stream settings are not safe against them.
 func TestNATSCluster_LosesNothingInAnUpgradeAndBack(t *testing.T) {
 	if os.Getenv("SIDESTEP_FAULTS") == "" {
 		t.Skip("builds an older release: run make test-nats")
@@ -254,7 +256,7 @@ func TestNATSCluster_LosesNothingInAnUpgradeAndBack(t *testing.T) {
 		}
 		i.binary = binary
 		i.start(t)
-		for end := time.Now().Add(45 * time.Second); time.Now().Before(end); { // longer than a conversion waits
+		for end := time.Now().Add(45 * time.Second); time.Now().Before(end); { // allow time for the streams to be converted
 			r.round("election")
 		}
 		r.awaitStreams(want.String()+" retention", func(i *jetstream.StreamInfo) bool { return i.Config.Retention == want })
@@ -306,7 +308,7 @@ func awaitPlacement(t *testing.T, cluster brokertest.Cluster) {
 	})
 }
 
-// The builds take turns, each on a new cluster. The test runs alone, and only logs the rates.
+// The test logs the throughput of an older release (interest retention) and of this build. Each run gets a new cluster.
 func TestNATSCluster_RateBesideInterestRetention(t *testing.T) {
 	if os.Getenv("SIDESTEP_FAULTS") == "" {
 		t.Skip("builds an older release: run make test-nats")

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A Sequence calls another one, whose step answers late. The process is killed while the event waits.
+// A Sequence calls another Sequence, whose step responds later through a callback link. The process is killed meanwhile.
 func TestAnOuterFlowGoesOnAfterALateAnswerInAnInnerOneAndAKill(t *testing.T) {
 	t.Parallel()
 	links := make(chan string, 16)

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// cashier is a step that acts once for each Idempotency-Key, and answers under a new id each time.
+// cashier is a step that charges an order once per Idempotency-Key. Each of its responses has a new event ID.
 type cashier struct {
 	mu      sync.Mutex
 	keys    map[string]bool
@@ -52,8 +52,8 @@ func (c *cashier) served() int {
 	return len(c.acts)
 }
 
-// An order's second post has different data, as if it contained a timestamp, so only the deduplicate setting can catch it. A call
-// that is repeated after a kill can only be caught by its Idempotency-Key.
+// Two kinds of duplicates must be caught. The deduplicate setting must drop an order's second post, whose data differs slightly.
+// The Idempotency-Key must let the step recognize a call that is repeated after a kill.
 func TestOrdersThatArePostedTwiceThroughKillsAreChargedOnce(t *testing.T) {
 	t.Parallel()
 	const senders = 16

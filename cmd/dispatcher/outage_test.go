@@ -107,7 +107,7 @@ func TestKillingTheDispatcherWhileItsLogsMoveLosesNoAcceptedEvent(t *testing.T) 
 	events, kills, first := scaled(1_500, 10_000), 0, 0
 	for round := range scaled(1, 6) {
 		for i, to := range way {
-			// These events are in flight when the move begins, and afterwards.
+			// Start sending before the backend is changed, so that events are in flight during the move.
 			s := send(t, url, first, events, clients)
 			first += events
 			await.For(t, "events to be accepted", func() bool { return t.Failed() || s.count.Load() > int64(events/8) })

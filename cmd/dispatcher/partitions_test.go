@@ -89,7 +89,7 @@ data:
 	}
 	for i, d := range all {
 		time.Sleep(3 * time.Second)
-		step.refuses.Store(int64(i % 2)) // in every other round, events are waiting for a retry at the kill
+		step.refuses.Store(int64(i % 2)) // reject events in every other round, so that the kill hits pending retries
 		time.Sleep(2 * time.Second)
 		d.kill()
 		step.refuses.Store(0)

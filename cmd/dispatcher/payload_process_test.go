@@ -133,18 +133,18 @@ func (m *moment) wait(t testing.TB) {
 	}
 }
 
-// stages lists the points in a large event's processing at which the dispatcher is killed. prepare can replace the healthy
-// default steps. hit, if set, replaces the default of waiting for the moment and then killing the dispatcher.
+// stages lists the points in a large event's processing at which the dispatcher is killed. prepare, if set, installs special
+// steps. hit, if set, performs the kill; by default the test kills the dispatcher when m fires.
 var stages = []struct {
 	name    string
 	prepare func(t *testing.T, r *trial, m *moment)
 	hit     func(t *testing.T, r *trial, m *moment)
-	late    bool // this stage occurs half a minute after the event
+	late    bool // takes half a minute to reach, so it runs only with SIDESTEP_LONG=1
 }{
 	{
 		name: "put",
 		hit: func(t *testing.T, r *trial, _ *moment) {
-			// Send half of a second event, in addition to the event that must arrive.
+			// Send only half of an extra event, so that the kill interrupts the storing of its payload.
 			c, err := net.Dial("tcp", r.listen)
 			if err != nil {
 				t.Fatal(err)
@@ -259,7 +259,7 @@ func TestKillingTheDispatcherAtAnyStageOfALargeEventLosesNothing(t *testing.T) {
 					awaitQuiet(t, r.end)
 				}
 				r.alive(t)
-				// Redelivered events and unanswered posts may each leave a payload for the sweeper.
+				// Allow one orphaned payload per event, which may have been redelivered, and one per unanswered post.
 				r.audit(t, events+int(r.broken.Load()))
 			})
 		}
@@ -279,7 +279,7 @@ func TestKillingTheDispatcherLosesNoLargeEvent(t *testing.T) {
 		r.alive(t)
 		t.Logf("%s: %d kills, %d events, %d posts refused and %d without an answer, %d duplicates",
 			mode, k.kills, r.events, r.refused.Load(), r.broken.Load(), r.end.duplicates())
-		// Pending deletions of payloads are queued in memory, so a kill can orphan any of them.
+		// Allow every payload to be orphaned, because a kill loses the in-memory queue of pending deletions.
 		r.audit(t, r.events+int(r.broken.Load()))
 	})
 }

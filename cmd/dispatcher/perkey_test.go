@@ -43,7 +43,7 @@ func TestTwoDispatchersDoNotBreakTheOrderOfAKey(t *testing.T) {
 			if leader := w.leads(); leader == a {
 				a.proxy.Cut()
 			} else {
-				// The publishing dispatcher is the leader. Its unacked records must be redelivered in order, to either dispatcher.
+				// The leader is b, which the test also publishes through, so cut it off only until its unacked records time out.
 				b.proxy.Cut()
 				time.AfterFunc(testAckWait, b.proxy.Mend)
 			}
@@ -53,8 +53,8 @@ func TestTwoDispatchersDoNotBreakTheOrderOfAKey(t *testing.T) {
 	w.check(t, each)
 }
 
-// More events wait for a step than fit in the window. Events with other keys must still arrive. After another dispatcher has
-// taken over and the step has recovered, the waiting events must arrive in order.
+// A step rejects some keys until more events wait than may be in flight. Events with other keys must still arrive. After another
+// dispatcher has taken over and the step has recovered, the waiting events must arrive in order.
 func TestEventsThatWaitKeepTheirOrderWhenAnotherDispatcherTakesOver(t *testing.T) {
 	t.Parallel()
 	const keys, waiting, each = 5, 3, 150

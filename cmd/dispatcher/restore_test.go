@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The copy must work even though the original keeps running after the backup, deletes the run's payload and closes its link.
+// A backup of the data folder must be able to finish a waiting run, even after the original has finished and cleaned it up.
 func TestACopyOfTheDataFolderGoesOnAtAnotherPath(t *testing.T) {
 	t.Parallel()
 	a := startApprover(t)

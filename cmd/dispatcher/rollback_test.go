@@ -37,7 +37,7 @@ func releasedBinary(t *testing.T, commit, variable string) string {
 	return path
 }
 
-// away wraps a step so that it responds with 503 to some events while ill is set, and with 400 to those that indigestible selects.
+// away wraps a step with failures: it always rejects a few events with 400, and answers others with 503 while ill is set.
 func away(next http.Handler, ill *atomic.Bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch id := r.Header.Get("Ce-Id"); {
@@ -90,7 +90,7 @@ func TestUpgradeAndRollbackLoseNoEvent(t *testing.T) {
 
 	r.binary = first
 	url := r.start(t)
-	// The last events are too large for a record.
+	// number is each round's first event number. The last round's events are large enough to need the payload store.
 	for round, number := range []int{0, 10_000, firstLarge} {
 		ill.Store(true)
 		count := events
@@ -103,7 +103,7 @@ func TestUpgradeAndRollbackLoseNoEvent(t *testing.T) {
 		r.binary = today
 		r.start(t)
 		await.For(t, "all events to be accepted", func() bool { return t.Failed() || s.done() })
-		time.Sleep(3 * time.Second) // let the failing events move to side logs
+		time.Sleep(3 * time.Second) // give the failing events time to be moved to the retry logs
 		r.quit(t)
 		said, letters := r.rollBack(t)
 		t.Logf("round %d: %s", round, said)

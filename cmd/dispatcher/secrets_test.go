@@ -94,7 +94,7 @@ func (i *installation) everythingShown(t *testing.T, ids []string) map[string]st
 		}
 	}
 	for _, id := range ids {
-		for _, line := range []string{"dead show " + id, "capture -o - " + id, "events " + id} { // these fail for runs without a dead letter or data
+		for _, line := range []string{"dead show " + id, "capture -o - " + id, "events " + id} { // ignore failures: not every run has a dead letter or data
 			shown[line], _ = i.commandOutput(t, line)
 		}
 	}
@@ -107,7 +107,7 @@ func TestSecrets_AreInNoFileLogRouteOrCommand(t *testing.T) {
 		granted  = "Hush4711Granted" // from a Secret; must not appear anywhere
 		computed = "Hush4711InPath"  // in a computed URL; allowed only in the backend, for crash recovery
 		written  = "Hush4711Written" // in a URL in a YAML file; allowed only in the backend and in stored copies of that file
-		posted   = "739104824711"    // a password in an input; allowed wherever data is, except in a captured test
+		posted   = "739104824711"    // a password in a run's input; allowed wherever event data appears, but not in a captured test
 	)
 	var mu sync.Mutex
 	var link, sent string
@@ -129,7 +129,7 @@ func TestSecrets_AreInNoFileLogRouteOrCommand(t *testing.T) {
 			link = path.Base(r.Header.Get("Sidestep-Answer-Link"))
 			fallthrough
 		case "keeps":
-			echo = "" // these bodies are not masked
+			echo = "" // do not echo the secrets here, because the dispatcher does not mask these bodies
 		case "echoes":
 			echo = r.URL.String()
 			maps.Copy(w.Header(), http.Header{"Ce-Specversion": {"1.0"}, "Ce-Id": {"echo"}, "Ce-Source": {"/s"}, "Ce-Type": {"t"}, "Ce-Seen": {echo}})
@@ -216,7 +216,8 @@ func TestSecrets_AreInNoFileLogRouteOrCommand(t *testing.T) {
 	if link == "" || !strings.Contains(shown["traces"], "/fails/") || !strings.Contains(captured, "copy:") {
 		t.Fatalf("want a link, traces of calls and a test; got %q, %d bytes and\n%s", link, len(shown["traces"]), captured)
 	}
-	for _, place := range []string{adminapi.ObjectsPath, "capture -o - steps", "capture -o - echoes"} { // a replay needs the path of a step on loopback
+	// Exempt a loopback step's URL path in these outputs. They show it on purpose, because a replay needs it.
+	for _, place := range []string{adminapi.ObjectsPath, "capture -o - steps", "capture -o - echoes"} {
 		shown[place] = strings.ReplaceAll(shown[place], "/"+written+"?xxxxx", "")
 	}
 	all, recorded := filesBeneath(t, i.data), filesBeneath(t, filepath.Join(i.data, "history"))

@@ -149,7 +149,7 @@ func TestNamespaces_ANoisyOneTakesNothingFromAQuietOne(t *testing.T) {
 		return len(letters) == 1 && strings.Contains(letters[0].Reason, "quotas.payloads")
 	})
 
-	// An author's large definitions push the history over its size limit.
+	// Run workflows with large definitions, to push the run history over its size limit.
 	for n := range definitions {
 		post(1, fmt.Sprint("/noisy/large", n))
 	}

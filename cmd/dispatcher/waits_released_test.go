@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// firstWithWaits is the first release with joins and late answers.
+// firstWithWaits is the commit of the first release in which events can wait, for a join or for a step's callback.
 const firstWithWaits = "c0a5202b"
 
 const waitingFlows = `apiVersion: v1
@@ -41,8 +41,8 @@ data:
 ---
 `
 
-// Each round starts waits on one release and ends them on the other. First the older release leads the joins, then the current
-// build does, and finally the older release is stopped and the flow is edited.
+// An older release and the current build share a broker. Events start waiting on one and are resumed through the other. First the
+// older release leads the joins, then the current build, and finally the older one is stopped and the flow is changed.
 func TestWaitsAndLinksOfTheLastReleaseAreFinishedSideBySide(t *testing.T) {
 	t.Parallel()
 	if !long() && os.Getenv("SIDESTEP_WITH_WAITS") == "" {

@@ -74,7 +74,8 @@ func (r *deathTrial) call(path string) (heldCall, *installation) {
 	return call, r.all[at]
 }
 
-// noted returns the crash count that a kill would now leave. It is 0 until the run reaches its long, fourth computation.
+// noted returns the run's crash count, which the dispatcher stores in advance in case it dies while computing. It returns 0 until
+// the run reaches its fourth computation, which is the long one.
 func (r *deathTrial) noted() int {
 	names, _ := filepath.Glob(filepath.Join(r.store, "global-note", "computing-*"))
 	for _, name := range names {
@@ -88,8 +89,8 @@ func (r *deathTrial) noted() int {
 
 var deathNote = regexp.MustCompile(`(\d) 4`)
 
-// killWhileItComputes kills and restarts the dispatcher, and returns the run's new crash count. A kill between two computations
-// does not raise the count, and a kill after the last computation finds it reset.
+// killWhileItComputes tries to kill the dispatcher during a computation, restarts it, and returns the run's crash count. A
+// mistimed kill leaves the count unchanged, or returns 0 if the last computation had already finished.
 func (r *deathTrial) killWhileItComputes(before int) (deaths int) {
 	call, i := r.call("/before")
 	close(call.end)

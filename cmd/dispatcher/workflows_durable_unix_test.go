@@ -29,8 +29,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/powercut"
 )
 
-// witnessedFiles returns two workflows that call the witness server: a quick one, and one with every kind of task that calls or
-// waits. If durability is "", they only use features that the release lastWithoutCallLog supports.
+// witnessedFiles returns two workflows that call server: a quick one, and one with every kind of task that calls or waits. If
+// durability is "", they are also valid for the older release lastWithoutCallLog.
 func witnessedFiles(server, durability string) string {
 	says := func(task string) string {
 		return `'${ {run: $workflow.input.run, task: "` + task + `", after: [.. | numbers], at: now} }'`
@@ -41,7 +41,7 @@ func witnessedFiles(server, durability string) string {
 	call := func(task string) string { return task + ": {" + at("call", task) + "}" }
 	const patiently = "{retry: 100, backoffPolicy: linear, backoffDelay: PT0.01S}"
 	once := "{}"
-	if durability == "calls" { // without retries a kill during these calls would end the run
+	if durability == "calls" { // give non-repeatable calls retries, or a kill during one would end the run
 		once = `{sidestep.dev/repeatable: "false", sidestep.dev/retry: ` + patiently + "}"
 	}
 	inner, retries := "sidestep.dev/channel: {durability: "+durability+"}", "{sidestep.dev/retry: "+patiently+"}"
@@ -73,7 +73,7 @@ func witnessedFiles(server, durability string) string {
 - `+call("last"))
 }
 
-// ordeal is a set of dispatchers that run witnessedFiles under load.
+// ordeal is a set of dispatchers that run workflows under load, while a test server (the witness) checks every call.
 type ordeal struct {
 	*witness
 	t         *testing.T
@@ -89,7 +89,7 @@ type ordeal struct {
 func newOrdeal(t *testing.T, durability, config string, processes int) *ordeal {
 	o := &ordeal{
 		witness: newWitness(t.Context()), t: t, random: rand.New(rand.NewPCG(seed(t), 0)),
-		client: &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 16}}, // a frozen process never answers
+		client: &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 16}}, // time out, as a suspended process never answers
 	}
 	o.answerLate = func(link string, answer []byte) {
 		to, _ := url.Parse(link)
@@ -169,14 +169,14 @@ func (o *ordeal) awaitCalls(limit int) {
 	o.await("more calls", func() bool { return len(o.answered) >= enough })
 }
 
-// await waits for a condition on the witness. On timeout it logs where the open runs are stuck.
+// await waits until holds returns true. On timeout it logs where the unfinished runs are stuck.
 func (o *ordeal) await(what string, holds func() bool) {
 	o.t.Helper()
 	held := false
 	defer func() {
 		if !held {
 			o.endLoad()
-			time.Sleep(20 * time.Second) // so that only the stuck runs are left
+			time.Sleep(20 * time.Second) // let healthy runs finish, so that only stuck ones are logged
 			for _, name := range o.openRuns() {
 				o.t.Logf("%s has called %v", name, look(o.witness, func() []string { return slices.Sorted(maps.Keys(o.run(name).tasks)) }))
 			}
@@ -203,7 +203,7 @@ func (o *ordeal) kill() {
 	i.start(o.t)
 }
 
-// freeze suspends a process until another process has taken over its runs, by repeating a call or by finishing them all.
+// freeze suspends a process until another has finished its runs. Without untilTheyEnd, one repeated call also ends the wait.
 func (o *ordeal) freeze(i *installation, untilTheyEnd bool) {
 	o.awaitCalls(400)
 	unfinished := look(o.witness, func() []string {
@@ -218,7 +218,7 @@ func (o *ordeal) freeze(i *installation, untilTheyEnd bool) {
 		return !untilTheyEnd && o.repeats > repeats || !slices.ContainsFunc(unfinished, func(name string) bool { return o.open[name] })
 	})
 	o.mu.Lock()
-	for _, name := range append(unfinished, o.posted[posted:]...) { // the frozen process may have received later runs too
+	for _, name := range append(unfinished, o.posted[posted:]...) { // include the runs posted during the freeze, which it may also hold
 		o.run(name).woken = map[*witnessedTask]bool{}
 	}
 	o.mu.Unlock()
@@ -234,7 +234,7 @@ func (o *ordeal) awaitOpenRuns() {
 	o.await("accepted runs to end", func() bool { return !slices.ContainsFunc(open, func(name string) bool { return o.open[name] }) })
 }
 
-// judge waits for all runs and their duplicates to end, and reports the witness's findings.
+// judge waits for all runs and their duplicates to end, and reports the violations that the test server has seen.
 func (o *ordeal) judge() {
 	o.endLoad()
 	o.awaitOpenRuns()
@@ -246,7 +246,7 @@ func (o *ordeal) judge() {
 	if dead, err := (&adminapi.Client{URL: "http://" + i.admin}).DeadLetters(o.ctx, adminapi.Choice{Limit: 3}, false); err != nil || len(dead) > 0 {
 		o.t.Errorf("dead letters: %+v %v", dead, err)
 	}
-	if o.report(); len(o.processes) == 1 && !o.t.Failed() { // with several processes, history would need PostgreSQL
+	if o.report(); len(o.processes) == 1 && !o.t.Failed() { // several processes share a history only with PostgreSQL, so skip them
 		await.For(o.t, "history to tell the outcome of each run", o.compareHistory)
 	}
 }

@@ -30,7 +30,7 @@ func filmOf(stage int, size int64) io.Reader {
 	return io.LimitReader(rand.NewChaCha8([32]byte{byte(stage)}), size)
 }
 
-// filmSize returns the number of bytes that it reads, or -1 if they do not match filmOf(stage).
+// filmSize reads from to its end and returns its size, or -1 if the content differs from the test file filmOf(stage).
 func filmSize(stage int, from io.Reader) (size int64) {
 	film, got, want := filmOf(stage, 1<<40), make([]byte, 1<<16), make([]byte, 1<<16)
 	for {
@@ -45,8 +45,8 @@ func filmSize(stage int, from io.Reader) (size int64) {
 	}
 }
 
-// studio runs three services, which receive a film as a request body, as an upload and as an event, respectively. Each verifies
-// all bytes, and responds with the next film.
+// studio runs three services that receive a large test file ("film"): as a request body, as an upload and as an event. Each
+// verifies all bytes, and responds with the file for the next service.
 type studio struct {
 	*installation
 	hangs sync.Map // the points at which a call blocks until the kill
@@ -98,7 +98,7 @@ func (s *studio) serve(w http.ResponseWriter, r *http.Request) {
 
 var mappedFiles = regexp.MustCompile(`RssFile:\s*(\d+) kB`)
 
-// ownPeak is like peakOf, but excludes the executable's file-backed pages, which the kernel can reclaim.
+// ownPeak returns the dispatcher's peak memory in MiB, without file-backed pages, which the kernel can reclaim.
 func (s *studio) ownPeak() int64 {
 	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.cmd.Process.Pid))
 	var kib int64
@@ -108,7 +108,7 @@ func (s *studio) ownPeak() int64 {
 	return peakOf(s.cmd.Process.Pid) - kib>>10
 }
 
-// show runs a film through the workflow, and kills the dispatcher at the given points. It returns the peak memory in MiB.
+// show runs a large file through the workflow, and kills the dispatcher at the given points. It returns peak memory in MiB.
 func (s *studio) show(t *testing.T, name string, size int64, kills ...string) (peak int64) {
 	t.Helper()
 	do := func(method, path string, body io.Reader, header http.Header) *http.Response {

@@ -52,7 +52,7 @@ func TestRunsAreMigratedInEveryKindOfWait(t *testing.T) {
 		}
 		return true
 	})
-	// Each run is named after the task at which it waits. The summary makes the definition too large for one note in the payload store.
+	// Each run is named after the task at which it waits. The long summary makes the definition too large to store as one note.
 	files := func(version string) string {
 		task := func(name, fields string) string {
 			return "\n- " + name + version + ": {if: '$workflow.input.id == \"" + name + "\"', " + fields + "}"
@@ -76,7 +76,7 @@ func TestRunsAreMigratedInEveryKindOfWait(t *testing.T) {
 	}
 	i.startRun(t, "order", "dead", `{"id":"dead"}`)
 	i.awaitRunAt(t, "dead", "dead1/b", adminapi.AsDeadLetter)
-	i.wantCommand(t, "pause order", 0) // keep the runs from waking before the next edit
+	i.wantCommand(t, "pause order", 0) // keep the runs from waking before the definition changes again
 	edit := func(version string) {
 		i.terminate(t)
 		i.configure(t, files(version))
@@ -143,7 +143,7 @@ func TestARunIsMigratedByAnyProcess(t *testing.T) {
 			return len(all) == 1 && all[0].Tasks[0].Name == "paid"
 		})
 	}
-	for name, i := range both { // try both dispatchers, as only one holds the mailboxes
+	for name, i := range both { // must work through either dispatcher, though only one manages the waiting runs
 		i.wantCommand(t, "migrate order --task payed=paid --id "+name, 0, "1 moved")
 		i.announce(t, "paid", name, "1")
 		i.wantOutput(t, name, "[1]")
@@ -174,7 +174,7 @@ func TestARunThatMakesACallIsNotCountedAsMoved(t *testing.T) {
 		all, _ := (&adminapi.Client{URL: "http://" + i.admin}).Workflows(t.Context(), adminapi.Choice{NamesOnly: true})
 		return len(all) == 1 && all[0].Tasks[1].Name == "send"
 	})
-	for range 2 { // a stored migration has no effect until the run applies it
+	for range 2 { // a second request must still report the run as busy, not as already moved
 		i.wantCommand(t, "migrate order --task ship=send --id asked", 0, "0 moved, 0 not moved, 0 had the newest", "1 busy")
 	}
 }

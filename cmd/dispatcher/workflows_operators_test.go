@@ -23,7 +23,7 @@ func TestOperatorsFindAndCancelRunsOfWorkflows(t *testing.T) {
 		}
 		return false
 	})
-	other := startPlainServer(t, nil) // a separate server, so that a hanging call does not delay the first calls
+	other := startPlainServer(t, nil) // serves the task "first", so that calls hanging on s cannot delay it
 	first := "first: {" + other.post("ok", "1") + "}, "
 	cases := []struct{ name, tasks, want string }{
 		{"pure", "a: {set: '1'}", "done: nothing is left to do"},

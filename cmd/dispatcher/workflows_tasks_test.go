@@ -75,7 +75,7 @@ func TestRunsNameTheirTasksAlsoAfterARestart(t *testing.T) {
 		`sidestep_workflow_tasks_total{channel="order",namespace="default",task="choose"}`:                   "5",
 		`sidestep_workflow_faults_total{channel="order",ending="failed",namespace="default",task="early/x"}`: "1",
 	} {
-		await.For(t, series, func() error { // a hop is counted only after its record has been stored
+		await.For(t, series, func() error { // poll, because the metric is updated only after the record is stored
 			if got := i.metric(t, series); got != want {
 				return fmt.Errorf("it is %q, want %s", got, want)
 			}

@@ -59,7 +59,7 @@ func workflowYAML(name, metadata, rest string) string {
 	return "---\ndocument: {dsl: 1.0.3, namespace: default, name: " + name + ", version: 1.0.0, metadata: {" + metadata + "}}\n" + rest + "\n"
 }
 
-// workflowTarget returns metadata in which the target t is another workflow.
+// workflowTarget returns workflow metadata that declares a call target "t", which points to the named workflow.
 func workflowTarget(name string) string {
 	return "sidestep.dev/targets: {t: {ref: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel, name: " + name + "}}}"
 }
@@ -108,7 +108,7 @@ func TestARunOutlivesKillsWithItsKeysAndItsDefinition(t *testing.T) {
 	for _, path := range []string{"/ship", "/bill"} {
 		await.For(t, "the call of "+path, func() bool { return len(s.keysOf(path)) > 0 })
 		i.kill()
-		// The first kill is so early that the run's first record may be redelivered, and start a duplicate with the current definition.
+		// Change the definition only after the second kill. After the first, the run may start over and would use the new one.
 		if path == "/bill" {
 			i.configure(t, definition("new"))
 		}
@@ -117,7 +117,7 @@ func TestARunOutlivesKillsWithItsKeysAndItsDefinition(t *testing.T) {
 	if got, want := i.outputOf("a"), `{"by":"old","n":18446744073709551615}`; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	// A kill may lose an ack and so repeat calls. Only the idempotency keys are deterministic.
+	// Count distinct idempotency keys instead of calls, because a kill may lose an ack and so repeat a call.
 	var all []string
 	for _, path := range []string{"/charge", "/ship", "/bill"} {
 		keys := slices.Compact(s.keysOf(path))

@@ -162,7 +162,7 @@ var workflowDisturbances = []workflowDisturbance{
 		r.server.open(r.t)
 		r.start(r.t)
 	}},
-	{"edited", false, func(r *workflowTrial) { // a stored run that took the new definition would be at the wrong task
+	{"edited", false, func(r *workflowTrial) { // prepend tasks, which would derail a run that wrongly took the new definition
 		r.begin()
 		r.terminate(r.t)
 		r.configure(r.t, r.files("up: {set: '. + 1'}, down: {set: '. - 1'}, "))
@@ -222,14 +222,14 @@ func TestRandomWorkflowsEndAsTheyDoUndisturbed(t *testing.T) {
 			t.Parallel()
 			r := startWorkflowTrial(t, start(t))
 			want := r.outputs("calm", (*workflowTrial).begin)
-			// Restarts take seconds on an external broker, so a short test picks just one of the backend-independent disturbances.
+			// On an external broker restarts take seconds, so a short test runs just one random disturbance without the external flag.
 			chosen := r.random.IntN(slices.IndexFunc(workflowDisturbances, func(d workflowDisturbance) bool { return d.external }))
 			for n, d := range workflowDisturbances {
 				if external := r.broker.kill != nil; d.external && !external || external && !d.external && n != chosen && !long() {
 					continue
 				}
 				if name == "kafka" && (d.name == "broker-killed" || d.name == "moved") && !long() {
-					continue // Kafka's consumer group takes a minute to re-form
+					continue // too slow for a short test: Kafka's consumer group takes a minute to re-form
 				}
 				if got := r.outputs(d.name, d.disturb); !slices.Equal(got, want) {
 					t.Fatalf("%s: got %q\nwant %q", d.name, got, want)

@@ -47,7 +47,7 @@ func startApprover(t *testing.T) *approver {
 	return a
 }
 
-// asks returns the fields of a task whose call answers late.
+// asks returns the YAML fields of a task that calls the approver, and then waits for its callback.
 func (a *approver) asks(name, within string) string {
 	return "metadata: {sidestep.dev/answers-within: " + within + "}, " + a.post("ask/"+name, ".")
 }
@@ -220,7 +220,7 @@ func TestTheEventOrAnswerThatWasSentFirstDecides(t *testing.T) {
 		i.wantOutput(t, name, []string{"[1]", `{"answer":"yes"}`}[n%2])
 	}
 
-	// An inner workflow's answer is still pending when its caller is removed.
+	// Remove a workflow while it waits for an inner one. Once restored, it must still get the inner run's result.
 	i.startRun(t, "outer", "outer", "{}")
 	await.For(t, "both runs to wait", func() bool {
 		runs, _ := api.Runs(t.Context(), adminapi.Choice{ID: "outer"}, false)
@@ -240,7 +240,7 @@ func TestTheEventOrAnswerThatWasSentFirstDecides(t *testing.T) {
 	i.wantOutput(t, "outer", "5")
 }
 
-// awaitNoRunOfItsOwn waits until the store holds only dead letters, and events that a future run might still listen for.
+// awaitNoRunOfItsOwn waits until no run is active. Dead letters and events stored for future listeners do not count.
 func (i *installation) awaitNoRunOfItsOwn(t *testing.T) {
 	t.Helper()
 	await.For(t, "no run to be left", func() error {
@@ -288,7 +288,7 @@ func TestOrdersAreApprovedOrCancelledThroughKills(t *testing.T) {
 					i.start(t)
 				}
 			}
-			ends := []string{"yes", "no", "cancelled", "cancelled"} // the last is cancelled before it begins
+			ends := []string{"yes", "no", "cancelled", "cancelled"} // every fourth order is cancelled before its run starts
 			id := func(n int) string { return "order" + strconv.Itoa(n) }
 			for n := range orders {
 				if n%4 == 3 {
@@ -316,7 +316,7 @@ func TestOrdersAreApprovedOrCancelledThroughKills(t *testing.T) {
 				if len(charges) != 1 || len(refunds) != min(n%4, 1) {
 					t.Errorf("%s is charged under the keys %q, and refunded under %q", id(n), charges, refunds)
 				}
-				// After a slow charge, a run may see the cancellation before it requests approval, and then has no link.
+				// A cancelled order's approval link must be closed. Skip runs that were cancelled before they asked for approval.
 				if _, asked := a.links.Load(id(n)); asked && n%4 >= 2 {
 					wantLinkStatus(t, a.link(t, id(n))+"?answer=yes", "", http.StatusGone)
 				}

@@ -38,7 +38,7 @@ type witness struct {
 type witnessedRun struct {
 	tasks   map[string]*witnessedTask
 	outcome []byte
-	// woken is set once a frozen process that may have held the run resumes. It holds the finished calls repeated since then.
+	// woken is the set of finished calls that were repeated after a suspended process resumed. It is nil until one resumes.
 	woken map[*witnessedTask]bool
 }
 
@@ -93,7 +93,7 @@ func (w *witness) run(name string) *witnessedRun {
 	return w.runs[name]
 }
 
-// hear parses a body and checks two invariants: each key always has the same body, and a run acts on only one answer per task.
+// hear parses a request body. It checks that an idempotency key always has the same body, and a run uses one result per task.
 func (w *witness) hear(key string, body []byte) (said testimony) {
 	if json.Unmarshal(body, &said) != nil || key == "" || said.Run == "" ||
 		slices.ContainsFunc(said.After, func(n int) bool { return n < 1 || n >= len(w.answered) }) {
@@ -114,7 +114,7 @@ func (w *witness) hear(key string, body []byte) (said testimony) {
 	return said
 }
 
-// call returns the answer to a call.
+// call records and checks a workflow's call, and returns the number to respond with.
 func (w *witness) call(key string, body []byte, fails bool) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -123,7 +123,7 @@ func (w *witness) call(key string, body []byte, fails bool) int {
 	run := w.run(said.Run)
 	if run.tasks[said.Task] == nil {
 		run.tasks[said.Task] = &witnessedTask{name: said.Task}
-	} else if !isRepeat && said.Task != "try" { // each retry of a try task has a new key
+	} else if !isRepeat && said.Task != "try" { // the task "try" is exempt, because each of its retries has a new key
 		w.faultf("two keys for one call: %s", body)
 	}
 	task := run.tasks[said.Task]

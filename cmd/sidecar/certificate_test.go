@@ -23,7 +23,7 @@ func TestMakeCertificatePublishesNoKey(t *testing.T) {
 	if err := pair.Leaf.VerifyHostname("fd00::7"); err != nil {
 		t.Error(err)
 	}
-	// The kubelet allows 12 KiB in total for the termination messages of a pod's containers.
+	// The published text must have no private key, and be small: a pod's containers share 12 KiB for termination messages.
 	if text, err := os.ReadFile(published); err != nil || strings.Contains(string(text), "PRIVATE") || len(text) > 12<<10/20 {
 		t.Errorf("published %d bytes: %s, %v", len(text), text, err)
 	}

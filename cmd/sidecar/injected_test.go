@@ -43,7 +43,7 @@ func TestWhatIsInjectedIsUnderstood(t *testing.T) {
 	if len(o.Allow) != 2 || o.Pod != "6b0d" || o.Namespace != "n" || !o.await || o.listen != ":9300" || o.ClaimBytes != 256<<20 {
 		t.Errorf("got %+v", o)
 	}
-	// The heap and the files that steps write must together fit in the 160 MiB limit.
+	// Cap the heap at 120 MiB, because the 160 MiB memory limit must also cover the files that steps write.
 	if most := heapSpare + 2*o.Memory; most > 120<<20 {
 		t.Errorf("the heap may have %d MiB", most>>20)
 	}

@@ -177,8 +177,8 @@ func (o *options) finish(flags *flag.FlagSet, level string, stderr io.Writer) er
 	return nil
 }
 
-// heapSpare is the memory in bytes that the process may need in addition to events. It is part of the soft memory limit. Memory
-// left over from a burst is returned to the OS as soon as the sidecar is idle.
+// heapSpare is the memory in bytes that the process needs besides events. It is added to Go's soft memory limit. Memory left over
+// from a burst is returned to the OS as soon as the sidecar is idle.
 const heapSpare = 24 << 20
 
 // serve runs until ctx ends, and then drains.

@@ -348,7 +348,7 @@ func TestAStepThatIsKilledInMidAnswerLosesNothing(t *testing.T) {
 	half.kill()
 	(<-small).want(t, wire.Spilled, wire.Unreachable, 1, "x>first")
 	(<-big).want(t, wire.Spilled, wire.Unreachable, 1, large+">first")
-	// The sidecar may only notice the dead step when the next chain tries to call it.
+	// Keep posting, because the sidecar may notice the dead step only when it next tries to call it.
 	await.For(p.t, "the pod takes no more chains with that step", func() bool {
 		a := p.post("x")
 		return a.err == nil && a.Kind == wire.Busy && a.Reason == wire.Overload && a.Step == 0

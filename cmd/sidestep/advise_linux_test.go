@@ -66,7 +66,7 @@ func TestAdviceCanBeFollowed(t *testing.T) {
 		t.Fatalf("it does not say how to start a sidecar:\n%s", text)
 	}
 	sidecar := exec.Command(filepath.Join(programs, "sidecar"), strings.Fields(line[1])...)
-	sidecar.Dir = t.TempDir() // no key file yet: a user's dispatcher would create it later
+	sidecar.Dir = t.TempDir() // start without a key file, as for a user whose dispatcher creates it later
 	if err := sidecar.Start(); err != nil {
 		t.Fatal(err)
 	}

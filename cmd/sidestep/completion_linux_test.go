@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// Bash inserts the common prefix of several completions unquoted, and evaluates the line on the next Tab.
+// Tab completion must never run code. Bash inserts the completions' common prefix unquoted, and evaluates it on the next Tab.
 func TestTabsRunNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds and runs the programs")

@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// shop has a workflow that branches on .do. The Sequence only provides the session's URL.
+// shop has a workflow that branches on its input's "do" field. The Sequence is only there for the test to learn the URL.
 const shop = `apiVersion: flows.knative.dev/v1
 kind: Sequence
 metadata: {name: greet}

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// This test uses the files and commands of docs/joins.md, with one branch paused and orders that are not packed.
+// This test follows docs/joins.md. To keep joins waiting, it pauses one branch and never sends order.packed.
 func TestWaitsOfJoinsAreShownAndEnded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds two programs")

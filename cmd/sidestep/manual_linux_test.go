@@ -33,7 +33,7 @@ var followed = [][]string{
 	{"docs/standalone.md", "docs/brokers.md", "docs/configuration.md", "docs/capacity.md"},
 }
 
-// checkedElsewhere maps the pages whose examples need misbehaving steps or other servers to the tests that cover them.
+// checkedElsewhere maps pages to the other tests that cover them. Their examples need misbehaving steps or extra servers.
 var checkedElsewhere = map[string]string{
 	"docs/pods.md":          "TestAdviceCanBeFollowed, and the tests of cmd/sidecar and kube/inject",
 	"docs/failed-events.md": "TestDocumentedFailureIsRunAgain",
@@ -114,7 +114,7 @@ func TestEveryExampleIsInATest(t *testing.T) {
 	}
 }
 
-// readersPrograms returns a PATH in which "go run" starts prebuilt programs, because the reader's folder is not a Go module.
+// readersPrograms returns a PATH in which "go run" starts prebuilt programs, because the examples run outside a Go module.
 func readersPrograms(t *testing.T) string {
 	t.Helper()
 	installed, err := build()
@@ -291,7 +291,7 @@ func (r *reader) start(command, shown string) {
 	for deadline := time.Now().Add(waitTimeout); !hasLines(printed(), shown); time.Sleep(50 * time.Millisecond) {
 		select {
 		case <-ended:
-			r.t.FailNow() // stop reports the reason
+			r.t.FailNow() // the stop function logs why the command exited
 		default:
 		}
 		if time.Now().After(deadline) {

@@ -88,7 +88,7 @@ func TestDocumentedReplaySendsWhatWasDelivered(t *testing.T) {
 	step.await(t, 40, 0)
 	command := func() string { return strings.TrimPrefix(strings.TrimSpace(page.block("sh")), "sidestep ") }
 	line := command()
-	w.until("40 events", line) // events are retained just after their delivery
+	w.until("40 events", line) // poll, because events are retained only after their delivery
 	w.prints(line, page.block(""))
 	step.await(t, 40, 0)
 

@@ -211,7 +211,7 @@ func (w *session) answers(line, input string) {
 	}
 	w.transcript.WriteByte('\n')
 	for _, l := range strings.Split(screenOf(out), "\n") {
-		if n := terminal.Columns(strings.TrimSuffix(l, " --address "+w.admin)); n > 80 { // commands are not wrapped, so that they can be copied
+		if n := terminal.Columns(strings.TrimSuffix(l, " --address "+w.admin)); n > 80 { // do not count --address: suggested commands are never wrapped
 			w.t.Errorf("sidestep %s writes a line of %d columns:\n%s", line, n, l)
 		}
 	}

@@ -19,7 +19,7 @@ func (a *average) add(v float64) {
 	a.v += alpha * (v - a.v)
 }
 
-// Small exchanges measure the round trip, and large exchanges the transfer rate.
+// Requests of up to fewBytes are used to estimate the round-trip time, and those of at least manyBytes the transfer rate.
 const (
 	fewBytes  = 16 << 10
 	manyBytes = 64 << 10
@@ -29,7 +29,7 @@ const (
 type link struct {
 	roundTrip, perByte float64 // start at the configured values, and then follow the measurements
 	measuredTrip       average
-	measuredRate       average // seconds per byte, because the mean of that predicts transfer time
+	measuredRate       average // in seconds per byte, because averaging bytes per second would skew transfer times
 }
 
 // learn updates the estimates from one request. overhead is the request's duration minus the time spent in the pod.
@@ -45,5 +45,5 @@ func (l *link) learn(overhead time.Duration, bytes int64) {
 	}
 }
 
-// transfer returns how long a payload takes, in one direction.
+// transfer returns the estimated seconds to send the given number of bytes one way.
 func (l *link) transfer(bytes int64) float64 { return l.perByte * float64(max(0, bytes)) }

@@ -56,14 +56,14 @@ func (o *Outlier) setDefaults() {
 	o.MaxShare = or(o.MaxShare, 0.5)
 }
 
-// health tracks a member's recent successes and failures.
+// health tracks a replica's recent successes and failures.
 type health struct {
 	until       atomic.Int64 // end of the ejection, as a Balancer.now value
 	consecutive atomic.Int32 // failures in a row
 	ok, ended   atomic.Int32 // successful and total chains in the current interval
 
 	// Guarded by sweep.mu.
-	times int // ejections in a row; each healthy interval takes one off
+	times int // ejections in a row; decremented for each healthy interval
 }
 
 func (h *health) ejected(now time.Duration) bool { return h.until.Load() > int64(now) }
@@ -76,7 +76,7 @@ type sweep struct {
 	mu sync.Mutex
 }
 
-// account records a chain's success or failure, and ejects members if needed.
+// account records a chain's success or failure on replica m, and ejects replicas that fail too often.
 func (s *Set) account(m *member, now time.Duration, ok bool) {
 	h, cfg := &m.health, &s.b.cfg.Outlier
 	h.ended.Add(1)
@@ -102,7 +102,7 @@ func (s *Set) eject(m *member, now time.Duration) {
 	if h.ejected(now) || countEjected(all, now)+1 > mayEject(len(all.candidates), cfg.MaxShare) {
 		return
 	}
-	// Each healthy interval since the last ejection lowers the count by one.
+	// Forgive one earlier ejection for each healthy interval since the last one, which shortens this ejection.
 	if last := time.Duration(h.until.Load()); h.times > 0 {
 		h.times = max(0, h.times-int((now-last)/cfg.Interval))
 	}
@@ -113,14 +113,14 @@ func (s *Set) eject(m *member, now time.Duration) {
 	}
 	h.until.Store(int64(now + d))
 	s.sweep.ejected.Store(max(s.sweep.ejected.Load(), int64(now+d)))
-	// The member returns on probation: one more failure ejects it again, and a success resets the count.
+	// Leave the failure count one below the limit, so that a single failure after its return ejects the replica again.
 	h.consecutive.Store(int32(max(0, cfg.ConsecutiveFailures-1)))
 	if s.b.cfg.Ejected != nil {
 		s.b.cfg.Ejected(m.id, d)
 	}
 }
 
-// compareRates ejects the members whose success rate is far below the mean.
+// compareRates ejects the replicas whose success rate is far below the mean.
 func (s *Set) compareRates(now time.Duration) {
 	cfg := &s.b.cfg.Outlier
 	cs := s.state.Load().all.candidates

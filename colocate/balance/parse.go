@@ -75,7 +75,7 @@ func (p *parser) text(body string) error {
 }
 
 func (p *parser) json(body string) error {
-	// The fields of a protobuf message have two names in JSON.
+	// Accept both spellings, because protobuf's JSON form allows snake_case and camelCase field names.
 	var report struct {
 		Snake map[string]json.RawMessage `json:"named_metrics"`
 		Camel map[string]json.RawMessage `json:"namedMetrics"`

@@ -48,7 +48,7 @@ func (s *Source) note(err error) error {
 	return err
 }
 
-// CopyTo writes the whole source to w. Bytes that are in memory already need no buffer.
+// CopyTo writes the whole source to w. A claimcheck.Chunked reader is written directly, without a copy buffer.
 func (s *Source) CopyTo(w io.Writer) error {
 	if chunks, ok := s.Reader.(claimcheck.Chunked); ok {
 		return s.pass(w, chunks)
@@ -75,7 +75,7 @@ func (s *Source) pass(w io.Writer, chunks claimcheck.Chunked) error {
 	return s.Err
 }
 
-// onlyWriter hides ReadFrom, which would take a buffer of its own.
+// onlyWriter hides a writer's ReadFrom method, so that io.CopyBuffer uses our pooled buffer and nothing is allocated.
 type onlyWriter struct{ io.Writer }
 
 // Unavailable wraps a non-nil err in claimcheck.ErrUnavailable, so that callers retry. If ctx has ended, it returns ctx's cause.

@@ -27,7 +27,7 @@ type program struct {
 	workflow, admin string
 }
 
-// during calls f while Run runs.
+// during starts sidestep.Run with c, calls f, and then stops Run.
 func during(t *testing.T, c sidestep.Config, f func(program)) {
 	var err error
 	if c.Admin, err = freeport.Address(); err != nil {

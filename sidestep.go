@@ -24,7 +24,7 @@ import (
 
 // Config configures Run. Files and Data are required.
 type Config struct {
-	// Files are YAML files, or folders of them. Edits apply while Run runs.
+	// Files are YAML files, or folders of them. Changes to the files take effect without a restart.
 	Files []string
 	// Data is the folder for stored events. It is created if it is missing. Only one Run can use it at a time.
 	Data string
@@ -34,12 +34,12 @@ type Config struct {
 	Admin string
 	// Secrets is a folder with the files NAMESPACE/NAME/KEY of the secrets that workflows may use. Default: none.
 	Secrets string
-	// Env overrides the values of $env, in each workflow that declares their names.
+	// Env overrides workflows' $env variables by name. An entry applies only to the workflows that declare that variable.
 	Env map[string]string
 	// Drain is how long calls in progress may take once the context has ended. Default: 30 s.
 	Drain time.Duration
-	// Ready is called for each flow, Broker and channel once it accepts events, including any that an edit adds later. Further
-	// edits wait until Ready returns.
+	// Ready is called for each flow, Broker and channel once it accepts events, including those added to the files later. Further
+	// changes to the files are not applied until Ready returns.
 	Ready func(Address)
 	// Logger defaults to slog.Default().
 	Logger *slog.Logger
@@ -66,7 +66,8 @@ func Run(ctx context.Context, c Config) error {
 	if len(c.Files) == 0 {
 		return errors.New("sidestep.Config.Files is empty: name a YAML file, or a folder of them")
 	}
-	if c.Data == "" { // no default: the dispatcher's default folder may hold the events of other flows
+	// Do not default to the dispatcher command's data folder, because it may hold the events of other flows.
+	if c.Data == "" {
 		return errors.New("sidestep.Config.Data is empty: name a folder for stored events")
 	}
 	if c.Ready == nil {

@@ -57,7 +57,7 @@ func TestRunDeliversALargeEvent(t *testing.T) {
 	case <-ctx.Done():
 		t.Fatal("no address was ready")
 	}
-	data := strings.Repeat("large ", 600_000) // too large for the log, and for the cache in front of the folder
+	data := strings.Repeat("large ", 600_000) // too large for the log and the payload cache, so it is read from disk
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, address.URL, strings.NewReader(data))
 	if err != nil {
 		t.Fatal(err)

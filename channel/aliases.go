@@ -154,8 +154,8 @@ func NewDryRun(c *Channel, p *workflow.Program, id string, input workflow.Messag
 	return workflows.NewDryRun(c, p, id, input, clock)
 }
 
-// KeepPayloads returns a swapbackend.Config.Copying hook that renews the payloads of each copied record. Otherwise the sweeper
-// would delete the payloads of old records after a move to another backend. store returns nil until the payload store is open.
+// KeepPayloads returns a hook for swapbackend.Config.Copying. When a record is copied to another backend, the hook renews the
+// record's payloads, so that they are not deleted as too old. The function store returns nil until the payload store is open.
 func KeepPayloads(store func() *claimcheck.Checkroom) func(ctx context.Context, log string, r *backend.Record) error {
 	return func(ctx context.Context, log string, r *backend.Record) error {
 		return runfiles.RenewRecord(ctx, store(), log, r)

@@ -23,7 +23,7 @@ func TestBroker_NoTriggerMissesAnEventInAnySimulatedHistory(t *testing.T) {
 	Simulate(t, n, func(t *testing.T, seed uint64) { newBrokerSimulation(t, seed).run() })
 }
 
-// generations limits the length of a cascade: a Trigger answers an event with one of the next generation.
+// generations limits the length of a chain of answers. A Trigger answers an event of generation n with one of generation n+1.
 const generations = 4
 
 type brokerSimulation struct {
@@ -35,14 +35,14 @@ type brokerSimulation struct {
 
 func newBrokerSimulation(t *testing.T, seed uint64) *brokerSimulation {
 	s := &brokerSimulation{simulation: newSimulation(t, seed), got: map[string]int{}, dead: map[string]int{}}
-	s.length = 2 + s.r.IntN(5) // the Broker, which is c0, and its Triggers
+	s.length = 2 + s.r.IntN(5) // the number of channels: c0 is the Broker, and the others are its Triggers
 	s.colocate()
 	modes := []channel.ShortCircuit{channel.Colocated, channel.Always, channel.Always, channel.Never}
 	s.table = Sequence(s.length, modes[s.r.IntN(len(modes))], nil)
 	s.table[0].Broker = true
 	s.table[0].Subscriptions[0].Subscriber, s.table[0].Subscriptions[0].Reply = nil, nil
 	s.wants = make([][]string, s.length)
-	apart := s.r.Perm(2 * generations) // with an even seed, no two Triggers match the same type
+	apart := s.r.Perm(2 * generations) // a different event type for each Trigger; used only with even seeds
 	for i := 1; i < s.length; i++ {
 		spec := s.want(i)
 		if seed%2 == 0 {
@@ -81,7 +81,7 @@ func (s *brokerSimulation) want(i int) filter.Spec {
 	return filter.Spec{Any: any}
 }
 
-// answerOf returns the id and type of Trigger i's answer to an event. The type is of the next generation.
+// answerOf returns the id and type of Trigger i's answer to an event. The digit in the type, as in "a0", goes up by one.
 func answerOf(i int, id, eventType string) (string, string) {
 	generation := int(eventType[1]-'0') + 1
 	return fmt.Sprint(id, ">", i), fmt.Sprint([]string{"a", "b"}[(i+len(id))%2], generation)
@@ -171,7 +171,7 @@ func (s *brokerSimulation) reached(id, eventType string) {
 		}
 		key := fmt.Sprint(i, " ", id)
 		switch {
-		case s.dead[key] > 0: // an earlier answer may have been lost in a crash before it was stored
+		case s.dead[key] > 0: // a dead letter is enough; do not follow the answer, which a crash may have lost
 		case s.got[key] > 0:
 			s.reached(answerOf(i, id, eventType))
 		default:

@@ -15,12 +15,12 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// This test adds callers to the simulation with payloads. Each caller waits for up to 20 s, and half of them choose their own
-// token. Steps drop the carried attributes from their answers.
+// This simulation has large events, and callers that wait up to 20 s for the flow's answer. Half of the callers choose their own
+// token for looking up the answer. The test checks that:
 //
 //   - Each caller receives its answer, or can look it up later. A caller that chose its token can always look it up.
 //   - The answer is the last step's reply to the caller's own event, or names a step at which the event has failed.
-//   - Each step receives the carried attribute and, for a large event, a working link to the original data.
+//   - Each step receives the attribute "order" and a link to any large original data, although steps omit both from replies.
 func TestCaller_FindsItsAnswerInAnySimulatedHistory(t *testing.T) {
 	Simulate(t, 2*PayloadSeeds(), func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
@@ -43,7 +43,7 @@ type simulatedCallers struct {
 	asking map[string]flow.Caller // callers that look up their answer at the end, keyed by event id
 }
 
-// call attaches a caller to e. The function accepted must be called with the result of publishing the event.
+// call returns e with a waiting caller attached. Publish that event, and pass the result of publishing to accepted.
 func (c *simulatedCallers) call(e *event.Event) (_ *event.Event, accepted func(error)) {
 	if c == nil {
 		return e, func(error) {}
@@ -82,7 +82,7 @@ func (c *simulatedCallers) await(call *callers.Call, caller flow.Caller, id stri
 	}
 }
 
-// enters checks the carried attributes of an event that arrives at step i.
+// enters checks that an event arriving at step i still has its "order" attribute and, if large, a link to its original data.
 func (c *simulatedCallers) enters(i int, e *event.Event) {
 	if c == nil {
 		return
@@ -100,14 +100,14 @@ func (c *simulatedCallers) enters(i int, e *event.Event) {
 		c.s.T.Errorf("seed %d: step %d got event %s with a link that is not valid: %v", c.s.seed, i, e.ID, err)
 		return
 	}
-	// List the store directly, because reads through the Checkroom fail at random.
+	// Check that the linked payload exists. List the store instead of reading the payload, because reads fail at random here.
 	names, _ := c.s.payloads.store.Payloads(context.Background())
 	if !strings.Contains(strings.Join(names, " "), claim.Object) {
 		c.s.T.Errorf("seed %d: step %d got event %s with a link to data that is gone", c.s.seed, i, e.ID)
 	}
 }
 
-// answer strips the context and the carried attributes from a reply, because a real step would not copy them.
+// answer removes the flow.Context and the order and origin attributes from a reply, because a real step would not copy them.
 func (c *simulatedCallers) answer(res egress.Result) egress.Result {
 	if c != nil && res.Reply != nil {
 		res.Reply = flow.Context{}.On(res.Reply.Without("order", flow.OriginAttribute))

@@ -20,8 +20,8 @@ import (
 type Config struct {
 	Backend backend.Backend
 	Sender  egress.Sender
-	// ShadowSender calls the steps' shadow services. It is separate from Sender so that a slow shadow cannot delay a step. If it
-	// is nil, shadows are not called.
+	// ShadowSender calls shadow services, which get a copy of a step's events for comparison. It is separate from Sender so that
+	// a slow shadow cannot delay a step. If it is nil, shadows are not called.
 	ShadowSender egress.Sender
 	// Key signs internal record headers (HMAC-SHA256). It needs at least 16 bytes. Dispatchers that share a log must share the key.
 	Key []byte
@@ -49,7 +49,7 @@ type Config struct {
 	// called for each incoming event, and must return false if another process that reads the log would deliver the event too. If
 	// nil, events are always stored first.
 	HeadStart func(log string) bool
-	// Tracer, if not nil, creates a span for each hop.
+	// Tracer, if not nil, creates a span for each delivery attempt.
 	Tracer Tracer
 	Logger *slog.Logger
 

@@ -16,9 +16,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows/runfiles"
 )
 
-// Dispatcher stores the events that ingress accepts, and delivers them to the subscriptions of the current table. It is safe for
-// concurrent use. A table's logs and groups must exist before the table is applied: the Dispatcher only creates side logs, and
-// recreates logs that the broker has lost.
+// Dispatcher stores the events that ingress accepts, and delivers them to the subscriptions of the current routing table. It is
+// safe for concurrent use. Create a table's logs and groups before calling Apply. The Dispatcher itself only creates side logs
+// (for retries, dead letters and the like), and recreates logs that the broker has lost.
 type Dispatcher struct {
 	Config
 	engine    *engine.Engine
@@ -85,7 +85,7 @@ func assemble(c Config, hooks func(*Dispatcher) engine.Hooks) (*Dispatcher, erro
 	return d, nil
 }
 
-// hooks returns the engine's callbacks into the subsystems. Each passes on only the views of the task that its subsystem needs.
+// hooks returns the engine's callbacks into the subsystems. Each gives its subsystem only the parts of engine.Task that it needs.
 func (d *Dispatcher) hooks() engine.Hooks {
 	return engine.Hooks{
 		Kinds: map[flow.Kind]engine.Work{

@@ -16,9 +16,9 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// This test edits a Sequence or Parallel at random while its events are in slow calls, wait for a failing or paused step, or are
-// delayed, dead-lettered, redriven or replayed. It checks only the rule of docs/flows.md: an event passes each step that stayed
-// in the flow exactly once, with one idempotency key. The steps' order must match a version that was in force during the run.
+// This test changes a Sequence or Parallel at random while events are in it: in slow calls, waiting for a failing or paused step,
+// delayed, dead-lettered, redriven or replayed. It checks only the rule of docs/flows.md. An event must pass each step that
+// stayed in the flow exactly once, with one idempotency key. It must pass the steps in an order that the flow had during its run.
 func TestEdits_EventsFindTheirStepInAnySimulatedEdit(t *testing.T) {
 	n := uint64(200)
 	if RaceEnabled || testing.Short() {
@@ -59,11 +59,11 @@ const (
 // journey is what has happened to a posted event.
 type journey struct {
 	first, last int               // the flow versions in force when the event was posted and when it ended
-	paths       []string          // for each arrival at the reply, the roles of the steps passed
-	keys        map[byte][]string // idempotency keys, by role
+	paths       []string          // one entry per arrival at the flow's reply: the steps passed, one letter each
+	keys        map[byte][]string // the idempotency keys that each step saw, by the step's letter
 }
 
-// edits is a flow that is edited, and what has happened to its events.
+// edits is the state of a test that keeps changing one flow: the flow's versions, and what has happened to each event.
 type edits struct {
 	*World
 	r        *rand.Rand
@@ -73,16 +73,16 @@ type edits struct {
 	ordered  bool
 	mode     channel.ShortCircuit
 	flow     []branch
-	roles    int                     // number of roles used so far
-	removed  []*channel.Subscription // the latest subscription at each position, needed to drain it
+	roles    int                     // number of step letters handed out so far
+	removed  []*channel.Subscription // the latest subscription at each position, kept to drain it if the flow shrinks
 	filters  []*channel.Subscription
 	table    *channel.Table
-	paused   map[int]bool // keyed by position
+	paused   map[int]bool // the paused steps, by position in the flow
 	did      []string     // log of actions, printed on failure
 
 	// World.Mu guards the fields below.
 	versions [][]branch
-	trouble  map[byte]int // the failure status of each failing step, by role
+	trouble  map[byte]int // the HTTP status that each failing step returns, by the step's letter
 	journeys map[string]*journey
 	replays  int // replayed events that have not yet reached a Sequence's reply
 }
@@ -178,7 +178,7 @@ func (e *edits) note(format string, args ...any) {
 	e.did = append(e.did, time.Now().Format("2 15:04:05 ")+fmt.Sprintf(format, args...))
 }
 
-// use applies the flow as a reload from files does: removed channels stay in the table to drain.
+// use applies e.flow to the dispatcher. Channels of removed steps stay in the table to drain, as they do after a file reload.
 func (e *edits) use() {
 	e.T.Helper()
 	front := &channel.Channel{Namespace: "ns", Name: "p", URL: "http://p", Retain: 1000 * time.Hour, KeepDeadLetters: 1000 * time.Hour, Ordered: e.ordered, ShortCircuit: e.mode}
@@ -314,7 +314,7 @@ func (e *edits) finish(poll, timeout time.Duration) {
 	e.makeTrouble(0)
 	clear(e.paused)
 	e.use()
-	// A list of runs may miss an event that is between two logs.
+	// Poll until Runs is empty twice in a row, because a single call may miss an event that is moving between two logs.
 	for end, quiet := time.Now().Add(timeout), 0; time.Now().Before(end) && (quiet < 2 || e.judge() != nil); time.Sleep(poll) {
 		for _, l := range e.AllLetters() {
 			if l.Status != 400 {

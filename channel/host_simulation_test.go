@@ -15,8 +15,8 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// sharedHost is one HTTP server for all steps of a simulation, plus an extra step that hangs until faults are turned off. The
-// real client calls it over in-memory connections.
+// sharedHost is one HTTP server that serves all steps of a simulation. It also serves an extra step, which hangs until fault
+// injection stops. A real egress.Client calls the server over in-memory connections.
 type sharedHost struct {
 	s      *simulation
 	client *egress.Client
@@ -26,7 +26,7 @@ type sharedHost struct {
 	mu      sync.Mutex
 	calls   map[string]*hostCall // calls in flight, keyed by id
 	number  int
-	longest time.Duration // the longest wait for a slot, at any step but the hanging one
+	longest time.Duration // the longest time a call queued in the client; ignores the hanging step
 	owed    map[string]bool
 }
 
@@ -37,8 +37,8 @@ type hostCall struct {
 
 const hangs = "http://hangs"
 
-// longestWait is how long, in simulated time, an event may wait for a slot while another step of its host hangs. It allows for
-// earlier calls to the event's own step, which may take 4 s.
+// longestWait is how long a call may queue in the client while another step on the same host hangs, in simulated time. It is not
+// zero because the call may queue behind earlier calls to its own step, which take up to 4 s.
 const longestWait = 5 * time.Second
 
 // shareHost puts all steps of the simulation on one host.
@@ -50,7 +50,7 @@ func (s *simulation) shareHost() {
 	s.T.Cleanup(func() {
 		h.client.Close()
 		server.Close()
-		time.Sleep(time.Minute) // a slow step keeps running after the process that called it has crashed
+		time.Sleep(time.Minute) // let slow steps finish: they keep running after their caller has crashed
 	})
 	extra := Sequence(1, channel.Never, nil)[0]
 	extra.Name, extra.Subscriptions[0].UID, extra.Subscriptions[0].Subscriber.URL = "hangs", "hangs", hangs
@@ -74,7 +74,7 @@ func (h *sharedHost) configure(c *channel.Config) {
 	}
 }
 
-// occupy posts enough events for the hanging step to fill the host's initial slots.
+// occupy posts enough events to the hanging step to use up the client's initial limit of concurrent calls to the host.
 func (h *sharedHost) occupy() {
 	if h == nil {
 		return
@@ -109,7 +109,7 @@ func (h *sharedHost) check() {
 	}
 }
 
-// Send implements egress.Sender. The real client decides whether and when the call is sent; the World's step supplies the result.
+// Send implements egress.Sender. The call goes through h.client, which may delay or refuse it. The simulated step gives the result.
 func (h *sharedHost) Send(ctx context.Context, r *egress.Request, _ egress.Format, _ time.Duration) egress.Result {
 	c := &hostCall{request: r}
 	h.mu.Lock()

@@ -15,9 +15,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 )
 
-// The next three declarations are a complete example of adding a kind of step. The kind exists only in tests.
+// local, addLocalKind and runLocal are a complete example of adding a kind of step. The kind exists only in tests.
 
-// local is a kind of step that calls one of the World's functions directly.
+// local is a kind of step that is run by calling a Go function of the test, without an HTTP request.
 const local flow.Kind = "local"
 
 func addLocalKind(w *World, hooks *engine.Hooks) {
@@ -44,7 +44,7 @@ func runLocal(w *World, t engine.Task, s *flow.Step) engine.Outcome {
 	return engine.AnsweredWith(res.Reply)
 }
 
-// Every second step is of a kind that only a hook adds to the engine.
+// This test runs the simulation with every second step of the test-only kind "local", which is added through engine.Hooks.
 func TestStepKind_ANewKindKeepsAllGuaranteesInAnySimulatedHistory(t *testing.T) {
 	Simulate(t, PayloadSeeds(), func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)

@@ -24,7 +24,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// movingDispatchers are two dispatchers of one table, whose logs move between two backends of a real broker.
+// movingDispatchers are two dispatchers with the same channels. The test moves the channels' logs between two real backends.
 type movingDispatchers struct {
 	*testing.T
 	worlds []*World
@@ -32,7 +32,7 @@ type movingDispatchers struct {
 	table  []*channel.Channel
 
 	mu      sync.Mutex
-	entered map[string]chan struct{} // closed when both events of a pair are at their step
+	entered map[string]chan struct{} // one channel per pair of events, closed once both have reached their step
 	tried   map[string]bool
 }
 
@@ -49,7 +49,7 @@ func newMovingDispatchers(t *testing.T, channels int) *movingDispatchers {
 			m.must(err)
 			m.must(all.Add(name, &slowGroups{b}))
 		}
-		// With a window of 1, the two events of a pair go to different dispatchers.
+		// Let each dispatcher take only one event at a time, so that two events published together go to different dispatchers.
 		w := NewWorld(t, func(c *channel.Config) { c.Backend, c.Window = all, 1 })
 		w.Backend = all
 		m.worlds, m.swaps = append(m.worlds, w), append(m.swaps, all)
@@ -108,7 +108,7 @@ func (m *movingDispatchers) behave(q *egress.Request) egress.Result {
 	if first != nil {
 		select {
 		case <-first:
-		case <-time.After(10 * time.Second): // the other event is held up, which does not matter here
+		case <-time.After(10 * time.Second): // stop waiting for the pair's other event; its delay is not a failure
 		}
 	}
 	if strings.HasSuffix(q.Event.ID, "/1") {
@@ -202,7 +202,7 @@ func (m *movingDispatchers) want(round string, rounds int) {
 	if len(arrived) != pairs {
 		m.Errorf("%s: %d events came at their time, want %d", round, len(arrived), pairs)
 	}
-	await.For(m, round, func() error { // NATS may count a record only after confirming it
+	await.For(m, round, func() error { // poll, because NATS may update its count some time after confirming a write
 		retained := int64(0)
 		for _, c := range m.table {
 			retained += m.worlds[0].Backlog(c.Name, c.Subscriptions[0].UID).Retained.Records
@@ -214,8 +214,8 @@ func (m *movingDispatchers) want(round string, rounds int) {
 	})
 }
 
-// After a move, a dispatcher may have stale knowledge of a side log. The first dispatcher that needs the side log recreates it,
-// and the other dispatcher's events must reach it as well.
+// After a log has moved to another backend, the first dispatcher that needs one of its side logs recreates it there. The other
+// dispatcher's events must reach the new side log too, although that dispatcher may still remember the old one.
 func TestLogMove_AllDispatchersReachTheNewSideLogs(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -284,7 +284,8 @@ func TestLogMove_WaitsAreStillListed(t *testing.T) {
 	})
 }
 
-// The empty inbox of a paused step does not move with the journal.
+// An event waits for a late answer while its step is paused and the logs move to another backend. The move copies the side log
+// that records the wait, but not the empty side log for incoming answers. The wait must time out all the same.
 func TestLogMove_AWaitMovedDuringAPauseStillTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})

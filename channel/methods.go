@@ -21,8 +21,8 @@ func (d *Dispatcher) Calls() *callers.Calls { return d.engine.Callers }
 // AnswersLost returns how many answers could not be stored for their callers.
 func (d *Dispatcher) AnswersLost() uint64 { return d.engine.AnswersLost() }
 
-// Apply makes t the current table and returns its epoch. It starts new subscriptions and closes removed ones, whose records stay
-// in the backend. On error, the current table is unchanged.
+// Apply makes t the current routing table and returns its epoch (version number). It starts new subscriptions and closes removed
+// ones, whose records stay in the backend. On error, the current table is unchanged.
 func (d *Dispatcher) Apply(t *Table) (uint64, error) {
 	epoch, err := d.engine.Apply(t)
 	select {
@@ -35,11 +35,11 @@ func (d *Dispatcher) Apply(t *Table) (uint64, error) {
 // Hold returns the current table, and pins it until the caller calls Release on the View.
 func (d *Dispatcher) Hold() *View { return d.engine.Tables.Hold() }
 
-// Observed returns the epoch of the oldest table that a publish or a delivery still uses. Once it reaches the epoch that Apply
-// returned, no event is routed by an older table.
+// Observed returns the epoch (version number) of the oldest routing table that a publish or a delivery still uses. Once it
+// reaches the epoch that Apply returned, no event is routed by an older table.
 func (d *Dispatcher) Observed() uint64 { return d.engine.Tables.Observed() }
 
-// ObservedOf is like Observed, but per channel ("namespace/name"). It counts only tables that may still route events to the channel.
+// ObservedOf returns, for each channel ("namespace/name"), the epoch of the oldest table that may still route events to it.
 func (d *Dispatcher) ObservedOf(logs ...string) map[string]uint64 {
 	return d.engine.Tables.ObservedOf(logs...)
 }
@@ -51,8 +51,8 @@ func (d *Dispatcher) SetKeys(keys ...[]byte) error { return d.engine.Signer.SetK
 // Epoch returns the epoch of the current table, or 0 before the first Apply.
 func (d *Dispatcher) Epoch() uint64 { return d.engine.Tables.Current().Epoch() }
 
-// Edits returns when this process saw edits to a subscription's flow. An edit can move waiting events to another subscription
-// without notifying the Observer.
+// Edits returns when this process saw changes to the flow of subscription uid. Such a change can move waiting events to another
+// subscription without notifying the Observer.
 func (d *Dispatcher) Edits(uid string) flow.Edits { return d.engine.Edits(uid) }
 
 // DeadLetters lists dead letters that are kept because they have no sink: see [letters.Store.DeadLetters].
@@ -117,13 +117,14 @@ func (d *Dispatcher) Continue(c *Channel, e *event.Event, header string) (*event
 }
 
 // TryNow immediately retries the events that are backing off at the subscriptions selected by want, and returns their number. It
-// does not affect events in the key queues of an Ordered channel, or events scheduled for later delivery.
+// skips events that are queued by key in an Ordered channel, and events scheduled for later delivery.
 func (d *Dispatcher) TryNow(ctx context.Context, want func(*Channel, *Subscription) bool) (events int64, err error) {
 	return d.engine.TryNow(ctx, want)
 }
 
-// SetBesideOlderRelease sets whether an older release reads the same logs, or soon will. While that is true, events wait only in
-// memory and the retry side logs are not read; RollBack recovers the events in them. Dead letters are stored as usual.
+// SetBesideOlderRelease tells d whether an older Sidestep release reads the same logs, or soon will. If so, d keeps waiting
+// events only in memory, and stops reading the retry side logs. Use RollBack to recover the events left in those logs. Dead
+// letters are stored as usual.
 func (d *Dispatcher) SetBesideOlderRelease(is bool) { d.engine.SetBesideOlderRelease(is) }
 
 // Accept is like Publish, but returns a Repeat if e is a duplicate. sender is the request's authenticated identity, or "".
@@ -154,7 +155,7 @@ func (d *Dispatcher) Statuses(ctx context.Context, want func(*Channel, *Subscrip
 // wait for a sink, for a retry, or for a step's rate or concurrency limit.
 func (d *Dispatcher) Windows(minShare float64) (all []Window) { return d.engine.Windows(minShare) }
 
-// Shadows returns all steps that have a shadow, in no particular order.
+// Shadows returns, in no particular order, the steps that have a shadow: a second service whose answers are compared with theirs.
 func (d *Dispatcher) Shadows() []Shadowed { return d.engine.Shadows() }
 
 // CircleOf returns the comma-separated names of the Triggers that currently form a reply loop with s, or "" if there is no loop.
@@ -163,7 +164,7 @@ func (d *Dispatcher) CircleOf(s *Subscription) string { return d.engine.CircleOf
 // Circles returns the Triggers that currently form reply loops, keyed by their Broker's log name.
 func (d *Dispatcher) Circles() map[string][]string { return d.engine.Circles() }
 
-// Tune changes the settings at run time. They apply to new events and to the next step of each chain. On error, nothing changes.
+// Tune changes the settings at run time. Events already in flight use them from their next step. On error, nothing changes.
 func (d *Dispatcher) Tune(t Tuning) error { return d.engine.Tune(t) }
 
 // PayloadRoom returns an error if ingress should currently refuse a payload for c. length is negative if unknown. The check does
@@ -188,8 +189,8 @@ func (d *Dispatcher) Answer(ctx context.Context, l *Link, e *event.Event) error 
 	return nil
 }
 
-// TryAnswer stores e as the late answer for link l. A nil error means that e is durable and was accepted as the answer. After
-// ErrLinkUnknown or a Publish error, e may or may not have been accepted.
+// TryAnswer stores e as the answer that a step posted to its callback link l. A nil error means that e is durable and was
+// accepted as the answer. After ErrLinkUnknown or a Publish error, e may or may not have been accepted.
 func (d *Dispatcher) TryAnswer(ctx context.Context, l *Link, e *event.Event) error {
 	return d.waits.TryAnswer(ctx, l, e)
 }
@@ -238,8 +239,9 @@ func (d *Dispatcher) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error)
 	return d.runs.Runs(ctx, c)
 }
 
-// StartScheduled stores the event that starts the workflow run scheduled for the time due. Until the time next, dispatchers that
-// share a payload store may all call it: the events are deduplicated under a name that outside senders cannot use.
+// StartScheduled stores the event that starts a scheduled workflow run. due is the time of this run, and next is the time of the
+// following one. Calls before next start only one run, even from several dispatchers, if these share a payload store. Outside
+// senders cannot use the name by which the calls are deduplicated.
 func (d *Dispatcher) StartScheduled(ctx context.Context, log string, due, next time.Time) error {
 	return d.workflows.StartScheduled(ctx, log, due, next)
 }
@@ -249,8 +251,8 @@ func (d *Dispatcher) Outline(w *flow.Workflow) ([]workflow.Outlined, error) {
 	return d.workflows.Outline(w)
 }
 
-// Stalled returns an error while a workflow run has been computing for a minute and other runs have waited that long for the CPU.
-// Only ending the process stops such a computation.
+// Stalled returns an error if a workflow run hogs the CPU: it has computed for a minute while other runs waited that long. Only
+// ending the process stops such a computation.
 func (d *Dispatcher) Stalled() error { return d.workflows.Stalled() }
 
 // RunsHeldUp returns how many workflow runs are waiting for the CPU, and how many are waiting for memory.
@@ -258,7 +260,8 @@ func (d *Dispatcher) RunsHeldUp() (forTurn, forMemory int) {
 	return d.workflows.WaitingForCPU(), d.engine.Shares.Waiting()
 }
 
-// CallLogCounts returns how often a workflow run was recovered from its call log, and how often a run had to work without that log.
+// CallLogCounts returns two counters for the log that stores the results of workflow calls: how often a run was recovered from
+// that log, and how often a run had to work without it.
 func (d *Dispatcher) CallLogCounts() (recovered, unlogged uint64) {
 	return d.workflows.CallLogs.Counts()
 }
@@ -302,9 +305,9 @@ func (d *Dispatcher) LearnMigrations(ctx context.Context) error {
 	return d.canceller.LearnMigrations(ctx)
 }
 
-// ShareVersions coordinates processes that share groups and a payload store, but may see a flow edit at very different times.
-// Each process calls it before replacing the table former with next. From then on, an event of a flow version that is too new for
-// this process waits for a process that has that version.
+// ShareVersions protects events when processes see a change to a flow at very different times. The processes must share their
+// consumer groups and a payload store. Each calls ShareVersions before it replaces the table former with next. From then on, an
+// event whose flow version is too new for this process waits for a process that has that version.
 func (d *Dispatcher) ShareVersions(ctx context.Context, former, next *Table) {
 	d.engine.ShareVersions(ctx, former, next)
 }
@@ -315,5 +318,5 @@ func (d *Dispatcher) ReleaseVersions(ctx context.Context, want func(*Channel, *S
 	return d.engine.ReleaseVersions(ctx, want)
 }
 
-// FlowsBehind counts the flows in which, during the last minute, an event waited because this process's version is outdated.
+// FlowsBehind counts the flows of which this process has an outdated version that made an event wait within the last minute.
 func (d *Dispatcher) FlowsBehind() int { return d.engine.Versions.Behind() }

@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 )
 
-// This file holds an operator's actions on a modelSystem. Pauses and moves run in the background, so they overlap with the
-// simulation's edits and kills.
+// This file simulates an operator who pauses steps, moves logs between backends and deletes flows. Pauses and moves run in the
+// background, so that they overlap with changes to flows and with process kills.
 
 // pauseSome pauses a third of the subscriptions for a while.
 func (s *modelSystem) pauseSome(r *rand.Rand, lasts time.Duration) {
@@ -63,7 +63,7 @@ func (s *modelSystem) moveAll() {
 func (s *modelSystem) moveOn() (done bool) {
 	s.control.Lock()
 	channels, home := s.served.Channels, s.home
-	done = !s.removal.held // the logs of held flows are missing from the table
+	done = !s.removal.held // not done while deleted flows are out of the table: the loop below misses their logs
 	s.control.Unlock()
 	for _, c := range channels {
 		if at := s.admin.Place(c.LogName()); at.Home != home || at.Moving() {
@@ -99,7 +99,7 @@ func (s *modelSystem) moveLog(c *channel.Channel, to string) {
 	}
 }
 
-// place notifies all processes of a log's placement. The caller must hold s.control.
+// place tells all processes which backend a log is on. The caller must hold s.control.
 func (s *modelSystem) place(log string, p swapbackend.Place) {
 	s.places[log] = p
 	s.must(s.admin.Set(log, p))
@@ -116,7 +116,7 @@ type modelRemoval struct {
 	outermost      bool // delete only the flows that no other flow calls
 }
 
-// applyTo marks the deleted flows in t as draining, or takes them out if they are held.
+// applyTo marks the channels of deleted flows in t as draining. If m.held is set, it removes them from t.Channels.
 func (m modelRemoval) applyTo(t *channel.Table) {
 	called := make(map[string]bool)
 	for _, outer := range t.Channels {
@@ -138,15 +138,15 @@ func (m modelRemoval) applyTo(t *channel.Table) {
 	})
 }
 
-// deleteFlows deletes flows, lets them drain briefly, and holds their events for a while. Then it applies the flows again,
-// sometimes with different steps.
+// deleteFlows deletes flows and lets them drain briefly. Their remaining events then stay undelivered for the duration lasts.
+// Finally it applies the flows again, sometimes with different steps.
 func (s *modelSystem) deleteFlows(r *rand.Rand, lasts time.Duration) {
 	removal, onCluster := modelRemoval{draining: true, outermost: r.IntN(2) == 0}, false
 	s.set(func() { s.deleted = true })
 	defer s.set(func() { s.deleted = false })
 	var former *channel.Table
 	s.change(func() {
-		// Skip draining if there is a Broker: a deleted Trigger receives no further answers, so the result would differ.
+		// With a Broker, stop delivery at once instead of draining: a draining Trigger would miss answers that the model expects.
 		removal.held = slices.ContainsFunc(s.served.Channels, func(c *channel.Channel) bool { return c.Broker })
 		s.readUpTo(len(s.versions))
 		former, s.removal = s.served, removal
@@ -171,8 +171,8 @@ func (s *modelSystem) deleteFlows(r *rand.Rand, lasts time.Duration) {
 	s.tell("applied again")
 }
 
-// returnWithNewUIDs recreates deleted flows as the controller does. It moves their records to holding logs, and from there to the
-// new subscriptions with the same names.
+// returnWithNewUIDs recreates deleted flows with new UIDs, as the Kubernetes controller does. It moves each old subscription's
+// records to a temporary log, and from there to the new subscription of the same name.
 func (s *modelSystem) returnWithNewUIDs(former *channel.Table) {
 	ctx, held := s.t.Context(), make(map[string]records.Group)
 	for _, c := range former.Channels {
@@ -207,8 +207,8 @@ func (s *modelSystem) returnWithNewUIDs(former *channel.Table) {
 	}
 }
 
-// believes reports whether a response is final, or must be retried once the deleted flow is back. It fails the test if a link
-// accepts an answer after responding 410. wasDeleted is the value of s.deleted when the request began.
+// believes reports whether an HTTP status is final. If not, the request must be retried once the deleted flow is back. It fails
+// the test if a callback link accepts an answer after responding 410. wasDeleted is s.deleted at the start of the request.
 func (s *modelSystem) believes(path string, status int, wasDeleted bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -35,9 +35,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Random trees of Sequences, Parallels, joins, Triggers, late answers and nested flows must behave like a sequential interpreter.
-// Meanwhile one or two dispatchers are killed and stopped, flows are edited, orders are posted twice and cancelled, the backend
-// or the payload store is down, and an operator intervenes (see model_operator_test.go).
+// This test runs random trees of Sequences, Parallels, joins, Triggers, late answers and nested flows, and compares the results
+// with a sequential interpreter's. Meanwhile dispatchers are killed and stopped, flows change, events are posted twice and runs
+// cancelled, the backend or the payload store is down, and an operator intervenes (see model_operator_test.go).
 func TestDispatcher_FlowsDoWhatTheModelSays(t *testing.T) {
 	n := uint64(200)
 	if RaceEnabled || testing.Short() {
@@ -69,8 +69,9 @@ type modelSystem struct {
 	stores         map[string]*membackend.Store
 	admin          *swapbackend.Backend
 	memoryPayloads *MemoryPayloads
-	beside         sync.WaitGroup // pauses, moves and edits in the background
-	storesTables   bool           // true as outside a cluster; if false, only the payload store remembers former versions
+	beside         sync.WaitGroup // waits for the goroutines that pause steps, move logs and change flows
+	// storesTables makes tables remember earlier flow versions, as in standalone mode. Otherwise only the payload store does.
+	storesTables bool
 
 	control    sync.Mutex     // guards the fields below, and is held while changes are applied to the processes
 	versions   []modelVersion // all versions of the flows, the newest last
@@ -90,11 +91,11 @@ type modelSystem struct {
 	dropsAcks   bool
 	deleted     bool            // whether some flows are deleted right now
 	gone        map[string]bool // links that responded 410 while their flow was deleted
-	// storeWasDown is set by an outage of the payload store. After one, an open link of a deleted flow may respond 410, as documented.
+	// storeWasDown records that the payload store had an outage. A deleted flow's unanswered links are then allowed to respond 410.
 	storeWasDown bool
 }
 
-// modelVersion holds the flows after an edit, and the earlier versions that a stored table would remember.
+// modelVersion is one version of the flow definitions, plus the earlier versions that each channel remembers.
 type modelVersion struct {
 	*manifest.Set
 	former map[string][]flow.Version // keyed by log
@@ -151,7 +152,7 @@ func (o modelObserver) Hop(h *channel.Hop) {
 
 func (o modelObserver) End(e *channel.End) { o.tell("%d: %s, %v", o.process, e.Log, e.Ending) }
 
-// connect connects to both backends, and returns the combined backend and its members.
+// connect connects to both in-memory stores. It returns a backend that combines them, and the two individual connections.
 func (s *modelSystem) connect(plan faultbackend.Plan) (all *swapbackend.Backend, members []*membackend.Backend) {
 	all = swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
 	for name, store := range s.stores {
@@ -268,7 +269,7 @@ func (s *modelSystem) tableOf(versions []modelVersion) *channel.Table {
 	return all
 }
 
-// Apply applies an edit to the first process at once, and to the second up to 40 s later.
+// Apply gives the flows in yaml to the first process at once, and to the second up to 40 s later.
 func (s *modelSystem) Apply(yaml string) {
 	lag := []time.Duration{0, time.Second, 3 * time.Second, 40 * time.Second}[len(yaml)%4]
 	read := 0
@@ -285,7 +286,7 @@ func (s *modelSystem) Apply(yaml string) {
 	})
 }
 
-// readUpTo is called with s.control held.
+// readUpTo records that every process has read at least the given number of flow versions. The caller must hold s.control.
 func (s *modelSystem) readUpTo(versions int) {
 	for i := range s.read {
 		if s.read[i] < versions {
@@ -295,7 +296,7 @@ func (s *modelSystem) readUpTo(versions int) {
 	}
 }
 
-// addVersion is called with s.control held.
+// addVersion parses yaml and appends it to s.versions. The caller must hold s.control.
 func (s *modelSystem) addVersion(yaml string) {
 	s.tell("the flows are\n%s", yaml)
 	set, err := manifest.Parse("model.yaml", []byte(yaml))
@@ -454,7 +455,7 @@ func (m modelSender) Send(ctx context.Context, r *egress.Request, _ egress.Forma
 	request.Header.Set("Idempotency-Key", r.IdempotencyKey)
 	m.steps.ServeHTTP(w, request)
 	if err := m.life.Err(); err != nil {
-		<-ctx.Done() // a process that is killed does nothing more
+		<-ctx.Done() // the process was killed: block, so that it cannot act on the response
 		return egress.Result{Err: err}
 	}
 	if w.Code >= http.StatusBadRequest {

@@ -46,12 +46,12 @@ type simulatedMoves struct {
 	moving sync.WaitGroup
 
 	mu      sync.Mutex
-	places  map[string]swapbackend.Place // each log's placement, for new processes
+	places  map[string]swapbackend.Place // which backend each log is on; passed to each new process
 	present *swapbackend.Backend         // backend of the process that the simulation kills
 	lasting *swapbackend.Backend         // backend of the second dispatcher
 }
 
-// join connects a new process to both backends, and sets each log's placement. The caller must hold m.mu.
+// join connects a new process to both backends, and tells it which one each log is on. The caller must hold m.mu.
 func (m *simulatedMoves) join(b backend.Backend) *swapbackend.Backend {
 	all := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
 	for name, b := range map[string]backend.Backend{"a": b, "b": m.other.Connect()} {
@@ -82,7 +82,7 @@ func (h *yieldingBackend) EnsureGroup(ctx context.Context, log string, g backend
 	return h.SideKeeper.EnsureGroup(ctx, log, g)
 }
 
-// start starts the second dispatcher and the moves.
+// start starts the second dispatcher, and begins moving logs between the backends.
 func (m *simulatedMoves) start() {
 	m.mu.Lock()
 	m.lasting = m.join(m.s.Store.Connect())

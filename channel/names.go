@@ -66,7 +66,7 @@ const (
 	InPod          = flow.InPod
 )
 
-// The values of SpillReason, which says why a chain of steps was interrupted.
+// The values of SpillReason, which says why an event was stored instead of being passed to the next step in memory.
 const (
 	NoSpill    = flow.NoSpill
 	Failed     = flow.Failed
@@ -166,7 +166,7 @@ const (
 	DefaultRetainBytes     = letters.DefaultRetainBytes
 )
 
-// Shadowed is a step with a shadow, and the report of their comparison.
+// Shadowed reports how a step's answers compare with those of its shadow, a second service that gets the same events.
 type Shadowed = shadow.Shadowed
 
 // ShadowHeader is set to "true" on each request to a shadow service.

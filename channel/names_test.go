@@ -12,7 +12,7 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// hack/check-api does not look into packages under internal/, so it would miss a change to a released type that is defined there.
+// This test pins the fields and methods of public types that are aliases of internal ones, because hack/check-api skips internal/.
 func TestReleasedTypes_KeepTheirFieldsAndMethods(t *testing.T) {
 	var members []string
 	for _, pointer := range []any{
@@ -24,7 +24,7 @@ func TestReleasedTypes_KeepTheirFieldsAndMethods(t *testing.T) {
 	} {
 		withMethods := reflect.TypeOf(pointer)
 		of := withMethods.Elem()
-		if of.Kind() == reflect.Interface { // others implement it, so it must not grow either
+		if of.Kind() == reflect.Interface { // pin the method count too: a new method would break users' implementations
 			withMethods, members = of, append(members, fmt.Sprint(of.Name(), " methods: ", of.NumMethod()))
 		} else {
 			for f := range of.Fields() {

@@ -45,9 +45,9 @@ func TestPayload_IsNotLostInAnySimulatedHistory(t *testing.T) {
 }
 
 func (s *simulation) runWithPayloads() {
-	s.faults = AllFaults // the stricter checks of the other levels do not allow for a failing store
+	s.faults = AllFaults // selects the loosest checks; the stricter ones assume that the payload store never fails
 	for _, c := range s.table {
-		c.Subscriptions[0].Policy.Delay %= 3 * time.Second // long delays would cost too many sweeps
+		c.Subscriptions[0].Policy.Delay %= 3 * time.Second // keep retries short, or the constant sweeping slows the test
 	}
 	s.payloads = newSimulatedPayloads(s)
 	sweeping, stop := context.WithCancel(s.T.Context())
@@ -146,7 +146,7 @@ func (p *simulatedPayloads) read(q *egress.Request) (egress.Result, bool) {
 	return egress.Result{}, true
 }
 
-// answer attaches the large data to a step's reply. At random, it reuses the payload, or puts a copy in memory, the spool or the store.
+// answer gives the reply to a large event the same data. At random, it reuses the payload or copies it to memory, disk or the store.
 func (p *simulatedPayloads) answer(res egress.Result, q *egress.Request) egress.Result {
 	if p == nil || !isLarge(q.Event) {
 		return res
@@ -215,14 +215,14 @@ func (p *simulatedPayloads) oldest(ctx context.Context, b backend.Backend) (time
 func (p *simulatedPayloads) check() {
 	t := p.s.T
 	t.Helper()
-	// Only a record that is redelivered after its event has finished may lack its payload.
+	// p.strange lists dead letters without a payload. Each must be a duplicate of an event that finished, which frees the payload.
 	for _, id := range p.strange {
 		if p.s.arrived[id]+p.s.dead[id] == 0 {
 			t.Errorf("seed %d: the payload of event %s was lost", p.s.seed, id)
 		}
 	}
 	if time.Sleep(10 * simulatedTTL); p.s.callers != nil {
-		time.Sleep(time.Hour) // until the markers that protect linked payloads have expired
+		time.Sleep(time.Hour) // wait longer: a payload that was shared by link is protected from the sweep for a while
 	}
 	nobody := func(context.Context, string) (time.Time, error) { return time.Time{}, nil }
 	if _, err := p.room.Sweep(context.Background(), nobody); err != nil {

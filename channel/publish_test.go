@@ -90,8 +90,7 @@ func TestPublish_TimesOutIfTheBackendHangs(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := NewWorld(t, func(c *channel.Config) { c.Backend = hangingBackend{c.Backend} })
 			defer w.Stop()
-			// Triggers with ordered channels have logs of their own, so the Broker stores an event in several
-			// logs.
+			// Make the Triggers ordered. Each then has its own log, so that one publish to the Broker writes to several logs.
 			triggers := Broker(t, channel.Never, [2]string{"first", "t"}, [2]string{"second", "t"}, [2]string{"third", "t"})
 			for _, c := range triggers[1:] {
 				c.Ordered = true
@@ -125,7 +124,7 @@ func TestPublish_RecreatesLogsThatTheBrokerHasLost(t *testing.T) {
 		table := Sequence(3, channel.Never, nil)
 		w.Apply(table...)
 		w.Publish("c0", NewEvent("under way"))
-		time.Sleep(100 * time.Millisecond) // the event is at step 1
+		time.Sleep(100 * time.Millisecond) // wait until the event is in the call to step 1
 		w.Store.Empty()
 		if err := publishAsIngress(w, t.Context(), "after"); err != nil {
 			t.Errorf("the first event after the loss is refused: %v", err)
@@ -183,7 +182,7 @@ func TestPublish_RetriesThroughANATSRestart(t *testing.T) {
 	for round := range 5 {
 		took, failed := restartServer(w, t, server, round)
 		if took > 6*time.Second {
-			continue // the machine was too busy to restart the server before the clients' timeout
+			continue // ignore this round: on a busy machine, the restart took longer than the clients' timeout
 		}
 		for id, err := range failed {
 			t.Errorf("event %s: %v", id, err)

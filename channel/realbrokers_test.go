@@ -84,7 +84,7 @@ func (e *edits) round() {
 	}
 }
 
-// JetStream redelivers a record that was received and returned after all other records, which could reorder the list.
+// Listing dead letters must not change their order. The risk is that JetStream redelivers a nacked record after all the others.
 func TestDeadLetters_AreAlwaysListedOldestFirstOnNATS(t *testing.T) {
 	t.Parallel()
 	b, err := natsbackend.Connect(t.Context(), natsbackend.Config{URL: "nats://" + brokertest.Start(t).Address})

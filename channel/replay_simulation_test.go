@@ -12,8 +12,8 @@ import (
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
-// Without faults, exactly the events delivered to the first step are retained. With faults, all retained events can still be
-// replayed, and the replay loses no event.
+// The first step retains its delivered events for replay. Without injected faults, it must retain exactly the events that it
+// received. With faults, replaying the retained events must succeed and lose none.
 func TestReplay_ResendsDeliveredEventsInAnySimulatedHistory(t *testing.T) {
 	n := uint64(300)
 	if RaceEnabled || testing.Short() {
@@ -37,10 +37,10 @@ func TestReplay_ResendsDeliveredEventsInAnySimulatedHistory(t *testing.T) {
 					t.Errorf("seed %d: event %s is kept %d times; answered: %t", seed, e.ID, kept[e.ID], answered)
 				}
 			}
-			s.again += 1 << 20 // replayed events are expected to arrive twice
+			s.again += 1 << 20 // lift the limit on duplicates, because replayed events arrive twice
 			s.mu.Unlock()
 			if s.faults == NoFaults {
-				return // without faults, the final check expects each step to run once
+				return // skip the replay: without faults, the final check expects each step to run only once
 			}
 			if p := s.Replay(first, nil, 0); int(p.Done) != sum(kept) || p.Failed > 0 {
 				t.Errorf("seed %d: %d are kept, and the replay ended with %+v", seed, sum(kept), p)
@@ -65,7 +65,7 @@ func TestRedrive_LosesNoDeadLetterInAnySimulatedHistory(t *testing.T) {
 	})
 	Simulate(t, n, func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
-		s.faults = Faults(seed % 2) // never NoFaults, whose check of attempts a redrive would break
+		s.faults = Faults(seed % 2) // avoid NoFaults: it checks the exact number of attempts, and a redrive adds some
 		s.settled = func() {
 			for range 1 + s.r.IntN(3) {
 				ctx, cancel := context.WithCancel(t.Context())
@@ -87,7 +87,7 @@ func TestRedrive_LosesNoDeadLetterInAnySimulatedHistory(t *testing.T) {
 				cancel()
 				<-over
 				s.mu.Lock()
-				s.again += 1000 // dead letters that were in flight may arrive twice
+				s.again += 1000 // allow more duplicates: an interrupted redrive may deliver dead letters twice
 				s.mu.Unlock()
 			}
 			s.settle()

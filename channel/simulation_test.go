@@ -60,7 +60,7 @@ func TestEngine_NoEventIsLostInAnySimulatedHistory(t *testing.T) {
 	})
 	Simulate(t, n, func(t *testing.T, seed uint64) {
 		s := newSimulation(t, seed)
-		s.New = channel.NewWith(func(hooks *engine.Hooks) { *hooks = engine.Hooks{} }) // the guarantees must hold without any subsystem
+		s.New = channel.NewWith(func(hooks *engine.Hooks) { *hooks = engine.Hooks{} }) // no hooks: test the engine alone
 		if seed%8 == 5 {
 			s.shareHost()
 		}
@@ -83,11 +83,11 @@ type simulation struct {
 	window int
 	table  []*channel.Channel
 	starts int
-	// payloads, if set, makes half of the events large.
+	// payloads, if set, is a simulated payload store. Half of the events are then large enough to need it.
 	payloads *simulatedPayloads
-	// callers, if set, wait for the flow's answers.
+	// callers, if set, simulates clients that wait for the flow's answers.
 	callers *simulatedCallers
-	// host is the server that all steps share with a step that hangs; may be nil.
+	// host, if set, is one HTTP server for all steps, including an extra step that hangs.
 	host *sharedHost
 	// began, if set, is called once the logs exist.
 	began func()
@@ -110,8 +110,8 @@ type simulation struct {
 
 // stepLog is what a step saw.
 type stepLog struct {
-	first    map[string]int // each event's rank by first arrival
-	done     map[string]int // each event's rank by first successful answer
+	first    map[string]int // the order in which events first arrived, by event id
+	done     map[string]int // the order in which events first succeeded, by event id
 	answered map[string]int
 	failed   map[string][]egress.Result
 	buried   map[string]bool // events that became dead letters at this step
@@ -168,12 +168,12 @@ func (s *simulation) colocate() {
 			s.mu.Lock()
 			s.again++
 			s.mu.Unlock()
-			s.pause(r, 3000) // the time to notice the pod's death
+			s.pause(r, 3000) // simulate the delay until the pod's death is noticed
 			return PodDies
 		case answered:
 			return NoTrouble
 		case s.flip(r, 10):
-			s.pause(r, 300) // the time spent waiting for a slot
+			s.pause(r, 300) // simulate waiting for the busy pod
 			return PodBusy
 		case s.flip(r, 2):
 			return TooLarge
@@ -208,7 +208,7 @@ func (s *simulation) randomize(i int, sub *channel.Subscription) {
 	}
 }
 
-// headStart reports whether chains begin before their record is stored.
+// headStart reports whether, with this seed, delivery may begin while the event is still being stored.
 func (s *simulation) headStart() bool { return s.seed%7 < 3 }
 
 // configure sets up the configuration of each new process.
@@ -225,7 +225,7 @@ func (s *simulation) configure(c *channel.Config) {
 	}
 }
 
-// flip returns true with the given chance, as long as failures are allowed.
+// flip returns true with the given chance. Once fault injection has stopped, it always returns false.
 func (s *simulation) flip(r *rand.Rand, percent int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -278,7 +278,7 @@ func (s *simulation) behave(i int, r *rand.Rand) func(*egress.Request) egress.Re
 	}
 }
 
-// shadow implements the steps' shadows. It hangs, fails or answers, none of which may affect the guarantees.
+// shadow plays the shadow services, which get copies of the steps' events. It hangs, fails or answers, depending on the event id.
 func (s *simulation) shadow(ctx context.Context, q *egress.Request) egress.Result {
 	switch q.Event.ID[0] % 3 {
 	case 0:
@@ -377,9 +377,9 @@ func (s *simulation) connect() *membackend.Backend {
 	return inner
 }
 
-// withFullDisks wraps plan so that all writes fail with ErrFull for 4 of every 16 seconds. All faults stop once the simulation is
-// healthy. The in-memory store never redelivers a record whose ack was dropped, so a consumer with a window of 1 would otherwise
-// be stuck.
+// withFullDisks wraps plan so that all writes fail with ErrFull for 4 of every 16 seconds. It also turns off all faults once
+// s.healthy is set. Without that, a dropped ack would block a consumer with a window of 1 forever, because the in-memory store
+// does not redeliver the record.
 func (s *simulation) withFullDisks(plan faultbackend.Plan) faultbackend.Plan {
 	return func(c faultbackend.Call) faultbackend.Fault {
 		s.mu.Lock()
@@ -448,8 +448,8 @@ func (s *simulation) run() {
 	s.check()
 }
 
-// crash adds to s.again the records that a crash now could redeliver: all records that the process has received and not acked,
-// and those whose steps began before the record was stored.
+// crash raises s.again, the allowed number of duplicates, by the records that a crash now could redeliver. These are the records
+// that the process has received and not acked, and those whose delivery began before they were stored.
 func (s *simulation) crash() {
 	synctest.Wait()
 	back := s.inner.Held()
@@ -468,7 +468,7 @@ func (s *simulation) next() *membackend.Backend {
 	s.crash()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(s.r.IntN(3000))*time.Millisecond)
 	defer cancel()
-	_ = s.Dispatcher.Close(ctx) // a timeout only returns the records in flight to the broker
+	_ = s.Dispatcher.Close(ctx) // ignore a timeout: unfinished records just go back to the broker
 	_ = s.Backend.Close(context.Background())
 	s.starts++
 	inner := s.connect()
@@ -491,7 +491,7 @@ func (s *simulation) pauseSome() {
 	s.T.Helper()
 	var uids []string
 	for i := range s.length {
-		// Pausing an ordered step nacks its waiting events and resets their attempts, which would fail checkAttempts.
+		// With NoFaults, never pause an ordered step. That resets its events' attempt counts, which checkAttempts verifies.
 		if s.r.IntN(4) == 0 && !(s.faults == NoFaults && s.table[i].Ordered) {
 			uids = append(uids, fmt.Sprint("u", i))
 		}
@@ -587,8 +587,8 @@ func (s *simulation) check() {
 	}
 }
 
-// checkOrder checks that an ordered first channel has delivered each key's events in log order, and got their answers in that
-// order. The answers of dead letters are exempt, because a crash or a redrive may have delivered them again.
+// checkOrder checks that the first step received and answered each key's events in log order, if its channel is ordered. It
+// ignores the answer order of events that became dead letters, because a crash or a redrive may have delivered them again.
 func (s *simulation) checkOrder() {
 	if !s.table[0].Ordered {
 		return
@@ -638,7 +638,7 @@ func TestIntent_NoSimulatedHistoryRepeatsACallOrLosesAnEvent(t *testing.T) {
 		s, payloads := newSimulation(t, seed), NewMemoryPayloads(t)
 		s.adjust = func(c *channel.Config) { c.Claims = payloads.Claims }
 		for _, c := range s.table {
-			c.Subscriptions[0].Policy.Delay %= 3 * time.Second // copies of an event are recognised for an hour
+			c.Subscriptions[0].Policy.Delay %= 3 * time.Second // keep retries short: duplicates are detected for only an hour
 		}
 		at := s.r.IntN(s.length)
 		step := s.table[at].Subscriptions[0]

@@ -282,7 +282,7 @@ func (s *story) nested() []*channel.Channel {
 	return c
 }
 
-// inPodWith returns a story with three steps and two pods. The first pod hits the given trouble before the given step.
+// inPodWith returns a scenario with three steps in two pods. The first pod fails before the given step; wrong says how.
 func inPodWith(step int, wrong Trouble) func(*story) {
 	return func(s *story) {
 		s.pod.Hold["pod"], s.pod.Hold["pod2"] = []string{"u0", "u1", "u2"}, []string{"u1", "u2"}
@@ -297,7 +297,7 @@ func inPodWith(step int, wrong Trouble) func(*story) {
 	}
 }
 
-// The step's first answer is lost before it is stored, so the step is called again with the same link.
+// A step's first response is lost before it is stored. The step must be called again with the same callback link, still open.
 func TestLink_ReopensIfItsStepIsCalledAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStory(t)
@@ -309,7 +309,7 @@ func TestLink_ReopensIfItsStepIsCalledAgain(t *testing.T) {
 		s.refuseOnce("ns/c2", backend.ErrNotFound)
 		s.Publish("c0", NewEvent("1"))
 		time.Sleep(50 * time.Millisecond)
-		s.Apply(c[:1]...) // the answer is lost with its runner, as in a crash
+		s.Apply(c[:1]...) // remove the step, so that its unstored response is lost as in a crash
 		s.Apply(c...)
 		if links := s.Links("http://s1"); len(links) != 2 || links[0] != links[1] || s.Open(links[1]).State != channel.LinkOpen {
 			t.Errorf("the links are %q, and the last one is %q", links, s.Open(links[len(links)-1]).State)

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// workflowStories are the stories about workflows.
+// workflowStories are the workflow scenarios of TestStories_MatchTheirTranscripts.
 var workflowStories = map[string]func(s *story){
 	"a-run-makes-its-calls-in-memory": func(s *story) {
 		s.Apply(s.workflow(CallsA + ", " + CallsB)...)
@@ -24,7 +24,7 @@ var workflowStories = map[string]func(s *story){
 	},
 	"a-run-is-stored-around-an-unrepeatable-call": func(s *story) {
 		table := s.workflow(CallsA + `, once: {metadata: {sidestep.dev/repeatable: "false"}, do: [` + CallsB + "]}, c: " + CallOf("a"))
-		table[len(table)-2].Durability = flow.DurableStart // with a call log, the run would not need to be stored
+		table[len(table)-2].Durability = flow.DurableStart // do not log call results, so that the run itself must be stored
 		s.startRun(table)
 	},
 	"a-run-repeats-a-call-after-503": func(s *story) {
@@ -112,7 +112,8 @@ var workflowStories = map[string]func(s *story){
 // workflow returns a table with the workflow c0, its Broker b, and a workflow inner that calls the step a.
 func (s *story) workflow(tasks string) []*channel.Channel {
 	t := s.World.T
-	Check(s.Dispatcher.Tune(channel.Tuning{Threshold: 64 << 10})) // so that no transcript depends on the size of a stored run
+	// Raise the payload threshold, so that no transcript depends on whether a stored run is large enough for the payload store.
+	Check(s.Dispatcher.Tune(channel.Tuning{Threshold: 64 << 10}))
 	for _, step := range []string{"a", "b", "reader"} {
 		s.serve(step, Accept)
 	}

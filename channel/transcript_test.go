@@ -48,7 +48,7 @@ func TestStories_MatchTheirTranscripts(t *testing.T) {
 	}
 }
 
-// story is a world that records a transcript. Calls and writes take a little time, so that timestamps order the lines.
+// story is a test fixture that records a transcript. Calls and writes take a little time, so that timestamps order the lines.
 type story struct {
 	*PayloadWorld
 	pod *Pods
@@ -89,7 +89,7 @@ func (s *story) note(rank int, text string) {
 	s.lines = append(s.lines, storyLine{time.Now(), rank, text})
 }
 
-// madeUpID matches the generated ids of joined events, which differ between test runs, and of a workflow's calls.
+// madeUpID matches generated event ids: those of a workflow's calls, and those of joined events, which vary between test runs.
 var madeUpID = regexp.MustCompile(`[0-9a-f]{24,32}`)
 
 func (s *story) transcript() string {
@@ -121,7 +121,7 @@ func (s *story) post(name string, e *event.Event) {
 	s.Sleep(time.Minute)
 }
 
-// call posts e for a caller, and returns the function that looks up its answer again.
+// call posts e and waits for the flow's answer. It returns a function that looks up that answer again.
 func (s *story) call(e *event.Event) func() string {
 	s.tell("a caller posts %s to c0", e.ID)
 	answer := s.Ask(e)
@@ -148,7 +148,8 @@ func (s *story) refuseOnce(log string, err error) {
 
 func (s *story) Hop(h *channel.Hop) {
 	if h.Subscription.Workflow != nil && h.Late && h.Result.Reply != nil {
-		time.Sleep(100 * time.Millisecond) // otherwise the waking run races with the end of the task that delivered its signal
+		// A late answer has woken a workflow run. Let the answer's delivery finish first, so that the transcript has a fixed order.
+		time.Sleep(100 * time.Millisecond)
 	}
 	text := fmt.Sprintf("%s, %s: %s to %s (%s), attempt %d: %d", h.Subscription.UID, h.Leg, h.Event.ID, h.Dest, h.Travel, h.Attempt, h.Result.Status)
 	add := func(is bool, format string, args ...any) {
@@ -168,7 +169,7 @@ func (s *story) Hop(h *channel.Hop) {
 	add(h.Final, ", the last attempt")
 	add(h.Spilled != channel.NoSpill, ", spilled for %s", h.Spilled)
 	s.note(attempted, "  "+text)
-	time.Sleep(time.Microsecond) // so that the hops of one task stay in their order
+	time.Sleep(time.Microsecond) // give the next attempt a later timestamp, so that sorting keeps the order
 }
 
 func (s *story) End(e *channel.End) {
@@ -186,7 +187,8 @@ type storyBackend struct {
 }
 
 func (b storyBackend) Publish(ctx context.Context, log string, r *backend.Record) error {
-	if strings.HasSuffix(log, backend.CallLog) { // its batching is not deterministic; see internal/workflows/recovery_test.go
+	// Leave out writes to a workflow's call log, because their batching varies. internal/workflows/recovery_test.go covers them.
+	if strings.HasSuffix(log, backend.CallLog) {
 		return b.Backend.Publish(ctx, log, r)
 	}
 	b.s.mu.Lock()
@@ -212,7 +214,7 @@ func internalHeaders(r *backend.Record) (all string) {
 	for _, h := range r.Header {
 		name, ours := strings.CutPrefix(h.Name, "sidestep-")
 		switch {
-		case !ours, strings.HasPrefix(name, "answer-ce"), name == "run", name == "answer-sidestep-run", name == "record": // these only identify the event
+		case !ours, strings.HasPrefix(name, "answer-ce"), name == "run", name == "answer-sidestep-run", name == "record": // skip headers that only identify the event
 			continue
 		case name == "steps", name == "cause", name == "replies-left":
 			name += "=" + h.Value

@@ -52,7 +52,7 @@ func Display(address string) string {
 	return b.String()
 }
 
-// plain reports whether the address contains nothing to hide. It runs on every hop, so it does not allocate.
+// plain reports whether the address contains nothing to hide. It avoids allocating, because it runs for every delivery attempt.
 func plain(address string) bool {
 	if strings.ContainsAny(address, "@?#") {
 		return false

@@ -9,9 +9,9 @@ import (
 // maxCapitals limits the capital letters in a path segment that counts as a name, such as "sendOrderMail".
 const maxCapitals = 4
 
-// Name derives two candidate names for a step from its address: the abbreviated address, and the path alone. Possible secrets are
-// hidden as in Display, except that words may contain capitals. path is "" if it is unsuitable as a name. local reports whether
-// the host is this machine, in which case short shows only a port instead of a host name.
+// Name derives two candidate names for a step from its address. short is the abbreviated address. path is the path alone, or ""
+// if that is unsuitable as a name. Both hide possible secrets as Display does, but allow capital letters in words. local reports
+// whether the host is this machine; short then shows only a port instead of a host name.
 func Name(address string) (short, path string, local bool) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" {
@@ -26,7 +26,8 @@ func Name(address string) (short, path string, local bool) {
 	path = strings.Join(parts, "/")
 	ip := net.ParseIP(u.Hostname())
 	short, local = Short(u.Scheme+"://"+u.Host+"/"+path), u.Hostname() == "localhost" || ip != nil && ip.IsLoopback()
-	if hidden || strings.Contains(u.Host, ".svc") { // a Kubernetes Service is identified by its own name
+	// Do not offer the path as a name if part of it is masked, or if the host is a Kubernetes Service, whose name is the better one.
+	if hidden || strings.Contains(u.Host, ".svc") {
 		path = ""
 	}
 	return short, path, local

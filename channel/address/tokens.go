@@ -16,8 +16,8 @@ var apiWord = regexp.MustCompile(`^(?:\d{1,5}|v\d{1,2}(?:(?:alpha|beta)\d?)?|(?:
 // serialNumber matches "ORD-2026-0001" and "inv_00012345.pdf". A year or leading zeros show that the digits are not random.
 var serialNumber = regexp.MustCompile(`^(?:[A-Za-z]{1,12}[-_]){1,2}(?:20\d\d(?:\d{4})?(?:[-_]\d{1,6}){1,2}|00\d{1,8})(?:\.[a-z]{2,4})?$`)
 
-// IsAPIName reports whether a path segment looks like "1042", "v1beta" or "chat.postMessage". It is more lenient than the masking
-// of step URLs: steps have names, but the calls of one workflow task differ only in such segments.
+// IsAPIName reports whether a path segment looks harmless, like "1042", "v1beta" or "chat.postMessage", rather than secret. It
+// accepts more than Display does, because such segments are all that tells the calls of one workflow task apart.
 func IsAPIName(segment string) bool {
 	const longest, maxDigits = 64, 6
 	digits := 0
@@ -42,7 +42,8 @@ func TokensOf(address string) (tokens Tokens) {
 	}
 	for part := range strings.FieldsFuncSeq(u.RequestURI(), func(c rune) bool { return strings.ContainsRune("/?&=", c) }) {
 		if len(part) >= shortest && !isName(part) && !IsAPIName(part) {
-			if tokens = append(tokens, part); url.QueryEscape(part) != part { // as in the "next" parameter of a login page
+			// Add the query-escaped form too, because a server may echo the URL in a parameter, such as a login page's "next".
+			if tokens = append(tokens, part); url.QueryEscape(part) != part {
 				tokens = append(tokens, url.QueryEscape(part))
 			}
 			if text, _ := url.PathUnescape(part); text != part && len(text) >= shortest {
@@ -64,7 +65,7 @@ func (t Tokens) Hide(data []byte) []byte {
 		if bytes.Contains(data, secret) {
 			data = bytes.ReplaceAll(data, secret, bytes.Repeat(filler, len(secret)))
 		}
-		for n := len(secret) - 1; n >= shortestStart; n-- { // The data may have been cut off within the token.
+		for n := len(secret) - 1; n >= shortestStart; n-- { // also mask a partial token at the end of truncated data
 			if before, found := bytes.CutSuffix(data, secret[:n]); found {
 				data = slices.Concat(before, bytes.Repeat(filler, n))
 			}

@@ -81,9 +81,9 @@ type Log struct {
 	// Ordered makes the log deliver records with the same Record.Key in log order, to one member of a group at a time. If that
 	// member dies, its unacked records are redelivered first, in order. The setting is fixed when the log is created.
 	Ordered bool
-	// Replicas and Retention override the backend's defaults, if the broker can set them per log. Replicas is the number of
-	// copies of each record. Retention is the age at which a record is deleted, acked or not (see also Forever). Zero selects the
-	// default. The log's partitions and side logs use the same values.
+	// Replicas is the number of copies of each record. Retention is the age at which a record is deleted, acked or not (see also
+	// Forever). For both, zero selects the backend's default, and other values apply only if the broker can set them per log. The
+	// log's partitions and side logs use the same values.
 	Replicas  int
 	Retention time.Duration
 	// Quiet hints that the log will get few records or none. The backend may defer creating it until the first record.
@@ -97,8 +97,8 @@ type Log struct {
 // gets the default instead.
 const Forever time.Duration = -1
 
-// Group is a cursor in a log, shared by its members. Each record of the log
-// goes to each group, and within a group to one member at a time.
+// Group is a consumer group: a cursor in a log, shared by the consumers that are its members. Each record of the log goes to each
+// group, and within a group to one member at a time.
 type Group struct {
 	// Name is unique within the log: it is the UID of a Subscription. It consists of ASCII letters, digits, '-', '_' and '.'.
 	Name string
@@ -118,8 +118,8 @@ func (g *Groups) All() []Group {
 // Admin creates and deletes logs and groups. Every method is idempotent: an existing log or group is left as it is, and deleting
 // a missing one is not an error.
 type Admin interface {
-	// EnsureLog creates the log if necessary and returns its incarnation. If the log exists, EnsureLog applies l.Retention, adds
-	// missing groups and lifts any fence (see Remover). A sealed log stays sealed.
+	// EnsureLog creates the log if necessary and returns its unique ID. If the log exists, EnsureLog applies l.Retention and adds
+	// missing groups. It also lifts the temporary block on publishing that Remover.DeleteIf sets, but does not undo Seal.
 	EnsureLog(ctx context.Context, l Log) (Incarnation, error)
 	// DeleteLog deletes the log with its groups, records and side logs (see SideKeeper). It never deletes anything that EnsureLog
 	// did not create.
@@ -166,29 +166,29 @@ type Publisher interface {
 	// ErrClosed.
 	Publish(ctx context.Context, log string, r *Record) error
 
-	// Room returns an error that wraps ErrFull if the log is too full to accept new events from outside. It never blocks and does
-	// not look the log up: for an unknown log it answers for the broker as a whole. Publish may still succeed after such an
-	// error, because the remaining space is reserved for events that are already in a flow and need it to finish.
+	// Room returns an error that wraps ErrFull if the log is too full to accept new events from outside. Publish may still
+	// succeed then, because the remaining space is reserved for events that are already in a flow. Room never blocks or looks the
+	// log up at the broker. For a log that it does not know, it reports on the broker as a whole.
 	Room(log string) error
 }
 
 // Subscriber opens subscriptions.
 type Subscriber interface {
-	// Subscribe adds a member to a group. It returns ErrNotFound if the log or the group does not exist. ctx bounds only this
-	// call, not the life of the subscription.
+	// Subscribe opens a consumer in the given group. It returns ErrNotFound if the log or the group does not exist. ctx bounds
+	// only this call, not the life of the subscription.
 	Subscribe(ctx context.Context, log, group string, o Options) (Subscription, error)
 }
 
-// Options configures one member of a group.
+// Options configures one Subscription.
 type Options struct {
-	// Window is the maximum number of unacked records that the member may hold, including prefetched ones. 0 means 64.
+	// Window is the maximum number of unacked records that the subscription may hold, including prefetched ones. 0 means 64.
 	Window int
 	// Buffer limits the bytes of records fetched but not yet received. A single record may exceed it. 0 means 64 KiB.
 	Buffer int
 }
 
-// Subscription is one member of a group. Its methods are safe for concurrent use. It reconnects indefinitely, with backoff, so
-// the caller sees a broken connection only as a pause.
+// Subscription is one consumer (member) of a group. Its methods are safe for concurrent use. It reconnects indefinitely, with
+// backoff, so the caller sees a broken connection only as a pause.
 type Subscription interface {
 	// Receive waits for the next record. A call that ends with an error has
 	// consumed nothing. Errors: the context's, ErrClosed, ErrNotFound (the
@@ -207,28 +207,29 @@ type Subscription interface {
 // saves a goroutine and its stack for each of possibly thousands of idle subscriptions. The interface is optional.
 type Rester interface {
 	Subscription
-	// Rest returns true only if Receive would block now. wake is then called once, from any
-	// goroutine, when a record or an error may be ready; the call may be spurious, and may come
-	// before Rest returns. wake is not called if Rest returns false (Receive may block even so), or
-	// after a later call of Rest has replaced it. wake must not block, nor call the subscription.
+	// Rest asks for wake to be called once, when a record or an error may be ready. It returns true only if Receive would block
+	// now. If it returns false, wake is never called, although Receive may still block. A later Rest replaces wake.
+	//
+	// wake may be called from any goroutine, spuriously, or before Rest returns. It must not block or call the subscription.
 	Rest(wake func()) bool
 }
 
-// Leader is a Subscription to an Ordered log that reports whether it is the group's leader, the member that receives all records.
-// The leader also handles the events that wait in side logs. The interface is optional: without it, a waiting event with a key
-// stays unacked and counts against Options.Window.
+// Leader is a Subscription to an Ordered log that knows whether it leads its group. The leader is the one consumer that receives
+// all records, and it also handles the events that wait in side logs. The interface is optional: without it, a waiting event with
+// a key stays unacked and counts against Options.Window.
 type Leader interface {
 	Subscription
-	// Term returns a nonzero term only while this member is the leader, even if the log is empty. The term changes to a
-	// never-used number whenever other members may have received records in between. Term must not wait for the broker. known is
-	// false if the subscription wraps one that does not implement Leader.
+	// Term identifies this member's current period as leader, and is 0 if it is not the leader. An empty log has a leader too.
+	// The term changes to a never-used number whenever other members may have received records in between. Term must not wait for
+	// the broker. known is false if the subscription wraps one that does not implement Leader.
 	//
 	// A member that still holds records when its term ends may block the next leader. It must ack them or close its subscription.
 	Term() (term uint64, known bool)
 }
 
-// Giver is a Subscription that can hand a record over to another member of its group, namely the member that began to process the
-// event before it was stored (a "head start"). The interface is optional: without it there are no head starts.
+// Giver is a Subscription that can hand a record to another consumer in its group. This lets a process start on an event before
+// it is stored: whoever then receives the record hands it to that process. Without this optional interface, events are stored
+// first.
 type Giver interface {
 	Subscription
 	// Address returns the address that other members pass to Give, or "" if this member cannot be reached now. The address is
@@ -242,15 +243,15 @@ type Giver interface {
 // NewTerm returns a random nonzero number for Leader.Term.
 func NewTerm() uint64 { return rand.Uint64() | 1 }
 
-// Delivery is a record handed to one member. The member owns it until Ack or
-// Close; Record's bytes stay valid as long as the Delivery is referenced.
+// Delivery is a record handed to one Subscription, which owns it until Ack or Close. Record's bytes stay valid as long as the
+// Delivery is referenced.
 type Delivery struct {
 	Record
 	Incarnation Incarnation
-	// Partition and Offset permanently identify the record within the log's incarnation.
+	// Partition and Offset, together with Incarnation, identify the record permanently.
 	Partition int32
 	Offset    uint64
-	// Redelivered is true if a member may have received this record before.
+	// Redelivered is true if a consumer in the group may have received this record before.
 	Redelivered bool
 	// Stored is when the broker stored the record.
 	Stored time.Time

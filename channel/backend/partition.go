@@ -15,7 +15,7 @@ import (
 // Backends treat the extra partitions as side logs that belong to no group. Package swapbackend presents all partitions as one
 // log, except that a reader subscribes to each of them.
 
-// partitions takes the place of the group in the name of a partition's side log.
+// partitions is the middle part of a partition's name, "LOG//partition/N". Other side logs have a group's name there.
 const partitions = "partition"
 
 // Partition returns the name of partition n of a log, counting from 0.

@@ -10,17 +10,17 @@ type Drained func(groups []string) (bool, error)
 // is optional: without it, a record stored between the Drained check and the deletion is lost.
 type Remover interface {
 	Backend
-	// DeleteIf fences a log, calls drained, and deletes the log if drained returns true. It reports whether the log is gone. For
-	// a missing log it returns true without calling drained. log must not be a side log.
+	// DeleteIf blocks publishing to a log, calls drained, and deletes the log if drained returns true. It reports whether the log
+	// is gone. For a missing log it returns true without calling drained. log must not be a side log.
 	//
-	// A fence is a temporary seal. While a log is fenced, Publish to the log, its partitions and its side logs (even new ones)
-	// fails with ErrSealed in every process. DeleteIf lifts the fence if it keeps the log. EnsureLog in any process also lifts
-	// it, and DeleteIf then deletes nothing; this also clears a fence that a dead process left behind. Lifting a fence never
-	// undoes Seal.
+	// The block is called a fence. It makes Publish fail with ErrSealed in every process, also for the log's partitions and side
+	// logs (even new ones). DeleteIf lifts the fence if it keeps the log. EnsureLog in any process lifts it too, so a dead
+	// process cannot leave a log fenced for good. A DeleteIf whose fence was lifted deletes nothing. Lifting a fence never undoes
+	// Seal.
 	DeleteIf(ctx context.Context, log string, drained Drained) (gone bool, err error)
 }
 
-// DeleteIf calls a.DeleteIf if a implements Remover. Otherwise it calls drained and deletes the log without fencing it.
+// DeleteIf calls a.DeleteIf if a implements Remover. Otherwise it deletes the log if drained agrees, without blocking publishers.
 func DeleteIf(ctx context.Context, a Admin, log string, drained Drained) (gone bool, err error) {
 	if r, ok := a.(Remover); ok {
 		return r.DeleteIf(ctx, log, drained)

@@ -52,9 +52,9 @@ func (d *Delivery) Position() Position { return Position{d.Incarnation, d.Partit
 type Browser interface {
 	SideKeeper
 	// Browse calls show for each unacked record of a side log, in log order, until show returns false. It starts after the given
-	// position, or at the beginning if the position is from another incarnation. Members of the group may receive and ack these
-	// records concurrently. Browse returns ErrNotFound if the log does not exist, and errors.ErrUnsupported if a wrapped backend
-	// cannot browse.
+	// position. If that position has another Incarnation than the log, it starts at the beginning. Consumers may receive and ack
+	// the records concurrently. Browse returns ErrNotFound if the log does not exist, and errors.ErrUnsupported if a wrapped
+	// backend cannot browse.
 	Browse(ctx context.Context, log string, after Position, show func(*Delivery) bool) error
 }
 
@@ -71,21 +71,21 @@ type GroupBrowser interface {
 // records arrive in log order.
 const OrderedSuffix = "-ordered"
 
-// RetainedPrefix at the start of a side log's purpose (see SideLog) marks a log that retains delivered events for a while. Its
-// records are never acked, and count neither as backlog nor against the namespace's quota.
+// RetainedPrefix starts the last part of a side log's name if the log retains delivered events for a while. The records of such a
+// log are never acked, and count neither as backlog nor against the namespace's quota.
 const RetainedPrefix = "delivered-"
 
-// IsRetained reports whether name is a side log whose purpose starts with RetainedPrefix.
+// IsRetained reports whether name is a side log's name whose last part starts with RetainedPrefix.
 func IsRetained(name string) bool {
 	_, _, purpose, _ := ParseSideLog(name)
 	return strings.HasPrefix(purpose, RetainedPrefix)
 }
 
-// CallLog is the purpose (see SideLog) of the side log that stores the results of a workflow's calls. It starts with
-// RetainedPrefix so that older releases ignore the log, and so that runs can finish when the quota is exhausted.
+// CallLog ends the name of the side log that stores the results of a workflow's calls. It starts with RetainedPrefix for two
+// reasons: older releases ignore such logs, and they are exempt from the quota, so runs can finish when that is exhausted.
 const CallLog = RetainedPrefix + "calls" + OrderedSuffix
 
-// FlagPrefix at the start of a side log's purpose marks an empty log whose existence serves as a boolean flag.
+// FlagPrefix starts the last part of a side log's name if the log is only a flag: it stays empty, and its existence means true.
 const FlagPrefix = "flag-"
 
 // sideSeparator follows the main log's name in a side log's name. It is unambiguous, because channel names contain no slash.
@@ -104,7 +104,7 @@ func ParseSideLog(name string) (log, group, purpose string, ok bool) {
 	return log, group, purpose, true
 }
 
-// EnsureSideLog creates a side log and its only group, which is the one in its name. It returns the same errors as Admin.
+// EnsureSideLog creates the side log "LOG//GROUP/PURPOSE" and its only group, GROUP. It returns the same errors as Admin.
 func EnsureSideLog(ctx context.Context, a Admin, name string) error {
 	_, group, purpose, ok := ParseSideLog(name)
 	if !ok {

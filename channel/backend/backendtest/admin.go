@@ -182,7 +182,7 @@ func limitsFixed(f *fixture) {
 	}
 }
 
-// roomForAny checks that Room reports only a lack of space. Only Publish reports a sealed or missing log.
+// roomForAny checks that Room returns nil while the broker has space, even for a sealed or missing log.
 func roomForAny(f *fixture) {
 	b := f.connect()
 	log, sealed, deleted := f.log(b, false, "g"), f.log(b, false, "g"), f.log(b, false, "g")

@@ -69,7 +69,7 @@ func publishAll(f *fixture, c backend.Backend, log string, n, goroutines int) {
 		wg.Go(func() {
 			r := benchRecord()
 			for i := left.Add(-1); i >= 0; i = left.Add(-1) {
-				r.Dedup = fmt.Sprint(log, i) // the ingress always sets Dedup
+				r.Dedup = fmt.Sprint(log, i) // set Dedup as ingress does, so that its cost is measured
 				if err := c.Publish(f.Context(), log, r); err != nil {
 					f.Errorf("Publish: %v", err)
 					return

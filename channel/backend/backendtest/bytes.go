@@ -98,7 +98,7 @@ func sized(n int) map[string]*backend.Record {
 	for rest := n; rest > 0; {
 		size := min(rest, 1000)
 		if rest-size < 5 {
-			size = rest // an entry needs at least 5 bytes
+			size = rest // absorb the remainder, which is too small for a header of its own (5 bytes)
 		}
 		small = append(small, backend.Header{Name: "h", Value: strings.Repeat("v", size-5)})
 		rest -= size
@@ -248,7 +248,7 @@ func deliveryNames(f *fixture) {
 		if d.Incarnation != incarnation {
 			f.Errorf("incarnation %q, want %q", d.Incarnation, incarnation)
 		}
-		// The broker's clock may differ from ours.
+		// Allow an hour either way, because the broker's clock may differ from ours.
 		if d.Stored.Before(start.Add(-time.Hour)) || d.Stored.After(time.Now().Add(time.Hour)) {
 			f.Errorf("stored at %v", d.Stored)
 		}

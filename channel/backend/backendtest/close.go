@@ -115,7 +115,7 @@ func closeAmidPublishing(f *fixture) {
 	}
 	f.closeBackend(short)
 	wg.Wait()
-	// A record may be stored although its Publish failed.
+	// Check only that all accepted records arrive. Extra ones are fine, because a failed Publish may have stored its record.
 	missing := make(map[string]bool)
 	for _, id := range accepted {
 		missing[id] = true

@@ -72,7 +72,7 @@ func cutPublish(f *fixture) {
 	wg.Wait()
 	mend()
 	f.eventually("Publish after mending", func() error { return b.Publish(f.ctx(), log, record("after")) })
-	// The log may hold "after" more than once. It may also hold a "cut" record, if only the confirmation was lost.
+	// Require only "before" and "after", and tolerate other records: a failed Publish may still have stored its record.
 	sub := f.subscribe(watcher, log, "g")
 	missing := map[string]bool{"before": true, "after": true}
 	for len(missing) > 0 {
@@ -141,7 +141,7 @@ func cutReceive(f *fixture) {
 	}
 }
 
-// ackAfterCut has a member reconnect and then ack records that were meanwhile redelivered to another member.
+// ackAfterCut checks that stale acks do no harm. A consumer reconnects, and acks records that meanwhile went to another one.
 func ackAfterCut(f *fixture) {
 	f.needCut()
 	b, cut := f.connect(), f.connect()

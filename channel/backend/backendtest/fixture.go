@@ -16,7 +16,7 @@ import (
 // watch is how long the suite waits to confirm that something does not happen. A correct backend passes with any value.
 const watch = 200 * time.Millisecond
 
-// fixture holds the state and helpers of one property.
+// fixture holds the state and helpers of one test of the conformance suite.
 type fixture struct {
 	testing.TB
 	h Harness
@@ -253,7 +253,7 @@ func (f *fixture) closeBackend(b backend.Backend) {
 	}
 }
 
-// fence proves that no record is pending for s: it publishes a marker, checks that s receives the marker next, and acks it.
+// fence checks that no record is pending for s. It publishes a new record, checks that s receives that one next, and acks it.
 func (f *fixture) fence(b backend.Backend, log string, s backend.Subscription) {
 	f.Helper()
 	marker := "marker-" + rand.Text()

@@ -63,7 +63,7 @@ func membersShare(f *fixture) {
 	}
 }
 
-// fullMember checks that a stalled member with a full window does not keep another member from receiving the remaining records.
+// fullMember checks that a stalled consumer with a full window does not keep the rest of its group from receiving records.
 func fullMember(f *fixture) {
 	b := f.connect()
 	log := f.log(b, false, "g")

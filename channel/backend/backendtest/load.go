@@ -46,7 +46,7 @@ func StartLoad(t testing.TB, b backend.Backend, ordered bool) *Load {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), loadTimeout)
 	defer cancel()
-	await.Through(t, backend.ErrUnavailable, "the log", func() error { // the nodes of a new cluster may still be finding each other
+	await.Through(t, backend.ErrUnavailable, "the log", func() error { // retry: a new cluster may still be forming
 		if _, err := b.EnsureLog(ctx, backend.Log{Name: l.Log, Ordered: ordered}); err != nil {
 			return err
 		}
@@ -114,7 +114,7 @@ func (l *Load) publish(t testing.TB, ctx context.Context) {
 			Header: []backend.Header{{Name: "ce-id", Value: fmt.Sprint(i)}},
 		}
 		for {
-			// A publish that has begun is completed, so that the set of accepted records is known.
+			// Do not use ctx here: after a cancelled Publish, we would not know whether the record was accepted.
 			try, cancel := context.WithTimeout(context.Background(), loadTimeout)
 			err := l.b.Publish(try, l.Log, r)
 			cancel()
@@ -149,7 +149,7 @@ func (l *Load) receive(t testing.TB, ctx context.Context, s backend.Subscription
 	}
 }
 
-// check fails the test if first deliveries of a key are out of order.
+// check records that d was received. On an ordered log, it fails the test if d is out of order. Redeliveries are exempt.
 func (l *Load) check(t testing.TB, d *backend.Delivery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -41,8 +41,8 @@ type model struct {
 type modelGroup struct {
 	log, name string
 	expected  map[string]bool         // records published since the group was created
-	reached   map[string]bool         // received by some member
-	holder    map[string]*modelMember // received and not acked
+	reached   map[string]bool         // records that any consumer of the group has received
+	holder    map[string]*modelMember // the consumer that has each received but unacked record
 	settled   map[string]*modelMember // records acked by a member that then closed cleanly
 	checker   *orderChecker           // nil unless the log is ordered
 	members   []*modelMember
@@ -170,7 +170,7 @@ func (m *model) join(g *modelGroup, conn backend.Backend) {
 	})
 }
 
-// received checks a delivery against the contract. m.mu is held.
+// received records that s got d, and fails the test if the backend should not have delivered it. The caller must hold m.mu.
 func (m *model) received(s *modelMember, d *backend.Delivery) {
 	g, id := s.group, nameOf(&d.Record)
 	switch holder := g.holder[id]; {
@@ -215,7 +215,7 @@ func (m *model) ackOne(g *modelGroup) {
 	}
 }
 
-// forget removes a member from the model before it ends.
+// forget removes the consumer s from the model. Call it before s is closed or killed.
 func (m *model) forget(s *modelMember) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -238,8 +238,8 @@ func (m *model) settle(s *modelMember) {
 	}
 }
 
-// unsettle allows the records acked on conn to be redelivered. Closing a subscription does not wait for the broker, so a kill may
-// lose the acks of a member that has just left.
+// unsettle makes the model tolerate redelivery of the records acked on conn, which is about to be killed. The kill may lose even
+// the acks of a closed subscription, because Close does not wait for the broker.
 func (m *model) unsettle(conn backend.Backend) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -277,7 +277,7 @@ func (m *model) replace(i int, kill bool) {
 	m.conns[i] = m.f.connect()
 }
 
-// finish drains each group with one last member, and checks that no record was lost.
+// finish replaces each group's consumers with a new one that drains the group, and checks that no record was lost.
 func (m *model) finish() {
 	for _, g := range m.groups {
 		for len(g.members) > 0 {

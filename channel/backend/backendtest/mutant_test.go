@@ -136,11 +136,11 @@ func TestNoMutantPasses(t *testing.T) {
 	}
 }
 
-// mutantTries is how many runs a property gets to catch a mutant. With several members, not every run hits the bug: the faulty
-// member may receive no record at all.
+// mutantTries is how often a test is run to catch a deliberately broken backend. One run is not enough: if there are several
+// consumers, the faulty one may receive no record at all.
 const mutantTries = 5
 
-// notice runs a property against a mutant, and returns its failure messages.
+// notice runs the test p against a backend that spoil has broken, and returns the test's failure messages.
 func notice(t *testing.T, p property, spoil func(backend.Backend) backend.Backend) []string {
 	t.Helper()
 	for range mutantTries {
@@ -184,7 +184,7 @@ func faults(rules ...faultbackend.Rule) func(backend.Backend) backend.Backend {
 	return func(b backend.Backend) backend.Backend { return faultbackend.New(b, faultbackend.Script(rules...)) }
 }
 
-// every returns a rule for the nth and all later calls of an operation.
+// every returns a rule that injects f into the nth and all later calls of op.
 func every(op faultbackend.Op, n int, f faultbackend.Fault) faultbackend.Rule {
 	return faultbackend.Rule{Op: op, First: n, Last: -1, Fault: f}
 }

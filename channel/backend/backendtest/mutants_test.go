@@ -143,7 +143,7 @@ var mutants = map[string]mutant{
 	},
 }
 
-// plainErrors returns errors that do not wrap the sentinel errors of package backend.
+// plainErrors is a broken backend whose errors do not wrap the sentinel errors of package backend.
 type plainErrors struct{ backend.Backend }
 
 func (m *plainErrors) Publish(ctx context.Context, log string, r *backend.Record) error {
@@ -153,7 +153,7 @@ func (m *plainErrors) Publish(ctx context.Context, log string, r *backend.Record
 	return nil
 }
 
-// bareContext reports only the context's error.
+// bareContext is a broken backend: a cancelled Publish returns the context's error without wrapping ErrUnavailable.
 type bareContext struct{ backend.Backend }
 
 func (m *bareContext) Publish(ctx context.Context, log string, r *backend.Record) error {
@@ -163,7 +163,7 @@ func (m *bareContext) Publish(ctx context.Context, log string, r *backend.Record
 	return ctx.Err()
 }
 
-// lazyGroups creates a group only at its first Subscribe.
+// lazyGroups is a broken backend that creates a group only at its first Subscribe.
 type lazyGroups struct{ backend.Backend }
 
 func (m *lazyGroups) EnsureGroup(context.Context, string, backend.Group) error { return nil }
@@ -177,7 +177,7 @@ func (m *lazyGroups) Subscribe(
 	return m.Backend.Subscribe(ctx, log, group, o)
 }
 
-// groupsLast creates a side log without its group.
+// groupsLast is a broken backend that creates a side log without its group.
 type groupsLast struct{ backend.SideKeeper }
 
 func (m *groupsLast) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarnation, error) {
@@ -211,7 +211,7 @@ func (m *spoiltSubs) Subscribe(
 	return spoilt, nil
 }
 
-// prefixAck treats an ack like a Kafka commit: it also acks all earlier records.
+// prefixAck is a broken subscription whose Ack also acks all earlier records, like a Kafka commit.
 type prefixAck struct {
 	backend.Subscription
 	mu   sync.Mutex
@@ -253,7 +253,7 @@ func (m *forgetfulReceive) Receive(ctx context.Context) (*backend.Delivery, erro
 	return d, err
 }
 
-// soundSleeper never calls the wake function passed to Rest.
+// soundSleeper is a broken subscription that never calls the wake function passed to Rest.
 type soundSleeper struct{ backend.Subscription }
 
 func (m *soundSleeper) wrap(s backend.Subscription) { m.Subscription = s }
@@ -262,7 +262,7 @@ func (m *soundSleeper) Rest(func()) bool {
 	return m.Subscription.(backend.Rester).Rest(func() {})
 }
 
-// falseGiver reports success from Give, but keeps the record.
+// falseGiver is a broken subscription that reports success from Give, but keeps the record.
 type falseGiver struct{ backend.Subscription }
 
 func (m *falseGiver) wrap(s backend.Subscription) { m.Subscription = s }
@@ -336,7 +336,7 @@ func (m *globalDedup) Publish(ctx context.Context, log string, r *backend.Record
 	return m.Backend.Publish(ctx, log, r)
 }
 
-// groupsLate creates a log's groups only after the log has begun to accept records.
+// groupsLate is a broken backend that creates a log's groups only after the log has begun to accept records.
 type groupsLate struct{ backend.Backend }
 
 func (g *groupsLate) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarnation, error) {

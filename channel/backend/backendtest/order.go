@@ -75,7 +75,7 @@ func takeover(f *fixture, end func(backend.Backend, backend.Subscription)) {
 	o.publish(5)
 	o.join(f.connect(), "the second member", false)
 	o.publish(5)
-	<-time.After(watch) // give the second member time to wrongly receive the first member's records
+	<-time.After(watch) // wait, so that a faulty backend has time to give the first consumer's records to the second
 	o.leave(first)
 	end(ending, first.sub)
 	o.publish(5)
@@ -147,8 +147,7 @@ func (o *ordering) publish(n int) {
 	}
 }
 
-// join starts a member: it handles each record in a goroutine of its own, for
-// a short random time.
+// join starts a consumer that acks each record in its own goroutine, after a short random delay. If frozen, it only receives.
 func (o *ordering) join(b backend.Backend, name string, frozen bool) *orderMember {
 	o.f.Helper()
 	m := &orderMember{name: name, frozen: frozen, sub: o.f.subscribe(b, o.log, "g", backend.Options{Window: 12})}
@@ -184,7 +183,7 @@ func (o *ordering) settle(m *orderMember, d *backend.Delivery) {
 	}
 }
 
-// awaitHeld waits until a frozen member holds n records.
+// awaitHeld waits until the consumer m has at least n unacked records.
 func (o *ordering) awaitHeld(m *orderMember, n int) {
 	o.f.Helper()
 	o.f.eventually(m.name, func() error {

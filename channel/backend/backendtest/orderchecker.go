@@ -19,10 +19,10 @@ type orderChecker struct {
 
 type keyState struct {
 	owner *orderMember
-	got   map[int]bool // received by the present owner
+	got   map[int]bool // the sequence numbers that owner has received
 	last  int
-	acked map[int]bool // acked by any member
-	ever  map[int]bool // received by any member
+	acked map[int]bool // the sequence numbers that any consumer has acked
+	ever  map[int]bool // the sequence numbers that any consumer has received
 }
 
 func newOrderChecker() *orderChecker { return &orderChecker{keys: make(map[string]*keyState)} }
@@ -66,7 +66,7 @@ func (k *orderChecker) delivered(m *orderMember, d *backend.Delivery) error {
 	return nil
 }
 
-// acking records that m is about to ack d. It returns false if m must not, because it has left.
+// acking records that m is about to ack d. It returns false if m has left the group, and so must not ack.
 func (k *orderChecker) acking(m *orderMember, d *backend.Delivery) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

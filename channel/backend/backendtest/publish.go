@@ -145,7 +145,7 @@ func partialFailure(f *fixture) {
 	f.wantLag(b, sealed, "g", 0)
 }
 
-// concurrentPublishers runs publishers and the members of two groups concurrently, on two connections.
+// concurrentPublishers checks that two groups each get every record once, while many goroutines publish and receive.
 func concurrentPublishers(f *fixture) {
 	const publishers, each = 8, 25
 	bs := []backend.Backend{f.connect(), f.connect()}

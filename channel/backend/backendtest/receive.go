@@ -25,7 +25,7 @@ func cancelledReceive(f *fixture) {
 	b := f.connect()
 	log := f.log(b, false, "g")
 	want := ids("r", n)
-	f.publish(b, log, want[:n/4]...) // there is something to receive from the start
+	f.publish(b, log, want[:n/4]...) // publish some first, so that even the first Receive has a record ready
 	ctx := f.ctx()
 	var publishing sync.WaitGroup
 	defer publishing.Wait()
@@ -46,7 +46,7 @@ func cancelledReceive(f *fixture) {
 	for i := range n / 2 {
 		short, cancel := context.WithCancel(ctx)
 		if i%5 == 0 {
-			cancel() // cancel before Receive; the other branch cancels during it
+			cancel() // every fifth time, cancel before Receive starts
 		} else {
 			publishing.Go(cancel)
 		}
@@ -68,7 +68,7 @@ func cancelledReceive(f *fixture) {
 	f.wantLag(b, log, "g", 0)
 }
 
-// windowHolds checks that records that do not fit in one member's window go to another member.
+// windowHolds checks that a consumer gets at most Options.Window unacked records, and that the rest go to another consumer.
 func windowHolds(f *fixture) {
 	const n, window = 10, 3
 	b := f.connect()
@@ -113,7 +113,7 @@ func receiveAfterClose(f *fixture) {
 	b, short := f.connect(), f.connect()
 	log := f.log(b, false, "g")
 	closed, orphan := f.subscribe(b, log, "g"), f.subscribe(short, log, "g")
-	f.publish(b, log, "1", "2") // Receive must fail even though records are available
+	f.publish(b, log, "1", "2") // after Close, Receive must fail even if records are available
 	waiting := make(chan error, 2)
 	for _, sub := range []backend.Subscription{closed, orphan} {
 		ctx := f.ctx()
@@ -159,7 +159,7 @@ func doubleClose(f *fixture) {
 	if got := f.receive(next); idOf(got) != idOf(d) {
 		f.Errorf("received %s, want %s", idOf(got), idOf(d))
 	}
-	f.closeSub(sub) // closing again must not release the next member's records
+	f.closeSub(sub) // a repeated Close must not release the record, which next now holds
 	f.nothing(f.subscribe(b, log, "g"), "another member holds it")
 }
 
@@ -192,7 +192,7 @@ func deletedGroupEnds(f *fixture) {
 	f.deletedEnds([]backend.Subscription{holding, waiting}, func() error {
 		return b.DeleteGroup(f.ctx(), log, "g")
 	})
-	f.ensureGroups(b, log, "g") // another group of the same name
+	f.ensureGroups(b, log, "g") // recreating the group must not revive its old subscriptions
 	_, err := holding.Receive(f.ctx())
 	wantError(f, "Receive of the former group", err, backend.ErrNotFound)
 	f.fence(b, log, f.subscribe(b, log, "kept"))

@@ -26,7 +26,8 @@ func (f *fixture) remover() backend.Remover {
 	b, ok := f.sideKeeper().(backend.Remover)
 	if ok {
 		_, err := b.DeleteIf(f.ctx(), newName(), func([]string) (bool, error) { return false, errors.ErrUnsupported })
-		ok = !errors.Is(err, errors.ErrUnsupported) // only the fallback without fences calls drained for a missing log
+		// A real Remover never runs the callback for a missing log. If the callback ran, b wraps a backend that lacks DeleteIf.
+		ok = !errors.Is(err, errors.ErrUnsupported)
 	}
 	if !ok {
 		f.Skip("the backend knows no fences")
@@ -34,7 +35,7 @@ func (f *fixture) remover() backend.Remover {
 	return b
 }
 
-// deleteIf runs DeleteIf with a callback that calls meanwhile and returns drained. It checks the result against wantGone.
+// deleteIf calls b.DeleteIf, and checks that it returns wantGone. Its callback runs meanwhile, and then returns drained.
 func (f *fixture) deleteIf(b backend.Remover, log string, drained, wantGone bool, meanwhile func(groups []string)) {
 	f.Helper()
 	gone, err := b.DeleteIf(f.ctx(), log, func(groups []string) (bool, error) {
@@ -55,7 +56,7 @@ func (f *fixture) publishToNewSideLog(b backend.Backend, name string) error {
 	return b.Publish(f.ctx(), name, record("first"))
 }
 
-// publishAgain publishes to a log whose fence was just lifted. It retries, because some brokers may still see the fence.
+// publishAgain publishes to a log that DeleteIf had blocked until just now. It retries, because brokers may notice the change late.
 func (f *fixture) publishAgain(b backend.Backend, log, id string) {
 	f.Helper()
 	f.eventually("Publish", func() error {
@@ -116,7 +117,8 @@ func fenceIsLifted(f *fixture) {
 	f.sideLog(other, log, "g", "new")
 }
 
-// fenceIsLiftedByOthers also covers a process that dies during DeleteIf, which to other processes looks merely slow.
+// fenceIsLiftedByOthers checks that another process's EnsureLog aborts a DeleteIf in progress, and makes the log writable again.
+// This is also how a log recovers if a process dies during DeleteIf.
 func fenceIsLiftedByOthers(f *fixture) {
 	b, other := f.remover(), f.connect()
 	log := f.log(b, false, "g")
@@ -153,7 +155,7 @@ func fenceOnASeal(f *fixture) {
 	}
 }
 
-// fenceAmidPublishing checks that the backlog counted while a log is fenced includes every accepted record.
+// fenceAmidPublishing runs DeleteIf while others publish. The backlog counted in its callback must include every accepted record.
 func fenceAmidPublishing(f *fixture) {
 	const publishers, limit = 4, 200
 	b := f.remover()
@@ -182,7 +184,9 @@ func fenceAmidPublishing(f *fixture) {
 		for _, name := range []string{log, side} {
 			lag, err := b.Lag(ctx, name, "g")
 			f.must("Lag", err)
-			if lag.Records > 0 { // JetStream's count may briefly be too low, but is never wrongly 0
+			// Recount a nonzero backlog by reading the records, because JetStream's count may briefly be too low. A count of 0 is
+			// exact.
+			if lag.Records > 0 {
 				counted += max(lag.Records, f.storedBefore(b, name, fenced))
 			}
 		}

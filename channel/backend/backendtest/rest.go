@@ -33,7 +33,7 @@ func (f *fixture) rest(s backend.Rester) <-chan struct{} {
 	return woken
 }
 
-// mustRest is like rest, but skips the test if Rest returns false, which the contract always allows.
+// mustRest returns a channel that is closed when s calls back from Rest. It skips the test if Rest returns false, which is legal.
 func (f *fixture) mustRest(s backend.Rester) <-chan struct{} {
 	f.Helper()
 	woken := f.rest(s)

@@ -46,7 +46,7 @@ func restartMidStream(f *fixture) {
 		})
 	}
 	for i := range restarts {
-		// Restart the broker only while every group is receiving.
+		// Wait until every group has received some more records, so that the restart hits in mid-stream.
 		for _, c := range collectors {
 			c.wait(ctx, publishers*each*(i+1)/(restarts+2))
 		}
@@ -57,7 +57,7 @@ func restartMidStream(f *fixture) {
 		c.wait(ctx, len(want))
 		wantSet(f, what, c.unique(), want)
 	}
-	// The members must still be running here: a record whose ack was lost may be redelivered after all others.
+	// Check the lag while the consumers still run: they may have to ack again a record whose ack the restart lost.
 	f.wantLag(b, log, "g1", 0)
 	f.wantLag(b, log, "g2", 0)
 	f.wantLag(other, ordered, "g1", 0)
@@ -109,7 +109,7 @@ func restartKeepsAll(f *fixture) {
 		}
 		return err
 	})
-	// Publish may fail briefly while the backend reconnects.
+	// Retry on ErrUnavailable, because the backend may still be reconnecting.
 	publish := func(log string) (err error) {
 		f.eventually("Publish", func() error {
 			if err = b.Publish(f.ctx(), log, record("4")); errors.Is(err, backend.ErrUnavailable) {
@@ -129,7 +129,7 @@ func restartKeepsAll(f *fixture) {
 		}
 		return fmt.Errorf("of a deleted group: %w", err)
 	})
-	// Records received before the restart can still be acked, or are redelivered. All other records must arrive too.
+	// Ack the two records received before the restart, and expect the other two. A redelivery of the first two is allowed.
 	f.ack(sub, held...)
 	c := f.collect(sub, 4, idsOf(held)...)
 	wantSet(f, "after the restart", c.unique(), []string{"1", "2", "3", "4"})
@@ -167,8 +167,8 @@ func restartKeepsAcks(f *fixture) {
 	f.fence(b, log, sub)
 }
 
-// restartKeepsOldest checks Lag.Oldest after a restart, because it decides which payloads may be deleted. If acks were lost, Lag
-// may report an older record, but never a younger one.
+// restartKeepsOldest checks that Lag.Oldest is not too recent after a broker restart, which would let payloads be deleted too
+// early. An older time is allowed, because the restart may lose acks.
 func restartKeepsOldest(f *fixture) {
 	f.needRestart()
 	b := f.connect()

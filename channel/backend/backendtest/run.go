@@ -44,7 +44,7 @@ func Run(t *testing.T, newHarness func(t testing.TB) Harness) {
 			t.Run(p.name, func(t *testing.T) { p.run(newFixture(t, newHarness(t))) })
 		}
 	})
-	if !t.Failed() { // after a failure, leaked goroutines are only a consequence
+	if !t.Failed() { // check for leaks only on success, because a failed test may leave goroutines behind
 		t.Run("no goroutine is left", func(t *testing.T) {
 			goleak.VerifyNone(t, append(slices.Clone(leaks), before)...)
 		})

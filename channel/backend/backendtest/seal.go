@@ -36,7 +36,7 @@ func sealRefuses(f *fixture) {
 	f.ack(sub, first)
 	f.ack(sub, f.receive(sub))
 	f.wantLag(b, log, "g", 0)
-	f.ensureGroups(b, log, "later") // a resumed backend swap creates groups on a sealed log
+	f.ensureGroups(b, log, "later") // must work on a sealed log, because a resumed move between backends does it
 	f.wantLag(b, log, "later", 0)
 	f.must("DeleteLog", b.DeleteLog(f.ctx(), log))
 	f.ensureLog(b, backend.Log{Name: log})
@@ -76,7 +76,7 @@ func sealAmidPublishing(f *fixture) {
 				}
 				ok = append(ok, id)
 			}
-			<-sealed // this publisher finished before Seal, so wait for it
+			<-sealed // all records were accepted; wait for Seal, so that the next Publish must fail
 			wantError(f, "Publish after Seal", mine.Publish(ctx, log, record("late")), backend.ErrSealed)
 			accepted <- ok
 		}()

@@ -30,7 +30,7 @@ func unackedAfterClose(f *fixture) {
 		log := f.log(b, ordered, "g")
 		want := ids("r", 10)
 		f.publish(b, log, want...)
-		// The first member receives nothing, but may prefetch. The others receive some records.
+		// Close three subscriptions without acking, after 0, 4 and 8 records. Even the first may have prefetched some.
 		for n := range 3 {
 			sub := f.subscribe(b, log, "g")
 			f.receiveN(sub, 4*n)
@@ -157,8 +157,7 @@ func doubleAck(f *fixture) {
 	f.fence(b, log, sub)
 }
 
-// slowHandler holds records for three times the ack wait, while another member
-// is ready to take them.
+// slowHandler leaves records unacked for three times Facts.AckWait, and checks that they do not go to another consumer.
 func slowHandler(f *fixture) {
 	b := f.connect()
 	for _, ordered := range []bool{false, true} {
@@ -200,7 +199,7 @@ func ackOfFormerLog(f *fixture) {
 		f.ensureLog(b, backend.Log{Name: log})
 		f.ensureGroups(b, log, "g")
 		f.publish(b, log, "new")
-		_ = sub.Ack(old) // its result does not matter
+		_ = sub.Ack(old) // may fail, but must not ack the record in the recreated log
 		_ = sub.Close()
 		f.wantLag(b, log, "g", 1)
 		if d := f.receive(f.subscribe(b, log, "g")); idOf(d) != "new" {
@@ -245,7 +244,7 @@ func lagCounts(f *fixture) {
 	wantOldest := func(n int64, want time.Time) {
 		f.Helper()
 		f.wantLag(other, log, "g1", n)
-		// In a cluster, Lag.Records and Lag.Oldest may be updated at different times.
+		// Poll, because a cluster may update Lag.Oldest later than Lag.Records.
 		f.eventually("Lag", func() error {
 			lag, err := other.Lag(f.ctx(), log, "g1")
 			if got := lag.Oldest; err == nil && !got.Truncate(time.Millisecond).Equal(want.Truncate(time.Millisecond)) {
@@ -307,7 +306,7 @@ func lagNamesTheOldest(f *fixture) {
 		if len(left) > 0 {
 			want = stored[idOf(left[0])].Truncate(time.Millisecond)
 		}
-		// A cluster counts an ack before replicating it, and reports an older record until replication is done.
+		// Retry while Oldest is too early: a cluster counts an ack at once, but updates Oldest only after replicating it.
 		f.eventually("the oldest record", func() error {
 			got := f.wantLag(other, log, "g1", int64(len(left))).Oldest.Truncate(time.Millisecond)
 			if got.Before(want) && !got.IsZero() {

@@ -216,7 +216,7 @@ func sideLogsBrowsed(f *fixture) {
 	if anew, _ := browse(backend.Position{Incarnation: "another", Offset: at.Offset}, 1); !slices.Equal(anew, want[:1]) {
 		f.Errorf("from a position in another log the first record is %q", anew)
 	}
-	// Browse includes delivered records, but not acked ones.
+	// Ack one record. Browse must omit it, but still show the unacked ones, even if the subscription has fetched them.
 	sub := f.subscribe(b, name, "g")
 	settled := f.receive(sub)
 	f.ack(sub, settled)
@@ -231,7 +231,7 @@ func sideLogsBrowsed(f *fixture) {
 	wantError(f, "Browse where there is no log", err, backend.ErrNotFound)
 }
 
-// sideLogBrowsedWhileItGrows resumes Browse from the last record seen while writers append. Joins read their journals this way.
+// sideLogBrowsedWhileItGrows keeps resuming Browse from the last record seen while writers append. Each record must appear once.
 func sideLogBrowsedWhileItGrows(f *fixture) {
 	b, ok := f.sideKeeper().(backend.Browser)
 	if !ok {
@@ -265,7 +265,7 @@ func sideLogBrowsedWhileItGrows(f *fixture) {
 		f.must("Browse", readOn())
 	}
 	f.eventually("each record is shown once", func() error {
-		if err := readOn(); err != nil || shown == 1+writers*each { // f.sideLog published one more
+		if err := readOn(); err != nil || shown == 1+writers*each { // the 1 is the record that the log was set up with
 			return err
 		}
 		return fmt.Errorf("%d of %d are shown", shown, 1+writers*each)

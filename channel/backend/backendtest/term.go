@@ -15,7 +15,7 @@ var termProperties = []property{
 	{"the term of one that closes goes to another, and so do its records", termAfterClose},
 }
 
-// leader subscribes to an Ordered log.
+// leader subscribes to an Ordered log. It skips the test if the subscription does not support backend.Leader.
 func (f *fixture) leader(b backend.Backend, log string) backend.Leader {
 	f.Helper()
 	s, ok := f.subscribe(b, log, "g", backend.Options{}).(backend.Leader)
@@ -28,7 +28,7 @@ func (f *fixture) leader(b backend.Backend, log string) backend.Leader {
 	return s
 }
 
-// awaitTerm waits until exactly one member has held the same term for a while. It returns that member's index and term.
+// awaitTerm waits until exactly one of the subscriptions has been the leader for a while. It returns that one's index and Term.
 func (f *fixture) awaitTerm(members ...backend.Leader) (leads int, term uint64) {
 	f.Helper()
 	since := time.Now()

@@ -104,7 +104,7 @@ func (b *Backend) next(op Op, log, group string) (Call, Fault) {
 	return c, f
 }
 
-// call asks the plan for a fault, and calls do accordingly; see Fault.apply.
+// call runs the operation do, with the delay and the fault that the plan chooses. If again is set, a Duplicate runs it after do.
 func (b *Backend) call(ctx context.Context, op Op, log, group string, do, again func() error) error {
 	c, f := b.next(op, log, group)
 	if !f.wait(ctx.Done()) {

@@ -136,7 +136,7 @@ func TestReceiveFaultsDoNotConsumeForGood(t *testing.T) {
 				}
 			}
 			must(t, s.Close())
-			s = w.subscribe(t) // a new subscription receives the withheld records
+			s = w.subscribe(t) // nothing was acked, so a new subscription must get both records
 			if got := []string{receive(t, s), receive(t, s)}; !slices.Equal(got, []string{"1", "2"}) {
 				t.Errorf("after reopening: %s", got)
 			}
@@ -247,7 +247,7 @@ func TestFailuresDoNotReturnResults(t *testing.T) {
 		t.Errorf("Room: %v", err)
 	}
 	must(t, w.faulty.Room(log))
-	if got := receive(t, w.subscribe(t)); got != "1" { // the failed Subscribe must not leave a member behind
+	if got := receive(t, w.subscribe(t)); got != "1" { // the failed Subscribe must leave no consumer that takes the record
 		t.Errorf("received %s, want 1", got)
 	}
 }

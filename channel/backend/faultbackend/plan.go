@@ -40,7 +40,7 @@ func (o Op) String() string {
 	return names[o]
 }
 
-// Call describes one call to a Plan.
+// Call describes one call of a backend method, for which a Plan chooses a fault.
 type Call struct {
 	Op Op
 	// N counts the calls of this Op on this Backend, from 1.

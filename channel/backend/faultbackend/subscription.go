@@ -102,7 +102,7 @@ func (s *subscription) Address() string {
 	return ""
 }
 
-// Give implements backend.Giver. No faults are injected: at worst the recipient has died, and the record is redelivered.
+// Give implements backend.Giver if the inner subscription does. No faults are injected.
 func (s *subscription) Give(d *backend.Delivery, address string) bool {
 	inner, ok := s.inner.(backend.Giver)
 	return ok && inner.Give(d, address)

@@ -53,7 +53,7 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log) (*logEntry, erro
 			return nil, err
 		}
 	}
-	var sides []*logEntry // side logs to adopt if the log's topic was deleted externally
+	var sides []*logEntry // if the log must be recreated, its old side logs, to attach to the new log
 	if err == nil && e.Made {
 		// Check whether the topic was deleted externally. Cached metadata is enough, because publishers and readers invalidate
 		// the cache when they notice a deletion.
@@ -100,7 +100,7 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log) (*logEntry, erro
 	return b.makeLog(ctx, e)
 }
 
-// claimLog writes a catalog entry (a claim) for a new log. It returns the winning claim: ours, or an earlier one.
+// claimLog adds a catalog entry for a new log and returns it. If another process added one first, it returns that one instead.
 func (b *Backend) claimLog(ctx context.Context, l backend.Log) (*logEntry, error) {
 	of, err := b.ownerOf(l.Name)
 	if err != nil {
@@ -113,7 +113,7 @@ func (b *Backend) claimLog(ctx context.Context, l backend.Log) (*logEntry, error
 		Remove: b.config.Settled != SettledKeep,
 	}
 	if of != nil {
-		ours.Partitions = 1 // side logs are numerous and small
+		ours.Partitions = 1 // side logs get one partition, because they are numerous and small
 	}
 	written, err := b.catalog.claim(ctx, ours.key(), ours, func() bool {
 		_, taken := b.catalog.lookup(l.Name)
@@ -127,20 +127,20 @@ func (b *Backend) claimLog(ctx context.Context, l backend.Log) (*logEntry, error
 		return nil, b.catalog.deletedMeanwhile(l.Name)
 	}
 	if written && e.Incarnation != id {
-		// An earlier claim won, so remove ours.
+		// Another entry for this log reached the catalog first. Use that one, and remove ours.
 		return e, b.catalog.write(ctx, ours.key(), nil)
 	}
 	return e, nil
 }
 
-// makeLog creates the topic for a winning claim, or waits while the process that wrote the claim creates it.
+// makeLog creates the Kafka topic for the catalog entry e. If another process wrote e, it first waits for that process to do so.
 func (b *Backend) makeLog(ctx context.Context, e *logEntry) (*logEntry, error) {
 	e, err := b.awaitMaker(ctx, e)
 	if err != nil {
 		return nil, err
 	}
 	if e.Made {
-		// Another process has created the topic, but our broker may learn of it later. If the topic stays unknown, create it
+		// Another process has created the topic, so wait until our broker knows it. If it stays unknown, go on and create it
 		// again, which is harmless if it exists.
 		if !b.topicGone(ctx, e) {
 			return e, b.check(ctx)
@@ -206,8 +206,8 @@ func (b *Backend) markerOf(e *logEntry) *marker {
 	return m
 }
 
-// finishDeletion deletes the topics and groups of a log that is marked as deleted, even if another process began the deletion and
-// died. It does not rewrite the marker, because a new marker would also invalidate newer claims for the same name.
+// finishDeletion deletes the topics and groups of a log that the catalog marks as deleted, even if another process began that and
+// died. It does not mark the log again, because that would also delete a newer log of the same name.
 func (b *Backend) finishDeletion(ctx context.Context, name string) error {
 	m := b.catalog.deletion(name)
 	if m == nil || m.finished.Load() {
@@ -248,7 +248,7 @@ func deleteGroupAt(ctx context.Context, at *transport.Broker, group string) erro
 	}
 	d, _ := answer.(*deletegroups.Response)
 	for _, r := range d.Responses {
-		// Brokers do not know a group that has never committed.
+		// Ignore GroupIdNotFound: brokers do not know a group that has never committed.
 		if err := transport.ErrorOf(r.ErrorCode); err != nil && !errors.Is(err, kafka.GroupIdNotFound) {
 			return err
 		}
@@ -278,7 +278,8 @@ func (b *Backend) ensureGroup(ctx context.Context, l *logEntry, name string) (er
 			return err
 		}
 	}
-	var starts []int64 // stays nil for a side log's own group, which starts at the first record (see backend.SideKeeper)
+	// A new group starts at the end of the log. Only the group that a side log belongs to starts at the first record (nil).
+	var starts []int64
 	if l.ownGroup() != name {
 		if starts, err = b.ends(ctx, l); err != nil {
 			return err
@@ -287,11 +288,11 @@ func (b *Backend) ensureGroup(ctx context.Context, l *logEntry, name string) (er
 	return b.claimGroup(ctx, l, name, starts)
 }
 
-// findGroup looks up a log and one of its groups in the up-to-date catalog. If a side log lacks its own group, findGroup creates
-// it: the log's creator may have died before doing so, and others may have published since.
+// findGroup looks up a log and one of its groups in the up-to-date catalog. It creates a missing group only if that is the group
+// in a side log's name. The side log's creator may have died before adding it, and others may have published since.
 func (b *Backend) findGroup(ctx context.Context, log, name string) (*logEntry, *groupEntry, error) {
 	l, g, err := b.catalog.findGroup(ctx, log, name)
-	if l != nil && !l.Made && l.ownGroup() == name { // the side log has no topic yet; its first Publish creates one
+	if l != nil && !l.Made && l.ownGroup() == name { // a side log counts as missing until a Publish has created its topic
 		return nil, nil, b.catalog.missing(log)
 	}
 	if l == nil || g != nil || l.ownGroup() != name {
@@ -307,7 +308,7 @@ func (b *Backend) findGroup(ctx context.Context, log, name string) (*logEntry, *
 // starts is nil.
 func (b *Backend) claimGroup(ctx context.Context, l *logEntry, name string, starts []int64) error {
 	ours := &groupEntry{Incarnation: l.Incarnation, Group: name, ID: b.newGroupID(string(l.Name), name), Starts: starts, By: b.id}
-	// No offsets need committing: a partition without a commit is read from Starts.
+	// The catalog entry is enough to create the group: until offsets are committed to Kafka, reading begins at its Starts.
 	written, err := b.catalog.claim(ctx, ours.key(), ours, func() bool {
 		_, taken := b.catalog.lookupGroup(l.Incarnation, name)
 		return taken

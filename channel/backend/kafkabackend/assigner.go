@@ -25,10 +25,10 @@ type assigner struct {
 	group *localGroup
 	stage stage
 	owner recipient // the one member that gets the records of an Ordered log
-	term  uint64    // changes whenever owner does
+	term  uint64    // the value for backend.Leader.Term; changes whenever owner does
 
-	reports []report   // hello messages received before the positions were loaded
-	early   []recordID // acks received before the positions were loaded
+	reports []report   // other processes' lists of unacked records, kept until our offsets are loaded
+	early   []recordID // acks kept until the committed offsets are loaded
 
 	cursors    []*cursor
 	remotes    map[remoteID]*remote
@@ -39,17 +39,17 @@ type assigner struct {
 	dirty, committing   bool
 	committed           chan struct{} // closed when the commit in flight ends
 	waiters             []chan error  // notified once all acks received so far are committed
-	acksRead, confirmed int64         // fleet topic offsets of the last acks read and the last acks confirmed
+	acksRead, confirmed int64         // fleet topic offsets of the last ack message read, and the last reported as committed
 	last                time.Time     // time of the last commit
 
-	settledBefore map[int32]int64 // ack progress per partition at the last savePositions
+	settledBefore map[int32]int64 // acked records per partition at the last check; if unchanged, the group is idle
 	saved         time.Time
 }
 
 type stage int
 
 const (
-	expecting stage = iota // waiting for the other members' hello messages
+	expecting stage = iota // waiting for the other processes to report their unacked records
 	loading                // reading the committed positions
 	active
 	retired
@@ -65,14 +65,14 @@ type report struct {
 	members []memberReport
 }
 
-// remote is a member of another process.
+// remote is a consumer of the group that runs in another process.
 type remote struct {
 	id     remoteID
 	window int
 	held   map[recordID]bool
 }
 
-// recipient is a member that records can be assigned to: a local *member or a *remote.
+// recipient is a consumer that records can be assigned to: a *member in this process, or a *remote in another.
 type recipient interface{ capacity() int }
 
 func (r *remote) capacity() int { return r.window - len(r.held) }
@@ -97,7 +97,7 @@ func (a *assigner) load() {
 				defer g.mu.Unlock()
 				if a.stage == loading {
 					a.begin(at)
-					g.act(0) // leave the group if we stayed only to commit the early acks
+					g.act(0) // leave the group if only the acks that begin just applied kept us in it
 				}
 				return
 			}
@@ -125,8 +125,8 @@ func (a *assigner) begin(at []position) {
 		a.addCursor(int32(i), p)
 	}
 	a.stage = active
-	// Apply the acks before the reports. A report may list a record that was acked since, and that record would otherwise count
-	// as held forever.
+	// Apply the queued acks before other processes' reports of their unacked records. A report may list a record that was acked
+	// since, and we would otherwise wait for that ack forever.
 	for _, p := range a.early {
 		a.settle(p)
 	}
@@ -177,8 +177,8 @@ func (a *assigner) cursor(p recordID) *cursor {
 	return a.cursors[p.partition]
 }
 
-// hold marks a record as delivered to a member by a previous leader. It returns false if the record is already acked, or beyond
-// the tracker's range.
+// hold marks a record as already delivered, because the group's previous leader gave it to a consumer. It returns false if the
+// record is already acked, or too far ahead to be tracked.
 func (a *assigner) hold(p recordID) bool {
 	c := a.cursor(p)
 	if c == nil || p.offset >= c.tracker.base+spanLimit || c.tracker.of(p.offset) == settled {
@@ -188,7 +188,7 @@ func (a *assigner) hold(p recordID) bool {
 	return true
 }
 
-// hello records the members of another process and the records that they hold.
+// hello handles another process's report of its consumers and their unacked records.
 func (a *assigner) hello(from string, members []memberReport) {
 	r := report{from, members}
 	if a.stage != active {
@@ -218,7 +218,7 @@ func (a *assigner) admit(r report) {
 	}
 }
 
-// localJoined is called when a member of this process has joined the group.
+// localJoined starts assigning records to a subscription that this process has just opened.
 func (a *assigner) localJoined(*member) {
 	if a.stage == active {
 		a.dispatch()
@@ -226,7 +226,7 @@ func (a *assigner) localJoined(*member) {
 	}
 }
 
-// localLeft is called when a member of this process has left. Its records are delivered again.
+// localLeft redelivers the unacked records of a subscription that this process has closed.
 func (a *assigner) localLeft(m *member) {
 	if a.stage != active {
 		return
@@ -239,7 +239,7 @@ func (a *assigner) localLeft(m *member) {
 	a.redeliver(m, back)
 }
 
-// remoteLeft is called when a member of another process has left. Its records are delivered again.
+// remoteLeft forgets a consumer that another process has closed, and redelivers its unacked records.
 func (a *assigner) remoteLeft(id remoteID) {
 	for i := range a.reports {
 		if r := &a.reports[i]; r.from == id.peer {
@@ -259,7 +259,7 @@ func (a *assigner) remoteLeft(id remoteID) {
 	a.redeliver(r, back)
 }
 
-// peerGone is called when a process has left, with all its members.
+// peerGone forgets all consumers of a process that has left the group, and redelivers their unacked records.
 func (a *assigner) peerGone(peer string) {
 	a.reports = slices.DeleteFunc(a.reports, func(r report) bool { return r.from == peer })
 	for id := range a.remotes {
@@ -269,8 +269,8 @@ func (a *assigner) peerGone(peer string) {
 	}
 }
 
-// redeliver rewinds the cursors to the earliest of the given records. When reading again, they skip records that are acked or
-// held by a member.
+// redeliver makes the given records be fetched again, by rewinding each partition to the earliest of them. The second read skips
+// records that are acked or still assigned to a consumer.
 func (a *assigner) redeliver(from recipient, records []recordID) {
 	for _, p := range records {
 		if c := a.cursor(p); c != nil && c.tracker.set(p.offset, again) {
@@ -289,7 +289,7 @@ func (a *assigner) redeliver(from recipient, records []recordID) {
 	a.update()
 }
 
-// ackLocal records a local member's ack.
+// ackLocal records an ack from a consumer in this process.
 func (a *assigner) ackLocal(p recordID) {
 	if a.stage != active {
 		a.early = append(a.early, p)
@@ -300,7 +300,7 @@ func (a *assigner) ackLocal(p recordID) {
 	a.update()
 }
 
-// ackRemote records the acks of a member in another process. at is the offset of the ack message in the fleet topic.
+// ackRemote records acks from a consumer in another process. at is their message's offset in the fleet (coordination) topic.
 func (a *assigner) ackRemote(id remoteID, offsets map[int32][]int64, at int64) {
 	a.acksRead = at
 	r := a.remotes[id]
@@ -321,12 +321,12 @@ func (a *assigner) ackRemote(id remoteID, offsets map[int32][]int64, at int64) {
 		a.dispatch()
 		a.update()
 		if !a.dirty && !a.committing {
-			a.confirm(at) // all these acks were duplicates of committed ones
+			a.confirm(at) // nothing new to commit, so confirm the acks to their sender at once
 		}
 	}
 }
 
-// confirm notifies the other processes that their acks are committed, up to the given offset of the fleet topic.
+// confirm tells the other processes that their acks are committed. upto is the offset of the last ack message that this covers.
 func (a *assigner) confirm(upto int64) {
 	if upto > a.confirmed && a.stage == active {
 		a.confirmed = upto
@@ -345,7 +345,7 @@ func (a *assigner) settle(p recordID) {
 	}
 }
 
-// dispatch hands out buffered records for as long as members have room.
+// dispatch hands out buffered records for as long as a consumer can accept more.
 func (a *assigner) dispatch() {
 	if a.stage != active || a.leaving || a.buffered == 0 {
 		return
@@ -386,8 +386,8 @@ func (a *assigner) pickRecipient() recipient {
 	return nil
 }
 
-// pickOwner returns the one member that receives the records of an Ordered log, preferring a local member. It returns nil while
-// other members still hold records from an earlier leader.
+// pickOwner returns the one consumer that receives the records of an Ordered log, preferring one in this process. To keep the
+// order, it returns nil while any other consumer still has unacked records.
 func (a *assigner) pickOwner() recipient {
 	members := a.group.members
 	if _, away := a.owner.(*remote); a.owner != nil && !(away && len(members) > 0) {
@@ -416,7 +416,7 @@ func (a *assigner) pickOwner() recipient {
 	return next
 }
 
-// termOf returns the current term if m is the member that receives all records, and 0 otherwise.
+// termOf implements backend.Leader.Term for m. It returns 0 unless m is the one consumer that receives all records.
 func (a *assigner) termOf(m *member) uint64 {
 	if a.stage != active || a.leaving || a.pickOwner() != recipient(m) {
 		return 0
@@ -448,7 +448,7 @@ func (a *assigner) retire() {
 	a.buffered = 0
 }
 
-// abandon stops the assigner without a final commit. It is used when the group is deleted or this process is expelled.
+// abandon stops the assigner without a final commit. It is used when the group is deleted, or peers have declared this process dead.
 func (a *assigner) abandon() {
 	a.retire()
 	a.dirty = false

@@ -26,7 +26,7 @@ func awaitMember(t *testing.T, sub backend.Subscription, what string, ok func(*m
 	})
 }
 
-// asLeader waits until a member's process leads its group, stops its assigner, and calls f with the group's lock held.
+// asLeader waits until sub's process leads the consumer group. It then stops the assigner, and calls f under the group's lock.
 func asLeader(t *testing.T, sub backend.Subscription, f func(*member)) {
 	t.Helper()
 	awaitMember(t, sub, "this process to lead", func(m *member) bool {
@@ -40,8 +40,8 @@ func asLeader(t *testing.T, sub backend.Subscription, f func(*member)) {
 	})
 }
 
-// A member reports its unacked records to a new leader, and acks them while that leader still loads the positions. If the leader
-// went on counting one as unacked, it would wait for it forever, and an ordered log would stall.
+// A consumer reports its unacked records to a new group leader, and acks them while that leader is still loading its offsets. The
+// leader must count them as acked. Otherwise it would wait for them forever, and an ordered log would stall.
 func TestAnAckBeforeTheLeaderBeginsEndsTheHold(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Brokers: startFake(t, 1).ListenAddrs()})
@@ -60,7 +60,8 @@ func TestAnAckBeforeTheLeaderBeginsEndsTheHold(t *testing.T) {
 	}
 }
 
-// This needs a real broker: unlike the fake, Kafka omits the partition's start offset from an out-of-range error.
+// If the broker deletes a record that is assigned to a consumer, the consumer must still get its other records. The test needs
+// real Kafka, which unlike the fake omits the partition's start offset from an out-of-range error.
 func TestAGrantedRecordThatWasRemovedHoldsUpNoOther(t *testing.T) {
 	t.Parallel()
 	address := sharedBroker(t).Address
@@ -100,7 +101,7 @@ func TestAGrantThatFindsTheBufferFullOfAnotherPartitionIsReadLater(t *testing.T)
 	}
 }
 
-// grant gives records to a member as a leader in another process does.
+// grant assigns records to sub, as a group leader in another process would.
 func grant(sub backend.Subscription, partition int32, offsets ...int64) {
 	m := sub.(*member)
 	m.group.mu.Lock()

@@ -34,7 +34,7 @@ type Backend struct {
 	expired     atomic.Int64
 	growing     atomic.Int64
 	ids         atomic.Uint64
-	orphansSeen map[string]bool // side logs that had no owner at the last refresh; used only by the refresh goroutine
+	orphansSeen map[string]bool // side logs whose log or group was gone at the last refresh; only refresh uses it
 
 	closing sync.Once
 	closed  chan struct{}
@@ -43,8 +43,8 @@ type Backend struct {
 
 var _ backend.Backend = (*Backend)(nil)
 
-// closeWait is the longest that Close waits for acks to be committed. It is long enough for a dead group leader to be expelled,
-// and for its successor to commit the acks.
+// closeWait is the longest that Close waits for acks to be committed. If the process that commits for a group has died, this is
+// long enough for another process to take over and commit them.
 func (b *Backend) closeWait() time.Duration { return 2*b.config.AckWait + time.Second }
 
 // commitLanes is the maximum number of concurrent commits.
@@ -241,7 +241,7 @@ func (b *Backend) Subscribe(ctx context.Context, log, group string, o backend.Op
 	if err := g.enroll(m); err != nil {
 		return nil, failure(what, err)
 	}
-	// The group may have been deleted since the catalog lookup above.
+	// Look the group up again, and end the new subscription if the group was deleted while we subscribed.
 	if now, ok := b.catalog.lookupGroup(l.Incarnation, group); !ok || now.ID != entry.ID {
 		b.goroutines.Go(func() { g.end(errDeleted) })
 	}
@@ -261,7 +261,7 @@ func (b *Backend) endGroups(ids []string, why error) {
 }
 
 // goneAfter is how long a topic must stay unknown before it counts as deleted, because starting or lagging brokers miss topics.
-// The time counts only while brokers know the catalog topic, and at its end every broker must confirm the deletion.
+// The wait restarts if our catalog topic cannot be found either. After it, every broker must confirm that the topic is unknown.
 const goneAfter = 3 * time.Second
 
 // locate returns the broker that leads a partition, retrying indefinitely. It returns nil if over returns true, the backend is
@@ -297,13 +297,13 @@ func (b *Backend) topicGone(ctx context.Context, l *logEntry) bool {
 	return b.locate(transport.Partition{Topic: l.Topic, Index: 0}, over) == nil && ctx.Err() == nil && b.life.Err() == nil
 }
 
-// confirmNotFound returns err, but turns ErrNotFound into ErrUnavailable unless the log's topic is really deleted. A lagging
-// broker also reports a topic as unknown, and callers would conclude that no record is left.
+// confirmNotFound returns err, after double-checking an ErrNotFound. If the log's topic still exists, a broker was only lagging,
+// and the result is ErrUnavailable instead. Callers would take ErrNotFound to mean that no record is left.
 func (b *Backend) confirmNotFound(ctx context.Context, l *logEntry, err error) error {
 	if !errors.Is(err, backend.ErrNotFound) {
 		return err
 	}
-	b.cluster.Forget(l.Topic) // otherwise topicGone would trust the cached leader
+	b.cluster.Forget(l.Topic) // drop the cached metadata, so that topicGone queries the brokers
 	if b.topicGone(ctx, l) {
 		return err
 	}
@@ -328,7 +328,7 @@ func (b *Backend) refresh() {
 	}
 }
 
-// recommit is how often an idle position is committed.
+// recommit is how often unchanged offsets are committed again, so that the brokers do not expire them.
 const recommit = time.Hour
 
 func (b *Backend) refreshOnce(recommit bool) {

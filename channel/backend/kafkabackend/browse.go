@@ -16,7 +16,7 @@ var _ backend.GroupBrowser = (*Backend)(nil)
 // browseBytes is about how many bytes of records Browse reads at a time.
 const browseBytes = 1 << 20
 
-// Browse implements backend.Browser. It skips only records whose acks were committed before the call.
+// Browse implements backend.Browser. It may still show an acked record, if the ack was not committed before the call.
 func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
 	_, group, _, _ := backend.ParseSideLog(log)
 	return b.BrowseGroup(ctx, log, group, after, show)
@@ -39,7 +39,7 @@ func (b *Backend) browse(ctx context.Context, log, group string, after backend.P
 }
 
 func (b *Backend) showRecords(ctx context.Context, l *logEntry, g *groupEntry, after backend.Position, show func(*backend.Delivery) bool) error {
-	all := []transport.Partition{{Topic: l.Topic}} // a side log has a single partition
+	all := []transport.Partition{{Topic: l.Topic}} // enough for a side log; other logs may have more partitions
 	if name := string(l.Name); backend.MainLog(name) == name || backend.IsPartition(name) {
 		var err error
 		if all, err = b.partitionsOf(ctx, l); err != nil {
@@ -81,7 +81,7 @@ func (b *Backend) showRange(ctx context.Context, p transport.Partition, from, en
 		if err != nil {
 			return err
 		}
-		if f.Code == int16(kafka.OffsetOutOfRange) { // the first records were removed
+		if f.Code == int16(kafka.OffsetOutOfRange) { // the record at from was deleted, so skip to the oldest remaining one
 			start, err := b.cluster.Offsets(ctx, transport.Earliest, p)
 			if err != nil || start[0] <= from {
 				return err
@@ -90,7 +90,7 @@ func (b *Backend) showRange(ctx context.Context, p transport.Partition, from, en
 			continue
 		}
 		if level == transport.ReadCommitted && len(f.Records) == 0 && from >= f.Stable {
-			level = transport.ReadUncommitted // an open transaction must not hide the events stored after it
+			level = transport.ReadUncommitted // read past an open transaction, which would hide all later records
 			continue
 		}
 		next := from

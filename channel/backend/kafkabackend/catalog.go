@@ -37,12 +37,12 @@ type catalog struct {
 
 	mu     sync.Mutex
 	logs   map[string]*claims[*logEntry]              // by name
-	groups map[string]map[string]*claims[*groupEntry] // by incarnation and name
-	sides  map[string]map[string]*logEntry            // side logs, keyed by the main log's incarnation and then by their own
-	saved  map[string][]savedPosition                 // positions that leaders saved, by the group's id
+	groups map[string]map[string]*claims[*groupEntry] // keyed by the log's Incarnation (unique ID), then by group name
+	sides  map[string]map[string]*logEntry            // side logs, keyed by the main log's Incarnation, then by the side log's
+	saved  map[string][]savedPosition                 // backups of committed offsets, keyed by group ID
 	own    map[string]ownSettings                     // per-log settings, keyed by incarnation
 	lost   map[string]bool                            // names of logs that the broker has lost
-	// truncated is set once the topic has lost its last records. A claim's Birth may then exceed its offset.
+	// truncated is set once the topic has lost its last records. It then reuses offsets, so a logEntry.Birth may lie beyond its end.
 	truncated bool
 	makers    makers
 }
@@ -67,7 +67,7 @@ func (c *claims[E]) current() (holds E, found bool) {
 
 func newClaims[E entry]() *claims[E] { return &claims[E]{live: make(map[string]E), deleted: -1} }
 
-// logEntry is a log's entry (claim) in the catalog. Entries are immutable: an update replaces them.
+// logEntry is a log's entry in the catalog. Entries are immutable: an update replaces them.
 type logEntry struct {
 	Name        []byte `json:"log"`
 	Incarnation string `json:"incarnation"`
@@ -81,10 +81,10 @@ type logEntry struct {
 	Owner       *owner `json:"owner,omitempty"`  // set only for side logs
 	Remove      bool   `json:"remove,omitempty"` // delete records that all groups have acked
 
-	// Fence is the ID of DeleteIf's temporary seal, or "". StaysSealed keeps the log sealed after that fence is lifted.
+	// Fence is a unique ID while DeleteIf blocks writes to the log, and "" otherwise. StaysSealed keeps the log sealed afterwards.
 	Fence       string `json:"fence,omitempty"`
 	StaysSealed bool   `json:"staysSealed,omitempty"`
-	// Reopened is when a fence was last lifted.
+	// Reopened is when Fence was last cleared.
 	Reopened time.Time `json:"reopened,omitzero"`
 
 	birth  int64
@@ -93,7 +93,7 @@ type logEntry struct {
 
 func (e *logEntry) born() int64 { return e.birth }
 
-// groupEntry is a group's entry (claim) in the catalog.
+// groupEntry is a group's entry in the catalog.
 type groupEntry struct {
 	Incarnation string  `json:"of"`
 	Group       string  `json:"group"`
@@ -292,7 +292,7 @@ func (k *catalog) applyLog(offset int64, name, incarnation string, w *transport.
 	}
 	if e.birth > offset {
 		if !k.truncated {
-			return // the entry refers to an earlier catalog topic that was lost
+			return // ignore an update of an entry from an earlier, lost catalog topic
 		}
 		e.birth = offset
 	}
@@ -320,7 +320,7 @@ func (k *catalog) applyGroup(offset int64, incarnation, name, id string, w *tran
 	}
 }
 
-// applyDeletion applies a deletion marker, and returns the claims that it invalidates.
+// applyDeletion handles a catalog record that deletes a log or group. It removes the older entries from c, and returns them.
 func applyDeletion[E entry](c *claims[E], offset int64, w *transport.Record) (ended []E) {
 	if w.Null {
 		c.marker = nil
@@ -338,7 +338,7 @@ func applyDeletion[E entry](c *claims[E], offset int64, w *transport.Record) (en
 	return ended
 }
 
-// tidy forgets a name that has neither claims nor a deletion.
+// tidy removes a name from k.logs if it has no entries left, and no deletion to remember.
 func (k *catalog) tidy(name string) {
 	if c := k.logs[name]; c != nil && len(c.live) == 0 && c.deleted < 0 {
 		delete(k.logs, name)
@@ -437,7 +437,7 @@ func (k *catalog) made() (all []*logEntry) {
 	return all
 }
 
-// deletion returns the marker of a log's last deletion, or nil.
+// deletion returns the catalog record that last deleted the named log, or nil.
 func (k *catalog) deletion(name string) *marker {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -38,7 +38,7 @@ func (a *assigner) commit() {
 		if g.b.peers.holdsLease() {
 			err = g.b.commitPositions(g.b.life, g.log, g.entry, at)
 		} else {
-			err = backend.ErrUnavailable // another process may lead the group by now
+			err = backend.ErrUnavailable // our lease has expired, so do not commit: another process may lead the group by now
 		}
 	}
 	g.mu.Lock()
@@ -52,7 +52,7 @@ func (a *assigner) commit() {
 	} else {
 		a.answer(waiters, nil)
 		if !a.dirty {
-			acksRead = a.acksRead // acks received during the commit changed nothing, so confirm them too
+			acksRead = a.acksRead // also confirm the acks that arrived during the commit: they need no new one
 		}
 		a.confirm(acksRead)
 	}
@@ -81,7 +81,8 @@ func (a *assigner) restore(at map[int32]position) {
 	a.dirty = a.dirty || len(at) > 0
 }
 
-// commitLast makes the final commit of a retired assigner. It retries until the commit succeeds or this process is expelled.
+// commitLast commits the remaining acks after this process has stopped leading the group. It retries until the commit succeeds,
+// or the other processes declare this one dead.
 func (a *assigner) commitLast(me string) {
 	g := a.group
 	defer func() {

@@ -38,7 +38,7 @@ type Config struct {
 	// with the same prefix share their logs. "" means "sidestep".
 	Prefix string
 	// TopicTemplate is the pattern for topic names. {namespace} and {name} are the parts of the log's name, shortened and
-	// sanitized as needed. {id} is the log's incarnation; it is required, because it makes the name unique. "" means
+	// sanitized as needed. {id} is the log's random ID; it is required, because it makes the name unique. "" means
 	// "{prefix}.{namespace}.{name}.{id}".
 	TopicTemplate string
 	// Partitions is the number of Kafka partitions of a new log. 0 means 1. An Ordered log never publishes to partitions that are
@@ -49,8 +49,9 @@ type Config struct {
 	Replicas int
 	// Retention is how long a record is kept, acked or not. 0 means forever. Backend.Expired counts records that expire unacked.
 	Retention time.Duration
-	// Settled is SettledRemove or SettledKeep. It decides what happens to a record once every group of the log, and every other
-	// consumer group with an offset in its topic, has acked it. "" removes such records only from logs created from now on.
+	// Settled says whether fully acked records are deleted (SettledRemove) or kept (SettledKeep). A record is fully acked once
+	// all consumer groups of its topic have acked it, including other programs'. "" deletes them only in logs created from now
+	// on.
 	Settled string
 	// MaxRecordBytes is the maximum size of a record (see backend.Limits). 0 means 1 MiB.
 	MaxRecordBytes int

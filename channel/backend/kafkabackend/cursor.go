@@ -27,15 +27,14 @@ type cursor struct {
 // sizeOverhead is the memory that a buffered record needs besides its own bytes.
 const sizeOverhead = 64
 
-// bufferedRecord is a fetched record that waits for a member with free capacity.
+// bufferedRecord is a fetched record that waits for a consumer with free capacity.
 type bufferedRecord struct {
 	offset   int64
 	size     int
 	delivery *backend.Delivery
 }
 
-// assignNext gives the first buffered record to a member, and reports whether that was
-// possible.
+// assignNext gives the first buffered record to a consumer, and reports whether that was possible.
 func (c *cursor) assignNext() bool {
 	if len(c.buf) == 0 {
 		return false
@@ -139,7 +138,7 @@ func (c *cursor) findLeader() {
 			return
 		}
 		c.fetcher = b.Fetcher()
-		// The former broker's fetcher may still use the old reader, under its own lock.
+		// Create a new reader, because the previous broker's fetcher may still be using the old one under a different lock.
 		c.reader = &transport.PartitionReader{Partition: p, Take: c.take}
 		c.demand = fetchDemand{}
 		c.assigner.update()
@@ -200,7 +199,9 @@ func (c *cursor) outOfRange(p transport.Partition) {
 	}
 	if err == nil {
 		c.expire(start[0])
-		if c.next > end[0] { // after an unclean election, other records may have these offsets
+		// We are past the end, so the broker lost records, as in an unclean election. Start over: new records may reuse their
+		// offsets.
+		if c.next > end[0] {
 			g.b.config.Logger.Warn("kafka: the broker lost records; reading from the first one",
 				"topic", c.reader.Topic, "partition", c.reader.Index, "position", c.next, "end", end[0])
 			c.tracker = tracker{base: start[0]}

@@ -142,7 +142,8 @@ func TestATopicThatOneBrokerKnowsIsNotGone(t *testing.T) {
 	}
 }
 
-// One lagging broker must not cause ErrNotFound: a move would conclude that no record is left, and delete the log.
+// A lagging broker reports a topic as unknown. That must not become ErrNotFound, or a move of the log to another backend would
+// conclude that no record is left, and delete the log.
 func TestALogIsNotMissingBecauseOneAnswerDoesNotKnowItsTopic(t *testing.T) {
 	t.Parallel()
 	fake := startFake(t, 1)
@@ -171,7 +172,7 @@ func TestALogIsNotMissingBecauseOneAnswerDoesNotKnowItsTopic(t *testing.T) {
 	}
 }
 
-// This happens when another process moves and deletes a side log while a rate-limited replay reads it.
+// A side log can be deleted during Browse, for example if another process moves it to another backend while a slow replay reads it.
 func TestALogThatIsDeletedWhileItIsBrowsedIsMissing(t *testing.T) {
 	t.Parallel()
 	c := Config{Brokers: startFake(t, 1).ListenAddrs(), Prefix: newPrefix(), Refresh: time.Hour}

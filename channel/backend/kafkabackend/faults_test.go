@@ -85,8 +85,7 @@ func TestPartitionsThatAreAddedAreReadFromTheirFirstRecord(t *testing.T) {
 	}
 }
 
-// The broker refuses records for a sealed log, also those of other clients and of processes
-// that do not know yet that it is sealed.
+// The broker itself must refuse writes to a sealed log, so that Seal also stops clients that do not know about it.
 func TestTheBrokerRefusesRecordsForASealedLog(t *testing.T) {
 	t.Parallel()
 	address := sharedBroker(t).Address
@@ -212,10 +211,10 @@ func TestConnectionsDoNotGrowWithTheLogs(t *testing.T) {
 	}
 	working.Wait()
 	const (
-		short   = 2 * 4 // pools for the bootstrap address and for the same broker's discovered address
+		short   = 2 * 4 // two pools of 4: for the broker's bootstrap address and for its advertised one
 		produce = 2
 		fetch   = 6
-		own     = 2 // the catalog and the fleet topic
+		own     = 2 // one reader for each of our two internal topics
 		limit   = int64(short + produce + fetch + own)
 	)
 	if most := d.most.Load(); most > limit {
@@ -243,7 +242,7 @@ func TestTheNextLifeOfAnInstanceTakesOverAtOnce(t *testing.T) {
 	if d := receive(t, sub); string(d.Data) != "1" || !d.Redelivered {
 		t.Errorf("received %q, redelivered %v", d.Data, d.Redelivered)
 	}
-	p.Mend() // otherwise closing the first backend would wait for the broker
+	p.Mend() // restore the connection, or closing the first backend would wait for the broker
 }
 
 // Two processes share a group under load, and one is disconnected for good. No record may be lost, nor any ack sent in time.

@@ -30,7 +30,7 @@ type fleet struct {
 	// micros is the CPU time per event, in microseconds. resting is the number of cores that an idle dispatcher uses.
 	micros, resting float64
 
-	// topic is the membership state after reading the whole fleet topic. It is the same in every up-to-date process.
+	// topic is the view of live processes and their groups. One copy serves all dispatchers, since all read the same messages.
 	topic  *membership
 	offset int64
 	beat   int // heartbeats since the start of the simulation
@@ -42,7 +42,7 @@ type fleet struct {
 
 	flows  []flow
 	nodes  []node
-	moving []int // flows that wait for their next leader to begin
+	moving []int // indexes of the flows whose new leader has not started delivering yet
 	ended  float64
 	worst  time.Duration // longest time that any flow delivered nothing
 }
@@ -61,7 +61,7 @@ type dispatcher struct {
 	ended   float64 // events processed
 }
 
-// flow is a simulated flow, reduced to its entry channel.
+// flow is a simulated flow. Only its first channel is modelled.
 type flow struct {
 	name    string
 	rate    float64 // events per second
@@ -88,7 +88,7 @@ const (
 	failOver = 15 * time.Second
 )
 
-// sampledGroups are the few groups whose handover is simulated in full, on behalf of all flows.
+// sampledGroups are the few consumer groups for which leader changes are simulated in full. Their timing is applied to all flows.
 var sampledGroups = func() (all []string) {
 	for i := range 16 {
 		all = append(all, fmt.Sprint("sampled-", i))
@@ -98,14 +98,14 @@ var sampledGroups = func() (all []string) {
 
 func beats(d time.Duration) int { return int(math.Ceil(float64(d) / float64(beatOfFleet))) }
 
-// newFleet builds the fleet that the capacity plan proposes for l. number can override the count of dispatchers.
+// newFleet builds the fleet that the capacity plan proposes for l. If number is not 0, it replaces the planned dispatcher count.
 func newFleet(t *testing.T, seed uint64, l capacity.Load, number int) *fleet {
 	t.Helper()
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	f := &fleet{t: t, rnd: rnd, roles: make(map[string]map[string]*role), flows: make([]flow, l.Channels/l.Steps)}
 	var sum float64
 	for i := range f.flows {
-		// The busiest flows get ten times the typical rate. Anything busier would need partitions.
+		// Cap each flow at ten times the typical rate, because a busier flow would need several partitions.
 		f.flows[i] = flow{name: fmt.Sprint("flow-", i), rate: min(10, math.Exp(rnd.NormFloat64()))}
 		sum += f.flows[i].rate
 	}
@@ -178,7 +178,7 @@ func (f *fleet) join(d *dispatcher) {
 	f.due = append(f.due, func() { f.due = append(f.due, enter) }) // enter two heartbeats later, once all peers have announced their groups
 }
 
-// act mirrors localGroup.act. Messages arrive at the next heartbeat.
+// act simulates localGroup.act: it performs the actions in do for dispatcher d in group g. Messages arrive at the next heartbeat.
 func (f *fleet) act(g string, d *dispatcher, r *role, do duties) {
 	if do&doRetire != 0 {
 		f.due = append(f.due, func() { f.act(g, d, r, r.finished()) }) // simulates the assigner's final commit
@@ -301,7 +301,7 @@ func (f *fleet) step() {
 	}
 	for _, d := range f.all {
 		if d.up && d.cutOff == f.beat {
-			f.join(d) // the dispatcher learns of its expulsion and rejoins
+			f.join(d) // the others declared d dead, so it rejoins under a new ID
 		}
 		if d.up && f.beat >= d.cutOff {
 			d.seq++
@@ -322,7 +322,7 @@ func (f *fleet) store(from string, seq uint64, m []message) {
 	f.topic.apply(f.offset, f.topic.clock, &envelope{From: from, Seq: seq, Messages: m})
 }
 
-// begin resumes the flows that changed leader, once all sampled groups have completed their handover.
+// begin resumes delivery for the flows that changed leader. It does nothing while any group's new leader has yet to start.
 func (f *fleet) begin() {
 	for _, roles := range f.roles {
 		for _, r := range roles {
@@ -400,7 +400,7 @@ func (f *fleet) deliver() {
 	}
 }
 
-// behind returns the backlog, expressed as the time in which that many events arrive.
+// behind returns the backlog as a duration: the number of waiting events divided by their arrival rate.
 func (f *fleet) behind() time.Duration {
 	var waiting float64
 	for i := range f.flows {
@@ -505,7 +505,7 @@ func seedsOfLoad(t *testing.T) []uint64 {
 	return seeds
 }
 
-// The fleet that "sidestep capacity" proposes must keep up with its load through every failure. A third of it must not.
+// The fleet that "sidestep capacity" proposes must keep up with its load through every failure. One a third that size must not.
 func TestAFleetOfTheCalculatedSizeCarriesItsLoad(t *testing.T) {
 	t.Parallel()
 	part := 10
@@ -546,7 +546,7 @@ func TestAFleetScalesToTheCalculatedSize(t *testing.T) {
 	t.Parallel()
 	for _, seed := range seedsOfLoad(t) {
 		l := largeLoad(20)
-		l.Cores = 1 // with one core, the scaling policy and the plan target the same CPU use
+		l.Cores = 1 // use one core, so that the autoscaler and the capacity plan aim at the same CPU use
 		f := newFleet(t, seed, l, 2)
 		need := int(math.Ceil(f.plan.Dispatchers.Busy / capacity.Busy))
 		limits := capacity.Limits{Min: 2, Max: 10 * need}

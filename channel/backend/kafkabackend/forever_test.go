@@ -26,7 +26,7 @@ func TestAServiceThatKeepsNothingForEverGivesTheDefaultRetention(t *testing.T) {
 	l := backend.Log{Name: "test/forever", Retention: backend.Forever}
 	ensure(t, b, l)
 	publish(t, b, l.Name, "1")
-	// Simulate that the service also refuses to correct the retention later.
+	// Pretend that a later check found a one-hour retention and could not change it. Kept must still report no error.
 	topic := topicNamed(t, b, l.Name)
 	b.retention.note([]topicRules{{topic: topic, log: l.Name, rules: b.rulesOf(l.Name)}},
 		map[string]map[string]string{topic: {retentionTime: hour}}, backend.ErrUnavailable)

@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// grantReader fetches the records that a group leader in another process has assigned (granted) to a local member.
+// grantReader fetches records for a subscription of this process, when the group's leader in another process has assigned them.
 type grantReader struct {
 	m       *member
 	reader  *transport.PartitionReader
@@ -86,7 +86,8 @@ func (r *grantReader) findLeader() {
 		r.looking = false
 		if b != nil && !r.stopped {
 			r.fetcher = b.Fetcher()
-			r.reader = &transport.PartitionReader{Partition: p, Take: r.take} // the former fetcher may still use the old one
+			// Create a new reader, because the previous broker's fetcher may still be using the old one.
+			r.reader = &transport.PartitionReader{Partition: p, Take: r.take}
 			r.demand = fetchDemand{}
 			r.update()
 		}
@@ -142,8 +143,8 @@ func (r *grantReader) take(f *transport.Fetched, offset int64) {
 	r.update()
 }
 
-// outOfRange skips the granted records that the broker has deleted, and resumes fetching. It queries the partition's start
-// offset, because the fetch error does not include it.
+// outOfRange handles an OffsetOutOfRange error: it skips the assigned records that the broker has deleted, and resumes fetching.
+// It queries the partition's start offset, because the error does not include it.
 func (r *grantReader) outOfRange() {
 	r.looking = true
 	g, p := r.m.group, r.reader.Partition
@@ -163,7 +164,7 @@ func (r *grantReader) outOfRange() {
 	})
 }
 
-// expire acks the granted records below the given offset and reports them as lost, because the broker has deleted them.
+// expire gives up on the awaited records below offset before, which the broker has deleted. It acks them and reports them as lost.
 func (r *grantReader) expire(before int64) {
 	for len(r.waiting) > 0 && r.waiting[0] < before {
 		p := recordID{r.reader.Index, r.waiting[0]}

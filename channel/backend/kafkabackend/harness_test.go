@@ -18,8 +18,8 @@ import (
 
 const testAckWait = 2 * time.Second
 
-// TestBroker runs the suite on a real broker. Properties that kill the broker get one of their
-// own, as a broker takes longer to restart the more topics it has.
+// TestBroker runs the conformance suite on a real broker. Each test that kills the broker gets a fresh one, because a broker with
+// many topics restarts slowly.
 func TestBroker(t *testing.T) { backendtest.Run(t, newBroker) }
 
 // TestPartitions is like TestBroker, but runs the suite on partitions of logs.

@@ -14,8 +14,8 @@ type recordID struct {
 	offset    int64
 }
 
-// localGroup is this process's state for one group: its local members and, if it leads the group, the assigner. The lock order is
-// peers.mu, localGroup.mu, then the fetcher's lock.
+// localGroup is this process's state for one consumer group: its subscriptions (members) and, if it leads the group, the assigner
+// that hands out records. The lock order is peers.mu, localGroup.mu, then the fetcher's lock.
 type localGroup struct {
 	b     *Backend
 	log   *logEntry
@@ -26,8 +26,8 @@ type localGroup struct {
 	members  []*member
 	assigner *assigner    // nil unless this process leads the group
 	err      error        // why the group has ended
-	exited   chan error   // notified when our exit message is stored
-	leaving  []chan error // notified when all retired assigners have made their final commit
+	exited   chan error   // notified when the message that we have left the group is stored
+	leaving  []chan error // notified when the acks from our time as leader are all committed
 
 	// The messages that flush will send.
 	acks    map[uint64]map[int32][]int64
@@ -49,7 +49,7 @@ type unconfirmed struct {
 	at      int64 // the ack's offset in the fleet topic, or -1 until we have read it back
 }
 
-// enroll adds a member. The caller must hold peers.mu.
+// enroll adds the subscription m to the group. The caller must hold peers.mu.
 func (g *localGroup) enroll(m *member) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -67,7 +67,7 @@ func (g *localGroup) enroll(m *member) error {
 	return nil
 }
 
-// act performs the given duties, and then enters or exits the group if necessary. The caller must hold peers.mu and g.mu.
+// act performs the actions flagged in do, and then enters or exits the group if necessary. The caller must hold peers.mu and g.mu.
 func (g *localGroup) act(do duties) {
 	ps := g.b.peers
 	if do&doRetire != 0 {
@@ -113,7 +113,8 @@ func (g *localGroup) wanted() bool {
 	case g.role.status == out:
 		return false
 	}
-	if g.assigner != nil { // an active assigner commits its acks itself, even after a change of leader
+	// As leader, stay only for acks queued in an assigner that is still starting. An active one commits its acks even if we leave.
+	if g.assigner != nil {
 		return g.assigner.stage < active && len(g.assigner.early) > 0
 	}
 	return len(g.unconfirmed) > 0 || len(g.acks) > 0
@@ -133,26 +134,26 @@ func (g *localGroup) review() {
 	g.act(0)
 }
 
-// declared calls role.declared under g.mu. The caller must hold peers.mu.
+// declared reports whether this process has told its peers that it is in the group, and may lead it. The caller must hold peers.mu.
 func (g *localGroup) declared() (member, mayLead bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.role.declared()
 }
 
-// countBeat calls role.countBeat under g.mu. The caller must hold peers.mu.
+// countBeat counts one of our heartbeats, and returns the peers whose msgHello is overdue. The caller must hold peers.mu.
 func (g *localGroup) countBeat() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.role.countBeat()
 }
 
-// hello builds the message that reports members and their unacked records to the leader. By default it reports all members.
+// hello builds the message that reports subscriptions and their unacked records to the group's leader. No arguments means all.
 func (g *localGroup) hello(members ...*member) message {
 	h := message{Kind: msgHello, Group: g.entry.ID}
 	if len(members) == 0 {
 		members = g.members
-		h.Again = true // marks the complete list, which a new leader waits for
+		h.Again = true // in a hello, Again means "this list is complete"; a new leader waits for that
 	}
 	for _, m := range members {
 		h.Members = append(h.Members, memberReport{ID: m.id, Window: m.window, Held: m.report()})
@@ -160,7 +161,7 @@ func (g *localGroup) hello(members ...*member) message {
 	return h
 }
 
-// reset discards the group's state after this process was expelled. The caller must hold peers.mu.
+// reset discards the group's state after the other processes have declared this one dead. The caller must hold peers.mu.
 func (g *localGroup) reset() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -168,7 +169,8 @@ func (g *localGroup) reset() {
 		g.assigner.abandon()
 		g.assigner = nil
 	}
-	if g.exited != nil && g.role.status != exiting { // when exiting, the exit message in flight notifies g.exited
+	// Unblock whoever waits for us to exit the group. Skip that if the exit message is already queued: it will notify g.exited.
+	if g.exited != nil && g.role.status != exiting {
 		g.exited <- backend.ErrUnavailable
 	}
 	g.exited = nil
@@ -192,7 +194,7 @@ func (g *localGroup) wakeAckWaiters() {
 	g.waiting = nil
 }
 
-// retire ends the assigner. Once its positions are committed, the next leader may begin.
+// retire stops leading the group, and commits the last acks in the background. After that commit, the next leader may begin.
 func (g *localGroup) retire() {
 	a := g.assigner
 	g.assigner, g.grants = nil, nil
@@ -213,7 +215,7 @@ func (g *localGroup) retire() {
 	})
 }
 
-// finished is called when a retired assigner has made its final commit.
+// finished is called when this process has stopped leading the group and has committed its last acks.
 func (g *localGroup) finished() {
 	g.b.peers.mu.Lock()
 	defer g.b.peers.mu.Unlock()
@@ -230,7 +232,7 @@ func (g *localGroup) finished() {
 	g.removeIfIdle()
 }
 
-// change is called when a peer has entered, resigned or exited. The caller must hold peers.mu.
+// change handles a process entering the group, leaving it, or resigning as its leader. The caller must hold peers.mu.
 func (g *localGroup) change(c *change) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -238,7 +240,7 @@ func (g *localGroup) change(c *change) {
 		g.assigner.peerGone(c.exited)
 	}
 	do := g.role.change(c)
-	if g.role.status == out { // any remaining acks are for grants that our exit has cancelled
+	if g.role.status == out { // we have left the group, so drop pending acks: their records are no longer ours
 		g.acks, g.unconfirmed, g.exited = nil, nil, nil
 		g.wakeAckWaiters()
 	}
@@ -283,7 +285,7 @@ func (g *localGroup) receive(from string, m *message) {
 	}
 }
 
-// granted passes a remote leader's grant message to the local member that it addresses.
+// granted handles a message in which the group's leader assigns records to one of our subscriptions.
 func (g *localGroup) granted(m *message) {
 	for _, to := range g.members {
 		if to.id == m.Member {
@@ -295,7 +297,7 @@ func (g *localGroup) granted(m *message) {
 	}
 }
 
-// ack passes a local member's ack to the group's leader. The caller must hold g.mu.
+// ack passes subscription m's ack to the process that leads the group, which may be this one. The caller must hold g.mu.
 func (g *localGroup) ack(m *member, p recordID) {
 	if g.assigner != nil {
 		g.assigner.ackLocal(p)
@@ -319,7 +321,7 @@ func (g *localGroup) queueFlush() {
 	}
 }
 
-// flush sends the acks, grants and confirmations that have been collected.
+// flush sends the queued messages to the other processes: acks, record assignments, and confirmations of committed acks.
 func (g *localGroup) flush() {
 	ps := g.b.peers
 	ps.mu.Lock()
@@ -338,8 +340,8 @@ func (g *localGroup) flush() {
 	g.confirm = 0
 }
 
-// flushAcks sends the collected acks. It must precede any other message to a leader, so that an ack never follows a hello that no
-// longer lists its record. The caller must hold peers.mu and g.mu.
+// flushAcks sends the queued acks to the group's leader. Call it before sending the leader anything else. Otherwise a report of
+// our unacked records could omit a record whose ack the leader has not seen yet. The caller must hold peers.mu and g.mu.
 func (g *localGroup) flushAcks() {
 	for id, offsets := range g.acks {
 		g.sendAck(unconfirmed{member: id, offsets: offsets})
@@ -360,7 +362,7 @@ func (g *localGroup) repeatAcks() {
 	all := g.unconfirmed
 	g.unconfirmed = nil
 	for _, u := range all {
-		if u.at < 0 { // the ack is still in flight, so the new leader will read it
+		if u.at < 0 { // no need to resend: the ack is still in flight, so the new leader will read it
 			g.unconfirmed = append(g.unconfirmed, u)
 		} else {
 			g.sendAck(u)
@@ -398,8 +400,8 @@ func appendRecordIDs(to []recordID, offsets map[int32][]int64) []recordID {
 	return to
 }
 
-// withdraw removes a member, and leaves the group if it was the last one. The returned channels signal when the other processes
-// have been notified and the member's acks are committed.
+// withdraw removes the subscription m, and leaves the group if it was the last one. The returned channels signal when the other
+// processes have been notified and m's acks are committed.
 func (g *localGroup) withdraw(m *member) (pending []chan error) {
 	ps := g.b.peers
 	ps.mu.Lock()
@@ -430,7 +432,7 @@ func (g *localGroup) withdraw(m *member) (pending []chan error) {
 			g.waiting = append(g.waiting, wait())
 		}
 	}
-	if g.role.uncommitted > 0 { // a former assigner may have yet to commit the member's acks
+	if g.role.uncommitted > 0 { // we led the group until recently: wait for that final commit, which may include m's acks
 		g.leaving = append(g.leaving, wait())
 	}
 	m.dropRecords()

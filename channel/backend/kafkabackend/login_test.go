@@ -278,7 +278,7 @@ func mskSigned(said []byte, key, secret, region string) error {
 }
 
 func TestLoginsToAmazonMSKAreSigned(t *testing.T) {
-	t.Setenv("AWS_EC2_METADATA_DISABLED", "true") // ignore any AWS credentials of this machine
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "true") // keep the AWS client from finding this machine's credentials
 	t.Setenv("AWS_ACCESS_KEY_ID", "")
 	t.Setenv("AWS_CONFIG_FILE", file(t, ""))
 	gate := &saslGate{mechanism: "AWS_MSK_IAM", to: startFake(t, 1).ListenAddrs()[0], check: func(said []byte) ([]byte, error) {

@@ -62,8 +62,8 @@ func (k *catalog) forgetAll() (logs int, groups []string) {
 	return logs, slices.Collect(maps.Keys(ids))
 }
 
-// forgetDeletions forgets the offsets at which logs and groups were deleted. A truncated catalog topic reuses offsets, so new
-// claims would otherwise seem to precede those deletions.
+// forgetDeletions forgets the offsets at which logs and groups were deleted. It is called when the catalog topic has lost its
+// last records, and so reuses offsets. Without it, a new entry could seem older than a deletion, and be ignored.
 func (k *catalog) forgetDeletions() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -116,7 +116,7 @@ func (k *catalog) unlessLost(name string, do func() error) error {
 	return err
 }
 
-// found clears the lost flag of a recreated log, unless the log has been lost again.
+// found removes the recreated log e from k.lost. It does nothing if e has meanwhile vanished from the catalog again.
 func (k *catalog) found(e *logEntry) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -125,7 +125,7 @@ func (k *catalog) found(e *logEntry) {
 	}
 }
 
-// deleted clears the lost flag of a deleted log, so that callers do not recreate it.
+// deleted removes a log from k.lost when it is deleted on purpose. Otherwise callers would get ErrLost, and recreate it.
 func (k *catalog) deleted(name string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Kafka before 3.1 and some Kafka-compatible brokers have no topic IDs. backendtest covers the same case for brokers with IDs.
+// A wiped broker must be detected even without topic IDs, which Kafka before 3.1 and some compatible brokers lack.
 func TestLogsAreMadeAnewWithoutTopicIDs(t *testing.T) {
 	t.Parallel()
 	address, empty := startEmptiable(t, kfake.MaxVersions(kversion.V2_7_0()))
@@ -34,7 +34,7 @@ func TestLogsAreMadeAnewWithoutTopicIDs(t *testing.T) {
 	})
 	await.For(t, "make anew", func() error {
 		_, err := b.EnsureLog(ctxOf(t), backend.Log{Name: log, Groups: &backend.Groups{{Name: "g"}}})
-		if !errors.Is(err, backend.ErrUnavailable) { // the catalog's reader may still be starting over
+		if !errors.Is(err, backend.ErrUnavailable) { // retry ErrUnavailable: the backend may still be reloading its catalog
 			must(t, err)
 		}
 		return err
@@ -45,7 +45,7 @@ func TestLogsAreMadeAnewWithoutTopicIDs(t *testing.T) {
 	}
 }
 
-// When the catalog loses records, the logs' topics may be intact, so the process must keep what it knows about them.
+// When the catalog topic loses records, subscriptions must keep working, because the topics that they read may be intact.
 func TestACatalogThatLosesRecordsEndsNoSubscription(t *testing.T) {
 	t.Parallel()
 	fake := startFake(t, 1)

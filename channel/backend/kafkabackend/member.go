@@ -27,7 +27,7 @@ type member struct {
 	closed  chan struct{}
 }
 
-// hold is an unacked record that is assigned to a member. It serves as Delivery.Token.
+// hold is an unacked record that is assigned to the subscription m. It serves as Delivery.Token.
 type hold struct {
 	m *member
 	recordID
@@ -90,7 +90,7 @@ func (m *member) fail(err error) {
 	m.signal()
 }
 
-// report returns the offsets that the member holds, by partition.
+// report returns the offsets of m's unacked records, by partition.
 func (m *member) report() map[int32][]int64 {
 	held := make(map[int32][]int64)
 	for p := range m.held {
@@ -128,8 +128,8 @@ func (m *member) Receive(ctx context.Context) (*backend.Delivery, error) {
 	}
 }
 
-// Rest implements backend.Rester. It returns false while this process's lease has expired, because only Receive can wait for the
-// renewal.
+// Rest implements backend.Rester. It returns false while this process's heartbeat lease has expired. The caller then blocks in
+// Receive, which notices the renewal; wake would not be called for it.
 func (m *member) Rest(wake func()) bool {
 	g := m.group
 	g.mu.Lock()
@@ -141,7 +141,7 @@ func (m *member) Rest(wake func()) bool {
 	return true
 }
 
-// Term implements backend.Leader. Only a member in the group's leading process can have a nonzero term.
+// Term implements backend.Leader. It returns 0 unless this process leads the consumer group.
 func (m *member) Term() (term uint64, known bool) {
 	g := m.group
 	g.mu.Lock()
@@ -157,7 +157,7 @@ func (m *member) next() (*backend.Delivery, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if m.err != nil {
-		m.signal() // wakes the next caller of Receive
+		m.signal() // wake the next blocked Receive, so that it sees the error too
 		return nil, fmt.Errorf("receive: %w", m.err)
 	}
 	if len(m.queue) == 0 || !g.b.peers.holdsLease() {
@@ -175,10 +175,10 @@ func (m *member) next() (*backend.Delivery, error) {
 	d := h.delivery
 	h.delivery = nil
 	if g.assigner != nil {
-		g.assigner.dispatch() // taking a record freed buffer space
+		g.assigner.dispatch() // assign more records, now that m's buffer has space
 		g.assigner.update()
 	}
-	for _, r := range m.readers { // all readers share the member's buffer
+	for _, r := range m.readers { // let every partition's reader fetch again, now that their shared buffer has space
 		r.update()
 	}
 	return d, nil

@@ -32,14 +32,14 @@ type membership struct {
 	applied    int64            // the offset of the last message that was read, or is being read
 	clock      int64            // the broker's timestamp of that last message, in milliseconds
 	first      int64            // offset at which we started reading
-	joined     int64            // the offset of our join
+	joined     int64            // the offset of our own join message
 	incomplete bool             // there may be peers whose messages we have not read
 	ended      map[string]int64 // when peers left or were expelled
 	peers      map[string]*peer
 	members    map[string]map[string]bool // peers by group; the value is whether the peer may lead
 }
 
-// membershipListener receives the events of the fleet topic.
+// membershipListener is notified of what membership reads from the fleet topic, through which the processes coordinate.
 type membershipListener interface {
 	sendLocked(m ...message)
 	// announcement returns a message that lists this process's groups.
@@ -50,7 +50,7 @@ type membershipListener interface {
 	heard(from string, m *message)
 	// ownBeatRead is called when this process has read one of its own heartbeats.
 	ownBeatRead()
-	// admitted is called when this process has joined.
+	// admitted is called when this process has finished joining, and knows the groups of all other processes.
 	admitted()
 	// expelled is called when the other processes consider this one dead.
 	expelled()
@@ -67,7 +67,7 @@ type peer struct {
 	groups       map[string]bool
 }
 
-// change says how a group's members have changed. One of entered, resigned and exited is set.
+// change describes a change to the processes in a group. One of entered, resigned and exited is set, to the process's ID.
 type change struct {
 	entered, resigned, exited string
 	leader                    string
@@ -80,10 +80,10 @@ const (
 	beatsPerAckWait = 5
 	// maxMissedBeats is how long a peer may stay silent before we expel it, counted in our own heartbeats.
 	maxMissedBeats = beatsPerAckWait + 1
-	// maxOwedBeats is how long we wait for a live peer's announcement or hello, counted in our own heartbeats.
+	// maxOwedBeats is how many of our own heartbeats we wait for a live peer's msgAnnounce or msgHello, before we expel the peer.
 	maxOwedBeats = 3 * maxMissedBeats
-	// maxJoinAge is how old a join message may be when it is stored, in multiples of AckWait. An older one is ignored, because it
-	// may be a delayed duplicate from a peer whose departure readers have forgotten or never seen.
+	// maxJoinAge is how long a join message may take to reach the topic, in multiples of AckWait. A slower one is ignored: it may
+	// be a delayed duplicate, which would bring back a peer that has left since.
 	maxJoinAge = 2
 	// expelAnyway is a value of message.Upto that expels a peer even if it has sent messages recently.
 	expelAnyway = math.MaxInt64
@@ -107,7 +107,8 @@ func (r *membership) skip(to int64) {
 	if r.me == "" {
 		return
 	}
-	// Our own join may be among the skipped messages. Our old identity remains a peer until the others read its expulsion.
+	// Act as if expelled, and so rejoin under a new ID, because our own join may be among the skipped messages. The old ID stays
+	// in r.peers until its expulsion is read.
 	r.admitted = false
 	r.to.expelled()
 }
@@ -115,14 +116,14 @@ func (r *membership) skip(to int64) {
 // apply processes one record of the fleet topic.
 func (r *membership) apply(offset, at int64, e *envelope) {
 	r.applied, r.clock = offset, at
-	_, over := r.ended[e.From] // the sender was removed but has not noticed, or this is a late duplicate
+	_, over := r.ended[e.From] // true for a removed sender, which has not noticed yet or whose message is a late duplicate
 	if m := e.join(); m != nil && r.peers[e.From] == nil && !over {
 		if at-m.Clock <= (maxJoinAge * r.ackWait).Milliseconds() {
 			r.join(e.From, m.Instance)
 		} else if e.From == r.me {
 			r.ended[r.me] = at
 			r.expulsions(e)
-			r.to.expelled() // our join was too old, so join again
+			r.to.expelled() // our own join message arrived too late to count, so join again
 			return
 		}
 	}
@@ -141,14 +142,14 @@ func (r *membership) apply(offset, at int64, e *envelope) {
 	p.seq = e.Seq
 	for i := range e.Messages {
 		if r.peers[e.From] != p {
-			return // one of the sender's own messages has removed the sender
+			return // skip the rest, because an earlier message in e has removed the sender
 		}
 		r.handle(p, &e.Messages[i])
 	}
 }
 
-// expulsions applies the expel messages in e, even if their sender has been removed. All readers must agree, and a process that
-// is still joining cannot know about that removal.
+// expulsions applies only the expel messages in e. These count even if their sender has been removed: a process that is still
+// joining cannot know of the removal and applies them, and all processes must reach the same state.
 func (r *membership) expulsions(e *envelope) {
 	for i := range e.Messages {
 		if e.Messages[i].Kind == msgExpel {
@@ -157,9 +158,9 @@ func (r *membership) expulsions(e *envelope) {
 	}
 }
 
-// expel removes m.Peer, unless that peer has proved to be alive by sending a message after offset m.Upto.
+// expel removes m.Peer. It spares a peer that sent a message after offset m.Upto, because that peer is alive.
 func (r *membership) expel(m *message) {
-	last := r.first - 1 // the peer may have sent messages before r.first, which we have not read
+	last := r.first - 1 // we began reading at r.first, so assume that the peer sent a message just before
 	if p := r.peers[m.Peer]; p != nil {
 		last = max(last, p.last)
 	}
@@ -174,9 +175,9 @@ func (r *membership) add(id, instance string) *peer {
 	return p
 }
 
-// join adds a peer. All readers also remove peers that have been silent for too long, because the new peer cannot know them.
+// join adds a peer. It also removes long-silent peers, so that our view matches that of the new peer, which never heard them.
 //
-// Until we have read our own join, we cannot distinguish a join from a late duplicate, so we only record that the peer exists.
+// Before we have read our own join message, it only adds the peer: we cannot yet tell a real join from a late duplicate.
 func (r *membership) join(id, instance string) {
 	if r.incomplete && id != r.me {
 		r.add(id, instance)
@@ -192,7 +193,7 @@ func (r *membership) join(id, instance string) {
 	p := r.add(id, instance)
 	p.announced, p.heard, p.last = true, r.clock, r.applied
 	if id == r.me {
-		// By now we have read at least one message from every live peer.
+		// This is our own join. The peer list is now complete, because we have read a message from every live peer.
 		r.joined, r.incomplete = r.applied, false
 		r.admitIfComplete()
 	} else if r.peers[r.me] != nil {
@@ -242,7 +243,7 @@ func (r *membership) handle(p *peer, m *message) {
 // announced processes a peer's announcement of its groups.
 func (r *membership) announced(p *peer, m *message) {
 	if p.announced || r.incomplete || m.At < r.joined {
-		return // not an answer to our join; possibly a late duplicate
+		return // ignore all but the peer's first announcement in response to our own join
 	}
 	for g := range p.groups {
 		r.exit(p, g)
@@ -350,7 +351,7 @@ func (r *membership) leader(g string) (leader string) {
 	return leader
 }
 
-// rank orders the members of a group: the one with the highest rank leads.
+// rank returns a hash of a process ID and a group. The process with the highest rank leads the group.
 func rank(id, g string) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(id))

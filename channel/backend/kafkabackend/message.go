@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// envelope is one record of the fleet topic: messages that a peer sends together.
+// envelope is a batch of messages from one process. It is one record in the fleet topic, through which the processes coordinate.
 type envelope struct {
 	From     string    `json:"from"`
 	Seq      uint64    `json:"seq"`
@@ -44,7 +44,7 @@ type message struct {
 	Clock    int64             `json:"clock,omitempty"` // the broker's time of the last record that the sender had read
 	At       int64             `json:"at"`              // last offset of the fleet topic that the sender had read
 
-	from string     // our identity when the message was queued; it is dropped if the identity changes
+	from string     // our peer ID when the message was queued; the message is dropped if we rejoin under a new ID
 	done chan error // if set, receives the result of storing the message
 }
 
@@ -60,17 +60,17 @@ const (
 	msgLeave    = "leave"
 	msgExpel    = "expel"    // remove Peer, unless it sent a message after offset Upto
 	msgAnnounce = "announce" // all groups of the sender; the answer to a join
-	msgEnter    = "enter"    // the sender has members of these groups
-	msgResign   = "resign"   // the sender remains a member, but must not lead any more
-	msgExit     = "exit"     // the sender has no members left, and has committed its positions
-	msgHello    = "hello"    // to a group's leader: the sender's members and their unacked records
-	msgGrant    = "grant"    // from the leader: records for a member
-	msgAck      = "ack"      // to the leader: a member has acked records
+	msgEnter    = "enter"    // the sender has subscriptions in these groups
+	msgResign   = "resign"   // the sender stays in the groups, but must not lead them any more
+	msgExit     = "exit"     // the sender has no subscriptions left in the groups, and has committed its offsets
+	msgHello    = "hello"    // to a group's leader: the sender's subscriptions and their unacked records
+	msgGrant    = "grant"    // from the leader: records are assigned to a subscription
+	msgAck      = "ack"      // to the leader: a subscription has acked records
 	msgConfirm  = "confirm"  // from the leader: acks are committed
-	msgDrop     = "drop"     // to the leader: a member is gone
+	msgDrop     = "drop"     // to the leader: a subscription was closed
 )
 
-// sendLocked queues messages for sending, in order, under the current identity. The caller must hold ps.mu.
+// sendLocked queues messages for the other processes, in order, under our current peer ID. The caller must hold ps.mu.
 func (ps *peers) sendLocked(m ...message) {
 	for i := range m {
 		m[i].from, m[i].At = ps.membership.me, ps.membership.applied
@@ -85,8 +85,8 @@ func (ps *peers) send(m ...message) {
 	ps.sendLocked(m...)
 }
 
-// transmit writes messages to the fleet topic. It retries until the write succeeds or this process's identity changes. Duplicates
-// are harmless, because readers detect them by their sequence number.
+// transmit writes messages to the topic that all processes read. It retries until the write succeeds or this process rejoins
+// under a new ID. Duplicates are harmless, because readers detect them by their sequence number.
 func (ps *peers) transmit(all []message) {
 	for len(all) > 0 {
 		n := 1
@@ -110,7 +110,7 @@ func (ps *peers) transmitAs(me string, m []message) error {
 	ps.mu.Lock()
 	if ps.membership.me != me {
 		ps.mu.Unlock()
-		return backend.ErrUnavailable // the messages were queued under a former identity
+		return backend.ErrUnavailable // drop the messages: we have rejoined under a new ID since they were queued
 	}
 	ps.seq++
 	seq := ps.seq

@@ -65,7 +65,7 @@ func fit(s string) string {
 	return string(b)
 }
 
-// newID returns a new id for an incarnation or a group: 26 random letters and digits.
+// newID returns a unique ID for a log, group or process: 26 random letters and digits.
 func newID() string { return strings.ToLower(rand.Text()) }
 
 // groupOf returns the name of the Kafka consumer group that stores g's positions. The name includes the subscription's UID.

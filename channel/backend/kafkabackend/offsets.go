@@ -26,9 +26,9 @@ func (b *Backend) atCoordinator(ctx context.Context, group string, do func(*tran
 	})
 }
 
-// commitPositions commits a group's positions. Kafka accepts commits for a memberless consumer group from any client, so our own
-// protocol must ensure that only the leader commits. A stale commit can cause redeliveries but no loss, because it covers only
-// acked records.
+// commitPositions commits a group's offsets. Only the process that leads the group may call it. Kafka does not enforce that,
+// because we never join its consumer group. A commit by a former leader can cause redeliveries but no loss, because it covers
+// only acked records.
 func (b *Backend) commitPositions(ctx context.Context, l *logEntry, g *groupEntry, at map[int32]position) error {
 	t := offsetcommit.RequestTopic{Name: l.Topic}
 	for i, p := range at {
@@ -56,8 +56,8 @@ func (b *Backend) commitPositions(ctx context.Context, l *logEntry, g *groupEntr
 	})
 }
 
-// positions reads a group's position in each of n partitions. If Kafka no longer has the commit, it
-// uses the position saved in the catalog; if there never was one, the group's start.
+// positions reads a group's committed position in each of n partitions. If Kafka has none, it uses the backup in the catalog. If
+// there is no backup either, it uses the offset at which the group was created.
 func (b *Backend) positions(ctx context.Context, l *logEntry, g *groupEntry, n int) ([]position, error) {
 	at := make([]position, n)
 	var missing map[int32]bool
@@ -77,7 +77,7 @@ func (b *Backend) positions(ctx context.Context, l *logEntry, g *groupEntry, n i
 			return failure("read positions", err)
 		}
 		a, _ := answer.(*offsetfetch.Response)
-		// Some brokers do not know a group that has never committed.
+		// Ignore GroupIdNotFound, which some brokers return for a group that has never committed.
 		if err := transport.ErrorOf(a.ErrorCode); err != nil && !errors.Is(err, kafka.GroupIdNotFound) {
 			return failure("read positions", err)
 		}

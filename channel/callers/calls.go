@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// One request may wait for every bytesPerCall of the memory budget, which allows 4,096 by default. Waiting requests are not
-	// charged to the budget, so that they cannot keep their own events from being read.
+	// The number of waiting requests is limited to the memory budget divided by bytesPerCall, 4,096 by default. They take nothing
+	// from the budget itself, or they could use up the memory needed to process the events that they wait for.
 	bytesPerCall = 64 << 10
 
 	// A request's poll interval is a tenth of the time that it has waited so far. Polling thus adds at most 10% to the latency of
@@ -75,7 +75,7 @@ type Call struct {
 	begun   time.Time
 	waits   bool          // the call is counted in Calls.waiting
 	handed  chan Answer   // receives the answer from Hand; capacity 1
-	stored  chan struct{} // signalled by wake; capacity 1
+	stored  chan struct{} // signalled when this process has written the answer to the Store; capacity 1
 	tasks   atomic.Int32  // number of local tasks working on the event
 	charged atomic.Int64  // bytes charged to the memory budget
 	noted   bool          // the event's acceptance is recorded in the Store
@@ -88,7 +88,7 @@ func (s *Calls) Expect(caller flow.Caller) *Call {
 	if c.waits {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.posts[caller.ID] = c // an earlier request with the same token finds the answer in the Store
+		s.posts[caller.ID] = c // may replace an earlier request with the same token, which then gets the answer from the Store
 	}
 	return c
 }
@@ -99,7 +99,7 @@ func (s *Calls) Resume(caller flow.Caller) *Call {
 	most := int(s.budget.Total() / bytesPerCall)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// A namespace may hold only as many slots as remain free, so that some are always left for other namespaces.
+	// Let the request wait only if its namespace uses fewer slots than are still free. That leaves some for other namespaces.
 	if c.waits = s.byNamespace[caller.Namespace] < most-s.waiting; c.waits {
 		s.waiting++
 		s.waiters[caller.ID] = append(s.waiters[caller.ID], c)
@@ -120,7 +120,7 @@ func (s *Calls) Counts() (waiting int, turnedAway uint64) {
 // End stops all current and future requests from waiting. It is called at shutdown.
 func (s *Calls) End() { s.end.Do(func() { close(s.ended) }) }
 
-// Working records that a local task is processing the caller's event, which suspends polling until the task calls done.
+// Working records that this process is handling the caller's event. Until done is called, the request does not poll the Store.
 func (s *Calls) Working(caller flow.Caller) (done func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -216,7 +216,7 @@ func (c *Call) Look(ctx context.Context) (Answer, error) {
 	}
 	switch err := c.of.withStore(ctx, func(ctx context.Context) error { return c.of.store.Accepted(ctx, c.caller) }); {
 	case errors.Is(err, ErrUnknown):
-		return c.look(ctx) // the answer may just have replaced the acceptance marker
+		return c.look(ctx) // read again: an answer may just have been stored, which deletes the record of acceptance
 	case err != nil:
 		return Answer{}, err
 	}
@@ -261,8 +261,8 @@ func (c *Call) Accepted(ctx context.Context) {
 	c.noted = c.of.store.Accept(ctx, c.caller) == nil
 }
 
-// Leave stops waiting, so that a later answer is written to the Store. It returns an answer that was handed over at the last
-// moment, because that may be the only copy.
+// Leave stops waiting, so that a later answer is written to the Store. If Hand delivered an answer just before, Leave returns it,
+// because it may be the only copy.
 func (c *Call) Leave() (Answer, bool) {
 	s := c.of
 	s.mu.Lock()
@@ -289,7 +289,7 @@ func (c *Call) Leave() (Answer, bool) {
 	}
 }
 
-// Close ends the Call, after its answer was written.
+// Close ends the Call and releases its memory. Call it after sending the response to the client.
 func (c *Call) Close() {
 	c.Leave()
 	c.of.budget.Release(c.charged.Swap(0))

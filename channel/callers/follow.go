@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Follow redirects a caller that posted a duplicate event to the answer for the original caller, first. accepted is when the
-// original event was accepted. Follow returns the Call to use from now on, which is c itself on error.
+// Follow is for a client that posted a duplicate event: it makes c share the answer of first, who posted the original. accepted
+// is when the original was accepted. Follow returns the Call to use from now on, which is c itself on error.
 func (c *Call) Follow(ctx context.Context, first flow.Caller, accepted time.Time) (*Call, error) {
 	if first.ID == c.caller.ID {
 		return c, nil
@@ -27,7 +27,8 @@ func (c *Call) Follow(ctx context.Context, first flow.Caller, accepted time.Time
 	}
 	c.Close()
 	next := c.of.Resume(first)
-	// The original request may not have recorded its acceptance yet. After NoteTTL, skip that: an expired answer would look pending.
+	// Let this request record that the event was accepted, in case the original request has not yet. But after NoteTTL, treat
+	// that as done: the answer may have expired, and a new record would make it look pending.
 	next.noted = time.Since(accepted) > claimcheck.NoteTTL
 	return next, nil
 }
@@ -43,7 +44,7 @@ func (s *Notes) follow(ctx context.Context, c, first flow.Caller) error {
 
 // answerNote reads the stored answer for c, following a redirect. It also returns the caller that owns the answer.
 func (s *Notes) answerNote(ctx context.Context, c flow.Caller) (note answerNote, _ flow.Caller, err error) {
-	for range 2 { // redirects always point to an original caller, so one is enough
+	for range 2 { // follow at most one redirect, as a redirect never points to another
 		var text []byte
 		if text, err = s.note(ctx, c, ""); err != nil {
 			return note, c, err

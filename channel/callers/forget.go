@@ -8,8 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// Forget erases c's stored answer and returns it, or nil if there was none. It leaves a tombstone, because a client that posts a
-// duplicate would otherwise wait forever.
+// Forget erases c's stored answer and returns it, or nil if there was none. It stores an "erased" failure in its place, because a
+// client that posts the same event again would otherwise wait forever.
 func (s *Notes) Forget(ctx context.Context, c flow.Caller) (*Answer, error) {
 	answer, err := s.Answer(ctx, c)
 	switch {
@@ -23,7 +23,8 @@ func (s *Notes) Forget(ctx context.Context, c flow.Caller) (*Answer, error) {
 		return nil, err
 	}
 	room := s.Codec.Claims.Room()
-	if err := room.DeleteNote(ctx, c.Namespace, c.ID); err != nil { // this also deletes copies in previous payload stores
+	// Delete before overwriting, because only a deletion also removes the copies in previously used payload stores.
+	if err := room.DeleteNote(ctx, c.Namespace, c.ID); err != nil {
 		return nil, err
 	}
 	return &answer, room.PutNote(ctx, c.Namespace, c.ID, text)

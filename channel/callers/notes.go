@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	// putTimeout is how long Put retries. Put serves admin commands, which report a failure to the operator.
+	// putTimeout is how long Put retries. It may give up because it serves admin commands, which report the failure.
 	putTimeout  = time.Minute
 	answerPause = 500 * time.Millisecond
 	// acceptedSuffix is the name suffix of the marker that records that a caller's event was accepted.
 	acceptedSuffix = "-accepted"
-	// acceptedTTL is how long an acceptance marker lasts unless an answer replaces it. It exceeds the longest possible wait.
+	// acceptedTTL is how long the store remembers that an unanswered event was accepted. It exceeds the longest possible wait.
 	acceptedTTL = join.MaxWithin + claimcheck.NoteTTL
 )
 
@@ -35,7 +35,7 @@ type Notes struct {
 	lost   atomic.Uint64
 	calls  *Calls // woken when an answer is stored; set by New, and may be nil
 
-	behindAt atomic.Pointer[time.Time] // see MarkBehind
+	behindAt atomic.Pointer[time.Time] // when the store was last known to lack answers because of an outage
 }
 
 // answerNote is the stored form of an Answer. The event is encoded like a record of the channel named by Log.
@@ -64,7 +64,7 @@ func (s *Notes) Put(ctx context.Context, o *Owed) (first bool, _ error) {
 	limited, cancel := context.WithTimeout(ctx, putTimeout)
 	defer cancel()
 	err := s.put(limited, o)
-	// After one answer is lost, later ones are not retried, so that a store outage does not stall the flows.
+	// Retry while the store is unavailable. Skip that if another answer was just lost, so that an outage does not stall the flows.
 	for errors.Is(err, event.ErrPayloadUnavailable) && !s.failing() && sleep.For(limited, answerPause) {
 		err = s.put(limited, o)
 	}
@@ -84,7 +84,7 @@ func (s *Notes) failing() bool { return isRecent(s.lostAt.Load()) }
 
 func isRecent(t *time.Time) bool { return t != nil && time.Since(*t) < putTimeout }
 
-// TryPut makes one attempt to store an answer, unless the store is failing, and reports whether it is stored.
+// TryPut makes one attempt to store an answer, and reports whether it succeeded. It does not try if an answer was recently lost.
 func (s *Notes) TryPut(ctx context.Context, o *Owed) bool {
 	return !s.failing() && s.PutOnce(ctx, o) == nil
 }
@@ -132,8 +132,8 @@ func (s *Notes) put(ctx context.Context, o *Owed) (err error) {
 	return nil
 }
 
-// answered deletes the caller's acceptance marker, which would otherwise outlive the answer. If the deletion fails, the answer
-// URL reports "no answer yet" once the answer has expired.
+// answered deletes the stored object that marks c's event as accepted and pending. Errors are ignored: at worst, the answer's URL
+// reports "no answer yet" after the answer has expired.
 func (s *Notes) answered(ctx context.Context, c flow.Caller) {
 	_ = s.Codec.Claims.Room().DeleteNote(ctx, c.Namespace, c.ID+acceptedSuffix)
 }
@@ -163,7 +163,7 @@ func (s *Notes) Accept(ctx context.Context, c flow.Caller) error {
 	if err := s.Codec.Claims.Room().PutLastingNote(ctx, c.Namespace, c.ID+acceptedSuffix, nil, acceptedTTL); err != nil {
 		return err
 	}
-	if _, err := s.note(ctx, c, ""); err == nil { // the answer arrived before the marker was written
+	if _, err := s.note(ctx, c, ""); err == nil { // already answered, so delete the "accepted" object just written
 		s.answered(ctx, c)
 	}
 	return nil
@@ -178,7 +178,7 @@ func (s *Notes) Accepted(ctx context.Context, c flow.Caller) error {
 	switch _, first, failed := s.answerNote(ctx, c); {
 	case first.ID != c.ID:
 		_, err = s.note(ctx, first, acceptedSuffix)
-	case failed != nil: // the read failed, so c might still have a redirect
+	case failed != nil: // do not report ErrUnknown for a failed read: c may redirect to an accepted event
 		err = failed
 	}
 	return err
@@ -206,7 +206,7 @@ func (s *Notes) Reopen(ctx context.Context, c flow.Caller) *Failure {
 	}
 	room := s.Codec.Claims.Room()
 	if room.PutLastingNote(ctx, c.Namespace, c.ID+acceptedSuffix, nil, acceptedTTL) != nil {
-		return nil // keep the failure, which is more informative than a 404
+		return nil // cannot mark the event as pending; keep the failure, or the client would get a 404
 	}
 	_ = room.DeleteNote(ctx, c.Namespace, c.ID) // on error, the failure remains visible until the new answer replaces it
 	return note.Failure

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
-// answer is a complete response, from either the lean client or net/http.
+// answer is a complete HTTP response, read either by our own client (lean.go) or by net/http.
 type answer struct {
 	status     int
 	retryAfter string
@@ -50,9 +50,9 @@ func (r *Request) wanted(status int) int64 {
 	return MaxErrorBody
 }
 
-// readStart reads up to limit bytes of a body that is not a reply, or enough to parse a broker filter's error (see filterError).
-// It stops there because the status already decides the outcome, and an endless body must not block the attempt. length is
-// negative if unknown. end reports whether r was fully read, so that the connection can be reused.
+// readStart reads up to limit bytes of a response body that is not an event, so that an endless body cannot block the attempt. If
+// filter is true, the target is a Knative broker filter, and the limit is maxFilterError. length is negative if unknown. end
+// reports whether r was fully read, so that the connection can be reused.
 func readStart(r io.Reader, length, limit int64, filter bool) (start []byte, end bool, err error) {
 	if filter {
 		limit = maxFilterError
@@ -135,8 +135,7 @@ func result(a answer, request *Request) Result {
 		// The step succeeded, and its response is empty or is not an event.
 		r.Discarded = len(a.body) > 0 || a.unread
 	default:
-		// The answer claims to be an event, but is invalid. Dropping it would end the flow without a
-		// trace; a dead letter shows the failure.
+		// The response claims to be an event but is invalid. Fail, because ignoring it would end the flow without a trace.
 		r.Err = fmt.Errorf("%w: %w", ErrReply, err)
 	}
 	return r

@@ -97,7 +97,7 @@ func reply(w http.ResponseWriter, status int, data string) {
 	h.Set("traceparent", "q")
 	h.Set("authorization", "secret")
 	w.WriteHeader(status)
-	io.WriteString(w, data) // the client may have hung up
+	io.WriteString(w, data) // ignore the error: the client may have hung up
 }
 
 func TestReplyIsRead(t *testing.T) {
@@ -109,7 +109,7 @@ func TestReplyIsRead(t *testing.T) {
 		if r.Err != nil || r.Reply == nil {
 			t.Fatalf("got reply %v, error %v", r.Reply, r.Err)
 		}
-		send(t, c, target) // a second send would overwrite any buffer that the first reply still aliases
+		send(t, c, target) // send again, to check that reusing the client's buffers does not corrupt the first reply
 		e := r.Reply
 		if e.ID != "reply" || e.Get("foo") != "a b" || e.DataContentType != "text/plain" || string(e.Data) != "data" {
 			t.Errorf("got %+v", e)
@@ -207,7 +207,7 @@ func TestReplyOverTheLimitIsAnErrorAndNotCut(t *testing.T) {
 				}
 				reply(w, 200, strings.Repeat("x", 50))
 				w.(http.Flusher).Flush()
-				io.WriteString(w, strings.Repeat("x", 51)) // the client hangs up
+				io.WriteString(w, strings.Repeat("x", 51)) // ignore the error: the client hangs up at its size limit
 			})
 			r := send(t, newClient(t, Config{MaxReplyBytes: 100}), target)
 			if r.Status != 200 || !errors.Is(r.Err, ErrReply) || Retryable(r) || r.Reply != nil {

@@ -70,7 +70,7 @@ func BenchmarkSendManyAtOnce(b *testing.B) {
 	}
 }
 
-// Low allocation is the purpose of the lean client. The bound is generous, to catch only large regressions.
+// Our own HTTP client exists to allocate less than net/http. The bound is generous, to catch only large regressions.
 func TestLeanAttemptAllocatesLittle(t *testing.T) {
 	if raceEnabled {
 		t.Skip("the race detector allocates")

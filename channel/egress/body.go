@@ -21,9 +21,9 @@ type replyBody struct {
 	whole  bool
 	reply  *event.Event
 	end    bool // the body was read to its end
-	unread bool // see answer.unread
+	unread bool // a large body was skipped because it is not an event
 	tooBig string
-	moved  time.Duration // see Result.Moved
+	moved  time.Duration // time spent transferring a large body
 }
 
 // inline returns how many bytes of a body are read into memory before its content type is checked.
@@ -70,7 +70,7 @@ func (c *Client) takeBody(
 	reply, err := event.FromFields(header, nil)
 	if err != nil {
 		// The header shows that this is not a valid event, so the body is not needed.
-		return replyBody{data: nil, whole: true, unread: true}, nil // result parses the header again and handles err
+		return replyBody{data: nil, whole: true, unread: true}, nil // drop err: the function result will find and handle it again
 	}
 	began := time.Now()
 	t, err := c.takeLarge(ctx, r, times, reply, event.Incoming{Head: head, Rest: body, Length: length})
@@ -107,7 +107,7 @@ func (c *Client) takeStructured(
 	}
 	reply, err := event.FromFields(header, doc)
 	if err != nil || len(reply.Data) <= c.Payloads.Threshold() || r.ReplyMemory != nil && r.ReplyMemory.Take(int64(len(doc))) {
-		return replyBody{data: doc, whole: true, end: true}, nil // result parses the body again and handles err
+		return replyBody{data: doc, whole: true, end: true}, nil // drop any err: the function result will find it again
 	}
 	data := reply.Data
 	reply.Data = nil
@@ -115,7 +115,7 @@ func (c *Client) takeStructured(
 	return t, err
 }
 
-// keep writes a reply's data to the spool if possible, and otherwise to the payload store.
+// keep stores a reply's data, in the request's faster Spooler if that accepts it, and otherwise in the payload store.
 func (c *Client) keep(ctx context.Context, r *Request, times clock, reply *event.Event, in event.Incoming) (event.Payload, error) {
 	if s, ok := r.ReplyMemory.(Spooler); ok && in.Length <= c.Payloads.Limit() {
 		if p, err := s.Spool(ctx, reply, in, times.worked); p != nil || err != nil {

@@ -36,8 +36,8 @@ type Call struct {
 	Body   []byte
 	// Payload, unless nil, is streamed in place of Body.
 	Payload event.Payload
-	// Lane groups the calls from one source, such as a workflow task. The group gets only a few shares of the server's slots,
-	// however many URL paths it uses. See paths.go.
+	// Lane names the source of the call, such as a workflow task. A server's concurrency limit is shared among URL paths, but the
+	// calls of one Lane count as only a few paths, however many they use. See paths.go.
 	Lane string
 	// Request supplies the options Once, BeforeSend, Called, Extra, IdempotencyKey, Ticket and Queue. Other fields are ignored.
 	Request
@@ -59,7 +59,7 @@ type Response struct {
 
 // Errors that Call can return in Result.Err, in addition to the errors of Send.
 var (
-	// ErrNoPlace means that no slot at the server became free within PlaceWait. Nothing was sent.
+	// ErrNoPlace means that the server stayed at its concurrency limit for all of PlaceWait. Nothing was sent.
 	ErrNoPlace = errors.New("the server is busy with other requests")
 	// ErrAnswerTooLarge: the body exceeds Call.MaxAnswer.
 	ErrAnswerTooLarge = errors.New("the answer is too large")
@@ -71,10 +71,10 @@ const PlaceWait = time.Second
 
 // Call implements Caller.
 func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (response *Response, res Result) {
-	origin := url.URL{Scheme: call.URL.Scheme, Host: call.URL.Host} // String escapes the host again, so parsing yields the same host
+	origin := url.URL{Scheme: call.URL.Scheme, Host: call.URL.Host} // use url.URL rather than concatenation, to escape the host
 	server := Target{URL: origin.String() + "/" + url.PathEscape(call.Lane), LimitKey: forCalls}
 	e, err := c.endpoint(&server)
-	if err == nil && !e.lean { // a proxy would bypass the address check in our dialer
+	if err == nil && !e.lean { // check a literal IP address here, because with a proxy our dialer never sees it
 		if to, notAddress := netip.ParseAddrPort(e.pool.addr); notAddress == nil {
 			err = c.mayCall(to)
 		}
@@ -120,7 +120,8 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 		res.Err = err
 		res.Body = res.why(timeout)
 	}
-	if res.Status != 0 || ctx.Err() == nil { // an attempt that the caller cancelled says nothing about the server's load
+	// Let the outcome adjust the server's concurrency limit, unless the caller cancelled the call before a response arrived.
+	if res.Status != 0 || ctx.Err() == nil {
 		o = call.outcomeOf(&res)
 	}
 	return response, res
@@ -191,7 +192,7 @@ func (r *Response) addField(name, value string) {
 // smallAnswer is the size of the largest body that is read without calling Call.Reserve.
 const smallAnswer = 64 << 10
 
-// readBody reads the response body. length is negative if unknown. reserve must call Reserve with the timeout suspended.
+// readBody reads the response body. length is negative if unknown. reserve wraps Call.Reserve, and must pause the timeout.
 func (x *callExchange) readBody(from io.Reader, length int64, reserve func(bytes int) error) (err error) {
 	if length > int64(x.MaxAnswer) {
 		return ErrAnswerTooLarge
@@ -256,7 +257,7 @@ func (x *callExchange) inflate() (err error) {
 	return err
 }
 
-// callLean makes a Call with the lean client, on a pooled connection. writeCall and receiveCall do the encoding and decoding.
+// callLean makes a Call with our own HTTP client (lean.go) instead of net/http, on a pooled connection.
 func (c *Client) callLean(ctx context.Context, e *endpoint, call *callExchange, t clock) error {
 	in := c.buffers.inbox()
 	defer c.buffers.inboxes.Put(in)
@@ -333,7 +334,8 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 	switch op := (*net.OpError)(nil); {
 	case errors.As(err, &op) && op.Op == "dial":
 		return fmt.Errorf("%w: %w", ErrDial, err)
-	case op != nil && op.Net != "", errors.Is(err, io.EOF), errors.Is(err, net.ErrClosed): // Net is empty for TLS alerts
+	// The connection broke. Checking op.Net excludes TLS alerts, which are also OpErrors.
+	case op != nil && op.Net != "", errors.Is(err, io.EOF), errors.Is(err, net.ErrClosed):
 		return unanswered(err)
 	case err != nil:
 		return err
@@ -360,7 +362,7 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 	if x.TakeAnswer != nil && x.status >= http.StatusBadRequest && errors.Is(err, ErrAnswerTooLarge) {
 		x.Response.Body, err = nil, nil // report the error status rather than the oversized body
 	}
-	// After a cancellation the server may still terminate the body cleanly, although it is incomplete.
+	// Fail if ctx was cancelled, even after a successful read: the server may have ended the body early without an error.
 	if err = cmp.Or(err, context.Cause(ctx)); err != nil {
 		return err
 	}

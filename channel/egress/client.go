@@ -38,12 +38,12 @@ type Request struct {
 	BeforeSend func(context.Context) error
 	// Queue cancels the wait for a slot at the target, but not the attempt that follows. If nil, Send's context cancels both.
 	Queue context.Context
-	// Ticket is the request's permit under a per-key limit, or nil if there is no such limit.
+	// Ticket is the request's permit under Target.PerKey, which limits events per attribute value. It is nil without such a limit.
 	Ticket Ticket
 	// ReplyOwner is the channel ("namespace/name") that owns the stored payload if the reply is too large for memory.
 	ReplyOwner string
-	// ReplyMemory lets a large reply stay in memory, which pays off because it is needed immediately and perhaps never again. If
-	// nil, large replies go to the payload store.
+	// ReplyMemory grants memory for a large reply. That saves storing data that is needed at once and perhaps never again. If it
+	// is nil, large replies go to the payload store.
 	ReplyMemory ReplyMemory
 	// Relay, if set, may stream a large reply to the next step while it is still arriving. It requires ReplyMemory.
 	Relay Relay
@@ -52,12 +52,12 @@ type Request struct {
 
 	// Fields lists the lower-case names of the response headers to return in Result.Fields.
 	Fields []string
-	// Before, if set, is given the values of Fields and returns how many bytes precede the event in the body of a 2xx. Those
-	// bytes are returned in Result.Before.
+	// Before is for 2xx responses whose body has a prefix before the event. If set, it receives the values of the headers named
+	// in Fields, and returns the prefix's length in bytes. The prefix is returned in Result.Before.
 	Before func(fields []string) int
-	// Quiet, if positive, fails the attempt when the server sends nothing for this long, not even a 1xx heartbeat. A server that
-	// sends heartbeats also reports when it is busy, so only MaxConnsPerHost limits its concurrency. If a pooled connection
-	// breaks, the event is not resent, because the server may already have run its chain of steps.
+	// Quiet, if positive, fails the attempt when the server sends nothing for this long, not even a 1xx heartbeat. Setting it has
+	// two more effects. Only MaxConnsPerHost limits concurrency, because such a server reports when it is busy. And the event is
+	// not resent if a pooled connection breaks, because the server may already have run its chain of steps.
 	Quiet time.Duration
 }
 
@@ -70,7 +70,8 @@ type ReplyMemory interface {
 
 // Spooler is a ReplyMemory that may offer faster storage than Config.Payloads for replies that do not fit in memory.
 type Spooler interface {
-	// Spool is like event.PayloadStore.Store, but may decline by returning nil, nil without reading. See Relay.Offer for worked.
+	// Spool is like event.PayloadStore.Store, but may decline by returning nil, nil without reading. worked is how long the step
+	// took before it began to answer.
 	Spool(ctx context.Context, reply *event.Event, in event.Incoming, worked time.Duration) (event.Payload, error)
 }
 
@@ -91,7 +92,8 @@ type Result struct {
 	// Busy means that the target rejected the event for lack of capacity while still serving others. The event is not at fault,
 	// so the attempt does not count against its retries.
 	Busy bool
-	// Again means that an attempt fed by a Stream failed and does not count. The caller must resend the event once it is complete.
+	// Again means that the attempt failed while its data was being streamed from the previous step. Such an attempt does not
+	// count, and the caller must resend the event once all its data has arrived.
 	Again bool
 	// Resent means that the request was sent again after a pooled connection broke. The target may have received it twice.
 	Resent bool
@@ -103,8 +105,7 @@ type Result struct {
 	Moved time.Duration
 	// Err is nil if and only if Status is 2xx and the body is either a valid event or not an event at all.
 	Err error
-	// Fields and Before are the header values and leading bytes that Request.Fields and
-	// Request.Before asked for.
+	// Fields holds the values of the headers named in Request.Fields. Before holds the body's prefix; see Request.Before.
 	Fields []string
 	Before []byte
 }
@@ -228,12 +229,12 @@ type endpoint struct {
 	host, path string
 	server     string // host:port to call instead of the URL's, or ""
 	pool       *pool
-	lane       *lane     // this endpoint's lane in the pool's limiter
-	firstOfKey *lane     // lane for keys with no other request in flight, so that busy keys cannot starve them
-	paced      queue     // this endpoint's queue in the pool's pacer
+	lane       *lane     // this endpoint's share of the server's concurrency limit
+	firstOfKey *lane     // a separate share for keys (Target.PerKey) with nothing in flight, so busy keys cannot starve them
+	paced      queue     // where this endpoint's events wait for the server's rate limit
 	lean       bool      // plain http, without a proxy
 	filter     bool      // the target is a Knative broker filter; see filterError
-	standard   *standard // used if lean is false, and for large payloads
+	standard   *standard // net/http transports, for https, proxies and large payloads
 	err        error     // why the URL is unusable
 }
 
@@ -312,7 +313,7 @@ func (c *Client) addEndpoint(t Target) *endpoint {
 		return &endpoint{err: ErrClosed}
 	}
 	if made := c.endpoints[t]; made != nil {
-		return made // a concurrent attempt just created the endpoint, and both must share its lane
+		return made // another goroutine just created the endpoint; use that one, so that both count against one limit
 	}
 	if e.err == nil {
 		e.host, e.path, e.filter = cmp.Or(t.Host, u.Host), u.RequestURI(), isFilter(u)
@@ -367,7 +368,7 @@ func (c *Client) reapBefore(t time.Time) {
 		if !p.reap(t) {
 			continue
 		}
-		// An attempt that has just looked up this pool can still use it. Its connection is closed when it is returned.
+		// Closing is safe even if an attempt has just looked up this pool. The attempt proceeds, and then closes its connection.
 		delete(c.pools, addr)
 		p.close()
 		for target, e := range c.endpoints {

@@ -30,8 +30,7 @@ const (
 	directDial = time.Second
 )
 
-// reach sends r to the server that Config.Direct picks. If no server is picked or reachable, it falls back to the URL with a
-// fresh timeout.
+// reach sends r to the server that Config.Direct picks. If none is picked or reachable, it sends to the URL, with a new timeout.
 func (c *Client) reach(ctx context.Context, e *endpoint, r *Request, f Format, timeout time.Duration) (res Result) {
 	resent := false
 	defer func() { res.Resent = res.Resent || resent }()
@@ -61,7 +60,8 @@ func (c *Client) attemptAt(
 		return res, false
 	}
 	res = c.attempt(ctx, &at, withHeaders(r, s.Headers()), f, clock{began: time.Now(), timeout: timeout})
-	// errStale here means that a pooled connection was closed and reconnecting failed. The caller then tries another server.
+	// If the caller cancelled, do not blame this server or try another. Otherwise try another if connecting failed. That includes
+	// errStale, which here means that a pooled connection was closed and reconnecting failed.
 	if ctx.Err() != nil {
 		return res, true
 	}
@@ -86,7 +86,7 @@ func (c *Client) poolOf(addr string) *pool {
 	return c.pool(addr)
 }
 
-// proxied reports whether net/http would ask a proxy to reach host:port. The lean client never does.
+// proxied reports whether net/http would use a proxy to reach host:port.
 func (c *Client) proxied(addr string) bool {
 	proxy, err := c.Proxy(&http.Request{URL: &url.URL{Scheme: "http", Host: addr}})
 	return proxy != nil || err != nil

@@ -179,7 +179,7 @@ func TestAnAttemptGoesOnWhereAServerIsGone(t *testing.T) {
 	}
 }
 
-// A terminating pod closes its idle connections and stops listening.
+// A server closes its idle connections and stops listening, like a terminating pod. The next event must still be delivered.
 func TestAServerThatEndedSinceTheLastEventIsNoAttempt(t *testing.T) {
 	t.Parallel()
 	target, passed := gateway(t)
@@ -215,7 +215,7 @@ func TestAServerThatHangsUpIsAnAttempt(t *testing.T) {
 	}
 }
 
-// The end of the caller's context says nothing about the server.
+// If the caller cancels an attempt, the server must not be reported as unreachable.
 func TestAnAttemptThatTheCallerEndsLosesNoServer(t *testing.T) {
 	t.Parallel()
 	target, passed := gateway(t)

@@ -10,8 +10,8 @@ import (
 // Display returns the URL for logs, traces and debug pages, without secrets: see the function Display.
 func (t *Target) Display() string { return Display(t.URL) }
 
-// Destination returns the URL without its password, for a dead letter's knativeerrordest. Only the
-// dead letter sink, which the URL's author chose, sees that; use Display everywhere else.
+// Destination returns the URL with only its password hidden, for a dead letter's knativeerrordest. That is safe because whoever
+// configured the URL also chose the dead letter sink. Use Display everywhere else.
 func (t *Target) Destination() string {
 	if strings.IndexByte(t.URL, '@') < 0 {
 		return t.URL

@@ -29,7 +29,7 @@ func TestWhatMayBeSecretIsNotShown(t *testing.T) {
 	}
 }
 
-// The URL's author receives the dead letter, so only the password is hidden, as in Knative's own channels.
+// A dead letter goes to whoever configured the URL, so only the password is hidden, as in Knative's own channels.
 func TestADeadLetterHasTheURLWithoutItsPassword(t *testing.T) {
 	t.Parallel()
 	for url, want := range map[string]string{

@@ -26,7 +26,7 @@ func (tr transport) answeringEarly(t *testing.T, text string) *Target {
 	})
 }
 
-// The write that fails races with the read of the answer, so each case is repeated.
+// The client's write fails on the reset while it is reading the response. Either may come first, so each case runs repeatedly.
 func TestARefusalCountsAlthoughTheStepResetsTheConnection(t *testing.T) {
 	t.Parallel()
 	const refusal = "HTTP/1.1 413 Content Too Large\r\nConnection: close\r\n"

@@ -15,7 +15,6 @@ import (
 	"time"
 )
 
-// A process that dies in the middle of an answer has not answered.
 func TestAnswerCutShortIsNeverASuccess(t *testing.T) {
 	t.Parallel()
 	tests := map[string]string{
@@ -41,7 +40,7 @@ func TestAnswerCutShortIsNeverASuccess(t *testing.T) {
 			onBoth(t, func(t *testing.T, tr transport) {
 				target := tr.raw(t, func(_ int, c net.Conn, r *bufio.Reader) {
 					if readRequest(r) {
-						io.WriteString(c, text) // the client may have hung up
+						io.WriteString(c, text) // ignore the error: the client may have hung up
 					}
 				})
 				wantNoAnswer(t, send(t, newClient(t, Config{}), target))
@@ -221,7 +220,7 @@ func TestKeptConnectionClosedByTheServerIsNotAFailure(t *testing.T) {
 	}
 }
 
-// The event is resent only once.
+// An event is resent only once after its connection is closed. If that fails too, the attempt fails.
 func TestServerThatClosesEveryConnectionIsAFailure(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {

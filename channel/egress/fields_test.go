@@ -46,7 +46,7 @@ func TestWhatStandsBeforeAnEventIsTakenOff(t *testing.T) {
 				return n
 			}
 			c := newClient(t, Config{})
-			for range 2 { // the connection can be used again
+			for range 2 { // twice, to check that the connection can be reused
 				r := c.Send(context.Background(), req, Binary, testTimeout)
 				if r.Err != nil || string(r.Before) != "before" || r.Reply == nil || string(r.Reply.Data) != "data" {
 					t.Errorf("%s: before %q, reply %v, error %v", name, r.Before, r.Reply, r.Err)

@@ -16,10 +16,10 @@ import (
 // ErrForbidden is wrapped in Result.Err if a Call's address is not allowed. Nothing was sent, and a retry is pointless.
 var ErrForbidden = errors.New("the address is forbidden")
 
-// CallHeader is sent with every Call. Admin servers reject requests that carry it, which also blocks Calls from other processes.
+// CallHeader is sent with every Call. Sidestep's admin servers reject requests that carry it, so no process's Calls can use them.
 const CallHeader = "sidestep-call"
 
-// forCalls is the Target.LimitKey of Calls and their key in Client.transports. It cannot collide with a configured key.
+// forCalls is a reserved key that gives Calls their own connections. It is used as Target.LimitKey and in Client.transports.
 const forCalls = "\x00calls"
 
 type forbiddenError struct{ why error }

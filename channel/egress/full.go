@@ -85,7 +85,7 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 	transport, limit := e.standard.kept, maxSends
 	switch {
 	case r.Once:
-		// net/http may resend a request that has an Idempotency-Key, but only if the connection was reused.
+		// Use a new connection, because on a reused one net/http may resend a request that has an Idempotency-Key.
 		transport, limit = e.standard.once, 1
 	case r.Quiet <= 0:
 		// A header with a nil value is not sent, but lets net/http resend the request on a stale connection. See errStale.
@@ -137,7 +137,8 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 		case errors.Is(err, ErrHungUp):
 		case errors.As(err, &op) && op.Op == "dial":
 			err = errors.Join(ErrDial, err)
-		case op != nil && op.Net != "", errors.Is(err, io.EOF): // Net is empty for TLS alerts
+		// The connection broke. Checking op.Net excludes TLS alerts, which are also OpErrors.
+		case op != nil && op.Net != "", errors.Is(err, io.EOF):
 			err = unanswered(err)
 		case errors.Is(err, net.ErrClosed): // net/http closed the connection after a failed read, during a TLS write
 			err = unanswered(err)
@@ -147,7 +148,7 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 	res, read := c.fullResult(ctx, e, r, t, resp)
 	res.Moved, res.Resent = res.Moved+t.sending, sendings.Load() > 1
 	if res.Err == nil && res.Reply == nil && read && !resp.Close && resp.TLS == nil {
-		// The step may have accepted the event before it has read the data: see lingeringConn.
+		// Wait for the upload to finish, because the step may have answered before reading all the data. See lingeringConn.
 		ended := sent.await(ctx)
 		if errors.Is(ended, context.DeadlineExceeded) {
 			ended = nil // on a timeout, trust the step's success status
@@ -159,7 +160,7 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 	return res
 }
 
-// withTimeout applies the attempt's timeout to ctx. If e's data is a Stream, the timeout starts only at Stream.Finish.
+// withTimeout applies the attempt's timeout to ctx. If e's data is still arriving, the timeout starts only at Stream.Finish.
 func withTimeout(ctx context.Context, e *event.Event, t clock) (context.Context, context.CancelFunc) {
 	if s, coming := e.Payload.(*Stream); coming {
 		return s.withTimeout(ctx, t.timeout)
@@ -171,8 +172,9 @@ func withTimeout(ctx context.Context, e *event.Event, t clock) (context.Context,
 // that refuses the request on every new connection.
 const maxSends = 8
 
-// whileUnanswered returns a context that traces a request. kept is true while the request is on a reused connection and no
-// response byte has arrived. sent counts the sends, and end is called if they would exceed limit. body tracks the latest send.
+// whileUnanswered returns a context whose httptrace hooks update the arguments. kept is true while the request is on a reused
+// connection and no response byte has arrived. sent counts how often net/http sends the request, and end cancels it before that
+// exceeds limit. body records the progress of the latest upload.
 func whileUnanswered(ctx context.Context, kept *atomic.Bool, sent *atomic.Int64, body *upload, limit int, end context.CancelCauseFunc) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) {

@@ -20,7 +20,7 @@ import (
 // testTimeout limits waits for things that must happen, so it expires only in a failing test.
 const testTimeout = 20 * time.Second
 
-// transport selects the lean client or net/http.
+// transport selects the HTTP client under test: our own (lean.go) for plain http, or net/http for https.
 type transport struct {
 	name   string
 	secure bool
@@ -29,7 +29,7 @@ type transport struct {
 // transports lists both HTTP clients. Every test of response handling runs on both.
 var transports = []transport{{"lean", false}, {"full", true}}
 
-// onBoth runs a test on both transports.
+// onBoth runs a test with each HTTP client: our own, and net/http.
 func onBoth(t *testing.T, f func(t *testing.T, tr transport)) {
 	t.Helper()
 	for _, tr := range transports {

@@ -17,7 +17,7 @@ type lane struct {
 	active  int
 	waiting list.List // one chan struct{} per waiting attempt, closed when the attempt may begin
 	index   int       // index in limiter.waiting
-	served  uint64    // limiter.turns at this lane's last admission; breaks ties between equally busy lanes
+	served  uint64    // when this lane last got a slot, as a value of limiter.turns; breaks ties between lanes
 
 	beyond   bool          // the lane's first attempt in flight was admitted over the host's limit
 	limit    float64       // this lane's own concurrency limit, or 0 for none
@@ -27,25 +27,25 @@ type lane struct {
 	took     time.Duration // how long the last answer took
 	usual    time.Duration // how long an answer takes when the server is not overloaded
 
-	stalled bool          // see stalls.go
+	stalled bool          // the path's attempts seem to hang; see stalls.go
 	silent  time.Duration // how long findStalls has seen no answer on this lane
 	busyAt  int           // index in limiter.busy
 
-	paths []*lane   // lanes lent to URL paths, least recently used first; see paths.go
-	path  uint64    // hash of the path that last borrowed this lane
-	lent  time.Time // when this lane was last borrowed
+	paths []*lane   // child lanes, each assigned to one URL path of Calls; least recently used first (paths.go)
+	path  uint64    // in a child lane, the hash of its URL path
+	lent  time.Time // in a child lane, when it was last chosen for a Call
 }
 
 const (
-	// aloneAfter is how long all attempts at a host have to go to one path before the path counts as alone.
+	// aloneAfter is how long a URL path must be the only one in use on its server before it may take all of the server's slots.
 	aloneAfter = 10 * time.Minute
-	// ownFailures is how many failures in a row are blamed on a path, rather than on its host, if other paths
-	// get answers.
+	// ownFailures is how many consecutive failures of one URL path may lower the whole server's limit while other paths get
+	// answers. Further failures are blamed on that path alone.
 	ownFailures = 3
 )
 
-// begin starts an attempt on l if a slot is available, and reports whether it did. A few lanes with nothing in flight may exceed
-// the limit, because the limit is only an estimate and all current attempts may be hanging.
+// begin starts an attempt on l if a slot is available, and reports whether it did. If none is, a few URL paths with nothing in
+// flight may still start one attempt each, because the limit is only an estimate and all current attempts may be hanging.
 func (g *limiter) begin(l *lane) bool {
 	switch free := g.free(l); {
 	case l.full():
@@ -129,8 +129,8 @@ func (g *limiter) leave(l *lane, at *list.Element) {
 	}
 }
 
-// lowerFor lowers the limit after a failure that may be due to l's path alone, such as a step that takes few
-// events at a time. If the host has other paths, l gets a limit of its own first.
+// lowerFor reduces concurrency after a failure that may concern only l's URL path, such as a step that takes few events at a
+// time. If the server has other paths in use, it lowers l's own limit first, and the server's only once l is down to one attempt.
 func (g *limiter) lowerFor(l *lane, began, now time.Time) {
 	l.failures = min(l.failures+1, ownFailures+1)
 	othersFail := g.failed != l

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// at returns the same server, called at another path.
+// at returns another URL path of the simulated server m, with its own processing time per event and its own timeout.
 func (m *modelled) at(each time.Duration, timeout time.Duration) *modelled {
 	other := &modelled{model: m.model, g: m.g, lane: new(lane), rng: m.rng, working: m.working}
 	other.each, other.timeout = steady(each), timeout
@@ -94,8 +94,7 @@ func TestBusyPathsHaveEqualShares(t *testing.T) {
 	})
 }
 
-// A step that refuses all events, or never answers in time, is no sign of a busy host while other steps there
-// answer.
+// A step that refuses all events or always times out must not slow down healthy steps on the same server.
 func TestAPathThatFailsDoesNotLowerTheLimitOfOthers(t *testing.T) {
 	t.Parallel()
 	for name, failure := range map[string]model{
@@ -134,8 +133,7 @@ func TestAPathThatFailsDoesNotLowerTheLimitOfOthers(t *testing.T) {
 	}
 }
 
-// A step that takes few events at a time, and refuses others with 429 or 503, gets fewer attempts. Its
-// neighbours on the same host lose nothing.
+// A step that answers 429 or 503 when busy gets fewer concurrent attempts. Other steps on the same server are not slowed.
 func TestAPathThatIsBusyLimitsItself(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -207,7 +205,7 @@ func TestManyPathsSpareABusyServer(t *testing.T) {
 	}
 }
 
-// pathOf is a path of a server.
+// pathOf is one URL path of a simulated server.
 type pathOf struct {
 	*modelled
 	lane *lane

@@ -26,8 +26,8 @@ func (c *Client) takeLarge(ctx context.Context, r *Request, times clock, reply *
 	return c.store(ctx, r, times, reply, in)
 }
 
-// takeWhole reads data of a known length into memory, and offers to stream it to the next step. Data up to maxLean is not
-// offered, because a single write by the lean client is faster.
+// takeWhole reads a reply's data of known length into memory, and offers to stream it to the next step as it arrives. Data of up
+// to maxLean bytes is not streamed, because sending it afterwards in a single write is faster.
 func takeWhole(r *Request, times clock, reply *event.Event, in event.Incoming) (replyBody, error) {
 	var s *Stream
 	if r.Relay != nil && in.Length > maxLean {
@@ -59,7 +59,7 @@ func (c *Client) passOn(ctx context.Context, r *Request, times clock, reply *eve
 		return c.store(ctx, r, times, reply, in)
 	}
 	s.giveBack = giveBack
-	// Waiting for the next step must not use up the timeout of the answering step.
+	// Limit the wait for the next step to a quarter of the timeout, so that a slow reader does not time out the answering step.
 	filled, err := s.fill(make([]byte, window), in.Rest, times.timeout/4)
 	if err != nil {
 		return replyBody{}, err
@@ -96,8 +96,8 @@ func offer(r *Request, times clock, reply *event.Event, size int64) *Stream {
 	return s
 }
 
-// readGrowing reads data of unknown length into a buffer that doubles when full. If m grants no more memory or the data exceeds
-// limit bytes, it returns nil, and all the data can still be read from in.
+// readGrowing reads data of unknown length into a buffer that doubles when full. It returns nil if m grants no more memory or the
+// data exceeds limit bytes. The bytes already read are then left in in.Head, so nothing is lost.
 func readGrowing(m ReplyMemory, in *event.Incoming, limit int64) ([]byte, error) {
 	if !m.Take(int64(cap(in.Head))) {
 		return nil, nil

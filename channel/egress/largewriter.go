@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
-// largeWriter is a connection that writes a body in larger parts than net/http, or without a copy
-// if its bytes are in memory. Writing in parts of 32 KiB is much of the cost of a large payload.
+// largeWriter is a connection that speeds up large request bodies, which net/http would copy in costly 32 KiB writes. It writes a
+// body that is in memory directly, and copies any other in larger chunks.
 type largeWriter struct{ *lingeringConn }
 
 // copySize is the chunk size for copying a body that is not in memory.
@@ -62,13 +62,13 @@ func (w largeWriter) ReadFrom(r io.Reader) (n int64, err error) {
 	return io.CopyBuffer(struct{ io.Writer }{w.lingeringConn}, struct{ io.Reader }{r}, buf[:])
 }
 
-// passComing is like pass, for data that is still arriving from the previous step. If the data breaks off, the connection is
-// reset, because some servers mistake a truncated body for a complete one after a normal close.
+// passComing writes a body that is still arriving from the previous step. If the data breaks off, the connection is reset,
+// because some servers mistake a truncated body for a complete one after a normal close.
 func (w largeWriter) passComing(from event.Chunked, left *int64) (int64, error) {
 	resetOnClose(w.TCPConn)
 	n, err := w.pass(from, left)
 	if *left == 0 {
-		_ = w.SetLinger(-1) // if it fails, the connection is closed already
+		_ = w.SetLinger(-1) // the body is complete, so undo resetOnClose; this fails only if already closed
 	}
 	return n, err
 }

@@ -37,7 +37,7 @@ func (x *exchange) runOrRepeat() error {
 	err := x.run(x.request.Once)
 	if x.resent = errors.Is(err, errStale); x.resent {
 		if err = x.run(true); errors.Is(err, ErrDial) {
-			// The first connection may have delivered the event, so this is not ErrDial.
+			// Hide ErrDial with %v. It would mean that nothing was sent, but the first connection may have delivered the event.
 			err = fmt.Errorf("%w, then: %v", errStale, err)
 		}
 	}
@@ -47,7 +47,7 @@ func (x *exchange) runOrRepeat() error {
 	return err
 }
 
-// exchange is one attempt made with the lean client.
+// exchange is one attempt made with our own HTTP client rather than net/http.
 type exchange struct {
 	*Client
 	ctx      context.Context // the attempt's context
@@ -101,8 +101,7 @@ func (x *exchange) giveBack(cn *conn, reusable bool) {
 	}
 }
 
-// roundTrip sends the request and reads the answer. reusable reports whether the connection can
-// carry another exchange.
+// roundTrip sends the request and reads the response. reusable reports whether the connection can be used again.
 func (x *exchange) roundTrip(cn *conn) (reusable bool, err error) {
 	if until, set := cn.deadline.Move(x.clock.deadline()); set {
 		if err := cn.SetDeadline(until); err != nil {
@@ -115,7 +114,8 @@ func (x *exchange) roundTrip(cn *conn) (reusable bool, err error) {
 	}
 	br := x.in.reader
 	if socket.IsReset(unsent) {
-		// The OS reports a reset only once. Repeat it to the reader, or a truncated response without a length would look complete.
+		// The OS reports a reset only once, and the write got it. Make the read end in that error too, or a truncated response
+		// without a length would look complete.
 		br.Reset(io.MultiReader(cn, failing{unsent}))
 	} else {
 		br.Reset(cn)
@@ -127,8 +127,7 @@ func (x *exchange) roundTrip(cn *conn) (reusable bool, err error) {
 	if _, err := br.Peek(1); err != nil {
 		return false, x.stale(cn, unanswered(errors.Join(unsent, err)))
 	}
-	// A server may respond and close before reading the whole request, as with 413 or 401. The response then takes precedence
-	// over the write error.
+	// Read the response even if the write failed: a server may answer 413 or 401 and close without reading the whole request.
 	complete, err := x.receive(cn, br)
 	if err != nil {
 		return false, errors.Join(unsent, err)
@@ -141,7 +140,7 @@ type failing struct{ err error }
 
 func (f failing) Read([]byte) (int, error) { return 0, f.err }
 
-// maxInformational limits the 1xx responses before the final one. Used as heartbeats, they arrive every few seconds.
+// maxInformational limits the 1xx responses before the final one. It is high because heartbeats send one every few seconds.
 const maxInformational = 1024
 
 // receive reads a response. It reads the whole body if that may be a reply event, and otherwise only its start. complete reports

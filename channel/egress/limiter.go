@@ -19,12 +19,12 @@ type limiter struct {
 	mu      sync.Mutex
 	limit   float64   // current number of slots, from 1 to maxActive; grows in fractions
 	active  int       // attempts in flight
-	beyond  int       // number of lanes admitted over the limit
+	beyond  int       // number of URL paths that were allowed an attempt over the limit
 	waiting lanes     // lanes with waiting attempts
 	turns   uint64    // number of attempts admitted after waiting
-	watched bool      // a call to watch is scheduled
+	watched bool      // the timer that runs limiter.watch is pending
 	last    *lane     // lane of the most recent attempt
-	mixed   time.Time // when two consecutive attempts last used different lanes
+	mixed   time.Time // when an attempt last went to a different URL path than the one before it
 
 	answered time.Time     // time of the last answer
 	by       *lane         // lane of the last answer
@@ -36,7 +36,7 @@ type limiter struct {
 
 	// State for stall detection; see stalls.go.
 	busy    []*lane   // lanes with attempts in flight
-	stalled int       // attempts in flight on stalled lanes
+	stalled int       // attempts in flight to URL paths that seem to hang
 	ticking bool      // a call to findStalls is scheduled
 	overrun time.Time // when a connection was last refused or slow
 }
@@ -56,9 +56,9 @@ const (
 	// noAnswer is how long the limiter waits without any answer before it raises the limit. The step may just be slow, yet able
 	// to handle many requests at once.
 	noAnswer = 2 * time.Second
-	// watchInterval is how often noAnswer is checked while attempts wait.
+	// watchInterval is how often the limiter checks for a server that has stopped answering, while attempts wait for a slot.
 	watchInterval = time.Second
-	// busyNotGone is the period after its last answer during which a refusing server counts as busy rather than down.
+	// busyNotGone is how recently a server must have answered for a refusal to mean that it is busy rather than down.
 	busyNotGone = 5 * time.Second
 )
 
@@ -162,7 +162,7 @@ func (g *limiter) release(l *lane, began time.Time, o outcome) (busy bool) {
 		// A hang-up with no other attempt in flight may have been caused by the event itself, so it does not count as busy.
 		busy = g.answersOthers(now) && (o != hungUp || g.active > 1)
 	case late:
-		// If other events are answered much faster, the timeout is due to this event rather than to load.
+		// Treat the timeout as overload only if the last answer was also slow. Otherwise this event is the likely cause.
 		if took < 4*g.took {
 			g.lowerFor(l, began, now)
 		}
@@ -226,7 +226,7 @@ func (g *limiter) watch() {
 		g.raise(2 * g.limit)
 		g.limitLane(next, 2*next.limit)
 	case now.Sub(next.heard) >= max(noAnswer, 2*next.took) && now.Sub(g.lowered) > slowGrowth:
-		g.raise(1.25 * g.limit) // grow slowly: the server may be small and busy answering other lanes
+		g.raise(1.25 * g.limit) // only this URL path gets no answers; grow slowly, as the server may be busy with the others
 		g.limitLane(next, 2*next.limit)
 	}
 	g.admitWaiting()
@@ -261,7 +261,7 @@ const (
 	refused                  // connecting failed
 	hungUp                   // the connection was closed before an answer; the event may have arrived
 	late                     // no answer in time
-	keyPaused                // the server rate-limits a single key; see Ticket
+	keyPaused                // the server rate-limits only the events with this key; see Target.PerKey
 )
 
 func (r *Result) outcome() outcome {

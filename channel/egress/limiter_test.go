@@ -153,8 +153,8 @@ func TestABurstIsServedAsFastAsTheServerCan(t *testing.T) {
 		name          string
 		server        model
 		events        int
-		within        time.Duration // time limit; the server's own work takes 9, 5, 150, 10, 10, 256, 4, 41 and 10 s in these cases
-		busy, counted int64         // upper bounds, since goroutines that wake together run in random order
+		within        time.Duration // limit on the burst's duration; the server alone needs 9, 5, 150, 10, 10, 256, 4, 41 and 10 s
+		busy, counted int64         // maximum failed attempts (see tally); the exact numbers depend on scheduling
 	}{
 		{"one at a time, room for six", model{workers: 1, queue: 6, each: steady(30 * time.Millisecond), full: late}, 300, 12 * time.Second, 10, 0},
 		{"one at a time, quick", model{workers: 1, queue: 6, each: steady(time.Millisecond), full: late}, 5000, 13 * time.Second, 150, 0},
@@ -183,8 +183,8 @@ func TestABurstIsServedAsFastAsTheServerCan(t *testing.T) {
 	}
 }
 
-// Events for a step that is down must use up their retries. Refusals start to count soon after the step's last answer, and
-// waiting attempts get their turn.
+// Soon after a step goes down, its refusals must count against the events' retries instead of being excused as overload. Attempts
+// that wait for a slot must still get one.
 func TestAServerThatIsGoneIsNotBusy(t *testing.T) {
 	t.Parallel()
 	for _, full := range []outcome{refused, crowded} {

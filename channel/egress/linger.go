@@ -61,7 +61,7 @@ func (c *lingeringConn) Write(p []byte) (n int, err error) {
 		limited := c.limitStall()
 		var to net.Conn = c.early
 		if limited {
-			to = c.TCPConn // no answer is left to read, so a reset ends the request
+			to = c.TCPConn // bypass c.early: the response has been read, so a reset may fail the write at once
 		}
 		k, err := to.Write(p[n:])
 		n += k
@@ -71,7 +71,7 @@ func (c *lingeringConn) Write(p []byte) (n int, err error) {
 	}
 }
 
-// limitStall sets a deadline for the next write if Close has been deferred, and reports whether it did.
+// limitStall gives the next write a deadline of lingerStall if net/http has already called Close, and reports whether it did.
 func (c *lingeringConn) limitStall() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

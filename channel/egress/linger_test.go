@@ -120,7 +120,7 @@ func TestAStepThatStillReadsWhenItsAttemptIsEndedHasNotGotTheEvent(t *testing.T)
 	}
 }
 
-// The client does not read the rest of a response that is not an event, so the echoing step blocks and stops reading.
+// A step that echoes its input blocks, because the client does not read a body that is no event. Send must still return early.
 func TestAStepThatEchoesDataAsNoEventDoesNotUseUpItsTimeout(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {

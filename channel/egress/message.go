@@ -32,7 +32,7 @@ func message(add func(name, value string), r *Request, f Format) []byte {
 		add("prefer", "reply")
 	}
 	if r.Once {
-		add("x-envoy-max-retries", "0") // Envoy obeys this from addresses that it regards as internal
+		add("x-envoy-max-retries", "0") // forbid retries by an Envoy proxy; it obeys only clients that it regards as internal
 	}
 	if r.IdempotencyKey != "" {
 		add("idempotency-key", r.IdempotencyKey)
@@ -46,9 +46,8 @@ func message(add func(name, value string), r *Request, f Format) []byte {
 	return event.AppendMessage(add, r.Event, structured(r.Event, f))
 }
 
-// structured reports whether e is sent in structured mode. Compressed data is not, even if that
-// was asked for: the JSON format cannot say how data is compressed, so a receiver could not
-// read it.
+// structured reports whether e is sent in structured mode. Compressed data is sent in binary mode even if f is Structured,
+// because the JSON format cannot tell the receiver how the data is compressed.
 func structured(e *event.Event, f Format) bool {
 	return f == Structured && e.ContentEncoding() == "" || event.StructuredOnly(e)
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// perByte is the slowest assumed transfer speed, about 16 MB/s. Any time beyond it is attributed to the step processing the data
-// as it streams.
+// perByte is the longest that transferring one byte is assumed to take (about 16 MB/s). If a transfer is slower, the extra time
+// is counted as the step's processing time.
 const perByte = 60 * time.Nanosecond
 
 // moving estimates how much of the duration took was spent transferring n bytes.

@@ -19,8 +19,8 @@ import (
 
 const okAnswer = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
 
-// breaks starts a server that answers the first event and keeps the connection open. For each later event it calls at and then
-// drops the connection. came counts the connections on which at least part of a later event arrived.
+// breaks starts a server that answers the first event and keeps the connection open. For each later event it runs at() and then
+// drops the connection. The result came counts the connections on which at least part of a later event arrived.
 func (tr transport) breaks(t *testing.T, at func(c net.Conn, r *bufio.Reader)) (target *Target, came *atomic.Int64) {
 	t.Helper()
 	came = new(atomic.Int64)
@@ -198,7 +198,7 @@ func TestHTTP2DoesNotRepeatWhatMustNotComeTwice(t *testing.T) {
 					}
 					go func() {
 						defer c.Close()
-						defer context.AfterFunc(t.Context(), func() { c.Close() })() // net/http may have dialed for a repeat
+						defer context.AfterFunc(t.Context(), func() { c.Close() })() // also close a connection that net/http dialed but never used
 						r := bufio.NewReader(c)
 						r.Discard(len("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"))
 						c.Write(frame(settings, 0))

@@ -17,7 +17,7 @@ type Pacer interface {
 const (
 	// turnWait is how long Turn waits.
 	turnWait = 3 * time.Second
-	// lateTurn is how late a turn may be taken without delaying the following turns.
+	// lateTurn is how far an event may fall behind the rate limit's schedule without shifting the schedule for later events.
 	lateTurn = 20 * time.Millisecond
 )
 
@@ -79,7 +79,7 @@ func (p *pacer) turn(ctx context.Context, path queue, rate float64) bool {
 	}
 }
 
-// take takes the next turn if it is due, and otherwise returns how long it is until then.
+// take returns 0 and records a send if pause has passed since the previous one. Otherwise it returns the time left to wait.
 func (p *pacer) take(pause time.Duration) time.Duration {
 	now := time.Now()
 	p.mu.Lock()
@@ -89,13 +89,13 @@ func (p *pacer) take(pause time.Duration) time.Duration {
 		return wait
 	}
 	if now.Sub(at) > lateTurn {
-		at = now // turns missed while idle are not made up with a burst
+		at = now // restart the schedule, so that an idle period is not followed by a burst
 	}
 	p.last, p.next = at, at.Add(pause)
 	return 0
 }
 
-// idle reports whether the next turn is already due, so that the pacer can safely be discarded.
+// idle reports whether the rate limit would let an event through now, so that the pacer can safely be discarded.
 func (p *pacer) idle() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// paced lets many goroutines request turns for the duration span, at the current rate(), and returns how many were granted.
+// paced returns how many events p lets through within span, while many goroutines try to send at the limit given by rate().
 func paced(t *testing.T, p *pacer, rate func() float64, span time.Duration) int64 {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), span)

@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// Calls with the same Call.Lane may use any number of URL paths. Each path borrows its own lane while it has attempts, so that it
-// cannot block other paths. Only a few lanes are lent, and further paths share one. Otherwise a task with an ID in its URL would
-// get a separate share of the server for each call.
+// A lane is a share of a server's concurrency limit. Among Calls with the same Call.Lane, each URL path in use gets its own lane,
+// so that it cannot block the others. That holds for only a few paths, and the rest share one lane. Otherwise a task with an ID
+// in its URL would get a separate share of the server for each call.
 const (
-	// movingPaths is how many paths may borrow a lane at a time. Stalled paths count only towards maxPaths.
+	// movingPaths is how many responsive URL paths may have their own lane at a time. maxPaths also counts paths that hang.
 	movingPaths = 8
 	maxPaths    = 64
 )
 
 var pathSeed = maphash.MakeSeed()
 
-// acquireAt is like acquire, but first borrows a lane for path from shared, and returns that lane. path is "" for events.
+// acquireAt is like acquire, but uses and returns the child lane of shared for a URL path. Events pass "", and use shared itself.
 func (g *limiter) acquireAt(ctx context.Context, shared *lane, path string, free bool) (l *lane, waited time.Duration, err error) {
 	if path == "" {
 		waited, err = g.acquire(ctx, shared, free)
@@ -31,7 +31,7 @@ func (g *limiter) acquireAt(ctx context.Context, shared *lane, path string, free
 	return l, waited, err
 }
 
-// lend returns the lane for the hash of a path. The limiter's mutex is held.
+// lend returns a child lane of l for the URL path with this hash, or l itself if none is available. limiter.mu must be held.
 func (l *lane) lend(path uint64) *lane {
 	idle, moving := -1, 0
 	for i, p := range l.paths {
@@ -39,14 +39,15 @@ func (l *lane) lend(path uint64) *lane {
 		case p.path == path:
 			return l.useLent(i)
 		case p.stalled:
-		case p.isBusy(), p.failures > 0 && time.Since(p.lent) < slowGrowth: // keep the lowered limit, or each new path would overload the server again
+		// Do not reassign a lane that failed recently. That would reset its lowered limit, and overload the server again.
+		case p.isBusy(), p.failures > 0 && time.Since(p.lent) < slowGrowth:
 			moving++
 		case idle < 0:
 			idle = i
 		}
 	}
 	switch {
-	case l.isBusy() && !l.stalled: // with many paths, a single shared lane learns the server's capacity best
+	case l.isBusy() && !l.stalled: // other paths already share l; join them, as one lane learns the server's capacity best
 		return l
 	case moving >= movingPaths, idle < 0 && len(l.paths) == maxPaths:
 		return l
@@ -54,7 +55,7 @@ func (l *lane) lend(path uint64) *lane {
 		idle, l.paths = len(l.paths), append(l.paths, new(lane))
 	}
 	p := l.useLent(idle)
-	p.path, p.limit, p.failures = path, 0, 0 // keep the previous path's latencies as the best estimate
+	p.path, p.limit, p.failures = path, 0, 0 // reset for the new path, but keep the latencies as a first estimate
 	return p
 }
 

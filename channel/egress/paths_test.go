@@ -66,7 +66,7 @@ func TestComputedPathsOfOneLaneHoldUpNoHealthyOne(t *testing.T) {
 				time.Sleep(137 * time.Microsecond)
 				wg.Go(func() { call("task", fmt.Sprint("/slow/", i%tt.paths)) })
 			}
-			time.Sleep(time.Duration(tt.paths-1) * 150 * time.Millisecond) // each hanging path is detected only after it has been tried
+			time.Sleep(time.Duration(tt.paths-1) * 150 * time.Millisecond) // give the limiter time to detect each hanging path
 			for i := range 20 {
 				time.Sleep(1100 * time.Millisecond)
 				began := time.Now()
@@ -78,7 +78,7 @@ func TestComputedPathsOfOneLaneHoldUpNoHealthyOne(t *testing.T) {
 	}
 }
 
-// For comparison, the slow server refuses about 60 calls even when all use a single path.
+// A different URL path for each call must not overload a small server. Even with one path, the slow server refuses about 60 calls.
 func TestAPathForEachCallSparesASmallServerAndOtherLanes(t *testing.T) {
 	t.Parallel()
 	for _, takes := range []time.Duration{50 * time.Millisecond, 3 * time.Second} {

@@ -20,9 +20,9 @@ const (
 	Structured               // application/cloudevents+json
 )
 
-// Early controls when a large answer may be streamed to a step while the previous step is still writing it. If such a request is
-// aborted, the connection is reset. A proxy turns the reset into a normal close, which some servers mistake for the end of the
-// body.
+// Early controls when a large answer may be streamed to a step while the previous step is still writing it. That is risky behind
+// a proxy. We abort such a request by resetting the connection, but a proxy turns the reset into a normal close, and some servers
+// then accept the truncated body.
 type Early uint8
 
 // The values of Early.
@@ -75,8 +75,8 @@ type Target struct {
 	LimitKey string `json:",omitempty"`
 	// PerKey sets limits for each value of an event attribute. The Client's caller enforces them; see Ticket.
 	PerKey KeyLimit `json:",omitzero"`
-	// IDPerLink is for targets that deduplicate by source and id, such as a JobSink. The event's id gets a suffix derived from
-	// its late-answer link. A retry keeps the suffix, while a redrive after a failed wait changes it.
+	// IDPerLink appends to the event's id a suffix derived from the URL to which the step posts its late answer. A target that
+	// deduplicates by source and id, such as a JobSink, then ignores a retry but accepts a redrive after a failed wait.
 	IDPerLink bool `json:",omitempty"`
 	// NoKey omits the Idempotency-Key header.
 	NoKey bool `json:",omitempty"`

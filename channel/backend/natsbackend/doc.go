@@ -49,8 +49,9 @@
 //   - A deleted log keeps a catalog entry for an hour, because an erased entry could reappear after the server is killed.
 //   - After a server loses its data, consumers are recreated before the catalog entry, so no record is stored before its groups
 //     exist. In a cluster the catalog must first be missing for 3 s, because a new leader may not know all streams yet.
-//   - A record that was last in its stream under a build without anchors may have a false tombstone, which no client can see. An
-//     external server loses that record if it is killed before compaction removes the tombstone.
+//   - The server may wrongly mark a stream's last message as deleted, which no client can see. Filler messages (anchor.go)
+//     protect new records. An external server can still lose a record from an earlier build, if killed before it compacts the
+//     mark away.
 //   - Servers before 2.11 ignore the TTL of leases, so a process takes over a lease that it has seen unrenewed for a full TTL.
 //   - A leader's pull requests expire after half the lease TTL. Otherwise a hung process with an open connection would keep
 //     receiving the redelivered records.

@@ -54,28 +54,28 @@ func (n names) lease(what string) string { return n.prefix + ".catalog.lease." +
 // streamsNote returns the subject that stores how many streams logs are spread over.
 func (n names) streamsNote() string { return n.prefix + ".catalog.streams" }
 
-// olderNote returns the subject that stores the time until which processes of an older release may be running.
+// olderNote returns the catalog subject that stores a deadline. Until then, processes of an older release may still be running.
 func (n names) olderNote() string { return n.prefix + ".catalog.older" }
 
-// deletionNote returns the subject that records that a consumer was deleted with its group.
+// deletionNote returns the catalog subject that marks a consumer as deleted on purpose, because its group was deleted.
 func (n names) deletionNote(consumer string) string { return n.prefix + ".catalog.deleted." + consumer }
 
 // shardStream returns the stream that holds the records of a shard's logs.
 func (n names) shardStream(shard int) string { return fmt.Sprintf("%s-%02x", n.prefix, shard) }
 
-// shardNote returns the subject of the catalog note that records the creation of a shard's stream.
+// shardNote returns the catalog subject that marks a shard's stream as having been created.
 func (n names) shardNote(shard int) string {
 	return fmt.Sprintf("%s.catalog.shard.%02x", n.prefix, shard)
 }
 
-// anchorSubject returns the subject of a shard's anchor messages. It also keeps the stream's subject list from being empty, in
-// which case the server would use the stream's name as its subject.
+// anchorSubject returns the subject of a shard's anchors (short-lived filler messages; see anchor.go). Every stream lists this
+// subject, so its subject list is never empty. With an empty list, the server would use the stream's name as the subject.
 func (n names) anchorSubject(shard int) string { return fmt.Sprintf("%s.anchor.%02x", n.prefix, shard) }
 
 // logSubject returns the subject for a log's records. It depends only on the incarnation, so a recreated log gets a new subject.
 func (n names) logSubject(i backend.Incarnation) string { return n.prefix + ".log." + string(i) }
 
-// givenSubject returns the subject on which the member at address receives records forwarded by other members.
+// givenSubject returns the subject on which the subscriber with this address receives records forwarded by others in its group.
 func (n names) givenSubject(address string) string { return n.prefix + ".to." + address }
 
 // consumer returns the name of a group's consumer. The name is sent with every ack, so it is a short hash of 100 bits.
@@ -84,7 +84,7 @@ func consumer(i backend.Incarnation, group string) string {
 	return token(sum[:13])[:20]
 }
 
-// shardOf spreads logs evenly, even if their names are similar.
+// shardOf hashes a log's name to a shard number, so that even logs with similar names are spread evenly.
 func shardOf(log string) int {
 	sum := sha256.Sum256([]byte("shard/" + log))
 	return int(binary.LittleEndian.Uint32(sum[:]) % shardCount)

@@ -34,7 +34,8 @@ func (c *Config) connectionName() string {
 	return olderConnection
 }
 
-// olderHold returns how long an older release is assumed to run after it was last detected. This covers a restart or reconnect.
+// olderHold returns how long we assume that a process of an older release is still running after we last detected it. The time is
+// long enough for that process to restart or reconnect.
 func (b *Backend) olderHold() time.Duration { return 3 * b.config.AckWait }
 
 // wantedRetention returns the retention policy that replicated streams should currently use.
@@ -61,7 +62,8 @@ func (b *Backend) expectOlder(ctx context.Context, within time.Duration) error {
 	return adminError("write catalog", err)
 }
 
-// ensureOlderNote initializes the catalog's note about older releases. Streams that predate the note mean that one may still run.
+// ensureOlderNote creates the catalog entry that says until when an older release may be running, if that entry is missing. If
+// streams already exist, an older release created them, so it is assumed to run for another olderHold.
 func (b *Backend) ensureOlderNote(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, b.config.RequestTimeout)
 	defer cancel()
@@ -83,8 +85,8 @@ func (b *Backend) ensureOlderNote(ctx context.Context) error {
 	return err
 }
 
-// findOlder detects processes of an older release and records them in the catalog. An idle one is harmless, so connections are
-// listed only while a retention change is pending.
+// findOlder detects processes of an older release and records them in the catalog. Set pending if a stream's retention is about
+// to be changed. Only then does findOlder also search the server's connections for idle processes, which are otherwise harmless.
 func (b *Backend) findOlder(ctx context.Context, streams map[*shard]*jetstream.StreamInfo, pending bool) error {
 	if pending && b.olderIsConnected(ctx) {
 		return b.expectOlder(ctx, b.olderHold())
@@ -97,7 +99,8 @@ func (b *Backend) findOlder(ctx context.Context, streams map[*shard]*jetstream.S
 		if err == nil {
 			err = b.expectOlder(ctx, b.olderHold())
 		}
-		// Keep a recently created consumer, so that a busy older process does not have to recreate it constantly.
+		// Delete the consumer, to see whether an older process recreates it. Spare a recently created one, so that a busy older
+		// process does not have to recreate it constantly.
 		if err == nil && anchor.TimeStamp.Sub(anchor.Created) > b.olderHold()/2 {
 			err = b.js.DeleteConsumer(ctx, i.Config.Name, anchorConsumer)
 		}
@@ -118,7 +121,7 @@ func (b *Backend) olderIsConnected(ctx context.Context) bool {
 		return false
 	}
 	defer func() { _ = answers.Unsubscribe() }()
-	// The filter leaves out the connections of most other programs, which may be too many for one answer.
+	// List only connections that subscribe to election advisories, as Sidestep does. The full list may not fit in one answer.
 	if b.nc.PublishRequest(listConnections, answers.Subject, fmt.Appendf(nil, `{"filter_subject":%q}`, elections)) != nil {
 		return false
 	}

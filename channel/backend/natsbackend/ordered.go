@@ -30,7 +30,7 @@ type order struct {
 	term  atomic.Uint64
 	// last is the consumer sequence of the last delivery. A gap means that a delivery was lost. Guarded by member.mu.
 	last uint64
-	// counted is the result of the previous check during a recovery. Guarded by member.mu.
+	// counted is how many unacked records were present and missing when recovery last counted them. Guarded by member.mu.
 	counted recordCount
 	// changes counts deliveries and suspected losses. Either one makes the broker's last count of unacked records stale.
 	changes atomic.Uint64
@@ -42,7 +42,7 @@ type order struct {
 	done chan struct{}
 }
 
-// recordCount counts the unacked records up to sequence upTo that a member holds, and those that it is missing.
+// recordCount splits a group's unacked records, up to sequence upTo, into those that this subscriber has and those it lacks.
 type recordCount struct {
 	upTo          uint64
 	held, missing int
@@ -55,7 +55,7 @@ const (
 	yielding // waiting for outstanding acks before handing over the lease; see spread.go
 )
 
-// leaseSlack covers the time between a holder's check of the lease and the action that relies on it.
+// leaseSlack is a safety margin on a lease's lifetime, for the delay between checking the lease and acting on it.
 const leaseSlack = 2 * time.Second
 
 // recoverPull is the expiry of a pull request during recovery.
@@ -70,15 +70,14 @@ func newOrder(m *member, group string) *order {
 		share:  m.b.spreads.join(m.b, m.entry.Name, group),
 	}
 	o.ctx, o.stop = context.WithCancel(m.b.ctx)
-	// Use the inbox as the holder, to distinguish members that share a connection.
+	// Identify the lease holder by its inbox, which is unique even among subscribers that share a connection.
 	o.lease.holder = []byte(m.inbox)
 	return o
 }
 
 func (o *order) leads() bool { return time.Now().UnixNano() < o.until.Load() }
 
-// Term implements backend.Leader. A member that has lost the lease must step down before it gets a
-// new lease and a new term.
+// Term implements backend.Leader. The term changes only when the subscriber acquires the lease again after stepping down.
 func (m *member) Term() (term uint64, known bool) {
 	if m.order == nil || !m.order.leads() {
 		return 0, true
@@ -102,7 +101,8 @@ func (o *order) arrived(meta metadata) bool {
 	return true
 }
 
-// doubt starts recovery because a delivery may have been lost. Buffered records wait for its redelivery. m.mu must be held.
+// doubt starts recovery because a record may have been lost on its way from the broker. Receive then returns nothing until that
+// record has been redelivered. m.mu must be held.
 func (o *order) doubt() {
 	o.changes.Add(1)
 	if o.phase.CompareAndSwap(delivering, recovering) {
@@ -110,7 +110,7 @@ func (o *order) doubt() {
 	}
 }
 
-// nudge wakes the run goroutine.
+// nudge wakes the goroutine that executes order.run.
 func (o *order) nudge() {
 	select {
 	case o.wakeup <- struct{}{}:
@@ -118,7 +118,7 @@ func (o *order) nudge() {
 	}
 }
 
-// run leads the member through its phases until it ends.
+// run drives the state machine (wait for the lease, recover unacked records, deliver) until the subscription ends.
 func (o *order) run() {
 	defer close(o.done)
 	defer o.share.leave()
@@ -195,7 +195,7 @@ func (o *order) giveUp() {
 	o.until.Store(0)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	// The broker reads a connection's messages in order, so it sees our nacks before another member can get the lease.
+	// No need to wait for our nacks first: they were sent on the same connection, so the broker sees them before this release.
 	o.lease.release(ctx)
 }
 
@@ -221,7 +221,7 @@ func (o *order) recover() bool {
 		}
 		search.advance(o.ctx, i)
 		if n > 1 {
-			// The missing records are not due for redelivery yet. Pulling now would only fetch newer records.
+			// Pause until the missing records may be due for redelivery. Fetching at once would only bring newer records.
 			sleep.For(o.ctx, o.m.b.config.AckWait/8)
 		}
 		o.fetch(missing)
@@ -229,16 +229,18 @@ func (o *order) recover() bool {
 	return false
 }
 
-// complete ends recovery if the member holds all unacked records, and otherwise returns how many are missing. The broker reported
-// pending unacked records up to last. The changes argument is the value of o.changes before that query.
+// complete ends recovery if this subscriber has all of the group's unacked records, and otherwise returns how many are missing.
+// pending (the number of unacked records) and last (the latest delivery) come from a query to the broker. changes is the value
+// that o.changes had before that query.
 func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint64) int {
 	m := o.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	before, held := o.counted, m.holds(last.Stream)
 	found := m.holds(before.upTo) - before.held
-	// If the missing count fell by more than the number of arrivals, a former leader has acked some records. Our copies of those
-	// could hide records that are really missing. Nack the whole buffer; the broker redelivers only the unacked records.
+	// If the number of missing records fell by more than the number that arrived, a former leader has acked some late. We may
+	// have buffered copies of those, and would count them in place of records that are still missing. So nack the whole buffer:
+	// the broker redelivers only what is really unacked.
 	if before.missing > 0 && pending-held < before.missing-found && slices.ContainsFunc(m.ready, func(h *holding) bool { return h.meta.delivered > 1 }) {
 		m.returnReady()
 		held = m.holds(last.Stream)
@@ -247,7 +249,7 @@ func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint6
 		return pending - held
 	}
 	if len(m.pulls.open) > 0 || o.changes.Load() != changes {
-		return 1 // a record may be in flight, or may have been lost since the query
+		return 1 // keep recovering: a record may be in flight, or may have been lost since the broker counted
 	}
 	slices.SortFunc(m.ready, func(a, b *holding) int {
 		if a.meta.sequence < b.meta.sequence {
@@ -262,8 +264,8 @@ func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint6
 	return 0
 }
 
-// holds counts the member's unacked records up to sequence last. It skips records lost with the lease, which another member may
-// now hold or have acked. It also skips records being deleted, which the broker may no longer count. m.mu must be held.
+// holds counts this subscriber's unacked records up to sequence last. It skips those from before it lost the lease, which another
+// subscriber may have taken over. It also skips those being deleted, which the broker may no longer count. m.mu must be held.
 func (m *member) holds(last uint64) int {
 	n := 0
 	for sequence, h := range m.held {
@@ -290,7 +292,7 @@ func (o *order) fetch(n int) {
 		case <-t.C:
 			m.mu.Lock()
 			m.forget()
-			m.b.rejoin(m) // ignore responses to the expired request
+			m.b.rejoin(m) // switch to a new inbox, to ignore late responses to the expired request
 			m.mu.Unlock()
 		case <-o.ctx.Done():
 			return

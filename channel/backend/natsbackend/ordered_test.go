@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// A plain client plays the former leader. Its acks arrive late, as if it or its NATS node had been frozen.
+// A new leader must deliver in order even if the former leader's acks arrive late. A plain NATS client plays the former leader.
 func TestOrder_LateAcksOfAFormerLeaderHideNoMissingRecord(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{}), AckWait: 4 * time.Second})

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// slowAnswers runs the between hook after the server has created a consumer, but before the create call returns.
+// slowAnswers is a JetStream client that calls between() after the server has created a consumer, before the create call returns.
 type slowAnswers struct {
 	jetstream.JetStream
 	between func(stream, consumer string)
@@ -27,8 +27,8 @@ func (s slowAnswers) CreateConsumer(ctx context.Context, stream string, c jetstr
 	return made, err
 }
 
-// deletedAtOnce returns a Backend without goroutines. Its first consumer is deleted right after creation, and the deletion
-// advisory arrives before the create call returns. The then hook also runs before that call returns.
+// deletedAtOnce returns a Backend, without background goroutines, whose first consumer is deleted as soon as it is created.
+// Before the create call returns, the Backend is notified of the deletion and the callback then() runs.
 func deletedAtOnce(t *testing.T, c Config, then func()) *Backend {
 	t.Helper()
 	b, err := newBackend(ctxOf(t), c)
@@ -42,8 +42,8 @@ func deletedAtOnce(t *testing.T, c Config, then func()) *Backend {
 			if err := b.js.DeleteConsumer(ctxOf(t), stream, consumer); err != nil {
 				t.Fatal(err)
 			}
-			// Advisories are handled in order. Once the deletion of this marker consumer is seen, the earlier deletion has been
-			// seen too.
+			// Create and delete a dummy consumer. Notifications arrive in order, so once the Backend has seen this deletion, it
+			// has also seen that of the real consumer.
 			_, err := b.js.CreateOrUpdateConsumer(ctxOf(t), stream, jetstream.ConsumerConfig{Durable: "marker"})
 			b.sawConsumer(&entry{}, "marker", "", b.consumers.strangers.Load())
 			if err = errors.Join(err, b.js.DeleteConsumer(ctxOf(t), stream, "marker")); err != nil {

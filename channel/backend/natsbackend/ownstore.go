@@ -21,7 +21,7 @@ const (
 	maxStoreReserve = 1 << 30
 	// roomyInterval is the slower poll interval used instead of diskInterval while plenty of space is free.
 	roomyInterval = 2 * time.Second
-	// markedWithin is the age up to which any process republishes a consumer's marker, in case its creator failed to.
+	// markedWithin is how long after a consumer's creation any process announces it to the replicas, in case its creator did not.
 	markedWithin = 10 * time.Minute
 )
 
@@ -35,7 +35,7 @@ func (b *Backend) storeReserve(limit int64) int64 {
 	return min(limit/10, maxStoreReserve*int64(b.config.Replicas))
 }
 
-// watchStoreDisk keeps storeFull up to date. While the store does not answer, the last result holds.
+// watchStoreDisk polls the store's free space and updates b.storeFull. A failed poll leaves the flag unchanged.
 func (b *Backend) watchStoreDisk() {
 	for pause := time.Duration(0); sleep.For(b.ctx, pause); {
 		_, free, err := b.space(b.ctx)
@@ -71,7 +71,7 @@ func (b *Backend) markConsumer(ctx context.Context, shard int, i *jetstream.Cons
 		Subject: b.names.anchorSubject(shard), Header: nats.Header{ttlHeader: {anchorLife}}, Data: natsserver.Mark(i.Name, i.Created),
 	})
 	if err = adminError("mark consumer", err); errors.Is(err, backend.ErrFull) {
-		return nil // a full store accepts no records to lose, and needs consumers in order to drain
+		return nil // succeed anyway: a full store accepts no records that could be lost, and needs the consumer to drain
 	}
 	return err
 }

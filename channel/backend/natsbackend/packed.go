@@ -69,7 +69,7 @@ func measure(p []byte) (shape, error) {
 	if s.keyLen, s.key, ok = length(p, 1); !ok || s.keyLen > len(p)-s.key {
 		return s, fmt.Errorf("key length: %w", errMalformed)
 	}
-	// An entry takes at least two bytes, which bounds the allocation for a corrupt count.
+	// Reject a count that cannot fit in the remaining bytes (two or more per entry), so that corrupt data causes no huge allocation.
 	if s.entries, s.first, ok = length(p, s.key+s.keyLen); !ok || s.entries > (len(p)-s.first)/2 {
 		return s, fmt.Errorf("entry count: %w", errMalformed)
 	}

@@ -92,7 +92,7 @@ func FuzzDecodePacked(f *testing.F) {
 		var r backend.Record
 		err := decodePacked(p, &r)
 		runtime.ReadMemStats(&after)
-		// A two-byte entry allocates a 32-byte header. The remaining allowance is for the fuzzer's other goroutines.
+		// Allow 17 times the input size, as two input bytes can decode to a 32-byte Header. Add 1 MiB for the fuzzer's goroutines.
 		if got, most := after.TotalAlloc-before.TotalAlloc, uint64(17*len(p)+1<<20); got > most {
 			t.Fatalf("%d bytes had %d allocated", len(p), got)
 		}

@@ -166,7 +166,8 @@ func keepPayload(t *testing.T, s claimcheck.Store, size int) {
 	}
 }
 
-// An older account may lack permission to forward records between members. It must keep working without warnings.
+// A NATS account set up for an older release may forbid the subjects on which subscribers forward records to each other. The
+// backend must still work, and log no warnings.
 func TestAnAccountMayForbidToGiveRecords(t *testing.T) {
 	t.Parallel()
 	permissions := regexp.MustCompile(`(?m)^.*"sidestep\.to\..*\n`).ReplaceAllString(documented(t, 0), "")

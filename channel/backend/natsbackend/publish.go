@@ -61,8 +61,8 @@ func (b *Backend) store(ctx context.Context, e entry, r *backend.Record) error {
 	return b.publisher.publish(ctx, e, r)
 }
 
-// checkAccepts returns an error if the catalog shows that the log no longer accepts records. In a cluster, a publish that races
-// with the removal of the log's subject gets no response at all.
+// checkAccepts returns an error if the catalog shows that the log no longer accepts records. It lets an unconfirmed publish fail
+// early: a cluster never answers a publish that races with the removal of the log's subject.
 func (b *Backend) checkAccepts(ctx context.Context, e entry) error {
 	ctx, cancel := context.WithTimeout(ctx, doubtAfter)
 	defer cancel()
@@ -83,7 +83,7 @@ func (b *Backend) publishUncached(ctx context.Context, log string, r *backend.Re
 	if e.State == sealed {
 		return fmt.Errorf("publish to log %q: %w", log, backend.ErrSealed)
 	}
-	// The log is live, so add its subject in case its creator died first. If the subject exists, JetStream must be unavailable.
+	// Add the log's subject to its stream, in case the process that created the log died before doing so.
 	if err := b.shards[e.shard].addLate(ctx, e); err != nil {
 		return fmt.Errorf("publish to log %q: %w", log, err)
 	}
@@ -97,7 +97,7 @@ func (b *Backend) publishUncached(ctx context.Context, log string, r *backend.Re
 	return err
 }
 
-// checkLive returns an error if the log was sealed, fenced or deleted since e was read.
+// checkLive returns an error if the log was sealed (even temporarily, by DeleteIf) or deleted since e was read.
 func (b *Backend) checkLive(ctx context.Context, e entry) error {
 	now, err := b.catalog.fetch(ctx, e.Name)
 	switch {
@@ -153,8 +153,8 @@ type publisher struct {
 	err     error // set when closed
 }
 
-// pending is a publish that awaits its confirmation. Only the goroutine that removes it from publisher.waiting may send the
-// result, which makes it safe to reuse.
+// pending is a publish that awaits its confirmation. Only the goroutine that removes it from publisher.waiting may send on
+// answered. That rules out a second, late send, so the struct can be pooled.
 type pending struct {
 	answered chan error // capacity 1
 	timer    *time.Timer
@@ -199,8 +199,8 @@ func (p *publisher) publish(ctx context.Context, e entry, r *backend.Record) err
 	return p.wait(ctx, n, w, e)
 }
 
-// reply returns the subject for the confirmation. It also tells wire how many bytes of the message
-// are headers.
+// reply returns the reply subject for publish number n. It appends the byte length of the headers, if any, which the connection
+// wrapper in wire.go needs to separate them from the payload.
 func (p *publisher) reply(n uint64, headers int) string {
 	var buf [64]byte
 	r := strconv.AppendUint(append(buf[:0], p.inbox...), n, 36)
@@ -309,8 +309,8 @@ func confirmation(m *nats.Msg) error {
 	return nil
 }
 
-// fail makes all waiting publishes return err, because their confirmations were lost with the connection. Later publishes also
-// fail, until the next connection or forever if final is true. The library would otherwise block them while it reconnects.
+// fail makes all waiting publishes return err, because their confirmations were lost with the connection. New publishes also fail
+// until the client has reconnected, instead of blocking in the NATS library. If final is true, they fail forever.
 func (p *publisher) fail(err error, final bool) {
 	p.mu.Lock()
 	lost := p.waiting

@@ -39,7 +39,7 @@ type pulls struct {
 	forgotten uint64 // requests up to this ID no longer count toward credit
 	// oversize is true if the next record exceeds a request's byte limit, and must be fetched alone without a limit.
 	oversize bool
-	queued   bool // a goroutine is waiting for a slot in Backend.large
+	queued   bool // a goroutine is waiting on the semaphore Backend.large
 	notUntil time.Time
 }
 
@@ -53,8 +53,8 @@ type pull struct {
 	alive       time.Time
 }
 
-// received counts an arrived record, and reports whether it was requested as a large record. If so, the record takes over the
-// request's slot in Backend.large.
+// received counts an arrived record against the oldest open pull request, and reports whether that request was for a large
+// record. If so, the caller becomes responsible for releasing the request's slot in the semaphore Backend.large.
 func (d *pulls) received(size int, now time.Time) (large bool) {
 	if len(d.open) == 0 || !d.open[0].large {
 		defer d.spend(size)
@@ -75,8 +75,9 @@ func (d *pulls) received(size int, now time.Time) (large bool) {
 	return large
 }
 
-// spend deducts bytes that arrived, or that the broker reported as unused, from the credit. The broker silently ends a request
-// whose byte limit is used up exactly. Records do not identify their request, so only a total credit of zero reveals this.
+// spend deducts bytes that arrived, or that the broker reported as unused, from d.credit. At zero it treats the open requests as
+// ended, because the broker sends no notice when a byte limit is used up exactly. The credit is one total for all requests,
+// because a record does not say which request it answers.
 func (d *pulls) spend(bytes int) {
 	if d.credit == 0 {
 		return
@@ -89,8 +90,8 @@ func (d *pulls) spend(bytes int) {
 	}
 }
 
-// ended handles the end of request id, which left undelivered records unsent. The request stays open until the sent records have
-// arrived: a replicated consumer sends a record only after replicating the delivery, which can be after the request ends.
+// ended handles the broker's notice that pull request id is over. undelivered is how many of the requested records it did not
+// send. The request stays in d.open until the others have arrived, because with replicas the notice can overtake them.
 func (d *pulls) ended(id uint64, undelivered int, now time.Time) (p pull, known, ended bool) {
 	for i := range d.open {
 		if d.open[i].id != id {
@@ -121,10 +122,10 @@ func (m *member) forget() {
 	m.pulls.forgotten = m.pulls.last
 }
 
-// expire drops ended requests whose records are overdue, and all requests if the oldest has been silent for too long.
+// expire drops pull requests that have ended but still lack records. If the oldest request has gone silent, it drops them all.
 func (m *member) expire(now time.Time) {
-	// Records are attributed to requests by guess, so an ended request may seem to lack a record that
-	// was counted for the other.
+	// Stop waiting for an ended request's records after pullEnding. They may have arrived and been counted against another
+	// request, because a record does not say which request it answers.
 	d := &m.pulls
 	for i := 0; i < len(d.open); i++ {
 		if p := d.open[i]; p.ending && now.Sub(p.alive) > pullEnding {
@@ -182,8 +183,8 @@ func (m *member) ask() {
 	}
 }
 
-// askLarge requests one record without a size limit. At most largeAtOnce such requests run at once. It does nothing unless a
-// Receive is waiting, because an unclaimed record would occupy a slot that other members need.
+// askLarge requests one record without a size limit. The Backend has only largeAtOnce slots for such records. So askLarge does
+// nothing unless a Receive is waiting: the record would sit in the buffer and block a slot that other subscribers need.
 func (m *member) askLarge() {
 	if m.waiting == 0 || len(m.pulls.open) > 0 || m.pulls.queued {
 		return
@@ -223,8 +224,8 @@ func (m *member) pullLarge() {
 	}
 }
 
-// returnLarge frees the slots of large records that no Receive has claimed since the previous tick, as happens after a canceled
-// Receive. It nacks the records unless the log is ordered. m.mu must be held.
+// returnLarge releases the Backend.large slots of large records that have sat in the buffer since its previous call, as happens
+// after a canceled Receive. For an unordered log it also nacks those records. m.mu must be held.
 func (m *member) returnLarge() {
 	if m.waiting > 0 {
 		return
@@ -235,7 +236,7 @@ func (m *member) returnLarge() {
 		case !h.large || !h.idle:
 			h.idle = h.large
 		case m.order != nil:
-			m.freeLarge(h) // keep the record, so that later ones cannot overtake it
+			m.freeLarge(h) // free the slot but do not nack, or later records could overtake this one
 		default:
 			_ = m.b.nc.Publish(h.reply, nak)
 			m.readyBytes -= len(h.msg.Data)
@@ -260,12 +261,12 @@ func (m *member) pull(p pull) bool {
 	case p.large:
 		expires, heartbeat = pullLargeExpires, 0
 	case m.b.config.Server != nil:
-		heartbeat *= 2 // an embedded server stalls only when this process does
+		heartbeat *= 2 // fewer heartbeats suffice: an embedded server stalls only when this process does
 	case m.order != nil:
 		// Expire early, so that a suspended process cannot take redeliveries away from the next leader.
 		expires = min(expires, m.order.lease.ttl/2)
 		if expires < 2*heartbeat {
-			heartbeat = 0 // the broker rejects a heartbeat above half the expiry; the expiry notice serves as one
+			heartbeat = 0 // do without: the broker rejects a heartbeat interval above half the expiry
 		}
 	}
 	if !m.request(p.id, p.batch, p.bytes, expires, heartbeat) {
@@ -308,7 +309,8 @@ func (m *member) status(msg *nats.Msg) {
 		return
 	}
 	undelivered, err := strconv.Atoi(msg.Header.Get("Nats-Pending-Messages"))
-	if err != nil || m.b.config.Replicas == 1 { // all delivered records have arrived
+	// Expect no more records for this request if the broker gives no count, or if there are no replicas to delay them.
+	if err != nil || m.b.config.Replicas == 1 {
 		undelivered = math.MaxInt
 	}
 	p, known, ended := m.pulls.ended(id, undelivered, time.Now())
@@ -326,11 +328,11 @@ func (m *member) status(msg *nats.Msg) {
 	case code == "404" || code == "408":
 		// The request expired, or there were no records.
 	case strings.Contains(text, "Exceeds MaxBytes"):
-		// The next record exceeds the request's remaining bytes. If the request was still unused, no normal request can fetch it.
+		// The next record did not fit. If the request still had its whole byte limit, the record must be fetched without a limit.
 		m.pulls.oversize = known && msg.Header.Get("Nats-Pending-Bytes") == strconv.Itoa(m.buffer/maxPulls)
 	case strings.Contains(text, "Batch Completed"):
 	default:
-		// The consumer may have been deleted, its leader may be changing, or JetStream may be unavailable.
+		// Pause, and check whether the consumer was deleted. The cause may also be an election or a JetStream outage.
 		m.pulls.notUntil = time.Now().Add(pullPause)
 		if !m.verifying {
 			m.verifying = m.b.spawn(m.verify)
@@ -342,7 +344,7 @@ func (m *member) status(msg *nats.Msg) {
 	m.ask()
 }
 
-// proveAfter is how long a new inbox may stay silent before the member checks that its consumer exists.
+// proveAfter is how long a subscriber waits for a response to its first pull request before it checks that its consumer exists.
 const proveAfter = 3 * time.Second
 
 // prove checks that the consumer exists if the first pull request has had no response. The consumer may have been deleted just
@@ -354,8 +356,8 @@ func (m *member) prove(now time.Time) {
 	}
 }
 
-// verify ends the member if its consumer was deleted. It retries until it gets a definite answer, because pull requests to a
-// deleted consumer just go unanswered.
+// verify ends the subscription if its consumer was deleted. It retries until it gets a definite answer, because nothing else
+// would reveal the deletion: pull requests to a deleted consumer just go unanswered.
 func (m *member) verify() {
 	for {
 		_, err := m.b.groupInfo(m.b.ctx, &m.entry, m.consumer, m.group)

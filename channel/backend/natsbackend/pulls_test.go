@@ -53,7 +53,7 @@ func TestARequestThatCrossesADeletionDoesNotLeaveReceiveWaiting(t *testing.T) {
 	wantError(t, "Receive", err, backend.ErrNotFound)
 }
 
-// Another member holds four unacked records. Four newer records, from an abandoned pull request, must not be counted in their place.
+// The broker reports four unacked records up to sequence 8. This subscriber has only records 9 to 12, so all four are missing.
 func TestNewerRecordsDoNotStandInForThoseThatAreMissing(t *testing.T) {
 	t.Parallel()
 	m := &member{held: map[uint64]*holding{9: {}, 10: {}, 11: {}, 12: {}}}
@@ -63,7 +63,7 @@ func TestNewerRecordsDoNotStandInForThoseThatAreMissing(t *testing.T) {
 	}
 }
 
-// With some of these sizes, the records use up a pull request's byte limit exactly.
+// Delivery must continue when records use up a pull request's byte limit exactly. The test tries many sizes to hit that case.
 func TestRecordsOfAnySizeKeepComing(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})

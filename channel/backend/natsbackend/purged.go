@@ -13,8 +13,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Purging the catalog does not remove the logs' subjects, consumers or records. Running processes would keep storing records that
-// a new process could not find. Each process therefore writes its cached entries back after a purge.
+// If someone purges the catalog stream, the logs' subjects, consumers and records remain. Running processes would keep storing
+// records that a new process could not find. So each process watches for a purge, and then writes its cached catalog entries
+// back.
 
 // lossPoll is how often a process checks for a purged catalog and lost consumers.
 const lossPoll = time.Second
@@ -50,8 +51,8 @@ func (c *catalog) ensureStreamsNote(ctx context.Context) (uint64, error) {
 	}
 }
 
-// restoreAll writes back the entries of all logs that this process has used or listed. It does nothing if the catalog has been
-// replaced, that is, if catalog.life no longer equals life.
+// restoreAll rewrites, after a purge, the catalog entries of all logs that this process has used or listed. life is the catalog's
+// generation before the purge. If that has changed, the whole catalog was replaced, and restoreAll does nothing.
 func (b *Backend) restoreAll(ctx context.Context, life int64) error {
 	c := b.catalog
 	if err := c.renew(ctx); err != nil || c.life.Load() != life {
@@ -75,7 +76,7 @@ func (b *Backend) restoreAll(ctx context.Context, life int64) error {
 			return err
 		}
 	}
-	c.life.Add(1) // makes each shard rewrite its note in the catalog
+	c.life.Add(1) // a new generation makes each shard record its stream in the catalog again
 	replaced := 0
 	b.eachMember(func(m *member) {
 		if now, ok := c.lastSeen(m.entry.Name); ok && now.Incarnation != m.entry.Incarnation {
@@ -91,13 +92,14 @@ func (b *Backend) restoreAll(ctx context.Context, life int64) error {
 	return nil
 }
 
-// restore writes a missing entry back, and reports whether the catalog now has one. It requires that the log still has its
-// subject or a consumer, because the entry of a deleted log also disappears, after forgetAfter.
+// restore writes a log's missing entry back to the catalog, and reports whether the catalog now has one. It skips a log that has
+// neither a subject nor a consumer left: that log was deleted, and its entry has simply expired.
 func (c *catalog) restore(ctx context.Context, e entry) (bool, error) {
 	if there, err := c.hasRemains(ctx, &e); err != nil || !there {
 		return false, adminError("look for a log in its stream", err)
 	}
-	if _, err := c.ensureStreamsNote(ctx); err != nil { // write the stream count first; entries without it imply 64 streams
+	// Write the stream count first. A process that finds log entries but no count would assume 64 streams.
+	if _, err := c.ensureStreamsNote(ctx); err != nil {
 		return false, err
 	}
 	e.revision = 0

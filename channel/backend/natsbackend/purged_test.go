@@ -55,7 +55,7 @@ func TestRecordsOutliveAPurgeOfTheCatalog(t *testing.T) {
 	wantReceived(t, subscribe(t, next, letters, "g", backend.Options{}), "before")
 }
 
-// The entry of a deleted log expires. To a process that has missed the deletion, that looks like a purge.
+// A deleted log's catalog entry expires. A process that missed the deletion must not take that for a purge and restore the entry.
 func TestOnlyALogThatItsStreamStillHasIsRestored(t *testing.T) {
 	t.Parallel()
 	c := Config{URL: "nats://" + brokertest.Start(t).Address}

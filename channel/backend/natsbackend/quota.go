@@ -24,11 +24,10 @@ const (
 	quotaTick = 250 * time.Millisecond
 	// quotaInterval is how often usage is recomputed when little is being written.
 	quotaInterval = 5 * time.Second
-	// quotaShare limits the cost of computing usage: each run is followed by a pause quotaShare times
-	// as long as the run, at most quotaPause.
+	// To limit its cost, each computation of usage is followed by a pause of quotaShare times its duration, at most quotaPause.
 	quotaShare = 20
 	quotaPause = time.Minute
-	// Usage is computed at once when 1/quotaStep of the free space has been used since the last run.
+	// Usage is recomputed early when the free space has shrunk by 1/quotaStep since the last computation.
 	quotaStep = 8
 )
 
@@ -88,7 +87,7 @@ func (b *Backend) watchQuotas() {
 		}
 		again := b.quota.again.Swap(false)
 		due := !time.Now().Before(next) || b.freeNow() < free-max(0, free)/quotaStep
-		if !again && (!due || time.Now().Before(rested)) { // a forced recheck skips the pause
+		if !again && (!due || time.Now().Before(rested)) { // skip this tick if it is too early, unless a recheck is forced
 			continue
 		}
 		start := time.Now()
@@ -100,7 +99,8 @@ func (b *Backend) watchQuotas() {
 	}
 }
 
-// freeNow returns the last measured bytes that an embedded server has free for new events, or math.MaxInt64 for other servers.
+// freeNow returns how many bytes the embedded server had free for new events when last measured. For an external or in-memory
+// server it returns math.MaxInt64.
 func (b *Backend) freeNow() int64 {
 	if s := b.config.Server; s != nil && !b.config.Memory {
 		return s.disk.free.Load() - s.disk.reserve
@@ -118,10 +118,11 @@ func (b *Backend) checkQuotas() (free int64, err error) {
 	quota := b.quota.bytes.Load()
 	limit := quota
 	if quota == 0 && free < math.MaxInt64 {
-		limit = free / int64(b.config.Replicas) // free counts the space of all replicas
+		limit = free / int64(b.config.Replicas) // divide, because each record is stored once per replica
 	}
 	var uses map[string]int64
-	if bounded := quota > 0 || quota == 0 && free < math.MaxInt64; bounded && used > limit { // otherwise no namespace can be over the limit
+	// Compute the usage per namespace only if the total exceeds the limit. Otherwise no single namespace can exceed it.
+	if bounded := quota > 0 || quota == 0 && free < math.MaxInt64; bounded && used > limit {
 		if uses, err = b.usageByNamespace(limit); err != nil {
 			return free, err
 		}
@@ -139,7 +140,7 @@ func (b *Backend) checkQuotas() (free int64, err error) {
 	return free, nil
 }
 
-// setSpent stores the namespaces that are over their quota, and logs those that were not before.
+// setSpent stores the namespaces that are over their quota, and logs a warning for each one that is newly over it.
 func (b *Backend) setSpent(spent map[string]*backend.QuotaError) {
 	was := b.quota.spent.Load()
 	for namespace, e := range spent {

@@ -75,7 +75,7 @@ func TestABacklogOfOneNamespaceLeavesRoomForTheOthers(t *testing.T) {
 		t.Errorf("a reply is refused: %v", err)
 	}
 
-	// The dead subscriber recovers.
+	// Drain the backlog of the namespace "dead", which must then accept events again.
 	late := subscribe(t, b, dead, "g", backend.Options{})
 	await.For(t, "room", func() error {
 		for range 50 {
@@ -139,7 +139,7 @@ func TestAQuotaHoldsForLogsAndTheirSideLogs(t *testing.T) {
 	await.For(t, "room", func() error { return b.Room(log) })
 }
 
-// The logs share one stream and have records of different sizes.
+// Usage must be attributed to the right namespace even if logs share one stream and have records of different sizes.
 func TestASurveyTellsWhatNamespacesKeep(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{}), Streams: 1})

@@ -15,8 +15,8 @@ import (
 // readingPoll is how often the progress is checked.
 const readingPoll = 250 * time.Millisecond
 
-// readings is how many times a server reads each stream after a kill: once for the records, once for their subjects, and twice
-// for messages with a TTL, such as anchors. After a clean shutdown it reads almost nothing.
+// readings is how many times a restarting server reads each stream after it was killed: once for the records, once for their
+// subjects, and twice for messages with a TTL. After a clean shutdown it reads almost nothing.
 const readings = 4
 
 // followReading periodically calls progress with an estimate of how much of dir the server has read, until stop is called.

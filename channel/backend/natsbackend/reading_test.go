@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// After a kill, the server rereads all its streams at startup.
+// A server that was killed rereads all its streams at startup, and must report its progress while it does.
 func TestAServerThatReadsItsLogSaysHowFarItIs(t *testing.T) {
 	t.Parallel()
 	dir, s, b, e := serverWithLog(t)

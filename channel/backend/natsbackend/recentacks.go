@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	// fewAcks is the threshold below which remembered acks simply age out. With more, the member queries the server's ack floor.
+	// fewAcks is the number of remembered acks from which we ask the server which ones it has processed. Fewer just expire by age.
 	fewAcks = 256
 	// maxRecentAcks is the maximum number of records in one generation of recentAcks.
 	maxRecentAcks = 1 << 19
@@ -16,7 +16,7 @@ const (
 // or be delayed because the server syncs each one (sync_interval: always). If the server redelivers such a record, the member
 // acks it again instead of returning it from Receive.
 //
-// The maps hold each record's timestamp by sequence, because a server that loses the end of a stream reuses sequences.
+// The maps go from a record's sequence to its timestamp. Both must match, because a server that has lost data reuses sequences.
 type recentAcks struct{ young, old map[uint64]int64 }
 
 func (r *recentAcks) add(m *metadata) {
@@ -39,7 +39,7 @@ func (r *recentAcks) has(m *metadata) bool {
 
 func (r *recentAcks) len() int { return len(r.young) + len(r.old) }
 
-// turn rotates the generations and drops the older one, so that an idle member eventually holds no acks.
+// turn drops the old acks and makes the young ones old, so an ack is forgotten after two calls.
 func (r *recentAcks) turn() { r.young, r.old = nil, r.young }
 
 // settled forgets the acks up to the server's ack floor.
@@ -75,8 +75,8 @@ func (m *member) forgetAcks(now time.Time) {
 	r.turn()
 }
 
-// askSettled queries the server's ack floor, and forgets the acks up to the floor from the previous query. The newest floor may
-// not be on disk yet, and would be lost if the server were killed.
+// askSettled forgets the acks that the server has processed, by querying its ack floor. It applies the floor from the previous
+// call and saves the new one for the next, because the server may not have written the new one to disk yet.
 func (m *member) askSettled() {
 	i, err := m.b.consumerInfo(m.b.ctx, m.entry.shard, m.consumer)
 	m.mu.Lock()

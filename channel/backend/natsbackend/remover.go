@@ -13,10 +13,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A fence temporarily seals a log: the catalog entry is sealed, and records the state to restore. The subjects of the log and its
-// side logs are removed, and cannot be added while the fence stands (see checkLive). Deleting the log and lifting the fence both
-// compare-and-swap the entry, so only one of them succeeds. After the fence is lifted, each subject is added again with its next
-// record.
+// DeleteIf "fences" a log, that is, seals it temporarily, while it checks whether the log is empty. The catalog entry remembers
+// the state to restore. The subjects of the log and its side logs are removed, and checkLive keeps them from being added back.
+// Deleting the log and lifting the fence both compare-and-swap the entry, so only one of them succeeds. After the fence is
+// lifted, the next publish to each subject adds it again.
 
 var _ backend.Remover = (*Backend)(nil)
 
@@ -26,7 +26,7 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 	if err == nil && e.isFenced() {
 		e, err = b.condemnIf(ctx, e, drained)
 	}
-	if errors.Is(err, errConflict) { // another process has lifted the fence or is deleting the log
+	if errors.Is(err, errConflict) { // another process has unsealed the log or is deleting it; find out which
 		e, err = b.catalog.read(ctx, log)
 	}
 	if err == nil && e.State == deleting {
@@ -42,7 +42,7 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 
 func (e *entry) isFenced() bool { return e.State == sealed && e.Unfenced != "" }
 
-// fence marks a log as fenced in the catalog, unless it is already fenced or deleted, and returns its entry.
+// fence seals a log temporarily in the catalog, and returns its entry. A log that is already fenced or deleted is left as it is.
 func (b *Backend) fence(ctx context.Context, log string) (entry, error) {
 	for {
 		e, err := b.catalog.read(ctx, log)
@@ -56,7 +56,7 @@ func (b *Backend) fence(ctx context.Context, log string) (entry, error) {
 	}
 }
 
-// condemnIf marks a fenced log as being deleted if it is drained, and else lifts the fence.
+// condemnIf marks a temporarily sealed log for deletion if drained reports it empty. Otherwise it undoes the seal.
 func (b *Backend) condemnIf(ctx context.Context, e entry, drained backend.Drained) (entry, error) {
 	var groups []string
 	var empty bool
@@ -77,7 +77,7 @@ func (b *Backend) condemnIf(ctx context.Context, e entry, drained backend.Draine
 	return lifted, failed
 }
 
-// lift removes a log's fence. It returns errConflict if the entry has changed since it was read.
+// lift undoes the temporary seal set by fence. It returns errConflict if the entry has changed since it was read.
 func (b *Backend) lift(ctx context.Context, e entry) (entry, error) {
 	e.State, e.Unfenced = e.Unfenced, ""
 	e, err := b.catalog.write(ctx, e)
@@ -87,7 +87,7 @@ func (b *Backend) lift(ctx context.Context, e entry) (entry, error) {
 	return e, err
 }
 
-// refuseRecords removes the subjects of a fenced log and its side logs, and waits for records in flight to be stored.
+// refuseRecords makes publishes to a log and its side logs fail, by removing their subjects. It then waits for those in flight.
 func (b *Backend) refuseRecords(ctx context.Context, e entry) error {
 	b.late.seal(e.Incarnation)
 	sides, err := b.sideLogsOf(ctx, e, "")
@@ -107,8 +107,8 @@ func (b *Backend) refuseRecords(ctx context.Context, e entry) error {
 	return all.Wait()
 }
 
-// flush waits until the stream has stored all records in the server's inbound queue, which a count would otherwise miss. It sends
-// an anchor message through the same queue and waits for the response.
+// flush waits until the stream has stored all records in the server's inbound queue, so that the caller can count them. It sends
+// a dummy message through the same queue and waits for the response.
 func (s *shard) flush(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout)
 	defer cancel()

@@ -90,14 +90,14 @@ func repairStream(dir string, log *slog.Logger) error {
 	return nil
 }
 
-// repairConsumer repairs a consumer whose checksum file is missing. The server writes a consumer's configuration only once, and
-// checks only that the checksum file exists.
+// repairConsumer restores a consumer's missing checksum file, or removes the consumer if it is incomplete. An existing checksum
+// file needs no repair: the server writes a consumer's configuration only once, and checks only that the file exists.
 func repairConsumer(dir, key string, log *slog.Logger) error {
 	_, err := os.Stat(filepath.Join(dir, server.JetStreamMetaFileSum))
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	// A fully created consumer has a state file, o.dat.
+	// Keep the consumer only if it has its state file, o.dat, which shows that it was fully created.
 	switch _, err = os.Stat(filepath.Join(dir, "o.dat")); {
 	case err == nil:
 		return repairChecksum(dir, key, log)
@@ -132,7 +132,7 @@ func repairChecksum(dir, key string, log *slog.Logger) error {
 		return fmt.Errorf("%s is damaged: restore it from a backup, or move %s away to go on without the records in it", path, dir)
 	}
 	log.Warn("writing the checksum of a configuration whose server died before it had", "files", dir)
-	// If this write is cut off, the next repair writes the checksum again.
+	// This write need not be atomic: if it is cut off, the next start repairs the checksum again.
 	return os.WriteFile(sum, []byte(want), 0o600)
 }
 

@@ -14,12 +14,12 @@ const (
 	// maxListChanges is how many streams may have their subjects changed at once. With many logs, one change occupies a server
 	// core for a second. Further changes are batched in the meantime.
 	maxListChanges = 2
-	// A change to a stream's subjects waits for logs that are still being created, up to gatherLimit per gatherMany logs. The
-	// server compares the subjects with those of all other streams on every change, so one change should cover as many logs as
-	// possible.
+	// Changing a stream's subjects is expensive, because the server compares them with those of all other streams. So a change
+	// first waits for logs that are still being created, to cover them too. It waits at most gatherLimit, plus another
+	// gatherLimit for every gatherMany such logs.
 	gatherLimit = time.Second
 	gatherMany  = 1000
-	// askTries is how many attempts ask makes within its timeout.
+	// askTries is how many attempts the function ask fits into a request's timeout.
 	askTries = 5
 	// timeoutTries is the maximum number of attempts at an idempotent operation that keeps timing out.
 	timeoutTries = 3

@@ -45,8 +45,8 @@ func TestLogsThatAreMadeAtOnceChangeEachStreamOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.entries.enter() // hold back stream changes until all are queued, whatever the scheduling
-	most := 0         // peak value of b.entries.n, including the test's own entry
+	b.entries.enter() // pretend that one more log is being created, so that stream changes wait until all are queued
+	most := 0         // peak number of logs being created at once, including the pretended one
 	var begun sync.WaitGroup
 	defer begun.Wait()
 	begun.Go(func() {

@@ -17,8 +17,8 @@ import (
 // records before it learns of their consumer, and they are lost if it later leads that consumer. Replicated streams therefore use
 // limits retention, and the clients remove acked records (trim.go, deletions.go).
 //
-// Releases up to stored format 5 remove nothing, and treat every record in a side log as unacked. While such a release may be
-// running (olderprocesses.go), the streams use interest retention. This file converts streams in both directions.
+// Older releases (stored format 5 and before) need interest retention: they never remove acked records, and treat every record in
+// a side log as unacked. Streams use it while such a release may be running (olderprocesses.go). This file converts both ways.
 
 const (
 	// downgradeHold is how long streams keep interest retention after Downgrade, to give the older release time to start.
@@ -32,7 +32,8 @@ var (
 	errReplicaBehind = fmt.Errorf("a replica is away or behind: %w", backend.ErrUnavailable)
 )
 
-// trims reports whether this process removes acked records itself. Sidestep's own store relies on natsserver.Barriers instead.
+// trims reports whether this process, rather than the server, must remove acked records. That is so for replicated streams (see
+// the top of this file). Sidestep's own store is exempt, because natsserver.Barriers makes removal by the server safe.
 func (c *Config) trims() bool { return c.Replicas > 1 && !c.OwnStore }
 
 // setRetention sets the retention policy in config for a replicated stream; stream is nil if it is new. An existing stream keeps
@@ -155,8 +156,9 @@ func (b *Backend) convertAll(ctx context.Context, streams map[*shard]*jetstream.
 	return err
 }
 
-// Downgrade converts replicated streams to the retention that releases up to stored format 5 need. Running processes keep that
-// retention for an hour, or for as long as an older release runs. ErrUnavailable, as when a node is down, can be retried.
+// Downgrade prepares a rollback to a release with stored format 5 or earlier, by converting replicated streams to interest
+// retention. They keep it for an hour, and then for as long as such a release runs. If Downgrade returns ErrUnavailable, as when
+// a node is down, call it again.
 func (b *Backend) Downgrade(ctx context.Context) error {
 	if !b.config.trims() {
 		return nil

@@ -19,7 +19,7 @@ func oneStream(c brokertest.Cluster) Config {
 	return config
 }
 
-// With interest retention, a rejoining node drops the records of groups that it does not know yet. Making it leader exposes that.
+// Groups are created while a node is down. Once it is back and leads, it must have their records. Interest retention loses them.
 func TestRetention_AReturningNodeKeepsTheRecordsOfNewGroups(t *testing.T) {
 	t.Parallel()
 	c := brokertest.StartCluster(t)
@@ -61,7 +61,7 @@ func awaitRetention(t *testing.T, b *Backend, want jetstream.RetentionPolicy) {
 	await.For(t, want.String()+" retention", func() bool { return streamOf(t, b).Config.Retention == want })
 }
 
-// staysInterest gives the process time to convert the stream, and fails if it does.
+// staysInterest checks that the stream keeps interest retention for longer than b would need to convert it.
 func staysInterest(t *testing.T, b *Backend, while string, meanwhile func()) {
 	t.Helper()
 	for end := time.Now().Add(b.olderHold() + 2*time.Second); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
@@ -71,7 +71,7 @@ func staysInterest(t *testing.T, b *Backend, while string, meanwhile func()) {
 	}
 }
 
-// A client with OwnStore stands in for an older release, as it treats streams like stored format 5. Dispatcher tests use the real one.
+// A client with OwnStore plays the older release, as both use interest retention. The dispatcher's tests run a real older release.
 func TestRetention_IsConvertedOnceOlderProcessesAreGoneAndBack(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for several conversions")
@@ -104,7 +104,7 @@ func TestRetention_IsConvertedOnceOlderProcessesAreGoneAndBack(t *testing.T) {
 	}
 }
 
-// Only nats-server 2.11 needs deletedSearch, and "make test-nats" covers that. This test checks that the search loses no record.
+// deletedSearch works around a fault of nats-server 2.11 (see "make test-nats"). This test checks only that it loses no record.
 func TestDeletedSearch_AcksTheGapsAndNoStoredRecord(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, oneStream(brokertest.StartCluster(t)))

@@ -55,12 +55,12 @@ type Server struct {
 
 	stop context.CancelFunc
 	done sync.WaitGroup
-	// stopSharing stops sync sharing on the most recently started server. It needs no lock, as starts and shutdown never overlap.
+	// stopSharing stops the batching of fsyncs on the current server. It needs no lock, as starts and shutdown never overlap.
 	stopSharing func()
 
-	// All clients of the server are in this process. The shards locks serialize changes to a stream, and block consumer creation
-	// during a change, because the server's file store reads the stream's configuration without a lock. The first client uses
-	// fresh to clear the previous process's leases.
+	// shards has one lock per stream. A change to the stream excludes other changes and the creation of consumers, during which
+	// the server reads the stream's configuration without a lock. Local locks suffice, as all clients are in this process. fresh
+	// ensures that only the first client clears the leases left by the previous process.
 	shards [shardCount]sync.RWMutex
 	fresh  sync.Once
 	late   *lateLogs
@@ -109,7 +109,7 @@ func (s *Server) start() (*server.Server, error) {
 		SyncAlways:   s.config.SyncAlways,
 		SyncInterval: s.config.SyncInterval,
 		MaxPayload:   s.config.MaxPayload,
-		// Allow the whole disk, since s.disk enforces the reserve. The server's default is only a fraction of the disk.
+		// Set no real limit, because s.disk already keeps space free. By default the server would use only part of the disk.
 		JetStreamMaxStore: 1 << 62,
 		NoSigs:            true,
 		// The only client is this process, so do not disconnect it for reading slowly.
@@ -197,7 +197,7 @@ func broken(n *server.Server) error {
 		return errors.New("it has turned its store off")
 	}
 	for _, e := range n.Healthz(&server.HealthzOptions{Details: true}).Errors {
-		// Other errors are either transient, as while a stream is being created, or would survive a restart.
+		// Report only write errors. A restart would not help with the others, which are either transient or permanent.
 		if e.Type == server.HealthzErrorStream && strings.Contains(e.Error, "write error") {
 			return errors.New(e.Error)
 		}
@@ -244,7 +244,7 @@ func (s *Server) Close(ctx context.Context) error {
 	down := make(chan struct{})
 	go func() {
 		defer close(down)
-		s.done.Wait() // watch may be restarting the server
+		s.done.Wait() // wait for the background goroutines, one of which may be restarting the server
 		s.shutdown(ctx)
 	}()
 	// Shutdown takes about 10 ms per consumer, so let ctx cut the wait short.

@@ -40,7 +40,7 @@ func TestRoomOutsideEndsBeforeRoomInside(t *testing.T) {
 	}
 }
 
-// A stream accepts nothing after a write error. The test provokes one by bypassing the free space check.
+// The test bypasses the free space check to cause a write error, which disables a stream. The server must recover without loss.
 func TestAFullDiskDoesNotLoseRecordsNorEndTheServer(t *testing.T) {
 	t.Parallel()
 	dir := smallDisk(t)

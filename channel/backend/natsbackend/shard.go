@@ -35,15 +35,15 @@ type shard struct {
 	queue []*change
 	busy  bool
 
-	noted int64 // value of catalog.life when the stream was recorded in the catalog; used only by work
+	noted int64 // generation of the catalog in which this stream was last recorded; used only by shard.work
 
-	used    atomic.Int64 // bytes published since the last anchor
+	used    atomic.Int64 // bytes published since the last anchor (a filler message; see anchor.go)
 	touched atomic.Bool  // the stream has changed and needs a new anchor
 
-	anchorable atomic.Int64 // value of catalog.life when the anchor consumer was created
+	anchorable atomic.Int64 // generation of the catalog when the consumer of anchor messages was created
 	anchored   time.Time    // when the last anchor was published; used only by Backend.anchor
 
-	limitLogged atomic.Pointer[time.Time] // when the limit of consumers was last logged
+	limitLogged atomic.Pointer[time.Time] // when we last logged that the stream has reached its consumer limit
 
 	trim trimState
 }
@@ -270,24 +270,24 @@ func (s *shard) update(ctx context.Context, batch []*change) error {
 	if s.noted == life {
 		return nil
 	}
-	if err = s.note(ctx); err == nil { // the stream's creator may have died before recording it in the catalog
+	if err = s.note(ctx); err == nil { // record even an existing stream in the catalog: its creator may have died first
 		s.noted = life
 	}
 	return err
 }
 
-// Changing a stream's subjects is expensive, because the server compares all subjects. When one log needs its subject, those of
-// other unused logs are therefore added in advance. The list grows by a factor of othersTimes up to maxOthers subjects, and by a
-// quarter after that. At most othersWithin is spent checking that the other logs are still live.
+// Changing a stream's subject list is expensive, so a change for one log also adds the subjects of logs that may need them later.
+// Each change may multiply the list's length by othersTimes, up to maxOthers subjects, and add a quarter beyond that.
+// othersWithin limits the time spent checking that those logs still accept records.
 const (
 	othersTimes  = 4
 	maxOthers    = 400
 	othersWithin = time.Second
 )
 
-// addOthers adds the subjects of other live logs in advance, since the list is being changed anyway. Quiet logs rarely need a
-// subject, so they are included only if quiet is true. This cannot undo a removal: the list is locked, and a process marks a log
-// as sealed or deleted before it removes the subject.
+// addOthers adds the subjects of the shard's other live logs to subjects, to save later changes to the stream. Logs that expect
+// few records are included only if quiet is true. A subject that was just removed cannot come back this way: the caller has
+// locked the list, and a log is marked as sealed or deleted before its subject is removed.
 func (s *shard) addOthers(ctx context.Context, subjects map[string]bool, quiet bool) {
 	n, began := len(subjects), time.Now()
 	limit := max(min(othersTimes*n, maxOthers), n+n/4)
@@ -301,8 +301,8 @@ func (s *shard) addOthers(ctx context.Context, subjects map[string]bool, quiet b
 	}
 }
 
-// stillTakes reports whether a log still accepts records. With late groups it needs no request, because only this process changes
-// an embedded server's logs.
+// stillTakes reports whether a log still accepts records. With Config.LateGroups it answers from memory, because the server is
+// then embedded and no other process can change the log.
 func (b *Backend) stillTakes(ctx context.Context, e entry) bool {
 	if b.late != nil {
 		return b.late.isLive(e.Incarnation)
@@ -310,8 +310,8 @@ func (b *Backend) stillTakes(ctx context.Context, e entry) bool {
 	return b.checkLive(ctx, e) == nil
 }
 
-// A missing stream may be recoverable, for example if the server skipped it at startup (docs/design/jetstream.md). Recreating it
-// would make the server drop the old records. The catalog therefore records every stream that has been created.
+// The catalog records every stream that has been created, so that one that goes missing is not silently recreated. The server may
+// only have skipped it at startup (docs/design/jetstream.md), and recreating it would drop records that can be recovered.
 
 // errGone means that a stream was created earlier but is now missing.
 var errGone = fmt.Errorf("it is not made anew by itself: %w", backend.ErrUnavailable)
@@ -355,8 +355,9 @@ func (s *shard) note(ctx context.Context) error {
 	return err
 }
 
-// outdated reports whether a stream's configuration needs an update. It does if the stream lacks TTL support (it predates server
-// 2.11), has different limits, or still uses limits retention although this process does not trim it.
+// outdated reports whether a stream's configuration needs an update, for one of three reasons. It lacks TTL support (it predates
+// server 2.11), its size limits differ from ours, or it has limits retention although we expect the server to remove acked
+// records.
 func (s *shard) outdated(stream jetstream.Stream) bool {
 	is := &stream.CachedInfo().Config
 	return !is.AllowMsgTTL && s.b.catalog.supportsTTL.Load() || s.b.maxBytes > 0 && is.MaxBytes != s.b.maxBytes ||
@@ -374,7 +375,7 @@ func (s *shard) config(subjects map[string]bool) jetstream.StreamConfig {
 		Retention:  jetstream.InterestPolicy,
 		Discard:    jetstream.DiscardNew,
 		Duplicates: duplicateWindow,
-		// Anchor messages expire by TTL.
+		// Needed so that the filler messages of anchor.go expire.
 		AllowMsgTTL: true,
 		Replicas:    c.Replicas,
 		MaxBytes:    s.b.maxBytes,

@@ -14,14 +14,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A side log differs from other logs only in its catalog entry, which is filed under its main log and names that log's
-// incarnation. Creating a side log checks the main log both before and after. Deleting a main log marks it before listing its
-// side logs. If the two operations race, at least one therefore notices the other.
+// A side log is stored like any log, except that its catalog entry is filed under its main log and names that log's incarnation.
+//
+// Creating a side log can race with deleting its main log. The creator checks the main log before and after, and the deleter
+// marks the main log before it lists the side logs, so at least one of them notices the other.
 
 // sideLogs caches the catalog's entries of all side logs, so that listing them again reads only
 // newer entries.
 type sideLogs struct {
-	// doubt forces a full read: the broker may have changed, or lost its latest entries.
+	// doubt makes the next listing discard the cache. It is set when the broker may have been replaced or have lost entries.
 	doubt atomic.Bool
 
 	// turn is the lock held while the catalog is read. It is a channel so that waiting can be canceled, as a read may take seconds.
@@ -51,7 +52,7 @@ func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
 	}
 	defer s.unlock()
 	began := time.Now()
-	// The entry of a deleted log expires, so an old cache could miss a deletion.
+	// Discard a suspect or old cache. The catalog remembers a deletion only for forgetAfter, so an old cache could miss one.
 	if s.doubt.Swap(false) || began.Sub(s.read) > forgetAfter/2 {
 		s.all, s.seen = make(map[string]entry), 0
 	}
@@ -73,8 +74,8 @@ func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
 	return slices.Collect(maps.Keys(s.all)), nil
 }
 
-// belongs reports whether a side log's main log exists, and deletes the side log if not. Such orphans remain if a release without
-// side logs deleted the main log, or if a process died while creating the side log during the deletion.
+// belongs reports whether a side log's main log exists, and deletes the side log if not. Such orphans have two causes: an old
+// release that knows no side logs deleted the main log, or the side log's creator raced with the deletion and then died.
 func (b *Backend) belongs(ctx context.Context, e entry) (bool, error) {
 	main := backend.MainLog(e.Name)
 	if known, err := b.catalog.lookup(ctx, main); err == nil && known.Incarnation == e.Of {
@@ -85,7 +86,7 @@ func (b *Backend) belongs(ctx context.Context, e entry) (bool, error) {
 		return false, err
 	}
 	if now.State != deleted && now.Incarnation == e.Of {
-		return true, nil // if the main log is being deleted, that also removes this side log
+		return true, nil // even if the main log is being deleted: that deletion will remove the side log
 	}
 	b.config.Logger.Info("removing a side log whose log is gone", "log", e.Name)
 	return false, b.deleteLog(ctx, e.Name, e.Of)
@@ -115,7 +116,7 @@ func (b *Backend) makeGroups(ctx context.Context, e entry) error {
 		return nil
 	}
 	if !backend.IsPartition(e.Name) {
-		// The side log's creator may not have created the consumer yet, or may have died before doing so.
+		// Create the side log's consumer here too, because the process that created the log may be slow or may have died.
 		_, group, _, _ := backend.ParseSideLog(e.Name)
 		if err := b.ensureConsumer(ctx, e, group); err != nil {
 			return adminError("make group "+group, err)

@@ -43,7 +43,7 @@ func TestListingSideLogsAsksOnlyForWhatIsNew(t *testing.T) {
 		all = append(all, makeSideLog(t, b, log, purpose))
 	}
 	wantSideLogs(t, b, all...)
-	await.For(t, "a listing with one request", func() error { // anchors and quota checks share the connection
+	await.For(t, "a listing with one request", func() error { // retry, because background requests are counted too
 		before := b.nc.Stats().OutMsgs
 		wantSideLogs(t, b, all...)
 		if n := b.nc.Stats().OutMsgs - before; n != 1 {
@@ -79,7 +79,7 @@ func TestSideLogsAreListedAnewOverAnotherConnection(t *testing.T) {
 	wantSideLogs(t, b, kept)
 }
 
-// An older release, which does not know about side logs, deletes only the main log.
+// An older release knows no side logs, and deletes only the main log. The orphaned side log must be cleaned up.
 func TestASideLogWhoseLogIsGoneGoesToo(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, ServerConfig{})
@@ -98,7 +98,7 @@ func TestASideLogWhoseLogIsGoneGoesToo(t *testing.T) {
 	wantError(t, "Publish", b.Publish(ctxOf(t), side, &backend.Record{}), backend.ErrNotFound)
 }
 
-// An older release deletes only the main log, which is then recreated before the orphaned side log is noticed.
+// A recreated log must not inherit the side log that an older release left behind when it deleted the original log.
 func TestASideLogIsNotTheNextLogs(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{})})

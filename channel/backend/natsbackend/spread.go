@@ -26,11 +26,12 @@ import (
 const (
 	// spreadPoll is how often the list of processes is read.
 	spreadPoll = 2 * time.Second
-	// otherTurns is how many polls a member waits for the assigned process to take a free lease, before trying to take it itself.
+	// otherTurns is how many polls a process waits for a partition's assigned process to take the lease, before it tries itself.
 	otherTurns = 10
-	// standInFor is the minimum time that a process keeps a lease that the assigned process failed to take.
+	// standInFor is the minimum time that a process leads a partition in place of the assigned process, if that one did not take it.
 	standInFor = 2 * time.Second
-	// yieldWait is how long a yielding member waits for outstanding acks. After a timeout, it waits yieldAgain before retrying.
+	// yieldWait is how long a leader waits for outstanding acks before handing over its partition. If they do not come, it keeps
+	// the partition and tries again after yieldAgain.
 	yieldWait  = 2 * time.Second
 	yieldAgain = 30 * time.Second
 )
@@ -47,23 +48,23 @@ type spread struct {
 	others  string // wildcard subject that matches all processes' announcements
 	first   int    // offset of the process assigned to partition 0
 	there   atomic.Pointer[[]string]
-	members int // local members, excluding those of partition 0; guarded by spreads.mu
+	members int // this process's subscriptions to partitions other than 0; guarded by spreads.mu
 	stop    context.CancelFunc
 }
 
-// share holds the state that one member needs to decide whether it should lead its partition.
+// share is the state from which a subscriber decides whether to lead its partition or leave it to another process.
 type share struct {
 	of        *spreads
 	key       string // key in spreads.all; empty for a side log
 	partition int
 	self      string
 	left      int       // polls spent waiting for the assigned process to take the lease
-	standsIn  bool      // the wait ran out, so this member tries to lead in place of the assigned process
+	standsIn  bool      // the assigned process did not take the lease in time, so we try to
 	keepUntil time.Time // earliest time to yield the lease
 }
 
-// join registers a member of an ordered log. The process announces itself only once it has a member of a partition other than 0,
-// which shows that the log has several partitions.
+// join registers a subscriber to one partition of an ordered log, and announces this process to the others that share the log.
+// Partition 0 triggers no announcement, because it may be the only partition, and then there is nothing to share.
 func (s *spreads) join(b *Backend, log, group string) share {
 	main, partition, ok := backend.ParsePartition(log)
 	if !ok {
@@ -130,7 +131,7 @@ func (h *share) isOthers() bool {
 	return (*there)[(one.first+h.partition)%len(*there)] != h.self
 }
 
-// leavesToOther reports whether a waiting member should skip this attempt at the lease, in favor of the assigned process.
+// leavesToOther reports whether to skip this attempt to acquire the lease, so that the partition's assigned process can take it.
 func (h *share) leavesToOther() bool {
 	others := h.isOthers()
 	if h.left++; h.left < otherTurns && others {
@@ -140,8 +141,8 @@ func (h *share) leavesToOther() bool {
 	return false
 }
 
-// mayYield reports whether the leader should hand its partition to the assigned process. A member that took over from an
-// unresponsive process first leads for standInFor, because otherwise no one would deliver.
+// mayYield reports whether the leader should hand its partition to the assigned process. If it leads only because that process
+// did not respond, it first keeps the partition for standInFor. Without that delay, no process would deliver any records.
 func (h *share) mayYield() bool {
 	if h.standsIn {
 		h.standsIn, h.keepUntil = false, time.Now().Add(standInFor)
@@ -224,7 +225,7 @@ func (o *order) yield() bool {
 	for end := time.Now().Add(yieldWait); !settled(); {
 		if time.Now().After(end) || !sleep.For(o.ctx, 10*time.Millisecond) {
 			o.share.keepUntil = time.Now().Add(yieldAgain)
-			o.phase.CompareAndSwap(yielding, recovering) // refetch the records nacked above
+			o.phase.CompareAndSwap(yielding, recovering) // stay leader, and refetch the records that returnReady nacked
 			return false
 		}
 	}

@@ -68,7 +68,7 @@ func (s *shard) find(ctx context.Context, question fields) (recordID, error) {
 	return recordID{a.Message.Seq, a.Message.Time.UnixNano()}, err
 }
 
-// allConsumers returns the stream's consumers, or an error if the list may be incomplete. atLeast is the stream leader's count.
+// allConsumers returns the stream's consumers. It fails if the list may be incomplete, as when it has fewer than atLeast entries.
 func (s *shard) allConsumers(ctx context.Context, atLeast int) ([]*jetstream.ConsumerInfo, error) {
 	var all []*jetstream.ConsumerInfo
 	for {
@@ -89,6 +89,6 @@ func (s *shard) allConsumers(ctx context.Context, atLeast int) ([]*jetstream.Con
 		case len(all) >= page.Total:
 			return all, nil
 		}
-		atLeast = page.Total // detect a deletion between pages, which would make us skip a consumer
+		atLeast = page.Total // fail if the total shrinks: a deletion shifts the pages, so we could skip a consumer
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// An account may limit the number of streams, or require a size limit for each. The first process to start stores the stream
-// count in the catalog, because a log's stream is computed from its name and that count.
+// The number of streams is configurable, because a NATS account may limit it or require a size limit for each stream. All
+// processes must agree on it, as it determines each log's stream. So the first process to start stores it in the catalog.
 
 // streamCount returns how many streams there are. If the catalog has no number yet, it stores wanted.
 func (c *catalog) streamCount(ctx context.Context, wanted int) (int, error) {

@@ -19,7 +19,7 @@ const (
 	minBuffer     = 1 << 10 // the smallest sensible byte limit of a request
 )
 
-// The replies that a record's holder sends to the broker.
+// The replies that a subscriber sends to the broker about a delivered record.
 var (
 	ack        = []byte("+ACK")
 	nak        = []byte("-NAK")
@@ -49,12 +49,12 @@ type member struct {
 	readyBytes int
 	recentAcks recentAcks
 	turned     time.Time // when recentAcks was last pruned
-	asking     bool      // askSettled is running
+	asking     bool      // a query for the server's ack floor is in flight
 	floor      uint64    // the ack floor that the server reported last
 	pulls      pulls
 	waiting    int    // number of blocked Receive calls, plus one if resting is set
 	resting    func() // the function passed to Rest, or nil
-	verifying  bool   // verify is running
+	verifying  bool   // a check that the consumer still exists is in flight
 	// unproven is when the inbox was created. It is reset to zero when the first message arrives.
 	unproven time.Time
 	order    *order // nil unless the log is ordered
@@ -80,10 +80,10 @@ type holding struct {
 	acked bool
 	// undeleted is true while the acked record waits in the member's deletionQueue.
 	undeleted bool
-	// lost is true if the member lost its ordered log's lease before the record was acked, so the broker will redeliver it.
+	// lost is true if the subscriber stopped leading its ordered log before it acked the record. The broker will redeliver it.
 	lost  bool
-	large bool // holds a slot in Backend.large
-	idle  bool // already held that slot at the previous tick
+	large bool // the record is oversized, and occupies a slot of the semaphore Backend.large
+	idle  bool // the oversized record was already buffered at the previous call of returnLarge
 }
 
 // Subscribe implements backend.Subscriber.
@@ -177,7 +177,8 @@ func (m *member) Receive(ctx context.Context) (*backend.Delivery, error) {
 	}
 }
 
-// next dequeues the first ready record. If there is none, it counts the caller as waiting until it calls again with waited set.
+// next dequeues the first ready record. If there is none, it returns nil and adds the caller to m.waiting. After waiting, the
+// caller passes waited=true to be subtracted again.
 func (m *member) next(waited bool) (*backend.Delivery, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -276,7 +277,7 @@ func (m *member) Ack(d *backend.Delivery) error {
 	return nil
 }
 
-// settle sends the record's ack to the broker. If that fails, tend retries it.
+// settle sends the record's ack to the broker. If that fails, the periodic member.tend retries it.
 func (m *member) settle(h *holding) {
 	if m.deletions != nil && (!h.acked || h.undeleted) {
 		m.queueDeletion(h)
@@ -363,7 +364,7 @@ func (m *member) arrive(msg *nats.Msg) {
 		return
 	}
 	if msg.Sub != m.sub {
-		// The record answers a request from an inbox that the member has since replaced.
+		// Nack the record: it answers an abandoned pull request, sent from an inbox that we no longer use.
 		_ = m.b.nc.Publish(msg.Reply, nak)
 		return
 	}
@@ -420,8 +421,7 @@ func (m *member) handleDuplicate(msg *nats.Msg, meta metadata) bool {
 	return true
 }
 
-// tend runs periodically. It tells the broker that the held records are still in progress, and
-// repeats lost requests.
+// tend runs periodically. It tells the broker that the unacked records are still in progress, and repeats lost pull requests.
 func (m *member) tend(now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -434,7 +434,7 @@ func (m *member) tend(now time.Time) {
 		case h.acked:
 			m.settle(h)
 		case h.lost:
-			// Let the broker redeliver the record, to this member or to the next lease holder.
+			// We lost the lease after receiving this record. Send no progress report, so that the broker redelivers it.
 		case h.touched.Before(stale) && (m.order == nil || m.order.leads()):
 			if m.b.nc.Publish(h.reply, inProgress) == nil {
 				h.touched = now
@@ -444,7 +444,7 @@ func (m *member) tend(now time.Time) {
 	m.expire(now)
 	m.prove(now)
 	m.returnLarge()
-	// Keep the acks while disconnected. They are needed to recognize redeliveries after the reconnect.
+	// Prune the remembered acks only while connected. After a reconnect they are needed to recognize redeliveries.
 	if m.b.nc.IsConnected() {
 		m.forgetAcks(now)
 	}
@@ -464,7 +464,7 @@ func (m *member) reconnected() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.forget()
-	// The old inbox's requests may still be open, and together with new requests would exceed the window.
+	// Switch to a new inbox, so that the broker drops our old pull requests. Old and new ones together would exceed the window.
 	m.b.rejoin(m)
 	m.ask()
 }

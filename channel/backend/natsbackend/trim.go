@@ -28,15 +28,16 @@ import (
 // still keeps its order, because its leader waits until it holds every unacked record (see order.recover).
 
 const (
-	// Logs of at least largeLog bytes are purged in every pass. Smaller logs wait, as a purge makes every consumer recount its backlog.
+	// largeLog is the size in bytes from which a log's acked records are purged at every opportunity. Smaller logs are purged
+	// less often, because a purge makes every consumer recount its backlog.
 	largeLog = 256 << 10
-	// listPause is how long a pass sleeps per consumer that it listed, to limit the load on the servers.
+	// listPause is how long trimOnce sleeps for each consumer that it listed, to limit the load on the servers.
 	listPause = 2 * time.Millisecond
-	// trimWarnAfter is how long passes must keep failing before a warning is logged. Brief failures are normal during elections.
+	// trimWarnAfter is how long trimming must keep failing before a warning is logged. Brief failures are normal during elections.
 	trimWarnAfter = time.Minute
 )
 
-// trimState is what a process remembers about one stream between passes.
+// trimState is what a process remembers about one stream between rounds of removing its acked records.
 type trimState struct {
 	mu   sync.Mutex
 	acks map[string]map[uint64]localAck // keyed by consumer and sequence; kept until the ack floor passes them
@@ -67,7 +68,8 @@ func (t *trimState) acked(consumer string, m *metadata) {
 	if t.acks[consumer] == nil {
 		t.acks[consumer] = make(map[uint64]localAck)
 	}
-	if acks := t.acks[consumer]; len(acks) < maxRecentAcks { // beyond the limit, records stay until the ack floor passes them
+	// Bound the memory used. If an ack is not remembered, its record is just removed later, when the ack floor passes it.
+	if acks := t.acks[consumer]; len(acks) < maxRecentAcks {
 		acks[m.sequence] = localAck{m.stored.UnixNano(), time.Now().UnixNano()}
 	}
 }
@@ -94,7 +96,8 @@ func (t *trimState) forgetAcks(selected func(consumer string, sequence uint64, a
 	})
 }
 
-// stragglers returns the records above the ack floor that this process acked before the given time, and that no reader still needs.
+// stragglers returns the records that were acked out of order (above the ack floor) and that none of readers still needs. It
+// considers only acks that this process sent before the given time.
 func (t *trimState) stragglers(readers []*jetstream.ConsumerInfo, before time.Time) map[uint64]recordID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -141,7 +144,8 @@ func lowestFloor(readers []*jetstream.ConsumerInfo, last uint64) uint64 {
 	return last
 }
 
-// trimPauses returns the intervals between trim passes: busy for a large log, usual for smaller ones, idle with nothing to remove.
+// trimPauses returns how long to wait between rounds of removing acked records: busy if a log is large, usual if all are small,
+// and idle if there is nothing to remove.
 func (b *Backend) trimPauses() (busy, usual, idle time.Duration) {
 	return b.config.AckWait / 10, b.config.AckWait / 2, 3 * b.config.AckWait
 }
@@ -184,7 +188,7 @@ func (s *shard) reportTrim(err error) {
 	}
 }
 
-// trimOnce makes one pass, and sets the pause before the next.
+// trimOnce removes acked records from all logs of the shard, and sets the pause before its next call.
 func (s *shard) trimOnce(ctx context.Context) error {
 	t := &s.trim
 	_, _, t.pause = s.b.trimPauses()
@@ -219,8 +223,8 @@ func (s *shard) trimOnce(ctx context.Context) error {
 	return nil
 }
 
-// trimLog removes a log's acked records. It acts only on what two consecutive passes agree on, so that one wrong response during
-// an election cannot lose records.
+// trimLog removes a log's acked records. It uses the lower of the ack floors seen by this call and the previous one, so that one
+// wrong response during an election cannot lose records.
 func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subject string, readers []*jetstream.ConsumerInfo) (now trimmedLog, err error) {
 	t, state := &s.trim, &stream.State
 	busy, usual, _ := s.b.trimPauses()
@@ -256,14 +260,15 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 	return now, nil
 }
 
-// isStalled reports whether a consumer has unacked records but no recent delivery. Its log must not be purged. A node that
-// applies a purge just as it becomes the consumer's leader forgets the unacked records, unless there was a delivery since it last
-// read the consumer's state.
+// isStalled reports whether a consumer has unacked records but no recent delivery. Purging such a consumer's log is unsafe: a
+// NATS node that becomes the consumer's leader during the purge would forget the unacked records. A recent delivery prevents that
+// fault.
 func isStalled(c *jetstream.ConsumerInfo, while time.Duration) bool {
 	return (c.NumAckPending > 0 || lacksPending(c)) && (c.Delivered.Last == nil || c.TimeStamp.Sub(*c.Delivered.Last) > while)
 }
 
-// deleteUpTo deletes records up to floor one by one, for logs that are unsafe to purge. That is slow, so it limits each pass.
+// deleteUpTo deletes records up to sequence floor one by one, for logs that are unsafe to purge. That is slow, so one call
+// deletes a limited number, and returns the sequence that it reached.
 func (s *shard) deleteUpTo(ctx context.Context, subject string, floor uint64) (last uint64, _ error) {
 	var records []recordID
 	for last < floor && len(records) < 16*deletionBatch {
@@ -278,8 +283,8 @@ func (s *shard) deleteUpTo(ctx context.Context, subject string, floor uint64) (l
 	return last, s.deleteRecords(ctx, records)
 }
 
-// purge removes a subject's records up to floor, unless the first is younger than minAge. It returns the sequence up to which the
-// subject is now empty.
+// purge removes a subject's records up to sequence floor, and returns the sequence up to which the subject is now empty. It
+// removes nothing while the oldest record is younger than minAge.
 func (s *shard) purge(ctx context.Context, subject string, floor uint64, minAge time.Duration) (uint64, error) {
 	first, err := s.find(ctx, fields{"seq": 1, "next_by_subj": subject})
 	switch {
@@ -291,7 +296,8 @@ func (s *shard) purge(ctx context.Context, subject string, floor uint64, minAge 
 		return first.sequence - 1, nil
 	}
 	defer s.touch()
-	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout/askTries) // allow one attempt only, as a retry could coincide with an election
+	// Leave time for only one attempt. A retry could coincide with a leader election, when purging is unsafe (see isStalled).
+	ctx, cancel := context.WithTimeout(ctx, s.b.config.RequestTimeout/askTries)
 	defer cancel()
 	return floor, s.request(ctx, "STREAM.PURGE", fields{"filter": subject, "seq": floor + 1}, nil)
 }

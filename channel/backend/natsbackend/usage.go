@@ -79,7 +79,7 @@ func (s *usage) divide(stream jetstream.Stream) error {
 	}
 	logs := make(map[string][]string) // log subjects, keyed by namespace
 	for subject := range info.State.Subjects {
-		if namespace := s.quota.owners.of[subject]; namespace != "" { // a log without an owner is being deleted
+		if namespace := s.quota.owners.of[subject]; namespace != "" { // skip logs without a namespace, which are being deleted
 			logs[namespace] = append(logs[namespace], subject)
 		}
 	}
@@ -143,14 +143,14 @@ func storedSize(m *jetstream.RawStreamMsg) uint64 {
 // owners maps log subjects to their namespaces. It is built incrementally from the catalog.
 type owners struct {
 	of          map[string]string
-	logs, sides uint64    // the last revisions that were read
+	logs, sides uint64    // the last catalog revisions read, for main logs and for side logs
 	read        time.Time // when the cache was last reset
 }
 
 // readOwners reads the catalog entries written since its last call.
 func (b *Backend) readOwners() error {
 	o := &b.quota.owners
-	// The entry of a deleted log expires, so an old cache could miss a deletion.
+	// Discard an old cache. The catalog remembers a deletion only for forgetAfter, so an old cache could miss one.
 	if time.Since(o.read) > forgetAfter/2 {
 		*o = owners{of: make(map[string]string), read: time.Now()}
 	}

@@ -11,9 +11,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Servers before 2.11 silently ignore message TTLs, so a dead process would keep its leases and anchors would pile up. We detect
-// such a server because it drops the unknown AllowMsgTTL field from a stream's configuration. In a mixed cluster, the result can
-// differ from one request to the next.
+// Servers before 2.11 silently ignore message TTLs, so a dead process's leases and our filler messages would never expire. We
+// recognize such a server by its dropping AllowMsgTTL from a stream's configuration. In a cluster of mixed versions, the result
+// can differ from one request to the next.
 
 // errNoTTL means that the server ignores message TTLs.
 var errNoTTL = errors.New("logs that keep the order of keys (PerKey) need nats-server 2.11 or later, on each server of a cluster: " +
@@ -50,14 +50,14 @@ func isBefore(version string, limit ...int) bool {
 
 // putStream creates or updates a stream.
 //
-// Before 2.12.4, a cluster node that is killed deletes its copy of a stream if the last entry about that stream in its metadata
-// log is an update. Creating the stream again with the same configuration changes nothing, but ends the log with a creation.
+// It also works around a fault of servers before 2.12.4: a killed cluster node deletes its copy of a stream if the last operation
+// on that stream was an update. So putStream follows each update with a redundant create request.
 func putStream(ctx context.Context, js jetstream.JetStream, c jetstream.StreamConfig) (jetstream.Stream, error) {
 	affected := js.Conn().ConnectedClusterName() != "" && isBefore(js.Conn().ConnectedServerVersion(), 2, 12, 4)
 	stream, err := js.CreateOrUpdateStream(ctx, c)
 	if affected && err == nil {
-		for range 2 { // A node replays an entry only if a later entry says that it was committed.
-			_, _ = js.CreateStream(ctx, c) // Best effort: the update has succeeded, and the next metadata snapshot also removes the risk.
+		for range 2 { // Twice, because a restarted node replays an operation only if a later one shows that it was committed.
+			_, _ = js.CreateStream(ctx, c) // Ignore errors: the update has succeeded, and this is only a precaution.
 		}
 	}
 	return stream, err
@@ -70,7 +70,7 @@ type overdue struct {
 	until    time.Time
 }
 
-// check returns the lease's revision if it has expired, or 0. It queries the broker only once the last seen TTL has run out.
+// check returns the lease's revision if it has gone unrenewed for a full TTL, and otherwise 0. It queries the broker once per TTL.
 func (o *overdue) check(ctx context.Context, c *catalog, subject string) uint64 {
 	if time.Now().Before(o.until) {
 		return 0
@@ -93,8 +93,9 @@ func (o *overdue) check(ctx context.Context, c *catalog, subject string) uint64 
 	return 0
 }
 
-// watchedLeases remembers the leases that this process failed to acquire. A member that trims or moves a log closes before a
-// lease's TTL has passed, so it leaves its observation for a later member, which can then detect the expiry.
+// watchedLeases remembers when other processes' leases are due to expire. Detecting an expiry takes a full TTL of watching, but a
+// subscription that trims or moves a log closes sooner. It stores what it saw here, and the next subscription continues from
+// that.
 type watchedLeases struct{ bySubject sync.Map }
 
 // watchedFor is how long a lease is remembered if nobody asks for it again.

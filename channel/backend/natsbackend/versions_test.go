@@ -153,7 +153,7 @@ func TestAServerThatForgetsNothing(t *testing.T) {
 			t.Errorf("the lease was taken over %v before its end", early)
 		}
 	})
-	// Members that trim a call log close before a lease expires. Newer servers can also have a stuck lease, restored after a kill.
+	// Short-lived subscribers, like those that trim a call log, must also detect a lease that the server fails to expire.
 	t.Run("delivers it also to members that each stay for less than a lease", func(t *testing.T) {
 		t.Parallel()
 		log := perKeyLog(t, b, "g")
@@ -182,7 +182,6 @@ func TestAServerThatForgetsNothing(t *testing.T) {
 	})
 }
 
-// A server is upgraded while we are connected.
 func TestAServerThatIsUpgradedTakesLogsWithAnOrder(t *testing.T) {
 	t.Parallel()
 	dir, address := t.TempDir(), brokertest.FreeAddress(t)
@@ -205,7 +204,7 @@ func TestAServerThatIsUpgradedTakesLogsWithAnOrder(t *testing.T) {
 		_, err := b.EnsureLog(ctxOf(t), backend.Log{Name: newLogName(), Ordered: true})
 		return err
 	})
-	awaitAnchor(t, b, shardOf(log)) // anchors must work in a stream that the old server created
+	awaitAnchor(t, b, shardOf(log)) // filler messages, which need TTLs, must now work in the old server's stream
 }
 
 func TestVersions(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// wire is the client library's connection to a server. It passes all traffic on unchanged, except
-// for the header blocks of records, which the library would encode from maps and decode into maps.
-// To the library a record is a message without headers, whose payload begins with the header block:
+// wire wraps the NATS client library's connection, so that we can encode record headers ourselves instead of through the
+// library's maps. It rewrites protocol lines so that the library sees a record as a message without headers, whose payload begins
+// with the header block:
 //
 //	library                                       wire     server
 //	PUB <subject> <reply>|<headers> <size>        ---->    HPUB <subject> <reply> <headers> <size>
@@ -43,7 +43,7 @@ type progress struct {
 }
 
 const (
-	// marker tags the subjects and replies that wire rewrites. No real subject of ours, the broker or the library contains it.
+	// marker is the byte that tags a subject whose message has its headers inside the payload. No real subject contains it.
 	marker = '|'
 	// maxLine is the maximum length of a protocol line (the server's default max_control_line is 4 KiB). wireRead is the smallest
 	// buffer that Read uses.
@@ -96,7 +96,7 @@ func (w *wire) Read(p []byte) (int, error) {
 	}
 }
 
-// receive parses received bytes and rewrites them in place. It returns how many of them are complete.
+// receive parses received bytes and rewrites them in place. It returns how many may be passed on; the rest is an incomplete line.
 func (w *wire) receive(b []byte) (int, error) {
 	s := &w.in
 	for at := 0; ; {
@@ -146,7 +146,7 @@ func payload(line []byte) int {
 	n := 0
 	for _, c := range line[lastField(line[:end]):end] {
 		if c < '0' || c > '9' || n > 1<<30 {
-			return 0 // the library reports the error
+			return 0 // invalid size; leave it to the NATS library to report
 		}
 		n = 10*n + int(c-'0')
 	}
@@ -226,11 +226,11 @@ func (w *wire) push(b []byte) (n int, err error) {
 	return n, err
 }
 
-// send returns b with the PUB lines of records with headers rewritten as HPUB lines.
+// send returns the bytes to write for b. For each record that has headers, it rewrites the PUB line as HPUB.
 func (w *wire) send(b []byte) []byte {
 	s := &w.sent
 	w.out = w.out[:0]
-	from := 0 // b[:from] is in w.out
+	from := 0 // b[:from] has already been copied to w.out
 	for at := 0; ; {
 		if s.skip > 0 {
 			n := min(s.skip, len(b)-at)

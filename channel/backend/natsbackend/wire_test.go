@@ -123,7 +123,7 @@ func TestWireDoesNotWriteIntoWhatItIsGiven(t *testing.T) {
 	}
 }
 
-// If the client library saw the server's error, it would close the connection and never reconnect.
+// wire must turn a fatal -ERR line into a read error. If the client library saw the line, it would never reconnect.
 func TestWireEndsAConnectionThatTheServerEnds(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{"Maximum Payload Violation", "Parser Error", "whatever comes next"} {
@@ -150,7 +150,7 @@ func FuzzWire(f *testing.F) {
 	f.Add("HMSG  1 \r\nMSG a 1 99999999999999999999\r\nPUB | 1\r\n", []byte{7})
 	f.Fuzz(func(t *testing.T, in string, pieces []byte) {
 		if len(in) > maxLine {
-			return // longer lines may or may not be refused
+			return // skip: whether an overlong line is refused depends on how it is split
 		}
 		whole, err := received(in, nil)
 		if err == nil {

@@ -4,8 +4,8 @@ package percent
 
 import "strings"
 
-// Decode undoes one round of percent-encoding. Malformed escapes stay as they are: more senders
-// omit the encoding than get it wrong. If there is nothing to decode, the result is s itself.
+// Decode undoes one round of percent-encoding. It leaves a malformed escape unchanged, because that is most likely a literal "%"
+// from a sender that does not encode. If there is nothing to decode, the result is s itself.
 func Decode(s string) string {
 	i := strings.IndexByte(s, '%')
 	if i < 0 {

@@ -25,11 +25,12 @@ type Group struct {
 // Retained copies of delivered events are not moved.
 type Move struct {
 	From, To Group
-	// Purpose selects the side log of To that receives the records of From.Log. If it is "", they go to To.Log itself, which must
-	// have been created for this move and must not be read during it.
+	// Purpose names the side log of To that receives the records of From.Log. If it is "", they go to To.Log itself. In that case
+	// To.Log must have been created for this move, and must not be read until the move is done.
 	Purpose string
-	// Growing means that From.Log still receives new records. Records stored after the first one was moved are not meant for the
-	// group, so they are acked without being moved. Growing requires an empty Purpose.
+	// Growing means that From.Log still receives new records. The move then has a cutoff: the time when it moved its first
+	// record. Records stored later are not meant for the group, and are acked without being moved. Growing requires an empty
+	// Purpose.
 	Growing bool
 }
 

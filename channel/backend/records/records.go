@@ -164,7 +164,7 @@ func (c *Carrier) Carry(
 	}
 	atOnce := max(1, o.AtOnce)
 	if c.member == nil {
-		// Skipped records stay unacked until the end, to avoid redelivery, so the window must fit the whole backlog.
+		// Make the window fit the whole backlog, because skipped records occupy it until Close. Nacking them would redeliver them.
 		member, err := b.Subscribe(ctx, log, group, backend.Options{Window: atOnce + int(lag.Records)})
 		if err != nil {
 			return ignoreGone(err)

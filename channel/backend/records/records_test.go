@@ -187,7 +187,7 @@ func TestHowCarryEnds(t *testing.T) {
 		options records.Options
 		store   func(context.Context, *backend.Delivery) error
 		timeout time.Duration
-		held    int // records that another member holds
+		held    int // records that another subscriber has received and not acked
 		want    error
 		left    int
 	}{

@@ -40,8 +40,8 @@ func (b *Backend) IsOrdered(ctx context.Context, log string) (bool, error) {
 	return false, errors.ErrUnsupported
 }
 
-// Adjusted reports whether the log already has l's replica count and retention on every member that may receive new records. If
-// not, EnsureLog applies them. Adjusted does not wait for a broker. A member without per-log settings counts as adjusted.
+// Adjusted reports whether the log already has l's replica count and retention on every backend that may receive its new records.
+// If not, call EnsureLog. Adjusted does not wait for a broker, and ignores backends that have no per-log settings.
 func (b *Backend) Adjusted(l backend.Log) bool {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -54,7 +54,7 @@ func (b *Backend) Adjusted(l backend.Log) bool {
 	return true
 }
 
-// EnsureGroup implements backend.Admin. It creates the group on every member that may receive new records.
+// EnsureGroup implements backend.Admin. It creates the group on every backend that may receive new records.
 func (b *Backend) EnsureGroup(ctx context.Context, log string, g backend.Group) error {
 	for {
 		p := b.Place(log)
@@ -64,7 +64,7 @@ func (b *Backend) EnsureGroup(ctx context.Context, log string, g backend.Group) 
 				err = m.EnsureGroup(ctx, log, g)
 			}
 			if errors.Is(err, backend.ErrNotFound) && name == p.Next && isAside(log) {
-				err = backend.EnsureSideLog(ctx, m, log) // the side log was created before its main log began to move
+				err = backend.EnsureSideLog(ctx, m, log) // create it on the move's target: so far it exists only on the old backend
 			}
 			if err != nil {
 				return err
@@ -91,7 +91,7 @@ func (b *Backend) DeleteLog(ctx context.Context, log string) error {
 	return nil
 }
 
-// deleted forgets a log that has been deleted on all members, and ends its subscriptions.
+// deleted forgets a log that has been deleted on all backends, and ends its subscriptions.
 func (b *Backend) deleted(log string) {
 	main := backend.MainLog(log)
 	b.mu.Lock()
@@ -126,7 +126,7 @@ func (b *Backend) DeleteGroup(ctx context.Context, log, group string) error {
 	return nil
 }
 
-// Seal implements backend.Admin. It seals the log on every member that may take new records.
+// Seal implements backend.Admin. It seals the log on every backend that may take new records.
 func (b *Backend) Seal(ctx context.Context, log string) error {
 	p := b.Place(log)
 	for _, name := range []string{p.Next, p.Home} {
@@ -144,7 +144,7 @@ func (b *Backend) Seal(ctx context.Context, log string) error {
 	return nil
 }
 
-// Lag implements backend.Admin. It adds up the lag on all members that have the log.
+// Lag implements backend.Admin. It adds up the lag on all backends that have the log.
 func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, error) {
 	members, err := b.at(log)
 	if err != nil {
@@ -155,7 +155,7 @@ func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, erro
 	for _, m := range members {
 		lag, err := m.Lag(ctx, log, group)
 		if errors.Is(err, backend.ErrNotFound) {
-			continue // the group was created after the log left this member
+			continue // the group was created after the log left this backend
 		}
 		if err != nil {
 			return backend.Lag{}, err
@@ -169,7 +169,8 @@ func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, erro
 	return sum, nil
 }
 
-// Prepare creates a log and its groups on the target member of a move. It is idempotent, and does not affect publishers or subscribers.
+// Prepare creates a log and its groups on the target backend of a move. It is idempotent, and does not affect publishers or
+// subscribers.
 func (b *Backend) Prepare(ctx context.Context, l backend.Log, groups []string, to string) error {
 	m, err := b.on(to)
 	if err != nil {
@@ -186,7 +187,7 @@ func (b *Backend) Prepare(ctx context.Context, l backend.Log, groups []string, t
 	return nil
 }
 
-// SealAt seals a log on one member, so that it accepts no more records there. A missing log is not an error.
+// SealAt seals a log on one backend, so that it accepts no more records there. A missing log is not an error.
 func (b *Backend) SealAt(ctx context.Context, log, member string) error {
 	m, err := b.on(member)
 	if err == nil {
@@ -198,7 +199,8 @@ func (b *Backend) SealAt(ctx context.Context, log, member string) error {
 	return nil
 }
 
-// Drained reports whether the groups have acked all of a log's records on a member. If the log is sealed there, true is final.
+// Drained reports whether the groups have acked all of a log's records on the named backend. If the log is sealed there, it stays
+// drained.
 func (b *Backend) Drained(ctx context.Context, log string, groups []string, member string) (bool, error) {
 	m, err := b.on(member)
 	if err != nil {
@@ -219,7 +221,7 @@ func (b *Backend) Drained(ctx context.Context, log string, groups []string, memb
 	return true, nil
 }
 
-// Forget deletes a log from a member after the log has moved away.
+// Forget deletes a log from a backend after the log has moved away.
 func (b *Backend) Forget(ctx context.Context, log, member string) error {
 	m, err := b.on(member)
 	if err == nil {
@@ -231,8 +233,8 @@ func (b *Backend) Forget(ctx context.Context, log, member string) error {
 	return nil
 }
 
-// Joined reports whether this process has caught up with the log's placement: all open subscriptions follow it, and no Publish is
-// still using an earlier one.
+// Joined reports whether this process has caught up with the latest Set for the log: all open subscriptions read from the right
+// backends, and no Publish that began before that Set is still running.
 func (b *Backend) Joined(log string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -15,23 +15,23 @@ import (
 
 // Config configures a Backend.
 type Config struct {
-	// Home returns the default member for a log, used unless Set has placed the log.
+	// Home returns the name of the backend that stores a log by default. Backend.Set overrides it.
 	Home func(log string) string
 	// Refused is called when a Publish fails because its log is missing or sealed. It must not block, and may be nil.
 	Refused func(log string)
-	// Copying is called before a record is copied to another member, which treats it as newly stored. If Copying fails, the copy
+	// Copying is called before a record is copied to another backend, which treats it as newly stored. If Copying fails, the copy
 	// is retried later. It may be nil.
 	Copying func(ctx context.Context, log string, r *backend.Record) error
-	// Left is set only if processes move logs without coordinating. It asks the broker whether a log is leaving or has left a
-	// member, and must return true before the log is sealed there. If Left is set, Step also seals side logs before its final
-	// count and deletion.
+	// Left asks the broker whether a log is moving, or has moved, away from the named backend. It must start to return true
+	// before the log is sealed there. Set it only if processes move logs without coordinating. Step then also seals each side log
+	// before it checks that the side log is empty and deletes it.
 	Left func(ctx context.Context, log, member string) (bool, error)
 	// Logger receives failures that will be retried. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
 
-// Backend implements backend.Backend on top of several member backends. Each log has a Place, which its side logs share, so the
-// per-log maps are keyed by main log.
+// Backend implements backend.Backend on top of several others, called members. A Place says which of them hold a log. Side logs
+// share their main log's Place, so the per-log maps are keyed by main log.
 type Backend struct {
 	home    func(string) string
 	refused func(string)
@@ -40,14 +40,14 @@ type Backend struct {
 	hasLeft func(context.Context, string, string) (bool, error)
 
 	carriers idleCarriers
-	doubts   sync.Map // a *doubt for each main log and member; see remade.go
+	doubts   sync.Map // a *doubt per main log and backend: may the log have been recreated there after moving away?
 
 	mu      sync.RWMutex
 	members map[string]backend.Backend
 	places  map[string]*placed
 	former  map[string][]*placed // earlier placements that a Publish in flight may still use
 	subs    map[string]map[*subscription]struct{}
-	quota   int64 // bytes allowed per namespace on each member
+	quota   int64 // bytes allowed per namespace on each backend
 	closed  bool
 }
 
@@ -57,7 +57,7 @@ var (
 	_ backend.Quoter     = (*Backend)(nil)
 )
 
-// New makes a Backend without members.
+// New makes a Backend without member backends.
 func New(c Config) *Backend {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -71,7 +71,7 @@ func New(c Config) *Backend {
 	}
 }
 
-// Add makes m a member. The Backend owns it from then on: Remove or Close closes it.
+// Add makes m a member backend. The Backend owns it from then on: Remove or Close closes it.
 func (b *Backend) Add(name string, m backend.Backend) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -88,7 +88,7 @@ func (b *Backend) Add(name string, m backend.Backend) error {
 	return nil
 }
 
-// Remove removes and closes a member. It fails if Set has placed a log there. An unknown name is not an error.
+// Remove removes and closes a member backend. It fails if Set has placed a log there. An unknown name is not an error.
 func (b *Backend) Remove(ctx context.Context, name string) error {
 	b.mu.Lock()
 	m := b.members[name]
@@ -107,14 +107,14 @@ func (b *Backend) Remove(ctx context.Context, name string) error {
 	return m.Close(ctx)
 }
 
-// Members returns the names of the members.
+// Members returns the names of the member backends.
 func (b *Backend) Members() []string {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	return slices.Sorted(maps.Keys(b.members))
 }
 
-// Member returns the member of that name, or nil.
+// Member returns the member backend of that name, or nil.
 func (b *Backend) Member(name string) backend.Backend {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -168,14 +168,14 @@ func (b *Backend) place(log string) Place {
 		return Place{Home: b.home(main)}
 	}
 	p := known.place
-	p.Ordered = p.Ordered && (main == log || backend.IsPartition(log)) // other side logs have no order
+	p.Ordered = p.Ordered && (main == log || backend.IsPartition(log)) // only a main log and its partitions count as ordered here
 	return p
 }
 
-// Moving returns how many logs are moving from one member to another, or still have to.
+// Moving returns how many logs are moving from one backend to another, or still have to.
 func (b *Backend) Moving() int { return b.MovingTo(b.home) }
 
-// MovingTo is like Moving, but asks home instead of Config.Home which member a log belongs on.
+// MovingTo is like Moving, but uses the function home instead of Config.Home to decide where each log belongs.
 func (b *Backend) MovingTo(home func(log string) string) (n int) {
 	b.mu.RLock()
 	places := make(map[string]Place, len(b.places))
@@ -191,9 +191,9 @@ func (b *Backend) MovingTo(home func(log string) string) (n int) {
 	return n
 }
 
-// hold returns a log's placement and increments its publisher count, which the caller must decrement. Joined is false until
-// earlier placements have no publishers. Otherwise, if the log moved away and back, a slow Publish could store its record ahead
-// of older records on another member.
+// hold returns a log's placement and increments its publisher count, which the caller must decrement. The count makes a move wait
+// for publishes in flight (see Joined). Without it, if the log moved away and back, a slow Publish could store its record ahead
+// of older records on another backend.
 func (b *Backend) hold(log string) *placed {
 	log = backend.MainLog(log)
 	b.mu.RLock()
@@ -221,7 +221,7 @@ func (b *Backend) held(log string) bool {
 	return slices.ContainsFunc(b.former[log], func(p *placed) bool { return p.publishers.Load() > 0 })
 }
 
-// on returns the named member, wrapped so that admin calls apply to all partitions of a log.
+// on returns the named backend, wrapped so that admin calls apply to all partitions of a log.
 func (b *Backend) on(name string) (backend.Backend, error) {
 	m, err := b.open(name)
 	if err != nil {
@@ -230,7 +230,7 @@ func (b *Backend) on(name string) (backend.Backend, error) {
 	return partitioned{m, b, name}, nil
 }
 
-// open returns the named member, without the partition wrapper.
+// open returns the named backend, without the partition wrapper.
 func (b *Backend) open(name string) (backend.Backend, error) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -244,7 +244,7 @@ func (b *Backend) open(name string) (backend.Backend, error) {
 	}
 }
 
-// at returns the members that may have records of a log, the oldest first.
+// at returns the backends that may have records of a log, the oldest first.
 func (b *Backend) at(log string) ([]backend.Backend, error) {
 	b.mu.RLock()
 	p := b.place(log)
@@ -260,8 +260,7 @@ func (b *Backend) at(log string) ([]backend.Backend, error) {
 	return all, nil
 }
 
-// Publish implements backend.Publisher. The record is stored on one member only, also while the
-// log moves, and in one partition.
+// Publish implements backend.Publisher. It stores the record in one partition on one backend, even while the log is moving.
 func (b *Backend) Publish(ctx context.Context, log string, r *backend.Record) error {
 	for {
 		p := b.hold(log)
@@ -280,7 +279,7 @@ func (b *Backend) Publish(ctx context.Context, log string, r *backend.Record) er
 		if !b.Place(backend.MainLog(log)).Equal(p.place) {
 			continue // the log moved during the publish, so retry
 		}
-		// Do not report a missing side log, because side logs are created only for their first record.
+		// Report the failure to Config.Refused. Skip a missing side log: that is normal, as side logs are created on demand.
 		if b.refused != nil && (backend.MainLog(log) == log || errors.Is(err, backend.ErrSealed)) {
 			b.refused(backend.MainLog(log))
 		}
@@ -315,7 +314,7 @@ func (b *Backend) Room(log string) error {
 	return m.Room(log)
 }
 
-// Limits implements backend.Backend, with the smallest limit of all members.
+// Limits implements backend.Backend, with the smallest limit of all member backends.
 func (b *Backend) Limits() backend.Limits {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -328,7 +327,7 @@ func (b *Backend) Limits() backend.Limits {
 	return limits
 }
 
-// Close implements backend.Backend: it closes all members.
+// Close implements backend.Backend: it closes all member backends.
 func (b *Backend) Close(ctx context.Context) error {
 	b.mu.Lock()
 	members := b.members

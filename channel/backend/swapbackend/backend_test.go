@@ -175,7 +175,7 @@ func newHarness(place swapbackend.Place, sealed bool) backendtest.Harness {
 	}
 }
 
-// A full member blocks only the logs that it holds.
+// A full backend blocks only the logs that it holds.
 func TestRoomIsThatOfTheLogsHome(t *testing.T) {
 	t.Parallel()
 	homes := map[string]string{"full/log": "full", "free/log": "free"}
@@ -201,7 +201,7 @@ func TestRoomIsThatOfTheLogsHome(t *testing.T) {
 	}
 	must(b.Room("free/log"))
 
-	// A log that is leaving the full member is still rejected until it is sealed there.
+	// Starting a move does not help yet: new records go to the full backend until the log is sealed there.
 	must(b.Set("full/log", swapbackend.Place{Home: "full", Next: "free"}))
 	if err := b.Room("full/log"); !errors.Is(err, backend.ErrFull) {
 		t.Errorf("Room of a log that is to leave the full one: %v", err)
@@ -209,7 +209,7 @@ func TestRoomIsThatOfTheLogsHome(t *testing.T) {
 	must(b.Set("full/log", swapbackend.Place{Home: "free", Former: []string{"full"}}))
 	must(b.Room("full/log"))
 
-	// Room ignores a missing member, and leaves it to Publish to report the error.
+	// Room ignores a missing backend, and leaves it to Publish to report the error.
 	homes["elsewhere/log"] = "missing"
 	must(b.Room("elsewhere/log"))
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Browse implements backend.Browser. During a move, records on the old members are shown first. A record that is copied to the
-// new member after being shown appears twice.
+// Browse implements backend.Browser. During a move, records on the old backends are shown first. A record that is copied to the
+// new backend after being shown appears twice.
 func (b *Backend) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
 	return b.BrowseGroup(ctx, log, "", after, show)
 }
@@ -39,8 +39,8 @@ func (b *Backend) BrowseGroup(ctx context.Context, log, group string, after back
 	return nil
 }
 
-// nextToBrowse returns the next member to browse, or "" when done. It rereads the placement and always finishes with the newest
-// member, because a move may start during the browse and copy records there.
+// nextToBrowse returns the next backend to browse, or "" when done. It rereads the placement and always finishes with the newest
+// backend, because a move may start during the browse and copy records there.
 func (b *Backend) nextToBrowse(log string, browsed []string) string {
 	all := b.Place(log).All()
 	for _, member := range all {
@@ -54,8 +54,8 @@ func (b *Backend) nextToBrowse(log string, browsed []string) string {
 	return ""
 }
 
-// membersBefore returns the members to skip because they precede the one that holds the position after. It fails if any member
-// does not support browsing.
+// membersBefore returns the backends that a resumed browse can skip: those older than the one that holds the given position. It
+// fails if any of the log's backends does not support browsing.
 func (b *Backend) membersBefore(ctx context.Context, log, group string, after backend.Position) (before []string, err error) {
 	all := b.Place(log).All()
 	for i, member := range all {

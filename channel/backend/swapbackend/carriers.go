@@ -7,14 +7,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
-// idleLimit is how long a carrier is kept for the next Step. After that it returns its records to the broker, because the paused
-// group may have been resumed or the channel deleted.
+// idleLimit is how long an unfinished copy of records stays subscribed, waiting for the next Step. It then returns its records to
+// the broker, because that Step may never come: the paused group may have been resumed, or the channel deleted.
 const idleLimit = 30 * time.Second
 
-// source identifies the group whose records a carrier copies.
+// source identifies a group, on one backend, whose records are being copied to another backend.
 type source struct{ member, log, group string }
 
-// idleCarriers keeps unfinished carriers open between calls to Step.
+// idleCarriers keeps the records.Carrier of each unfinished copy subscribed between calls to Step.
 type idleCarriers struct{ bySource sync.Map }
 
 type idleCarrier struct {

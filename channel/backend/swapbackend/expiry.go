@@ -2,14 +2,14 @@ package swapbackend
 
 import "errors"
 
-// expirer is a member whose broker may delete unacked records, as Kafka does when they exceed its retention time.
+// expirer is a backend whose broker may delete unacked records, as Kafka does when they exceed its retention time.
 type expirer interface {
 	Kept(log string) error
 	Expiring() int
 	Expired() int64
 }
 
-// trimmer is a member that removes acked records itself, because its broker does not.
+// trimmer is a backend that removes acked records itself, because its broker does not.
 type trimmer interface{ Growing() int }
 
 // Kept returns an error if one of the log's brokers is known to delete unacked records. The error explains how to fix that.

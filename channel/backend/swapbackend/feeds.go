@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// This file opens and retires the feeds of a subscription as its log moves between members.
+// A subscription has one feed (an underlying subscription) per backend. This file opens and closes feeds as the log moves.
 
 // follow starts updating the subscription to the log's current placement, in the background. b.mu must be held.
 func (s *subscription) follow() {
@@ -27,8 +27,8 @@ func (s *subscription) place() (p Place, is bool) {
 	return s.b.place(s.log), !s.over.Load()
 }
 
-// finish ends the subscription, as its log was deleted: Receive returns ErrNotFound, even if a
-// member still has records, or has a new log of the same name.
+// finish ends the subscription, as its log was deleted: Receive returns ErrNotFound, even if a backend still has records, or has
+// a new log of the same name.
 func (s *subscription) finish() {
 	if r := s.reading.Load(); r != nil {
 		r.end()
@@ -71,7 +71,7 @@ func (s *subscription) joined() bool {
 	return at != nil && at.Equal(s.b.place(s.log))
 }
 
-// join subscribes on each member that placement p reads from, and reports whether all subscribes succeeded.
+// join subscribes on each backend that placement p reads from, and reports whether all subscribes succeeded.
 func (s *subscription) join(ctx context.Context, p Place) (all bool, err error) {
 	s.joining.Lock()
 	defer s.joining.Unlock()
@@ -96,14 +96,13 @@ func (s *subscription) join(ctx context.Context, p Place) (all bool, err error) 
 	return true, nil
 }
 
-// aside reports whether this is a subscription to a side log.
 func (s *subscription) aside() bool { return isAside(s.log) }
 
 // isAside reports whether log is a side log other than a partition.
 func isAside(log string) bool { return backend.MainLog(log) != log && !backend.IsPartition(log) }
 
-// open returns the feed for a member, subscribing if necessary. It returns nil if the group was created after the log left that
-// member, because the group then has no records there.
+// open returns the underlying subscription on the named backend, subscribing if necessary. former means that the log has moved
+// away from there. A missing group then yields nil and no error: it was created after the move, and has no records there.
 func (s *subscription) open(ctx context.Context, member string, former bool) (*feed, error) {
 	for _, f := range *s.feeds.Load() {
 		if f.member == member {
@@ -119,7 +118,7 @@ func (s *subscription) open(ctx context.Context, member string, former bool) (*f
 		if former {
 			return nil, nil
 		}
-		if s.aside() { // create the side log on the member that its main log moved to
+		if s.aside() { // create the side log on the backend that its main log moved to
 			if err = backend.EnsureSideLog(ctx, m, s.log); err == nil {
 				sub, err = m.Subscribe(ctx, s.log, s.group, s.options)
 			}
@@ -134,7 +133,7 @@ func (s *subscription) open(ctx context.Context, member string, former bool) (*f
 	return f, nil
 }
 
-// read makes the subscription receive from the wanted feeds, and closes all others.
+// read makes s receive from the wanted underlying subscriptions, and closes all others.
 func (s *subscription) read(wanted []*feed) {
 	old := s.reading.Load()
 	if old != nil && slices.Equal(old.feeds, wanted) && !s.leaving(wanted) {
@@ -155,12 +154,12 @@ func (s *subscription) read(wanted []*feed) {
 	}
 	s.reading.Store(r)
 	if s.ctx.Err() != nil || s.over.Load() {
-		r.end() // a concurrent Close or finish may have missed r
+		r.end() // the subscription has just ended, and whoever ended it may not have seen r yet
 	}
 	s.rouse()
 }
 
-// retire closes all feeds except the wanted ones. Their buffered records return to the broker.
+// retire closes all underlying subscriptions except the wanted ones. Their buffered records return to the broker.
 func (s *subscription) retire(wanted []*feed) {
 	for _, f := range *s.feeds.Load() {
 		if slices.Contains(wanted, f) {
@@ -180,7 +179,7 @@ func (s *subscription) retire(wanted []*feed) {
 	s.feeds.Store(&open)
 }
 
-// pump forwards one feed's deliveries to r.out. It runs only while the subscription has several feeds.
+// pump forwards the deliveries from one backend to r.out. It runs only while the subscription reads from several backends.
 func (s *subscription) pump(r *reading, f *feed) {
 	for {
 		d, err := f.sub.Receive(r.ctx)
@@ -188,7 +187,8 @@ func (s *subscription) pump(r *reading, f *feed) {
 		case r.ctx.Err() != nil && err != nil:
 			return
 		case err != nil:
-			if f != r.feeds[0] && !s.leaves(f) { // ignore errors from the old member, where the log may be deleted
+			// Report the error, unless it comes from the backend that the log is leaving. The move may have deleted the log there.
+			if f != r.feeds[0] && !s.leaves(f) {
 				r.fail(fmt.Errorf("receive from backend %s: %w", f.member, err))
 			}
 			f.over.Store(errors.Is(err, backend.ErrNotFound))
@@ -199,7 +199,7 @@ func (s *subscription) pump(r *reading, f *feed) {
 			if s.b.store(r.ctx, s.log, d) == nil && f.sub.Ack(d) == nil {
 				continue
 			}
-			// Copying the record to the new member failed, so deliver it from the old one.
+			// Copying the record to the new backend failed, so deliver it from the old one.
 		}
 		select {
 		case r.out <- d:

@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Step performs one step of moving a log to the member to, and returns the log's next placement. The caller persists that
-// placement, passes it to Set, and repeats until it is Place{Home: to}. Every step is idempotent, so another process can resume
-// after a crash. Step returns the placement unchanged if there is nothing to do yet.
+// Step performs one step of moving a log to the backend named by to, and returns the log's next placement. The caller persists
+// that placement, passes it to Set, and repeats until it is Place{Home: to}. Every step is idempotent, so another process can
+// resume after a crash. Step returns the placement unchanged if there is nothing to do yet.
 //
 // groups must list all the log's groups, including any about to be removed. Every process that uses the log must have applied the
 // placement before the next step. Joined reports that for this process; the caller must check the others.
@@ -50,7 +50,7 @@ func (b *Backend) Step(ctx context.Context, l backend.Log, groups []string, to s
 	return p, nil
 }
 
-// same reports whether the members have the same incarnation of the log, which means that they connect to the same broker.
+// same reports whether the backends have the same incarnation of the log, which means that they connect to the same broker.
 func (b *Backend) same(ctx context.Context, l backend.Log, members ...string) (bool, error) {
 	var first backend.Incarnation
 	for i, name := range members {
@@ -71,8 +71,8 @@ func (b *Backend) same(ctx context.Context, l backend.Log, members ...string) (b
 	return true, nil
 }
 
-// release drops the oldest former member from the placement once it is drained. Side logs are moved first, because the reader of
-// an ordered log may need its entire side log before it can ack anything.
+// release deletes the log from its oldest former backend once all records there are acked, and returns the updated placement. It
+// moves the side logs first, because an ordered log's reader may need its entire side log before it can ack anything.
 func (b *Backend) release(ctx context.Context, l backend.Log, groups []string, p Place) (Place, error) {
 	oldest := p.Former[0]
 	if carried, err := b.carrySideLogs(ctx, l.Name, oldest); err != nil || !carried {
@@ -88,7 +88,7 @@ func (b *Backend) release(ctx context.Context, l backend.Log, groups []string, p
 	return p, nil
 }
 
-// deleteFormer deletes a drained log from a former member, unless another process has since created a side log there.
+// deleteFormer deletes a drained log from a former backend, unless another process has since created a side log there.
 func (b *Backend) deleteFormer(ctx context.Context, log, member string) (gone bool, _ error) {
 	if b.hasLeft == nil {
 		return true, b.Forget(ctx, log, member)

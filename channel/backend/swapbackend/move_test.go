@@ -34,7 +34,7 @@ func newFixture(t testing.TB, ordered bool, processes int, plan func() faultback
 	return newFixtureOn(t, ordered, processes, func(member string) backend.Backend { return faultbackend.New(stores[member].Connect(), plan()) })
 }
 
-// newFixtureOn returns a fixture whose processes use connect to open the members "a" and "b".
+// newFixtureOn returns a fixture whose processes use connect to open the backends "a" and "b".
 func newFixtureOn(t testing.TB, ordered bool, processes int, connect func(member string) backend.Backend) *fixture {
 	tn := &fixture{
 		TB: t, log: backend.Log{Name: "ns/log", Ordered: ordered}, groups: []string{"g1", "g2"},
@@ -141,7 +141,7 @@ func (tn *fixture) take(group string, d *backend.Delivery) {
 func (tn *fixture) wanderer(ctx context.Context, r *rand.Rand, moves *atomic.Int64) {
 	to := "b"
 	for ctx.Err() == nil {
-		at := tn.processes[r.IntN(len(tn.processes))] // any process may be the leader
+		at := tn.processes[r.IntN(len(tn.processes))] // any process may perform the next step of the move
 		joined := true
 		for _, p := range tn.processes {
 			joined = joined && p.Joined(tn.log.Name)
@@ -260,7 +260,7 @@ func (tn *fixture) all(want int) bool {
 	return true
 }
 
-// Two URLs may lead to one broker.
+// Two backends may connect to the same broker under different URLs. A move between them must leave the log intact.
 func TestALogDoesNotMoveToWhereItIs(t *testing.T) {
 	t.Parallel()
 	store := membackend.NewStore(membackend.Options{})
@@ -287,7 +287,7 @@ func TestALogDoesNotMoveToWhereItIs(t *testing.T) {
 	}
 }
 
-// The process that moves a log deletes the old copy before the other processes learn the new placement.
+// A move deletes the log's old copy before other processes learn its new placement. Their Receive must wait rather than fail.
 func TestALogThatIsGoneWhereItWasIsWaitedFor(t *testing.T) {
 	tn := newFixture(t, true, 1, func() faultbackend.Plan { return nil })
 	p, ctx := tn.processes[0], t.Context()

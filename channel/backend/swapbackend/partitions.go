@@ -24,14 +24,14 @@ func (p Place) partitions(log string) []string {
 	return all
 }
 
-// partitioned wraps a member so that admin calls apply to every partition of a log.
+// partitioned wraps a backend so that admin calls apply to every partition of a log.
 type partitioned struct {
 	backend.Backend
 	b    *Backend
 	name string
 }
 
-// each calls f for every partition of log. The first goes before the rest, which depend on it and run concurrently.
+// each calls f for partition 0 of log, and then concurrently for the other partitions, which depend on partition 0.
 func (m partitioned) each(log string, f func(log string) error) error {
 	all := m.b.Place(log).partitions(log)
 	if err := f(all[0]); err != nil || len(all) == 1 {

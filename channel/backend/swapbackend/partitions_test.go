@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 )
 
-// partitioned returns a Backend whose members a and b are separate brokers.
+// partitioned returns a Backend that combines two separate brokers, "a" and "b".
 func partitioned(t *testing.T) *swapbackend.Backend {
 	t.Helper()
 	b := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
@@ -119,7 +119,7 @@ func TestPartitionsAreOneLog(t *testing.T) {
 		must(t, b.Set(log.Name, next))
 	}
 	publish()
-	receiveAll(t, b, partitions, records) // the log is ordered, so the records on member a arrive first
+	receiveAll(t, b, partitions, records) // the log is ordered, so the records on backend a arrive first
 	next, err := b.Step(t.Context(), log, []string{"g"}, "b")
 	must(t, err)
 	must(t, b.Set(log.Name, next))

@@ -7,13 +7,13 @@ import (
 
 // Place names the member backends that hold a log's records.
 type Place struct {
-	// Home is the member that receives new records.
+	// Home is the backend that receives new records.
 	Home string `json:"home"`
 	// Next is the target of a move, or "". It receives new records as soon as the log is sealed on Home.
 	Next string `json:"next,omitempty"`
 	// Former lists the previous homes that still hold unacked records, oldest first.
 	Former []string `json:"former,omitempty"`
-	// Ordered is true if the log must be drained on one member before it is read from the next.
+	// Ordered is true if the log must be drained on one backend before it is read from the next.
 	Ordered bool `json:"ordered,omitempty"`
 	// Partitions is the number of partitions that receive new records. 0 means 1. See backend.Partition.
 	Partitions int `json:"partitions,omitempty"`
@@ -24,7 +24,7 @@ type Place struct {
 	named bool // true if assigned by Set, false for the default from Config.Home
 }
 
-// All returns the members that may have records, the oldest first.
+// All returns the backends that may have records, the oldest first.
 func (p Place) All() []string {
 	all := append(slices.Clone(p.Former), p.Home)
 	if p.Next != "" {
@@ -33,7 +33,7 @@ func (p Place) All() []string {
 	return all
 }
 
-// takers returns the members that new records may go to, the home first.
+// takers returns the backends that new records may go to, the home first.
 func (p Place) takers() []string {
 	if p.Next == "" {
 		return []string{p.Home}
@@ -41,7 +41,7 @@ func (p Place) takers() []string {
 	return []string{p.Home, p.Next}
 }
 
-// read returns the members to receive from. For an ordered log that is only the oldest.
+// read returns the backends to receive from. For an ordered log that is only the oldest.
 func (p Place) read() []string {
 	if p.Ordered {
 		return p.All()[:1]
@@ -52,14 +52,14 @@ func (p Place) read() []string {
 // Moving reports whether a move is in progress.
 func (p Place) Moving() bool { return p.Next != "" || len(p.Former) > 0 }
 
-// Equal reports whether p and q have the same members in the same roles, and the same ordering and partition counts.
+// Equal reports whether p and q have the same backends in the same roles, and the same ordering and partition counts.
 func (p Place) Equal(q Place) bool {
 	return p.Home == q.Home && p.Next == q.Next && p.Ordered == q.Ordered && slices.Equal(p.Former, q.Former) &&
 		p.Partitions == q.Partitions && p.Growing == q.Growing
 }
 
-// check rejects a placement that names a member twice or sends new records to an unknown member. A former member may be
-// unavailable indefinitely, which delays only its own records. An ordered log, however, needs all its members.
+// check rejects a placement that names a backend twice, or names an unknown one. As an exception, an unordered log may have
+// unknown backends in Former, since that delays only the records stored there.
 func (p Place) check(known func(string) bool) error {
 	seen := map[string]bool{}
 	for _, name := range p.All() {

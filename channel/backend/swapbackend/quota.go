@@ -6,7 +6,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// SetQuota implements backend.Quoter. The quota applies separately to each member that supports quotas, including members added later.
+// SetQuota implements backend.Quoter. The quota applies separately to each backend that supports quotas, including backends added
+// later.
 func (b *Backend) SetQuota(bytes int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 )
 
-// quoted is a fake member that always reports one namespace as over its quota.
+// quoted is a fake backend that always reports one namespace as over its quota.
 type quoted struct {
 	backend.Backend
 	namespace string

@@ -7,7 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// reading is the set of feeds that a subscription currently receives from. Usually there is one feed, which is read directly.
+// reading is the set of underlying subscriptions, one per backend, that a subscription receives from. Usually there is only one.
 type reading struct {
 	feeds []*feed
 	ctx   context.Context // canceled when this reading is replaced or the subscription is closed

@@ -9,15 +9,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A stalled process can recreate a log on a member that the log has since left, because no broker can check and create
-// atomically. A log that may have just been created is therefore "in doubt". A publish to it succeeds only if Config.Left returns
-// false afterwards. That proves that no move has sealed the log yet, so any move will find the record.
+// A stalled process can recreate a log on a backend that the log has moved away from, because no broker can check and create
+// atomically. Records stored there would never be read. So after a log may have been created, a publish succeeds only if
+// Config.Left then returns false. That proves that no move has sealed the log yet, so any move will find the record.
 
-// doubt tracks whether a log may have been recreated on one member. The zero value means that it may have been.
+// doubt tracks whether a log may have been recreated on a backend after moving away from it. The zero value means "maybe".
 type doubt struct {
 	begun, ended atomic.Int64 // started and finished operations that may have created the log
 	cleared      atomic.Int64 // greater than begun once Config.Left has ruled out a move
-	incarnation  atomic.Value // the last incarnation that passed that check
+	incarnation  atomic.Value // the last incarnation for which Config.Left ruled out a move
 }
 
 func (b *Backend) doubtOf(log, member string) *doubt {
@@ -29,7 +29,7 @@ func (b *Backend) doubtOf(log, member string) *doubt {
 	return d.(*doubt)
 }
 
-// mayBeRemade reports whether a log may have been recreated on a member after moving away from it.
+// mayBeRemade reports whether a log may have been recreated on a backend after moving away from it.
 func (b *Backend) mayBeRemade(ctx context.Context, log, member string) (bool, error) {
 	d := b.doubtOf(log, member)
 	ended, begun := d.ended.Load(), d.begun.Load()
@@ -43,7 +43,7 @@ func (b *Backend) mayBeRemade(ctx context.Context, log, member string) (bool, er
 	return left, err
 }
 
-// EnsureLog creates the log's partitions. If the log has already left this member, it seals what it may have recreated.
+// EnsureLog creates the log's partitions. If the log has already moved away from this backend, it seals the unwanted new copy.
 func (m partitioned) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarnation, error) {
 	if m.b.hasLeft == nil || backend.MainLog(l.Name) != l.Name {
 		return m.ensurePartitions(ctx, l)
@@ -67,9 +67,11 @@ func (m partitioned) EnsureLog(ctx context.Context, l backend.Log) (backend.Inca
 	return is, nil
 }
 
-// confirm returns the final result of a publish that returned err. A success becomes an error if the log may have been recreated.
+// confirm returns the final result of a publish that returned err. It turns a success into an error if the log may have moved
+// away from the backend, because the record may then be in a recreated copy that nobody reads.
 func (b *Backend) confirm(ctx context.Context, log, member string, err error) error {
-	if errors.Is(err, backend.ErrNotFound) && !isAside(log) { // another process may recreate the log before the next publish
+	// Another process may recreate the missing log, so make the next publish check whether the log has moved away.
+	if errors.Is(err, backend.ErrNotFound) && !isAside(log) {
 		d := b.doubtOf(log, member)
 		d.begun.Add(1)
 		d.ended.Add(1)
@@ -83,7 +85,7 @@ func (b *Backend) confirm(ctx context.Context, log, member string, err error) er
 	return nil
 }
 
-// IsBehind reports whether another process has moved the log away from the member that this process still treats as its home.
+// IsBehind reports whether another process has moved the log away from the backend that this process still treats as its home.
 func (b *Backend) IsBehind(ctx context.Context, log string) (bool, error) {
 	if p := b.Place(log); b.hasLeft != nil && p.Next == "" && p.Home == b.home(log) {
 		return b.hasLeft(ctx, log, p.Home)

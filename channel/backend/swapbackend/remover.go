@@ -9,7 +9,7 @@ import (
 
 var _ backend.Remover = (*Backend)(nil)
 
-// DeleteIf implements backend.Remover. The log is fenced on all its members when drained is called.
+// DeleteIf implements backend.Remover. While drained runs, the log rejects new records on all its backends.
 func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drained) (gone bool, err error) {
 	var members []backend.Backend
 	for _, name := range b.Place(log).All() {
@@ -25,8 +25,8 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 	return gone, err
 }
 
-// deleteOnAll fences the log on the first member, and recurses into the remaining members while that fence is held. groups
-// accumulates the groups seen so far, and found is true if any earlier member has the log.
+// deleteOnAll nests one DeleteIf call per backend, so that the log rejects new records on all of them while drained runs. groups
+// accumulates the groups seen so far, and found is true if any earlier backend has the log.
 func deleteOnAll(ctx context.Context, members []backend.Backend, log string, groups []string, found bool, drained backend.Drained) (bool, error) {
 	if len(members) == 0 {
 		if !found {
@@ -40,7 +40,7 @@ func deleteOnAll(ctx context.Context, members []backend.Backend, log string, gro
 		elsewhere, err = deleteOnAll(ctx, members[1:], log, append(groups, more...), true, drained)
 		return elsewhere, err
 	})
-	if gone && !elsewhere { // this member lacks the log
+	if gone && !elsewhere { // this backend lacks the log, so the callback never ran; continue with the rest
 		return deleteOnAll(ctx, members[1:], log, groups, found, drained)
 	}
 	return gone, err

@@ -12,21 +12,21 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
-// Records of a side log may not be due for days, and a move cannot wait for that. So they are
-// copied to the log's new member, and then acked on the old one. A subscription copies the records
-// that it receives from the old member, and Step copies the rest.
+// Records of a side log may not be due for days, and a move cannot wait for that. So they are copied to the log's new backend,
+// and then acked on the old one. A subscription copies the records that it receives from the old backend, and Step copies the
+// rest.
 
 // carryTime limits how long one Step copies records, so that the moves of other logs are not delayed.
 const carryTime = 500 * time.Millisecond
 
-// SideLogs implements backend.SideKeeper. It returns the side logs of all members. If some members fail, it returns the side logs
-// of the others along with the error.
+// SideLogs implements backend.SideKeeper. It returns the side logs of all backends. If some backends fail, it returns the side
+// logs of the others along with the error.
 func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
 	return b.sideLogsOnAll(ctx, b.Members())
 }
 
-// SideLogsOf implements backend.SideFinder. It asks only the members that have one of the logs, so
-// an outage of another member does not matter.
+// SideLogsOf implements backend.SideFinder. It asks only the backends that have one of the logs, so an outage of another backend
+// does not matter.
 func (b *Backend) SideLogsOf(ctx context.Context, logs []string) ([]string, error) {
 	var members []string
 	for _, log := range logs {
@@ -52,7 +52,7 @@ func (b *Backend) sideLogsOnAll(ctx context.Context, members []string) ([]string
 		}
 		known = true
 		if errs = append(errs, err); err == nil && all == nil {
-			all = []string{} // non-nil shows that at least one member responded
+			all = []string{} // non-nil shows that at least one backend responded
 		}
 		all = append(all, logs...)
 	}
@@ -80,14 +80,14 @@ func (b *Backend) sideLogsOn(ctx context.Context, member string) ([]string, erro
 	return logs, err
 }
 
-// leaves reports whether s reads a side log that is moving away from f's member.
+// leaves reports whether s reads a side log that is moving away from f's backend.
 func (s *subscription) leaves(f *feed) bool {
 	return s.aside() && slices.Contains(s.b.Place(s.log).Former, f.member)
 }
 
 func (s *subscription) leaving(feeds []*feed) bool { return slices.ContainsFunc(feeds, s.leaves) }
 
-// store copies a delivered record into the side log on its new member.
+// store copies a delivered record into the side log on its new backend.
 func (b *Backend) store(ctx context.Context, log string, d *backend.Delivery) error {
 	r := records.Again(d)
 	if b.copying != nil {
@@ -108,7 +108,7 @@ func (b *Backend) store(ctx context.Context, log string, d *backend.Delivery) er
 	return nil
 }
 
-// ensureAtHome creates a side log on its current home member.
+// ensureAtHome creates a side log on its current home backend.
 func (b *Backend) ensureAtHome(ctx context.Context, side string) error {
 	m, err := b.on(b.Place(side).Home)
 	if err != nil {
@@ -117,7 +117,7 @@ func (b *Backend) ensureAtHome(ctx context.Context, side string) error {
 	return backend.EnsureSideLog(ctx, m, side)
 }
 
-// carrySideLogs moves a log's side logs off a former member by copying and then deleting them. It reports whether it has finished.
+// carrySideLogs moves a log's side logs off a former backend by copying and then deleting them. It reports whether it has finished.
 func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done bool, err error) {
 	logs, err := b.sideLogsOn(ctx, member)
 	if errors.Is(err, errors.ErrUnsupported) {
@@ -136,7 +136,8 @@ func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done b
 		if main != log {
 			continue
 		}
-		if strings.HasPrefix(purpose, backend.FlagPrefix) { // a flag log is always empty, so copying would not create it
+		// Create a flag log on the new backend explicitly. It is always empty, so copying its records would not create it.
+		if strings.HasPrefix(purpose, backend.FlagPrefix) {
 			if err := b.ensureAtHome(ctx, side); err != nil {
 				return false, err
 			}
@@ -161,9 +162,9 @@ func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done b
 	return done, nil
 }
 
-// CarryHeld moves a paused group's records from the oldest former member into a side log on the
-// log's home, for up to carryTime. Nobody reads a paused group, so the move would otherwise wait
-// for it. Ordered logs are left as they are, since side logs have no order.
+// CarryHeld moves a paused group's records from the log's oldest former backend into a side log on its current one. Nobody reads
+// a paused group, so the log's move could not finish otherwise. One call works for up to carryTime. Ordered logs are skipped,
+// because the side log would not keep their order.
 func (b *Backend) CarryHeld(ctx context.Context, l backend.Log, group, purpose string) error {
 	p := b.Place(l.Name)
 	if l.Ordered || len(p.Former) == 0 {
@@ -181,7 +182,8 @@ func (b *Backend) CarryHeld(ctx context.Context, l backend.Log, group, purpose s
 // carryOne moves a group's records from a source into a side log for up to carryTime, and returns how many remain.
 func (b *Backend) carryOne(ctx context.Context, m backend.Backend, from source, side string) (left int64, err error) {
 	o := records.Options{Time: carryTime}
-	// An ordered side log needs only per-key order. Others are copied one by one, as the oldest or first due record must stay first.
+	// Copy an ordered side log concurrently, as only the order within each key matters. Other side logs are copied one record at
+	// a time, because their readers expect the oldest or first due record to come first.
 	if strings.HasSuffix(side, backend.OrderedSuffix) {
 		o.AtOnce, o.ByKey = records.MoveAtOnce, true
 	}

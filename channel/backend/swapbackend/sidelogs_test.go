@@ -81,7 +81,7 @@ func carryAll(t *testing.T, read bool) {
 	}
 }
 
-// During a move, a side log's records are split between both members. Browse must show them all, even page by page.
+// During a move, a side log's records are split between both backends. Browse must show them all, even page by page.
 func TestSideLogsAreBrowsedWhileTheyMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tn := newFixture(t, false, 1, func() faultbackend.Plan { return nil })
@@ -131,7 +131,7 @@ func TestSideLogsAreBrowsedWhileTheyMove(t *testing.T) {
 	})
 }
 
-// A rate-limited replay can outlast a move of its log. The test needs a real broker, because the in-memory one browses a snapshot.
+// A slow Browse must show every record even if the log moves meanwhile. This needs NATS: the in-memory backend browses a snapshot.
 func TestASideLogThatMovesAwayWhileItIsBrowsedIsShownWhole(t *testing.T) {
 	const records = 50
 	tn := newFixtureOn(t, false, 1, func(string) backend.Backend { return startNATS(t) })
@@ -158,7 +158,7 @@ func TestASideLogThatMovesAwayWhileItIsBrowsedIsShownWhole(t *testing.T) {
 	}
 }
 
-// Fetching the first record of an ordered log takes three round trips. Here that exceeds the time that one Step spends copying.
+// A move must finish even if the broker is so slow that fetching the first record takes longer than one Step may spend copying.
 func TestASideLogLeavesABrokerThatIsFarAway(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long: each request to the broker takes 0.3 s")
@@ -250,7 +250,7 @@ func slowly(ctx context.Context, t *testing.T, b backend.Backend, log string) (s
 	return settled
 }
 
-// moveTo moves the log to another member, applying each placement in all processes.
+// moveTo moves the log to another backend, applying each placement in all processes.
 func moveTo(t *testing.T, tn *fixture, to string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
@@ -321,7 +321,7 @@ func TestAMoveCarriesWhatIsHeldForAPausedGroup(t *testing.T) {
 	}
 }
 
-// The paused group is resumed partway through the copy, so the remaining records are never copied and must be released.
+// A paused group is resumed while a move is copying its records. Those not yet copied must become available to the group again.
 func TestRecordsThatAreNoLongerCarriedGoBackToTheirGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const records = 5

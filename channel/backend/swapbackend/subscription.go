@@ -17,7 +17,7 @@ import (
 const (
 	joinPause    = 100 * time.Millisecond
 	joinPauseMax = 5 * time.Second
-	// placementPoll is how often Receive checks for the new placement after a move has deleted the log on the old member.
+	// placementPoll is how often Receive checks for the new placement after a move has deleted the log on the old backend.
 	placementPoll = 10 * time.Millisecond
 )
 
@@ -44,10 +44,10 @@ type subscription struct {
 	closed          bool                  // guarded by b.mu
 	over            atomic.Bool           // the log was deleted; set with b.mu held
 
-	joining sync.Mutex // held by join
+	joining sync.Mutex // serializes calls to join
 
 	mu      sync.Mutex
-	left    []*backend.Delivery // deliveries left by a stopped pump goroutine, for the next Receive
+	left    []*backend.Delivery // received from a backend just as the placement changed; Receive returns these first
 	some    atomic.Bool         // whether len(left) > 0; readable without mu
 	resting func()              // the function passed to Rest, or nil
 	wake    func()              // s.rouse, cached to avoid an allocation per Rest
@@ -59,7 +59,7 @@ type feed struct {
 	sub    backend.Subscription
 	// incarnation is the log's incarnation on this backend. It is nil until the first delivery.
 	incarnation atomic.Pointer[backend.Incarnation]
-	over        atomic.Bool // the log has left the member, and was deleted there
+	over        atomic.Bool // the log has left the backend, and was deleted there
 }
 
 // received records d's incarnation, so that acks can be routed back to this feed.
@@ -76,7 +76,7 @@ var (
 	_ backend.Leader = (*subscription)(nil)
 )
 
-// Subscribe implements backend.Subscriber. It succeeds once it has subscribed on one member, and retries the others in the
+// Subscribe implements backend.Subscriber. It succeeds once it has subscribed on one backend, and retries the others in the
 // background. A partitioned log needs one subscription per partition; see backend.Partition.
 func (b *Backend) Subscribe(ctx context.Context, log, group string, o backend.Options) (backend.Subscription, error) {
 	s := &subscription{b: b, log: log, group: group, options: o}
@@ -130,13 +130,13 @@ func (s *subscription) Receive(ctx context.Context) (*backend.Delivery, error) {
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
 		case r.ctx.Err() != nil:
-			// The log has moved. Wait until the new set of feeds is installed.
+			// The log has moved. Wait until s.reading has been replaced, and then receive from the new backends.
 			if s.reading.Load() == r {
 				r.running.Wait()
 				sleep.For(ctx, time.Millisecond)
 			}
 		case errors.Is(err, backend.ErrNotFound) && (s.gone(r) || r.ctx.Err() != nil):
-			// A move has deleted the log on this member. Wait for Set to apply the new placement, if it has not just done so.
+			// A move has deleted the log on this backend. Retry shortly, until this process learns where the log is now.
 			sleep.For(ctx, placementPoll)
 		default:
 			return nil, err
@@ -144,8 +144,7 @@ func (s *subscription) Receive(ctx context.Context) (*backend.Delivery, error) {
 	}
 }
 
-// gone reports whether the subscription receives only from members that the log is leaving or has
-// left.
+// gone reports whether the subscription receives only from a backend that the log is leaving or has left.
 func (s *subscription) gone(r *reading) bool {
 	p, at := s.b.Place(s.log), s.at.Load()
 	if !p.named || len(r.feeds) != 1 {
@@ -154,7 +153,7 @@ func (s *subscription) gone(r *reading) bool {
 	return at == nil || !at.Equal(p) || slices.Contains(p.Former, r.feeds[0].member)
 }
 
-// Rest implements backend.Rester. It returns false while the subscription reads from several members.
+// Rest implements backend.Rester. It returns false while the subscription reads from several backends.
 func (s *subscription) Rest(wake func()) bool {
 	r := s.reading.Load()
 	if len(r.feeds) != 1 || s.some.Load() {
@@ -170,15 +169,15 @@ func (s *subscription) Rest(wake func()) bool {
 	if !f.Rest(s.wake) && s.takeResting() != nil {
 		return false
 	}
-	// The log may have moved, or the subscription been closed, since r was loaded.
+	// Wake the caller at once if the log moved or the subscription ended meanwhile, because that wakeup may have been missed.
 	if s.reading.Load() != r || s.ctx.Err() != nil || s.over.Load() {
 		s.rouse()
 	}
 	return true
 }
 
-// Term implements backend.Leader. The term is known only while the subscription reads from a single member, as it always does for
-// an ordered log. A moving side log is read from several members until its old copy is deleted.
+// Term implements backend.Leader. The term is known only while the subscription reads from a single backend, as it always does
+// for an ordered log. A moving side log is read from several backends until its old copy is deleted.
 func (s *subscription) Term() (term uint64, known bool) {
 	var from *feed
 	for _, f := range s.reading.Load().feeds {
@@ -200,7 +199,7 @@ func (s *subscription) Term() (term uint64, known bool) {
 	return f.Term()
 }
 
-// Address implements backend.Giver. It returns "" while the subscription reads from several members.
+// Address implements backend.Giver. It returns "" while the subscription reads from several backends.
 func (s *subscription) Address() string {
 	r := s.reading.Load()
 	if len(r.feeds) != 1 {
@@ -258,10 +257,10 @@ func (s *subscription) Ack(d *backend.Delivery) error {
 	if f := s.feedOf(d); f != nil {
 		return f.sub.Ack(d)
 	}
-	return nil // the feed is closed and has already returned the record to the broker
+	return nil // nothing to ack: the subscription on d's backend was closed, and returned d to the broker
 }
 
-// feedOf returns the feed that delivered d, or nil if that feed is closed.
+// feedOf returns the underlying subscription that delivered d, or nil if it has been closed.
 func (s *subscription) feedOf(d *backend.Delivery) *feed {
 	for _, f := range *s.feeds.Load() {
 		if i := f.incarnation.Load(); i != nil && *i == d.Incarnation {

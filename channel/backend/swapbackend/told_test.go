@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 )
 
-// notFoundError matches backend.ErrNotFound, and calls meanwhile when it is inspected.
+// notFoundError matches backend.ErrNotFound. It runs the callback meanwhile() when errors.Is inspects it.
 type notFoundError struct{ meanwhile func() }
 
 func (*notFoundError) Error() string { return "not found" }

@@ -16,10 +16,10 @@ import (
 // Mend removes false tombstones from the streams in dir. The server must not be running. Streams that were shut down cleanly are
 // skipped, because the server will not rescan their blocks. Failures are only logged, so that they do not prevent a start.
 func Mend(dir string, log *slog.Logger) {
-	accounts, _ := os.ReadDir(filepath.Join(dir, "jetstream")) // a new server has no such directory
+	accounts, _ := os.ReadDir(filepath.Join(dir, "jetstream")) // ignore the error: a new server has no such directory
 	for _, a := range accounts {
 		all := filepath.Join(dir, "jetstream", a.Name(), "streams")
-		streams, _ := os.ReadDir(all) // not every entry is an account directory
+		streams, _ := os.ReadDir(all) // ignore the error: not every entry is an account directory
 		for _, s := range streams {
 			if err := repairStream(filepath.Join(all, s.Name()), s.Name(), log); err != nil {
 				log.Warn("could not look for records that the server had marked as deleted by mistake", "stream", s.Name(), "error", err)
@@ -111,8 +111,8 @@ const (
 	deleted                    // the message was really deleted
 )
 
-// suspectsIn returns the messages that have a tombstone without a time. A real deletion's tombstone
-// has the message's time.
+// suspectsIn returns the messages that may have been marked as deleted by mistake. Their tombstones have no timestamp, whereas
+// the tombstone of a real deletion carries the message's timestamp.
 func suspectsIn(blocks []block) (map[uint64]verdict, error) {
 	suspects := make(map[uint64]verdict)
 	err := each(blocks, func(e entry) {

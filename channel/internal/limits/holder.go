@@ -17,7 +17,7 @@ type Holder struct {
 	last   Ref
 }
 
-// Holder returns a new Holder, which the caller must close. woken is the permit whose grant started the task, or nil.
+// Holder returns a new Holder, which the caller must close. woken is the permit that the task already has, or nil if it has none.
 func (lim *Limiter) Holder(woken *Permit) *Holder {
 	h := &Holder{lim: lim, granted: make(chan struct{}, 1), queued: map[Ref]Queue{}}
 	if woken != nil {
@@ -44,7 +44,7 @@ func (h *Holder) takeSpare(queue Queue) (t *Permit) {
 	return t
 }
 
-// WaitIn replaces the set of queues in which h waits.
+// WaitIn makes h wait for a permit in each of queues. h leaves all other queues, and releases the unused permits it got from them.
 func (h *Holder) WaitIn(queues ...Queue) {
 	unwanted, added := h.replace(queues)
 	for _, t := range unwanted {

@@ -10,20 +10,20 @@ import (
 )
 
 const (
-	// ahead is how long before its send time a call may get its permit. maxUnsent limits each key's granted but unsent calls.
+	// A call may get its permit early, by at most ahead. A key may have at most maxUnsent permits whose calls are not yet sent.
 	ahead     = 100 * time.Millisecond
 	maxUnsent = 16
 	// margin lengthens the interval between calls, so that network jitter does not push them over a server's per-second limit.
 	margin = 1.04
-	// catchUp is how late a call may be without delaying the next one. It must be less than the time that margin adds to a second.
+	// catchUp is how late a call may be sent without delaying the next call. Keep it below the 40 ms per second that margin adds.
 	catchUp = 15 * time.Millisecond
 	// maxOvertaken is how many newer calls a call may overtake when it is queued. Calls can arrive out of order because
 	// they are stored concurrently.
 	maxOvertaken = 1024
 
-	// Up to maxKeys keys are tracked individually, across all limits, and budget.Usage divides them among namespaces. Further
-	// keys are hashed into overflowKeys shared queues per limit, which limits them more strictly than configured. Once there are
-	// maxOverflowKeys shared queues in total, new keys use the single queue lastKey.
+	// The Limiter tracks up to maxKeys keys individually, a budget that all namespaces share. Further keys are hashed into
+	// overflowKeys shared queues per limit, so they are limited more strictly than configured. Once all limits together have
+	// maxOverflowKeys shared queues, no more are created, and further keys use one last queue per limit, whose hash is lastKey.
 	maxKeys         = 1 << 20
 	overflowKeys    = 1 << 12
 	maxOverflowKeys = 16 * overflowKeys
@@ -34,7 +34,7 @@ const (
 type limit struct {
 	lim          *Limiter
 	name         Name
-	rule, former Rule // the rule in effect, and the fallback if the table lacks the limit: see Queue.Rule
+	rule, former Rule // rule is in effect; former is the rule to use if the configuration no longer has this limit
 
 	keys    map[uint64]*key
 	peak    int // the largest size of the keys map
@@ -50,7 +50,7 @@ type key struct {
 	waiters         []waiter
 	sent, paused    moment // when the last call was sent, and when the pause ends; 0 means never
 	permits, unsent int32
-	// gate lets only one call per key wait for its send time or for a server slot, so that keys share the slots fairly.
+	// gate is a lock that a call holds while it waits to be sent. With one such call per key, keys share a server's slots fairly.
 	gate chan struct{}
 
 	due  moment
@@ -101,7 +101,8 @@ func (l *limit) key(hash uint64, caller string) *key {
 	}
 	if l.keys[hash] == nil {
 		k := &key{hash: hash, caller: unique.Make(caller), at: -1}
-		if shared := cmp.Or(l.keys[hash%overflowKeys], l.keys[lastKey]); shared != nil { // the key's last call may have used an overflow key
+		// This key's earlier calls may have gone through a shared overflow queue, so start from that queue's send time and pause.
+		if shared := cmp.Or(l.keys[hash%overflowKeys], l.keys[lastKey]); shared != nil {
 			k.sent, k.paused = shared.sent, shared.paused
 		}
 		l.keys[hash] = k
@@ -149,11 +150,12 @@ func (l *limit) next(k *key) moment {
 	return max(k.sent+l.interval(), k.paused)
 }
 
-// free returns how many more permits the limit may grant across all keys. Permits are capped because each occupies a window slot.
+// free returns how many more permits the limit may grant across all keys. There is a cap because each permit keeps a record in
+// flight, and a process may have only Limiter.window records of a log in flight.
 func (l *limit) free() int { return max(l.lim.window, 2*l.rule.MaxInFlight) - l.permits }
 
-// opens returns when k may get its next permit. open is false if one of its calls must first be sent or answered. A key may hold
-// only as many permits as remain free, so that slow keys cannot starve a new key.
+// opens returns when k may get its next permit. open is false if k must first wait for one of its calls to be sent or answered.
+// So that slow keys cannot starve a new key, k gets no more permits once it holds as many as the limit has left.
 func (l *limit) opens(k *key) (at moment, open bool) {
 	booked, permits := time.Duration(k.unsent)*l.interval(), int(k.permits)
 	full := l.rule.MaxInFlight > 0 && permits >= l.rule.MaxInFlight || permits > 0 && permits >= l.free()
@@ -176,7 +178,7 @@ func (l *limit) changed(k *key) {
 	l.serve()
 }
 
-// schedule puts k on the agenda for the time when it can get a permit or, if idle, be deleted.
+// schedule puts k on the agenda for the time of its next permit. An idle key is scheduled for deletion instead.
 func (l *limit) schedule(k *key) {
 	now := l.lim.now()
 	at, listed := l.opens(k)

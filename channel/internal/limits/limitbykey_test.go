@@ -24,7 +24,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// limitWorld uses the real Sender, with an in-memory server that records the calls to the host "a" by subject.
+// limitWorld is a test dispatcher that makes real HTTP calls to an in-memory server. The server records the time of each call.
 type limitWorld struct {
 	*PayloadWorld
 	client *egress.Client
@@ -33,7 +33,7 @@ type limitWorld struct {
 	refuses func(subject string, n int) string
 
 	served       sync.Mutex
-	times        map[string][]time.Time // call times, keyed by subject, or by host for hosts other than "a"
+	times        map[string][]time.Time // call times; the key is the event's subject for calls to the host "a", and otherwise the host
 	active, most map[string]int
 	sent         int
 }
@@ -241,7 +241,7 @@ func TestLimitByKey_HoldsForTwoProcessesAndAcrossCrashes(t *testing.T) {
 	eachLimitedKind(t, func(t *testing.T, w *limitWorld, kind limitedKind) {
 		c := kind(t, "c0", 1, 0)
 		w.Apply(c)
-		w.post("c0", "first", 1) // makes the process that will crash the leader
+		w.post("c0", "first", 1) // sent while only one process runs, so that this process, which crashes later, becomes the leader
 		w.Sleep(time.Second)
 		first, itsBackend := w.Dispatcher, w.Backend
 		w.startAnother(kind(t, "c0", 1, 0))
@@ -448,7 +448,7 @@ func (w *limitWorld) waitingSince() map[string]time.Time {
 	return since
 }
 
-// wantServedInOrder checks that runs leave the queue in posting order. It polls once a second, so the rate must be lower.
+// wantServedInOrder checks that runs leave the queue in posting order. It polls once a second, so use a rate below 1 per second.
 func (w *limitWorld) wantServedInOrder(calls int) {
 	w.World.T.Helper()
 	var served []int

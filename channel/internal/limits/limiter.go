@@ -22,7 +22,7 @@ type Limiter struct {
 	began    time.Time
 
 	mu     sync.Mutex // guards all limits, keys, permits and holders
-	epoch  uint64     // the epoch of the table that rules was built from
+	epoch  uint64     // identifies the version of the configuration that rules was built from
 	rules  map[Name]Rule
 	limits map[Name]*limit // only limits that currently track keys
 
@@ -37,9 +37,9 @@ func New(tables *flow.Tables, window int, declared Declared) *Limiter {
 	return &Limiter{tables: tables, window: window, declared: declared, seed: maphash.MakeSeed(), began: time.Now(), limits: map[Name]*limit{}}
 }
 
-// Owner is the owner of queued calls. Its methods must not block or call the Limiter.
+// Owner puts calls into the Limiter's queues and receives their permits. Its methods must not block or call the Limiter.
 type Owner interface {
-	// Waits reports whether a call is still waiting. A call that is cancelled or woken otherwise stays in its queue as a stale entry.
+	// Waits reports whether a queued call still wants a permit. The queue skips calls that do not, such as cancelled ones.
 	Waits(Ref) bool
 	// Grant gives a waiting call its permit. The Owner must eventually call End on the permit.
 	Grant(Ref, *Permit)
@@ -87,7 +87,8 @@ func (lim *Limiter) rulesOf(v *flow.View) map[Name]Rule {
 	current, removed := map[Name]Rule{}, map[Name]Rule{}
 	for s := range v.Steps() {
 		rules := current
-		if s.Channel.Draining || s.Channel.Closed || s.Removed() { // a removed step cannot be edited, so its limits are only a fallback
+		// Users cannot change a removed step, so use its limits only where no current step declares the same limit.
+		if s.Channel.Draining || s.Channel.Closed || s.Removed() {
 			rules = removed
 		}
 		add := func(t *egress.Target) {
@@ -152,10 +153,11 @@ func (lim *Limiter) Try(queue Queue) (t *Permit) {
 	return t
 }
 
-// maxInheritedPause caps the initial pause of a key whose last call time is unknown, so that restarts cannot stall a slow queue.
+// maxInheritedPause caps the pause before a key's first call after a restart. Uncapped, restarts could stall a low-rate queue.
 const maxInheritedPause = time.Minute
 
-// Enqueue adds a call to a queue. Set inherited if another or an earlier process may have just made a call with the same key.
+// Enqueue adds a call to a queue. Set inherited if another process, or this one before a restart, may have just made a call with
+// the same key. The key then starts with a pause.
 func (lim *Limiter) Enqueue(queue Queue, o Owner, r Ref, since time.Time, inherited bool) {
 	lim.mu.Lock()
 	defer lim.mu.Unlock()

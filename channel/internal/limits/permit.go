@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Permit implements engine.Permit, the right to make one call. It counts as in flight until End, and against the rate once sent.
+// Permit implements engine.Permit, the right to make one call. It counts against Rule.MaxInFlight until End is called.
 type Permit struct {
 	limit       *limit
 	key         *key
@@ -28,7 +28,7 @@ func (t *Permit) Await(ctx context.Context, takeSlot func(alone bool) error) err
 	}
 	for {
 		switch wait, alone := t.untilTurn(); {
-		case wait > 2*ahead: // the key was paused meanwhile, or its rate lowered
+		case wait > 2*ahead: // too long to wait here: the key was paused, or its rate lowered, after the permit was granted
 			return egress.ErrNoPlace
 		case wait <= 0:
 			err := takeSlot(alone)
@@ -58,7 +58,7 @@ func (t *Permit) noteSent() {
 	} else {
 		k.sent = min(max(l.next(k), now-catchUp), now)
 	}
-	if !t.sent { // a call that is resent with a new auth token must not be counted twice
+	if !t.sent { // decrement only once, even if the call is sent again with a new auth token
 		k.unsent--
 	}
 	t.sent = true

@@ -40,15 +40,15 @@ type Name struct {
 	By      string `json:"by,omitempty"`
 }
 
-// Queue is one key of a limit. Its JSON is a stored format.
+// Queue identifies the queue in which the calls for one key of one limit wait. Its JSON is a stored format.
 type Queue struct {
 	Name
 	Key string `json:"key,omitempty"`
 	// Caller is the namespace that is charged for a new key's memory. Several namespaces may call one Service.
 	Caller string `json:"-"`
-	// Rule applies if the table no longer has the limit, for example for a run of an older workflow definition.
+	// Rule is the fallback for when the limit is no longer configured, as for a run of an older workflow definition.
 	Rule
-	// Paused is the end of the key's pause, as of when the call was stored.
+	// Paused is the time until which the key may make no calls, as known when this Queue was stored.
 	Paused time.Time `json:"paused,omitzero"`
 }
 

@@ -22,9 +22,9 @@ import (
 )
 
 const (
-	// noteTTL is how long a note is kept after its flow's last edit. It matches the longest time that an event may wait.
+	// noteTTL is how long a flow's versions stay in the store after its last change. It matches the longest that an event may wait.
 	noteTTL = 366 * 24 * time.Hour
-	// rereadInterval is how soon a note is read again if it lacked an event's version.
+	// rereadInterval is how soon a flow's stored versions are read again if they did not include the version of an event.
 	rereadInterval = time.Second
 	// storeTimeout limits each call of the store.
 	storeTimeout = 8 * time.Second
@@ -36,7 +36,7 @@ type Notes interface {
 	PutGlobalNote(ctx context.Context, name string, text []byte, ttl time.Duration) error
 }
 
-// Write saves the versions of s's flow that v knows to the payload store, unless they are already saved.
+// Write saves the version history of step s's flow, taken from v, to the payload store. It skips the write if nothing is new.
 func Write(ctx context.Context, notes Notes, v *flow.View, s *flow.Step) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -60,8 +60,8 @@ func Write(ctx context.Context, notes Notes, v *flow.View, s *flow.Step) error {
 	return nil
 }
 
-// Recall loads the saved versions of s's flow into v. named lists the versions that an event refers to. The store is read once
-// per View, and again while one of them is unknown. On error, v is unchanged.
+// Recall loads the saved version history of step s's flow into v. named lists the versions that an event refers to. The store is
+// normally read once per View, but is read again if v does not know a version in named. On error, v is unchanged.
 func Recall(ctx context.Context, notes Notes, v *flow.View, s *flow.Step, named ...flow.Steps) error {
 	unknown := slices.ContainsFunc(named, func(steps flow.Steps) bool { return !v.Knows(s, steps) })
 	if last := v.Recalled(s); !last.IsZero() && (!unknown || time.Since(last) < rereadInterval) {
@@ -73,7 +73,7 @@ func Recall(ctx context.Context, notes Notes, v *flow.View, s *flow.Step, named 
 	if err != nil && unknown {
 		return err
 	}
-	v.Recall(s, noted) // a read error does not matter if all named versions are already known
+	v.Recall(s, noted) // continue even if the read failed, because v already knows every version in named
 	return nil
 }
 
@@ -85,7 +85,7 @@ func read(ctx context.Context, notes Notes, s *flow.Step) (all []flow.Version, _
 	case err != nil:
 		return nil, fmt.Errorf("read the versions of flow %s/%s: %w", s.Namespace, s.Part.Flow, err)
 	case json.Unmarshal(text, &all) != nil:
-		return nil, nil // the note is signed, so it is not corrupt but in another release's format
+		return nil, nil // ignore the text: its signature was valid, so it is in another release's format, not corrupt
 	}
 	return all, nil
 }

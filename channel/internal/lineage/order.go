@@ -25,7 +25,8 @@ import (
 const (
 	maxNoted           = 64 // the maximum number of versions recorded per flow
 	maxConcurrentNotes = 32
-	// reportedFor is how long a flow is reported as outdated after an event waited for a newer version. It exceeds the event's backoff.
+	// reportedFor is how long this process reports its version of a flow as outdated after an event had to wait for a newer one.
+	// It is longer than the pause between that event's retries.
 	reportedFor = time.Minute
 )
 
@@ -59,7 +60,7 @@ func (a appliedAt) makeNewest(version flow.Steps, at time.Time) {
 type orderedFlow struct {
 	key      flowKey
 	workflow atomic.Pointer[workflowVersion]
-	awaited  sync.Map // version (flow.Steps) to the time when an event last waited for it
+	awaited  sync.Map // maps a flow version (flow.Steps) to the last time that an event had to wait for that version
 
 	mu      sync.Mutex
 	unnoted []edit
@@ -67,11 +68,12 @@ type orderedFlow struct {
 	// turn is a lock that guards the fields below. It is a channel so that waiting can be cancelled, as the store may take seconds.
 	turn  chan struct{}
 	times appliedAt
-	read  time.Time // when the last read of the note began, or failed
+	read  time.Time // when the last read from the store began; if it failed, when it failed
 	err   error     // the error of the last read
 }
 
-// edit lists the versions that this process went through, ending with its current one. A start with unchanged files lists only one.
+// edit is a change to a flow: the versions that this process went through, ending with the current one. A process that starts
+// with an unchanged flow records an edit with only the current version.
 type edit struct {
 	versions []flow.Steps
 	at       time.Time
@@ -197,7 +199,7 @@ func (f *orderedFlow) sync(ctx context.Context, notes Notes) (err error) {
 	if err != nil && !errors.Is(err, claimcheck.ErrNotFound) {
 		return err
 	}
-	_ = json.Unmarshal(text, &noted) // a missing or corrupt note is rewritten below
+	_ = json.Unmarshal(text, &noted) // if the text is missing or corrupt, the code below writes it again
 	for version, at := range noted {
 		f.times[version] = max(f.times[version], at)
 	}
@@ -221,7 +223,7 @@ func (f *orderedFlow) sync(ctx context.Context, notes Notes) (err error) {
 	return nil
 }
 
-// add makes the last version of an edit the newest, unless the edit only catches up with other processes.
+// add makes e's last version the newest. It does nothing if another process has already recorded the same change.
 func (a appliedAt) add(e edit) {
 	own, earlier := e.versions[len(e.versions)-1], e.versions[:len(e.versions)-1]
 	if a[own] != 0 && !slices.ContainsFunc(earlier, func(v flow.Steps) bool { return a[v] > a[own] }) {
@@ -233,7 +235,8 @@ func (a appliedAt) add(e edit) {
 		last = max(last, a[v])
 	}
 	if len(earlier) == 0 && time.Since(e.at) > storeTimeout {
-		a[own] = e.at.UnixNano() // use the start time: the store was down then, and others may have made edits since
+		// The process started at e.at but could not reach the store. Use that time, so that changes made since then stay newer.
+		a[own] = e.at.UnixNano()
 		return
 	}
 	a.makeNewest(own, e.at)
@@ -241,13 +244,13 @@ func (a appliedAt) add(e edit) {
 
 // Event holds the facts about an event that IsNewer needs.
 type Event struct {
-	// Steps is the flow version in the event's record. Follows is the version whose step order the event follows.
+	// Both fields are flow versions. Steps is the version in the event's record; Follows is the one that picks its next steps.
 	Steps, Follows flow.Steps
-	// Stored is when the event was first stored with that version, or zero if unknown. Received is when this process got the event.
+	// Stored is when the event was first stored with the version in Steps, or zero if unknown. Received is when this process got it.
 	Stored, Received time.Time
 }
 
-// IsNewer reports whether an event at s has a newer flow version than v. While the store is down, it uses cached timestamps.
+// IsNewer reports whether e has a newer version of step s's flow than v has. While the store is down, it uses cached timestamps.
 func (o *Order) IsNewer(ctx context.Context, v *flow.View, s *flow.Step, e Event) bool {
 	own := o.Own(v, s)
 	if own == "" || cmp.Or(e.Steps, own) == own && cmp.Or(e.Follows, own) == own {
@@ -255,9 +258,9 @@ func (o *Order) IsNewer(ctx context.Context, v *flow.View, s *flow.Step, e Event
 	}
 	f, newer := o.flow(keyOf(s.Subscription)), true
 	_ = f.inTurn(ctx, func() error { // fails only if the process is stopping
-		// An edit may have made an old version the newest since the last read.
+		// Refresh stale timestamps, because another process may have reverted the flow, which makes an old version the newest.
 		if age := time.Since(f.read); age >= storeTimeout || f.err == nil && (age >= rereadInterval || f.read.Before(e.Received)) {
-			_ = f.sync(ctx, o.notes.Load()) // the next call tries again
+			_ = f.sync(ctx, o.notes.Load()) // on error, use the cached timestamps; a later call retries
 		}
 		newer = f.isNewer(own, e, s.Workflow == nil && v.Knows(s, e.Steps))
 		return nil
@@ -278,19 +281,22 @@ func (f *orderedFlow) isNewer(own flow.Steps, e Event, known bool) bool {
 	}
 	switch {
 	case since == 0:
-		return !known // our version has no timestamp: the flow was deleted before one was written, or the timestamp was evicted
+		// Our own version has no timestamp to compare with: it was evicted, or the flow was deleted before it was written. So treat
+		// any version that we have never seen as newer.
+		return !known
 	case f.times[e.Steps] > since, f.times[e.Follows] > since:
 		return true
 	case f.times[e.Steps] != 0, known, e.Stored.IsZero():
 		return false
 	case e.Stored.UnixNano() >= since:
-		return true // the process with the new version has not yet managed to record it
+		return true // stored after our version was applied, so assume a newer version whose timestamp is not yet written
 	}
-	f.times[e.Steps] = 1 // the version predates the note: mark it as oldest, so that storing its events again cannot make it look new
+	// The event predates our version, so rank its version oldest. Otherwise storing the event again would make it look new.
+	f.times[e.Steps] = 1
 	return false
 }
 
-// Release declares v's version of s's flow the newest, so that stored events stop waiting for another version.
+// Release makes this process's version of step s's flow the newest, so that stored events stop waiting for a newer version.
 func (o *Order) Release(ctx context.Context, v *flow.View, s *flow.Step) error {
 	f := o.flow(keyOf(s.Subscription))
 	return f.inTurn(ctx, func() error {

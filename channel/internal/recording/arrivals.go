@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// A run appears in history once it is accepted, even if a backlog, a pause or a long call delays it. But most runs finish almost
-// at once, and an extra "accepted" entry would double their cost. So that entry is buffered briefly, and discarded when the run's
-// first activation is written. If a crash loses the entry, the run still appears with its first activation.
+// An "accepted" entry makes a run visible in history even while a backlog, a pause or a long call delays it. But most runs finish
+// almost at once, and the extra entry would double their cost. So it is buffered for arrivalWait, and discarded if the run writes
+// a regular entry first. If a crash loses the buffer, the run still appears with its first regular entry.
 
 const (
 	arrivalWait = 400 * time.Millisecond
@@ -61,7 +61,7 @@ func (recorder *Recorder) writeArrivals(until time.Time) {
 	}
 }
 
-// Entered records that e was stored in channel c, or for a Broker's Triggers. from is the sending step, or nil for external events.
+// Entered records in history that channel or Broker c has accepted e. from is the sending step, or nil for external events.
 func (recorder *Recorder) Entered(from *flow.Step, c *flow.Channel, e *event.Event) {
 	if len(c.Subscriptions) == 0 {
 		return
@@ -85,8 +85,8 @@ func (recorder *Recorder) Entered(from *flow.Step, c *flow.Channel, e *event.Eve
 			p.finish()
 		}
 	}
-	// Some entries cannot be buffered. History must know all branches before the first one ends, and only this function knows
-	// which event starts a Broker's run.
+	// A buffered entry may be discarded, so write the entry now if later entries cannot replace it: it lists several branches, it
+	// ends the run, or it records the event that a step sent to a Broker. Also write it now if the buffer is full.
 	if len(p.entry.Opens) > 1 || p.entry.Status != "" || c.Broker && from != nil || !recorder.arrivals.put(p) {
 		p.write()
 	}

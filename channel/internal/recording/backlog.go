@@ -67,8 +67,8 @@ func (recorder *Recorder) queue(f *recordedFlow, e *history.Entry, definition st
 	return b.stored
 }
 
-// definitionInterval is how often a definition in use is written again. It is far below history.DefinitionGrace because the
-// database may be replaced at any time.
+// definitionInterval is how often a flow's definition is written to history again while it is in use. It is much shorter than
+// history.DefinitionGrace requires, so that a database that was replaced gets the definition soon.
 const definitionInterval = time.Minute
 
 // add encodes an item into the current bundle, or into a new one if that is full. The caller must hold o.mu.

@@ -100,10 +100,10 @@ func (c *coder) entry(e *history.Entry) {
 	}
 }
 
-// atEnd reports whether an item ends before the fields that were added after stored format 5.
+// atEnd reports whether the item being decoded has no more fields. Items in stored format 5 end early: they lack the newer fields.
 func (c *coder) atEnd() bool { return c.reading && c.text == "" }
 
-// tapedStep encodes or decodes a single step as it is stored in the call log.
+// tapedStep encodes or decodes one history step for a workflow's call log, from which the run is replayed after a crash.
 func (c *coder) tapedStep(s *history.Step) {
 	if c.step(s); !c.atEnd() {
 		c.texts(&s.Caller)

@@ -51,7 +51,7 @@ func (p *Page) Data(contentType string, body []byte, attributes map[string]strin
 	size := 0
 	for _, name := range slices.Sorted(maps.Keys(attributes)) {
 		value := p.masked(attributes[name])
-		if name == "knativeerrordest" { // set when this flow is a dead letter sink
+		if name == "knativeerrordest" { // this attribute of a dead letter holds a URL, so hide any secrets in it
 			value = egress.Display(value)
 		}
 		if isPrivate(name) || size+len(name)+len(value) > maxAttributeBytes {
@@ -143,7 +143,9 @@ func errorOf(res *egress.Result) *history.Error {
 		e.Detail = cut(string(res.Body), maxTextBytes)
 	case cause == flow.NotJoined:
 		e.Title, e.Detail = "its parts were not joined", e.Title
-	case cause == flow.OtherCause && !strings.Contains(text, egress.ErrDial.Error()): // errors.Is fails on stored errors
+	// Move everything after the error's first words to Detail, as it may quote event data. Dial errors are safe to show. They are
+	// matched by text, because errors.Is does not work on an error that was read back from storage.
+	case cause == flow.OtherCause && !strings.Contains(text, egress.ErrDial.Error()):
 		if i := strings.IndexAny(e.Title, `:"`); i > 0 {
 			e.Title, e.Detail = strings.TrimSpace(e.Title[:i]), e.Title
 		}

@@ -13,7 +13,7 @@ const (
 	// A database batch collects the records that arrive within gatherFor, up to batchBytes.
 	gatherFor  = 400 * time.Millisecond
 	batchBytes = 256 << 10
-	// feedsAtOnce bounds the memory of decoded batches, and the connections to the database.
+	// feedsAtOnce limits how many batches are written at once, which bounds memory use and database connections.
 	feedsAtOnce  = 2
 	writeTimeout = 30 * time.Second
 )
@@ -49,7 +49,7 @@ func (o *outbox) gather(ctx context.Context, sub backend.Subscription) ([]*backe
 	records := []*backend.Delivery{rec}
 	for size := len(rec.Data); size < batchBytes && len(records) < readWindow/2; size += len(rec.Data) {
 		if rec, err = sub.Receive(ctx); err != nil {
-			break // an error other than the timeout will recur on the next Receive
+			break // return what we have; if this is more than the timeout, the next Receive reports the error
 		}
 		records = append(records, rec)
 	}

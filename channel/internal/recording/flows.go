@@ -30,14 +30,14 @@ type flowName struct{ namespace, name, kind string }
 // recordedFlow describes a flow that has history or a lifecycle sink. It is rebuilt for each new table.
 type recordedFlow struct {
 	flowName
-	// first is the step that holds the flow's settings and owns its outboxes. backlog names the outbox for history entries.
+	// first is the flow's first step, which holds the flow's settings. backlog names the side log that buffers history entries.
 	first   *flow.Step
 	backlog string
 	keep    time.Duration // history retention; 0 or less disables history
 	data    bool
 	labels  []string
 	hasSink bool
-	tokens  address.Tokens // secrets from the URLs of all steps, since one step may pass its own on to the next
+	tokens  address.Tokens // URL secrets to mask in history; covers all steps, as a step may pass its secret on to the next
 	// digest and definition are empty for a workflow, because each run carries its own definition.
 	digest, definition string
 }
@@ -128,7 +128,7 @@ const leaving = 2
 // rank returns the sort key of a step: a flow's entry steps come first, and steps that are being removed come last.
 func rank(s *flow.Step) int {
 	switch {
-	case s.Channel.Closed || s.Removed() || s.Identity() == "": // the steps in Table.Held have no identity
+	case s.Channel.Closed || s.Removed() || s.Identity() == "": // an empty identity means that the step is removed and kept only for its events
 		return leaving
 	case !isEntrance(s) && !s.Channel.Broker:
 		return 1
@@ -160,8 +160,8 @@ func (recorder *Recorder) HasHistory(c *flow.Channel) bool {
 	return slices.ContainsFunc(c.Subscriptions, func(s *flow.Subscription) bool { return recorder.keeps(recorder.flowOf(s)) })
 }
 
-// runName uniquely identifies a run of a flow. An event gets a new scope each time it enters a flow, and keeps it while inside.
-// For a Broker the scope is empty, because everything caused by one accepted event counts as a single run.
+// runName uniquely identifies a run of a flow. entry identifies the accepted event, and scope tells apart its passes through the
+// flow. For a Broker, scope is empty, because everything caused by one accepted event counts as a single run.
 type runName struct {
 	flowName
 	entry, scope string
@@ -186,7 +186,7 @@ func (n runName) key() history.Key {
 	return key
 }
 
-// branchOf returns the history.Entry.Branch of an event at a step. A Parallel's joined event is a branch of its own.
+// branchOf returns the history.Entry.Branch of e at step s. The event that combines a Parallel's results has the branch "".
 func (f *recordedFlow) branchOf(s *flow.Step, e *event.Event) string {
 	switch {
 	case f.kind == kindBroker:

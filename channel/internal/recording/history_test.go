@@ -554,7 +554,7 @@ func TestHistory_DoesNotClaimThatAVanishedRunContinues(t *testing.T) {
 	}
 }
 
-// The edit moves the unfinished branch b to the position of a finished branch, or to a position that the run never had.
+// While branch b is waiting, the Parallel is changed so that b takes the index of a finished branch, or a new index.
 func TestHistory_FollowsABranchThroughEdits(t *testing.T) {
 	for _, waitsFor := range []string{"its filter", "a pause", "a retry", "a redrive"} {
 		for _, versions := range []string{"abc xabc", "abc bac", "abc acb abc", "acb cb", "ab xab"} {
@@ -632,7 +632,7 @@ func TestSenderAttributes_CannotDisableLifecycleEventsRetentionOrLabels(t *testi
   channelTemplate: {apiVersion: messaging.sidestep.dev/v1alpha1, kind: SidestepChannel, spec: {retain: 1h, history: {labels: [id]}}}}}`
 	historyTest(t, "retain", steps, func(w *historyWorld) {
 		w.Publish("s-kn-sequence-0", NewEvent("1").With(event.Attribute{Name: channel.ReplayAttribute, Value: "yes"}))
-		for range 2 { // the real replay must not retain it again
+		for range 2 { // the second pass checks that replaying the event did not retain a second copy
 			time.Sleep(time.Minute)
 			if p := w.Replay(channel.ReplayChoice{}, nil, 0); p.Done != 1 {
 				w.T.Fatalf("%d events were retained, want 1", p.Done)

@@ -46,7 +46,7 @@ func (p *Page) emitEnded() {
 			data["output"] = json.RawMessage(p.answer.Data)
 		}
 		p.emit("completed", data)
-	case e.Status == history.Cancelled && p.task == nil: // emit once for the cancel command, not for each affected record
+	case e.Status == history.Cancelled && p.task == nil: // only the cancel command has no task, so this is emitted once per run
 		p.emit("cancelled", map[string]any{})
 	case e.Error != nil:
 		failure := *e.Error
@@ -58,7 +58,7 @@ func (p *Page) emitEnded() {
 // emit stores a lifecycle event in the background, after any earlier events of this page.
 func (p *Page) emit(what string, data map[string]any) {
 	if strings.HasPrefix(p.of.Source, flow.LifecycleSources) && !p.of.UnsignedLifecycle {
-		return // a workflow triggered by its own lifecycle events would loop forever
+		return // emit nothing for a run that a lifecycle event started, or a workflow could trigger itself forever
 	}
 	s, now := p.flow.first, time.Now().UTC().Format(time.RFC3339Nano)
 	data["name"], data[what+"At"] = p.flow.name+"-"+s.WorkflowID(p.of)+"."+p.flow.namespace, now

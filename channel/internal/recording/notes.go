@@ -29,7 +29,8 @@ type notes struct {
 	dropped  bool // an operator dropped the event while it was waiting
 }
 
-// Notes returns the notes for a task, or nil if nothing is recorded. Nested events get notes, as their outer flow may be recorded.
+// Notes returns an object that records a task's work, or nil if there is nothing to record. It also returns one in an unrecorded
+// flow if another flow called it, because the calling flow may be recorded.
 func (recorder *Recorder) Notes(t Task, s *flow.Step, e *event.Event) engine.Notes {
 	if len(*recorder.flows.Load()) == 0 || recorder.flowOf(s.Subscription) == nil && !engine.IsNested(e) {
 		return nil
@@ -48,7 +49,7 @@ func PageOf(of engine.Notes) *Page {
 func (n *notes) At(s *flow.Step, e *event.Event) {
 	next := n.pageAt(s, e)
 	if next == nil && n.page != nil && s.Part.Flow != "" && s.Part.Flow == n.step.Part.Flow && s.Namespace == n.step.Namespace {
-		next = n.page // the flow was removed, but the task still uses an older table
+		next = n.page // keep recording on the same page: the flow was removed while this task was still running in it
 	}
 	if n.page != nil && n.page != next {
 		n.page.finish() // the event has left the previous flow or branch, which is therefore complete
@@ -88,7 +89,7 @@ func (n *notes) pageAt(s *flow.Step, e *event.Event) *Page {
 
 func (n *notes) Sent(h *flow.Hop) {
 	p := n.page
-	if p == nil || h.Leg == flow.ToDeadLetter || egress.FoundNoPlace(h.Result) { // a call that got no slot was never sent
+	if p == nil || h.Leg == flow.ToDeadLetter || egress.FoundNoPlace(h.Result) { // skip calls to the dead letter sink, and calls never sent
 		return
 	}
 	tried := n.task.At().Tried
@@ -98,7 +99,7 @@ func (n *notes) Sent(h *flow.Hop) {
 	}
 	if h.Leg == flow.ToReply {
 		step.Kind = history.Reply
-	} else if h.Travel != flow.InPod { // the dispatcher does not see events passed within a pod
+	} else if h.Travel != flow.InPod { // no input is recorded for an event passed within a pod, as the dispatcher never sees it
 		step.Input = p.DataOf(h.Event)
 	}
 	if step.Output = p.DataOf(h.Result.Reply); h.Result.Reply == nil && h.Result.Status != 0 {
@@ -121,7 +122,7 @@ func (n *notes) Joined(s *flow.Step, part *event.Event) {
 
 func (n *notes) Decided(s *flow.Step, o engine.Outcome) {
 	switch p := n.page; o.Verdict {
-	case engine.StepGone, engine.InputNotKept: // the chain restarts from its stored record
+	case engine.StepGone, engine.InputNotKept: // the steps will run again from the stored record, so forget their results
 		for _, p := range n.pages {
 			p.entry.Status = ""
 		}
@@ -146,7 +147,7 @@ func (n *notes) Decided(s *flow.Step, o engine.Outcome) {
 
 func (n *notes) End(ending flow.Ending) flow.Ending {
 	switch ending {
-	case flow.Repeated, flow.Poisoned: // leave recording the current run to another copy of the event
+	case flow.Repeated, flow.Poisoned: // discard the current run's page, because another copy of the event will record that run
 		n.pages = slices.DeleteFunc(n.pages, func(p *Page) bool { return p == n.page })
 	case flow.GivenBack:
 		n.giveBack()
@@ -155,7 +156,7 @@ func (n *notes) End(ending flow.Ending) flow.Ending {
 		n.conclude(ending)
 	}
 	for _, p := range n.pages {
-		// A long wait passes through several side logs, and each would add an empty entry.
+		// Write only pages with something to report. Otherwise a long wait would add an empty entry for each side log it passes.
 		if p.entry.Status != history.Unfinished || len(p.entry.Steps) > 0 || p.part == 0 && !n.task.Input().SideLog {
 			p.close()
 		}
@@ -171,7 +172,7 @@ func (n *notes) End(ending flow.Ending) flow.Ending {
 // giveBack records the attempts of a task whose record will be redelivered. Workflows are skipped: the next task records their calls.
 func (n *notes) giveBack() {
 	if n.task.Input().Record.Stored.IsZero() {
-		return // the task started before its event was stored, and the event may never be accepted
+		return // record nothing: the event is not stored yet, and may never be accepted
 	}
 	for _, p := range n.pages {
 		if p.entry.Status = ""; p.flow.kind != kindWorkflow && len(p.entry.Steps) > 0 {
@@ -181,7 +182,7 @@ func (n *notes) giveBack() {
 	}
 }
 
-// conclude sets the status of the run in which the task ended. A cancellation, drop or failure also applies to all outer flows.
+// conclude sets the status of the task's current run. A cancellation, drop or failure also ends the runs of the calling flows.
 func (n *notes) conclude(ending flow.Ending) {
 	var end func(*Page)
 	switch at := n.task.At(); {
@@ -211,9 +212,9 @@ func (n *notes) conclude(ending flow.Ending) {
 
 var droppedWhileWaiting = &history.Error{Type: "dropped", Title: "dropped by hand while it waited"}
 
-// part is a detour that takes an event to a join.
+// part is implemented by the engine.Detour of an event that is on its way to wait in a join.
 type part interface {
-	// Awaits reports whether the event waits for a late answer rather than for other parts, and returns the deadline.
+	// Awaits returns what the event waits for, and until when: a step's late answer if answer is true, or else other events.
 	Awaits() (answer bool, until time.Time)
 }
 
@@ -230,7 +231,7 @@ func (n *notes) goOn(p *Page, ending flow.Ending, at *engine.LegState) {
 			return
 		case s.Channel.Trigger != nil:
 			p.Wait(s.StepName(), history.ForParts, until)
-		default: // the Parallel's output is recorded later, with the joined event
+		default: // a branch of a Parallel ends without output; the output is recorded once all branches are joined
 			p.answer = nil
 			p.finish()
 			return

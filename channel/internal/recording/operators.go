@@ -22,7 +22,8 @@ func outwards(v *flow.View, s *flow.Step, e *event.Event) iter.Seq2[*flow.Step, 
 	}
 }
 
-// change records something that happened to a stored event outside any task. It applies happen to the run and its outer runs.
+// change records an action taken outside any task, such as a cancellation. It calls happen on the history page of e's run, and on
+// that of each calling flow's run.
 func (recorder *Recorder) change(s *flow.Step, e *event.Event, happen func(*Page)) (pages []*Page) {
 	for s, e := range outwards(recorder.Tables.Current(), s, e) {
 		f := recorder.flowOf(s.Subscription)
@@ -38,7 +39,7 @@ func (recorder *Recorder) change(s *flow.Step, e *event.Event, happen func(*Page
 	return pages
 }
 
-// Cancelled records the cancellation of e's run right away, because e itself may stay in its log for days.
+// Cancelled records in history that e's run is cancelled. This is not left to e's task, because e may not be read for days.
 func (recorder *Recorder) Cancelled(ctx context.Context, s *flow.Step, e *event.Event) error {
 	pages := recorder.change(s, e, func(p *Page) {
 		p.Add("", history.Step{Kind: history.Cancel, At: time.Now()})
@@ -67,7 +68,7 @@ func (recorder *Recorder) LetterLeft(s *flow.Step, e *event.Event, kept time.Tim
 		}
 	})
 	if how == flow.Forgotten {
-		return // letters expire one at a time, so waiting for each write would be slow
+		return // do not wait for the history write: letters expire one at a time, so waiting for each would be slow
 	}
 	for _, p := range pages {
 		_ = p.await(recorder.life) // the letter is gone whether or not the write succeeds

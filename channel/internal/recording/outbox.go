@@ -19,8 +19,9 @@ import (
 )
 
 const (
-	// MaxBacklog limits the bytes of history entries in the backend and, separately, of lifecycle events. If the store's size is
-	// known, each limit is at most 1/storeShare of it. budget.Usage adds a reserve for namespaces that use little.
+	// MaxBacklog limits the bytes of history entries buffered in the backend. Lifecycle events have their own limit of the same
+	// size. A small store lowers each limit to 1/storeShare of its size. Namespaces that use little may exceed it: see
+	// budget.Usage.
 	MaxBacklog = 256 << 20
 	storeShare = 8
 	// guaranteedBytes is how much an outbox may hold even when its namespace is over the limit. Otherwise one unavailable sink
@@ -30,7 +31,7 @@ const (
 	measureInterval = 5 * time.Second
 	// readWindow is how many records of an outbox a process holds at once.
 	readWindow = 256
-	// maxHold is how long a process holds undeliverable records before returning them. They block a move to another backend.
+	// maxHold is how long a process retries a record before returning it to its log. Unacked records block a change of backend.
 	maxHold = 30 * time.Second
 )
 
@@ -53,7 +54,8 @@ type outbox struct {
 	name, namespace, uid, purpose string
 	usage                         *usage
 	reading                       atomic.Bool
-	// stuckSince is the timestamp of the last batch if the database rejected it, else zero. Only the reader goroutine uses it.
+	// stuckSince is when the current batch was stored. It is zero unless the database rejected the batch. Only read's goroutine
+	// uses it.
 	stuckSince time.Time
 	// refused is set if the last write failed. Tasks do not wait for this log until a write succeeds again.
 	refused atomic.Bool
@@ -92,7 +94,7 @@ func (recorder *Recorder) Found(names []string) {
 	}
 }
 
-// hasCapacity reports whether the outbox is within the share of its namespace, or within its guaranteedBytes.
+// hasCapacity reports whether the outbox may grow: its namespace is under its limit, or the outbox holds at most guaranteedBytes.
 func (o *outbox) hasCapacity() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -100,7 +102,7 @@ func (o *outbox) hasCapacity() bool {
 	return o.usage.bytes.Admits(o.namespace, limit) || o.bytes <= guaranteedBytes && o.usage.bytes.Total() < limit+limit/2
 }
 
-// admit returns an error if the outbox cannot take a record now. A nearly full backend keeps its remaining space for events.
+// admit returns an error if the outbox is full. It also does so if the backend is nearly full, to leave the space to users' events.
 func (o *outbox) admit() error {
 	if !o.hasCapacity() {
 		return errBacklogFull
@@ -197,7 +199,8 @@ func (o *outbox) measure(ctx context.Context) (bytes int64) {
 
 func (o *outbox) startReading() {
 	if !o.reading.Swap(true) {
-		o.recorder.firstFit.Do(func() { // A burst could fill a small store before the first periodic measurement.
+		// Scale the limits to the store's size now, or a burst could fill a small store before the first periodic measurement.
+		o.recorder.firstFit.Do(func() {
 			o.recorder.spawn("size of the store", func(ctx context.Context) { o.recorder.fitLimits(ctx, o.name) })
 		})
 		o.recorder.spawn("reader of "+o.purpose, o.read)
@@ -217,7 +220,8 @@ func (o *outbox) read(ctx context.Context) {
 	o.resize(0, 0)
 	o.mu.Unlock()
 	if left > 0 && !o.stuckSince.IsZero() {
-		o.recorder.lose(&recordedFlow{flowName: flowName{namespace: o.namespace}}, left, o.stuckSince, errRemoved) // at least one entry per record
+		// The log was deleted while the database was down. Count one lost entry per record, although a record may hold more.
+		o.recorder.lose(&recordedFlow{flowName: flowName{namespace: o.namespace}}, left, o.stuckSince, errRemoved)
 	}
 	o.recorder.mu.Lock()
 	defer o.recorder.mu.Unlock()

@@ -17,9 +17,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// Values of history.Entry.Seq, which decides which status of a run wins. Clocks and write order cannot decide that: one process
-// may finish a run before another has recorded its wait, and old activations are recorded again after a crash. So a final status
-// always outranks a wait. Dead-lettering and redrives rank in between: see seqOfDeath.
+// Values of history.Entry.Seq. A run has the status of its entry with the highest Seq: a final status outranks a wait, and dead
+// letters and redrives rank in between (see seqOfDeath). Time or write order would not work, because one process may record a
+// run's end before another records its wait, and old entries are written again after a crash.
 const (
 	seqInFlight = 0
 	seqDropped  = 1<<50 + iota
@@ -33,13 +33,13 @@ func seqOfDeath(at time.Time) int64 { return 2 * at.UnixMilli() }
 // WorkflowFaulted is the event type that a workflow answers with when it raises an error.
 const WorkflowFaulted = "dev.sidestep.workflow.faulted"
 
-// An activation that exceeds these limits is split into several history entries.
+// A run's steps are split over several history entries if one entry would exceed these limits.
 const (
 	maxSteps     = 200
 	maxDataBytes = 128 << 10
 )
 
-// Page builds the history entry for one activation of one run. Only its task's goroutine may use it.
+// Page builds the history entry for one activation, which is a run's work between two waits. Only its task's goroutine may use it.
 type Page struct {
 	recorder *Recorder
 	flow     *recordedFlow
@@ -51,19 +51,19 @@ type Page struct {
 	entry      history.Entry
 	definition string
 	dataBytes  int
-	// identity hashes the recorded steps without their times, so an activation that is repeated after a crash gets the same hash.
+	// identity is the entry's ID, a hash of its steps. Times are left out, so that work repeated after a crash gets the same ID.
 	identity uint64
 	answer   *event.Event // the run's most recent answer
 	raisedAt string
-	endedAt  time.Time // zero unless the activation was replayed
+	endedAt  time.Time // when the run originally ended; set only if it is replayed after a crash
 
-	// activation, if set, names the entries instead of identity, and part numbers them. See replay.go.
+	// If activation is set, an entry's ID is built from it and from part, the entry's number, and not from the steps. See replay.go.
 	activation string
 	part       int
 	taped      []byte
 
 	stored      []<-chan struct{} // one per write, closed when the write succeeds or is given up
-	lastEmitted chan struct{}     // the channel in stored for the latest lifecycle event
+	lastEmitted chan struct{}     // closed when the write of the latest lifecycle event has ended
 }
 
 // newPage returns a page for the run of e, or nil if the flow currently has neither history nor a lifecycle sink.
@@ -95,7 +95,8 @@ func (p *Page) enter(e *event.Event) {
 
 // Start records the start of a workflow run. input is the data of e, possibly loaded from the payload store.
 func (p *Page) Start(e *event.Event, input []byte) {
-	if p.enter(e); p.entry.Input != nil && (input != nil || e.Payload == nil) { // skip a payload that the run did not read
+	// Record input as the run's data. If the data is in the payload store and was not loaded, only its size is recorded.
+	if p.enter(e); p.entry.Input != nil && (input != nil || e.Payload == nil) {
 		p.entry.Input = p.Data(e.DataContentType, input, p.entry.Input.Attributes)
 	}
 	if p.flow.hasSink && p.lastEmitted == nil {
@@ -144,7 +145,8 @@ func (p *Page) SetFiles(files *history.Files) { p.entry.Files = files }
 // Raised records the task whose error ended the workflow run.
 func (p *Page) Raised(task string) { p.raisedAt = task }
 
-// now returns the end time of the last step. time.Now would be wrong: the next activation may start before a wait is recorded.
+// now returns when the last recorded step ended, for use as the start of a wait. time.Now could be too late, because the run may
+// already have resumed by the time that its wait is recorded.
 func (p *Page) now() time.Time {
 	if n := len(p.entry.Steps); n > 0 {
 		return p.entry.Steps[n-1].At.Add(p.entry.Steps[n-1].Took)
@@ -164,7 +166,8 @@ func (p *Page) Add(key string, step history.Step) {
 		p.entry.Steps = make([]history.Step, 0, 6)
 	}
 	p.identify(key, string(step.Kind), step.Task, strconv.Itoa(step.Attempt))
-	if len(p.entry.Steps) == 0 && p.entry.Began.Sub(step.At) > time.Millisecond { // a replayed step predates the page
+	// A step that is replayed after a crash keeps its original time, so move the entry's start back to that time.
+	if len(p.entry.Steps) == 0 && p.entry.Began.Sub(step.At) > time.Millisecond {
 		p.entry.Began = step.At
 	}
 	p.entry.Steps, p.dataBytes = append(p.entry.Steps, step), p.dataBytes+sizeOf(step.Input)+sizeOf(step.Output)
@@ -197,7 +200,8 @@ func (p *Page) setStatus(status history.Status, seq int64) {
 // finish completes the run or branch with its latest answer. If that answer is a workflow's error, the status is Faulted.
 func (p *Page) finish() {
 	if p.setStatus(history.Completed, seqEnded); !p.endedAt.IsZero() {
-		if p.entry.Ended = p.endedAt; p.now().After(p.endedAt) { // endedAt is truncated to milliseconds, and a reply may follow it
+		// Do not let the run end before its last step. It could: endedAt is rounded down to milliseconds, and a reply may follow.
+		if p.entry.Ended = p.endedAt; p.now().After(p.endedAt) {
 			p.entry.Ended = p.now()
 		}
 	}
@@ -206,7 +210,7 @@ func (p *Page) finish() {
 		return
 	}
 	p.entry.Status, p.entry.Error = history.Faulted, &history.Error{Task: p.raisedAt}
-	_ = json.Unmarshal(p.answer.Data, p.entry.Error) // the workflow runtime produced this JSON
+	_ = json.Unmarshal(p.answer.Data, p.entry.Error) // cannot fail: the workflow runtime produced this JSON
 }
 
 // die records that the run was dead-lettered. sink is "" if the letter went to the dead letter store.
@@ -256,7 +260,7 @@ func (p *Page) origin() []string {
 		return nil
 	case p.activation != "":
 		return []string{p.activation}
-	case p.task.Input().Lease != nil: // identify the wait itself, since another record may end it after a crash
+	case p.task.Input().Lease != nil: // a woken run: use its wait, not the record that woke it, which may differ after a crash
 		return []string{p.task.At().Event.Get(waits.WakesAttribute), p.of.LastWait, strconv.Itoa(p.of.Round)}
 	}
 	return p.task.Input().Position()

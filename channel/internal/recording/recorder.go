@@ -54,7 +54,7 @@ type Deps struct {
 	// History and OwnerOf are RunHistory and OwnerOf of channel.Config, and may be nil.
 	History history.Source
 	OwnerOf func(channel string) (name, kind string)
-	// Vanished returns the subset of entries (run IDs) whose runs are neither executing nor waiting.
+	// Vanished takes a set of run IDs, and returns those whose runs are neither executing nor waiting.
 	Vanished func(ctx context.Context, entries map[string]bool) (map[string]bool, error)
 
 	// Signer, Sender and Engine deliver lifecycle events.

@@ -11,10 +11,12 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// A removed flow's events are deleted with its logs, so no task records their end. Once the flow is gone from the table and from
-// Table.Held, its unfinished runs are therefore marked as dropped. If such a run does finish later, its real status wins.
+// A removed flow's events are deleted with its logs, so no task records the end of their runs. This file marks those runs as
+// dropped, once the flow's events are no longer kept for an operator (Table.Held). If a run does finish later, its real status
+// wins.
 
-// goneAfter is how long a flow must be absent to count as gone. A flow is briefly absent while its events move to a holding channel.
+// goneAfter is how long a flow must be missing from the table before its runs are marked as dropped. The delay is needed because
+// a removed flow whose events are kept is also missing briefly, while those events move to another channel.
 const goneAfter = 20 * time.Second
 
 // removedFlows maps each flow that is no longer recorded to the time when recording stopped.
@@ -62,7 +64,8 @@ func (recorder *Recorder) dropRemoved(ctx context.Context) {
 		there, mayBeHeld := !recorder.keeps(f), false
 		for s := range stepsOf(recorder.Tables.Current()) {
 			there = there || recorder.nameOf(s) == f.flowName
-			// On a cluster, removed flows other than workflows lose their name, so any closed channel might hold this flow's events.
+			// Do not drop the runs while the namespace has a closed channel, which may hold this flow's events. Names cannot
+			// tell, because on Kubernetes only workflows keep their name after removal.
 			mayBeHeld = mayBeHeld || f.kind != kindWorkflow && s.Channel.Closed && s.Channel.Namespace == f.namespace
 		}
 		if there || !mayBeHeld && recorder.dropUnfinished(ctx, f, since) == nil {

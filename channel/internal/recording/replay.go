@@ -7,17 +7,18 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// After a crash, a workflow activation is replayed from its call log, possibly by another task. The log also stores the history
-// steps, and history entries are named after the activation. History therefore shows each call once, with its original time.
+// After a crash, a workflow run is replayed from its call log, which records the calls that it made. That log also stores the
+// history steps, and the replay reuses the IDs of the history entries. So history shows each call once, with its original time.
 
-// Open starts or restarts an activation. activation is its name in the call log, or "" if the run has no call log.
+// Open starts recording an activation (a run's work between two waits). Pass its name in the call log, or "" if there is no log.
 func (p *Page) Open(activation string) {
 	if p.activation, p.part = activation, 0; activation != "" {
 		p.entry.Steps, p.dataBytes = p.entry.Steps[:0], 0
 	}
 }
 
-// MustFlush reports whether to call Flush before the run is stored. Once a later activation ends, this one is never replayed.
+// MustFlush reports whether Flush must be called before the run is stored. Otherwise a crash could lose the recorded steps,
+// because they are not replayed once the run has resumed and moved on.
 func (p *Page) MustFlush() bool { return p.activation != "" }
 
 // Flush blocks until the steps recorded so far are durable.
@@ -28,7 +29,8 @@ func (p *Page) Flush(ctx context.Context) error {
 	return p.await(ctx)
 }
 
-// Tape encodes the last step for Retell, or returns nil. The result is valid until the next call to Tape.
+// Tape encodes the last recorded step, so that Retell can restore it after a crash. It returns nil if there is no step or no call
+// log. The result is valid until the next call to Tape.
 func (p *Page) Tape() []byte {
 	if p.activation == "" || len(p.entry.Steps) == 0 {
 		return nil

@@ -11,9 +11,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// A run's end may go unrecorded: during a gap, on a dispatcher without history, or when the backend expires its record. So
-// unfinished runs are periodically looked up in the logs. That scans all waiting records, so it is done rarely and one page of
-// runs at a time.
+// A run's end may go unrecorded, because history entries were lost, the dispatcher had no history, or the backend expired the
+// record. So runs that history shows as unfinished are periodically looked up in the logs. That scans all waiting records, so it
+// is done rarely, and for a limited number of runs at a time.
 const (
 	// silentFor is how long a run must go without a new entry before it is searched for. It also delays the first search.
 	silentFor       = 5 * time.Minute
@@ -76,7 +76,7 @@ func (recorder *Recorder) endVanished(ctx context.Context, after string) (next s
 	return next, len(runs), nil
 }
 
-// vanished returns the runs that two searches have not found.
+// vanished searches the logs twice, and returns those of runs that neither search found.
 func (recorder *Recorder) vanished(ctx context.Context, runs []history.Summary) (_ []history.Summary, err error) {
 	missing := map[string]bool{}
 	for i := range runs {

@@ -41,7 +41,7 @@ type SeveralRunsError struct{ Runs []StoredRun }
 
 func (e *SeveralRunsError) Error() string { return fmt.Sprintf("%d runs have this id", len(e.Runs)) }
 
-// maxCancelledWaits limits Cancellation.Waits. Any further waits remain until they time out, and are then discarded.
+// maxCancelledWaits limits the length of Cancellation.Waits. A run's further waits are not ended early, but left to time out.
 const maxCancelledWaits = 64
 
 // Cancel cancels the single run that matches c's Namespace, ID, Source and Entry. This process starts no more steps for the run;
@@ -54,7 +54,7 @@ func (cn *Canceller) Cancel(ctx context.Context, c RunChoice) (Cancellation, err
 		return Cancellation{}, errors.New("cancel a run: want its id or its entry")
 	}
 	q := &runSearch{reg: cn.Registry, RunChoice: RunChoice{Namespace: c.Namespace, ID: c.ID, Source: c.Source, Entry: c.Entry, Limit: journalBatch}}
-	var asleep atomic.Pointer[StoredRun] // a copy of a sleeping run that keeps its data, which the search drops
+	var asleep atomic.Pointer[StoredRun] // a copy of the run if it is sleeping, made before the search strips the event's data
 	q.Fits = func(r *StoredRun) bool {
 		if r.Waits == ForDelay && engine.UntilDue(r.Event) > time.Minute {
 			asleep.Store(new(*r))
@@ -74,7 +74,8 @@ func (cn *Canceller) Cancel(ctx context.Context, c RunChoice) (Cancellation, err
 	}
 	// Search again, because the run may have moved to another wait before the cancellation was stored.
 	q.ID, q.Source, q.Entry = "", "", cancelled.Entry
-	if run := stored[0].Run; c.ID != "" && c.ID != run.ID || c.Source != "" && c.Source != run.Source { // c matched only one event of the run, so rescan all logs
+	// If c named a later event of the run, the first search found only the logs with that event. So search all logs again.
+	if run := stored[0].Run; c.ID != "" && c.ID != run.ID || c.Source != "" && c.Source != run.Source {
 		q.logs = nil
 	}
 	later, err := q.round(ctx)
@@ -93,7 +94,7 @@ func (cn *Canceller) Cancel(ctx context.Context, c RunChoice) (Cancellation, err
 	return *cancelled, err
 }
 
-// oneRun returns the records of the only run in stored. A cancelled run counts only if there is no other.
+// oneRun checks that stored holds exactly one run, and returns its records. Cancelled runs are ignored if there is any other run.
 func (reg *Registry) oneRun(stored []StoredRun) ([]StoredRun, error) {
 	open := slices.DeleteFunc(slices.Clone(stored), func(r StoredRun) bool { return reg.known.of(r.Run.Entry, r.Step, r.context) != nil })
 	var runs []StoredRun
@@ -113,7 +114,7 @@ func (reg *Registry) oneRun(stored []StoredRun) ([]StoredRun, error) {
 	return slices.DeleteFunc(stored, func(r StoredRun) bool { return r.Run.Entry != entry }), nil
 }
 
-// cancelledBefore returns the latest cancellation that matches c, if err is ErrNoRun and there is one. Otherwise it returns err.
+// cancelledBefore makes Cancel idempotent: it turns ErrNoRun into the latest cancellation that matches c. Otherwise it returns err.
 func (reg *Registry) cancelledBefore(c *RunChoice, err error) (Cancellation, error) {
 	for _, cancelled := range slices.Backward(reg.Cancellations()) {
 		if errors.Is(err, ErrNoRun) && cancelled.Fits(c) {
@@ -202,7 +203,7 @@ func (reg *Registry) notifyCancelled(ctx context.Context, stored []StoredRun) (e
 	return err
 }
 
-// stepName returns the name of the step that the run is stored for; "" if that was removed.
+// stepName returns the name of the step that the run is waiting for, or "" if that step was removed.
 func (r *StoredRun) stepName() string {
 	if r.For == nil {
 		return ""
@@ -218,7 +219,8 @@ func (cn *Canceller) endWaits(ctx context.Context, all []CancelledWait) (err err
 	return err
 }
 
-// TellCancelled cleans up the join parts that belong to cancelled runs: it notifies their links and callers, and deletes their files.
+// TellCancelled finds the cancelled runs among parts, the records that wait in a join. It marks their callback links as
+// cancelled, notifies their callers and deletes their files.
 func (reg *Registry) TellCancelled(ctx context.Context, host *flow.Step, parts []*backend.Record) error {
 	var stored []StoredRun
 	for _, part := range parts {
@@ -239,7 +241,7 @@ func (reg *Registry) IsCancelled(s *flow.Step, e *event.Event) bool {
 	return reg.known.of(run.Run.Entry, s, run) != nil
 }
 
-// Check stops a task whose run is cancelled. It makes the task wait while that is unknown, and otherwise returns Undecided.
+// Check returns Cancelled if the task's run is cancelled, BackendAway if that is not known yet, and otherwise Undecided.
 func (reg *Registry) Check(t Task, s *flow.Step) engine.Outcome {
 	m := &reg.known
 	if m.now.Load() == nil {
@@ -249,12 +251,12 @@ func (reg *Registry) Check(t Task, s *flow.Step) engine.Outcome {
 		reg.Logger.SayStoreAway(s.UID, "to learn which runs of their namespace are cancelled", nil)
 		return engine.Outcome{Verdict: engine.BackendAway} // wait without moving the record to a side log
 	}
-	// A lease may cover parts from several runs, so package waits checks each part itself.
+	// Never cancel a task that delivers a join's result. That may combine several runs, so package waits checks each of them.
 	if _, joining := t.At().Detour.(engine.Lease); joining || !reg.IsCancelled(s, t.At().Event) {
 		return engine.Outcome{}
 	}
 	cancelled := engine.Outcome{Verdict: engine.Cancelled}
-	// Cancel misses a run that is just entering a wait, so this task must record the cancellation in the history.
+	// Cancel cannot find a run that is just entering a wait. Return its position, so that this task records the cancellation.
 	if p, ok := join.PartOf(&t.Input().Record.Record); ok && t.At().Detour != nil && t.At().Event == t.Input().Event && p.AwaitsAnswer() {
 		return cancelled.At(s, engine.Position{Event: t.At().Event})
 	}
@@ -265,7 +267,7 @@ func (reg *Registry) Check(t Task, s *flow.Step) engine.Outcome {
 func (reg *Registry) awaitsStore(t Task, s *flow.Step) bool {
 	at := t.At()
 	if at.Detour == nil && reg.Nonces.Made(flow.RunOf(at.Event).Entry) {
-		return false // this process accepted the run, so no cancellation from before its start applies
+		return false // the run began after this process started, so none of the older cancellations can apply to it
 	}
 	select {
 	case <-reg.known.read:

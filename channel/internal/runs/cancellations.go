@@ -31,7 +31,8 @@ const (
 	// KeepCancellations is the minimum time that a cancellation is kept. It is kept longer while its run still has a record.
 	KeepCancellations = 30 * 24 * time.Hour
 
-	// firstReadWait is how long after startup tasks wait for the cancellations to load, before falling back to flags.go.
+	// firstReadWait is how long after startup tasks wait for the cancellations to load. After that, they wait only if the backend
+	// shows that their namespace has cancellations: see flags.go.
 	firstReadWait = time.Second
 	readTimeout   = 5 * time.Minute
 	pruneInterval = time.Hour
@@ -46,7 +47,7 @@ type Cancellation struct {
 	Source string    `json:"source"`
 	ID     string    `json:"id"`
 	Time   time.Time `json:"time"`
-	// Channel, Subscription and Step say where the run was stored. If that was at a Trigger, Broker is the channel of its Broker.
+	// Channel, Subscription and Step say where the run was stored. For a run stored at a Trigger, Broker names the Broker's channel.
 	Broker       string `json:"broker,omitempty"`
 	Channel      string `json:"channel,omitempty"`
 	Subscription string `json:"subscription,omitempty"`
@@ -55,7 +56,7 @@ type Cancellation struct {
 	WorkflowID string `json:"workflowId,omitempty"`
 	// Tasks holds the first workflow task at which the run was waiting, if any.
 	Tasks []string `json:"tasks,omitempty"`
-	// Waits lists the joins in which the run was waiting. The leader of each join ends the wait.
+	// Waits lists the joins in which the run was waiting. The process that leads each join removes the run from it.
 	Waits []CancelledWait `json:"waits,omitempty"`
 }
 
@@ -71,7 +72,8 @@ func noticeName(namespace, entry string) string {
 
 func (c *Cancellation) name() string { return noticeName(c.Namespace, c.Entry) }
 
-// holdsFor reports whether c applies to an event at s. An operator of one namespace must not be able to stop another's flows.
+// holdsFor reports whether c applies to an event at step s. It does if c's namespace is "", the step's, or that of a calling
+// flow. This keeps an operator of one namespace from stopping another's flows.
 func (c *Cancellation) holdsFor(s *flow.Step, run flow.Context) bool {
 	for namespace := s.Channel.Namespace; c.Namespace != "" && c.Namespace != namespace; {
 		if run.Returns == "" {
@@ -145,7 +147,7 @@ func (m *cancellations) change(edit func(map[string]*Cancellation)) {
 			set.waits[w.Key] = true
 		}
 	}
-	if len(set.byName) == 0 && m.isRead() { // before the first load, keep a snapshot so that Check does not take its fast path
+	if len(set.byName) == 0 && m.isRead() { // nil tells Check that nothing is cancelled, which is only known after the first load
 		set = nil
 	}
 	m.now.Store(set)
@@ -232,7 +234,7 @@ func (cn *Canceller) LearnCancellation(ctx context.Context, namespace, entry str
 	switch {
 	case err == nil:
 		err = cn.learn(ctx, map[string][]byte{name: text})
-	case errors.Is(err, claimcheck.ErrNotFound): // the cancellation may be stored under another namespace, or for all namespaces
+	case errors.Is(err, claimcheck.ErrNotFound): // read all cancellations: this one may be stored under another namespace, or under none
 		err = cn.readCancellations(ctx)
 	}
 	if err != nil {
@@ -276,8 +278,8 @@ func (cn *Canceller) WatchCancellations(ctx context.Context) {
 	}
 }
 
-// prune finds old cancellations whose runs have no records left, and returns their entry IDs. It deletes only those that the
-// previous call also returned (before), because a single search can miss a record that is moving between logs.
+// prune returns the IDs of long-cancelled runs that have no records left. It deletes a run's cancellation only if the ID is also
+// in before, the previous call's result, because a single search can miss a record that is moving between logs.
 func (reg *Registry) prune(ctx context.Context, before map[string]bool) (unused map[string]bool) {
 	unused = make(map[string]bool)
 	for _, c := range reg.known.byName() {

@@ -77,7 +77,7 @@ func TestCanceller_ARunIsFoundAndCancelledByItsSendersIDWhereverItWaits(t *testi
 }
 
 func TestCanceller_DiscardsTheAnswerOfACallInFlight(t *testing.T) {
-	for _, slow := range []string{"s0", "s3", "s2"} { // in the outer flow, in the inner one, and the last step
+	for _, slow := range []string{"s0", "s3", "s2"} { // the slow step: one in the outer flow, one in the inner flow, and the last step
 		Bubble(t, slow, func(t *testing.T) {
 			w := NewPayloadWorld(t)
 			defer w.Stop()
@@ -188,7 +188,7 @@ func TestCanceller_TheNextLeaderEndsCancelledWaits(t *testing.T) {
 	})
 }
 
-// The cancellation is stored, but the writes for the link and the caller fail. A crash between them leaves the same state.
+// The cancellation is stored, but notifying the callback link and the caller fails, as if the process had crashed in between.
 func TestCanceller_AnInterruptedCancellationStillReachesLinkAndCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, table := LateWorld(t)

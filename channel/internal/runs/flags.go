@@ -22,7 +22,7 @@ import (
 // cancelledFlag names the empty side logs that flag a namespace as having cancellations.
 const cancelledFlag = backend.FlagPrefix + "cancelled"
 
-// flagsInterval is how often a process with cancellations checks for missing flags.
+// flagsInterval is how often a process checks that each namespace with cancellations has a cancelledFlag log.
 const flagsInterval = 30 * time.Second
 
 // flags maps each namespace to the names of its cancelledFlag side logs.
@@ -46,8 +46,8 @@ func namespaceOf(log string) string {
 	return namespace
 }
 
-// raiseFlag flags the namespace of s, for as long as the log of s exists. A backend error must not prevent a cancellation, so it
-// is only logged, and keepFlags retries later.
+// raiseFlag creates an empty side log at step s, to show that its namespace has cancellations. The flag is deleted with the
+// step's log. A backend error must not prevent a cancellation, so it is only logged, and keepFlags retries later.
 func (reg *Registry) raiseFlag(ctx context.Context, s *flow.Step) {
 	if !reg.Sides.Possible() {
 		return
@@ -58,8 +58,8 @@ func (reg *Registry) raiseFlag(ctx context.Context, s *flow.Step) {
 	}
 }
 
-// keepFlags creates missing flags. A flag is missing if an older release made the cancellation, or if its step was deleted. If
-// lower is true, keepFlags also deletes the flags of namespaces without cancellations.
+// keepFlags makes sure that each namespace with cancellations has a cancelledFlag log. Older releases created none, and deleting
+// a step deletes its flag. If lower is true, keepFlags also deletes the flags of namespaces without cancellations.
 func (reg *Registry) keepFlags(ctx context.Context, lower bool) {
 	wanted := make(map[string]bool)
 	for _, c := range reg.known.byName() {
@@ -91,7 +91,7 @@ func (reg *Registry) keepFlags(ctx context.Context, lower bool) {
 	}
 }
 
-// holdsEverywhere reports whether any cancellation applies to all namespaces. Its flags could then be in any namespace.
+// holdsEverywhere reports whether any cancellation applies to all namespaces.
 func (m *cancellations) holdsEverywhere() bool {
 	for _, c := range m.byName() {
 		if c.Namespace == "" {
@@ -101,7 +101,7 @@ func (m *cancellations) holdsEverywhere() bool {
 	return false
 }
 
-// flagCache caches the list of flags for all tasks, until the cancellations are loaded.
+// flagCache caches which namespaces are flagged as having cancellations. Tasks use it only until the cancellations are loaded.
 type flagCache struct {
 	listing singleflight.Group
 	last    atomic.Pointer[listedFlags]
@@ -111,10 +111,10 @@ type listedFlags struct {
 	flags
 	err   error
 	at    time.Time
-	epoch uint64 // the table's epoch; a newer table may add a backend, and so invalidates the list
+	epoch uint64 // the configuration version at the time of listing; a newer one may add a backend, so the list is then read again
 }
 
-// mayBeCancelled reports whether any namespace that could cancel e is flagged. It also returns true if listing the flags fails.
+// mayBeCancelled reports whether a namespace that could cancel e is flagged as having cancellations. On error it returns true.
 func (reg *Registry) mayBeCancelled(ctx context.Context, s *flow.Step, e *event.Event) bool {
 	list, epoch := reg.flags.last.Load(), reg.Tables.Current().Epoch()
 	if list == nil || list.epoch != epoch || time.Since(list.at) > CancellationsPoll {

@@ -42,7 +42,7 @@ type Migration struct {
 
 const (
 	migrationPrefix = "migration-"
-	// maxMigrations limits the migration notices of all namespaces to 32 MiB of run hashes. budget.Usage divides it among them.
+	// maxMigrations limits the stored migrations of all namespaces together. That many hold up to 32 MiB of run hashes.
 	maxMigrations    = 4096
 	maxRunsPerNotice = 1024
 	runHashBytes     = 8
@@ -140,7 +140,7 @@ func (reg *Registry) PutMigration(ctx context.Context, s *flow.Step, m Migration
 		return errors.New("too many migrations of the namespace wait for their runs to wake: migrate again when those have")
 	}
 	empty, _ := json.Marshal(m)                                                            // cannot fail for these values
-	fitting := min(maxRunsPerNotice, (claimcheck.MaxNotice-len(empty))/4*3/runHashBytes-1) // the hashes are Base64-encoded
+	fitting := min(maxRunsPerNotice, (claimcheck.MaxNotice-len(empty))/4*3/runHashBytes-1) // the runs that fit in one notice; /4*3 allows for Base64
 	if fitting < 1 {
 		return errors.New("too many tasks are renamed at once: rename them in several edits")
 	}

@@ -61,7 +61,7 @@ type Canceller struct {
 	*Registry
 	// HurryOrders unblocks events that are queued behind a cancelled event with the same key.
 	HurryOrders func()
-	// Withdraw takes the parts of cancelled runs out of a wait.
+	// Withdraw removes the events of cancelled runs from the join with the given key. host is the UID of the join's step.
 	Withdraw func(ctx context.Context, host, key string) error
 	// Record notes in history that the run of a stored event is cancelled.
 	Record func(context.Context, *flow.Step, *event.Event) error

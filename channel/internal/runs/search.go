@@ -31,20 +31,19 @@ import (
 
 // RunChoice is a filter for the records of unfinished runs. Every field that is set must match.
 type RunChoice struct {
-	// Namespace selects channels, and "" means all. Of selects steps, including their runs that are currently in a nested flow.
+	// Namespace selects one namespace; "" means all. Of selects steps. A run inside a flow that a selected step called matches too.
 	Namespace string
 	Of        func(*flow.Channel, *flow.Subscription) bool
 	// ID and Source match the run's original event or the stored event. ID may also be a $workflow.id. Entry matches flow.Run.Entry.
 	ID, Source, Entry string
-	// Fits filters individual records.
-	Fits func(*StoredRun) bool
+	Fits              func(*StoredRun) bool
 	// Limit is the maximum number of results, or 0 for no limit. After is the StoredRun.Cursor after which to resume.
 	Limit int
 	After string
 	// Events keeps the events in the result, with their data.
 	Events bool
 
-	entries map[string]bool // if set, the run's entry ID must be in this set
+	entries map[string]bool // if not nil, only runs whose flow.Run.Entry is in this set match
 }
 
 // ErrRunCursor is returned if RunChoice.After is not a valid cursor.
@@ -54,13 +53,12 @@ var ErrRunCursor = errors.New("this is not the cursor of a run")
 type runLog struct {
 	sidelog.Source
 	step *flow.Step
-	held bool             // the step belongs to a removed flow (Table.Held), so no View contains it
+	held bool             // the step's flow was removed, but its events are still kept (Table.Held)
 	read backend.Position // the search resumes after this position
-	// answered holds the keys of waits whose answers have arrived, but cannot be processed until the step is resumed.
+	// answered holds the keys of the waits whose answers have arrived but are not processed yet, because the step is paused.
 	answered map[join.Key]bool
 }
 
-// key returns the log's sort key.
 func (l *runLog) key() string { return l.step.Channel.LogName() + " " + l.step.UID + " " + l.Name }
 
 // runCursor is a record's position in a listing of runs.
@@ -100,11 +98,12 @@ func (reg *Registry) IsStored(ctx context.Context, namespace, entry string) (boo
 	return len(all) > 0, err
 }
 
-// Vanished returns the entries whose runs have no records in the logs, or only dead letters.
+// Vanished takes a set of run IDs, and returns those for which the logs hold no records other than dead letters.
 func (reg *Registry) Vanished(ctx context.Context, entries map[string]bool) (map[string]bool, error) {
 	var mu sync.Mutex
 	missing := maps.Clone(entries)
-	// Records may be large, so collect only join parts. Whether a part still waits is known only at the end of its journal.
+	// To save memory, tick off each run as it is found, and discard its record. Only records in a join (Key is set) are
+	// collected, because the search must read the join's whole journal to know whether they still wait.
 	fits := func(r *StoredRun) bool {
 		mu.Lock()
 		defer mu.Unlock()
@@ -120,7 +119,7 @@ func (reg *Registry) Vanished(ctx context.Context, entries map[string]bool) (map
 	return missing, err
 }
 
-// addLatestDeadlines updates Until for late answers whose deadline was extended. If the payload store is down, Until is unchanged.
+// addLatestDeadlines updates Until for each run that was given more time for a late answer. Payload store errors are ignored.
 func (reg *Registry) addLatestDeadlines(ctx context.Context, all []StoredRun) {
 	reading, ctx := errgroup.WithContext(ctx)
 	reading.SetLimit(maxConcurrentLogs)
@@ -145,7 +144,7 @@ type runSearch struct {
 	RunChoice
 	logs      map[string]*runLog // keyed by runLog.key
 	storeDown atomic.Bool        // set after a payload store error, so that isRepeat stops querying the store
-	// inner holds the UIDs of the nested steps in view that are searched only for runs called from a selected outer step.
+	// inner holds the UIDs of the steps of nested flows. A run at such a step matches only if a selected step called the flow.
 	inner map[string]bool
 	view  *flow.View
 }
@@ -168,7 +167,7 @@ func (q *runSearch) round(ctx context.Context) (all []StoredRun, _ error) {
 		return nil, err
 	}
 	atOnce := maxConcurrentLogs
-	if q.Events && q.Limit > 1 { // Each log could yield a whole page of large events.
+	if q.Events && q.Limit > 1 { // read fewer logs at once to save memory, as each could return Limit large events
 		atOnce = max(1, maxConcurrentLogs/q.Limit)
 	}
 	for some := range slices.Chunk(logs, atOnce) {
@@ -192,7 +191,7 @@ func (q *runSearch) round(ctx context.Context) (all []StoredRun, _ error) {
 	return all, q.checkUnmoved(ctx, logs)
 }
 
-// checkUnmoved returns ErrLogMoved if the search may have missed runs, because of a backend move that the table does not show yet.
+// checkUnmoved returns ErrLogMoved if a log has moved to another backend unknown to this process: the search may have missed runs.
 func (q *runSearch) checkUnmoved(ctx context.Context, logs []*runLog) error {
 	b, moves := q.reg.Backend.(interface {
 		IsBehind(ctx context.Context, log string) (bool, error)
@@ -209,7 +208,7 @@ func (q *runSearch) checkUnmoved(ctx context.Context, logs []*runLog) error {
 	return nil
 }
 
-// listLogs returns the logs of the chosen steps from the cursor on.
+// listLogs returns the logs to search, sorted. It omits the logs that come before the cursor q.After.
 func (q *runSearch) listLogs(ctx context.Context) (logs []*runLog, _ error) {
 	after, err := parseRunCursor(q.After)
 	if err != nil {
@@ -239,7 +238,7 @@ func (q *runSearch) listLogs(ctx context.Context) (logs []*runLog, _ error) {
 		}
 	}
 	for g, l := range steps {
-		if l.step.Channel.Moved { // fail, or the moved channel's runs would look lost or finished
+		if l.step.Channel.Moved { // the log is now on another backend; fail, or its runs would look lost or finished
 			return nil, fmt.Errorf("channel %s: %w", g.Log, flow.ErrLogMoved)
 		}
 	}
@@ -323,7 +322,7 @@ func (q *RunChoice) names(s *flow.Step, rec *backend.Delivery) bool {
 	return err == nil && is(e.ID, e.Source)
 }
 
-// HasID reports whether r, a record of s, matches RunChoice{ID: id}.
+// HasID reports whether id is the ID of the event in r, or of its run. r is a record of step s.
 func (*Registry) HasID(s *flow.Step, r *backend.Record, id string) bool {
 	return (&RunChoice{ID: id}).names(s, &backend.Delivery{Record: *r})
 }
@@ -362,14 +361,15 @@ type StoredRun struct {
 	Run flow.Run
 	// Event has only its id, source and type, unless RunChoice.Events is set.
 	Event *event.Event
-	// Step is the step whose log holds the record. For is the step that will receive it: after an edit, another step or nil if removed.
+	// Step is the step whose log holds the record. For is the step that will receive the event. They differ only after a change
+	// to the flow. For is nil if the change removed that step.
 	Step, For *flow.Step
 	Waits     Wait
 	// Since is when the wait began. Until is when it is due to end, or zero.
 	Since, Until time.Time
 	// Progress holds the failed attempts, or nil if there were none.
 	Progress *flow.Progress
-	// StoreNeed says why the step's events are waiting for the payload store, if they are. It is set only with ForTurn.
+	// StoreNeed says what the step needs the payload store for, while it waits for that store. It is set only with ForTurn.
 	StoreNeed string
 	// NewerVersion says that the run waits for a process with a newer version of its flow than this process has.
 	NewerVersion bool
@@ -378,7 +378,7 @@ type StoredRun struct {
 	// Key and Subject identify a wait in a join: see join.Part. Missing names the parts that have not arrived.
 	Key, Subject string
 	Missing      []string
-	// Limit identifies the awaited limit by its name, or a Service's limit-by attribute, or its address. LimitKey is the run's key.
+	// Limit is the name, limit-by attribute or address of the limit that the run waits for. LimitKey is the run's key in it.
 	Limit, LimitKey string
 	// Tasks holds the paths of the tasks that a workflow run had reached when it was stored.
 	Tasks  []string

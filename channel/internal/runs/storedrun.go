@@ -35,15 +35,15 @@ func (reg *Registry) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 		steps = flow.Steps(r.context.Late.Steps)
 	}
 	if l.held {
-		r.For = l.step // the removed flow may be recreated with any steps, so assume the same step
+		r.For = l.step // the flow is removed, so there is no current version in which to look up the step
 	} else if r.For, err = l.step.StepFor(steps, r.context.Run.Way); r.For == nil && err == nil && l.Purpose != sidelog.DeadLetters {
-		return r, false // the branch was added after the event was stored
+		return r, false // this branch was added after the event was stored, so it will not receive the event
 	}
-	if p, _ := reg.Signer.Progress(&entered, e, l.step.UID); p != nil && !p.Tried.None() { // ignore a forged header, as the engine does
+	if p, _ := reg.Signer.Progress(&entered, e, l.step.UID); p != nil && !p.Tried.None() { // on a bad signature p is nil, so forged attempts are not shown
 		r.Progress = p
 	}
-	// Any sender can set the tasks attribute, so trust only records that we wrote. The signature of a run in its mailbox cannot
-	// be checked, because the run may have been read without its data.
+	// Read the task names only from records that Sidestep wrote, because any sender can set that attribute. A run in a mailbox
+	// (RunRole) is trusted without checking its signature, since it may have been read without its data.
 	if l.step.Workflow != nil && (l.Purpose == sidelog.DeadLetters || part.Role == join.RunRole || r.Progress != nil && r.Progress.Leg == flow.ToDeadLetter ||
 		e.Type == flow.StoredRunType && reg.Signer.IsStoredRun(l.step.Channel, e)) {
 		r.Tasks = flow.TasksOf(e)
@@ -145,7 +145,7 @@ func (q *runSearch) hasNewRecord(ctx context.Context, l *runLog) bool {
 func (q *runSearch) surveyJournal(ctx context.Context, l *runLog) (all []StoredRun, more bool, _ error) {
 	var survey join.Survey
 	var parts []join.Part
-	branches := make(map[join.Key]flow.Steps) // the Parallel's version for each matching wait, from the first part that records it
+	branches := make(map[join.Key]flow.Steps) // for each matching wait, the branches that its Parallel had at the time
 	after := l.read
 	for rec, err := range records.All(ctx, q.reg.Backend, l.Name, backend.Position{}) {
 		if err != nil {
@@ -160,7 +160,7 @@ func (q *runSearch) surveyJournal(ctx context.Context, l *runLog) (all []StoredR
 		}
 		named := q.names(l.step, rec)
 		if !named && l.step.Channel.Trigger == nil {
-			continue // only a Trigger joins the events of several runs
+			continue // skip other runs' records; they matter only at a Trigger, which joins events of several runs
 		}
 		p, isPart := join.PartOf(&rec.Record)
 		if were, chosen := branches[p.Key]; chosen && were == "" {

@@ -23,7 +23,7 @@ import (
 //
 //	store the answer --> wait for the verdict --none--> is an earlier answer in the inbox? --no--> a verdict by now? --no--> it counts
 
-// verdictWait is how long a request waits for the leader's verdict.
+// verdictWait is how long a request that posted an answer waits for the leading process to decide whether that answer came first.
 const verdictWait = time.Second
 
 // Link describes the URL to which a step's late answer is posted.
@@ -39,8 +39,8 @@ type Link struct {
 	token   string // the link's signed text
 	key     join.Key
 	host    *flow.Step
-	within  time.Duration // the step's AnswersWithin
-	wait    *LinkWait     // may be nil
+	within  time.Duration // the longest time that the step may take to answer (flow.Step.AnswersWithin)
+	wait    *LinkWait     // where and until when the event waits; nil if that is not stored
 }
 
 // OpenLink returns the Link of a path that begins with LateAnswerPath.
@@ -68,7 +68,7 @@ const keyLength = 2 * len(join.Key{})
 func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err error) {
 	l = &Link{token: token}
 	l.key, _ = join.ParseKey(token[:keyLength]) // cannot fail: the token's signature was verified
-	// Read the wait note before the verdict, because a link is closed by writing them in the opposite order.
+	// Read the wait first and the verdict second. Closing a link writes them in reverse, so a closed wait's verdict is never missed.
 	if l.wait, err = co.Links.Wait(ctx, l.key); err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err e
 	switch {
 	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // an empty Log means that the event was dropped
 		return nil, ErrLinkGone
-	case l.host == nil && over: // the host may be missing only briefly, and a second answer must still get ErrLinkAnswered
+	case l.host == nil && over: // the step is missing, perhaps only briefly, so still tell a second answer that it came too late
 		verdict, err := co.Links.verdictIn(ctx, l.wait.namespace(), l.key)
 		if err == nil && verdict.State == LinkAnswered {
 			return nil, ErrLinkAnswered
@@ -94,7 +94,7 @@ func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err e
 	if err != nil {
 		return nil, err
 	}
-	if co.Runs.CancelledWaits()[l.key.String()] { // a cancellation is remembered for longer than a verdict
+	if co.Runs.CancelledWaits()[l.key.String()] { // override the stored verdict, which expires sooner than the cancellation
 		verdict.State = LinkCancelled
 	}
 	if l.State = verdict.State; l.State == linkUnused || l.State == LinkOpen && over {
@@ -109,14 +109,14 @@ func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err e
 	}
 	if step, _ := l.host.For(l.wait.Steps); step != nil && !l.wait.Displaced && l.wait.Mailbox == "" {
 		l.Step, l.within = step.StepName(), step.AnswersWithin
-	} else { // a workflow's task, or a step that was removed: its wait goes on
+	} else { // a workflow task or a removed step is not in the table, so use the name and timeout stored with the wait
 		l.Step, l.within = cmp.Or(l.wait.Task, RemovedBranch), l.wait.Within
 	}
 	return l, nil
 }
 
-// isUnowned reports whether the wait is in a consumer group that no subscription reads. An answer sent to a new subscription of
-// the same name would never reach such a wait. wait may be nil.
+// isUnowned reports whether the wait's subscription is gone while its consumer group still exists. An answer would then not reach
+// the wait, even through a new subscription of the same name. wait may be nil.
 func (co *Coordinator) isUnowned(ctx context.Context, v *flow.View, wait *LinkWait) bool {
 	if wait == nil || v.Step(wait.UID) != nil {
 		return false
@@ -149,7 +149,7 @@ func (l *Link) Choices() []string {
 	return strings.Split(l.choices, ",")
 }
 
-// Choice returns an answer that passes on the step's input event, with ChoiceAttribute set unless choice is "".
+// Choice returns an answer that makes the flow continue with the step's input event. A non-empty choice sets its ChoiceAttribute.
 func (l *Link) Choice(choice string) *event.Event {
 	return &event.Event{SpecVersion: "1.0", ID: l.key.String(), Source: LateAnswerPath, Type: ChoiceType, Data: []byte(choice)}
 }
@@ -183,7 +183,7 @@ func (co *Coordinator) postToLink(ctx context.Context, l *Link, e *event.Event, 
 		co.Discards.Add(e.Payload, payload.Settled{})
 		return err
 	}
-	// l.within is zero if the step's annotation was removed after the link was issued, so allow at least an hour.
+	// Keep the answer for at least an hour, because l.within is zero if the step no longer allows late answers.
 	part := join.AnswerPart(l.key, co.Nonces.Next(), time.Now(), max(l.within, time.Hour))
 	if edit(&part); l.wait != nil {
 		part.Keys = join.Keys(l.wait.Mailbox)
@@ -218,7 +218,7 @@ func (co *Coordinator) postToLink(ctx context.Context, l *Link, e *event.Event, 
 	return nil
 }
 
-// awaitVerdict returns the verdict on a link for which an answer was just stored.
+// awaitVerdict finds out which answer to l came first. Call it after storing an answer, and pass that answer's Subject.
 func (co *Coordinator) awaitVerdict(ctx context.Context, l *Link, answer string) (linkVerdict, error) {
 	notes, backoff := co.Links, sleep.Backoff{First: 2 * time.Millisecond, Max: verdictWait / 8}
 	j := co.terms.led(l.host.UID)
@@ -257,9 +257,9 @@ func (co *Coordinator) GiveTime(ctx context.Context, l *Link, within time.Durati
 	}
 	v, err := notes.verdict(ctx, l.host, l.key)
 	switch ended := (&Link{State: v.State}).Err(); {
-	case ended != nil: // the write above may have overwritten a note that the leader had just closed
+	case ended != nil: // the link was closed meanwhile, so undo the PutWait above
 		return until, cmp.Or(notes.deleteWait(ctx, l.key), ended)
-	case l.wait.isOver(): // the old deadline has passed, and the leader may already have acted on it
+	case l.wait.isOver(): // too late to extend: the old deadline has passed, so the wait may already have timed out
 		return until, ErrLinkOver
 	}
 	return longer.Until, err

@@ -50,8 +50,8 @@ func (co *Coordinator) cancelledParts(host *flow.Step, w *join.Whole) (gone, sta
 	return gone, staying
 }
 
-// endCancelledWaits ends the waits that were cancelled while their join had no leader. It polls by key for the whole term,
-// because an edit or a restored flow can move waits here from other hosts.
+// endCancelledWaits ends the waits of runs that were cancelled while no process led this join. It keeps polling for as long as
+// this process leads, because changing or restoring a flow can move more waits here from other steps.
 func (j *term) endCancelledWaits() error {
 	polls := sleep.Backoff{First: time.Second, Max: joinMaxPoll}
 	for pause := time.Duration(0); sleep.For(j.ctx, pause); pause = polls.Next() {

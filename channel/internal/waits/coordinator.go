@@ -47,7 +47,7 @@ type Deps struct {
 // New returns a Coordinator that leads no join yet.
 func New(deps Deps) *Coordinator { return &Coordinator{Deps: deps} }
 
-// Engine reads the inboxes, and traces hops.
+// Engine is the subset of engine.Engine that a Coordinator uses, to read the joins' inbox logs and to trace deliveries.
 type Engine interface {
 	HasInbox(uid string) (has, unknown bool)
 	ReadSides(names ...string)
@@ -62,7 +62,7 @@ type Runs interface {
 	IsCancelled(*flow.Step, *event.Event) bool
 	// CancelledWaits returns the wait keys of cancelled runs. The result is read-only.
 	CancelledWaits() map[string]bool
-	// TellCancelled notifies the links and callers of the parts that belong to cancelled runs.
+	// TellCancelled finds the cancelled runs among parts, closes their answer links, and notifies their callers.
 	TellCancelled(ctx context.Context, host *flow.Step, parts []*backend.Record) error
 }
 
@@ -82,7 +82,7 @@ type TaskBudget interface {
 	Charge(n int64)
 }
 
-// TaskWriter stores parts.
+// TaskWriter encodes and stores events on behalf of a task.
 type TaskWriter interface {
 	Payloads() *payload.Tracker
 	RecordFor(*flow.Step, *event.Event, ...backend.Header) (backend.Record, *event.Event, error)
@@ -106,7 +106,7 @@ type joinTask struct {
 	co        *Coordinator
 }
 
-// Enter is called before each leg that has no detour. It returns Undecided unless the event or its answer is a part of a join.
+// Enter diverts the task's event, or its answer, to a join if it must wait there. Undecided means that delivery goes on as usual.
 func Enter(t Task, s *flow.Step) engine.Outcome {
 	if s.Join == nil && s.AnswersWithin == 0 {
 		return engine.Outcome{}
@@ -115,14 +115,14 @@ func Enter(t Task, s *flow.Step) engine.Outcome {
 	at := t.At()
 	switch {
 	case engine.OtherKey(at.Event) != nil:
-		return o // signed with another key, so its join tickets are unreadable; the engine dead-letters it
+		return o // skip the join: the event was signed with an unknown key, so the engine dead-letters it
 	case s.Join != nil && at.Leg == flow.ToStep:
 		o = enterJoin(t, s)
-	case s.JoinsAnswer() && at.Leg == flow.ToReply: // a redriven dead letter that already has its late answer
+	case s.JoinsAnswer() && at.Leg == flow.ToReply: // a redriven dead letter already has its answer, so pass that to the join
 		o = Branches{}.Answered(s, at.Event, at.Reply)
 	}
 	if o.Verdict == engine.Undecided && at.Leg == flow.ToStep && s.AnswersWithin > 0 && flow.ContextOf(at.Event).WasChosenAt(s) {
-		return engine.EndAs(flow.Completed) // already answered here; the Broker sent it back because the filter still matches
+		return engine.EndAs(flow.Completed) // this step already answered the event; drop it, or it would loop through the Broker
 	}
 	return o
 }
@@ -134,7 +134,7 @@ func (co *Coordinator) Detour(task Task, b TaskBudget, w TaskWriter, r TaskRepor
 	switch detour := t.At().Detour.(type) {
 	case inboxRecord:
 		in := t.Input()
-		p, _ := join.PartOf(&in.Record.Record) // handIn rejects a record that is not a part
+		p, _ := join.PartOf(&in.Record.Record) // no check here: handIn later rejects a record that is not a join part
 		if p.Role == join.RunRole && in.Record.Redelivered {
 			p.Deadline = p.Since // wake the run at once, so that it can check whether a previous leader already resumed it
 		}

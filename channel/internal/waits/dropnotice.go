@@ -32,7 +32,7 @@ const (
 // the notice, callers would keep getting "no answer yet", and links would accept answers if the flow were recreated.
 type DropNotice struct {
 	Backend backend.Backend
-	// Claims may be nil: then there are no callers and links.
+	// Claims is nil if there is no payload store. There is then nobody to notify.
 	Claims *payload.Claims
 	Signer *flow.Signer
 }
@@ -40,7 +40,7 @@ type DropNotice struct {
 // links returns a minimal Links that can only read and write link state.
 func (n DropNotice) links() *Links { return &Links{Claims: n.Claims} }
 
-// Tell sends notices for a group's remaining records. Call it just before the log is deleted. step is the name reported to callers.
+// Tell notifies the callers and closes the links of the events left in g. Call it before deleting the log. Callers see the name step.
 func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) error {
 	if n.Claims == nil {
 		return nil
@@ -57,7 +57,7 @@ func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) erro
 	telling, ctx := errgroup.WithContext(ctx)
 	telling.SetLimit(noticesAtOnce)
 	err = n.eachRecord(ctx, g, func(rec *backend.Record) {
-		if engine.IsPendingAnswer(rec) { // its flow had ended, so the caller gets the real answer
+		if engine.IsPendingAnswer(rec) { // the flow had already finished, so give the caller its answer, not a failure
 			if owed, err := engine.DecodePendingAnswer(answers.Codec, rec); err == nil {
 				telling.Go(func() (err error) {
 					defer panics.AsError(&err)
@@ -145,7 +145,7 @@ func (n DropNotice) eachRecord(ctx context.Context, g records.Group, show func(*
 	return nil
 }
 
-// wakeDropped is WakeCaller for a flow whose events are dropped after its removal.
+// wakeDropped sends failure to a workflow run that called the removed flow and still waits for its answer.
 func (n DropNotice) wakeDropped(ctx context.Context, caller flow.Caller, failure callers.Answer) error {
 	key := LinkKey(caller)
 	note, err := n.links().Wait(ctx, key)

@@ -31,7 +31,7 @@ const (
 	searchShare = 4
 )
 
-// followEdits moves the parts that edits have stranded. It runs until the term ends.
+// followEdits moves waiting events that a change to the flow has left at the wrong step or key. It runs while this process leads.
 func (j *term) followEdits() error {
 	var searched *join.Spec // the Trigger's join spec at the time of the last scan
 	failed := false
@@ -69,7 +69,7 @@ func (j *term) followEdits() error {
 
 func isJoiningTrigger(s *flow.Step) bool { return s.Join != nil && s.Channel.Trigger != nil }
 
-// moveEach calls move with all parts of each key for which want matches a part. move returns the IDs of the parts it resubmitted.
+// moveEach finds the waits that have a part matching want, and calls move with all parts of each. move returns the IDs that it moved.
 func (j *term) moveEach(
 	host *flow.Step, want func(*flow.Step, *join.Part, *backend.Record) bool, move func(*flow.Step, []join.Piece) ([]join.ID, error),
 ) error {
@@ -114,7 +114,7 @@ func (j *term) moveKey(host *flow.Step, k join.Key, move func(*flow.Step, []join
 	return err
 }
 
-// handInAgain stores a part in the inbox of a host.
+// handInAgain resubmits p to the join at the step host, by storing it in that step's inbox log.
 func (j *term) handInAgain(host *flow.Step, p *join.Piece) error {
 	rec, err := j.co.Codec.Encode(j.ctx, host.Channel, p.Event, p.Header())
 	if err != nil {
@@ -133,7 +133,7 @@ func (j *term) hasFormerKey(host *flow.Step, p *join.Part, r *backend.Record) bo
 	return p.Key != triggerKey(host.Join.Spec, host.Join.KeyOf(e), e.Get(letters.ReplayAttribute))
 }
 
-// rekey resubmits, under their new key, the parts that the edited Trigger still joins. They keep their deadline.
+// rekey resubmits waiting events under their new key after a Trigger was changed. It skips those that the Trigger no longer joins.
 func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ error) {
 	for _, p := range pieces {
 		former, slot, value := p.ID, slices.Index(host.Join.Types, p.Name), host.Join.KeyOf(p.Event)
@@ -150,13 +150,13 @@ func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ e
 	return moved, nil
 }
 
-// moveLateWait moves a link's waiting event or early answer to a new host. Whichever moves first records the new host in the wait
-// note, and the other follows. Hosts are removed from the end of a flow, so a wait never returns to a journal that has marked it
-// as consumed.
+// moveLateWait moves an event that awaits a late answer, or an answer that came before its event, from the removed step host to
+// another step. Whichever moves first records the new step in the link's LinkWait, so that the other can follow. A wait never
+// returns to a journal that has marked it as consumed, because flows shrink from the end.
 func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, error) {
 	p, notes := &pieces[0], j.co.Links
 	if len(pieces) > 1 {
-		return nil, nil // the event and its answer are both here, so the wait is complete
+		return nil, nil // nothing to move: the event and its answer are both here, so the wait is complete
 	}
 	run := flow.ContextOf(p.Event)
 	to, steps, way := host.Home(flow.Steps(run.Late.Steps), run.Run.Way)
@@ -171,8 +171,8 @@ func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, er
 	case noted != nil && noted.UID != host.UID && (p.IsAnswer() || !noted.Removed()):
 		to = noted
 	case p.IsAnswer() && noted == nil:
-		return nil, nil // no event will arrive for this answer
-	case p.IsAnswer(): // move the answer now: the event's next retry may come after the host has drained
+		return nil, nil // do not move the answer: no event will ever wait for it
+	case p.IsAnswer(): // move the answer without waiting for its event, which may not be retried until this step is gone
 		if to, steps, _ = host.Home(n.Steps, flow.Way{}); to == host {
 			return nil, nil
 		}

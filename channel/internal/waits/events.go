@@ -23,7 +23,7 @@ import (
 //	Broker --> the inbox --hear, for each filter that wants it--+--> the mailboxes of the runs that listen
 //	                                                            '--> it waits for a listener --forwardEvents--> mailboxes
 
-// Listeners implements engine.Listeners.
+// Listeners implements engine.Listeners: it marks and recognizes the Broker events that are meant for a workflow's listen tasks.
 type Listeners struct{}
 
 // HeardHeaders returns the record headers that mark a Broker event as input for a workflow's listen tasks.
@@ -58,19 +58,19 @@ func (t joinTask) hear(s *flow.Step, heard *pendingPart) engine.Outcome {
 	}
 	e := flow.ContextOf(heard.event).OnlyRun().On(heard.event)
 	if len(parts) > 0 {
-		payload.Share(e) // any number of runs may receive the payload
+		payload.Share(e) // mark the payload as shared, because any number of runs may receive it
 	}
 	if t.deliver(s, j, parts, e) != nil {
 		return engine.Outcome{Verdict: engine.BackendAway}
 	}
 	if !j.holds() {
-		return engine.EndAs(flow.GivenBack) // the next leader may have read the journal before this write
+		return engine.EndAs(flow.GivenBack) // leadership was lost, and the new leader may have missed our write, so redeliver
 	}
 	return engine.EndAs(flow.Completed)
 }
 
-// deliver sends an event to the listening runs, or stores it until a run listens. An event that was already delivered is ignored,
-// because a different run may be listening on the same key by now.
+// deliver sends an event to the listening runs, or stores it until a run listens. It skips an event that was already delivered,
+// since a second delivery could reach a different run that now listens on the same key.
 func (t joinTask) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Event) error {
 	var sent, early []join.Piece
 	for _, p := range parts {
@@ -89,16 +89,17 @@ func (t joinTask) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Eve
 	if err := j.NoteDelivered(t.Context(), sent); err != nil {
 		return err
 	}
-	for _, p := range slices.DeleteFunc(early, j.WasDelivered) { // the event may just have been delivered through another part
+	for _, p := range slices.DeleteFunc(early, j.WasDelivered) { // check again: the loop above may have delivered e through another filter
 		if err := t.postToJournal(s, j, &p.Part, e); err != nil {
 			return err
 		}
-		t.deadRunsSeen(s, j) // check now: a dead run may be redriven but not yet listening when the event expires
+		// Remember now whether any run is a dead letter. By the time e expires, that run may be redriven but not yet listening.
+		t.deadRunsSeen(s, j)
 	}
 	return nil
 }
 
-// forwardEvents sends the leased events to the listening runs. If no run is listening, it expires the overdue events.
+// forwardEvents sends the waiting events in whole to the runs that listen for them. If none listens, it removes the expired events.
 func (t joinTask) forwardEvents(s *flow.Step, whole *join.Whole) engine.Outcome {
 	c := t.lease()
 	events := slices.DeleteFunc(slices.Clone(whole.Pieces), func(p join.Piece) bool { return p.Outcome == join.Missing })
@@ -114,7 +115,6 @@ func (t joinTask) forwardEvents(s *flow.Step, whole *join.Whole) engine.Outcome 
 	return engine.EndAs(flow.Completed)
 }
 
-// sendSignals puts events into mailboxes.
 func (t joinTask) sendSignals(s *flow.Step, j *term, mailboxes []join.Key, events []join.Piece) error {
 	var all errgroup.Group
 	all.SetLimit(movesAtOnce)
@@ -150,11 +150,11 @@ func (t joinTask) postToJournal(s *flow.Step, j *term, p *join.Part, e *event.Ev
 	return nil
 }
 
-// sortingWait limits how long awaitEarlierSignals delays the waking of a run.
+// sortingWait is the longest that waking a run is delayed so that earlier inbox records can reach its mailbox first.
 const sortingWait = 5 * time.Second
 
-// awaitEarlierSignals extends the lease to all signals that were received from the inbox before this call. Inbox records are
-// processed concurrently, so a later answer could otherwise overtake an earlier event.
+// awaitEarlierSignals waits for the inbox records already in progress, and adds those for this run to the task's lease. Inbox
+// records are processed concurrently, so without this a later answer could overtake an earlier event.
 func (t joinTask) awaitEarlierSignals() {
 	c, began := t.lease(), time.Now()
 	c.term.unsorted.Delete(t.Input().Record) // the task must not wait for its own record

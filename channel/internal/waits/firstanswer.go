@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// The leader accepts the first answer to a link, in inbox order. It stores that verdict before it acks the record. The code in
-// answerlinks.go relies on this order.
+// Of several answers to a link, the first in the inbox wins. The leader stores that decision (the verdict) before it acks the
+// answer's record. answerlinks.go relies on this: the winner is always either still in the inbox or named by the verdict.
 
 // errNotYet means that an answer must be retried later: another answer is being processed, or the wait is just ending.
 var errNotYet = errors.New("the link is being decided")
@@ -64,13 +64,13 @@ func (t joinTask) storeAnswer(host *flow.Step, p *pendingPart) (ended *lease, er
 		return nil, err
 	}
 	v, err := j.verdict(host, p.Key)
-	if err != nil || v.State != LinkAnswered || v.Answer != "" && v.Answer != p.Subject { // a duplicate of the winner keeps its payload
+	if err != nil || v.State != LinkAnswered || v.Answer != "" && v.Answer != p.Subject { // this answer did not win, so release its payload
 		t.writer.Payloads().Withdraw(p.event.Payload)
 	}
 	return nil, err
 }
 
-// followMovedWait forwards an answer to its wait's new host if an edit has moved the wait. It reports whether the wait moved.
+// followMovedWait reports whether a change to the flow has moved the wait to another step. If so, it forwards the answer there.
 func (t joinTask) followMovedWait(host *flow.Step, p *pendingPart) (moved bool, _ error) {
 	co := t.co
 	n, err := co.Links.Wait(t.Context(), p.Key)
@@ -81,7 +81,7 @@ func (t joinTask) followMovedWait(host *flow.Step, p *pendingPart) (moved bool, 
 	return true, co.sendToInbox(t.Context(), t.writer, to, p)
 }
 
-// verdict returns the verdict for a link that accepts no more answers, and stores it if a previous leader failed to.
+// verdict returns how a closed link ended: answered or over. It also stores that result, if a previous leader failed to.
 func (j *term) verdict(host *flow.Step, key join.Key) (linkVerdict, error) {
 	notes := j.co.Links
 	leased := j.Claimed(key)
@@ -103,7 +103,7 @@ func (j *term) verdict(host *flow.Step, key join.Key) (linkVerdict, error) {
 	}
 	if v.State == LinkOpen {
 		if !j.Closed(key) {
-			return v, errNotYet // a lease on the wait was just released or just taken
+			return v, errNotYet // the wait is not closed yet: another task has just started or stopped ending it
 		}
 		v.State = LinkOver
 	}

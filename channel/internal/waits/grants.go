@@ -17,12 +17,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// The leader enqueues each throttled part with the limiter, and starts a task for it when it is granted a permit. A part that
-// wakes without a permit requests one again, so waking too early is harmless.
+// Events and runs that a limit holds back are stored in the journal as "throttled parts". The leader queues each with the
+// limiter, and starts a task for it once it gets a permit. Waking one too early is harmless, because it then asks for a permit
+// again.
 const (
 	// wakesAtOnce is how many records are read from the journal at a time.
 	wakesAtOnce = 8
-	// doubtFor is how long a new leader assumes that its predecessor may already have made the same calls.
+	// doubtFor is how long a new leader treats waiting events as redelivered, since the previous leader may have sent them.
 	doubtFor = 10 * time.Second
 )
 
@@ -36,7 +37,7 @@ type grants struct {
 
 	// enqueuing guards limit and closed. It is read-locked while a part is being enqueued.
 	enqueuing sync.RWMutex
-	limit     limits.Name // the host's limit, if the host calls a URL
+	limit     limits.Name // the limit of the Service that this journal's step calls, if any
 	closed    bool
 	used      atomic.Bool // at least one part has been enqueued
 }
@@ -65,7 +66,7 @@ func (g *grants) takeAll() (all []grant) {
 	return all
 }
 
-// enqueue adds a throttled part to the limiter's queues, and ignores other parts. inherited means that another leader stored p.
+// enqueue queues p for a permit if it waits for a limit, and otherwise does nothing. Set inherited if another leader stored p.
 func (j *term) enqueue(p *join.Part, inherited bool) {
 	if !p.IsLimited() {
 		return
@@ -78,7 +79,8 @@ func (j *term) enqueue(p *join.Part, inherited bool) {
 	}
 	j.grants.used.Store(true)
 	ref, queues := limits.Ref{Key: p.Key, ID: p.ID}, limits.Decode(p.Lines)
-	// Wake the event at once after an edit. It may now belong to another step, and must get there before this host has drained.
+	// Skip the queue if the step's limit changed or the step was removed. The event may now belong to another step, and must get
+	// there before this step's logs are deleted.
 	if len(queues) == 0 || p.Role == join.LimitedRole && (queues[0].Name != j.grants.limit || inherited && host.Removed()) {
 		j.grants.Grant(ref, nil)
 		return
@@ -121,7 +123,7 @@ func (j *term) followLimit() {
 	}
 }
 
-// closeQueues withdraws this term's parts from the limiter's queues, which other steps may share. It is idempotent.
+// closeQueues removes this journal's waiting calls from the limiter's queues, and releases their permits. It is idempotent.
 func (j *term) closeQueues() {
 	j.grants.enqueuing.Lock()
 	defer j.grants.enqueuing.Unlock()
@@ -161,7 +163,7 @@ func (j *term) wake(g grant) error {
 	switch c, later := j.Wake(g.Key, g.ID); {
 	case c != nil:
 		return j.startLimited(c, g)
-	case later: // the task that has parked the run is about to end
+	case later: // the task that stored the run has not ended yet, so try again in a moment
 		sleep.For(j.ctx, 2*time.Millisecond)
 		j.grants.Grant(g.Ref, g.permit)
 	default:
@@ -170,18 +172,18 @@ func (j *term) wake(g grant) error {
 	return nil
 }
 
-// startLimited starts the task of a part that has left its queue. An error ends the term.
+// startLimited starts a task for an event or run that has finished waiting for a limit. An error ends this process's leadership.
 func (j *term) startLimited(c *join.Claim, g grant) (err error) {
 	done := func() {
 		g.permit.End()
 		j.Release(c)
-		j.Reschedule(g.Key, g.ID, time.Now().Add(engine.ShortWait)) // the part has left its queue, so retry by timer if it was not consumed
+		j.Reschedule(g.Key, g.ID, time.Now().Add(engine.ShortWait)) // if the part still waits, a timer must retry it: it is no longer queued
 	}
 	var job *engine.Job
 	if _, isEvent := c.LimitedEvent(); !isEvent {
 		job = j.jobFor(&lease{Claim: c, term: j, due: true, granted: true}, time.Now())
 	} else if job, err = j.jobForEvent(c); err != nil {
-		sleep.For(j.ctx, joinTick) // hold the permit meanwhile, or a backend outage would spin through the whole queue
+		sleep.For(j.ctx, joinTick) // pause before releasing the permit, or a backend outage would spin through the whole queue
 		done()
 		return nil
 	}
@@ -194,7 +196,7 @@ func (j *term) startLimited(c *join.Claim, g grant) (err error) {
 	return err
 }
 
-// jobForEvent returns a job that processes a throttled event like any side log record. A journal marker takes the place of the ack.
+// jobForEvent returns a job that delivers an event that waited for a limit. Acking the job marks the event consumed in the journal.
 func (j *term) jobForEvent(c *join.Claim) (*engine.Job, error) {
 	r, err := j.ReadPart(j.ctx, c, 0)
 	if err != nil {

@@ -53,7 +53,7 @@ func (all *inboxIndexes) firstAnswer(ctx context.Context, b backend.Backend, log
 	if err != nil || !found || first.subject == own {
 		return own, err
 	}
-	// Check the log: the indexed answer may have been acked without a verdict, e.g. if it arrived early and the call then failed.
+	// Re-read the inbox, because the index may be stale: its answer may since have been discarded without winning.
 	for rec, err := range records.All(ctx, b, log, first.after) {
 		if err != nil {
 			return "", err

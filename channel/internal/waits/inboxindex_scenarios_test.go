@@ -47,7 +47,7 @@ func besideSlowly(w *PayloadWorld, table []*channel.Channel, perRecord time.Dura
 	return w.BesideOn(broker, table), broker
 }
 
-// pausedWaits makes events wait for late answers in a LateWorld, and pauses their step, so that answers stay in the inbox.
+// pausedWaits publishes events that wait for late answers. It then pauses their step, so that posted answers stay unprocessed.
 func pausedWaits(w *PayloadWorld, table []*channel.Channel, events int) (links []string, paused []*channel.Channel) {
 	for i := range events {
 		w.Publish("c0", NewEvent(fmt.Sprint(i)))

@@ -35,7 +35,7 @@ func TestTheInboxIndexFindsTheFirstUnsettledAnswerAndForgetsSettledOnes(t *testi
 	var unsettled []join.Part
 	random := rand.New(rand.NewPCG(1, 2))
 	for i := range 4 * inboxIndexSlack {
-		// A link gets two answers on average, at times with a whole backlog between them.
+		// Pick the key so that a link gets two answers on average, sometimes far apart in the log.
 		p := join.AnswerPart(join.KeyOf(fmt.Sprint(i/2+random.IntN(backlog))), fmt.Sprint(i), time.Now(), time.Hour)
 		must(b.Publish(ctx, log, &backend.Record{Header: []backend.Header{p.Header()}}))
 		unsettled = append(unsettled, p)

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// editedJoin returns a world in which one event has entered a LetteredJoin, which was then edited.
+// editedJoin applies a joining Parallel with the branches in before, publishes one event, and then changes the branches to edited.
 func editedJoin(t *testing.T, before, edited string, inner func(*egress.Request) egress.Result) *PayloadWorld {
 	w := NewPayloadWorld(t)
 	for _, name := range []string{"a", "b", "x"} {
@@ -52,7 +52,7 @@ func TestJoin_APartHasTheNameOfTheStepThatMadeItAfterAnEdit(t *testing.T) {
 			w.Sleep(15 * time.Minute)
 			w.Redrive(channel.LetterChoice{}, 0)
 			w.Sleep(time.Minute)
-			w.Step("http://a", After(5*time.Second, AnswerAs("a"))) // so that the join has read both parts in its inbox
+			w.Step("http://a", After(5*time.Second, AnswerAs("a"))) // answer slowly, so that the join first reads both parts in its inbox
 			w.Apply(LetteredJoin("ax")...)
 		}},
 	} {
@@ -85,7 +85,7 @@ func TestJoin_ARunNamesTheBranchThatItWaitsForAfterAnEdit(t *testing.T) {
 		Bubble(t, fmt.Sprint(edit), func(t *testing.T) {
 			w := editedJoin(t, edit[0], edit[1], Accept)
 			defer w.Stop()
-			for _, link := range w.Links("http://v") { // the first part comes after the edit
+			for _, link := range w.Links("http://v") { // answer only now, so that the join gets its first part after the flow changed
 				w.Answer(link, NewEvent("late"))
 			}
 			w.WantRuns(channel.RunChoice{Fits: func(r *channel.StoredRun) bool { return r.Waits == channel.ForParts }}, "1 "+edit[1][:1]+" join w")
@@ -93,7 +93,7 @@ func TestJoin_ARunNamesTheBranchThatItWaitsForAfterAnEdit(t *testing.T) {
 	}
 }
 
-// The first branch is removed while its answer waits for the reply address, or before its late answer has arrived.
+// The first branch is removed at one of two moments: while its answer is still to be sent to its reply, or before it has answered.
 func TestJoin_TheAnswerOfARemovedBranchReachesNoOtherReplyThanItsOwn(t *testing.T) {
 	for name, tt := range map[string]struct {
 		branches, otherReply string

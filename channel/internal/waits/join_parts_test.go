@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// publishParts publishes n "packed" parts of an order. Their data, from dataOfPart, fits into a record.
+// publishParts publishes n events of type "packed" for one order. Each is small enough to be stored without the payload store.
 func publishParts(w *PayloadWorld, order string, n int) {
 	for i := range n {
 		e := OfOrder(fmt.Sprint(order, "-", i), "packed", order)
@@ -92,7 +92,7 @@ func TestJoin_JoinedEventsAtAStepThatHangsStayNearTheBudget(t *testing.T) {
 			w.Publish("broker", e)
 		}
 		time.Sleep(time.Minute)
-		w.Dispatcher.Budget.Force(2 * budget) // the last parts pile up, and then start together
+		w.Dispatcher.Budget.Force(2 * budget) // exhaust the memory budget, so that the events below queue up and then start together
 		for k := range keys {
 			w.Publish("broker", OfOrder("paid", "paid", fmt.Sprint(k)))
 		}

@@ -37,7 +37,7 @@ func TestJoin_FinishedPartsDoNotWaitAgainWhenTheirDeletedFlowReturns(t *testing.
 		w.Apply(table()...)
 		w.Publish("p", NewEvent("1"))
 		time.Sleep(7 * time.Second)
-		w.Apply(table()[2]) // the branch that hosts the join is deleted first
+		w.Apply(table()[2]) // delete the branch that stores the join's state before the other branch
 		time.Sleep(time.Minute)
 		w.Apply(table()...)
 		w.WantJoined(2*time.Hour, "1 b0:1 b1:1")

@@ -49,12 +49,12 @@ const (
 	simulatedLate   = 12 * time.Minute
 )
 
-// The first letter of a key determines what happens to the key's second part.
+// Each simulated join has two parts. The first letter of the join's key says what happens to the second part.
 const (
 	comes   = 'c'
 	slow    = 's' // arrives after some minutes
 	tooLate = 'l'
-	refused = 'r' // fails permanently in a Parallel, and is never sent to a Trigger
+	refused = 'r' // in a Parallel, the branch fails permanently; with a Trigger, the event is never sent
 )
 
 type joinSimulation struct {
@@ -216,7 +216,6 @@ func (s *joinSimulation) setUp() {
 	})
 }
 
-// send posts the events of a key.
 func (s *joinSimulation) send(key string, twice bool) {
 	if !s.trigger {
 		s.post("p", NewEvent(key).With(event.Attribute{Name: "time", Value: time.Now().Format(time.RFC3339)}))
@@ -258,7 +257,7 @@ func (s *joinSimulation) run() {
 		})
 	}
 	for i := 0; s.faults != NoFaults && i < 12; i++ {
-		// Events are posted at whole seconds, so a kill just after one often catches an event in flight.
+		// Kill a process just after a whole second. Events are posted at whole seconds, so this often catches one in flight.
 		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Duration(1+s.r.IntN(2+i*i/2))*time.Second + time.Duration(s.r.IntN(90))*time.Millisecond)))
 		s.replace(s.r.IntN(2))
 	}

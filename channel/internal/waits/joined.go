@@ -33,21 +33,20 @@ type lease struct {
 	over bool
 	// due is set if the task was started just to end this wait, and so has no record of its own.
 	due bool
-	// granted is set if the limiter ended the wait. Such waits are not reported to the JoinObserver.
+	// granted is set if the wait ended because a limit granted its permit. Such waits are not reported to the JoinObserver.
 	granted bool
 	// dueSince is when the waiting workflow run became ready to resume.
 	dueSince time.Time
-	// id is the id of the joined event.
-	id string
+	id       string
 	// charged is how many bytes of the memory budget the task holds for the parts.
 	charged int64
 	// last is the part that completed the wait, or nil if due is set. payloads lists the payloads of all parts.
 	last     *pendingPart
 	payloads []event.Payload
 	late     bool // the wait is for a late answer
-	// woken is the workflow run combined with its signals. It is set only if both are durable.
+	// woken is the workflow run combined with the answers and events that woke it. It is nil unless all of them were stored.
 	woken *event.Event
-	// signals holds the mailbox contents that the run was woken with.
+	// signals holds the answers and events that woke the workflow run, and the stored run itself.
 	signals []join.Piece
 }
 
@@ -86,7 +85,7 @@ type JoinObserver interface {
 	Joined(c *flow.Channel, s *flow.Subscription, why join.Reason)
 }
 
-// makeJoined reads the leased parts and builds the joined event. s is the join's host.
+// makeJoined reads the parts of the wait that this task is ending, and combines them into one event. s is the join's step.
 func (t joinTask) makeJoined(s *flow.Step) engine.Outcome {
 	c := t.lease()
 	if s.Workflow != nil {
@@ -129,7 +128,7 @@ func (t joinTask) makeJoined(s *flow.Step) engine.Outcome {
 		c.Reason = join.Late
 	}
 	if err == nil && c.Reason == join.Late && len(whole.Names(join.Arrived)) == 0 {
-		return engine.EndAs(flow.Completed) // these late parts have no answers, so there is nothing to keep
+		return engine.EndAs(flow.Completed) // the parts came after the join ended and carry no answers, so drop them
 	}
 	if err == nil && isUnjoined(s) && c.Reason != join.Complete && c.Reason != join.Late {
 		return t.sendOneByOne(s, whole)
@@ -151,11 +150,12 @@ func (t joinTask) makeJoined(s *flow.Step) engine.Outcome {
 	t.Chain().Replay = cmp.Or(e.Get(letters.ReplayAttribute), t.Chain().Replay)
 	t.reportJoined(s, whole, e)
 	if c.Reason == join.Late {
-		e = flow.Detached(e) // the parts that arrived on time have already continued the run
+		e = flow.Detached(e) // detach late parts from the run, which already continued with the parts that were on time
 	}
 	incomplete := c.Reason == join.Late || c.Reason == join.Full || c.Reason == join.Edited ||
 		c.Reason == join.TimedOut && (s.Join == nil || !s.Join.Continue)
-	if incomplete || s.Join != nil && slices.Contains(s.Join.Types, join.Type) { // only in these cases can the event return to this join
+	// A redrive or the Trigger's filter may bring this event back here. Mark it, so that it is not joined a second time.
+	if incomplete || s.Join != nil && slices.Contains(s.Join.Types, join.Type) {
 		run := flow.ContextOf(e)
 		run.Joined = e.ID
 		e = run.On(e)
@@ -173,8 +173,8 @@ func (t joinTask) makeJoined(s *flow.Step) engine.Outcome {
 	return o.At(s, engine.Position{Event: e, Travel: flow.Stored})
 }
 
-// checkKey turns o into a failure if the event's Context could not be verified, because its destination is then unknown. The dead
-// letter includes the late answer or the joined event, so that a redrive can forward it.
+// checkKey turns o into a failure if the event was signed with an unknown key, because its routing data cannot be trusted. The
+// dead letter includes the late answer or the joined event, so that a redrive can forward it.
 func (t joinTask) checkKey(s *flow.Step, o engine.Outcome) engine.Outcome {
 	e := o.Position.Event
 	if e == nil || flow.ContextIn(e).Unverified == nil || o.Verdict == engine.Dropped || o.Verdict == engine.Cancelled {
@@ -190,12 +190,12 @@ func (t joinTask) checkKey(s *flow.Step, o engine.Outcome) engine.Outcome {
 	return failure
 }
 
-// reportJoined reports a hop from each part to the joined event, so that observers can trace a run across the join.
+// reportJoined tells the Observer that each part led to the joined event e, so that a run can be traced across the join.
 func (t joinTask) reportJoined(s *flow.Step, w *join.Whole, e *event.Event) {
 	dest, now := sidelog.Name(s, sidelog.JoinJournal), time.Now()
 	for i := range w.Pieces {
 		if i > 0 && w.IsLateAnswer() && !w.Pieces[i].Since.Before(w.Pieces[0].Since) {
-			continue // the answer never waited, and a hop for it would show up as a second path of the same run
+			continue // skip an answer that came after its event, or the trace would show it as a second path of the run
 		}
 		if part := w.Pieces[i].Event; part != nil {
 			t.reporter.Tell(flow.Hop{
@@ -257,12 +257,12 @@ func (c *lease) note(w *join.Whole) {
 	}
 }
 
-// releasePayloads schedules the deletion of the consumed parts' payloads, which the joined event has copied. A late answer and
-// its event are forwarded without copying, so their payloads are kept if a stored record may still refer to them.
+// releasePayloads schedules the deletion of the parts' payloads, since the joined event has its own copy. A wait for a late
+// answer makes no copy, so its payloads are kept if a stored record may still refer to them.
 func (t joinTask) releasePayloads(ending flow.Ending) {
 	c := t.lease()
 	if _, is := c.term.unstored.LoadAndDelete(c.Key); is {
-		return // a part's journal write failed, so its original record may be redelivered and need its payload
+		return // keep the payloads: storing one part failed, so its record may be redelivered and need its payload
 	}
 	mayBeStored := t.Input().Record.Redelivered || c.due && c.Reason == join.Complete
 	if c.late && (mayBeStored || ending == flow.DeadLettered || ending == flow.Kept || ending == flow.SetAside) {
@@ -284,7 +284,6 @@ func (c *lease) Release() {
 	}
 }
 
-// reportEnded notifies the Observer that a wait has ended.
 func (j *term) reportEnded(why join.Reason) {
 	o, ok := j.co.Observer.(JoinObserver)
 	if s, err := j.host(); ok && err == nil {

@@ -31,7 +31,7 @@ import (
 // RemovedBranch is the name of a part whose step is no longer known.
 const RemovedBranch = "(removed)"
 
-// pendingPart is a part that a task has to hand to its join before it does anything else.
+// pendingPart is an event that a task must submit to a join, as one of its parts, before the task does anything else.
 type pendingPart struct {
 	join.Part
 	event *event.Event
@@ -48,7 +48,7 @@ type pendingPart struct {
 
 func (p *pendingPart) Host() string { return p.host }
 
-// Awaits reports whether the event waits for a late answer rather than for other parts, and returns the deadline.
+// Awaits returns what the event waits for, and until when: a step's late answer if answer is true, or else other events.
 func (p *pendingPart) Awaits() (answer bool, until time.Time) { return p.AwaitsAnswer(), p.Deadline }
 
 func detourWith(p *pendingPart) engine.Outcome {
@@ -61,21 +61,21 @@ func enterJoin(t Task, s *flow.Step) engine.Outcome {
 	if s.Channel.Trigger != nil {
 		return triggerPart(t, s, e)
 	}
-	if run := flow.ContextOf(e); run.Takers != "" { // a redriven event may be for another step than before
+	if run := flow.ContextOf(e); run.Takers != "" { // forget which branch took the event: after a redrive it may be another one
 		run.Takers = run.Takers.Without(s.JoinSource())
 		e = run.On(e)
 		t.SetEvent(e)
 	}
 	switch ticket, has := ticketAt(s, e); {
-	case !has && !s.IsJoined(e) && enteredWithoutJoin(t, s): // an event that only looks joined must not get past the join
+	case !has && !s.IsJoined(e) && enteredWithoutJoin(t, s): // the event predates the join, so it bypasses it
 	case s.Part.Filter && (!has || entersParallel(t, s)), !has && !isJoined(t, s, e) && !s.PassesOn():
 		t.SetEvent(withTicket(s, e, newTicket(t, s)))
 	case s.Part.Filter:
 	case !has && isJoined(t, s, e):
-		return engine.AnsweredWith(e) // a dead-lettered joined event is being redriven
-	case has && s.PassesOn(): // the branch's subscriber is a channel, which never replies
+		return engine.AnsweredWith(e) // this is the join's own result, redriven as a dead letter, so just pass it on
+	case has && s.PassesOn(): // the branch forwards to a channel and gets no reply, so give the join an empty part now
 		if to, _ := s.StepFor(t.At().Steps, flow.WayOf(e)); to != s {
-			break // the event is for a step that an edit has moved or removed
+			break // submit no part: the flow has changed, and the event is meant for a different step
 		}
 		p := branchPart(s, ticket, join.Empty, payload.With(e, nil))
 		p.goesOn = true
@@ -85,20 +85,20 @@ func enterJoin(t Task, s *flow.Step) engine.Outcome {
 	return engine.Outcome{}
 }
 
-// enteredWithoutJoin reports whether an event without a join ticket entered the Parallel before the join was configured. Other
-// branches may have replied already, so a join would never complete.
+// enteredWithoutJoin reports whether the event entered the Parallel before a join was configured. Such an event must bypass the
+// join, which would never complete because other branches may have replied already. Call it only if the event has no join.Ticket.
 func enteredWithoutJoin(t Task, s *flow.Step) bool {
 	switch {
-	case !s.Part.Filter: // with a join in place, the branch's filter would have issued a ticket
+	case !s.Part.Filter: // the event passed the branch's filter without getting a ticket, so there was no join then
 		return t.Chain().Replay == ""
-	case s.UID != t.Input().UID, t.At().Travel != flow.Stored, s.Channel.Join == nil: // no entryHeader is expected in these cases
+	case s.UID != t.Input().UID, t.At().Travel != flow.Stored, s.Channel.Join == nil: // here a missing entryHeader proves nothing
 		return false
 	case flow.HeaderValue(&t.Input().Record.Record, entryHeader) != "":
 		return false
-	case t.Input().SideLog: // an event dead-lettered for a missing signing key never got its ticket
+	case t.Input().SideLog: // a redriven event may lack its ticket only because its signing key was missing
 		return !t.Input().IsRedriven()
 	}
-	_, ours := flow.StoredRun(&t.Input().Record.Record) // other programs write no entryHeader
+	_, ours := flow.StoredRun(&t.Input().Record.Record) // a missing entryHeader counts only if Sidestep wrote the record
 	return ours
 }
 
@@ -106,7 +106,7 @@ func enteredWithoutJoin(t Task, s *flow.Step) bool {
 func triggerPart(t Task, s *flow.Step, e *event.Event) engine.Outcome {
 	slot := slices.Index(s.Join.Types, e.Type)
 	if slot < 0 || isJoined(t, s, e) || s.StoppedHere() || engine.UntilDue(e) > 0 {
-		return engine.Outcome{} // not a part; usually this is the joined event itself
+		return engine.Outcome{} // deliver the event without joining it; usually it is the join's own result
 	}
 	value := s.Join.KeyOf(e)
 	if value == "" {
@@ -122,8 +122,8 @@ func triggerPart(t Task, s *flow.Step, e *event.Event) engine.Outcome {
 	}}}
 }
 
-// isJoined reports whether the join at s produced e. Any sender can forge the type and source, so the signed Context must confirm
-// it. Stored format 3 lacks that field; its joined events are recognized by a signed attempt count or by being redriven.
+// isJoined reports whether the join at step s produced e. Any sender can forge the type and source, so it also checks the signed
+// Context.Joined. Events in stored format 3 lack that field, and pass if they were retried or redriven.
 func isJoined(t Task, s *flow.Step, e *event.Event) bool {
 	if !s.IsJoined(e) {
 		return false
@@ -133,7 +133,7 @@ func isJoined(t Task, s *flow.Step, e *event.Event) bool {
 		e == in.Event && (in.Progress != nil && in.Progress.Tried.Attempts > 0 || in.IsRedriven() && t.Chain().Replay == "")
 }
 
-// branchPart turns a branch's outcome into a part. e is the branch's answer or, without one, supplies only attributes and context.
+// branchPart turns a branch's outcome into a join part. e is the branch's answer, or an event without data if it gave none.
 func branchPart(s *flow.Step, ticket join.Ticket, o join.Outcome, e *event.Event) *pendingPart {
 	p := &pendingPart{Part: ticket.Part(o, s.Join.Within, time.Now()), event: withoutTicket(s, e), host: s.Join.Host.UID, stored: s.Unrepeatable}
 	if p.Name = s.PartName(); s.Part.Filter && s.Part.Number < len(s.Join.Names) {
@@ -149,7 +149,7 @@ func branchPart(s *flow.Step, ticket join.Ticket, o join.Outcome, e *event.Event
 // Branches turns the outcomes of a Parallel's branches into parts. It implements engine.Branches.
 type Branches struct{ Links *Links }
 
-// Answered turns the answer of s (nil for none) into a part if it ends a branch of a join. Otherwise it returns Undecided.
+// Answered submits the answer of step s to a join, if s ends one of its branches. Otherwise it returns Undecided. answer may be nil.
 func (Branches) Answered(s *flow.Step, entered, answer *event.Event) engine.Outcome {
 	ticket, has := ticketAt(s, entered)
 	how := join.Arrived
@@ -166,7 +166,7 @@ func (Branches) Answered(s *flow.Step, entered, answer *event.Event) engine.Outc
 	return detourWith(branchPart(s, ticket, how, answer))
 }
 
-// LeftOut returns the outcome of an event whose branch was removed. Its join need not wait for it.
+// LeftOut handles an event whose branch was removed from its Parallel. It tells the join, if any, not to wait for that branch.
 func (b Branches) LeftOut(ctx context.Context, s *flow.Step, e *event.Event) engine.Outcome {
 	ticket, joins := ticketAt(s, e)
 	if !joins {
@@ -189,8 +189,9 @@ func (Branches) Failed(v *flow.View, s *flow.Step, f engine.Failing, last egress
 	return f
 }
 
-// failedBranch returns the join branch that ends when e fails permanently at s, or nil. The branch is s itself or, in a nested
-// flow, the nearest enclosing branch. The returned part is nil if the join was already notified of an earlier failure.
+// failedBranch finds the branch of a join that ends when e fails permanently at step s: s itself, or the nearest branch that
+// called its flow. It returns that branch (or nil), and a part that reports the failure. The part is nil if the join was already
+// told.
 func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result) (*flow.Step, *pendingPart) {
 	var outer flow.Return
 	for run := flow.ContextOf(e); ; s = outerStep(v, outer, res.Err) {
@@ -200,7 +201,7 @@ func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result)
 		case has:
 			p := branchPart(s, ticket, join.Failed, run.On(payload.With(e, nil).With(outer.Carried...)))
 			if _, taken := run.Takers.Find(s.JoinSource()); !taken && outer.UID == "" && errors.Is(res.Err, flow.ErrStepRemoved) {
-				p.Name, p.branches = RemovedBranch, "" // s is a different step that took over the removed step's position
+				p.Name, p.branches = RemovedBranch, "" // do not use the name of s, which only took the removed step's position
 			}
 			if p.goesOn = true; res.Err != nil {
 				p.Reason = history.Reason(res.Status, res.Err.Error(), string(res.Body))
@@ -216,13 +217,13 @@ func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result)
 // outerStep returns the step that called a nested flow. It also searches removed flows, whose joins resume if they are restored.
 func outerStep(v *flow.View, to flow.Return, failure error) *flow.Step {
 	s, _ := v.StepOf(to)
-	if s == nil && !errors.Is(failure, engine.ErrCannotReturn) { // with ErrCannotReturn the branch has an answer, which a redrive delivers
+	if s == nil && !errors.Is(failure, engine.ErrCannotReturn) { // ErrCannotReturn must not fail the branch: a redrive delivers its answer
 		s, _ = v.Held().StepOf(to)
 	}
 	return s
 }
 
-// inboxRecord is the initial detour of a task that processes an inbox record. Its value is the host's UID.
+// inboxRecord is the engine.Detour that sends a record from a join's inbox to the join. Its value is the UID of the join's step.
 type inboxRecord string
 
 func (r inboxRecord) Host() string { return string(r) }
@@ -247,7 +248,7 @@ func (t joinTask) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
 	h := t.reporter.Hop(s, flow.ToReply, sidelog.Name(host, sidelog.JoinInbox), p.event)
 	h.Stores, h.Attempt, h.For, h.Late = true, t.At().Pauses+1, p.Key.String(), p.AwaitsAnswer()
 	var span engine.Span
-	if !p.inInbox { // for inbox records, the process that stored the part already reported the hop
+	if !p.inInbox { // trace only new parts; one from the inbox was traced by the process that stored it
 		span = co.Engine.BeginHop(h)
 	}
 	ended, err := t.storePart(host, p)
@@ -264,7 +265,7 @@ func (t joinTask) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
 		return engine.Outcome{Verdict: engine.DetourDone}
 	case err == nil:
 		if s.Channel.Trigger != nil {
-			t.Chain().Ran = append(t.Chain().Ran, s.UID) // retain this event for replay, just like the last part
+			t.Chain().Ran = append(t.Chain().Ran, s.UID) // count the step as run, so that the event is retained for replay
 		}
 		return engine.EndAs(flow.Replied)
 	case t.Context().Err() != nil, errors.Is(err, engine.ErrNotOurs):
@@ -278,7 +279,7 @@ func (t joinTask) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
 	return engine.RefusedAt(s.Channel.URL, 0, err)
 }
 
-// storePart makes a part durable, unless it is the last part: then it returns the wait that the part ends.
+// storePart stores p for its join. If p completes the wait, it is not stored, and storePart returns a lease on the wait instead.
 func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 	co := t.co
 	if p.inInbox && p.IsAnswer() && co.Claims != nil {
@@ -294,7 +295,7 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 		if err != nil && p.event.Payload != nil {
 			j.unstored.Store(p.Key, true)
 		}
-		if c != nil && t.lease() != nil { // the task already has a lease, from an earlier term
+		if c != nil && t.lease() != nil { // a task can hold only one lease, so release the new one and go through the inbox
 			j.Release(c)
 			return nil, co.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
 		}
@@ -303,9 +304,9 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 		}
 		j.enqueue(&p.Part, false)
 		if now, _ := j.host(); now != nil && isJoiningTrigger(now) && (p.inInbox || now != host) && j.hasFormerKey(now, &p.Part, &rec) {
-			j.misplaced.Store(true) // the part's key was computed from an outdated table
+			j.misplaced.Store(true) // the Trigger changed after the key was computed, so ask followEdits to move the part
 		}
-		// If leadership was lost, also send the part to the inbox: the new leader may have read the journal before this write.
+		// Return if this process still leads. Otherwise go on to the inbox, because the new leader may have missed our write.
 		if err != nil || j.holds() {
 			return nil, err
 		}
@@ -316,8 +317,8 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 	return nil, co.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
 }
 
-// mayAdd reports whether a task on the leader may bypass the inbox and add its part directly to the journal. A run that returns
-// to its leased mailbox must be stored before the lease's marker, or a crash could leave two copies with different signals.
+// mayAdd reports whether the task may add p directly to the journal, bypassing the inbox. A woken run that waits again must do
+// so: it has to be stored before its old copy is marked consumed, or a crash could leave two copies that saw different signals.
 func (t joinTask) mayAdd(host *flow.Step, p *pendingPart) bool {
 	if c := t.lease(); c != nil {
 		return p.Role == join.RunRole && c.Key == p.Key
@@ -332,7 +333,7 @@ func (p *pendingPart) record(writer TaskWriter, host *flow.Step) (rec backend.Re
 	return rec, err
 }
 
-// sendToInbox stores a part in the inbox of host, for its leader to take.
+// sendToInbox stores p in the inbox log of the step host. The process that leads the step's join reads it from there.
 func (co *Coordinator) sendToInbox(ctx context.Context, writer TaskWriter, host *flow.Step, p *pendingPart) error {
 	rec, err := p.record(writer, host)
 	if err != nil {
@@ -341,7 +342,6 @@ func (co *Coordinator) sendToInbox(ctx context.Context, writer TaskWriter, host 
 	return co.Sides.Publish(ctx, host, sidelog.JoinInbox, &rec)
 }
 
-// pieceOf decodes the record of a part.
 func (co *Coordinator) pieceOf(r *backend.Record, log string) (p join.Piece, err error) {
 	p.Part, _ = join.PartOf(r) // cannot fail: the journal indexes only parts
 	p.Branches = string(flow.RecordedSteps(r))
@@ -349,15 +349,15 @@ func (co *Coordinator) pieceOf(r *backend.Record, log string) (p join.Piece, err
 		return p, err
 	}
 	co.Codec.Attach(r, log, p.Event)
-	if run := flow.RunOf(p.Event); run.Entry == "" { // an older release has stored the part
+	if run := flow.RunOf(p.Event); run.Entry == "" { // older releases stored no run ID, so use the join key as one
 		run.Entry = p.Key.String()
 		p.Event = run.On(p.Event)
 	}
 	return p, nil
 }
 
-// endCopies handles a duplicate part at a Trigger's join. An event that is posted twice starts two runs but counts as one part.
-// Only one copy will be joined, and it could be either, so both are reported to history as joined right away.
+// endCopies records in history that an event reached a Trigger's join twice. Each copy has its own run, but only one copy is
+// joined, and it could be either. So both runs are marked as joined right away, or one would stay unfinished.
 func (t joinTask) endCopies(j *term, host *flow.Step, p *pendingPart) {
 	if host.Channel.Trigger == nil || p.IsLate() || !j.Knows(&p.Part) {
 		return

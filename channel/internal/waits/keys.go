@@ -15,8 +15,8 @@ import (
 // entryHeader uniquely identifies each event that enters a Parallel with a join. All branches derive their join key from it.
 const entryHeader = "sidestep-entry"
 
-// AddEntry adds the entryHeader to r, whose Dedup must already be set. Duplicates caused by a crash get the same value. Their
-// parts must share one key, because a step that answers late answers only the first copy.
+// AddEntry adds the entryHeader to r, whose Dedup must already be set. Copies of an event that a crash creates get the same
+// value, and so the same join key. They must, because a step that answers late answers only the first copy.
 func (Branches) AddEntry(c *flow.Channel, r *backend.Record) {
 	if c.Join == nil || c.Trigger != nil || !c.Entrance() {
 		return
@@ -28,11 +28,11 @@ func (Branches) AddEntry(c *flow.Channel, r *backend.Record) {
 	r.Header = append(r.Header, backend.Header{Name: entryHeader, Value: key.String()})
 }
 
-// linkKey returns the key of the link that s receives with e. The key includes the run's Entry, because an event that is posted
-// twice starts two runs, and each needs its own answer.
+// linkKey returns the key of the answer link that step s receives with e. The key depends on the run, because an event that is
+// posted twice starts two runs, and each needs its own answer.
 func linkKey(t Task, s *flow.Step, e *event.Event) join.Key {
 	if _, named := flow.StoredRun(&t.Input().Record.Record); !named && t.Input().Lease == nil {
-		return join.KeyOf(append(t.Input().Position(), s.UID)...) // an older release may have handed out this link already
+		return join.KeyOf(append(t.Input().Position(), s.UID)...) // use the key formula of older releases, which may have issued this link
 	}
 	run := flow.RunOf(e)
 	return run.WaitKey(run.Key(s.IdentityFor(run.Way)))
@@ -44,8 +44,8 @@ func triggerKey(spec *join.Spec, value, replay string) join.Key {
 	return join.KeyOf(append([]string{value, replay, spec.By}, spec.Types...)...)
 }
 
-// partName returns the source and id that a Trigger's join uses to detect duplicates. A step may generate a new id on every
-// attempt, so a step's answers are identified by their run's scope instead.
+// partName returns the source and id by which a Trigger's join detects duplicates of e. If e is a step's answer, they come from
+// its run and not from e, because a step may generate a new id on every attempt.
 func partName(e *event.Event) (source, id string) {
 	if run := flow.RunOf(e); run.Source != e.Source || run.ID != e.ID {
 		return run.Source, run.Scope
@@ -53,8 +53,8 @@ func partName(e *event.Event) (source, id string) {
 	return e.Source, e.ID
 }
 
-// withJoinedRun assigns the joined event e to the run of the part in the lowest slot. Arrival order is not used, because it may
-// differ after a crash.
+// withJoinedRun makes the joined event e continue the run of its first part, in order of branches or event types. Arrival order
+// is not used, because it may differ after a crash.
 func withJoinedRun(s *flow.Step, w *join.Whole, e *event.Event) *event.Event {
 	var run flow.Run
 	var scopes, slots []string
@@ -66,12 +66,12 @@ func withJoinedRun(s *flow.Step, w *join.Whole, e *event.Event) *event.Event {
 			scopes, slots = append(scopes, flow.RunOf(p.Event).Scope), append(slots, strconv.FormatUint(uint64(p.ID), 16))
 		}
 	}
-	if s.Channel.Trigger != nil { // a Trigger joins parts from several runs
+	if s.Channel.Trigger != nil { // a Trigger's parts come from different runs, so derive the new scope from all of them
 		return run.Within(append(scopes, w.First.Subject)...).On(e)
 	}
 	named := *e
 	if named.ID = join.KeyOf(append(slots, run.Scope, e.Source)...).String(); w.Late() {
-		run = run.Within(named.ID) // late parts need a new scope: the on-time parts already used this one
+		run = run.Within(named.ID) // give late parts their own idempotency scope; the on-time parts already used this one
 	}
 	return run.AfterWait(w.First.Key).On(&named)
 }

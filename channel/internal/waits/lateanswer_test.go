@@ -50,7 +50,7 @@ func TestLateAnswer_ContinuesOnceWithTheContextOfItsEvent(t *testing.T) {
 			if got := answer(); got != "end" || w.Open(links[0]).State != channel.LinkAnswered {
 				t.Errorf("the caller has %q, and the link is %q", got, w.Open(links[0]).State)
 			}
-			w.Sleep(15 * time.Minute) // the join has forgotten the first answer
+			w.Sleep(15 * time.Minute) // long enough for the join to forget the first answer
 			w.Answer(links[0], NewEvent("again"))
 			w.Sleep(61 * time.Minute)
 			w.WantAt("http://s2", "late[{partitionkey 7}]")
@@ -423,7 +423,7 @@ func TestLateAnswer_AnExtendedDeadlineSurvivesARestart(t *testing.T) {
 		w.Publish("c0", NewEvent("2"))
 		links := w.Links("http://s1")
 		w.Sleep(19 * time.Minute)
-		want := time.Now().Add(30 * time.Minute) // the step's AnswersWithin caps the extension
+		want := time.Now().Add(30 * time.Minute) // an hour is requested below, but the step allows only 30 minutes
 		for _, link := range links {
 			if until, err := w.Dispatcher.GiveTime(t.Context(), w.Open(link), time.Hour); err != nil || !until.Equal(want) {
 				t.Fatalf("got %v, %v; want %v", until, err, want)
@@ -482,8 +482,8 @@ func TestLateAnswer_AnEarlyAnswerFindsItsEventWhenTheFlowIsShortened(t *testing.
 	}
 }
 
-// The answer is accepted while the step has no leader. The next leader starts to move the wait, and reads the answer before the
-// slow store has recorded the wait's new position.
+// A change to the flow moves a waiting event to another step. Its answer, accepted while no process led the step, is read before
+// the slow payload store has recorded where the event went. The answer must still reach the event.
 func TestLateAnswer_FindsAWaitThatIsBeingMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -505,7 +505,7 @@ func TestLateAnswer_FindsAWaitThatIsBeingMoved(t *testing.T) {
 	})
 }
 
-// The process dies after the wait has ended, during the next step's call. So the step that answers late is called again.
+// The process dies while it calls the step after the late answer. After the restart, the late-answering step is called again.
 func TestLateAnswer_AnEarlyAnswerContinuesFromItsOwnStepAfterAnEditAndACrash(t *testing.T) {
 	Bubble(t, "a step in front", func(t *testing.T) {
 		w := NewPayloadWorld(t)

@@ -29,7 +29,7 @@ import (
 // This file handles the event, answerlinks.go handles requests to the link, and firstanswer.go picks the winning answer. They
 // share state through the payload store: see linknotes.go.
 
-// stepLink is the link of one attempt at a step. It implements engine.StepLink.
+// stepLink is the answer link (the URL for a late answer) that is sent with one call to a step. It implements engine.StepLink.
 type stepLink struct {
 	LinkURL
 	LinkOffer
@@ -61,27 +61,27 @@ func (links *Links) OfferLink(t Task, s *flow.Step) (engine.StepLink, error) {
 		return nil, err
 	}
 	if !known {
-		run.Late.Key = strings.ToUpper(l.Key.String()) // see needsWaitNote
+		run.Late.Key = strings.ToUpper(l.Key.String()) // upper case marks the current link format: see needsWaitNote
 		t.SetEvent(run.On(t.At().Event))
 	}
 	l.LinkURL = links.URL(s, run.Late.Key)
 	return l, nil
 }
 
-// CloseLink closes e's link, if any, and returns e without it. It is used when s answered immediately or failed, since s may
-// already have passed the link on.
+// CloseLink closes e's answer link, if any, and returns e without it. Call it when step s answers immediately or fails. The step
+// may already have given the link to someone, whose answer must now be refused.
 func (links *Links) CloseLink(ctx context.Context, s *flow.Step, e *event.Event) *event.Event {
 	late := &flow.ContextIn(e).Late
 	if *late == (flow.LateAnswer{}) {
 		return e
 	}
-	// A choice that is set before the flow's first approval came from the sender. Drop it, so that Channel.Carry cannot pass it on.
+	// Drop the choice if no approval step comes before this one. Only the sender can have set it, and it must not be passed on.
 	if v := links.Tables.Current(); !v.BehindApproval(v.ByLog(s.Channel.LogName())) {
 		e = e.Drop(ChoiceAttribute)
 	}
 	written := late.Key
 	if key, ok := join.ParseKey(written); ok && links.Claims != nil {
-		// Leave the link open if a duplicate of the event is waiting on it.
+		// Close the link only if nothing waits on it. If Until is set, a duplicate of the event is waiting.
 		if n, err := links.Wait(ctx, key); err != nil || n == nil || n.Until.IsZero() {
 			if err != nil || links.deleteWait(ctx, key) != nil || !needsWaitNote(written) {
 				_ = links.putVerdict(ctx, s, key, linkVerdict{State: linkUnused}) // retried in the background on failure
@@ -91,17 +91,17 @@ func (links *Links) CloseLink(ctx context.Context, s *flow.Step, e *event.Event)
 	return withoutLink(e)
 }
 
-// CloseFailedLink is CloseLink for an event that becomes a dead letter. If its link was answered before the step failed, the
-// link is spent, and the redrive needs a new one.
+// CloseFailedLink is like CloseLink, for an event that becomes a dead letter. If the link was already answered, it cannot be used
+// again, so the returned event is changed to get a new link when it is redriven.
 func (links *Links) CloseFailedLink(ctx context.Context, s *flow.Step, e *event.Event) *event.Event {
 	key, offered := join.ParseKey(flow.ContextOf(e).Late.Key)
 	if !offered || links.Claims == nil {
 		return links.CloseLink(ctx, s, e)
 	}
-	n, _ := links.Wait(ctx, key) // if the store is unavailable, the redrive reuses the link
+	n, _ := links.Wait(ctx, key) // errors are ignored; a redrive then reuses the same link
 	v, _ := links.verdict(ctx, s, key)
 	e = links.CloseLink(ctx, s, e)
-	if v.State == LinkAnswered && (n == nil || n.Until.IsZero()) { // if Until is set, a duplicate of the event got the answer
+	if v.State == LinkAnswered && (n == nil || n.Until.IsZero()) { // answered, and no duplicate was waiting: a redrive needs a new link
 		e = flow.RunOf(e).NextRound().On(e)
 	}
 	return e
@@ -128,7 +128,8 @@ func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
 		l.Wait.HostAt(s)
 	}
 	part := join.AcceptedPart(l.Key, t.At().Event.ID, time.Now(), within)
-	// Store the choices in the part too. An answer may arrive before the wait note is written, or at an older release.
+	// Copy the allowed choices into the part, so that the join can check the answer. The link cannot check one that arrives
+	// before the PutWait below, or at an older release.
 	part.Reason, l.Wait.Until = strings.Join(l.Wait.Choices, ","), part.Deadline
 	if !l.Settled {
 		l.Wait.Entry, l.Wait.Promised = flow.RunOf(t.At().Event).Entry, part.Since
@@ -140,8 +141,8 @@ func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
 	return engine.Outcome{Verdict: engine.MustDetour, Detour: &pendingPart{Part: part, event: run.On(t.At().Event), host: host.UID}}
 }
 
-// endLink closes the link of the leased wait before the event continues. If the link's deadline was extended, it instead
-// postpones the wait, gives up the lease and returns false.
+// endLink closes the answer link of the wait that this task is ending, and returns true. If the link's deadline was extended in
+// the meantime, it lets the wait continue instead, and returns false.
 func (t joinTask) endLink(s *flow.Step, w *join.Whole) (ended bool, _ error) {
 	c, accepted, posted := t.lease(), &w.Pieces[0], &w.Pieces[1]
 	if accepted.Outcome == join.Missing || t.co.Claims == nil {
@@ -173,19 +174,19 @@ func (t joinTask) endLateWait(s *flow.Step, w *join.Whole) engine.Outcome {
 	accepted, posted := &w.Pieces[0], &w.Pieces[1]
 	if accepted.Outcome == join.Missing {
 		t.lease().Reason = join.Late
-		return engine.EndAs(flow.Completed) // no event is waiting: the step answered directly, or the wait ended long ago
+		return engine.EndAs(flow.Completed) // drop the answer: no event waits for it, as the step answered directly or the wait ended
 	}
 	late, e := flow.ContextOf(accepted.Event).Late, withoutLink(accepted.Event)
-	t.Chain().RepliesLeft, _ = strconv.Atoi(late.Replies) // trusted, because the Context is signed
+	t.Chain().RepliesLeft, _ = strconv.Atoi(late.Replies) // needs no validation, because it comes from the signed Context
 	t.lease().id, t.Chain().Started, t.Chain().Replay = e.ID, time.Now(), e.Get(letters.ReplayAttribute)
 	o := lateOutcome(s, w, t.lease().Reason, e)
 	if o.Earlier = true; posted.Outcome != join.Lost || posted.IsFailure() {
 		t.reportJoined(s, w, cmp.Or(o.Answer, e))
 	}
 	if o.Answer != nil {
-		e = e.Drop(ChoiceAttribute) // the sender must not be able to preset the choice, even through Channel.Carry
+		e = e.Drop(ChoiceAttribute) // a choice on the input may be the sender's, so keep it from being carried over to the answer
 	}
-	// The link is spent. If e becomes a dead letter, even after an answer, its redrive needs a new link and a new key.
+	// Start a new round, so that e gets a new link and key if it is later redriven. The current link cannot be used again.
 	e = flow.RunOf(e).AfterWait(accepted.Key).NextRound().On(e)
 	if s.Channel.Trigger != nil && o.Answer != nil && (posted.Outcome == join.Missing || posted.Event.Type == ChoiceType) {
 		run := flow.ContextOf(e)
@@ -212,7 +213,7 @@ func lateOutcome(s *flow.Step, w *join.Whole, why join.Reason, e *event.Event) e
 	}
 	chosen, isChoice := string(posted.Event.Data), posted.Event.Type == ChoiceType
 	switch {
-	case isChoice && (posted.Event.Payload != nil || !notation.IsChoice(chosen)): // older releases accepted external events of this type
+	case isChoice && (posted.Event.Payload != nil || !notation.IsChoice(chosen)): // reject a malformed choice, which older releases let anyone post
 		return engine.RefusedAt("", 0, fmt.Errorf("%w: the type %s is Sidestep's own", egress.ErrReply, ChoiceType))
 	case accepted.Reason != "" && (!isChoice || !slices.Contains(strings.Split(accepted.Reason, ","), chosen)):
 		return engine.RefusedAt("", 0, fmt.Errorf("%w: it is none of the choices %s", egress.ErrReply, accepted.Reason))

@@ -45,7 +45,7 @@ type term struct {
 	*join.Journal
 	co       *Coordinator
 	inbox    Inbox
-	log, uid string // the host's log name and subscription UID
+	log, uid string // the log name and subscription UID of the step that owns the join
 	sub      backend.Subscription
 	leader   backend.Leader
 	number   uint64
@@ -54,7 +54,7 @@ type term struct {
 	reached      atomic.Pointer[inboxPosition]
 	firstAnswers sync.Map // Subject of each link's first unprocessed answer; see queueAnswer
 	unsorted     sync.Map // start time of each inbox record in progress; see awaitEarlierSignals
-	unstored     sync.Map // keys with a part whose write has failed: see releasePayloads
+	unstored     sync.Map // the set of join keys for which storing a part has failed; see releasePayloads
 	deadRuns     deadRuns
 	grants       grants
 	misplaced    atomic.Bool // a part arrived with an outdated key, and followEdits must move it
@@ -66,8 +66,8 @@ type inboxPosition struct {
 	begun  time.Time // when the last record's task started; zero while it waits for a slot
 }
 
-// horizon returns the latest deadline that may be treated as expired. It lags behind now while the inbox has a backlog, because a
-// part that was stored before its deadline must still be joined.
+// horizon returns the time up to which waits may be timed out. That is normally now. While the inbox has a backlog, it is the
+// time of the last record read, because an unread part that was stored before its deadline must still be joined.
 func (j *term) horizon(now time.Time) time.Time {
 	if p := j.reached.Load(); p.stored.Before(now) && (p.begun.IsZero() || now.Sub(p.begun) < joinQuiet) {
 		return p.stored
@@ -80,10 +80,10 @@ func (j *term) holds() bool {
 	return term == j.number && j.ctx.Err() == nil
 }
 
-// terms holds the terms of the joins that this process leads.
+// terms tracks the joins that this process leads. A term is one period of leading one join.
 type terms struct {
-	open     sync.Map // host UID -> *term
-	ended    sync.Map // host UID -> time.Time at which the last term ended
+	open     sync.Map // UID of the join's step -> *term
+	ended    sync.Map // UID of the join's step -> time.Time at which this process stopped leading
 	capacity join.Room
 }
 
@@ -96,7 +96,7 @@ func (all *terms) led(uid string) *term {
 	return nil
 }
 
-// lastLed returns when this process last had the journal of a join open; the zero time if it never had.
+// lastLed returns when this process last led the join of the step uid, or the zero time if it never did.
 func (all *terms) lastLed(uid string) time.Time {
 	if _, open := all.open.Load(uid); open {
 		return time.Now()
@@ -129,7 +129,7 @@ func (co *Coordinator) Lead(inbox Inbox) {
 	})
 }
 
-// lead waits to become leader, runs the join, and returns the reason why the term ended.
+// lead waits until this process is the join's leader, runs the join, and returns the reason why it stopped leading.
 func (j *term) lead(ctx context.Context) error {
 	namespace, _, _ := strings.Cut(j.log, "/")
 	var ok bool
@@ -163,7 +163,7 @@ func (j *term) lead(ctx context.Context) error {
 	return context.Cause(j.ctx)
 }
 
-// resign unregisters the term as soon as it ends, without waiting for its tasks, which may take much longer.
+// resign waits until this process stops leading the join, and records that at once. Running tasks may take much longer to end.
 func (j *term) resign() error {
 	<-j.ctx.Done()
 	j.co.terms.ended.Store(j.uid, time.Now())
@@ -179,7 +179,7 @@ func (j *term) await(fetching context.Context) (rec *backend.Delivery, err error
 			return rec, nil
 		}
 		if rec != nil {
-			return nil, engine.ErrNotOurs // the inbox is moving between backends, so return the record to the broker
+			return nil, engine.ErrNotOurs // a record without leadership means that the inbox is changing backends; give it back
 		}
 		ctx, cancel := context.WithTimeout(fetching, backoff.Next())
 		rec, err = j.sub.Receive(ctx)
@@ -190,11 +190,11 @@ func (j *term) await(fetching context.Context) (rec *backend.Delivery, err error
 	}
 }
 
-// receive starts a task for rec, unless that is nil, and for each further record of the inbox.
+// receive reads the inbox and starts a task for each record. rec is a record that was already received, or nil.
 func (j *term) receive(rec *backend.Delivery) (err error) {
 	for ; ; rec = nil {
 		if rec == nil {
-			// Receive without holding a slot in the window, because tasks for expired waits need slots too.
+			// Do not reserve a task slot while blocked in Receive, because the tasks that end expired waits need the slots too.
 			if rec, err = j.sub.Receive(j.ctx); err != nil {
 				return err
 			}
@@ -204,9 +204,9 @@ func (j *term) receive(rec *backend.Delivery) (err error) {
 		j.reached.Store(&inboxPosition{stored: stored})
 		job := &engine.Job{Record: rec, Detour: inboxRecord(j.uid)}
 		if p, _ := join.PartOf(&rec.Record); p.Role == join.LimitedRole {
-			job.Detour = nil // process it as a normal event, which may get a permit at once
+			job.Detour = nil // the event only waits for a limit, so deliver it normally: it may get a permit at once
 		} else if host, _ := j.host(); host != nil && host.Workflow != nil {
-			// Register the record only once its task is admitted. Otherwise the tasks that fill the window would block on it.
+			// Running tasks wait for the records in j.unsorted. Add this one only once it has a task slot, or they would block it.
 			job.Admitted = func() { j.unsorted.Store(job.Record, time.Now()) }
 			job.Done = func() { j.unsorted.Delete(job.Record) }
 		}
@@ -217,7 +217,7 @@ func (j *term) receive(rec *backend.Delivery) (err error) {
 	}
 }
 
-// watch ends the waits that are due, and returns when the term is over.
+// watch ends the waits that are due. It returns when this process stops leading the join.
 func (j *term) watch() error {
 	tick := time.NewTicker(joinTick)
 	defer tick.Stop()
@@ -249,7 +249,7 @@ func (j *term) watch() error {
 	return engine.ErrNotOurs
 }
 
-// endDue starts a task for each wait that is due by the given time, as long as the window has free slots.
+// endDue starts a task for each wait that is due by the given time, as long as the inbox has free task slots.
 func (j *term) endDue(by time.Time) error {
 	for j.holds() && time.Since(by) < joinTrim {
 		if j.inbox.IsFull() {
@@ -269,25 +269,25 @@ func (j *term) endDue(by time.Time) error {
 			err = j.inbox.Start(j.jobFor(&lease{Claim: c, term: j, due: true}, by))
 		}
 		if err != nil {
-			return err // no need to release the lease: the error ends the term
+			return err // no need to release c: the error makes this process stop leading, which closes the journal
 		}
 	}
 	return nil
 }
 
-// jobFor returns the job that ends a wait. A wait has no record, so a placeholder supplies the IDs for records that the job writes.
+// jobFor returns the job that ends a wait. It gets a placeholder record, from which the IDs of the records that it writes are derived.
 func (j *term) jobFor(l *lease, due time.Time) *engine.Job {
 	stand := &event.Event{SpecVersion: "1.0", ID: l.Key.String(), Source: j.inbox.Name(), Type: join.Type}
 	rec := &backend.Delivery{Record: event.ToRecord(stand), Incarnation: backend.Incarnation(j.co.Nonces.Next()), Stored: due}
 	return &engine.Job{Record: rec, Detour: l}
 }
 
-// trim periodically removes consumed records from the journal until the term ends.
+// trim periodically removes consumed records from the journal, for as long as this process leads the join.
 func (j *term) trim() error {
 	for failed := false; sleep.For(j.ctx, joinTrim); {
 		linger := join.Linger
 		if s := j.co.Tables.Current().Step(j.uid); s != nil && s.Channel.Draining {
-			linger = 0 // a draining channel is removed only when its side logs are empty
+			linger = 0 // trim at once, because a draining channel cannot be removed until its side logs are empty
 		}
 		err := j.Trim(j.ctx, linger)
 		if err != nil && !failed && j.ctx.Err() == nil {
@@ -309,13 +309,13 @@ func (j *term) host() (*flow.Step, error) {
 func (j *term) append(ctx context.Context, r *backend.Record) error {
 	s, err := j.host()
 	if err != nil {
-		// Write even though the flow was removed. If it is restored, consumed parts that lack a marker would wait again.
+		// The flow was removed, but write anyway. r may mark parts as consumed, and without it a restored flow would rejoin them.
 		return j.co.Backend.Publish(ctx, backend.SideLog(j.log, j.uid, sidelog.JoinJournal), r)
 	}
 	return j.co.Sides.Publish(ctx, s, sidelog.JoinJournal, r)
 }
 
-// renew re-encodes a waiting part and renews its payloads, because the payload sweeper decides by the age of records.
+// renew returns a fresh copy of a waiting part's record. It renews the payloads too, so that they are not deleted as too old.
 func (j *term) renew(ctx context.Context, r *backend.Record) (*backend.Record, error) {
 	s, err := j.host()
 	if err != nil {
@@ -329,9 +329,9 @@ func (j *term) renew(ctx context.Context, r *backend.Record) (*backend.Record, e
 	}
 	renewed, err := j.co.Codec.Encode(ctx, s.Channel, piece.Event, flow.Steps(piece.Branches).AppendTo(piece.Headers())...)
 	if errors.Is(err, event.ErrPayloadGone) {
-		return &again, nil // the joined event will report the part as lost
+		return &again, nil // keep the record without its payload; the joined event will report the part as lost
 	}
-	if renewed.Key = ""; piece.Role == join.LimitedRole { // preserve the headers that hold a throttled event's attempts
+	if renewed.Key = ""; piece.Role == join.LimitedRole { // copy the headers that Encode omits, which hold the event's failed attempts
 		for _, h := range r.Header {
 			if !slices.ContainsFunc(renewed.Header, func(has backend.Header) bool { return has.Name == h.Name }) {
 				renewed.Header = append(renewed.Header, h)
@@ -341,7 +341,7 @@ func (j *term) renew(ctx context.Context, r *backend.Record) (*backend.Record, e
 	return &renewed, err
 }
 
-// memo returns the memo of the join; nil if there is no payload store.
+// memo returns the place in the payload store where the join remembers its finished waits, or nil if there is no store.
 func (j *term) memo(namespace string) join.Memo {
 	if j.co.Claims == nil {
 		return nil

@@ -74,7 +74,7 @@ func (co *Coordinator) Admit(t Task, writer WaitingWriter, s *flow.Step) (engine
 	woken, _ := in.Permit.(*limits.Permit)
 	holder := co.Limits.Holder(woken)
 	defer holder.Close()
-	// Ordered events must stay out of the journal, which does not preserve per-key order.
+	// stays means that the event waits in memory, not in the journal. Ordered events must, as the journal could reorder them.
 	stays := s.Channel.Ordered && in.Record.Key != "" || co.Sides.IsShut() || errors.Is(co.Sides.Supported(), errors.ErrUnsupported)
 	if j != nil || stays {
 		if permit := holder.Take(queue); permit != nil {
@@ -101,13 +101,13 @@ func (co *Coordinator) Admit(t Task, writer WaitingWriter, s *flow.Step) (engine
 	return nil, engine.WaitFor(max(time.Until(co.Limits.PausedUntil(queue)), joinTick))
 }
 
-// park stores an event that has to wait in a queue. j is nil unless this process leads.
+// park stores an event that must wait for a permit. j is nil if another process leads the step; the event then goes to its inbox.
 func (co *Coordinator) park(t Task, writer WaitingWriter, s *flow.Step, j *term, queue limits.Queue) (engine.Outcome, error) {
 	e, tried := t.At().Event, t.At().Tried
 	key := join.KeyOf(append(t.Input().Position(), t.Input().UID, e.Source, e.ID)...) // stable across redeliveries
 	p := join.LimitedPart(key, e.ID, time.Now(), co.Limits.Encode(queue))
 	if former, _ := join.PartOf(&t.Input().Record.Record); former.Role == join.LimitedRole && t.Input().UID == s.UID && tried.None() {
-		p.Since = former.Since // keep the time already spent in the inbox or in another queue
+		p.Since = former.Since // the event was already waiting, so keep its original start time
 	}
 	rec, err := writer.WaitingRecord(s, p.Headers()...)
 	if rec.Key = ""; err != nil {
@@ -120,6 +120,6 @@ func (co *Coordinator) park(t Task, writer WaitingWriter, s *flow.Step, j *term,
 	if !taken {
 		return engine.WaitFor(fullPause), nil
 	}
-	j.enqueue(&p, false) // even after a write error, because the part is in the journal's index
+	j.enqueue(&p, false) // queue it even if the write failed, because the journal already lists it as waiting
 	return engine.EndAs(flow.SetAside), err
 }

@@ -58,7 +58,7 @@ func TestLink_ASenderCannotHaveItsOwnChoiceCarriedPastAnApproval(t *testing.T) {
 	})
 }
 
-// An approval step may answer at once, say for a small order. The sender's choice is dropped, but an earlier approval's is carried.
+// When an approval step answers at once, a choice that the sender preset must be dropped. One from an earlier approval must be kept.
 func TestLink_AStepThatAnswersAtOnceCarriesNoChoiceOfTheSender(t *testing.T) {
 	for name, want := range map[string]string{"the first approval": "at once[]", "the second approval": "at once[{answer refused}]"} {
 		Bubble(t, name, func(t *testing.T) {
@@ -102,8 +102,8 @@ func TestLink_AClickAtATriggerDoesNotAskForTheSameApprovalAgain(t *testing.T) {
 	})
 }
 
-// A process stores an answer, and dies before it acks the record. The next process starts after the backend's deduplication
-// window has passed, and checkpoints the chain at different steps.
+// A process stores a step's answer, and dies before it acks the input. The next process repeats the step after the backend's
+// deduplication window has passed, so the event is stored a second time, at a different step.
 func TestLink_AnEventThatIsStoredTwiceHasOneLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t, func(c *channel.Config) {

@@ -26,16 +26,16 @@ import (
 // while the store was down. Such links are open unless a note closes them, and are recognized by their lower-case keys. Newer
 // links have upper-case keys, which the older code can also parse.
 
-// needsWaitNote reports whether a link counts as closed when it has no wait note. key must have the same letter case as in the link.
+// needsWaitNote reports whether a link is in the current format (an upper-case key), which is open only while its LinkWait is stored.
 func needsWaitNote(key string) bool { return key != strings.ToLower(key) }
 
-// LinkWait is a link's wait note: it records where the event waits, and on what terms.
+// LinkWait records where and until when an event waits for a late answer. It is kept in the payload store, as the link's "wait note".
 type LinkWait struct {
 	// UID, Log and Name identify the subscription whose journal holds the wait. Log and Name stay valid if the flow is recreated.
 	UID  string `json:"uid,omitempty"`
 	Log  string `json:"log,omitempty"`
 	Name string `json:"name,omitempty"`
-	// Steps is a snapshot of the flow's steps, used to find the waiting step from the host after an edit.
+	// Steps lists the flow's steps as they were, so that the waiting step can be found after the flow has changed.
 	Steps flow.Steps `json:"steps,omitempty"`
 	// Displaced is set if the step was removed and another subscription adopted its wait. See flow.Step.Home.
 	Displaced bool `json:"displaced,omitempty"`
@@ -46,29 +46,29 @@ type LinkWait struct {
 	// Entry identifies the run, and Promised is the time of the 202 response. Older releases write neither.
 	Entry    string    `json:"entry,omitempty"`
 	Promised time.Time `json:"promised,omitzero"`
-	// Mailbox is the key of the mailbox, if a workflow's run waits.
+	// Mailbox is the journal key under which a workflow run waits. It is empty if an ordinary step's event waits.
 	Mailbox string `json:"mailbox,omitempty"`
-	// Task and Within copy the name and AnswersWithin of the task or step, in case an edit removes it.
+	// Task and Within are the name and answer timeout of the waiting task or step, copied here in case it is later removed.
 	Task   string        `json:"task,omitempty"`
 	Within time.Duration `json:"within,omitempty"`
 }
 
-// HostAt makes s the host of the wait.
+// HostAt records that the wait is stored in the journal of step s.
 func (n *LinkWait) HostAt(s *flow.Step) {
 	n.moveTo(s, s.Steps())
 }
 
-// moveTo assigns the wait to host. steps is the snapshot used to find the waiting step from there.
+// moveTo records that the wait is stored in the journal of the step host. steps becomes n.Steps.
 func (n *LinkWait) moveTo(host *flow.Step, steps flow.Steps) {
 	n.UID, n.Log, n.Name, n.Steps, n.Displaced = host.UID, host.Channel.LogName(), host.Name, steps, steps != host.Steps()
 }
 
-// host returns the step whose journal holds the wait, or will once the flow is restored. It returns nil while the flow is missing.
+// host returns the step to which answers for this wait must be sent. It returns nil if n is nil, or while the flow is removed.
 func (n *LinkWait) host(v *flow.View) *flow.Step {
 	if n == nil {
 		return nil
 	}
-	// On a cluster the events of a deleted flow are held in another channel, under the same UID.
+	// Match by UID, but skip a paused step in another log: on Kubernetes, that is where a deleted flow's events are kept.
 	if s := v.Step(n.UID); s != nil && (s.Channel.LogName() == n.Log || !s.Paused) {
 		return s
 	}
@@ -82,13 +82,11 @@ func (n *LinkWait) host(v *flow.View) *flow.Step {
 	return nil
 }
 
-// namespace returns the namespace of the wait's host.
 func (n *LinkWait) namespace() string {
 	namespace, _, _ := strings.Cut(n.Log, "/")
 	return namespace
 }
 
-// isOver reports whether the wait's time is up.
 func (n *LinkWait) isOver() bool { return n != nil && !n.Until.IsZero() && time.Now().After(n.Until) }
 
 // linkVerdict records how a link was closed. The zero value means that it is still open.
@@ -98,12 +96,12 @@ type linkVerdict struct {
 	Answer string
 }
 
-// linkUnused is like LinkOver, but the step never responded with 202, so another call may reopen the link. Only verdicts use it.
+// linkUnused is the stored state of a link that was closed before its step returned 202. Calling the step again reopens such a link.
 const linkUnused LinkState = "unused"
 
 func linkNoteName(key join.Key) string { return "late-" + key.String() }
 
-// Wait returns the wait note of a link, or nil.
+// Wait loads the LinkWait of a link from the payload store. It returns nil if there is none.
 func (links *Links) Wait(ctx context.Context, key join.Key) (*LinkWait, error) {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
@@ -118,15 +116,15 @@ func (links *Links) Wait(ctx context.Context, key join.Key) (*LinkWait, error) {
 	return n, json.Unmarshal(text, n)
 }
 
-// followMove updates n's host from the stored wait note. An early answer may have moved off a removed host during the step's call.
+// followMove points n at the step that now stores the wait. A change to the flow may have moved the wait during the step's call.
 func (links *Links) followMove(ctx context.Context, key join.Key, n *LinkWait, v *flow.View) {
-	// If the store is unavailable, the event goes to the previous host, whose leader forwards it.
+	// On error, leave n as it is. The event then goes to the wait's previous step, which forwards it.
 	if now, err := links.Wait(ctx, key); err == nil && now.host(v) != nil && now.UID != n.UID && !now.host(v).Removed() {
 		n.UID, n.Log, n.Name, n.Steps, n.Displaced = now.UID, now.Log, now.Name, now.Steps, now.Displaced
 	}
 }
 
-// PutWait stores the wait note for a wait of duration lasts. The note is kept an extra day, in case the leader is late.
+// PutWait stores n. lasts is how long the wait may take; n is kept a day longer, in case the wait is ended late.
 func (links *Links) PutWait(ctx context.Context, key join.Key, n *LinkWait, lasts time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
@@ -137,19 +135,18 @@ func (links *Links) PutWait(ctx context.Context, key join.Key, n *LinkWait, last
 	return linkNoteError(links.Claims.Room().PutGlobalNote(ctx, linkNoteName(key), text, max(lasts, 0)+claimcheck.NoteTTL))
 }
 
-// deleteWait deletes the wait note of a link.
 func (links *Links) deleteWait(ctx context.Context, key join.Key) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
 	return linkNoteError(links.Claims.Room().DeleteGlobalNote(ctx, linkNoteName(key)))
 }
 
-// verdict returns the verdict on a link whose wait is at host.
+// verdict loads the record of how a link was closed. host is the step that stores the link's wait.
 func (links *Links) verdict(ctx context.Context, host *flow.Step, key join.Key) (linkVerdict, error) {
 	return links.verdictIn(ctx, host.Channel.Namespace, key)
 }
 
-// verdictIn is like verdict, but needs only the host's namespace.
+// verdictIn loads the record of how a link in the given namespace was closed. It returns the zero value if there is none.
 func (links *Links) verdictIn(ctx context.Context, namespace string, key join.Key) (linkVerdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
@@ -161,7 +158,7 @@ func (links *Links) verdictIn(ctx context.Context, namespace string, key join.Ke
 	return linkVerdict{LinkState(state), answer}, linkNoteError(err)
 }
 
-// putVerdict stores a verdict. A failed write is retried in the background.
+// putVerdict records how a link was closed. A failed write is retried in the background.
 func (links *Links) putVerdict(ctx context.Context, host *flow.Step, key join.Key, v linkVerdict) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
@@ -175,13 +172,14 @@ func (links *Links) end(ctx context.Context, host *flow.Step, key join.Key, late
 		return err
 	}
 	var n LinkWait
-	n.HostAt(host) // lets requests find the verdict even if the subscription named in the link is gone
-	// Keep the event's Steps, so that a redelivery after a crash resolves to the same step.
+	n.HostAt(host) // record the step, so that requests can find the verdict even if the subscription named in the link is gone
+	// Prefer the flow version that the event carries, so that a redelivery after a crash finds the same step.
 	n.Steps = cmp.Or(flow.Steps(late.Steps), n.Steps)
 	return links.putOver(ctx, key, late.Key, &n)
 }
 
-// putOver stores n as an expired wait note. An old-format link would reopen without its note, so that note is kept longer.
+// putOver closes a link by storing n with a deadline in the past. written is the key as spelled in the link. For a link in the
+// old format, n is kept longer, because such a link counts as open again once n is deleted.
 func (links *Links) putOver(ctx context.Context, key join.Key, written string, n *LinkWait) error {
 	if n.Until = time.Unix(0, 0); written == "" || needsWaitNote(written) {
 		return links.PutWait(ctx, key, n, 0)
@@ -213,7 +211,7 @@ func (links *Links) LatestDeadline(ctx context.Context, s *flow.Step, name strin
 // answerGrace is how long a run waits past its deadline for an answer that was accepted in time but has not reached it yet.
 const answerGrace = time.Minute
 
-// Close closes the links of a workflow's run. A verdict that cannot be stored now is stored in the background.
+// Close closes the answer links of a workflow run. Failed writes are retried in the background.
 func (links *Links) Close(ctx context.Context, s *flow.Step, keys join.Keys, why LinkState) {
 	for key := range keys.All() {
 		n, err := links.Wait(ctx, key)
@@ -221,7 +219,7 @@ func (links *Links) Close(ctx context.Context, s *flow.Step, keys join.Keys, why
 		if v.State == LinkOpen || why == LinkCancelled {
 			v = linkVerdict{State: why}
 		}
-		if err == nil && n != nil && n.Until.IsZero() && v.State == LinkOver { // no 202 yet, so a repeated call may reuse the link
+		if err == nil && n != nil && n.Until.IsZero() && v.State == LinkOver { // no 202 yet: store no verdict, so a repeated call can reuse the link
 			_ = links.deleteWait(ctx, key)
 			continue
 		}

@@ -23,7 +23,7 @@ import (
 // This file creates links, the URLs to which late answers are posted. Steps and workflows both use them.
 
 const (
-	// LateAnswerPath is the path prefix of all links. It is not a valid namespace name, so it can be exposed on its own.
+	// LateAnswerPath is the path prefix of all answer links. No channel's path starts with it, so it can be exposed separately.
 	LateAnswerPath = "/_answer/"
 	// LinkAttribute is the event attribute that carries the link to the step.
 	LinkAttribute = "answerlink"
@@ -77,8 +77,8 @@ type Links struct {
 // LinkKey returns the key under which a workflow's run waits for the answer to one of its calls.
 func LinkKey(c flow.Caller) join.Key { return join.KeyOf(c.Namespace, c.ID) }
 
-// LinksOfRun returns the keys of a stored run's outstanding answers. Any sender can forge the attribute, so the caller must
-// already know that e is a stored run.
+// LinksOfRun returns the keys of the answers that the stored run e waits for. First verify that e really is a stored run, because
+// any sender can forge the attribute that holds them.
 func LinksOfRun(e *event.Event) join.Keys { return join.Keys(e.Get(RunLinksAttribute)) }
 
 // LinkURL is the link that is sent to a step with a request. It implements engine.Link.
@@ -87,7 +87,7 @@ type LinkURL struct {
 	token string
 }
 
-// URL returns the signed link for a wait at s. key must have the same letter case as in the event.
+// URL returns the signed answer link for a wait at step s. Do not change the letter case of key: it marks the link's format.
 func (links *Links) URL(s *flow.Step, key string) LinkURL {
 	token := links.Claims.Room().Token(key + s.UID)
 	return LinkURL{Text: cmp.Or(links.AnswerBase(), links.Claims.LinkBase()) + LateAnswerPath + token, token: token}
@@ -131,7 +131,7 @@ func (u LinkURL) Mask(text []byte) []byte {
 	return masked
 }
 
-// LinkOffer is the link of one attempt.
+// LinkOffer is the state of the answer link that is sent with one call to a step.
 type LinkOffer struct {
 	Key  join.Key
 	Wait LinkWait
@@ -139,7 +139,7 @@ type LinkOffer struct {
 	Settled bool
 }
 
-// Offer opens a link before it is sent to the step, unless a duplicate of the event already used it. It fills in the rest of l.
+// Offer opens the link l.Key before step s is called. If a duplicate of the event already used the link, it sets l.Settled instead.
 func (links *Links) Offer(ctx context.Context, view *flow.View, s *flow.Step, l *LinkOffer, within time.Duration) error {
 	earlier, err := links.Wait(ctx, l.Key)
 	if err != nil {
@@ -150,7 +150,7 @@ func (links *Links) Offer(ctx context.Context, view *flow.View, s *flow.Step, l 
 		v = linkVerdict{}
 		err = links.putVerdict(ctx, s, l.Key, v)
 	}
-	// After an edit, an earlier answer or copy of the event is still in the journal of the step's former subscription.
+	// Reuse an earlier attempt's wait. Even if the flow has changed since, an answer or a copy of the event may be stored there.
 	if host := earlier.host(view); host != nil && (!host.Removed() || v.State != LinkOpen) {
 		l.Wait = *earlier
 	}
@@ -163,7 +163,7 @@ func (links *Links) Offer(ctx context.Context, view *flow.View, s *flow.Step, l 
 // IsPromise reports whether the step responded with 202, which promises a late answer.
 func IsPromise(res *egress.Result) bool { return res.Err == nil && res.Status == http.StatusAccepted }
 
-// LinkTermHeaders are the headers of a 202 in which a step sets the terms of its link: see ReadTerms.
+// LinkTermHeaders are the headers of a 202 response with which a step sets its answer link's timeout, choices and text.
 var LinkTermHeaders = []string{"sidestep-answer-within", "sidestep-answer-choices", "sidestep-answer-text"}
 
 // ReadTerms parses the LinkTermHeaders of a step's 202 response into n, and returns the wait's duration. Malformed choices are an

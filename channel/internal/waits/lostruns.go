@@ -21,17 +21,16 @@ import (
 // rejected answer may never be sent again.
 const (
 	// promiseGrace is how long a run may take to reach the journal after the step's 202.
-	promiseGrace = 2 * time.Second
-	// journalAgeTTL is how long a journal's age is cached.
+	promiseGrace  = 2 * time.Second
 	journalAgeTTL = time.Second
-	// lossCheckLimit bounds how long the check delays a request. After a timeout, searches for that host stop for searchPause.
+	// lossCheckLimit is the timeout of a search for a link's run. After a timeout, the step does no searches for searchPause.
 	lossCheckLimit = 3 * time.Second
 	searchPause    = time.Minute
 	// journalAgeIdle is how long an unused journalAge is kept.
 	journalAgeIdle = 10 * time.Minute
 )
 
-// journalAge tracks how far back one host's journal is known to be intact.
+// journalAge tracks since when a step's journal is known to have lost no records.
 type journalAge struct {
 	idle      *time.Timer
 	searching chan struct{} // one search at a time
@@ -67,7 +66,7 @@ func (all *journalAges) of(log string) *journalAge {
 	return all.byLog[log]
 }
 
-// checkRun returns errLinkLost if an open link's run is in no log, and ErrUnavailable if a loss is likely but unconfirmed.
+// checkRun returns errLinkLost if the run that waits on l is in no log. It returns ErrUnavailable if that is likely but not certain.
 func (co *Coordinator) checkRun(ctx context.Context, l *Link) error {
 	browser, can := co.Backend.(backend.Browser)
 	if !can || l.wait == nil || l.wait.Entry == "" || time.Since(l.wait.Promised) < promiseGrace {
@@ -94,7 +93,7 @@ func (co *Coordinator) checkRun(ctx context.Context, l *Link) error {
 		found, err = co.Runs.IsStored(limited, l.Channel.Namespace, l.wait.Entry)
 	case <-limited.Done():
 	}
-	if err == nil && !found { // another answer may have ended the run meanwhile
+	if err == nil && !found { // recheck the link: the run may not be lost, but just ended by another answer
 		if now, err := co.linkOf(ctx, l.token); err != nil || now.State != LinkOpen {
 			return err
 		}
@@ -115,7 +114,7 @@ func (co *Coordinator) checkRun(ctx context.Context, l *Link) error {
 	return nil
 }
 
-// refresh reads the journal's first record, unless that was done a moment ago.
+// refresh updates intactSince from the journal's first record, at most once per journalAgeTTL.
 func (a *journalAge) refresh(ctx context.Context, b backend.Browser, log string) error {
 	a.mu.Lock()
 	fresh := time.Since(a.read) < journalAgeTTL
@@ -133,7 +132,7 @@ func (a *journalAge) refresh(ctx context.Context, b backend.Browser, log string)
 	if first.Incarnation == "" || first.Incarnation != a.incarnation {
 		a.incarnation, a.intactSince = first.Incarnation, first.Stored
 	}
-	if p, ok := join.PartOf(&first.Record); ok { // unlike the record's timestamp, p.Since survives renewals and backend moves
+	if p, ok := join.PartOf(&first.Record); ok { // also use p.Since, since rewriting or moving a record resets its timestamp
 		a.extend(p.Since)
 	}
 	a.read = time.Now()

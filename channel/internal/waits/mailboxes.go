@@ -30,22 +30,24 @@ type Recipient interface {
 	Sort(s *flow.Step, e *event.Event, heard time.Time) ([]join.Part, error)
 	// EarlyEvent returns how long a correlated event is kept until a run starts listening for it.
 	EarlyEvent() time.Duration
-	// Wake combines a stored run with its signals, and returns it in Outcome.Position. Errors yield Failed or BackendAway.
+	// Wake adds the received answers and events to a stored run, and returns it in Outcome.Position. Errors yield Failed or
+	// BackendAway.
 	Wake(s *flow.Step, run *event.Event, signals []join.Piece) engine.Outcome
 	// Release frees the memory of the task's run.
 	Release()
 }
 
-// WakesAttribute counts how often a stored run has left its mailbox. Copies of a run have the same count, and only one copy waits.
+// WakesAttribute counts how often a stored run has been woken. Duplicates of a run have the same count, and only one of them is kept.
 const WakesAttribute = "sidestepwakes"
 
-// ToMailbox returns a detour that stores a run of workflow s in its mailbox as part p. If signals are already waiting, the run
-// continues without being stored, unless mustStore is set.
+// ToMailbox returns a detour that stores a run of workflow s as part p, to wait for answers or events. If some have already
+// arrived, the run continues without being stored. Set mustStore to store it even then.
 func ToMailbox(s *flow.Step, p join.Part, run *event.Event, mustStore bool) engine.Detour {
 	return &pendingPart{Part: p, event: run, host: s.UID, stored: mustStore}
 }
 
-// FromMailbox returns the key of a leased mailbox, and the woken run if a crash would wake it again in the same state (else nil).
+// FromMailbox returns the key of the mailbox that l is a lease on, and the run that was woken from it. run is nil if its state is
+// not fully stored, so that it could not be rebuilt after a crash.
 func FromMailbox(l engine.Lease) (mailbox join.Key, run *event.Event) {
 	if c, is := l.(*lease); is {
 		return c.Key, c.woken
@@ -53,7 +55,7 @@ func FromMailbox(l engine.Lease) (mailbox join.Key, run *event.Event) {
 	return mailbox, nil
 }
 
-// ReturnSignals puts the leased signals back into their mailbox at workflow s. l may be nil. It is safe to retry after an error.
+// ReturnSignals puts the answers and events that woke a run back into its mailbox. l may be nil. It is safe to retry after an error.
 func ReturnSignals(l engine.Lease, s *flow.Step) error {
 	for c, is := l.(*lease); is && len(c.signals) > 0; c.signals = c.signals[1:] {
 		p := &pendingPart{Part: c.signals[0].Part, event: c.signals[0].Event, stored: true}
@@ -71,10 +73,9 @@ func ReturnSignals(l engine.Lease, s *flow.Step) error {
 	return nil
 }
 
-// signalTTL is the minimum time that a signal waits for its run. A run is absent from its mailbox only while it executes.
+// signalTTL is the minimum time that an answer or event is kept in a mailbox while its run is busy executing.
 const signalTTL = time.Hour
 
-// WakesOf returns the WakesAttribute of a stored run.
 func WakesOf(e *event.Event) int {
 	n, _ := strconv.Atoi(e.Get(WakesAttribute))
 	return n
@@ -96,7 +97,7 @@ func (t joinTask) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcom
 		if t.keepOverdue(s, whole.Pieces) != nil {
 			return engine.Outcome{Verdict: engine.BackendAway}
 		}
-		return engine.EndAs(flow.Completed) // the run has ended without these signals
+		return engine.EndAs(flow.Completed) // no run waits here any more, so drop the answers and events
 	}
 	e := run.Event.With(event.Attribute{Name: WakesAttribute, Value: strconv.Itoa(WakesOf(run.Event) + 1)})
 	c.id, c.dueSince, t.Chain().Started = e.ID, dueSince(c.Reason, run, whole), time.Now()
@@ -116,7 +117,7 @@ func (t joinTask) endWorkflowWait(s *flow.Step, whole *join.Whole) engine.Outcom
 		case engine.Undecided:
 			c.signals = whole.Pieces
 			if e = o.Position.Event; c.last == nil || c.last.Role != join.RunRole || c.last.inInbox {
-				c.woken = e // skipped for a run that found signals waiting and so was never stored
+				c.woken = e // the run and its signals are all stored, so a crash would wake it in this same state
 			}
 			t.reportJoined(s, &join.Whole{First: *run, Pieces: []join.Piece{*run}}, e)
 		}
@@ -138,7 +139,7 @@ func dueSince(why join.Reason, run *join.Piece, whole *join.Whole) (due time.Tim
 	return due
 }
 
-// WakeCaller sends a flow's answer to the mailbox of the calling workflow run, unless that run is still waiting in memory.
+// WakeCaller sends a flow's answer to the mailbox of the workflow run that called it. It does nothing if that run waits in memory.
 func (co *Coordinator) WakeCaller(ctx context.Context, writer TaskWriter, owed *callers.Owed) error {
 	key := LinkKey(owed.Caller)
 	n, err := co.Links.Wait(ctx, key)
@@ -163,7 +164,7 @@ func answerSignal(n *LinkWait, key join.Key, a callers.Answer) *pendingPart {
 	mailbox, _ := join.ParseKey(n.Mailbox)
 	now := time.Now()
 	p := &pendingPart{event: noAnswer(key)}
-	// The part's ID includes the time, because a redriven flow answers a second time.
+	// Put the time into the part's ID, so that a redriven flow's second answer is not dropped as a duplicate.
 	p.Part = join.PartFor(mailbox, join.AnswerRole, key, "", fmt.Sprint(a.Failure == nil, now.UnixNano()), now, now.Add(signalTTL))
 	switch {
 	case a.Failure != nil:
@@ -190,7 +191,7 @@ func sendToRemoved(ctx context.Context, b backend.Backend, n *LinkWait, key join
 		rec.Header = append(rec.Header, p.Header())
 		return b.Publish(ctx, backend.SideLog(n.Log, n.UID, sidelog.JoinInbox), &rec)
 	}
-	err := backend.ErrTooLarge // an event with a payload cannot be encoded without the workflow's channel
+	err := backend.ErrTooLarge // treat an answer with a payload as too large: encoding it needs the removed workflow's channel
 	if p.event.Payload == nil {
 		err = publish()
 	}
@@ -204,7 +205,7 @@ func sendToRemoved(ctx context.Context, b backend.Backend, n *LinkWait, key join
 	return err
 }
 
-// storeAnswerForRun is like storeAnswer for a call made by a workflow. Here the stored verdict alone decides which answer wins.
+// storeAnswerForRun puts a late answer into the mailbox of a workflow run. It drops the answer if another one has already won.
 func (t joinTask) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, error) {
 	notes, first := t.co.Links, linkVerdict{State: LinkAnswered, Answer: p.Subject}
 	v, err := notes.verdict(t.Context(), host, p.Key)
@@ -221,7 +222,7 @@ func (t joinTask) storeAnswerForRun(host *flow.Step, p *pendingPart) (*lease, er
 	return t.storePart(host, &signal)
 }
 
-// wakeUpName matches no real wait, so older releases ignore a wake-up as an unexpected answer.
+// wakeUpName is the wait name that WakeUp's signals carry. No real wait has it, so older releases ignore those signals.
 var wakeUpName = join.KeyOf("", "wake up")
 
 // WakeUp wakes the run in a mailbox of workflow s without satisfying any of its waits. id becomes the signal's event ID.
@@ -253,5 +254,4 @@ func InterruptedWait(l engine.Lease) (since time.Time, is bool) {
 	return since, is
 }
 
-// IsWakeUp reports whether a signal is from WakeUp.
 func IsWakeUp(p *join.Piece) bool { return p.Role == join.AnswerRole && p.Keys.Has(wakeUpName) }

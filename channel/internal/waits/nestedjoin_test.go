@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// joiningAs returns a two-branch Joining without a reply, whose channel and subscription names begin with prefix.
+// joiningAs returns a Parallel that joins two branches and has no reply. Its channel and subscription names begin with prefix.
 func joiningAs(prefix string, spec *join.Spec) []*channel.Channel {
 	all := Joining(2, spec)
 	for _, c := range all {
@@ -42,7 +42,7 @@ func TestNestedJoin_JoinsNestAsDeepAsFlowsDo(t *testing.T) {
 			branch := table[len(table)-2].Subscriptions[0]
 			branch.Subscriber, branch.Calls = nil, fmt.Sprintf("ns/%d-p", depth)
 			table = append(table, joiningAs(fmt.Sprint(depth, "-"), spec)...)
-			// The nested branch is the faster one, so that each joined event has the context of the innermost flow.
+			// Delay the other branch so that the nested one finishes first. Each joined event then has the innermost flow's context.
 			own := table[len(table)-1].Subscriptions[0].Subscriber
 			own.URL += fmt.Sprint("/", depth)
 			w.Step(own.URL, After(time.Minute/time.Duration(depth+2), AnswerAs("b1")))
@@ -58,7 +58,7 @@ func TestNestedJoin_JoinsNestAsDeepAsFlowsDo(t *testing.T) {
 	})
 }
 
-// outerJoin returns an outer Sequence of s0, a Parallel that joins b0 and b1, and s2. The table also has a Sequence of s3 and s4.
+// outerJoin returns a Sequence with three steps: s0, a Parallel that joins b0 and b1, and s2. A second Sequence has s3 and s4.
 func outerJoin(w *PayloadWorld, spec join.Spec) (table []*channel.Channel, second *channel.Subscription) {
 	c, parallel := Nested(w, channel.Always), Joining(2, &spec)
 	c[1].Subscriptions[0].Calls = "ns/p"

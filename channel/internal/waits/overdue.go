@@ -40,9 +40,9 @@ func (t joinTask) deadRunsSeen(s *flow.Step, j *term) time.Time {
 func (t joinTask) keepOverdue(s *flow.Step, pieces []join.Piece) error {
 	c, early := t.lease(), t.recipient.EarlyEvent()
 	for _, p := range pieces {
-		// Uncorrelated events, recognizable by their short deadline, are not kept: they are not meant for a specific run.
+		// Keep only events that are meant for a specific run. The others (uncorrelated events) are recognized by a short deadline.
 		isEarly := p.Role == join.EventRole && !p.Late && p.Deadline.Sub(p.Since) > early/2 && !c.term.WasDelivered(p)
-		until := p.Since.Add(signalTTL + t.co.LettersKeptFor(s.Channel)) // the run may have failed after the event arrived
+		until := p.Since.Add(signalTTL + t.co.LettersKeptFor(s.Channel)) // add signalTTL, as the run may have failed after the event came
 		switch {
 		case c.Reason != join.TimedOut, !isEarly && p.Role != join.LetterRole, time.Until(until) < time.Second:
 		case t.deadRunsSeen(s, c.term).Before(p.Since.Add(-early)):

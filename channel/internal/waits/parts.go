@@ -23,15 +23,14 @@ import (
 // partCopies is how many copies of a part's data are in memory during a join: one in its record, and one in the joined event.
 const partCopies = 2
 
-// readWhole reads the parts of the task's wait.
 func (t joinTask) readWhole(s *flow.Step) (w *join.Whole, err error) {
-	t.releaseParts(t.lease().charged) // left over from a failed attempt
+	t.releaseParts(t.lease().charged) // release any memory that a failed attempt still has reserved
 	parts, size, largest := t.lease().Size()
 	need := partCopies * size
 	spare := budget.Replies{Budget: t.co.Budget}
 	switch claims := t.co.Claims; {
-	// Read all parts at once. Streaming saves nothing with two parts. Late answers, workflows and the parts of a removed join
-	// also need all their data in memory.
+	// Read all parts into memory at once if streaming is impossible or would save little. Late answers, workflows and removed
+	// joins need all their data in memory anyway.
 	case claims == nil, parts <= 2, s.Workflow != nil, isUnjoined(s), size <= int64(claims.Threshold()):
 		if err := t.chargeParts(need); err != nil {
 			return nil, err
@@ -69,7 +68,7 @@ func (t joinTask) readAttributes(s *flow.Step, parts int, largest int64) (*join.
 		if *p = t.co.pieceFor(s, r); p.Outcome == join.Arrived && p.Event.Payload == nil {
 			text = event.AppendStructured(text[:0], p.Event)
 			*p = t.co.pieceFor(s, headers)
-			p.Event.Payload = nil // the data is inline, so a stray claim header must not be taken for a lost payload
+			p.Event.Payload = nil // the data is in the record, so ignore any stray payload header, which would look like a lost payload
 			p.Structured, p.StructuredSize = t.structuredPart(s, i), int64(len(text))
 		}
 	}
@@ -161,7 +160,6 @@ func (t joinTask) fill(s *flow.Step, e *event.Event, w *join.Whole) (again bool,
 	return false, err
 }
 
-// storeJoined puts the data of a joined event into the payload store.
 func (t joinTask) storeJoined(data event.Incoming) (event.Payload, error) {
 	_, _, largest := t.lease().Size()
 	need := partCopies*largest + t.co.Claims.Memory(data.Length)
@@ -209,7 +207,7 @@ func (d *partData) close() {
 	}
 }
 
-// assemble decodes part records from host s and combines them into a join.Whole.
+// assemble decodes records from the journal of step s, and combines them into a join.Whole.
 func (co *Coordinator) assemble(s *flow.Step, recs []*backend.Record) *join.Whole {
 	pieces := make([]join.Piece, len(recs))
 	for i, r := range recs {
@@ -218,7 +216,7 @@ func (co *Coordinator) assemble(s *flow.Step, recs []*backend.Record) *join.Whol
 	return wholeFor(s, pieces)
 }
 
-// pieceFor decodes a part record from host s. An undecodable record becomes a Lost part.
+// pieceFor decodes a record from the journal of step s. If that fails, the result has the outcome join.Lost.
 func (co *Coordinator) pieceFor(s *flow.Step, r *backend.Record) join.Piece {
 	p, err := co.pieceOf(r, s.Channel.LogName())
 	if err != nil {
@@ -231,7 +229,7 @@ func wholeFor(s *flow.Step, pieces []join.Piece) *join.Whole {
 	return join.Assemble(pieces, SlotNames(s, pieces))
 }
 
-// SlotNames returns the branch name or event type for each slot of a wait at host s, or nil if the names are unknown.
+// SlotNames returns the branch names or event types that a wait at step s expects, by index. It returns nil if they are unknown.
 func SlotNames(s *flow.Step, pieces []join.Piece) []string {
 	if s.Join == nil || pieces[0].IsLate() {
 		return nil
@@ -248,7 +246,7 @@ func SlotNames(s *flow.Step, pieces []join.Piece) []string {
 			return names
 		}
 	}
-	for i := range pieces { // if the names have changed, showing slot numbers is better than showing wrong names
+	for i := range pieces { // return nil if the names have changed since the parts were stored, rather than wrong names
 		if slot := pieces[i].ID.Slot(); slot >= len(names) || join.Short(names[slot]) != pieces[i].Name {
 			return nil
 		}

@@ -12,7 +12,7 @@ import (
 )
 
 func TestRemovedStep_AWaitContinuesWhenItsStepIsRemoved(t *testing.T) {
-	// This edit removes the channel that w had, so the wait has to move.
+	// without returns the flow with step w and its channel removed, which forces the event that waits at w to move.
 	without := func() []*channel.Channel {
 		lost := Lettered("awz")[2]
 		lost.Draining, lost.Subscriptions[0].Subscriber.URL, lost.Subscriptions[0].AnswersWithin = true, "http://w", 10*time.Minute

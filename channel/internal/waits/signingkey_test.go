@@ -80,7 +80,7 @@ func TestSigningKey_PartsAreJoinedOnceTheKeyIsRestored(t *testing.T) {
 	})
 }
 
-// The signed context comes from a part, and is stored again with the joined event, which has a different id.
+// The joined event inherits a signed context from one of its parts. That signature must stay valid although the event's id differs.
 func TestSigningKey_ANestedJoinOfAnotherKeyReturnsOnceTheKeyIsBack(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -114,7 +114,7 @@ func TestSigningKey_AJoinOfAnotherKeyAnswersItsCallerAndNotThroughItsReply(t *te
 		c[0].Name = "c0"
 		c = Pausing(c, "b1")
 		w.Apply(c...)
-		// With an outer join in its context, the event cannot continue without that context.
+		// Give the event an outer join, so that it cannot continue while the signature of its context cannot be verified.
 		caller := callers.Of("ns", "1")
 		w.Publish("c0", flow.Context{Caller: caller, Joins: "outer"}.On(NewEvent("1")))
 		restartWith(w, otherKey, c)
@@ -163,13 +163,13 @@ func TestSigningKey_AnEventThatHasOnlyACallerContinuesWithAnotherKey(t *testing.
 	})
 }
 
-// restartWithKeys is like restartWith, but also replaces the key of claims and links, as a new data folder would.
+// restartWithKeys is like restartWith, but also replaces the key that signs payload references and answer links.
 func restartWithKeys(w *PayloadWorld, key string, table []*channel.Channel) {
 	t := w.World.T
 	t.Helper()
 	claimKey := key
 	if key == formerKey {
-		claimKey = strings.Repeat("k", 32) // the key of every MemoryPayloads
+		claimKey = strings.Repeat("k", 32) // the default payload key in tests
 	}
 	keys, err := claimcheck.NewKeys([]byte(claimKey))
 	if err == nil {

@@ -19,7 +19,7 @@ import (
 type JoinStatus struct {
 	// Host is the step that owns the join's side logs. Host.Join is nil if the join was removed but parts remain.
 	Host *flow.Step
-	// Leads is set if this process has the journal open. Unknown is set if it does not, and parts may be waiting.
+	// Leads is set if this process leads the join. Unknown is set if it does not, and so cannot tell whether events are waiting.
 	Leads, Unknown bool
 	// Keys is the number of waiting keys, and Next is their earliest deadline.
 	Keys int
@@ -27,7 +27,7 @@ type JoinStatus struct {
 
 	co   *Coordinator
 	term *term
-	// unread is set if the host runs in this process but no side logs of the join have been discovered yet.
+	// unread is set if the join's step runs in this process, but none of the join's logs have been discovered yet.
 	unread bool
 }
 
@@ -67,7 +67,7 @@ func (s *JoinStatus) Refresh(ctx context.Context) {
 	s.Keys, s.Next = s.term.joining()
 }
 
-// joining is like Journal.Waiting, but excludes throttled keys.
+// joining returns the number of waits and their earliest deadline. Waits for a rate or concurrency limit are not counted.
 func (j *term) joining() (keys int, next time.Time) {
 	keys, next = j.Waiting()
 	if limited, _ := j.Limited(); keys > limited {
@@ -81,8 +81,7 @@ func isLimited(r *backend.Record) bool {
 	return p.IsLimited()
 }
 
-// StepOf returns the step whose late answer w waits for. After an edit of the flow that need not be the Host. It is nil
-// if the step was removed.
+// StepOf returns the step whose late answer w waits for, or nil if it was removed. It differs from s.Host only if the flow changed.
 func (s *JoinStatus) StepOf(w *join.Whole) *flow.Step {
 	step, _ := s.Host.StepFor(flow.Steps(flow.ContextOf(w.First.Event).Late.Steps), flow.WayOf(w.First.Event))
 	return step
@@ -100,7 +99,7 @@ func (co *Coordinator) withLatestDeadline(ctx context.Context, w *join.Whole) er
 	return err
 }
 
-// Joins returns the joins whose hosts match want, in no particular order. It does not query the backend.
+// Joins returns the joins at the steps that match want, in no particular order. It does not query the backend.
 func (co *Coordinator) Joins(want func(*flow.Channel, *flow.Subscription) bool) (all []JoinStatus) {
 	for s := range co.Tables.Current().Steps() {
 		used, unlisted := co.Engine.HasInbox(s.UID)
@@ -160,7 +159,7 @@ func (c *WaitChoice) each(ctx context.Context, host *flow.Step, j *term, show fu
 	return nil
 }
 
-// Waits returns the parts received so far for each selected wait, without their data. Only the leader returns any.
+// Waits returns the parts received so far for each selected wait, without their data. It returns nil unless this process leads.
 func (s *JoinStatus) Waits(ctx context.Context, c WaitChoice) (all []*join.Whole, err error) {
 	if s.term == nil {
 		return nil, nil
@@ -208,8 +207,8 @@ func WaitingParts(ctx context.Context, b backend.Backend, g sidelog.Group) (int6
 	return int64(j.PartCount()), nil
 }
 
-// Count counts the keys that wait at a step, by kind. If a Parallel's first branch also answers late, its journal mixes
-// late-answer waits with join waits, and all are counted as unjoined.
+// Count returns how many waits at a step are for a late answer, for a join, and for a limit. A Parallel's first branch stores the
+// join, so if that branch also answers late, those waits are counted as unjoined too.
 func (co *Coordinator) Count(uid string) (unanswered, unjoined, limited int64) {
 	j, s := co.terms.led(uid), co.Tables.Current().Step(uid)
 	if j == nil {

@@ -26,7 +26,7 @@ func withoutTicket(s *flow.Step, e *event.Event) *event.Event {
 	return run.On(e)
 }
 
-// TakenBy returns the Context for an event that s will answer later. If s is a join's branch, the Context records the branch's name.
+// TakenBy returns the Context for an event that step s will answer later. If s is a branch of a join, it adds the branch's name.
 func (Branches) TakenBy(s *flow.Step, e *event.Event) flow.Context {
 	run := flow.ContextOf(e)
 	if ticket, has := ticketAt(s, e); has && s.IsBranch() {
@@ -35,7 +35,7 @@ func (Branches) TakenBy(s *flow.Step, e *event.Event) flow.Context {
 	return run
 }
 
-// branchesOf returns the Parallel's branches, or "" if they no longer match the ticket because of an edit.
+// branchesOf returns the Parallel's current branches, or "" if their number or the position of s changed since ticket was issued.
 func branchesOf(s *flow.Step, ticket join.Ticket) flow.Steps {
 	if now := s.Join.Host.Steps(); s.Part.Number == ticket.Branch && now.Len() == ticket.Branches {
 		return now
@@ -49,7 +49,7 @@ func entersParallel(t Task, s *flow.Step) bool {
 	return s.Part.Filter && s.UID == t.Input().UID && (!t.Input().SideLog || flow.HeaderValue(&t.Input().Record.Record, entryHeader) != "")
 }
 
-// newTicket returns the ticket of an event for the branch of s.
+// newTicket returns the join.Ticket for the task's event at step s. The ticket names the wait and the branch that the event is for.
 func newTicket(t Task, s *flow.Step) join.Ticket {
 	e, entered := t.At().Event, entersParallel(t, s)
 	ticket := join.Ticket{Branch: s.Part.Number, Branches: len(s.Join.Names), Subject: e.ID, Entered: t.Input().Record.Stored}
@@ -62,15 +62,15 @@ func newTicket(t Task, s *flow.Step) join.Ticket {
 	switch entry := flow.HeaderValue(&t.Input().Record.Record, entryHeader); {
 	case entered && entry != "":
 		ticket.Key = join.KeyOf(entry)
-	case entered: // another program has written the record
+	case entered: // no entryHeader, because another program wrote the record, so derive the key from its position
 		ticket.Key = join.KeyOf(t.Input().Position()...)
-	default: // the event is being resent, or reached this step without being stored
+	default: // a resent event, or one passed on in memory, has no entry record, so derive the key from its ID
 		ticket.Key = join.KeyOf(e.Source, e.ID, t.Chain().Replay)
 	}
 	return ticket
 }
 
-// spendTicket marks the ticket in a failed event, and in a filter's undelivered answer, so that the failure is reported only once.
+// spendTicket marks the join ticket in e and in answer (which may be nil) as spent, so that the join hears of a failure only once.
 func spendTicket(branch *flow.Step, e, answer *event.Event) (_, _ *event.Event) {
 	ticket, _ := ticketAt(branch, e)
 	if ticket.Spent = true; answer != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// After a Parallel's join is removed, branch answers are forwarded individually, so existing waits can never complete. Their
-// answers are forwarded individually too, or the reply would get both a partial joined event and separate answers.
+// Once the join is removed from a Parallel, new branch answers go straight to the reply, so existing waits can never complete.
+// This file sends the answers in those waits one by one too. Otherwise the reply would get a mix of joined and single answers.
 
 // unjoinedSearches is how many times the leader scans for the waits of a removed join, since a process with an older table may
 // still submit parts. The pauses start at a second and double. Parts that arrive even later are forwarded at their deadline.
@@ -25,7 +25,7 @@ func isUnjoined(s *flow.Step) bool {
 	return s.IsBranch() && s.Channel.Join == nil && s.Join == nil && !s.Channel.Closed && !s.Removed()
 }
 
-// endUnjoined ends the waits of a join that was removed, until the term is over.
+// endUnjoined ends the remaining waits once the join is removed from its Parallel. It runs for as long as this process leads.
 func (j *term) endUnjoined() error {
 	for searches := 0; sleep.For(j.ctx, time.Second<<(searches%unjoinedSearches)); {
 		host, err := j.host()
@@ -45,8 +45,8 @@ func (j *term) endUnjoined() error {
 	return engine.ErrNotOurs
 }
 
-// sendOneByOne queues each leased answer separately for the reply destination of host s. The answers are detached from any caller
-// or outer flow, which get their answer from the branches that are still running.
+// sendOneByOne queues each answer in w separately for the reply destination of step s. These answers do not go back to a caller
+// or an outer flow, because those get their answer from the branches that are still running.
 func (t joinTask) sendOneByOne(s *flow.Step, w *join.Whole) engine.Outcome {
 	for i, p := range w.Pieces {
 		if p.Outcome != join.Arrived || s.Reply == nil {

@@ -20,7 +20,7 @@ func tryOpen(w *PayloadWorld, link string) (*channel.Link, error) {
 	return w.Dispatcher.OpenLink(w.World.T.Context(), strings.TrimPrefix(link, LinkBase))
 }
 
-// On a cluster a flow that is applied again has new UIDs, and the controller moves its records to them.
+// On Kubernetes, a flow that is deleted and applied again gets new UIDs. The test moves the records to them, as the controller does.
 func TestWaits_LinksAndWaitsReturnWithAFlowThatWasDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -50,7 +50,7 @@ func TestWaits_LinksAndWaitsReturnWithAFlowThatWasDeleted(t *testing.T) {
 		again := Lettered("wz")
 		again[0].Subscriptions[0].UID = "new"
 		w.Apply(again...)
-		w.Publish("c0", NewEvent("new")) // so that the journal is open before the parts return
+		w.Publish("c0", NewEvent("new")) // make the new flow open its journal before the old waits are moved into it
 		w.Sleep(10 * time.Second)
 		move(records.Move{From: records.Group{Log: "ns/held", Name: "u0"}, To: records.Group{Log: "ns/c0", Name: "new"}, Purpose: channel.HeldPurpose})
 		w.Sleep(time.Minute)
@@ -99,7 +99,7 @@ func TestWaits_DeleteThePayloadsOfFinishedParts(t *testing.T) {
 	}
 }
 
-// afterDays stops the process, lets days pass, sweeps the payload store, and restarts. Days of a process's ticks would be slow.
+// afterDays lets days pass and sweeps the payload store. The process is stopped meanwhile, as simulating its timers would be slow.
 func afterDays(w *PayloadWorld, days time.Duration, table []*channel.Channel) {
 	w.Stop()
 	w.Sleep(days * 24 * time.Hour)
@@ -131,7 +131,7 @@ func TestWaits_ACallersAnswerStaysPendingAsLongAsItsRunWaits(t *testing.T) {
 			t.Errorf("after the answer has expired the caller has %q", got)
 		}
 		for o := range w.Blobs.List(t.Context(), "") {
-			if !strings.Contains(o.Name, "/joined-") { // the new process stores its own note of finished joins
+			if !strings.Contains(o.Name, "/joined-") { // only the new process's own record of finished joins may remain
 				t.Errorf("%s is left", o.Name)
 			}
 		}

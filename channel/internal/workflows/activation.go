@@ -54,7 +54,7 @@ type activation struct {
 	runTask
 	computer
 	logged
-	writer        TaskWriter   // nil if the run is loaded only to receive signals
+	writer        TaskWriter   // nil if the run is loaded only to be given its answers and events, not to execute
 	reporter      TaskReporter // nil whenever writer is nil
 	memory        *runMemory
 	step          *flow.Step
@@ -73,10 +73,10 @@ type activation struct {
 	results     chan *call
 	notDue      []*workflow.Effect                  // calls that wait for their next attempt
 	lastFailure egress.Result                       // the latest result of a call that will be retried
-	unstored    map[*workflow.Effect]engine.Outcome // emits that failed temporarily, and how to wait before retrying
-	pauses      int                                 // number of backoff pauses taken for unstored emits
+	unstored    map[*workflow.Effect]engine.Outcome // events that could not be emitted yet, each with how to wait before retrying
+	pauses      int                                 // how many times the run has backed off to retry the events in unstored
 
-	// lastTask and lastAttempt describe the most recently finished call. If it fails the run, the dead letter shows its attempts.
+	// lastTask and lastAttempt are the task and attempt number of the last finished call, for the dead letter if the run fails.
 	lastTask    string
 	lastAttempt int
 
@@ -140,7 +140,7 @@ func (w *activation) work() (o engine.Outcome) {
 		return engine.EndAs(flow.GivenBack)
 	}
 	w.markWhenSafe(&o)
-	o.Unrepeatable = w.ranOnce || w.unsaved // makes a shutdown store the run, even during a short in-memory wait
+	o.Unrepeatable = w.ranOnce || w.unsaved // if set, a shutdown stores the run instead of abandoning its progress
 	return o
 }
 
@@ -174,7 +174,7 @@ func (w *activation) open() engine.Outcome {
 		w.links = waits.LinksOfRun(w.At().Event)
 		w.restoreAttempts()
 	}
-	if o := w.recover(); o.Verdict != engine.Undecided || !w.chain.IsEmpty() { // do not migrate after a replay: a repeated call must keep its body
+	if o := w.recover(); o.Verdict != engine.Undecided || !w.chain.IsEmpty() { // skip migrate if calls were replayed: it could change a repeated call's body
 		return o
 	}
 	return w.migrate()
@@ -211,7 +211,7 @@ func (w *activation) load(e *event.Event, memory *memoryReservation) (err error)
 	return err
 }
 
-// fail ends the run with a permanent failure. It reports a separate hop, because the failure may not come from a call.
+// fail ends the run with a permanent failure. It tells the Observer itself, since the failure may not come from a reported call.
 func (w *activation) fail(why error) engine.Outcome {
 	o := failure(why)
 	h := w.reporter.Hop(w.step, flow.ToStep, w.step.Destination(), w.At().Event)
@@ -382,7 +382,7 @@ func (w *activation) sleep(step workflow.Step) engine.Outcome {
 	return o
 }
 
-// halt reports to the Observer that the run has finished or gone to sleep, which the hop of its last call does not show.
+// halt tells the Observer that the run has finished or gone to sleep. The Observer cannot tell that from the run's calls alone.
 func (w *activation) halt(why flow.Halt, e *event.Event, res egress.Result) {
 	h := w.reporter.Hop(w.step, flow.ToStep, w.step.Destination(), e)
 	res.Status, res.Attempts = http.StatusOK, 1
@@ -429,7 +429,7 @@ func (w *activation) answer(eventType string, data []byte) *event.Event {
 
 // faulted ends a run with an error that it has not caught.
 func (w *activation) faulted(fault *workflow.Error) engine.Outcome {
-	if fault.Raised() && !engine.IsNested(w.At().Event) { // a nested workflow fails instead, so that the outer flow stops
+	if fault.Raised() && !engine.IsNested(w.At().Event) { // answer with the error; a nested workflow must fail instead, to stop its caller
 		o := engine.AnsweredWith(w.answer(WorkflowFaulted, fault.JSON()))
 		w.halt(flow.RunFaulted, w.At().Event, egress.Result{Reply: o.Answer, Body: []byte(fault.Error())})
 		o.Unusable = &egress.Result{Attempts: 1, Err: fault}
@@ -437,7 +437,7 @@ func (w *activation) faulted(fault *workflow.Error) engine.Outcome {
 	}
 	o := w.fail(fault)
 	if !w.succeeded && w.At().Event.Type != flow.StoredRunType {
-		// No effect has succeeded yet, so a redrive can restart from the original event and pick up a corrected definition.
+		// Nothing has succeeded yet, so dead-letter the original event. A redrive then starts over, with the latest definition.
 		if !w.run.IsUnsure() {
 			return o
 		}
@@ -448,8 +448,8 @@ func (w *activation) faulted(fault *workflow.Error) engine.Outcome {
 	return o.At(w.step, engine.Position{Event: w.stored(), Steps: w.At().Steps, Travel: flow.Stored})
 }
 
-// unsureAttribute marks a dead letter that restarts its run while a server may still be processing one of its calls. Forging it
-// is harmless: it only makes the sender's own run wait after a 409.
+// unsureAttribute marks a dead letter for which a server may still be processing a call. After a redrive, the run then waits and
+// retries if it gets a 409. The attribute needs no signature, because forging it only delays the sender's own run.
 const unsureAttribute = "sidestepunsure"
 
 func messageOf(e *event.Event, data []byte) workflow.Message {
@@ -482,7 +482,7 @@ func (w *activation) eventOf(effect *workflow.Effect) (*event.Event, error) {
 	return flow.RunOf(w.At().Event).Within(w.step.Identity(), effect.Key).On(e), nil
 }
 
-// mayStart counts an effect that could start more runs, and reports whether it is within MaxBreadth.
+// mayStart guards against workflows that start themselves without end. It counts effect, and returns false beyond MaxBreadth.
 func (w *activation) mayStart(effect *workflow.Effect) bool {
 	depth := engine.MaxReplies - w.Chain().RepliesLeft
 	if depth == 0 || effect.Target != "" && w.step.Workflow.Targets[effect.Target].Channel == "" {

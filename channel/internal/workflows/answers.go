@@ -35,16 +35,16 @@ func (w *activation) linkKey(e *workflow.Effect) join.Key {
 	return waits.LinkKey(callerOf(w.step.Workflow.Targets[e.Target].Channel, flow.RunOf(w.At().Event), w.key(e.Key)))
 }
 
-// callerOf derives the caller identity for a call to the flow with the given log, from the call's Idempotency-Key. The identity
-// is stable across restarts, crashes and redrives, so the called flow runs only once.
+// callerOf returns the identity under which a run calls another flow. log is that flow's log, and key is the call's
+// Idempotency-Key. The identity is stable across restarts, crashes and redrives, so the called flow runs only once.
 func callerOf(log string, run flow.Run, key string) flow.Caller {
 	namespace, _, _ := strings.Cut(log, "/")
-	caller := callers.Of(namespace, run.Entry+" "+key) // the space rules out a clash with a token from an HTTP request
+	caller := callers.Of(namespace, run.Entry+" "+key) // tokens of HTTP callers have no spaces, so this cannot clash with one
 	caller.Named, caller.Workflow = true, true
 	return caller
 }
 
-// waitNote returns the wait note that routes the call's late answer to the run's mailbox.
+// waitNote returns the LinkWait to store so that the call's late answer is routed to the run's mailbox.
 func (c *call) waitNote() *waits.LinkWait {
 	n := &waits.LinkWait{Mailbox: c.mailbox.String(), Task: c.effect.Task, Within: c.effect.AnswersWithin}
 	n.HostAt(c.step)
@@ -59,7 +59,7 @@ func (c *call) makeWithLink(ctx context.Context) {
 	}
 	l := &waits.LinkOffer{Key: c.linkKey, Wait: *c.waitNote()}
 	if err := c.rt.Links.Offer(ctx, c.rt.Tables.Current(), c.step, l, c.effect.AnswersWithin); err != nil {
-		c.putOff(err) // the link would not work without its wait note
+		c.putOff(err) // retry the call later: the link's state could not be stored, so the link would not work
 		return
 	}
 	c.link = c.rt.Links.URL(c.step, strings.ToUpper(l.Key.String()))
@@ -113,13 +113,13 @@ func (c *call) putOff(why error) {
 	c.result = egress.Result{Err: putOffError{why}, Busy: true}
 }
 
-// putOffError matches egress.ErrNoPlace but keeps the cause's message, because the delay is not the server's fault.
+// putOffError makes a postponed call match egress.ErrNoPlace, so that it is retried. Its message is that of the real cause.
 type putOffError struct{ error }
 
 func (e putOffError) Unwrap() []error { return []error{egress.ErrNoPlace, e.error} }
 
-// awaitLater switches from waiting for a flow in memory to waiting in the mailbox. The answer cannot be missed: the flow stores
-// it before reading the wait note, and awaitLater writes the wait note before checking for the answer.
+// awaitLater stops waiting in memory for a called flow, and has its answer sent to the run's mailbox. The answer cannot be
+// missed: the flow stores it and then looks for a LinkWait, whereas awaitLater stores the LinkWait and then looks for the answer.
 func (c *call) awaitLater(ctx context.Context, waiting *callers.Call) (_ callers.Answer, found bool) {
 	if answer, found := waiting.Leave(); found {
 		return answer, true
@@ -138,7 +138,7 @@ func (c *call) awaitLater(ctx context.Context, waiting *callers.Call) (_ callers
 	return answer, err == nil
 }
 
-// noteWait stores the wait note that lets the called flow find the run's mailbox. On failure it postpones the call and returns false.
+// noteWait stores a LinkWait that tells the called flow where to send its answer. On failure it postpones the call and returns false.
 func (c *call) noteWait(ctx context.Context) bool {
 	if err := c.rt.Links.PutWait(ctx, c.linkKey, c.waitNote(), workflow.MaxLife); err != nil {
 		c.putOff(err)
@@ -154,6 +154,6 @@ func errorOfFlow(f *callers.Failure) *workflow.Error {
 	if json.Unmarshal([]byte(f.Error), fault) != nil {
 		return workflow.AnswerError(http.StatusBadGateway, "Answered 502", "step "+f.Step+": "+f.Reason)
 	}
-	fault.Instance = "" // the path refers to the called workflow's definition
+	fault.Instance = "" // drop the task path, which refers to the called workflow and not to this one
 	return fault
 }

@@ -28,8 +28,9 @@ func (w *activation) tried(e *workflow.Effect) flow.Tried {
 	return flow.Tried{Tried: egress.Tried{Attempts: a.Counted, NotBefore: a.Due}, UncountedSince: a.UncountedSince}
 }
 
-// intentNumber returns which intent an attempt at an unrepeatable call uses. All attempts share intent 0, unless the task's
-// Retries explicitly allow a retry after the server may have acted.
+// intentNumber picks the intent for an attempt. An intent is a stored record that keeps an unrepeatable call from being made
+// twice. All attempts normally share intent 0. Each gets its own if the task's Retries allow a retry after the server may have
+// acted.
 func intentNumber(e *workflow.Effect, tried flow.Tried) int {
 	if e.Retries == nil || e.OnceWins {
 		return 0
@@ -60,7 +61,7 @@ func (w *activation) nextAttempt(c *call) *engine.Retry {
 		return nil
 	}
 	res := c.result
-	if c.effect.Retries != nil { // with explicit Retries, a "busy" response also counts as an attempt
+	if c.effect.Retries != nil { // the task sets its own Retries, so count a server's "busy" response as an attempt too
 		res.Busy = errors.Is(res.Err, egress.ErrNoPlace)
 	}
 	if r = engine.AfterCall(c.policy(), r.Tried, res); r.Final {
@@ -76,17 +77,17 @@ func isStoreDown(err error) bool {
 	return errors.Is(err, event.ErrPayloadUnavailable) || errors.Is(err, waits.ErrLinkUnknown)
 }
 
-// mayTryAgain reports whether a failed call is retryable. If the task sets Retries, those apply. Otherwise only failures typical
-// of a rollout are retried, and only if the workflow does not handle them itself.
+// mayTryAgain reports whether to retry a failed call. If the task sets Retries, those decide. Otherwise it retries only the
+// failures that a restarting server causes, and leaves even those to the workflow if it catches them.
 func (w *activation) mayTryAgain(c *call) bool {
 	e, res := c.effect, c.result
-	untouched := engine.NotSent(res) || res.Status == http.StatusTooManyRequests // after other errors, even a proxy's 503, the server may have acted
+	untouched := engine.NotSent(res) || res.Status == http.StatusTooManyRequests // only then is it certain that the server did nothing
 	switch {
 	case errors.Is(res.Err, egress.ErrNoPlace):
 		return true
 	case c.abandoned:
 		return false
-	case e.Retries != nil && c.flow() == "": // a flow would give the same answer again
+	case e.Retries != nil && c.flow() == "": // Retries do not apply to calls to flows, since a flow would only repeat its answer
 		return untouched || !e.OnceWins && c.outcome.MayPass()
 	case untouched, !e.Once && (egress.ServerGone(res) || res.Status == http.StatusServiceUnavailable):
 		dealsWith := e.Guarded
@@ -120,8 +121,9 @@ func (c *call) policy() egress.Policy {
 	return p
 }
 
-// isStillAtWork tracks attempts with an unknown outcome. It reports whether, and since when, the server answers 409 because it is
-// still processing one. The workflow must never see that 409, because its own retry would use a new Idempotency-Key.
+// isStillAtWork reports whether, and since when, the server answers 409 because it is still processing an earlier attempt. That
+// 409 is hidden from the workflow, whose own retry would use a new Idempotency-Key. It also records attempts with unknown
+// outcomes.
 func (w *activation) isStillAtWork(c *call) (since time.Time, is bool) {
 	if c.flow() != "" || c.step.Workflow.Targets[c.effect.Target].Target.NoKey {
 		return since, false
@@ -141,7 +143,7 @@ func (w *activation) tryAgain(c *call, r *engine.Retry) {
 	if r.Tried.Attempts == a.Counted && !egress.FoundNoPlace(&c.result) {
 		a.Uncounted++
 	}
-	a.Counted, a.UncountedSince, a.Due = r.Tried.Attempts, r.Tried.UncountedSince.UTC(), r.Tried.NotBefore.UTC().Truncate(time.Millisecond) // records store milliseconds
+	a.Counted, a.UncountedSince, a.Due = r.Tried.Attempts, r.Tried.UncountedSince.UTC(), r.Tried.NotBefore.UTC().Truncate(time.Millisecond) // truncated to match the stored precision
 	w.run.SetAttempts(c.effect, a)
 	w.lastFailure = c.result
 }
@@ -184,7 +186,7 @@ func (w *activation) tryLater(step workflow.Step) engine.Outcome {
 	return w.suspend(engine.Outcome{Verdict: engine.AttemptFailed, Retry: r})
 }
 
-// triedAttribute holds the attempt count of a parked run in stored format 4. It is read but no longer written.
+// triedAttribute holds the attempt count of a waiting run that an older release stored (format 4). It is read but no longer written.
 const triedAttribute = "sidesteptried"
 
 // restoreAttempts merges the retry state from the task's record into a run that was just restored.

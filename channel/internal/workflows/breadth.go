@@ -17,15 +17,15 @@ import (
 // not counted, and neither is a linear chain.
 
 const (
-	// MaxBreadth is how many events the recursively started runs of one runFamily may send. The first breadthRow runs are exempt.
+	// MaxBreadth limits the events sent by the runs of a workflow that starts itself, counted per originally accepted event.
 	MaxBreadth = 10_000
-	// breadthRow is the maximum length of a linear chain of runs that start each other.
+	// breadthRow is how many such recursive runs are exempt from MaxBreadth. It is the longest possible linear chain of runs.
 	breadthRow = 255
 
-	// alwaysCountedDepth is the depth from which even the shallowest runs seen are counted. Otherwise, runs that sleep before
-	// starting others could multiply again after every restart or eviction.
+	// Runs at the smallest recursion depth seen are exempt from MaxBreadth, but only below alwaysCountedDepth. Otherwise runs
+	// that sleep before they start others could multiply again whenever a restart or an eviction resets the counts.
 	alwaysCountedDepth = 16
-	// breadthGeneration is half the maximum number of tracked families. At the maximum, the largest namespace loses its older half.
+	// At most 2*breadthGeneration run families are tracked. Beyond that, the namespace with the most forgets its older half.
 	breadthGeneration = 4096
 )
 
@@ -43,8 +43,8 @@ type breadthCounter struct {
 type breadthCount struct {
 	used   int64    // breadthCounter.clock at the last use
 	top    int      // the smallest depth seen
-	row    []uint32 // hashed IDs of the first breadthRow deeper runs, which are exempt
-	starts int      // events sent by all other deeper runs
+	row    []uint32 // hashed IDs of the first breadthRow runs deeper than top; their events are not counted
+	starts int      // number of events sent by the runs that are deeper than top and not in row
 }
 
 var breadthSeed = maphash.MakeSeed()

@@ -61,7 +61,7 @@ func (c *cache[K, V]) put(namespace string, key K, v *V, bytes int) {
 			}
 		}
 		if bytes > max(size, c.maxBytes/4) {
-			return // One huge entry must not push out many small namespaces.
+			return // do not retain a huge entry, which would evict many small namespaces
 		}
 		c.bytes -= c.bytesOf[largest]
 		delete(c.bytesOf, largest)

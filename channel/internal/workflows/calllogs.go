@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// CallLogs manages the call logs of all workflows.
+// CallLogs manages the call logs of all workflows. A call log stores the results of calls, so that a crash does not repeat them.
 type CallLogs struct {
 	backend backend.Backend
 	sides   *sidelog.Logs
@@ -73,7 +73,7 @@ func (cl *CallLogs) of(s *flow.Step) *callLog {
 	if !able {
 		return nil
 	}
-	l, named := new(callLog), &flow.Step{Channel: s.Channel, Subscription: s.Subscription} // capturing s would keep its entire table in memory
+	l, named := new(callLog), &flow.Step{Channel: s.Channel, Subscription: s.Subscription} // copy s, or the closure would keep its whole table in memory
 	l.Log = calllog.New(calllog.Config{
 		Backend: browser, Namespace: s.Channel.Namespace, Name: sidelog.Name(s, backend.CallLog),
 		Append:    func(ctx context.Context, r *backend.Record) error { return cl.appendTo(ctx, l, named, r) },
@@ -83,7 +83,7 @@ func (cl *CallLogs) of(s *flow.Step) *callLog {
 	return first.(*callLog)
 }
 
-// refusalTimeout is how long runs wait for a call log that the backend, although reachable, refuses to create.
+// refusalTimeout is how long runs wait while the backend is up but refuses to create their call log. They then go on without one.
 const refusalTimeout = 3 * time.Second
 
 // appendTo stores a record in a call log. It returns errors.ErrUnsupported if the backend keeps refusing to create the log.
@@ -102,7 +102,7 @@ func (cl *CallLogs) appendTo(ctx context.Context, l *callLog, s *flow.Step, r *b
 	return err
 }
 
-// oldestDue implements calllog.Config.OldestDue. It skips mailboxes, because a parked run is due only while it is being processed.
+// oldestDue returns when the oldest unacked record of g became due. It skips dead letters and runs in mailboxes, which are not due.
 func (cl *CallLogs) oldestDue(ctx context.Context, g sidelog.Group) (oldest time.Time, _ error) {
 	sources, err := cl.sides.Sources(ctx, []records.Group{{Log: g.Log, Name: g.UID}})
 	if err != nil {

@@ -30,15 +30,15 @@ type call struct {
 	key     string
 	hosts   []string     // hosts that an HTTP request is allowed to reach
 	event   *event.Event // the event to send, if the effect calls a step or flow
-	replies int          // see engine.Chain.RepliesLeft
+	replies int          // how many more events may start one another before that counts as a loop
 	memory  memoryReservation
 
 	// State of a call that may be answered late. See answers.go.
 	mailbox, linkKey join.Key
 	link             waits.LinkURL // zero unless the call carries a link
-	noted            bool          // a wait note may exist under linkKey
+	noted            bool          // a waits.LinkWait may be stored under linkKey, so the link must be closed later
 	promise          *promise
-	putOffSince      time.Time // zero for the first attempt
+	putOffSince      time.Time // when the call was first postponed; zero for the first attempt
 
 	// State of a call that is subject to a limit. See limits.go.
 	permit   *limits.Permit
@@ -46,11 +46,11 @@ type call struct {
 
 	attempt   engine.Attempt
 	intent    *engine.Intent    // nil unless the call is unrepeatable
-	queued    *egress.QueueTime // nil unless its task has a timeout
+	queued    *egress.QueueTime // time spent queued for the server; nil unless the workflow task has a timeout
 	cancel    context.CancelFunc
 	abandoned bool
 	again     bool // this attempt is a retry
-	retried   int  // see workflow.Effect.Retried
+	retried   int  // earlier tries, added to the attempt number that users see
 
 	result  egress.Result
 	outcome workflow.Outcome
@@ -70,7 +70,9 @@ func (w *activation) perform(ready []*workflow.Effect, wake time.Time) engine.Ou
 		c, err := w.newCall(e)
 		switch {
 		case err != nil:
-			if w.run.IsUnsure() && w.run.Program().Text != w.step.Workflow.Definition { // a catch block might compensate for a call that actually succeeded
+			// An earlier attempt may have succeeded before the workflow changed. Use a LimitError, so that no catch block
+			// compensates.
+			if w.run.IsUnsure() && w.run.Program().Text != w.step.Workflow.Definition {
 				err = workflow.LimitError("a call whose outcome is unknown cannot be repeated after an edit: %v", err)
 			}
 			w.deliver(e, workflow.Outcome{Err: err})
@@ -167,7 +169,7 @@ func (w *activation) newCall(e *workflow.Effect) (c *call, err error) {
 	}
 	c.again, c.retried = w.run.Attempts(e) != workflow.Attempts{}, e.Retried()+w.run.Attempts(e).Uncounted
 	c.attempt = w.reporter.Begin(w.step, dest, e.Task, method, w.tried(e).Attempts+1)
-	if e.Once && c.flow() == "" { // a call to a flow needs no intent: flows deduplicate by key
+	if e.Once && c.flow() == "" { // record an intent so that the call is made only once; flows deduplicate by themselves
 		if c.intent = w.writer.Intent(w.step, c.key, intentNumber(e, w.tried(e))); c.intent != nil {
 			c.intent.Logged = w.log != nil
 		}
@@ -197,12 +199,12 @@ func (w *activation) finishCall(c *call) {
 		h.Pause = again.Pause
 	}
 	if fault, is := c.outcome.Err.(*workflow.Error); is && c.flow() != "" && res.Status == http.StatusBadGateway && fault.Status >= http.StatusBadRequest {
-		res.Status = fault.Status // must follow nextAttempt, which would mistake a raised 503 for a busy server
+		res.Status = fault.Status // report the flow's status; nextAttempt must run first, or it would retry a raised 503
 	}
 	w.recordCall(c, h, time.Since(h.Start))
 	switch {
 	case c.abandoned, w.Context().Err() != nil:
-		if e.File == nil { // if the call sent a file, the answer may be that same file, which must be kept
+		if e.File == nil { // delete the unused answer file only if no file was sent, since it could be that same file
 			c.discard(c.outcome.File)
 		}
 	case errors.Is(res.Err, engine.ErrCopyFinished):
@@ -223,7 +225,7 @@ func (w *activation) finishCall(c *call) {
 }
 
 func (w *activation) deliver(e *workflow.Effect, o workflow.Outcome) {
-	w.grow(o.Data, func() { w.run.Deliver(e, o) }) // fails only if the task was cancelled, which the next turn handles
+	w.grow(o.Data, func() { w.run.Deliver(e, o) }) // the result is ignored: the next turn notices a cancelled task
 	w.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
 }
 
@@ -360,7 +362,7 @@ func (c *call) callFlow(ctx context.Context, log string) {
 		c.refuse(workflow.ConfigurationError("the flow %s gives no answer", log))
 		return
 	}
-	if !c.putOffSince.IsZero() && !c.noteWait(ctx) { // on a retry, probe the payload store first, or each attempt would store the event again
+	if !c.putOffSince.IsZero() && !c.noteWait(ctx) { // on a retry, stop here if the store is still down, or the event is stored again
 		return
 	}
 	waiting := c.rt.Callers.Expect(caller)

@@ -25,15 +25,15 @@ import (
 //
 // recovery.go replays the tape after a crash.
 
-// logged is an activation's call log state.
+// logged is the state that a running workflow needs to write its call log, from which it is replayed after a crash.
 type logged struct {
 	log   *callLog // nil if the run is stored only at checkpoints
 	chain calllog.Chain
-	// committed is set after the activation's first write. overtaken is set if another activation wrote first and took over.
+	// committed is set after the first write to the call log. overtaken is set if another copy of the run wrote first and took over.
 	committed, overtaken bool
 }
 
-// loggedTask is what a task keeps from one activation to the next.
+// loggedTask is the call log state that a task keeps each time it reloads its run.
 type loggedTask struct {
 	bytes           int       // bytes written to the call log since the last checkpoint
 	recovering      bool      // the run may have executed before, so its call log must be replayed
@@ -42,7 +42,7 @@ type loggedTask struct {
 	twinsUntil      time.Time // latest time at which a duplicate of the run may wake
 }
 
-// Kinds of annotations on a run's tape. The values are persisted and must not change.
+// Kinds of extra entries in a run's call log, besides call results. The values are persisted and must not change.
 const (
 	noteLink   = iota + 1 // the key of a link
 	noteLeft              // the activation ended by storing the run
@@ -51,7 +51,7 @@ const (
 	noteStep              // a history step, encoded by Page.Tape
 )
 
-// endedAttribute marks a stored run whose activation ended the run. If the event is later redriven as a dead letter, the
+// endedAttribute marks the stored state of a run that has since ended. If that event becomes a dead letter and is redriven, the
 // attribute keeps it from being discarded as a stale duplicate.
 const endedAttribute = "sidestepended"
 
@@ -59,7 +59,7 @@ func bookmarkOf(s calllog.Activation) string {
 	return hex.EncodeToString(s.Run[:]) + "." + strconv.FormatUint(uint64(s.Number), 10)
 }
 
-// activationOf returns the call log ID of the activation that starts from e. Without a bookmark, the ID is derived from record.
+// activationOf returns the ID under which the run's next calls are logged. It is the run's bookmark, or else is derived from record.
 func (w *activation) activationOf(e *event.Event, record string) calllog.Activation {
 	run, number, _ := strings.Cut(w.run.Bookmark(), ".")
 	key, _ := hex.DecodeString(run)
@@ -85,16 +85,17 @@ func (w *activation) openChain() {
 	record := in.Name()
 	this := w.activationOf(e, record)
 	w.run.SetBookmark(bookmarkOf(calllog.Activation{Run: this.Run, Number: this.Number + 1}))
-	if replay := e.Get(letters.ReplayAttribute); replay != "" { // an operator's replay is a new run, not a duplicate
+	if replay := e.Get(letters.ReplayAttribute); replay != "" { // give an operator's replay its own ID, or it would count as a duplicate
 		this.Run = calllog.KeyOf(string(this.Run[:]), replay)
 	}
-	if w.chain = (calllog.Chain{Log: w.log.Log, Activation: this, Retry: w.retryLog}); in.Lease == nil { // runs woken from a mailbox all use the zero Holder
+	// Holder identifies the record that the run came from. It stays zero for a run that was woken from its mailbox.
+	if w.chain = (calllog.Chain{Log: w.log.Log, Activation: this, Retry: w.retryLog}); in.Lease == nil {
 		holder := calllog.KeyOf(record)
 		w.chain.Holder = binary.LittleEndian.Uint64(holder[:])
 	}
 }
 
-// withoutLog disables the call log for this run, which then behaves as with flow.DurableStart.
+// withoutLog disables the call log for this run. As with flow.DurableStart, a crash then repeats calls that had finished.
 func (w *activation) withoutLog(why error) {
 	w.log = nil
 	w.rt.CallLogs.unlogged.Add(1)
@@ -125,13 +126,13 @@ func (w *activation) retryLog(err error, attempt int) error {
 	return nil
 }
 
-// commit appends the run's new tape to the call log. It returns Undecided if that succeeded and this task still owns the run.
+// commit writes the run's new call results to the call log. It returns Undecided if that succeeded and this task still owns the run.
 func (w *activation) commit() engine.Outcome {
 	tape := w.run.TakeTape()
 	if len(tape) == 0 {
 		return engine.Outcome{}
 	}
-	if w.Context().Err() != nil { // cancellation may have interrupted the interpreter, so the tape is unreliable
+	if w.Context().Err() != nil { // write nothing: cancellation may have interrupted the interpreter and left the tape unreliable
 		return engine.EndAs(flow.GivenBack)
 	}
 	if w.chain.IsEmpty() && w.At().Event.Type != flow.StoredRunType {
@@ -167,7 +168,7 @@ func (w *activation) afterLogError(err error) engine.Outcome {
 	return engine.EndAs(flow.GivenBack)
 }
 
-// commitLeave writes the final tape entry of an activation that stores its run. v determines whether the run is parked.
+// commitLeave records in the call log that the run is about to be stored. If v is MustDetour, it is stored in its mailbox.
 func (w *activation) commitLeave(v engine.Verdict) engine.Outcome {
 	if v == engine.MustDetour {
 		w.run.Note(noteParked, nil)
@@ -177,7 +178,7 @@ func (w *activation) commitLeave(v engine.Verdict) engine.Outcome {
 	return w.commit()
 }
 
-// markWhenSafe arranges for the call log's end marker to be written, and unneeded files to be deleted, once outcome o is durable.
+// markWhenSafe schedules cleanup for when o is durable: marking this activation finished in the call log, and deleting unused files.
 func (w *activation) markWhenSafe(o *engine.Outcome) {
 	ends := o.Verdict == engine.Answered || o.Verdict == engine.Failed || o.Verdict == engine.Cancelled
 	releaseFiles := w.releaseFiles(o)
@@ -211,17 +212,17 @@ func later(a, b time.Time) time.Time {
 }
 
 const (
-	// staleFor is how many checkpoint intervals a large run may keep working with an outdated table.
+	// staleFor is how many checkpoint intervals a large run may keep using an outdated configuration before it must be stored.
 	staleFor = 30
-	// maxPassing forces a checkpoint after this many newer activations. On Kafka, an unacked record eventually blocks later ones.
+	// maxPassing is how many later runs may start before a run must be stored. On Kafka its unacked record would block the log.
 	maxPassing = 2000
 	// maxLogged forces an early checkpoint once a run has written this many bytes to the call log.
 	maxLogged = 16 << 20
 )
 
-// checkpointIsDue reports whether to store the run, normally after the given number of checkpoint intervals. With a call log, a
-// checkpoint only shortens replay, so it is deferred until the log outgrows the run. Otherwise a loop would keep rewriting all
-// its items.
+// checkpointIsDue reports whether to store the run, normally after the given number of checkpoint intervals. A large run with a
+// call log waits until it has logged more bytes than its own size. The log already makes it safe against a crash, and storing it
+// each time would make a long loop keep rewriting all its items.
 func (w *activation) checkpointIsDue(times int64) bool {
 	worked, after := time.Since(w.Chain().Started), w.rt.Engine.CheckpointAfter()
 	if worked < time.Duration(times)*after {

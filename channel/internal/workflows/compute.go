@@ -14,10 +14,10 @@ import (
 
 // All CPU work on a run's data must happen inside a turn granted by the cpuQueue.
 
-// maxComputing caps the number of regular CPU slots. This bounds the working memory of expressions, which the budget does not track.
+// maxComputing caps how many runs normally compute at once. This bounds the memory of expressions, which the budget does not track.
 const maxComputing = 8
 
-// budgetPerSlot is the amount of memory budget per slot of the workflow.Gate.
+// budgetPerSlot sizes the workflow.Gate: the gate gets one slot for each budgetPerSlot bytes of the memory budget.
 const budgetPerSlot = 256 << 20
 
 // stalledAfter is how long a CPU turn may last before it counts as hung. Turns take 50 ms unless a library call hangs.
@@ -63,8 +63,8 @@ func (c *computer) computeLong(f func(leaveCPU)) {
 	}
 }
 
-// pause yields the CPU turn. Any number of runs can be paused, so their memory is charged to the budget. A run resumes only when
-// its share of the budget has space, or when ctx ends.
+// pause lets other runs use the CPU. It charges this run's memory to the budget first, because any number of runs can be paused.
+// It returns once the run's share of the budget has space, or when ctx ends.
 func (m *runMemory) pause(ctx context.Context, leave leaveCPU, p workflow.Pause) {
 	m.fit(p.Memory)
 	leave(func() {
@@ -79,13 +79,13 @@ func (m *runMemory) pause(ctx context.Context, leave leaveCPU, p workflow.Pause)
 
 // memoryWait returns the context that bounds the run's waits for memory.
 func (w *activation) memoryWait() context.Context {
-	if w.ranOnce { // on shutdown, exceed the budget rather than lose the result of an unrepeatable call
+	if w.ranOnce { // stop waiting at shutdown: exceeding the budget is better than losing an unrepeatable call's result
 		return w.Fetching()
 	}
 	return w.Context()
 }
 
-// withRun runs f in a CPU turn that the interpreter may yield. It returns false if the task's cancellation interrupted f.
+// withRun runs f in a CPU turn, during which the interpreter may pause for other runs. It returns false if cancellation cut f short.
 func (w *activation) withRun(f func()) (whole bool) {
 	w.cutOff = false
 	w.computeLong(func(leave leaveCPU) {
@@ -127,7 +127,7 @@ func (w *activation) grow(text []byte, f func()) (done bool) {
 	return false
 }
 
-// Crashes are counted separately for each purpose of a computation. After MaxCrashes, each purpose gives up differently.
+// The purposes for which a workflow computes. Each has its own crash count. The comments say what happens after MaxCrashes.
 const (
 	toRun  = "run"  // dead-letters the event, or the run with its signals
 	toWake = "wake" // dead-letters the run as it was before waking
@@ -144,7 +144,7 @@ func (t runTask) computerFor(purpose string, s *flow.Step, e *event.Event) (c co
 		return c, nil
 	}
 	names := append(in.Position(), in.Log)
-	if mailbox, _ := waits.FromMailbox(in.Lease); in.Lease != nil { // identify the wait itself, since another record may end it next time
+	if mailbox, _ := waits.FromMailbox(in.Lease); in.Lease != nil { // key a woken run by its wait; the record that wakes it may vary
 		names = []string{mailbox.String(), strconv.Itoa(waits.WakesOf(e))}
 	}
 	c.suspect, err = rt.crashes.loadSuspect(t.Context(), c.owner, scope.Key(purpose, append(names, s.UID)...))
@@ -157,7 +157,7 @@ func (t runTask) computerFor(purpose string, s *flow.Step, e *event.Event) (c co
 	return c, err
 }
 
-// LastDeathAfter returns the latest time after t at which the previous process may have crashed, or the zero time.
+// LastDeathAfter returns when this process started, if the previous process may have crashed after t. Otherwise it returns zero.
 func (rt *Runtime) LastDeathAfter(t time.Time) time.Time {
 	if rt.crashes == nil {
 		return time.Time{}

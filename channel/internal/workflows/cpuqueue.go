@@ -27,7 +27,7 @@ type cpuOwner struct{ Namespace, Workflow string }
 // cpuQueue grants turns on the CPU to workflow runs. It is safe for concurrent use.
 type cpuQueue struct {
 	usual int
-	made  time.Time // epoch for all times here; time.Since reads one clock, whereas time.Now reads two
+	made  time.Time // all times here are durations since made, because time.Since is cheaper than time.Now
 
 	mu      sync.Mutex
 	slots   []cpuSlot
@@ -51,7 +51,7 @@ type cpuAccount struct {
 	waiters  []*cpuWaiter // oldest first; only in a workflow's account
 	children map[string]*cpuAccount
 	waiting  []*cpuAccount // the children with waiters
-	floor    time.Duration // highest used time of any child when granted a turn; idle children catch up to it
+	floor    time.Duration // an idle child's used is raised to this, the highest used of any child at the start of a turn
 	crowd    int           // number of children at which the idle ones are pruned
 }
 
@@ -183,7 +183,6 @@ func (a *cpuAccount) comesBefore(b *cpuAccount) bool {
 
 func (a *cpuAccount) isIdle() bool { return a.turns == 0 && len(a.waiters) == 0 && len(a.waiting) == 0 }
 
-// child returns the named child account, and creates it if necessary.
 func (a *cpuAccount) child(name string) *cpuAccount {
 	c := a.children[name]
 	if c == nil {

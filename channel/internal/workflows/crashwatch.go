@@ -50,7 +50,7 @@ type crashNotes interface {
 const MaxCrashes = 3
 
 const (
-	// Note names and contents are persisted and must stay compatible.
+	// Names and format of the objects in the payload store. Other releases read them, so they must stay compatible.
 	crashNotePrefix = "computing-"
 	crashNoteFormat = "%d %d" // crashSuspect.deaths and crashSuspect.diedAt
 	stoppedNote     = crashNotePrefix + "stopped"
@@ -59,12 +59,12 @@ const (
 	crashNoteTimeout = 3 * time.Second
 	crashStorePause  = 30 * time.Second
 
-	// The suspects of a log are its first window of records, plus all that arrive within suspectPeriod, because the acks sent
-	// just before a crash may have been lost too.
+	// After a crash, the first Window records of each log are suspected of causing it. So are all that arrive within
+	// suspectPeriod, because lost acks can put already finished records ahead of the culprit.
 	suspectPeriod = 5 * time.Second
-	// maxAlone is how many computations run exclusively for suspects that have no recorded crash yet.
+	// maxAlone limits how many computations get the CPU to themselves for runs that are suspected but have no recorded crash.
 	maxAlone = 64
-	// suspectResetAfter is how long no suspect must appear before a suspectStreak is reset.
+	// suspectResetAfter is the time without new suspected work after which a suspectStreak starts counting from zero.
 	suspectResetAfter = time.Minute
 )
 
@@ -76,7 +76,7 @@ type crashWatch struct {
 	began  time.Time
 
 	checkStarted atomic.Bool   // checkLastShutdown has been started
-	checked      chan struct{} // closed once orderly is valid
+	checked      chan struct{} // closed once checkLastShutdown has set orderly
 	orderly      bool
 
 	mu        sync.Mutex
@@ -103,7 +103,7 @@ func newCrashWatch(notes crashNotes, q *cpuQueue, logger *slog.Logger) *crashWat
 	return &crashWatch{notes: notes, cpu: q, logger: logger, began: time.Now(), checked: make(chan struct{}), logs: make(map[string]*suspectStreak)}
 }
 
-// suspectOrigin says where work comes from.
+// suspectOrigin describes the record behind a piece of work, so that isSuspect can tell whether it may have caused a crash.
 type suspectOrigin struct {
 	// Log is the log that holds the work. Window is how many of its records a process handles concurrently.
 	Log    string
@@ -132,8 +132,8 @@ func (w *crashWatch) isSuspect(o suspectOrigin) bool {
 	return s.n <= o.Window || now.Sub(s.first) < suspectPeriod
 }
 
-// lastDeath returns the latest time at which the previous process may have crashed. It returns the zero time if that was before
-// t, or if the previous process shut down cleanly.
+// lastDeath returns the start time of this process if the previous process may have crashed after t. It returns the zero time if
+// this process was already running at t, or if the previous one shut down cleanly.
 func (w *crashWatch) lastDeath(t time.Time) time.Time {
 	if !w.checkStarted.Load() && !w.checkStarted.Swap(true) {
 		go w.checkLastShutdown()
@@ -146,7 +146,7 @@ func (w *crashWatch) lastDeath(t time.Time) time.Time {
 	return time.Time{}
 }
 
-// checkLastShutdown reads the clean-shutdown note and deletes it, so that it cannot hide a later crash of this process.
+// checkLastShutdown finds out if the previous process stopped cleanly. It deletes that record, which would hide a later crash.
 func (w *crashWatch) checkLastShutdown() {
 	defer close(w.checked)
 	ctx, cancel := context.WithTimeout(context.Background(), crashNoteTimeout)
@@ -158,15 +158,16 @@ func (w *crashWatch) checkLastShutdown() {
 // stop records a clean shutdown. Call it after all computations have ended.
 func (w *crashWatch) stop() {
 	if !w.checkStarted.Load() {
-		return // no workflow ran in this process, so the previous process's shutdown state still applies
+		return // write nothing: no workflow ran here, so what the previous process recorded still applies
 	}
 	if <-w.checked; !w.storeIsDown() {
-		_ = w.write(stoppedNote, []byte("in order")) // if this fails, the next process is merely more cautious
+		_ = w.write(stoppedNote, []byte("in order")) // if this fails, the next process merely assumes a crash
 	}
 }
 
-// loadSuspect loads the crash count of suspect work. name must be a valid note name that is stable across processes, and ctx must
-// last as long as the work. It returns nil while the store is down, and fails with flow.ErrEndsProcess after MaxCrashes.
+// loadSuspect loads the crash count of work that may have caused a crash. It fails with flow.ErrEndsProcess after MaxCrashes, and
+// returns nil while the store is down. name must be a valid note name that is the same in all processes. ctx must outlast the
+// work.
 func (w *crashWatch) loadSuspect(ctx context.Context, owner cpuOwner, name string) (*crashSuspect, error) {
 	if w.storeIsDown() {
 		return nil, nil
@@ -191,7 +192,7 @@ func (w *crashWatch) loadSuspect(ctx context.Context, owner cpuOwner, name strin
 	return s, nil
 }
 
-// write replaces a note, or deletes it if text is nil. It takes no context, because notes must be reverted even during shutdown.
+// write stores text under name, or deletes name if text is nil. It takes no context, because it must work even during shutdown.
 func (w *crashWatch) write(name string, text []byte) error {
 	ctx, cancel := context.WithTimeout(context.Background(), crashNoteTimeout)
 	defer cancel()
@@ -232,9 +233,9 @@ type crashSuspect struct {
 
 	busy     chan struct{} // lock held during compute; guards the fields below
 	computed int           // number of computations in this process
-	replays  bool          // see setReplaying
+	replays  bool          // the run is replaying its call log, so computed is not incremented
 	deaths   int           // number of crashes while this work ran exclusively
-	diedAt   int           // number of the furthest computation that crashed; 0 if none, or once it has succeeded
+	diedAt   int           // sequence number of the furthest computation that crashed; reset to 0 once the work gets past it
 }
 
 // deathCount returns the number of crashes attributed to this work.
@@ -244,15 +245,15 @@ func (s *crashSuspect) deathCount() int {
 	return s.deaths
 }
 
-// setReplaying marks the following computations as replay. They do not count as progress past the crash point, because there can
-// be more to replay after each crash.
+// setReplaying sets whether the run is replaying its call log. Replayed computations are not numbered: each crash can leave more
+// to replay, and the run would then seem to have got past the computation that crashed.
 func (s *crashSuspect) setReplaying(is bool) {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
 	s.replays = is
 }
 
-// compute runs f in a CPU turn. It writes a note first and reverts it afterwards, so the note survives only if f crashes.
+// compute runs f in a CPU turn. It records a crash beforehand and undoes that afterwards, so the record remains only if f crashes.
 func (s *crashSuspect) compute(f func()) { s.computeLong(func(leaveCPU) { f() }) }
 
 // computeLong is like compute, but f may yield its turn. A crash while it has yielded is not counted, since other runs are computing.
@@ -260,7 +261,7 @@ func (s *crashSuspect) computeLong(f func(leaveCPU)) {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
 	w, left := s.watch, false
-	defer func() { // keep trying to revert the note, or a crash during the next call would be blamed on this run
+	defer func() { // keep trying to undo the crash record, or a later, unrelated crash would be blamed on this run
 		for backoff := (sleep.Backoff{First: 100 * time.Millisecond, Max: crashStorePause}); left && backoff.Wait(s.life); {
 			left = s.revertNote() != nil
 		}
@@ -296,7 +297,7 @@ func (s *crashSuspect) computeLong(f func(leaveCPU)) {
 	})
 }
 
-// revertNote undoes the note written for a computation. It keeps earlier crashes until the work gets past the crash point.
+// revertNote undoes the crash recorded ahead of a computation. Real crashes stay recorded until the work gets past where it crashed.
 func (s *crashSuspect) revertNote() (err error) {
 	var text []byte
 	if s.computed < s.diedAt {

@@ -32,7 +32,7 @@ type mortalWorld struct {
 func newMortalWorld(t *testing.T, channels ...*channel.Channel) *mortalWorld {
 	p := NewPayloadWorld(t)
 	w := &mortalWorld{World: p.World, payloads: p.MemoryPayloads, channels: channels}
-	var open sync.Map // names of the notes that mark a computation in progress
+	var open sync.Map // the crash watch's objects for the computations in progress, by name
 	p.Blobs.SetPlan(func(op faultstore.Op, name string) error {
 		if strings.Contains(name, "/computing-") && !strings.HasSuffix(name, "stopped") && (op == faultstore.Put || op == faultstore.Delete) {
 			if _, ends := open.LoadAndDelete(name); !ends && !w.dead.Load() {
@@ -72,7 +72,7 @@ func (w *mortalWorld) again(works time.Duration) {
 func TestCrashWatch_ARunThatCrashesThreeProcessesBecomesADeadLetterAndIsRedriven(t *testing.T) {
 	listen := "a: {listen: {to: {one: {with: {type: never}}}}, timeout: {after: PT30S}}"
 	for name, c := range map[string]struct {
-		before    string // the tasks before the first death
+		before    string // the workflow tasks that run before the first crash
 		computing int64
 	}{
 		"while it is loaded":      {"a: " + CallOf("dies"), 1},
@@ -114,7 +114,7 @@ func TestCrashWatch_ARunThatCrashesThreeProcessesBecomesADeadLetterAndIsRedriven
 	}
 }
 
-// Each process replays more than the previous one, so the fatal computation has a different number each time.
+// After each crash there is more of the call log to replay, so the computation that kills the process comes later each time.
 func TestCrashWatch_DetectsAFatalAnswerHoweverMuchIsReplayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newMortalWorld(t, WorkflowChannel(t, "ns", "w", "a: "+CallOf("quick")+", b: "+CallOf("dies"), "quick", "dies"))
@@ -123,7 +123,7 @@ func TestCrashWatch_DetectsAFatalAnswerHoweverMuchIsReplayed(t *testing.T) {
 		w.Step("http://quick", Accept)
 		w.Step("http://dies", func(r *egress.Request) egress.Result {
 			first()
-			w.diesIn.Store(w.noted.Load() + 2) // one computation takes the answer, and the next advances the run
+			w.diesIn.Store(w.noted.Load() + 2) // crash in the second computation from now, which advances the run after this answer
 			return Accept(r)
 		})
 		w.Publish("w", InputOf("a", "{}"))

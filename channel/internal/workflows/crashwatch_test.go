@@ -79,7 +79,7 @@ func (p *process) next() *process {
 	return start(p.t, *p.left.Load())
 }
 
-// run alternates computations and calls. The process crashes in phase dies: 1 is the first computation, 2 the first call, and so on.
+// run alternates computations and calls. dies says when to crash: 1 is in the first computation, 2 in the first call, and so on.
 func (p *process) run(name string, computings, dies int) error {
 	if !p.isSuspect(longAgo) {
 		p.t.Errorf("%s is no suspect", name)
@@ -105,11 +105,11 @@ func TestTheThirdDeathWhileItComputesCondemnsWork(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			want := MaxCrashes
 			if dies > 2*maxAlone {
-				want++ // the first crash is not counted, because the work did not run exclusively
+				want++ // one more crash is needed: the first is not counted, because the work did not have the CPU to itself
 			}
 			p := start(t, nil)
 			for death := range want {
-				for _, phase := range []int{2, dies} { // a crash during an earlier call must neither raise nor reset the count
+				for _, phase := range []int{2, dies} { // first crash in a call (phase 2), which must neither raise nor reset the count
 					if phase > dies {
 						continue
 					}
@@ -199,7 +199,7 @@ func TestOrdinaryWorkAndABacklogAfterAnOrderlyStopAreNoSuspects(t *testing.T) {
 		if p.stop(); p.store.accesses != 2 {
 			t.Errorf("the store was used %d times, want once at the start and once at the stop", p.store.accesses)
 		}
-		p = p.next().next() // a process that runs no workflow preserves the clean-shutdown note
+		p = p.next().next() // restart twice: the process in between runs no workflow, so the clean shutdown must stay on record
 		if p.isSuspect(longAgo) {
 			t.Error("a backlog is suspect after an orderly stop")
 		}

@@ -19,9 +19,8 @@ func Deliveries(subscription, channel *Delivery) *Delivery {
 	return &d
 }
 
-// Silent reports whether d is nil or sets no retry, timeout or dead letter option. On a cluster, the channel then receives no
-// delivery spec at all. Format is ignored because Knative does not pass it to channels, and BackoffMax because it has no effect
-// on its own.
+// Silent reports whether d is nil or sets no retry, timeout or dead letter option. Knative does not pass such a spec on to the
+// channel. Format does not count, because Knative never passes it on. Nor does BackoffMax, which has no effect on its own.
 func (d *Delivery) Silent() bool {
 	return d == nil || d.DeadLetterSink == nil && d.Retry == nil && d.Timeout == nil &&
 		d.BackoffPolicy == "" && d.BackoffDelay == nil && d.RetryAfterMax == nil

@@ -5,7 +5,7 @@ const MaxChain = 64
 
 // Hop describes a Subscription to a Graph. The caller may use any unique names for channels and subscriptions.
 type Hop struct {
-	// Subscription names the hop.
+	// Subscription is the subscription's unique name.
 	Subscription string
 	// Channel is the channel that the subscription reads.
 	Channel string
@@ -18,9 +18,10 @@ type Graph struct {
 	next map[string]string
 }
 
-// NewGraph links each hop to its successor, which is the only Subscription of the hop's reply channel. A hop has no successor if
-// that channel has no Subscription or several, or if through returns false for it. through may be nil. It is called once for each
-// channel that has exactly one Subscription.
+// NewGraph links each Subscription in hops to its successor: the only Subscription of the channel that it replies to. There is no
+// successor if that channel has none or several.
+//
+// If through is not nil, it is called once for each channel with exactly one Subscription, and returns false to prevent the link.
 func NewGraph(hops []Hop, through func(channel string) bool) *Graph {
 	only := make(map[string]string, len(hops)) // channel -> its only subscription, or "" if it has several
 	for _, h := range hops {

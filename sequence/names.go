@@ -28,8 +28,7 @@ func FlowName(channel string) string {
 	return strings.TrimSuffix(strings.TrimSuffix(name, sequenceInfix+"0"), parallelInfix)
 }
 
-// ChannelName returns the name of the channel before step i, and of the Subscription that runs step
-// i. Unlike a Service's, it is never shortened.
+// ChannelName returns the name shared by the channel and the Subscription of step i. A long name is never shortened.
 func (s *Sequence) ChannelName(i int) string {
 	return s.Name + sequenceInfix + strconv.Itoa(i)
 }

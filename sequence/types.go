@@ -7,7 +7,7 @@ const (
 	// SidestepVersion and SidestepKind identify our own channel.
 	SidestepVersion = "messaging.sidestep.dev/v1alpha1"
 	SidestepKind    = "SidestepChannel"
-	// MessagingVersion is the API version of Channel (the facade) and Subscription.
+	// MessagingVersion is the API version of Knative's generic Channel and of Subscription.
 	MessagingVersion = "messaging.knative.dev/v1"
 	ChannelKind      = "Channel"
 	SubscriptionKind = "Subscription"
@@ -52,8 +52,8 @@ const (
 	FormatBinary       = "binary"
 )
 
-// Delivery is Knative's DeliverySpec with its durations decoded. Nil pointers and empty strings are
-// fields that were not given; that decides whether a channel's default applies.
+// Delivery is Knative's DeliverySpec with its durations parsed. A nil pointer or an empty string means that the field was not
+// set, so a channel's default may apply.
 type Delivery struct {
 	DeadLetterSink *Destination
 	// Retry is how many attempts may follow the first.
@@ -94,8 +94,8 @@ type ChannelSpec struct {
 	ShortCircuit string
 	// Durability applies to a workflow's runs. It is DurableStart or DurableCalls; "" means DurableCalls.
 	Durability string
-	// KeepDeadLetters is how long events are stored that failed permanently and have no dead letter sink. Zero means the
-	// configured default, and a negative value drops them.
+	// KeepDeadLetters is how long to store an event that failed permanently and has no dead letter sink. Zero means the
+	// configured default, and a negative value drops such events.
 	KeepDeadLetters time.Duration
 	// Retain is how long delivered events are stored for replay. Zero means that they are not stored.
 	Retain time.Duration
@@ -114,7 +114,7 @@ type ChannelSpec struct {
 	History History
 	// Answers says whether callers and outer flows get the answers to the channel's events. nil: the configured default.
 	Answers *bool
-	// AwaitFlows makes a step that is itself a flow or channel return an answer. Otherwise the outer flow ends at that step.
+	// AwaitFlows makes a flow wait for the result of a step that is itself a flow or channel. Otherwise it ends at that step.
 	AwaitFlows bool
 	// Partitions is the log's number of partitions, which dispatchers divide among them. Zero means the configured default.
 	Partitions int

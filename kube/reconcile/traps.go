@@ -15,8 +15,8 @@ import (
 // maxTraps is the maximum number of likely mistakes listed in a condition.
 const maxTraps = 4
 
-// traps sets a warning condition for likely mistakes that can be detected from this channel alone. The dispatchers log all such
-// mistakes, but flow authors rarely have access to that log.
+// traps sets a warning condition on the channel for likely configuration mistakes, such as a step without retries. It finds only
+// those that are visible in this one channel. Dispatchers log all of them, but flow authors rarely have access to that log.
 func (w *work) traps() {
 	var reason trap.Kind
 	var texts []string
@@ -39,7 +39,8 @@ func (w *work) traps() {
 		}
 	}
 	if len(texts) == 0 {
-		_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionTrapFree) // fails only for conditions that Ready depends on
+		// Ignore the error: ClearCondition fails only for a condition that Ready depends on, and this is not one.
+		_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionTrapFree)
 		return
 	}
 	w.c.Conditions().MarkFalse(v1alpha1.ConditionTrapFree, string(reason), "%s", strings.Join(texts[:min(len(texts), maxTraps)], ". "))

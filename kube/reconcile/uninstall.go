@@ -19,15 +19,16 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// Uninstalling is a finalizer on the controller's own Deployment, ServiceAccount and roles. An uninstall deletes them together
-// with the CRD, and without a controller the channels' finalizers would never be removed. The controller adds this finalizer at
-// runtime and removes it before it stops for good, so that it does not block deletion when no controller runs.
+// Uninstalling is a finalizer on the controller's own Deployment, ServiceAccount and roles. It keeps the controller running
+// during an uninstall, because nothing else would remove the channels' finalizers. The controller adds it at runtime and removes
+// it before stopping for good, so that it never blocks deletion when no controller runs.
 const Uninstalling = "messaging.sidestep.dev/uninstall"
 
 const (
 	uninstallPoll    = 2 * time.Second
 	uninstallTimeout = 20 * time.Second
-	// uninstallOrder is how long to wait for the CRD's deletion after the Deployment's, because Helm deletes the Deployment first.
+	// uninstallOrder is how long the controller waits, once its Deployment is being deleted, to see whether the CRD is deleted
+	// too. Helm deletes them in that order.
 	uninstallOrder = 10 * time.Second
 )
 
@@ -53,8 +54,8 @@ type Uninstall struct {
 // NeedLeaderElection implements manager.LeaderElectionRunnable.
 func (u *Uninstall) NeedLeaderElection() bool { return true }
 
-// own returns the objects that get the finalizer, in the order in which they are released: those that nothing depends on, then
-// the controller's Deployment, then the permissions needed to remove finalizers.
+// own returns the controller's own objects, which get the Uninstalling finalizer. The finalizer is removed in the order of the
+// results: leaves, which nothing depends on, then the Deployment, and last rights, which permit removing finalizers.
 func (u *Uninstall) own() (leaves []*unstructured.Unstructured, deployment *unstructured.Unstructured, rights []*unstructured.Unstructured) {
 	rbac := schema.GroupVersion{Group: "rbac.authorization.k8s.io", Version: "v1"}
 	object := func(gvk schema.GroupVersionKind, namespace string) *unstructured.Unstructured {
@@ -87,7 +88,7 @@ func (u *Uninstall) Start(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			// Forbidden is expected once the controller's roles have been deleted.
+			// Do not log Forbidden, which is expected once the controller's roles have been deleted.
 			if err := u.contained(context.WithoutCancel(ctx), u.end); err != nil && !apierrors.IsForbidden(err) {
 				u.Logger.Warn("cannot see to it that the controller can be uninstalled", "error", err)
 			}
@@ -158,8 +159,8 @@ func scaledToNone(deployment *unstructured.Unstructured) bool {
 	return err == nil && found && n == 0
 }
 
-// keep adds the finalizer to the controller's objects. The Deployment comes last, because check inspects only that object. An
-// upgrade from a release whose manifests contained the finalizers removes them once, and keep restores them.
+// keep adds the Uninstalling finalizer to the controller's objects. The Deployment comes last, because u.check takes its
+// finalizer as proof that all objects have one. keep also restores the finalizers after an upgrade has removed them.
 func (u *Uninstall) keep(ctx context.Context) error {
 	leaves, deployment, rights := u.own()
 	for _, o := range append(append(leaves, rights...), deployment) {
@@ -215,11 +216,11 @@ func (u *Uninstall) release(ctx context.Context) (left int, alone bool, err erro
 	return left, false, nil
 }
 
-// letGo removes our finalizer from the controller's objects. A failure is retried only while the Deployment still has its
-// finalizer. letGo ignores the cancellation of ctx, because releasing the Deployment makes Kubernetes stop this process.
+// letGo removes our finalizer from the controller's objects. It ignores the cancellation of ctx, because Kubernetes stops this
+// process once the Deployment loses its finalizer. A failure after that point is not retried.
 //
-// Releasing any of the last objects revokes the permission to release the others, so those requests are all authorized before any
-// takes effect.
+// The ServiceAccount, ClusterRole and ClusterRoleBinding come last. Losing any of them revokes the permission to patch the other
+// two, so all three requests are authorized before any takes effect.
 func (u *Uninstall) letGo(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), uninstallTimeout)
 	defer cancel()

@@ -18,7 +18,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client/interceptor"
 )
 
-// The fake API server is slow, fails some first attempts, and rejects every request once the controller's roles are gone.
+// An uninstall must remove all of the controller's objects, although the fake API server is slow, fails some first attempts, and
+// rejects every request once the controller's roles are gone.
 func TestNothingThatIsUninstalledIsLeftBehind(t *testing.T) {
 	u := &Uninstall{Namespace: "knative-eventing", Logger: slog.New(slog.DiscardHandler)}
 	leaves, deployment, rights := u.own()
@@ -39,7 +40,7 @@ func TestNothingThatIsUninstalledIsLeftBehind(t *testing.T) {
 		Patch: func(ctx context.Context, c client.WithWatch, o client.Object, p client.Patch, opts ...client.PatchOption) error {
 			kind := o.GetObjectKind().GroupVersionKind().Kind
 			if !needed[kind] {
-				time.Sleep(20 * time.Millisecond) // arrive later than any concurrent patch of the roles
+				time.Sleep(20 * time.Millisecond) // delay this request, so that a concurrent patch of the roles would arrive first
 			}
 			mu.Lock()
 			refused, first := withoutRights, !failed[kind] && !needed[kind]

@@ -22,16 +22,16 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/inventory"
 )
 
-// Annotations of sidestep-state.
+// These annotations are set on the ConfigMap sidestep-state.
 const (
-	// unownedAnnotation lists the groups that no flow owns.
+	// unownedAnnotation lists the consumer groups that exist on a backend but belong to no flow.
 	unownedAnnotation = "sidestep.dev/unowned"
 	// dropAnnotation lets an operator delete unowned groups. It lists "namespace/channel" or "namespace/*", separated by commas.
 	dropAnnotation = "sidestep.dev/drop-unowned"
 )
 
 const (
-	// searchInterval is how often a backend is scanned for groups that are missing from the inventory.
+	// searchInterval is how often a backend is scanned for consumer groups that the controller does not know about.
 	searchInterval = time.Hour
 	// countInterval is how often the records of an unowned group are counted.
 	countInterval = 30 * time.Second
@@ -111,9 +111,10 @@ func contentsOf(ctx context.Context, all *swapbackend.Backend, e *inventory.Entr
 	return is, nil
 }
 
-// countUnowned returns the groups that are not known to be deleted, and their counts.
+// countUnowned counts the records of each consumer group, reusing recent counts from was. It returns the counts, and the list
+// without the groups that turned out to be deleted.
 func (s *System) countUnowned(ctx context.Context, groups inventory.List, was map[inventory.ID]count) (inventory.List, map[inventory.ID]count) {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout) // the next round counts the rest
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout) // groups that are not counted in time are left for the next call
 	defer cancel()
 	counts := make(map[inventory.ID]count)
 	return slices.DeleteFunc(groups, func(e inventory.Entry) bool {
@@ -124,12 +125,14 @@ func (s *System) countUnowned(ctx context.Context, groups inventory.List, was ma
 		if err == nil {
 			counts[e.ID] = count{is.records, s.now()}
 		}
-		// Also forget a removed group that cannot be counted, as its former backend may be gone for good; see work.abandon.
+		// Drop a group from the list if it no longer exists. Also drop a removed group that cannot be counted while its log still
+		// lists a previous backend, because that backend may be gone for good; see work.abandon.
 		return err == nil && !is.exists || err != nil && e.Removed && len(e.Place.Former) > 0
 	}), counts
 }
 
-// oldestUnowned returns the time of the oldest record in unowned groups. Restored flows will need those payloads and keys.
+// oldestUnowned returns the time of the oldest record in consumer groups that belong to no flow. Payloads and signing keys since
+// that time must be kept, because a flow that is restored later will need them.
 func (s *System) oldestUnowned(ctx context.Context, namespace string, channels []v1alpha1.SidestepChannel) (oldest time.Time, _ error) {
 	for _, e := range s.stock.get().all.Without(entriesOf(channels...)) {
 		if namespace != "" && !strings.HasPrefix(e.Log, namespace+"/") {
@@ -186,7 +189,7 @@ func (s *System) dropAsAsked(ctx context.Context, cm *corev1.ConfigMap, is *stoc
 	})
 }
 
-// drop deletes a group, and its log if that has no other group and no channel.
+// drop deletes a consumer group. It also deletes the group's log if no other group and no channel uses that log.
 func (s *System) drop(ctx context.Context, e *inventory.Entry) error {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()

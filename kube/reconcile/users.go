@@ -9,7 +9,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// users holds an installation's pods. The Secret keys that a pod mounts reveal its release, because older pods do not mount newer keys.
+// users lists the pods of a Sidestep installation. It is used to detect pods of an older release, which do not mount the Secret
+// keys that newer releases added.
 type users []corev1.Pod
 
 func usersOfSecrets(ctx context.Context, c client.Reader, namespace string) (users, error) {
@@ -27,8 +28,8 @@ func (u users) allTake(secret, key string) bool {
 	return !slices.ContainsFunc(u, func(p corev1.Pod) bool { return mounts(&p, secret, "") && !mounts(&p, secret, key) })
 }
 
-// replaced reports whether controllers with different images are running. Controllers mount whole Secrets, so the image is the
-// only sign that one of them may be older.
+// replaced reports whether controllers with different images are running, as during an upgrade. It compares images because
+// controllers mount whole Secrets, so their mounted keys do not reveal their release.
 func (u users) replaced() bool {
 	image := ""
 	for i := range u {

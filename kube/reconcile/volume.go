@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// ErrNoVolume means that the built-in store is waiting for a persistent volume. It never falls back to ephemeral storage.
+// ErrNoVolume means that the built-in store is waiting for a persistent volume. The store never falls back to ephemeral storage.
 var ErrNoVolume = errors.New("the store sidestep-store has no volume")
 
 // defaultClass is the annotation that marks a cluster's default StorageClass.
@@ -44,7 +44,7 @@ func (v *Volumes) Check(ctx context.Context) error {
 		claim := new(corev1.PersistentVolumeClaim)
 		key := types.NamespacedName{Namespace: v.Namespace, Name: fmt.Sprint("data-sidestep-store-", i)}
 		if err := v.Client.Get(ctx, key, claim); err != nil {
-			return nil // no evidence of a volume problem
+			return nil // failing to read the claim does not prove a volume problem, so report none
 		}
 		if claim.Status.Phase == corev1.ClaimBound {
 			continue

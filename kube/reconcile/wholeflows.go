@@ -18,16 +18,17 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// The channels of a deleted Sequence or Parallel drain together. If any has events left, every step gets a holding channel, even
-// if it stays empty. Dispatchers substitute these for the deleted channels, so that the events can finish the flow.
+// The channels of a deleted Sequence or Parallel drain together. If any has events left, each of them is replaced by a "holding"
+// channel, which takes over its events, if any. Dispatchers use the holding channels to let the events finish the flow.
 //
-// When a flow is shortened, the positions cut from its end ("lost" positions) drain until they are empty. If it is lengthened
-// again, Knative needs the terminating channel's name, so the events move to a holding channel and from there to the new channel.
+// When a flow is shortened, the steps cut from its end are called "lost", and their channels drain until they are empty. If the
+// flow is lengthened again meanwhile, Knative needs the name of such a channel for a new one. To free the name, the events move
+// to a holding channel, and from there to the new channel.
 
-// lostPoll is how often a step cut from a flow is checked when it is still draining after dispatch.drainOnDelete.
+// lostPoll is the poll interval for a step that was cut from a flow and still has events after the dispatch.drainOnDelete time.
 const lostPoll = 2 * time.Second
 
-// origin returns the name of the channel that a holding channel's events came from. For other channels it returns c.Name.
+// origin returns c.Name, or, if c holds the leftover events of another channel, the name of that channel.
 func origin(c *v1alpha1.SidestepChannel) string {
 	if isHeld(c) {
 		return c.Annotations[adminapi.RemovedAnnotation]
@@ -41,7 +42,7 @@ type flowChannels struct {
 	deleted, held []*v1alpha1.SidestepChannel
 }
 
-// flow returns the other channels of the Sequence or Parallel that this channel belongs to, or holds events for.
+// flow returns the other channels of w.c's Sequence or Parallel. If w.c holds another channel's events, that channel's flow is used.
 func (w *work) flow(ctx context.Context) (f flowChannels, _ error) {
 	of := remover.FlowOf(origin(w.c))
 	if of == (remover.Flow{}) {
@@ -106,27 +107,28 @@ func (w *work) flowDrains(ctx context.Context) (bool, error) {
 	return n > 0, err
 }
 
-// flowIsHeld reports whether the channel belongs to a deleted flow that has holding channels, or is about to get them.
+// flowIsHeld reports whether w.c belongs to a deleted flow whose leftover events have moved, or will move, to holding channels.
 func (w *work) flowIsHeld(ctx context.Context) (bool, error) {
 	if drains, err := w.flowDrains(ctx); err != nil || drains {
 		return drains, err
 	}
-	f, err := w.flow(ctx) // list after counting, because a holding channel is created before events move to it
+	// No events were found, but they may just have moved to a new holding channel, so list the flow's channels again.
+	f, err := w.flow(ctx)
 	return f.entrance == nil && len(f.held) > 0, err
 }
 
-// isNeeded reports whether an empty holding channel must stay because its flow still has events.
+// isNeeded reports whether w.c, an empty stand-in for a channel of a deleted flow, must stay because that flow still has events.
 func (w *work) isNeeded(ctx context.Context) (bool, error) {
 	f, err := w.flow(ctx)
 	if err != nil || f.entrance != nil {
 		return false, err
 	}
 	others := slices.Concat(f.deleted, f.held)
-	// Check the others twice and this channel last, because events may move between channels during the check.
+	// Check the other channels twice and w.c last, so as not to miss an event that moves between channels during the check.
 	return w.haveEvents(ctx, append(slices.Concat(others, others), w.c))
 }
 
-// isLost reports whether a position is beyond the last step or branch of a flow that still exists.
+// isLost reports whether part, a step or branch, has been cut from the end of a Sequence or Parallel that still exists.
 func (w *work) isLost(ctx context.Context, channel string, part sequence.Part) (bool, error) {
 	if part.Flow == "" {
 		return false, nil
@@ -144,7 +146,7 @@ func (w *work) isLost(ctx context.Context, channel string, part sequence.Part) (
 	return err == nil && part.Number >= len(parts), err
 }
 
-// saveRetained moves p's retained events to the first step of its flow before p is deleted, and reports whether it is done.
+// saveRetained moves the events that step p keeps under spec.retain to the flow's first step, so that they survive p's deletion.
 // Dispatchers normally move them, but may not have finished if the flow was shortened and quickly lengthened again.
 func (w *work) saveRetained(ctx context.Context, p *v1alpha1.Position) (done bool, _ error) {
 	part := sequence.PartOf(w.c.Name, nameOf(&p.Subscriber))
@@ -192,8 +194,9 @@ func (w *work) firstPosition(ctx context.Context, part sequence.Part) (_ *v1alph
 	return nil, "", nil
 }
 
-// adoptLost unpauses a holding channel if its flow has been recreated without the channel's step. Dispatchers then route the
-// events to the remaining steps. It first gives Knative watch.EditMost to create the whole flow.
+// adoptLost unpauses w.c, which holds the leftover events of a deleted step, if the flow has been recreated without that step.
+// Dispatchers then route the events to the remaining steps. It does nothing until the new flow is watch.EditMost old, so that
+// Knative has time to create all steps.
 func (w *work) adoptLost(ctx context.Context) error {
 	if w.c.Annotations[adminapi.PausedAnnotation] == "" {
 		return nil
@@ -210,8 +213,9 @@ func (w *work) adoptLost(ctx context.Context) error {
 	return w.patch(ctx)
 }
 
-// keepsDraining returns whether a flow's removed step may still receive events, and whether it is past its drain deadline. Other
-// steps may reply to it during the grace period. A step cut from the end of a live flow has no deadline.
+// keepsDraining decides how p, a step that was removed from a flow, goes on draining. growing means that other steps may still
+// send it events, because the removal is recent. stillLate means that its drain deadline has passed. A step that was cut from the
+// end of an existing flow has no deadline, and so is never late.
 func (w *work) keepsDraining(ctx context.Context, p *v1alpha1.Position, recent, late bool) (growing, stillLate bool, _ error) {
 	name := nameOf(&p.Subscriber)
 	part := sequence.PartOf(w.c.Name, name)

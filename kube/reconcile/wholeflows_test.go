@@ -65,7 +65,7 @@ func deletedGreet(t *testing.T) *removal {
 	return r
 }
 
-// origins returns the source channel of each holding channel, and the names of all other channels.
+// origins returns channel names. held names the deleted channels whose events are held by a channel in all; others names the rest.
 func origins(all []v1alpha1.SidestepChannel) (held, others []string) {
 	for i := range all {
 		if c := &all[i]; isHeld(c) {
@@ -80,7 +80,7 @@ func origins(all []v1alpha1.SidestepChannel) (held, others []string) {
 
 func TestADeletedFlowIsHeldWhole(t *testing.T) {
 	r := deletedGreet(t)
-	r.now = time.Now() // match the deletion timestamps of the later steps
+	r.now = time.Now() // use the real time, because the later steps' deletion timestamps come from the real clock
 	if _, others := origins(r.round()); len(others) != 3 {
 		t.Fatalf("%q drain, want all three", others)
 	}
@@ -143,14 +143,15 @@ func TestHeldEventsGoOnWhenTheirFlowIsBackWithoutTheirPosition(t *testing.T) {
 	}
 }
 
-// lateWriter is a backend that gets a record just before a log is deleted.
+// lateWriter is a backend that publishes one more record to a log just before the log is deleted.
 type lateWriter struct {
 	*membackend.Backend
 	once sync.Once
 }
 
 func (b *lateWriter) write(ctx context.Context, log string) {
-	b.once.Do(func() { _ = b.Publish(ctx, log, &backend.Record{Data: []byte("late")}) }) // the test detects a missing record
+	// Ignore the error, because the test fails anyway if the record is missing.
+	b.once.Do(func() { _ = b.Publish(ctx, log, &backend.Record{Data: []byte("late")}) })
 }
 
 func (b *lateWriter) DeleteLog(ctx context.Context, log string) error {
@@ -163,7 +164,7 @@ func (b *lateWriter) DeleteIf(ctx context.Context, log string, drained backend.D
 	return b.Backend.DeleteIf(ctx, log, drained)
 }
 
-// A dispatcher that does not answer the controller stores an event after the last count.
+// A dispatcher that the controller cannot reach may store an event after the log was found empty. The log must then be kept.
 func TestALogThatGetsAnEventAfterItsCountIsNotDeleted(t *testing.T) {
 	c := greetStep(2)
 	c.Status.Place.Home = "late"

@@ -48,10 +48,11 @@ func (r *Dispatchers) Upgraded(ctx context.Context) error {
 	return nil
 }
 
-// Grants asks the dispatchers in turn about a workflow's Secrets, which the controller may not read. The result maps each name to
-// instructions for granting it, or to "" if it is granted. It is nil if no dispatcher knows.
+// Grants asks the dispatchers whether a workflow may use the named Secrets, because the controller cannot read them itself. The
+// result maps each name to "" if access is granted, and otherwise to instructions for granting it. It is nil if no dispatcher
+// knows.
 func (r *Dispatchers) Grants(ctx context.Context, workflow types.NamespacedName, names []string) map[string]string {
-	replicas, _ := r.replicas(ctx) // empty on error
+	replicas, _ := r.replicas(ctx) // on error there are no replicas to ask, and the result is nil
 	for _, to := range replicas {
 		a, err := r.caller.Call(ctx, to.address, &dispatcherstatus.Call{Channels: []string{workflow.String()}, Secrets: names})
 		if err == nil && len(a.Secrets) > 0 {

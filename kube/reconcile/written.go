@@ -9,11 +9,13 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
-// cacheWait limits the wait for a write to appear in the cache, because resource versions decrease when etcd is restored.
+// cacheWait limits the wait for a write to appear in the cache. Without a limit, the wait might never end after an etcd restore,
+// which lowers resource versions.
 const cacheWait = 5 * time.Second
 
-// writes remembers the last write to each object until the cache shows it. A reconciliation of an older version
-// would end in a conflict, which costs the API server as much as a write. Its zero value is ready for use.
+// writes remembers the last write to each object, so that reconciling can be skipped until the cache shows that write.
+// Reconciling a stale copy would end in a conflict, which costs the API server as much as a write. The zero value is ready for
+// use.
 type writes struct {
 	mu   sync.Mutex
 	last map[types.NamespacedName]write

@@ -43,7 +43,7 @@ func (r *Ring) Turn(s *corev1.Secret, now time.Time) (changed bool, err error) {
 	case err != nil && (len(next) > 0 || len(former) > 0):
 		stamp(s, now) // the timestamp was lost mid-rotation, so restart the overlap
 		return true, nil
-	case err != nil: // a missing timestamp starts a rotation
+	case err != nil: // the timestamp is missing and no rotation is in progress, so start one below
 	case len(next) == 0 && len(former) == 0 && now.Sub(since) < r.Age:
 		return false, nil
 	case (len(next) > 0 || len(former) > 0) && now.Sub(since) < r.Overlap:
@@ -84,7 +84,7 @@ func (r *Ring) begin(s *corev1.Secret, now time.Time) error {
 	}
 	delete(s.Data, Next)
 	delete(s.Data, Former)
-	s.Data[Current] = key // other entries of the Secret stay
+	s.Data[Current] = key // set only this entry, because the Secret may hold unrelated ones
 	stamp(s, now)
 	return nil
 }

@@ -44,7 +44,7 @@ func turn(t *testing.T, r *Ring, s *corev1.Secret, at time.Duration) bool {
 	return changed
 }
 
-// describe returns the signing key and the trusted keys as a string, such as "a by A".
+// describe returns the keys as a string. "a by AB" means that key a signs, and that the public keys A and B are trusted.
 func describe(t *testing.T, r *Ring, s *corev1.Secret) string {
 	t.Helper()
 	trusted, err := r.Trusted(s)
@@ -129,7 +129,8 @@ func TestWhatSignsIsAlwaysTrusted(t *testing.T) {
 		}
 		for _, m := range moments {
 			for _, o := range moments {
-				// The first key is exempt, because it cannot have been published in advance.
+				// A key must be trusted shortly before and after it signs. Skip the first key, "a", which cannot be published in
+				// advance.
 				if m.signs != "a" && (m.at-o.at).Abs() < r.Overlap-20*time.Minute && !strings.Contains(o.trusted, strings.ToUpper(m.signs)) {
 					t.Fatalf("seed %d: at %v %s signs, but at %v only %s is trusted", seed, m.at, m.signs, o.at, o.trusted)
 				}

@@ -26,8 +26,8 @@ const Leaked = "sidestep.dev/leaked"
 //	signs          signs, next          signs, former          signs
 //	      Age              Overlap             until no record is left that former has signed
 //
-// A leaked key is rotated in the same way, without waiting for Age. It is then rejected in links, but still accepted in records,
-// which only the broker's clients can write.
+// A leaked key is rotated in the same way, without waiting for Age. Links signed with it are then rejected. Records signed with
+// it are still accepted, because only the broker's clients can write records.
 type Signing struct {
 	// Age is how long a key signs. Overlap is the time needed for all processes to see a change.
 	Age, Overlap time.Duration

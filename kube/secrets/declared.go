@@ -21,8 +21,9 @@ func Declared(definition string) []string {
 	return names
 }
 
-// Remedies maps each named Secret to instructions for granting it, or to "" if it is granted. It omits Secrets that cannot be
-// checked right now. Because the caller is untrusted, it also omits those that the definition does not declare.
+// Remedies checks whether a workflow may read the named Secrets. It maps each name to "" if so, and otherwise to instructions for
+// granting access. It omits Secrets that cannot be checked right now. It also omits Secrets that the workflow's definition does
+// not declare, because names comes from an untrusted caller.
 func (g *Granted) Remedies(ctx context.Context, namespace, definition string, names []string) map[string]string {
 	remedies := make(map[string]string)
 	for _, name := range Declared(definition) {

@@ -124,7 +124,7 @@ func (m *Mirror) read(ctx context.Context, name string) (map[string][]byte, erro
 		return nil, fmt.Errorf("read Secret %s/%s: %w", m.Namespace, name, err)
 	}
 	for key := range s.Data {
-		if key != filepath.Base(key) || strings.HasPrefix(key, "..") { // the API server rejects such keys anyway
+		if key != filepath.Base(key) || strings.HasPrefix(key, "..") { // guard against path traversal, as the API server also does
 			return nil, fmt.Errorf("read Secret %s/%s: key %q is no name of a file", m.Namespace, name, key)
 		}
 	}
@@ -171,7 +171,7 @@ func replace(file string, content []byte) error {
 	if err != nil {
 		return err
 	}
-	defer os.Remove(temp.Name()) // nothing to remove once it was renamed
+	defer os.Remove(temp.Name()) // clean up after a failure; does nothing after a successful rename
 	_, err = temp.Write(content)
 	if err = errors.Join(err, temp.Close()); err != nil {
 		return err

@@ -243,7 +243,6 @@ func (o *once) Watch(name string, observers ...configmap.Observer) {
 	}
 }
 
-// Start implements configmap.Watcher.
 func (o *once) Start(<-chan struct{}) error { return nil }
 
 // discard is a ResponseWriter that drops the verifier's response, because we write our own.

@@ -29,7 +29,8 @@ type colocation struct {
 	found   atomic.Pointer[pods.Found]
 }
 
-// key reads the key that signs routing slips. It returns nil if no file is configured, which disables running chains in pods.
+// key reads the key that signs routing slips, which let steps in one pod pass an event directly to each other. It returns nil if
+// no file is configured, which disables that feature.
 func (c *colocation) key() (ed25519.PrivateKey, error) {
 	if c.keyFile == "" {
 		return nil, nil
@@ -52,7 +53,7 @@ func (c *colocation) byReference(url string) bool { return c.found.Load().ByRefe
 // behindProxy implements watch.Options.BehindProxy.
 func (c *colocation) behindProxy(url string) bool { return c.found.Load().BehindProxy(url) }
 
-// podsPoll is how often a dispatcher without permission to read Pods checks whether it has been granted.
+// podsPoll is how often a dispatcher that may not read Pods checks whether it has gained that permission.
 const podsPoll = time.Minute
 
 // mayReadPods reports whether this process may watch the cluster's Pods. That permission is in a separate, optional role.
@@ -76,8 +77,8 @@ func mayWatch(ctx context.Context, api kubernetes.Interface, kinds ...authorizat
 	return true, nil
 }
 
-// watchPods runs a pods.Watcher. The watcher runs with NoPods until this process has permission to read Pods, and permanently if
-// chains in pods are disabled.
+// watchPods runs a pods.Watcher. Until this process has permission to read Pods, the watcher runs with NoPods set. If no routing
+// slip key is configured, Pods are not needed, and NoPods stays set.
 func (p *process) watchPods(ctx context.Context, api kubernetes.Interface, watcher func() *pods.Watcher) error {
 	wanted := p.colocation.keyFile != ""
 	if wanted {
@@ -128,8 +129,8 @@ func (p *process) awaitPods(ctx context.Context, api kubernetes.Interface) {
 	}
 }
 
-// podsWatcher returns a watcher that tells r which steps share a pod. It calls changed whenever a step's payload mode or proxy
-// status changes.
+// podsWatcher returns a watcher that tells r which steps share a pod. It calls changed when a step starts or stops taking
+// payloads by reference, or running behind a proxy.
 func (p *process) podsWatcher(r *replica.Replica, changed func()) *pods.Watcher {
 	return &pods.Watcher{
 		Cache: p.cache, ClusterDomain: p.ClusterDomain, Self: p.Namespace + "/" + p.Pod, Logger: p.Logger,

@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	// settingPoll is how often the cached setting for direct calls is checked.
+	// settingPoll is how often to check whether config-sidestep enables direct calls to Knative Services.
 	settingPoll = time.Second
 	// servingPoll is how often to check whether Knative Serving is installed and this process may watch it.
 	servingPoll = time.Minute
@@ -113,7 +113,8 @@ func runWhile(ctx context.Context, wanted func() bool, run func(context.Context)
 	return run(ctx)
 }
 
-// respectGuards calls run, and meanwhile keeps the Router from bypassing an ingress that checks authorization, unless configured to.
+// respectGuards calls run, and meanwhile polls whether the cluster's ingress checks authorization. If it does, the Router is told
+// not to bypass the ingress. The Dispatch.PastGuards setting turns this check off.
 func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, run func(context.Context) error) error {
 	look := func() error {
 		if p.resources.now().Config.Dispatch.PastGuards {
@@ -126,7 +127,7 @@ func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, r
 		}
 		return err
 	}
-	for p.colocation.found.Load() == nil { // wait for pod discovery, which detects a mesh
+	for p.colocation.found.Load() == nil { // wait for pod discovery, because look needs it to detect a service mesh
 		if !sleep.For(ctx, settingPoll/10) {
 			return nil
 		}

@@ -19,8 +19,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
-// Knative Serving, the role and the setting may each be added or removed while a dispatcher runs. Without any of them, nothing is
-// logged.
+// Watching ingresses needs Knative Serving, an RBAC role, and the setting for direct calls. Each may be added or removed while a
+// dispatcher runs. When all three are missing, nothing is logged.
 func TestIngressesAreWatchedWhereThatIsWantedPossibleAndAllowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var wanted, installed, may, watched atomic.Bool

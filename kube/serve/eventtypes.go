@@ -277,7 +277,7 @@ func eventTypeOf(apiVersion, kind string, owner *metav1.ObjectMeta, is typeAndSo
 	}
 }
 
-// eventTypeName returns the name that Knative would give the EventType, so that there are never two.
+// eventTypeName returns the name that Knative would give the EventType, so that Knative and Sidestep do not create duplicates.
 func eventTypeName(owner *metav1.ObjectMeta, is typeAndSource) string {
 	sum := md5.Sum([]byte(is.eventType + is.source + owner.Namespace + owner.Name)) // must match Knative's hash
 	return utils.ToDNS1123Subdomain(fmt.Sprintf("et-%s-%x", owner.Name, sum))

@@ -24,7 +24,7 @@ func (p *process) openHistory() {
 // useHistory applies the controller's history settings, so that either all dispatchers record to the same database or none does.
 func (p *process) useHistory() {
 	state := new(corev1.ConfigMap)
-	// The cache fails only if there is no such object, which turns history off.
+	// Ignore the error, which can only be NotFound. state then stays empty, which turns history off.
 	_ = p.cache.Get(p.work, types.NamespacedName{Namespace: p.Namespace, Name: clusterbackends.StateName}, state)
 	config, off := &p.resources.now().Config, clusterbackends.HistoryOff(state)
 	if _, err := os.Stat(p.HistoryCertificates); err != nil && off == "" && config.RunHistory.Postgres.URL == "" {

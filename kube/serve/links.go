@@ -28,7 +28,8 @@ func (a *access) links(dispatcher string, payloads http.Handler) http.Handler {
 	})
 }
 
-// admitLink returns a check for answer links on the plain HTTP port. It redirects to HTTPS while transport-encryption is "strict".
+// admitLink returns the check for plain HTTP requests to a link through which a step sends a late answer. The check redirects
+// them to HTTPS while transport-encryption is "strict".
 func (a *access) admitLink(dispatcher string) func() error {
 	return func() error {
 		if a.features().IsStrictTransportEncryption() {

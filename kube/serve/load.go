@@ -15,7 +15,7 @@ func loadOf(r *replica.Replica) func(waiting bool) *dispatcherstatus.Load {
 		l := r.Load(waiting)
 		var used syscall.Rusage
 		if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {
-			return nil // the controller treats a missing load like a missing reply
+			return nil // report no load; the controller then acts as if this dispatcher had not replied
 		}
 		return &dispatcherstatus.Load{
 			Began: began, Processor: time.Duration(used.Utime.Nano() + used.Stime.Nano()),

@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/direct"
 )
 
-// The dispatcher's admin server trusts callers on loopback, as users need the right to forward a port of the
-// pod to get there. So no event may go to loopback, however its address is spelled.
+// A dispatcher must never deliver an event to a loopback address, however it is spelled. Such a request could reach its own admin
+// server, which trusts loopback callers on the assumption that they came through kubectl port-forward.
 func TestADispatcherInAPodCallsNobodyOnLoopback(t *testing.T) {
 	var calls atomic.Int64
 	step := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -54,7 +54,7 @@ func TestADispatcherInAPodCallsNobodyOnLoopback(t *testing.T) {
 				t.Errorf("%s, %s: a pod calls itself: %d, %v", host, way, res.Status, res.Err)
 			}
 			if host == "127.8.8.8" || host == "[::1]" || host == "[::]" {
-				continue // the step listens at 127.0.0.1
+				continue // skip the successful call below, because the test server listens only on 127.0.0.1
 			}
 			if res := alone.Send(t.Context(), r, egress.Binary, 10*time.Second); res.Err != nil || calls.Swap(0) != 1 {
 				t.Errorf("%s, %s: a dispatcher that is no pod cannot call its step: %v", host, way, res.Err)

@@ -22,7 +22,7 @@ func (p *process) followOlderRelease(ctx context.Context, d *channel.Dispatcher)
 			is := clusterbackends.BesideOlderRelease(state, time.Now())
 			p.earlySteps.Store(!is && clusterbackends.StepsBeginEarly(state))
 			d.SetBesideOlderRelease(is)
-			p.besideOlderRelease.Store(is) // set last, because p.former reports it to the rollback
+			p.besideOlderRelease.Store(is) // set last, because this flag tells a rollback that the features are already off
 		}
 		select {
 		case <-ctx.Done():

@@ -14,7 +14,8 @@ import (
 )
 
 // followReplyKeys keeps keys in sync with the Secret of Knative's RequestReply. It blocks until the first read, because a Broker
-// would drop replies without the keys. If it may not read the Secret, it logs a warning; other Triggers still work.
+// would drop replies without the keys. If reading the Secret is forbidden, it logs a warning, and only RequestReply stops
+// working.
 func (p *process) followReplyKeys(ctx context.Context, keys *filter.ReplyKeys) error {
 	informer := toolscache.NewSharedInformer(toolscache.NewListWatchFromClient(
 		p.kube.CoreV1().RESTClient(), "secrets", p.Namespace, fields.OneTermEqualSelector("metadata.name", filter.ReplyKeysSecret),

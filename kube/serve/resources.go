@@ -32,7 +32,8 @@ import (
 const (
 	// statePoll is how often the cached sidestep-state is checked for changes.
 	statePoll = 200 * time.Millisecond
-	// openRetry is the delay before retrying to open a backend or store. formerRetry is the delay for a former payload store.
+	// openRetry is the delay before trying again to open a backend or payload store. formerRetry replaces it for a previous
+	// payload store, which takes no new payloads.
 	openRetry   = 5 * time.Second
 	formerRetry = time.Minute
 )
@@ -70,7 +71,8 @@ func newResources(reader client.Reader, namespace string, servers Servers, logge
 	}
 	swap := swapbackend.New(swapbackend.Config{
 		Home: func(log string) string { return s.now().Homes.OfLog(log) }, Logger: logger,
-		Copying: channel.KeepPayloads(func() *claimcheck.Checkroom { return s.stores.Room() }), // s.stores is set before any log is read
+		// s.stores is still nil here, but it is set before any log is read, and so before this function is called.
+		Copying: channel.KeepPayloads(func() *claimcheck.Checkroom { return s.stores.Room() }),
 	})
 	s.pool = backends.NewPool(swap, servers.Open, logger)
 	return s
@@ -146,7 +148,7 @@ func (s *resources) tryOpen(ctx context.Context, keys *claimcheck.Keys, observer
 
 // run applies changes to sidestep-state until ctx ends. It calls changed when the usable backends may have changed.
 func (s *resources) run(ctx context.Context, changed func()) {
-	s.note("payload store", s.stores.Follow(ctx)) // schedules an early retry if the store was down at startup
+	s.note("payload store", s.stores.Follow(ctx)) // record a failure now, so that the loop below retries after openRetry
 	for tried := time.Now(); ; {
 		select {
 		case <-ctx.Done():
@@ -213,7 +215,7 @@ func (s *resources) Backends() map[string]string {
 	for id := range s.state.Backends {
 		all[id] = s.failed[id]
 	}
-	s.mu.Unlock() // unlock first, because the swap backend reads the state while holding its own lock
+	s.mu.Unlock() // unlock before Swap.Member, which could deadlock: Swap takes s.mu while holding its own lock
 	for id, why := range all {
 		if why == "" && s.pool.Swap.Member(id) == nil {
 			all[id] = "it is being opened"
@@ -242,7 +244,7 @@ func (s *resources) gauges(reg prometheus.Registerer) {
 	telemetry.Expiry(reg, s.pool.Swap.Expiring, s.pool.Swap.Expired, s.pool.Swap.Growing)
 }
 
-// payloads returns the engine's Claims. The function at returns the base URL for payload links.
+// payloads returns the channel.Claims through which the engine stores large payloads. at returns the base URL for links to them.
 func (s *resources) payloads(at func() string, spool string) (*channel.Claims, error) {
 	return channel.NewClaims(channel.ClaimsConfig{Room: s.stores.Room(), LinkAt: at, SpoolDir: spool})
 }
@@ -256,7 +258,7 @@ func (s *resources) close(ctx context.Context) error {
 	return errors.Join(err, s.pool.Swap.Close(ctx))
 }
 
-// ledger is the list of payload stores in the state, which the controller writes.
+// ledger gives read-only access to the list of payload stores that the controller writes to sidestep-state.
 type ledger struct{ s *resources }
 
 // Stores implements payloadstores.Ledger.

@@ -77,8 +77,8 @@ func TestMetricsTellHowManyLogsMove(t *testing.T) {
 	want("0")
 }
 
-// Publishing to a log without a placement looks up its default backend while holding a lock that status requests also need. The
-// two must not deadlock.
+// Publishing and status requests must not deadlock. When a log has no assigned backend, Publish looks up the default one while
+// holding a lock that status requests also need.
 func TestTheStatusHoldsUpNobodyWhoPublishes(t *testing.T) {
 	s, _ := resourcesOn(t)
 	var all sync.WaitGroup

@@ -73,11 +73,11 @@ type Config struct {
 	// KeyFile holds the key that signs internal headers, which all dispatchers share. The list of all accepted keys is in the
 	// same directory; see package signing.
 	KeyFile string
-	// Secrets is a folder in memory for the Secrets that config-sidestep names.
+	// Secrets is a directory on an in-memory file system. The Secrets that config-sidestep names are copied there.
 	Secrets string
 	// Spool is passed on as channel.ClaimsConfig.SpoolDir.
 	Spool string
-	// SlipKeyFile holds the PEM key that signs routing slips. If it is empty, chains do not run in pods.
+	// SlipKeyFile holds the PEM key that signs routing slips. If it is empty, steps that share a pod are called one by one.
 	SlipKeyFile string
 	// TLSSecret is the name of the Secret with the certificate.
 	TLSSecret string
@@ -108,7 +108,8 @@ type process struct {
 	replica    *replica.Replica
 	failures   *failureRecorder
 	router     *direct.Router
-	// followOlderRelease keeps besideOlderRelease and earlySteps in sync with sidestep-state.
+	// These flags are copied from sidestep-state by followOlderRelease. besideOlderRelease means that dispatchers of an older
+	// release may be running. earlySteps means that a step may start before its event is stored.
 	besideOlderRelease, earlySteps atomic.Bool
 
 	// work is the context for goroutines that must run until the last event is delivered. It outlives Run's context.
@@ -272,8 +273,8 @@ func (p *process) serve(ctx context.Context) error {
 	return err
 }
 
-// begin waits for the first table. A restarted container receives requests before it is marked unready, and without a table it
-// would respond that the channels do not exist.
+// begin waits until the table of channels has been loaded. A restarted container receives requests before Kubernetes marks it
+// unready, and without this wait it would respond that the channels do not exist.
 func (p *process) begin(ctx context.Context) error {
 	toolscache.WaitForCacheSync(ctx.Done(), p.watcher.Synced)
 	return ctx.Err()
@@ -396,8 +397,8 @@ func (p *process) egress() egress.Config {
 	return c
 }
 
-// refuseLoopback returns an egress.Config.Refuse that blocks sending events to the dispatcher's own loopback address. The admin
-// server trusts loopback callers, because users need port-forward permission to get there. An HTTP proxy in the pod is exempt.
+// refuseLoopback returns an egress.Config.Refuse that blocks sending events to loopback addresses. This protects the dispatcher's
+// admin server, which trusts loopback callers as users of kubectl port-forward. The port of an HTTP proxy in the pod is allowed.
 func refuseLoopback(proxy func(*http.Request) (*url.URL, error)) func(to netip.AddrPort) error {
 	var proxies []string // ports of proxies in the pod
 	for _, scheme := range []string{"http", "https"} {

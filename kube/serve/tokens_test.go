@@ -110,7 +110,7 @@ func TestATokenIsVerifiedOnce(t *testing.T) {
 	verified = 0
 	late := token("system:serviceaccount:n:s", time.Now().Add(-time.Second))
 	for range 2 {
-		if err := admit(late); err != nil { // rejecting expired tokens is the job of the verifier, which is fake here
+		if err := admit(late); err != nil { // an expired token passes, because the fake verifier does not check expiry
 			t.Error(err)
 		}
 	}

@@ -41,8 +41,8 @@ func (v *viewers) admitActors(w http.ResponseWriter, r *http.Request, namespace 
 	return v.admitTo("update", "edit", w, r, namespace)
 }
 
-// admitTo admits the users that may apply the verb to the channels of a namespace. role names the
-// Kubernetes ClusterRole that allows it.
+// admitTo reports whether the request's user may apply an RBAC verb to the channels of a namespace. If not, it writes an error
+// response. role is the ClusterRole that this response suggests.
 func (v *viewers) admitTo(verb, role string, w http.ResponseWriter, r *http.Request, namespace string) bool {
 	if !overLoopback(r) {
 		http.Error(w, "what events say is not shown at this address. "+v.instructions(r), http.StatusForbidden)

@@ -33,7 +33,7 @@ func (c *cluster) objects(ctx context.Context, of capture.Resource, namespace, n
 	if err := c.call(ctx, http.MethodGet, path, nil, &list); err != nil {
 		return nil, err
 	}
-	for _, o := range list.Items { // items of a list lack their API version and kind
+	for _, o := range list.Items { // fill in apiVersion and kind, which the API server omits from list items
 		o["apiVersion"], o["kind"] = of.APIVersion, of.Kind
 	}
 	return list.Items, nil

@@ -37,7 +37,7 @@ func (p *pod) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 		err  error
 	}
 	result := make(chan dialed, 1)
-	go func() { // client-go's dialer does not take a context
+	go func() { // dial in a goroutine so that ctx can end the wait; client-go's dialer takes no context
 		conn, err := p.open()
 		result <- dialed{conn, err}
 	}()

@@ -30,7 +30,8 @@ type workload struct {
 	deployment *appsv1.Deployment
 }
 
-// together implements command.Fleet.Together. It only returns a script, and does not modify the cluster.
+// together implements command.Fleet.Together. It returns a script that moves the Services' containers into one pod, and does not
+// modify the cluster itself.
 func (c *cluster) together(ctx context.Context, services []string) (string, error) {
 	namespace, _, _ := strings.Cut(services[0], "/")
 	var all appsv1.DeploymentList

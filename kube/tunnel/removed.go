@@ -48,7 +48,7 @@ func (r *removed) Removed(ctx context.Context) (all []adminapi.Removed, err erro
 	for i := range held {
 		c := &held[i]
 		if c.Status.Lag == 0 && c.Annotations[adminapi.PausedAnnotation] == "" {
-			continue // already delivered; the empty channel lingers for a while
+			continue // skip a channel whose events were all delivered, and which only awaits deletion
 		}
 		one := adminapi.Removed{Events: c.Status.Lag}
 		one.Kind, one.Name = c.flow()
@@ -100,7 +100,8 @@ func (r *removed) Decide(ctx context.Context, flow string, deliver bool) error {
 	return nil
 }
 
-// answers returns an error if c's step replies to a deleted channel, unless a holding channel in flow stands in for it.
+// answers returns an error if the replies of c's step would go to a channel that no longer exists. It is no error if one of the
+// channels in flow has taken over that channel's events, because the replies then go there.
 func (r *removed) answers(ctx context.Context, c *channel, flow []channel) error {
 	next := adminapi.NextChannel(c.Annotations[adminapi.RemovedAnnotation], c.subscribers()[0].Name)
 	to, err := url.Parse(c.subscribers()[0].ReplyURI)

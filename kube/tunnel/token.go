@@ -14,11 +14,11 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// tokenSeconds is the lifetime of a token created for one command. It covers a dispatcher's longest-running response.
+// tokenSeconds is the lifetime of a token created for one command. It is long enough for the longest request to a dispatcher.
 const tokenSeconds = 3600
 
-// token returns the user's token, or a ServiceAccount's if *account is set or the user has no token. For users without a token,
-// it remembers the last account used in each namespace, and fills it in when *account is empty.
+// token returns a token of the ServiceAccount *account if that is set, and otherwise the user's own token. If the user has none,
+// token sets *account to the ServiceAccount that they last named in this namespace, and uses that.
 func (c *cluster) token(ctx context.Context, namespace string, account *string) (string, error) {
 	own, err := tokenSentBy(ctx, c.config)
 	named := *account != ""

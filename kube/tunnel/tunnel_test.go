@@ -100,7 +100,7 @@ func (s *apiServer) orders(w http.ResponseWriter, r *http.Request) {
 // forward serves a port-forward request over SPDY, as a node would.
 func (s *apiServer) forward(w http.ResponseWriter, r *http.Request, pod string) {
 	if _, err := httpstream.Handshake(r, w, []string{portforward.PortForwardProtocolV1Name}); err != nil {
-		return // this server does not support WebSockets
+		return // reject the WebSocket attempt, so that the client falls back to SPDY
 	}
 	problems := make(map[string]httpstream.Stream)
 	conn := spdy.NewResponseUpgrader().UpgradeResponse(w, r, func(stream httpstream.Stream, sent <-chan struct{}) error {
@@ -242,7 +242,7 @@ func TestWhatANodeSaysIsToldToTheUser(t *testing.T) {
 	}
 }
 
-// A kubeconfig with a certificate has no token that a dispatcher could check.
+// Dispatchers accept only tokens, so a user with a client certificate must name a ServiceAccount. Later commands remember it.
 func TestAServiceAccountIsNamedOnce(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	t.Setenv("HOME", t.TempDir())

@@ -42,9 +42,9 @@ type Options struct {
 	AnswersWithin func(url string) time.Duration
 	// Limits, if not nil, returns the limits of the subscriber at url.
 	Limits func(url string) Limits
-	// Shadow, if not nil, returns a subscriber's shadow service, or nil if it has none.
+	// Shadow, if not nil, returns the service that gets a copy of a subscriber's events, or nil if there is none.
 	Shadow func(subscriber *egress.Target) *channel.Shadow
-	// ShortCircuit is the default for channels that do not set it. channel.Unsaid uses the default in each channel's status.
+	// ShortCircuit is the default for channels that do not set it. If it is channel.Unsaid, status.defaultShortCircuit applies.
 	ShortCircuit channel.ShortCircuit
 	// MaxBacklog is the default for channels that do not set it. Zero means unlimited.
 	MaxBacklog int64
@@ -57,7 +57,8 @@ type Options struct {
 	// Admits reports whether c is certain to accept events from an identity. If not, replies are sent over HTTP so that the
 	// ingress can check them. A nil Admits accepts everything.
 	Admits func(c *v1alpha1.SidestepChannel, from string) bool
-	// MayWait reports whether a Sequence's events may keep waiting for an edit to finish; see EditMost. A nil MayWait means no.
+	// MayWait reports whether a Sequence may stay paused while Knative applies a change to it; see EditMost. If MayWait is nil,
+	// no Sequence is paused for a change.
 	MayWait func(flow string) bool
 	// Filter compiles the filter of a Trigger's channel. If it is nil, filters are recompiled for every table.
 	Filter func(c *v1alpha1.SidestepChannel) (*filter.Filter, error)
@@ -126,7 +127,7 @@ type builder struct {
 	byUID     map[string]*v1alpha1.SidestepChannel
 	branches  map[string][]int // see branchesOf
 	problems  []Problem
-	limitedBy map[string]string // tables.Step.LimitedBy, keyed by subscription UID
+	limitedBy map[string]string // maps a subscription's UID to the Service whose call limits apply to it
 }
 
 // index adds c to the builder's maps. If two channels share a host name or a subscription, the older one wins, because a
@@ -144,8 +145,8 @@ func (b *builder) index(c *v1alpha1.SidestepChannel) {
 	}
 }
 
-// older returns the channel that was created first. A channel that holds a removed subscription's events always counts as newer.
-// a may be nil.
+// older returns the channel that was created first, or b if a is nil. As an exception, an ordinary channel always wins over one
+// that only holds the leftover events of a removed subscription.
 func older(a, b *v1alpha1.SidestepChannel) *v1alpha1.SidestepChannel {
 	if a != nil && isHeld(a) != isHeld(b) {
 		if isHeld(b) {
@@ -165,7 +166,8 @@ func isHeld(c *v1alpha1.SidestepChannel) bool { return c.Annotations[adminapi.Re
 // ReturnedLabel marks a channel that received another channel's waiting events during a rollback to an older release.
 const ReturnedLabel = "sidestep.dev/returned"
 
-// isClosed reports whether c must reject outside events, because they would reach its step without the original filter or EventPolicy.
+// isClosed reports whether c only holds events left over from another channel. Such a channel must reject new events, because
+// they would bypass the original channel's filter and EventPolicy.
 func isClosed(c *v1alpha1.SidestepChannel) bool {
 	return isHeld(c) || c.Labels[ReturnedLabel] != "" || outlivesWorkflow(c)
 }
@@ -183,7 +185,9 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	out := b.build(c).Channel(decodeChannel(c))
 	host := out.Hosts[0]
 	out.URL, out.Draining = "http://"+host, !c.DeletionTimestamp.IsZero()
-	out.Shared = c.Status.EarlyDeletion != v1alpha1.EarlyAllowed // a new group may exist before it is in any table
+	// Shared stops payloads from being deleted early. Take it from the status, because the controller may already have created a
+	// second consumer group that this table does not list yet.
+	out.Shared = c.Status.EarlyDeletion != v1alpha1.EarlyAllowed
 	if p := c.Status.Place; p != nil {
 		out.Partitions = p.Partitions
 	}
@@ -198,9 +202,9 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	out.Broker, out.Webhook, out.KeepsInput = c.Spec.Broker != nil, webhookOf(c), keepsInput(c)
 	if t := c.Spec.Trigger; t != nil {
 		out.Hosts = nil     // a Trigger's channel has no Service
-		f, _ := b.filter(c) // CheckSubscriber reports an invalid filter
+		f, _ := b.filter(c) // ignore the error, because b.subscription reports an invalid filter below
 		out.Trigger = &channel.Trigger{Broker: t.Broker, Filter: f}
-		out.Join = joinOf(&c.Spec) // includes the event types to join
+		out.Join = joinOf(&c.Spec)
 	} else if isClosed(c) {
 		out.Hosts, out.Closed = nil, true
 	} else if owner := b.byHost[host]; owner != c {
@@ -217,7 +221,7 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	for i := range c.Status.Positions {
 		p := &c.Status.Positions[i]
 		if !p.Delivered() {
-			out.ShortCircuit = channel.Never // a short circuit would bypass this group
+			out.ShortCircuit = channel.Never // store every event, or this group, which gets no deliveries now, would miss some
 			continue
 		}
 		spec := Current(c, p)
@@ -230,7 +234,7 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 		if err != nil {
 			b.warn(c, spec, err)
 			if out.Trigger != nil && spec.UID != "" {
-				// An unusable Trigger gets no new events. Its events in the Broker's log wait until it is fixed.
+				// Keep an invalid Trigger in the table, paused. It gets no new events, and its stored ones wait until it is fixed.
 				out.Trigger = new(channel.Trigger)
 				out.Subscriptions = append(out.Subscriptions, &channel.Subscription{UID: p.GroupName(), Namespace: c.Namespace, Paused: true})
 			}
@@ -301,7 +305,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	from := b.identity(c, s)
 	in.Subscriber, err = b.destination(c.Namespace, s.SubscriberURI, s.SubscriberCACerts, s.SubscriberAudience, from)
 	if err != nil && c.Spec.Trigger != nil {
-		// As in Knative's own Brokers, events for an invalid subscriber URL become dead letters.
+		// Accept a Trigger's invalid subscriber URL, so that its events become dead letters, as in Knative's own Brokers.
 		in.Subscriber, err = &channel.Destination{Target: egress.Target{URL: s.SubscriberURI.String()}}, nil
 	}
 	if err != nil {
@@ -320,7 +324,8 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	if w := c.Spec.Workflow; w != nil {
 		out := b.build(c).Subscription(decodeChannel(c), in)
 		out.Step = in.Name
-		out.Paused = b.Admits != nil && !b.Anonymous && from == "" // OIDC was just enabled; wait for the ServiceAccount
+		// If OIDC is on but the workflow has no ServiceAccount yet, pause it until it has one.
+		out.Paused = b.Admits != nil && !b.Anonymous && from == ""
 		out.Workflow, err = b.workflow(c.Namespace, w, from)
 		return out, err
 	}
@@ -329,7 +334,7 @@ func (b *builder) subscription(c *v1alpha1.SidestepChannel, s *eventingduckv1.Su
 	}
 	if in.Subscriber != nil && in.Subscriber.Channel == "" {
 		address := in.Subscriber.Target.URL
-		if object == nil || object.Ref == nil || object.URL != address { // object may describe a previous subscriber
+		if object == nil || object.Ref == nil || object.URL != address { // ignore object if it describes an earlier subscriber URL
 			in.Step = b.stepAt(address)
 		} else if in.Step, err = b.services.stepOf(c.Namespace, object); err != nil {
 			b.warn(c, s, fmt.Errorf("%s %s: %w", object.Ref.Kind, object.Ref.Name, err))
@@ -447,7 +452,7 @@ func format(c *v1alpha1.SidestepChannel, p *v1alpha1.Position, s *eventingduckv1
 	if d := c.Spec.Delivery; asked == v1alpha1.FormatOfChannel && d != nil && d.Format != nil {
 		asked = v1alpha1.Format(*d.Format)
 	}
-	if d := s.Delivery; d != nil && d.Format != nil { // a future Knative version may copy the format here
+	if d := s.Delivery; d != nil && d.Format != nil { // prefer the subscriber's own format, should Knative ever pass it on
 		asked = v1alpha1.Format(*d.Format)
 	}
 	if asked == v1alpha1.FormatJSON {

@@ -100,7 +100,7 @@ func TestASequenceBecomesATableWithRepliesInProcess(t *testing.T) {
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\nwant %+v", got, want)
 	}
-	// A subscriber that is one of our channels also receives the event in-process.
+	// A subscriber URL that points to a Sidestep channel is turned into an in-process reply to that channel.
 	if s := table.Channels[1].Subscriptions[0]; s.Subscriber != nil || s.Reply == nil || s.Reply.Channel != "n/a" {
 		t.Errorf("a channel by its path is not found: %+v", s)
 	}

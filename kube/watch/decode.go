@@ -22,7 +22,7 @@ func decodeChannel(c *v1alpha1.SidestepChannel) *sequence.Channel {
 		KeepDeadLetters: keepFor(c.Spec.KeepDeadLetters), Retain: max(0, keepFor(c.Spec.Retain)),
 		MaxBacklog: c.Spec.MaxBacklog, Carry: strings.Join(c.Spec.Carry, ","), AwaitFlows: c.Spec.AwaitFlows, Answers: c.Spec.Answers,
 	}
-	s.Deduplicate, _ = sequence.ParseDeduplicate(c.Spec.Deduplicate) // 0 if there is none
+	s.Deduplicate, _ = sequence.ParseDeduplicate(c.Spec.Deduplicate) // an empty value fails to parse and gives 0, which means off
 	if w := c.Spec.Workflow; w != nil {
 		s.Durability = cmp.Or(w.Durability, sequence.DurableStart)
 	}
@@ -47,7 +47,7 @@ func joinOf(s *v1alpha1.SidestepChannelSpec) *join.Spec {
 	}
 	var err error
 	if spec.Within, err = join.ParseWithin(j.Within); err != nil {
-		return nil // already rejected by the CRD or the controller
+		return nil // no need to report this; the CRD or the controller rejects an invalid duration
 	}
 	spec.Continue = j.OnTimeout == join.Continue
 	return &spec

@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// EditMost is the maximum time for which a Sequence is paused while Knative updates its Subscriptions. The edit is complete when
-// every position has its subscription's generation. The limit does not apply if the edit changes the steps, because a
-// half-applied edit would make events skip a step.
+// EditMost limits how long a changed Sequence is paused while Knative updates its Subscriptions. The pause normally ends when the
+// channels' statuses show the current generation of every Subscription. There is no limit if the list of steps changed, because a
+// half-applied change would make events skip a step.
 const EditMost = time.Minute
 
 // edited returns the Sequences that are being edited, keyed by namespace and the prefix of their channels' names.
@@ -59,13 +59,13 @@ func ChangesStep(was, now *eventingduckv1.SubscriberSpec) bool {
 	return was.SubscriberURI.String() != now.SubscriberURI.String()
 }
 
-// edit tracks an ongoing edit of a Sequence.
+// edit tracks a change to a Sequence that has not yet reached all of its Subscriptions.
 type edit struct {
 	since      time.Time
 	late, seen bool
 }
 
-// mayWait implements Options.MayWait. It is called for each ongoing edit whenever a table is built.
+// mayWait implements Options.MayWait. It returns true until the change to the Sequence has been in progress for EditMost.
 func (w *Watcher) mayWait(flow string) bool {
 	e := w.edits[flow]
 	if e == nil {
@@ -83,7 +83,7 @@ func (w *Watcher) mayWait(flow string) bool {
 	return !e.late
 }
 
-// endEdits forgets the edits that were no longer in progress when the last table was built.
+// endEdits stops tracking the Sequences whose change was found complete when the last table was built.
 func (w *Watcher) endEdits() {
 	for flow, e := range w.edits {
 		if !e.seen {

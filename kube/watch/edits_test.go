@@ -32,7 +32,7 @@ func TestASequenceIsPausedWhileItsSubscriptionsDisagree(t *testing.T) {
 		t.Errorf("%v are paused, and nothing was changed", got)
 	}
 	all[0].Spec.Subscribers[0].Generation = 2
-	all[3].Spec.Subscribers[0].Generation = 2 // this channel is not part of a Sequence
+	all[3].Spec.Subscribers[0].Generation = 2 // change a channel outside any Sequence, which must not be paused
 	if got, want := paused(always), []string{"a-kn-sequence-0", "a-kn-sequence-1"}; !slices.Equal(got, want) {
 		t.Errorf("%v are paused, want %v", got, want)
 	}
@@ -43,7 +43,7 @@ func TestASequenceIsPausedWhileItsSubscriptionsDisagree(t *testing.T) {
 	if got := paused(func(string) bool { return false }); len(got) != 2 {
 		t.Errorf("%v are paused while a new step is half applied, want all of the Sequence", got)
 	}
-	all[0].Status.Positions[0].Subscriber.Generation = 2 // the controller marks the edit as complete
+	all[0].Status.Positions[0].Subscriber.Generation = 2 // the status catches up with the spec, which ends the pause
 	if got := paused(always); got != nil {
 		t.Errorf("%v are still paused", got)
 	}

@@ -35,7 +35,8 @@ func spec(t *v1alpha1.TriggerOfChannel, keys *filter.ReplyKeys) filter.Spec {
 	return filter.Spec{Attributes: t.Attributes, All: specs(t.Filters, t.Workflow != ""), ReplyKeys: keys}
 }
 
-// specs converts Knative filters. Workflows set patterns to treat exact values as patterns, because Knative has no such dialect.
+// specs converts Knative filters. If patterns is true, the values of "exact" filters are matched as patterns. Workflows need this
+// because Knative has no filter for patterns.
 func specs(all []eventingv1.SubscriptionsAPIFilter, patterns bool) []filter.Spec {
 	out := make([]filter.Spec, len(all))
 	for i := range all {

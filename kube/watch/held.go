@@ -17,8 +17,8 @@ import (
 // heldPosition identifies a flow's subscription by name, which stays the same when the flow is recreated.
 type heldPosition struct{ namespace, subscription string }
 
-// replaceDeleted wires up holding channels in place of their flow's deleted channels. built maps each holding channel to its
-// table entry, which has one subscription.
+// replaceDeleted links up the channels that hold a deleted flow's leftover events, so that each step replies to the next step's
+// holding channel. built maps each holding channel to its table entry, which has one subscription.
 func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*channel.Channel) {
 	newest := make(map[heldPosition]*v1alpha1.SidestepChannel)
 	for c, out := range built {
@@ -42,7 +42,8 @@ func (b *builder) replaceDeleted(built map[*v1alpha1.SidestepChannel]*channel.Ch
 		if s.Reply == nil {
 			continue
 		}
-		// Every channel after a flow's first has exactly one subscription, named like the channel.
+		// Redirect the reply to the next step's holding channel. newest is keyed by subscription name, which equals the channel
+		// name for every channel but a flow's first.
 		next := adminapi.NextChannel(heldFrom(c), s.Name)
 		if to := newest[heldPosition{c.Namespace, next}]; to != nil && b.isAddressOf(s.Reply.Target.URL, c.Namespace, next) {
 			s.Reply = &channel.Destination{Channel: Key(to.Namespace, to.Name)}

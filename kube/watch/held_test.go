@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// A removed Trigger's holding channel delivers to its subscriber, but lacks its filter and its Broker's EventPolicy.
+// The channel that holds a removed Trigger's events must reject new ones, which would bypass the filter and the EventPolicy.
 func TestNoAddressLeadsToTheEventsOfARemovedSubscription(t *testing.T) {
 	wantClosed(t, map[string]string{adminapi.RemovedAnnotation: "pay-kn-trigger"}, nil)
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// A single dispatcher enforces a limit, so it must run all steps and workflows that use the limit. Limits used by the same
-// workflow therefore form a group, which shares the Lease of its alphabetically first name. A Service that no workflow calls is
-// its own group.
+// Each rate or concurrency limit is enforced by one dispatcher, which must run all steps and workflows that use the limit. Limits
+// used by the same workflow therefore form a group. The group goes to the dispatcher that holds the Lease for its alphabetically
+// first limit. The limit of a Service that no workflow calls is a group by itself.
 
 // limitGroups is a union-find structure over limit names. The root of a group is its alphabetically first name.
 type limitGroups map[string]string
@@ -47,7 +47,7 @@ func (b *builder) limitsOf(s *channel.Subscription) (names []string) {
 	return names
 }
 
-// assignLimits sets Elsewhere on each limited subscription whose Lease this dispatcher does not hold.
+// assignLimits sets Elsewhere on each subscription whose rate or concurrency limit is enforced by another dispatcher.
 func (b *builder) assignLimits(t *channel.Table) {
 	if b.services.leads == nil {
 		return

@@ -13,7 +13,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// stepWith builds a subscription whose Position.Step is object. A Service n/pay also exists, with a shadow and payloads by reference.
+// stepWith builds a subscription to address, with object as its Position.Step. It also sets up a Kubernetes Service n/pay, whose
+// annotations ask for a shadow and for payloads by reference.
 func stepWith(t *testing.T, address string, object *v1alpha1.Step) (*channel.Subscription, []Problem) {
 	t.Helper()
 	c := made("a", eventingduckv1.SubscriberSpec{UID: "1", SubscriberURI: parsed(t, address)})
@@ -28,7 +29,7 @@ func stepWith(t *testing.T, address string, object *v1alpha1.Step) (*channel.Sub
 	return table.Channels[0].Subscriptions[0], problems
 }
 
-// When an annotation is removed from a Knative Service, Serving leaves it on the Kubernetes Service.
+// A Knative Service's annotations must win over those of its Kubernetes Service, where Serving leaves removed ones behind.
 func TestAKnativeServiceOverrulesItsService(t *testing.T) {
 	const pay = "http://pay.n.svc.cluster.local"
 	ref := &v1alpha1.ObjectRef{APIVersion: "serving.knative.dev/v1", Kind: "Service", Name: "pay"}

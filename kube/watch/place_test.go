@@ -77,7 +77,7 @@ func TestAChannelIsInTheTableOnceItsBackendIsOpen(t *testing.T) {
 	want("a")
 	places.open["y"] = true
 	want("a", "b")
-	// A channel that moves to an unopened backend keeps its previous placement.
+	// When a channel moves to backend z, which is not open, its log stays registered on backend x.
 	w.known["n/a"] = at("a", "z")
 	want("a", "b")
 	if places.at["n/a"].Home != "x" {

@@ -17,8 +17,7 @@ type rule struct {
 	filtered bool
 }
 
-// setPolicy stores an EventPolicy's rule, and reports whether it changed: a policy's status is
-// written more often than its rule changes.
+// setPolicy stores an EventPolicy's rule. It reports whether the rule changed, so that other updates do not rebuild the table.
 func (w *Watcher) setPolicy(key string, object any) (news bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

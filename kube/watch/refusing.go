@@ -15,9 +15,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// lacksGroup reports whether a channel expects a subscriber but has no consumer group yet, so that events would be lost. Knative
-// publishes a flow's address before its Subscriptions are ready, and a step's Service may be created much later. Other channels
-// without subscriptions drop their events, as Knative's channels do.
+// lacksGroup reports whether a channel expects a subscriber but has no consumer group yet, and so would lose any event it
+// accepted. This happens because Knative publishes a flow's address before its Subscriptions are ready. A channel that expects no
+// subscriber returns false: it drops its events, as Knative's channels do.
 func lacksGroup(c *v1alpha1.SidestepChannel) bool {
 	for i := range c.Status.Positions {
 		if c.Status.Positions[i].Delivered() {
@@ -30,8 +30,8 @@ func lacksGroup(c *v1alpha1.SidestepChannel) bool {
 	return slices.ContainsFunc(c.Spec.Consumers(), func(s eventingduckv1.SubscriberSpec) bool { return CheckSubscriber(c, &s) == nil })
 }
 
-// branchesOf returns the numbers of the branches of each Parallel, by the key of its first channel. Knative makes the
-// channels of all branches before it subscribes any filter.
+// branchesOf maps the key of each Parallel's first channel to the indexes of its branches. It finds the branches by their
+// channels, all of which Knative creates before it subscribes any filter.
 func branchesOf(channels []*v1alpha1.SidestepChannel) map[string][]int {
 	all := make(map[string][]int)
 	for _, c := range channels {
@@ -44,15 +44,15 @@ func branchesOf(channels []*v1alpha1.SidestepChannel) map[string][]int {
 	return all
 }
 
-// lackingFilter returns the name of a filter Subscription that has no group yet in a Parallel's first channel, or "". That
-// filter's branch would miss any events accepted now.
+// lackingFilter checks that c, a Parallel's first channel, has a consumer group for every branch's filter. It returns the name of
+// a filter Subscription that has none, whose branch would miss any event accepted now, or else "".
 func (b *builder) lackingFilter(c *v1alpha1.SidestepChannel) string {
 	lacking := slices.Clone(b.branches[Key(c.Namespace, c.Name)])
 	for i := 0; i < len(c.Status.Positions) && len(lacking) > 0; i++ {
 		p := &c.Status.Positions[i]
 		name := Current(c, p).Name
 		if name == nil {
-			return "" // an unnamed subscriber cannot be matched to a branch
+			return "" // assume that none is missing, because an unnamed subscriber could belong to any branch
 		}
 		if part := sequence.PartOf(c.Name, *name); part.Filter && p.Delivered() {
 			lacking = slices.DeleteFunc(lacking, func(number int) bool { return number == part.Number })
@@ -68,7 +68,7 @@ func (b *builder) lackingFilter(c *v1alpha1.SidestepChannel) string {
 // the stored events wait and other channels keep working.
 func (b *builder) channelOrStandIn(c *v1alpha1.SidestepChannel) (out *channel.Channel, entry dispatcherstatus.Entry) {
 	var own []*channel.Subscription
-	if c.Spec.Trigger != nil { // keep a paused subscription, or the Broker would skip this Trigger's events
+	if c.Spec.Trigger != nil { // give the placeholder a paused subscription, or the Broker would skip this Trigger's events
 		for i := range c.Status.Positions {
 			if uid := c.Status.Positions[i].GroupName(); uid != "" && b.byUID[uid] == c && own == nil {
 				own = append(own, &channel.Subscription{UID: uid, Namespace: c.Namespace, Paused: true})

@@ -26,7 +26,7 @@ const (
 	// InFlightAnnotation limits the concurrent calls to all of a Service's steps. RateAnnotation limits the calls per second.
 	InFlightAnnotation = "sidestep.dev/max-in-flight"
 	RateAnnotation     = "sidestep.dev/rate"
-	// LateAnnotation is how long a step may take to post a late answer to its answer link.
+	// LateAnnotation is how long a step may take to answer asynchronously, by posting to the link that came with the event.
 	LateAnnotation = "sidestep.dev/answers-within"
 	// ShadowAnnotation names another Service of the namespace, or a URL, that gets the same events.
 	ShadowAnnotation = "sidestep.dev/shadow"
@@ -74,8 +74,8 @@ func KeepServices(keep toolscache.TransformFunc) toolscache.TransformFunc {
 	}
 }
 
-// setService stores a Service's annotations, and reports whether they changed: Services change
-// often, but these annotations seldom do.
+// setService stores a Service's Sidestep annotations. It reports whether they changed, so that the frequent other updates to
+// Services do not rebuild the table.
 func (w *Watcher) setService(key string, object any) (news bool) {
 	var now service
 	if s, ok := object.(*corev1.Service); ok {
@@ -175,13 +175,13 @@ func (all *services) at(address string) tables.Step {
 func (all *services) stepOf(namespace string, object *v1alpha1.Step) (tables.Step, error) {
 	a, err := readAnnotations(object.Annotations)
 	if in, name := sequence.ServiceAt(parseURL(object.URL).Hostname()); in != namespace || name != object.Ref.Name {
-		a.LimitKey = Key(namespace, object.Ref.Name) // the host is not this object's, so it cannot key the limit
+		a.LimitKey = Key(namespace, object.Ref.Name) // key the limit by the object's name, as the URL's host is not its own
 	}
 	a.IDPerLink = a.AnswersWithin > 0 && object.Ref.Kind == "JobSink"
 	return all.withShadow(all.step(namespace, object.Ref.Name, a), object.URL), err
 }
 
-// withShadow fills in the URL and limits of the shadow of s. address is the step's own URL.
+// withShadow fills in the URL and limits of the step's shadow, which gets copies of its events. address is the step's own URL.
 func (all *services) withShadow(s tables.Step, address string) tables.Step {
 	if s.ShadowURL = s.Shadow; s.Shadow != "" && !strings.Contains(s.Shadow, "://") {
 		// A shadow Service is called with the same scheme and port as the step.
@@ -190,7 +190,7 @@ func (all *services) withShadow(s tables.Step, address string) tables.Step {
 	}
 	shadow := all.at(s.ShadowURL)
 	if s.OfShadow = shadow.Annotations; shadow.Elsewhere && !s.Limited() {
-		s.ShadowURL = "" // only the dispatcher that enforces the shadow's limits may call it
+		s.ShadowURL = "" // skip the shadow, because only the dispatcher that enforces its limits may call it
 	}
 	return s
 }

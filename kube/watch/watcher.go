@@ -54,7 +54,7 @@ type Watcher struct {
 	Cache   cache.Cache
 	Applier Applier
 	Status  *dispatcherstatus.Handler
-	// Places, if not nil, receives the placement of each log before a table is applied.
+	// Places, if not nil, is told which backends each log is on before a table is applied.
 	Places Places
 	// Options configures the tables. The four functions below, if set, override the fields of the same name for each table.
 	Options      Options
@@ -66,7 +66,8 @@ type Watcher struct {
 	ReplyKeys *filter.ReplyKeys
 	// Trust, if set, is called when the trust bundles may have changed.
 	Trust func()
-	// Leads reports whether this dispatcher is the one that calls a limited Service ("namespace/name"). Nil means always.
+	// Leads reports whether this dispatcher is the only one to call a Service ("namespace/name") that has a rate or concurrency
+	// limit. A nil Leads counts as true.
 	Leads  func(service string) bool
 	Logger *slog.Logger
 
@@ -136,14 +137,13 @@ func (w *Watcher) Run(ctx context.Context) error {
 		synced = append(synced, registered.HasSynced)
 	}
 	if !toolscache.WaitForCacheSync(ctx.Done(), synced...) {
-		return nil // ctx ended
+		return nil
 	}
 	for {
 		began := time.Now()
 		if err := panics.Contain(w.Logger, w.apply); err == nil {
 			w.synced.Store(true)
 		} else if !errors.Is(err, channel.ErrStopped) {
-			// The table is inconsistent, so the previous one stays in effect.
 			w.Logger.Error("the table cannot be applied; going on as before", "error", err)
 		}
 		if !sleep.For(ctx, min(restFactor*time.Since(began), maxRest)) {
@@ -281,8 +281,8 @@ func (w *Watcher) apply() error {
 	return nil
 }
 
-// place registers each log's placement with w.Places. If this replica has not opened the backend yet, the channel keeps its
-// previous placement, or is removed from known if it has none.
+// place tells w.Places which backends each channel's log is on. If one of them is not open yet, the log stays registered where it
+// was. If it was never registered, the channel is removed from known.
 func (w *Watcher) place(known map[string]*v1alpha1.SidestepChannel) (problems []Problem) {
 	if w.Places == nil {
 		return nil

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// whole returns the full spec of a workflow's subscriber, of which Spec.Consumers omits some fields. Otherwise it returns s.
+// whole returns s, or its complete spec if s is a workflow's subscriber. Spec.Consumers omits some fields of such a subscriber.
 func whole(c *v1alpha1.SidestepChannel, s *eventingduckv1.SubscriberSpec) *eventingduckv1.SubscriberSpec {
 	if w := c.Spec.Workflow; w != nil && w.Subscriber.UID == s.UID {
 		return &w.Subscriber
@@ -46,7 +46,9 @@ func (b *builder) workflow(namespace string, w *v1alpha1.WorkflowOfChannel, iden
 		if err != nil {
 			return nil, fmt.Errorf("target %s: %w", name, err)
 		}
-		if inner := b.ours(address.URL.URL()); inner != nil && to.Channel == "" { // sending via the ingress would return no answer
+		// The target is a Sidestep channel that may not admit this workflow. Refuse the call instead of sending it over HTTP, where
+		// it would get no answer.
+		if inner := b.ours(address.URL.URL()); inner != nil && to.Channel == "" {
 			to = &channel.Destination{Channel: Key(inner.Namespace, inner.Name)}
 			step.Refusals[to.Channel] = notAdmitted(inner)
 			if wantsSignature(inner, namespace) {
@@ -76,7 +78,7 @@ func keepsInput(c *v1alpha1.SidestepChannel) bool {
 	return c.Spec.Workflow != nil && workflow.KeepsInput(c.Spec.Workflow.Definition)
 }
 
-// wantsSignature reports whether c is a webhook in another namespace. Events for it must then pass the ingress's signature check.
+// wantsSignature reports whether events sent to c from namespace need a signature, because c is a webhook in another namespace.
 func wantsSignature(c *v1alpha1.SidestepChannel, namespace string) bool {
 	return c.Namespace != namespace && webhookOf(c) != nil
 }
@@ -98,8 +100,8 @@ func Listens(w *v1alpha1.WorkflowOfChannel) (all []flow.Listen) {
 	return all
 }
 
-// ownWorkflow returns the channel of the workflow that owns the Trigger channel c, or nil. Events on this route need no
-// EventPolicy, because the workflow itself subscribed to them.
+// ownWorkflow returns the workflow's channel if c belongs to a Trigger that a workflow created for itself, and otherwise nil.
+// That Trigger's events need no EventPolicy, because the workflow asked for them.
 func (b *builder) ownWorkflow(c *v1alpha1.SidestepChannel) *channel.Destination {
 	t := c.Spec.Trigger
 	if t == nil || t.Workflow == "" || t.Subscriber.SubscriberURI == nil {

@@ -9,13 +9,14 @@ import (
 // maxAliased limits the number of values that a file's YAML aliases expand to. Ten lines can expand to a billion.
 const maxAliased = 2_000_000
 
-// aliases measures the alias expansion of a whole file before decoding, as an alias may refer to an earlier document.
+// aliases counts the values that YAML aliases expand to. It spans a whole file, as an alias may refer to an earlier document.
 type aliases struct {
 	sizes map[*yaml.Node]int // expanded sizes of the anchored nodes measured so far
 	total int
 }
 
-// size returns how many values n expands to; a long string counts as several. On excess or a cycle, it returns the guilty alias.
+// size returns how many values n expands to, counting a long string as several. If an alias contains itself or exceeds
+// maxAliased, size returns that alias and an error message instead.
 func (a *aliases) size(n *yaml.Node) (size int, wrong *yaml.Node, why string) {
 	if n.Kind == yaml.AliasNode {
 		size = a.sizes[n.Alias]

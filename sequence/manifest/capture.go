@@ -64,7 +64,7 @@ func (ix *index) here(u *url.URL) *url.URL {
 	return &moved
 }
 
-// Objects returns the objects in the files that events pass through, and the Services that steps refer to. Each is an
+// Objects reads the files at paths, and returns the objects that make up their flows, including the steps' Services. Each is an
 // unstructured map with the fields as written, like an object from the Kubernetes API.
 func Objects(paths []string) ([]map[string]any, error) {
 	l := newLoading()

@@ -69,7 +69,7 @@ func deduplicate(v value) time.Duration {
 	return d
 }
 
-// carried reads the names of the attributes that a channel carries.
+// carried reads spec.carry, the attributes to copy from each step's event to its answer, and joins their names with commas.
 func carried(v value) string {
 	var names []string
 	v.list(func(item value) {
@@ -119,7 +119,7 @@ func (d *document) channelSpec(v value) sequence.ChannelSpec {
 	return sequence.Backing(template, delivery)
 }
 
-// notYours reports a field that only Knative may write, unless the object was saved from a cluster.
+// notYours rejects a field that only Knative may write. The field is allowed in an object that was exported from a cluster.
 func notYours(v value) {
 	if v.doc.meta.stored {
 		return

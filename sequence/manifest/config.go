@@ -54,15 +54,16 @@ type Config struct {
 }
 
 // History is the section history of config-sidestep. It limits each dispatcher's in-memory record of recent events. In both
-// fields, zero means the default, and a negative value (0 in the file) means none.
+// fields, zero means the default. A 0 in the file, which means "keep none", is stored as a negative value.
 type History struct {
 	MaxBytes int64
 	// Sample is the share of ordinary events, up to 1, that is remembered for longer.
 	Sample float64
 }
 
-// Quotas is the section quotas of config-sidestep: how many bytes each namespace may store in logs and in large payloads. Zero
-// limits a namespace to as many bytes as are still free. A negative value (0 in the file) means no limit.
+// Quotas is the section quotas of config-sidestep: how many bytes each namespace may store in logs and in large payloads. With
+// the default, zero, a namespace's usage may not exceed the remaining free space. A negative value (0 in the file) means no
+// limit.
 type Quotas struct {
 	Log, Payloads int64
 }
@@ -77,8 +78,7 @@ type Tracing struct {
 type Dispatch struct {
 	// MaxInFlight limits the records in flight for each subscription. Zero means the engine's default.
 	MaxInFlight int
-	// ByteBudget bounds the bytes of events in memory; 0: the engine's
-	// default.
+	// ByteBudget limits the bytes of events in memory. Zero means the engine's default.
 	ByteBudget int64
 	// DiskBudget is as in channel.Tuning.
 	DiskBudget int64
@@ -88,7 +88,7 @@ type Dispatch struct {
 	// value (0 in the file) means no retries.
 	Retry int
 	// CheckpointAfter is how long a chain of steps may run before its progress is stored. Zero means the engine's default, and a
-	// negative value (0s in the file) stores every hop.
+	// negative value (0s in the file) stores the progress after every step.
 	CheckpointAfter time.Duration
 	// Partitions is the default number of partitions for new channels. Zero means one.
 	Partitions int
@@ -101,8 +101,8 @@ type Dispatch struct {
 	Routing balance.Policy
 	// DrainOnDelete is how long a removed channel or subscription may drain.
 	DrainOnDelete time.Duration
-	// WaitForStore keeps a chain from starting before its event is stored. Without it, a chain may start early on the embedded
-	// store with "nats.sync: always".
+	// WaitForStore delays a flow's steps until the event is stored. If it is false, steps may start while the event is being
+	// written, but only on the embedded store with "nats.sync: always".
 	WaitForStore bool
 	// Direct bypasses the gateway, where possible, when calling steps that are Knative Services.
 	Direct bool
@@ -112,9 +112,8 @@ type Dispatch struct {
 	AnswerURL string
 }
 
-// NeedRestart returns the keys that differ from an earlier Config and that a running process cannot
-// apply. New addresses of brokers and stores are applied; their other settings are read only when
-// they are opened.
+// NeedRestart returns the configuration keys that have changed since was and take effect only after a restart. A new address of a
+// broker or store needs no restart. Their other settings do, because those are read only on opening.
 func (c *Config) NeedRestart(was *Config) (keys []string) {
 	note := func(key string, same bool) {
 		if !same {
@@ -122,7 +121,7 @@ func (c *Config) NeedRestart(was *Config) (keys []string) {
 		}
 	}
 	for _, kind := range c.Backends() {
-		key := BackendNATS // this key has the embedded server's storage settings, too
+		key := BackendNATS // the embedded backend is also configured under the key "nats"
 		if kind == BackendKafka {
 			key = BackendKafka
 		}
@@ -382,13 +381,13 @@ func history(v value, h *History) {
 }
 
 func routing(v value) balance.Policy {
-	// oneOf has reported an unknown value; the default replaces it.
+	// Ignore the error: oneOf reports an unknown value itself, and p is then the default policy.
 	p, _ := balance.ParsePolicy(v.oneOf("least-request", "round-robin", "weighted", "maglev"))
 	return p
 }
 
-// secret returns a decoder for the name of a Secret in Sidestep's own namespace. Outside a cluster the decoder reports a problem,
-// and suggests the fields listed in files instead.
+// secret returns a decoder for the name of a Secret in Sidestep's own namespace. Outside a cluster there are no Secrets, so the
+// decoder reports a problem. The argument files names the settings that the message suggests instead.
 func secret(to *string, files string) func(value) {
 	return func(v value) {
 		if !v.doc.load.secrets {

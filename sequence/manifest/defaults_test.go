@@ -56,7 +56,7 @@ func TestOnlyWhoSaysNothingOfAttemptsGetsThoseOfTheSettings(t *testing.T) {
 		{"", "", "", manifest.DefaultRetry},
 		{"retry: 3", "", "", 3},
 		{"retry: 0", "", "", 0},
-		// On a cluster, Knative does not pass these delivery specs to the channel.
+		// The next two specs get the default retries, because on a cluster Knative does not pass them to the channel.
 		{"", "", "delivery: {}", manifest.DefaultRetry},
 		{"", "", "delivery: {format: json}", manifest.DefaultRetry},
 		{"", "", "delivery: {timeout: PT5S}", 0},

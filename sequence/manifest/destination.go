@@ -144,7 +144,7 @@ func (d *document) delivery(v value) *sequence.Delivery {
 		},
 		"timeout": func(v value) {
 			out.Timeout = isoDuration(v)
-			// Knative keeps tenths of a second, and refuses a timeout that rounds to zero.
+			// Require at least 0.1s, because Knative keeps only tenths of a second and rejects a timeout of zero.
 			if out.Timeout != nil && *out.Timeout < 100*time.Millisecond {
 				v.problem("want at least PT0.1S, got %q", v.text())
 			}
@@ -176,7 +176,7 @@ func isoDuration(v value) *time.Duration {
 	if err != nil {
 		hint := ""
 		if d, other := ParseDuration(s); other == nil && d >= 0 {
-			hint = "; write " + writeISO(d) // a cluster accepts only ISO 8601
+			hint = "; write " + writeISO(d) // suggest the ISO 8601 form, which is the only one that a cluster accepts
 		}
 		v.problem("%v%s", err, hint)
 		return nil

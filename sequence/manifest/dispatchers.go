@@ -7,7 +7,7 @@ type Dispatchers struct {
 }
 
 const (
-	// defaultMinDispatchers keeps one dispatcher running when the other is updated, or dies.
+	// defaultMinDispatchers is two, so that one dispatcher keeps running while the other is updated or has crashed.
 	defaultMinDispatchers = 2
 	maxDispatchers        = 1000
 )

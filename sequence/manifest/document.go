@@ -42,7 +42,7 @@ type metadata struct {
 	stored          bool // the object has a UID, so it was exported from a cluster
 }
 
-// kindOf knows how to decode a kind.
+// kindOf holds the accepted API versions and the decoder for one Kubernetes kind.
 type kindOf struct {
 	versions []string // accepted API versions; the first is the usual one
 	decode   func(d *document, root value)
@@ -112,7 +112,7 @@ func (d *document) take(root, apiVersionAt, kindAt value) {
 	k, ok := kinds()[d.kind]
 	switch {
 	case d.kind == listKind && d.listed:
-		kindAt.problem("a List within a List") // with a YAML alias, a List could contain itself
+		kindAt.problem("a List within a List") // reject nesting, because a YAML alias could make a List contain itself
 	case d.kind == listKind && d.apiVersion == "v1":
 		d.decodeList(root)
 	case ok && slices.Contains(k.versions, d.apiVersion):
@@ -181,7 +181,7 @@ func foreign(apiVersion, kind string) bool {
 	case "flows.knative.dev", "messaging.sidestep.dev", "sidestep.dev":
 		return false
 	case "messaging.knative.dev":
-		// Another project's channel, such as a KafkaChannel. A flow that sends to it is still refused.
+		// Skip another project's channel, such as a KafkaChannel. Only a reference to it from a flow is an error.
 		_, known := kinds()[kind]
 		return strings.HasSuffix(kind, sequence.ChannelKind) && !known && !oneEdit(kind, inMemoryKind)
 	case "eventing.knative.dev":
@@ -199,7 +199,7 @@ func foreign(apiVersion, kind string) bool {
 }
 
 // madeBy returns the kind and name of the Sequence or other owner that generated the object, or "" if a person wrote it.
-// Generated objects appear in exports from a cluster, and their owner would generate them again.
+// Generated objects appear in exports from a cluster, and must be skipped because their owner generates them again.
 func madeBy(root value) (maker string) {
 	root.within("metadata", func(meta value) {
 		meta.within("ownerReferences", func(owners value) {
@@ -257,8 +257,7 @@ func (r nameRule) check(v value, name string) {
 	}
 }
 
-// decodeMeta reads metadata and declares the object. Documents come in any
-// order, so the namespace must be known before anything else is read.
+// decodeMeta reads an object's metadata and registers its name. Call it before decoding other fields, which need the namespace.
 func (d *document) decodeMeta(root value, rule nameRule) {
 	m := &d.meta
 	m.namespace, m.at, m.nameAt = "default", root.at("metadata"), root.at("metadata.name")

@@ -69,8 +69,7 @@ func (d *document) branch(v value) sequence.Branch {
 	return b
 }
 
-// sidestepTemplate returns the channel template of a flow that names none. On a cluster the default
-// is an administrator's choice.
+// sidestepTemplate returns the default channel template for flows in files. On a cluster, an administrator sets the default.
 func sidestepTemplate() sequence.Template {
 	return sequence.Template{APIVersion: sequence.SidestepVersion, Kind: sequence.SidestepKind}
 }

@@ -53,7 +53,7 @@ type index struct {
 	hosts     map[string]string // host -> channel
 	referents map[objectKey]referent
 	versions  map[string][]string // accepted API versions, keyed by kind
-	captured  bool                // see Set.captured
+	captured  bool                // fall back to cluster addresses for steps that have no local one
 }
 
 // index builds an index of the set's current objects.
@@ -76,7 +76,7 @@ func (s *Set) index(o TableOptions) *index {
 		ix.channels[log] = c
 		ix.hosts[sequence.Host(c.Namespace, c.Name, o.ClusterDomain)] = log
 		ix.referents[objectKey{c.Kind, c.Namespace, c.Name}] = referent{channel: log}
-		// The SidestepChannel that backs a Channel has the same name.
+		// Also register it as a SidestepChannel, because every Channel is backed by one with the same name.
 		ix.referents[objectKey{sequence.SidestepKind, c.Namespace, c.Name}] = referent{channel: log}
 	}
 	for _, q := range s.sequences {
@@ -179,7 +179,7 @@ func (ix *index) resolve(d *sequence.Destination, namespace string) (channel.Des
 		return channel.Destination{Channel: p.channel}, nil
 	}
 	base, why := parseURL(p.address)
-	if why != "" { // the bad address is reported at the Service
+	if why != "" { // return no error, because decodeService already reports the bad address
 		return channel.Destination{}, nil
 	}
 	u := base.ResolveReference(relative)
@@ -193,19 +193,19 @@ func (ix *index) resolve(d *sequence.Destination, namespace string) (channel.Des
 	return dest, nil
 }
 
-// step returns the annotations and the shadow of the Service that r names. r may be nil.
+// step returns the step settings that the annotations of the Service r specify. They are empty if r is nil.
 func (ix *index) step(r *sequence.Ref, namespace string) (s tables.Step) {
 	if r != nil {
 		s.Annotations = ix.find(*r, namespace).annotations
 	}
 	if s.Shadow != "" {
-		at, _ := ix.shadowAt(s.Shadow, cmp.Or(r.Namespace, namespace)) // an invalid shadow is reported at the Service
+		at, _ := ix.shadowAt(s.Shadow, cmp.Or(r.Namespace, namespace)) // decodeService already reports this error
 		s.ShadowURL, s.OfShadow = at.address, at.annotations
 	}
 	return s
 }
 
-// shadowAt resolves the value of a shadow annotation, which is a URL or the name of a Service in namespace.
+// shadowAt resolves says, the value of a sidestep.dev/shadow annotation. It is a URL or the name of a Service in namespace.
 func (ix *index) shadowAt(says, namespace string) (referent, *unresolved) {
 	if !strings.Contains(says, "://") {
 		p, declared := ix.referents[objectKey{serviceKind, namespace, says}]

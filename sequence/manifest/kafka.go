@@ -21,7 +21,7 @@ type Kafka struct {
 	Partitions, ReplicationFactor int
 	// Retention is how long a record is kept, whether or not it was acked. Zero means forever.
 	Retention time.Duration
-	// Settled says whether to "remove" or "keep" the records that all groups have acked. "" removes them from new topics only.
+	// Settled says whether to "remove" or "keep" records that all consumer groups have acked. "" means "remove" for new topics only.
 	Settled string
 	// TopicTemplate is the template for topic names, or "" for the backend's default.
 	TopicTemplate string
@@ -113,7 +113,7 @@ func kafka(v value) Kafka {
 
 const (
 	saslBearer, saslMSK = "OAUTHBEARER", "AWS_MSK_IAM"
-	// minRequestBytes is the request size that the backend needs for its own topics.
+	// minRequestBytes is the lowest allowed maxRequestBytes. The backend needs this much for its internal topics.
 	minRequestBytes = 600_000
 )
 

@@ -23,8 +23,7 @@ import (
 // maxFileBytes is the maximum size of a file, far more than a thousand Sequences need.
 const maxFileBytes = 16 << 20
 
-// Stdin is the path that stands for the standard input, which is read once: a later Load gets the
-// same content.
+// Stdin is the path that stands for standard input. The input is read only once, so a later Load gets the same content.
 const Stdin = "-"
 
 // stdin is the content of the standard input.
@@ -40,7 +39,7 @@ func readAll(r io.Reader) ([]byte, error) { return io.ReadAll(io.LimitReader(r, 
 // The error, unless nil, is of type Problems.
 func Load(paths []string) (*Set, error) { return Loader{}.Load(paths) }
 
-// Parse is Load for one file that is in memory; name is for messages.
+// Parse is like Load for a single file in memory. name is the file name to use in messages.
 func Parse(name string, data []byte) (*Set, error) {
 	l := newLoading()
 	l.read(name, data)
@@ -61,7 +60,7 @@ type loading struct {
 	decode   func(*document, value)
 	secrets  bool                // whether config-sidestep may name Secrets
 	keep     func(*yaml.Node)    // if not nil, called with each object
-	replaced map[objectKey]value // objects of a capture that are skipped because other files override them
+	replaced map[objectKey]value // objects from local files, which override those of the same name in a capture file
 	files    []string
 	known    map[string]bool // files already read, keyed by absolute path
 	problems Problems
@@ -136,7 +135,7 @@ func (l *loading) list(path string) []string {
 			l.set.Notices = append(l.set.Notices, &Problem{File: file, Message: "is passed over: give what kustomize makes of it with -f -"})
 			continue
 		}
-		// Not e.Type: files of a mounted ConfigMap are symbolic links.
+		// Skip directories. Use os.Stat instead of e.Type to follow symbolic links, which a mounted ConfigMap consists of.
 		if info, err := os.Stat(file); err == nil && info.IsDir() {
 			continue
 		}
@@ -203,7 +202,7 @@ func (l *loading) read(file string, data []byte) {
 		l.add(&Problem{File: file, Line: line, Message: "is not in UTF-8: save it in that encoding"})
 		return
 	}
-	// Concatenated files can have byte order marks in the middle.
+	// Remove byte order marks from the middle of the text, where concatenating files leaves them.
 	data = bytes.ReplaceAll(data, []byte("\n"+byteOrderMark), []byte("\n"))
 	known := len(l.problems)
 	l.documents(file, data)
@@ -315,9 +314,8 @@ var afterColon = regexp.MustCompile(`:\x{a0}`)
 // bareExpression matches an unquoted workflow expression that contains a colon, which YAML mistakes for a key.
 var bareExpression = regexp.MustCompile(`: \$\{.*: `)
 
-// cause finds a reason for a syntax error that the parser does not name, on the reported line or
-// beside it. Tabs are valid in many places, such as JSON, so they are blamed only if the parser
-// complains of a character.
+// cause looks for a common mistake that explains a YAML syntax error, on or next to the line near. It returns 0 and "" if it
+// finds none. Tabs are often valid, so it blames one only if the parser's message is about a bad character.
 func cause(text string, near int, message string) (line int, why string) {
 	character := strings.Contains(message, "start any token") || strings.Contains(message, "tab character")
 	for s := range strings.Lines(text) {

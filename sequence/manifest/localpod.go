@@ -98,9 +98,8 @@ func (s *Set) LocalPods() []LocalPod {
 	return pods
 }
 
-// ColocatedServices returns the addresses, http://HOST:PORT, of the Services whose steps may be
-// called through a sidecar, by "namespace/name". These are all Services that have an address and
-// did not opt out.
+// ColocatedServices maps the "namespace/name" of each Service that may be called through a sidecar to its http://HOST:PORT. That
+// includes every Service with an address, unless it is annotated with sidestep.dev/colocate: "false".
 func (s *Set) ColocatedServices() map[string]string {
 	all := make(map[string]string)
 	for _, key := range slices.SortedFunc(maps.Keys(s.services), func(a, b objectKey) int {

@@ -6,8 +6,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// pairs returns the keys and values of an object, including the pairs that its merge keys (<<) add.
-// Unless quiet, it reports merge keys that a cluster refuses or reads in another way.
+// pairs returns an object's keys and values as an alternating list, including those added by YAML merge keys (<<). Unless quiet
+// is set, it reports merges that Kubernetes would reject or interpret differently.
 func (v value) pairs(quiet bool) []*yaml.Node {
 	isMergeKey := func(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!merge" }
 	if !slices.ContainsFunc(v.node.Content, isMergeKey) {
@@ -60,7 +60,7 @@ func (m *merging) take(object *yaml.Node) (from []*yaml.Node) {
 		}
 	}
 	for i := known; i < len(m.pairs); i += 2 {
-		m.has[m.pairs[i].Value] = true // set last, so that duplicate keys within one object survive and get reported
+		m.has[m.pairs[i].Value] = true // mark keys only now, or the loop above would hide duplicates that must be reported
 	}
 	return from
 }
@@ -74,7 +74,7 @@ func (m *merging) merge(n *yaml.Node) bool {
 	case m.seen[n]:
 	case n.Kind == yaml.MappingNode:
 		for _, from := range m.take(n) {
-			m.merge(from) // a bad nested merge is reported where its object is defined
+			m.merge(from) // ignore the result; a bad nested merge is reported where its object is defined
 		}
 	case n.Kind == yaml.SequenceNode:
 		m.seen[n] = true

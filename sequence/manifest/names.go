@@ -37,8 +37,8 @@ func withPath(name, path string) string {
 	return name + "/" + path
 }
 
-// stepName names a Subscription's step after its Trigger, the object that its subscriber refers to, or the Service at its
-// address. sharesHost is set in the last case if the address has a path.
+// stepName returns the display name of a Subscription's step: its Trigger's name, or else its subscriber ref's, or else that of
+// the Service at address. sharesHost is true if the name was found by address and includes a URL path.
 func (b *tableBuilder) stepName(s *sequence.Subscription, log, address string) (name string, sharesHost bool) {
 	switch {
 	case b.kinds[log] == sequence.TriggerKind:

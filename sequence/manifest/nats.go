@@ -31,7 +31,7 @@ type NATS struct {
 	InboxPrefix string
 	// Replicas is the number of replicas of each stream, from 1 to 5. Zero means the backend's default.
 	Replicas int
-	// Streams is how many streams logs are spread over, 1 to 64; 0: the backend's default.
+	// Streams is the number of JetStream streams that the logs are spread over, from 1 to 64. Zero means the backend's default.
 	Streams int
 	// MaxBytes limits the total size of all streams. Zero means no limit.
 	MaxBytes int64
@@ -39,8 +39,7 @@ type NATS struct {
 	Memory bool
 	// SyncAlways syncs every write to disk before it is acknowledged.
 	SyncAlways bool
-	// SyncInterval is how often writes reach the disk; 0: the server's
-	// default of 2 minutes.
+	// SyncInterval is how often writes are synced to disk. Zero means the server's default of 2 minutes.
 	SyncInterval time.Duration
 }
 

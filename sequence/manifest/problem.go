@@ -9,8 +9,7 @@ import (
 
 // Problem is one thing that is wrong with a file.
 type Problem struct {
-	// File is the path as it was found; Line counts from 1, 0 means the
-	// file as a whole.
+	// File is the file's path. Line counts from 1, and is 0 for a problem with the whole file.
 	File string
 	Line int
 	// Field is the path of the field within its document, such as

@@ -44,7 +44,7 @@ func ParseBytes(s string) (int64, error) {
 // unitOf returns the number of bytes for a suffix: M is a million and Mi is 2^20. A trailing B and letter case are ignored.
 func unitOf(suffix string) (int64, error) {
 	if suffix == "m" || suffix == "g" || suffix == "t" {
-		// These suffixes are ambiguous: "m" means a thousandth to Kubernetes, but 2^20 to other programs.
+		// Reject these suffixes as ambiguous: "m" means a thousandth to Kubernetes, but 2^20 to other programs.
 		return 0, fmt.Errorf("%w: write %sB for a power of 1000, %[2]si for one of 1024", errQuantity, strings.ToUpper(suffix))
 	}
 	letters := strings.TrimSuffix(strings.ToLower(suffix), "b")

@@ -11,7 +11,7 @@ type RunHistory struct {
 	MaxBytes int64
 	// Postgres takes the place of SQLite, if it has a URL.
 	Postgres Postgres
-	// Namespaces lists the namespaces whose runs are recorded in this database although they have their own backend.
+	// Namespaces opts namespaces with their own backend in to this database. By default, their runs are not recorded.
 	Namespaces []string
 }
 
@@ -72,7 +72,7 @@ func postgresURL(v value) string {
 	return text
 }
 
-// minHistoryBytes is enough for a few thousand hops, or a few hundred runs.
+// minHistoryBytes is the smallest allowed size of a history. It holds a few thousand step calls, or a few hundred runs.
 const minHistoryBytes = 1 << 20
 
 // historyBytes reads maxBytes of the section history or run-history. It returns -1 for 0, which turns that history off.

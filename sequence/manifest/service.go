@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/tables"
 )
 
-// Service annotations that need handling beyond what tables.Annotations does.
+// These are the Service annotations that this package reads or checks itself. tables.Annotations parses the others.
 const (
 	annotationPrefix   = "sidestep.dev/"
 	addressAnnotation  = annotationPrefix + "address"
@@ -34,7 +34,7 @@ func (d *document) decodeService(root value) {
 		fs["externalName"] = func(v value) { externalAt, external = v, v.word("a host name") }
 		v.object(fs)
 	}}))
-	// The port is 80, as it is for Knative, regardless of the Service's ports.
+	// Call an ExternalName Service on port 80 and ignore its spec.ports, as Knative does.
 	if kind == "ExternalName" && external != "" {
 		out.address = checkedAddress(externalAt, "http://"+external)
 	}
@@ -60,7 +60,7 @@ func (d *document) annotations(s *service) {
 			s.address = checkedAddress(at, text)
 		case key == colocateAnnotation:
 			s.apart = parsed(at, text, tables.Choice("false", "true"))
-		case key == stepsAnnotation: // used only for the sidecar in a Knative Service's pods
+		case key == stepsAnnotation: // accept and ignore it; only the sidecar in a Knative Service's pods uses it
 		case strings.HasPrefix(key, annotationPrefix):
 			all := append(slices.Collect(maps.Keys(known)), addressAnnotation, colocateAnnotation)
 			slices.Sort(all)
@@ -125,7 +125,7 @@ func parseURL(s string) (u *url.URL, why string) {
 
 // withoutURL returns the message of a url.Parse error without the URL that it quotes.
 func withoutURL(err error) string {
-	if e, ok := err.(*url.Error); ok { // url.Parse returns a *url.Error unwrapped
+	if e, ok := err.(*url.Error); ok { // no need for errors.As, because url.Parse does not wrap its error
 		return e.Err.Error()
 	}
 	return err.Error()

@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// A channel on another backend may have Kafka settings, which cause a notice.
+// Kafka settings on a channel that is not on Kafka cause a notice, not an error.
 func TestTopicsOfAChannelHaveSettingsOfTheirOwn(t *testing.T) {
 	t.Parallel()
 	const channel = "apiVersion: messaging.sidestep.dev/v1alpha1\nkind: SidestepChannel\nmetadata: {name: c}\n" +

@@ -37,7 +37,8 @@ func (s *Set) Traps() (all Problems) {
 	return slices.Concat(all, s.misplaced, s.missedAnnotations(), s.missedRepeats()).sorted(s.Files)
 }
 
-// missedRepeats warns if a workflow sets deduplicate but its Broker does not. Duplicates are detected only where events enter.
+// missedRepeats warns if a workflow sets deduplicate but the Broker that starts its runs does not. The workflow's own setting
+// covers only events that are posted directly to it.
 func (s *Set) missedRepeats() (all Problems) {
 	for _, w := range s.workflows {
 		passesRepeats := func(b *sequence.Broker) bool {
@@ -54,8 +55,8 @@ func (s *Set) missedRepeats() (all Problems) {
 	return all
 }
 
-// missedAnnotations warns about steps that call an annotated Service by uri instead of by ref. They do not get its annotations,
-// since unrelated local steps often share a port. A path that no ref to the Service uses is assumed to be unrelated.
+// missedAnnotations warns about steps that call an annotated Service by uri, because its annotations apply only through a ref.
+// Unrelated local steps often share a port, so there is no warning if the uri has a path that differs from those of the refs.
 func (s *Set) missedAnnotations() (all Problems) {
 	annotated := make(map[string][]objectKey) // annotated Services, keyed by server address
 	for key, svc := range s.services {

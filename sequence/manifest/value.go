@@ -21,7 +21,7 @@ type value struct {
 	node *yaml.Node // never an alias
 	path string
 	line int
-	// offset is added to the lines of nodes: YAML within a string counts its lines from 1 again.
+	// offset converts a node's line to a line of the file. It is needed for YAML inside a string, whose lines start at 1 again.
 	offset int
 }
 
@@ -47,7 +47,7 @@ func (v value) at(name string) value {
 	return v
 }
 
-// of returns a copy of v with the node n and its line. An alias is resolved; the nodes within its target keep their own lines.
+// of returns a copy of v that has the node n and n's line. If n is an alias, the copy gets the node that the alias refers to.
 func (v value) of(n *yaml.Node) value {
 	v.node, v.line = n, n.Line+v.offset
 	for v.node.Kind == yaml.AliasNode && v.node.Alias != nil {
@@ -169,8 +169,8 @@ func (v value) within(name string, f func(field value)) {
 	})
 }
 
-// has reports whether v has the named field with a non-null value. It also returns true if v is not an object, because that
-// problem was already reported.
+// has reports whether v has the named field with a non-null value. It also returns true if v is not an object, so that callers do
+// not report a missing field on top of the wrong type.
 func (v value) has(name string) bool {
 	if v.null() || v.node.Kind != yaml.MappingNode {
 		return !v.null()
@@ -228,8 +228,8 @@ func (v value) str() string {
 	return v.word("a string")
 }
 
-// word returns v as a string, or "" after reporting that it is not one. want describes the expected value, for fields where
-// quoting alone would not help.
+// word returns v as a string. If v is not a string, it returns "" and reports a problem that names the expected value, want.
+// Unlike str, it does not suggest quoting the value.
 func (v value) word(want string) string {
 	if !isString(v.node) {
 		v.problem("want %s, got %s", want, v.kind())
@@ -313,8 +313,7 @@ func (v value) stringMap() map[string]string {
 	return m
 }
 
-// isString reports whether a scalar is a string both here and on a cluster,
-// whose YAML 1.1 takes some plain words for booleans.
+// isString reports whether n is a string. Unquoted words such as yes and off are not, because Kubernetes reads them as booleans.
 func isString(n *yaml.Node) bool {
 	if n.Kind != yaml.ScalarNode || n.ShortTag() != "!!str" {
 		return false

@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// WorkflowKind is the Kind of the Address of a workflow file.
+// WorkflowKind is the value of Address.Kind for a workflow.
 const WorkflowKind = "Workflow"
 
 // Keys in the document.metadata of a workflow file.
@@ -194,7 +194,7 @@ func (d *document) workflowMetadata(metadata value, w *workflowFile) {
 
 var secretName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9.-]{0,251}[a-zA-Z0-9])?$`)
 
-// checkWebhook only validates the webhook settings. The table reads them from the definition's text, as on a cluster.
+// checkWebhook validates the webhook settings without storing them. Set.Table reads them again from the workflow's text.
 func checkWebhook(v value) {
 	if v.null() {
 		v.problem("want a scheme and a secret, such as {scheme: stripe, secret: NAME}")
@@ -229,7 +229,7 @@ func (d *document) workflowTarget(v value, w *workflowFile) *sequence.Destinatio
 	return target
 }
 
-// innerWorkflow checks a workflow that "run" names.
+// innerWorkflow checks the name of a workflow that w starts with a "run" task.
 func (d *document) innerWorkflow(v value, w *workflowFile, name string) {
 	if name == w.Name {
 		v.problem("is the workflow itself; loop with for or then")

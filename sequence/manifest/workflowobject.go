@@ -15,7 +15,7 @@ import (
 const workflowObjectKind = "SidestepWorkflow"
 
 func (d *document) decodeWorkflowObject(root value) {
-	d.kind = WorkflowKind // so that it clashes with a plain workflow file of the same name
+	d.kind = WorkflowKind // use the kind of plain workflow files, so that one with the same name is reported as a duplicate
 	d.decodeMeta(root, labelName())
 	var definition, env value
 	d.decodeSpec(root, fields{"definition": func(v value) { definition = v }, "env": func(v value) { env = v }}, "definition")
@@ -93,7 +93,8 @@ func ParseWorkflow(namespace, name, definition string) (*Workflow, error) {
 func (o Loader) ParseWorkflow(namespace, name, definition string) (*Workflow, error) {
 	l := newLoading()
 	l.env = o.Env
-	l.set.captured, l.places = true, make(map[*sequence.Destination]Problem) // the referenced objects are on the cluster, not in files
+	// Set captured to accept references to undeclared objects, because these are on the cluster and not in files.
+	l.set.captured, l.places = true, make(map[*sequence.Destination]Problem)
 	d := &document{load: l, file: "spec.definition", kind: WorkflowKind, meta: metadata{namespace: namespace, name: name}}
 	d.decodeDefinition(value{doc: d, line: 1, node: &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Style: yaml.DoubleQuotedStyle, Value: definition}})
 	set, err := l.finish()

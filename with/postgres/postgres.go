@@ -40,7 +40,7 @@ func (login connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if c.RuntimeParams["application_name"] == "" {
 		c.RuntimeParams["application_name"] = "sidestep"
 	}
-	// Plan each query for its actual parameters, since one label may match three runs and another a million.
+	// Avoid cached query plans, because the best plan depends on the parameters: a label may match three runs or a million.
 	c.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 	return stdlib.GetConnector(*c).Connect(ctx)
 }

@@ -9,8 +9,9 @@ import (
 	"github.com/ncruces/go-sqlite3/driver"
 )
 
-// Commits are synced, because committed entries are then deleted from the backlog. Deleted rows are overwritten, so that
-// "sidestep forget" really erases them. Checkpoints are rare, so that a frequently changed page is copied only once.
+// pragmas configures each connection. synchronous is FULL because history entries are deleted from their queue once committed.
+// secure_delete makes "sidestep forget" really erase rows. wal_autocheckpoint is high so that a frequently changed page is rarely
+// copied to the database file.
 const pragmas = `
 PRAGMA busy_timeout = 5000;
 PRAGMA journal_mode = WAL;
@@ -21,7 +22,7 @@ PRAGMA journal_size_limit = 67108864`
 
 // Open opens the database in file, and creates the file if it does not exist.
 func Open(file string) (*sql.DB, error) {
-	file, err := filepath.Abs(file) // a name that begins with "file:" would be read as a URL
+	file, err := filepath.Abs(file) // make the path absolute, or SQLite would read a name starting with "file:" as a URL
 	if err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// windows runs the programs for Windows in Wine, in a folder of its own.
+// windows is a fixture that runs the Windows builds under Wine, in a folder of its own.
 type windows struct {
 	t        *testing.T
 	dir      string // working directory of the commands
@@ -59,8 +59,8 @@ func newWindows(t *testing.T) *windows {
 	return w
 }
 
-// addRandomness installs the DLL from which Go programs get random bytes, which older Wine lacks. The DLL forwards to Wine's own
-// function.
+// addRandomness installs the DLL that Go programs need for random bytes, because older Wine versions lack it. The DLL only
+// forwards to Wine's own random number function.
 func (w *windows) addRandomness(library string) {
 	if _, err := os.Stat(library); err == nil {
 		return
@@ -114,7 +114,7 @@ func (b *book) String() string {
 	return b.text.String()
 }
 
-// start runs a flow, with data in a folder whose name has a space.
+// start starts a dispatcher that runs greet.yaml. The name of its data folder deliberately contains a space.
 func (w *windows) start() *dispatcher {
 	w.t.Helper()
 	d := &dispatcher{t: w.t, log: new(book)}

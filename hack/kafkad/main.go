@@ -107,7 +107,7 @@ func (s state) down() error {
 	return os.RemoveAll(string(s))
 }
 
-// which describes the broker that tests use, by the same rules as the tests.
+// which returns a phrase that says which Kafka broker the tests use. It chooses the broker by the same rules as the tests.
 func which() string {
 	if address := os.Getenv("SIDESTEP_KAFKA"); address != "" {
 		return "ran on the broker at " + address + " (SIDESTEP_KAFKA), and on kfake"

@@ -178,7 +178,7 @@ func scrape(t *testing.T, admin string) map[string]*dto.MetricFamily {
 // join combines two scrapes into time series, with the labels that a PodMonitor adds.
 func join(first, second map[string]*dto.MetricFamily) *series {
 	s := &series{now: time.Now(), labels: map[string]map[string]bool{
-		// These metrics exist only during failures, so the scrapes lack them.
+		// Declare these metrics by hand. They exist only during failures, so the scrapes lack them.
 		"sidestep_quota_exceeded":       {model.MetricNameLabel: true, "namespace": true, "quota": true},
 		"sidestep_claim_failures_total": {model.MetricNameLabel: true, "op": true, "reason": true},
 	}}
@@ -194,7 +194,7 @@ func join(first, second map[string]*dto.MetricFamily) *series {
 			panic(err)
 		}
 		for _, one := range vector {
-			// Use the job name of annotation-based scraping, to check that no query depends on the job name.
+			// Use "kubernetes-pods" instead of the PodMonitor's job name, to check that no query depends on the job name.
 			own := map[string]string{"namespace": "knative-eventing", "pod": "sidestep-dispatcher-0", "job": "kubernetes-pods"}
 			for name, value := range one.Metric {
 				own[string(name)] = string(value)

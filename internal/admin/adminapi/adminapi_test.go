@@ -114,7 +114,7 @@ func TestProgressIsToldToItsEnd(t *testing.T) {
 	}
 }
 
-// The client distinguishes a stopped or dead process from a failed action, because another process can take over.
+// If the dispatcher stops or dies during an action, the client must return ErrBroken, so that the caller can try another one.
 func TestAnEndOfTheProcessIsTold(t *testing.T) {
 	ways := map[string]func(context.Context, func(Progress)) error{
 		"stopped": func(context.Context, func(Progress)) error { return ErrBroken },
@@ -136,7 +136,7 @@ func TestAnEndOfTheProcessIsTold(t *testing.T) {
 	}
 }
 
-// cutOff simulates a connection through a cluster that breaks with its own error.
+// cutOff is a transport whose response body fails on the first read, like a broken port-forward to a pod.
 type cutOff struct{}
 
 func (cutOff) RoundTrip(*http.Request) (*http.Response, error) {
@@ -249,8 +249,8 @@ func TestPagesAndStrangersMayNotAct(t *testing.T) {
 	}
 }
 
-// An event that a flow sends to an admin address must not act as a command. The flow may come from an untrusted author, for
-// example in a capture file.
+// The admin API must reject an event that a flow delivers to it, instead of executing it as a command. The flow may come from an
+// untrusted author, for example in a capture file.
 func TestOnlyCommandsMayAct(t *testing.T) {
 	binary := []string{"Ce-Id", "1", "Ce-Source", "/a", "Ce-Type", "t", "Ce-Specversion", "1.0"}
 	for _, tt := range []struct {

@@ -38,7 +38,7 @@ type Choice struct {
 	// After continues a list after the item with this Cursor. Actions reject it.
 	After string
 
-	// All must be set for an action on everything.
+	// All confirms that an action without any filter is meant to apply to everything.
 	All bool
 
 	// NewestDefinition makes a redrive switch workflow runs to the current definition. Other routes reject it.
@@ -139,8 +139,8 @@ func (c Choice) Query() url.Values {
 	return q
 }
 
-// parseChoice is the inverse of Query. The argument also lists the extra parameters that the route accepts. Unknown parameters
-// are an error, because ignoring a misspelt filter would select too much.
+// parseChoice is the inverse of Query. The "also" argument names extra query parameters that the route accepts. Unknown
+// parameters are an error, because ignoring a misspelt filter would select too much.
 func parseChoice(q url.Values, also ...string) (Choice, error) {
 	var c Choice
 	texts := c.texts()

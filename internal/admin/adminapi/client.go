@@ -20,11 +20,11 @@ type Client struct {
 	URL string
 	// HTTP makes the requests, and must have no response timeout. If nil, http.DefaultClient is used.
 	HTTP *http.Client
-	// Token identifies the caller. "" is enough for a local process.
+	// Token is the caller's bearer token. It may be empty for a local process.
 	Token string
 }
 
-// maxErrorBytes limits the size of an error that is read.
+// maxErrorBytes limits how much of an error response is read.
 const maxErrorBytes = 256 << 10
 
 // ErrBroken means that the dispatcher stopped, or the connection broke, during an action. Finished work is not rolled back, and
@@ -117,7 +117,7 @@ func list[T any](ctx context.Context, c *Client, method, path string, q url.Valu
 	return all, err
 }
 
-// each makes a call, and calls read with each line of the answer.
+// each sends a request, and calls read for each JSON line of the response.
 func (c *Client) each(ctx context.Context, method, path string, q url.Values, read func(*json.Decoder) error) error {
 	resp, err := c.call(ctx, method, path, q)
 	if err != nil {

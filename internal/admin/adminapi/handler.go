@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// Operator carries out the API's requests. An *Error that it returns sets the answer's status.
+// Operator carries out the API's requests. A method can set the HTTP status of the response by returning an *Error.
 type Operator interface {
 	// Flows lists the steps chosen, in the order of their flows.
 	Flows(ctx context.Context, c Choice) ([]Step, error)
@@ -37,7 +37,7 @@ const LongestAction = time.Hour
 const (
 	// progressInterval is the minimum time between two progress lines.
 	progressInterval = 200 * time.Millisecond
-	// writeTimeout is how long a client may take to read a line. A client that stalls counts as gone.
+	// writeTimeout is how long a client may take to read a line. A slower client is treated as disconnected.
 	writeTimeout = 30 * time.Second
 )
 
@@ -68,7 +68,7 @@ func (h *handler) read(do route, also ...string) http.HandlerFunc { return h.ser
 func (h *handler) act(do route, also ...string) http.HandlerFunc {
 	return h.serve(func(w http.ResponseWriter, r *http.Request, c Choice) error {
 		switch {
-		// Any web page could send a POST here, but the browser then adds an Origin header.
+		// Reject requests from browsers, which add an Origin header. Otherwise any web page could trigger an action.
 		case r.Header.Get("Origin") != "":
 			return &Error{Status: http.StatusForbidden, Text: "web pages may not do this: use the command sidestep, or curl"}
 		case !commanded(r):

@@ -61,8 +61,8 @@ type Hop struct {
 	Answered     bool   `json:"answered,omitempty"`
 	AnswerID     string `json:"answerId,omitempty"`
 	AnswerSource string `json:"answerSource,omitempty"`
-	// Task is the path of the workflow task that made the call, that failed, or at which the run is stored. Began lists the tasks
-	// started since the run's previous hop; a very long list is truncated.
+	// Task is the path of the workflow task that this hop concerns: the one that called, failed or is waiting. Began lists the
+	// tasks started since the run's previous hop. A very long list is truncated.
 	Task  string  `json:"task,omitempty"`
 	Began []Begun `json:"began,omitempty"`
 	// Abandoned is set if the workflow cancelled the call because it no longer needs the answer.
@@ -74,7 +74,7 @@ type Hop struct {
 	// For lists the Trigger subscriptions that a Broker stored the event for, as comma-separated "namespace/name". A trailing
 	// "..." means that the list is truncated.
 	For string `json:"for,omitempty"`
-	// Late is set if the step promised to answer later, or if the hop begins or ends the wait for that answer.
+	// Late marks the hops of an asynchronous call: the step's promise to answer later, and the start and end of the wait.
 	Late bool `json:"late,omitempty"`
 	// Due is when a stored event should be delivered. Nil means immediately.
 	Due *time.Time `json:"due,omitempty"`
@@ -82,20 +82,20 @@ type Hop struct {
 	Ending string `json:"ending,omitempty"`
 	// Why is a readable reason for the failure. It is empty if the attempt succeeded.
 	Why string `json:"why,omitempty"`
-	// Pod is the pod that ran the step. Spilled is the reason why a chain of direct calls was interrupted before this hop.
+	// Pod is the pod that ran the step. Spilled is the reason why the event stopped passing directly from step to step here.
 	Pod     string `json:"pod,omitempty"`
 	Spilled string `json:"spilled,omitempty"`
 	// Missed counts the hops dropped from the live stream before this one, because the reader could not keep up.
 	Missed int64 `json:"missed,omitempty"`
-	// Omitted counts the calls left out before this hop to shorten a long timeline. Began includes their tasks.
+	// Omitted counts the calls cut from a long timeline just before this hop. The tasks that they started are added to Began.
 	Omitted int `json:"omitted,omitempty"`
 	// Input and Output are the call's data from history. They are set only on request.
 	Input  *history.Data `json:"input,omitempty"`
 	Output *history.Data `json:"output,omitempty"`
 
-	// UnderWay marks an attempt still in flight; Took is then its duration so far. Called is when the attempt got a slot at the
-	// destination, or nil while it waits for one. Timeout counts from Called. Steps is how many consecutive steps a pod may run
-	// in this attempt, or 0 for a call to a single step.
+	// UnderWay marks an attempt still in flight; Took is then its duration so far. Called is when the call got a concurrency
+	// slot, or nil while it waits for one. Timeout counts from Called. Steps is how many consecutive steps the called pod may run
+	// before it responds, or 0 for a call to a single step.
 	UnderWay bool          `json:"underWay,omitempty"`
 	Called   *time.Time    `json:"called,omitempty"`
 	Timeout  time.Duration `json:"timeoutNs,omitempty"`
@@ -120,8 +120,8 @@ const (
 	Repeat   = "repeat"    // a duplicate of an accepted event; it started no run
 	Dropped  = "dropped"   // deleted without having been delivered
 	Redriven = "redriven"  // the dead letter, or a delivered event, was sent to its step once more
-	LeftOut  = "left-out"  // the event skipped a removed step; Hop.Subscription is only where it was waiting
-	WayEnded = "way-ended" // after an edit no step is left for the answer, and the flow has no reply
+	LeftOut  = "left-out"  // the event skipped a removed step; Hop.Subscription is where it waited, not that step
+	WayEnded = "way-ended" // the flow was changed, and has neither a further step nor a reply to send the answer to
 
 	// Endings of a workflow run.
 	Completed = "completed"
@@ -130,12 +130,12 @@ const (
 
 	// Endings that occur only in runs from history. Such runs may also end as Dead or Cancelled.
 	Began    = "began"
-	Waits    = "waits"    // the run waits until its next hop
+	Waits    = "waits"    // the run is waiting; the following hop ends the wait
 	Answered = "answered" // a late answer arrived
 	Heard    = "heard"    // an event that the run was listening for arrived
 )
 
-// RemovedStep is the placeholder name of a step that an edit has removed from its flow.
+// RemovedStep is shown in place of the name of a step that is no longer part of its flow.
 const RemovedStep = "a removed step"
 
 // Failed reports whether the attempt did not succeed.
@@ -161,12 +161,12 @@ type Seen struct {
 	MaxBytes int64   `json:"maxBytes"`
 	Sample   float64 `json:"sample"`
 	Events   []Event `json:"events"`
-	// Searched is set if the store was searched for the chosen id. Stored locates the runs found there that have no known hops.
+	// Searched is set if the store was searched for the chosen id. Stored lists the runs found only there, and not in memory.
 	Searched bool  `json:"searched,omitempty"`
 	Stored   []Now `json:"stored,omitempty"`
 	// Older is the EventChoice.Before value for the next page, or nil on the last page.
 	Older *time.Time `json:"older,omitempty"`
-	// Reach, More and Next are copied from Recorded if history was queried.
+	// Reach, More and Next have the same meaning as in Recorded. They are set only if the history database was queried.
 	Reach *Reach `json:"reach,omitempty"`
 	More  bool   `json:"more,omitempty"`
 	Next  string `json:"next,omitempty"`

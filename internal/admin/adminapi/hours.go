@@ -25,12 +25,12 @@ type Hour struct {
 	Lag [HourMinutes]int64 `json:"lag"`
 }
 
-// Join adds another process's numbers for the same subscription. Lag is not summed, because every process reports the same backlog.
+// Join adds another process's counts for the same subscription to h. Lag takes the maximum, because all report the same backlog.
 func (h *Hour) Join(more *Hour) {
 	if more.Last.After(h.Last) {
 		*h, more = *more, &Hour{Last: h.Last, Calls: h.Calls, Failed: h.Failed, Lag: h.Lag}
 	}
-	late := int(h.Last.Sub(more.Last) / time.Minute) // the processes may have been queried in different minutes
+	late := int(h.Last.Sub(more.Last) / time.Minute) // minutes to shift by, in case the processes were queried in different minutes
 	for i := late; i < HourMinutes; i++ {
 		at := i - late
 		h.Calls[at] += more.Calls[i]

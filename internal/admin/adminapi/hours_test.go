@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Dispatchers are asked one after the other, and a minute may end in between.
+// Join must align the per-minute counts, because dispatchers are queried in turn and a new minute may begin in between.
 func TestHoursOfSeveralProcessesAreAddedUp(t *testing.T) {
 	t.Parallel()
 	last := time.Unix(600, 0)

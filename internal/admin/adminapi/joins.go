@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// The routes for joins. JoinsPath returns one Join per line, and the others return one Ended. Only the process that leads a join
-// can list or end its waits.
+// The routes for joins. JoinsPath returns one Join per line, and the others return one Ended. Each join has one leader process,
+// and only that process can list, release or drop the events waiting in it.
 const (
 	JoinsPath        = "/api/v1/joins"
 	ReleaseWaitsPath = "/api/v1/joins/release"
@@ -31,13 +31,13 @@ type Join struct {
 	Parts  []string      `json:"parts,omitempty"`
 	By     string        `json:"by,omitempty"`
 	Within time.Duration `json:"withinNs,omitempty"`
-	// Continues is set if the parts that have arrived continue after a timeout. Otherwise they become a dead letter.
+	// Continues is set if a join that times out sends on the parts that it has. Otherwise they become a dead letter.
 	Continues bool `json:"continues,omitempty"`
-	// AnswersWithin is set for a step that answers late. Its waits have two parts, the event and the answer.
+	// AnswersWithin is the time limit of a step that answers asynchronously. The join then pairs each event with its answer.
 	AnswersWithin time.Duration `json:"answersWithinNs,omitempty"`
 	// Workflow is set if the join belongs to a workflow. It then holds waiting runs, and the answers and events sent to them.
 	Workflow bool `json:"workflow,omitempty"`
-	// Leads is set if the queried process leads the join. Unknown is set if waits may exist that this process cannot see.
+	// Leads is set if the queried process is the join's leader. Unknown is set if it may be unable to see some waiting events.
 	Leads   bool `json:"leads,omitempty"`
 	Unknown bool `json:"unknown,omitempty"`
 	// Keys is the total number of waits. Waits lists those that match the query.
@@ -47,7 +47,7 @@ type Join struct {
 
 // Wait is an incomplete join for one key: only some of its parts have arrived.
 type Wait struct {
-	// Key is a hash. ID is the value of a Trigger's attribute, or the id of the event that entered a Parallel.
+	// Key is a hash that identifies the wait. ID is the attribute value that a Trigger joins on or, for a Parallel, the event's id.
 	Key   string     `json:"key"`
 	ID    string     `json:"id"`
 	Since time.Time  `json:"since"`
@@ -62,7 +62,7 @@ type Wait struct {
 // WaitPart is the state of one expected part of a join: a branch or an event type.
 type WaitPart struct {
 	Name string `json:"name"`
-	// Outcome is as in a joined event: arrived, missing, unwanted, empty, failed or lost.
+	// Outcome is one of: arrived, missing, unwanted, empty, failed or lost. Joined events use the same values.
 	Outcome string `json:"outcome"`
 	// ID and Source identify the event that has arrived.
 	ID     string `json:"id,omitempty"`
@@ -90,7 +90,7 @@ type Ended struct {
 	Waits int `json:"waits"`
 }
 
-// WaitChoice selects waits. Choice.ID matches Wait.ID, the id of a part, or the id of a part's run.
+// WaitChoice selects incomplete joins. Its ID matches Wait.ID, or the event id or run id of any part that has arrived.
 type WaitChoice struct {
 	Choice
 	// Keys are values of Wait.Key.
@@ -127,7 +127,7 @@ func waitChoiceOf(r *http.Request, c Choice) (WaitChoice, error) {
 type Joiner interface {
 	// Joins lists the chosen joins, each with up to Limit of its waits, the oldest first.
 	Joins(ctx context.Context, c WaitChoice) ([]Join, error)
-	// EndWaits releases the chosen waits without their missing parts. If drop is set, it deletes them instead.
+	// EndWaits makes the chosen incomplete joins continue without their missing parts. If drop is set, it deletes them instead.
 	EndWaits(ctx context.Context, c WaitChoice, drop bool) (int, error)
 }
 

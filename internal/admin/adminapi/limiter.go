@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// poolBytes is the limit of each pool. budget.Usage adds a reserve on top, so that one namespace cannot starve the others.
+	// poolBytes is the size of each memory pool. budget.Usage adds a reserve on top, so that one namespace cannot starve the others.
 	poolBytes = 64 << 20
-	// maxAnswerBytes is far above a page of any list. A larger answer is refused, not cut.
+	// maxAnswerBytes limits the size of a response, and is far above any page of a list. A larger response fails; it is not truncated.
 	maxAnswerBytes = 64 << 20
 
 	// Bytes that a request reserves in its pool while its response is built. These also limit concurrency.
@@ -77,9 +77,9 @@ func Limited(w http.ResponseWriter, r *http.Request, c Choice, serve http.Handle
 		return
 	}
 	out := &pacedWriter{ResponseWriter: w}
-	// The server writes the end of the answer after the handler has returned.
+	// Extend the write deadline on return, because net/http flushes the rest of the response after the handler ends.
 	defer out.extend()
-	if r.URL.Path == SendPath { // Ingress has its own limits for senders, who may wait for minutes.
+	if r.URL.Path == SendPath { // Reserve no memory for a send: ingress has its own limits, and it may take minutes.
 		serve(out, r)
 		return
 	}
@@ -125,13 +125,13 @@ func (held *reservation) resize(bytes int64) {
 }
 
 func (l *Limiter) reservationFor(r *http.Request, c *Choice) *reservation {
-	data, _ := wantsData(r) // The route reports a wrong value.
+	data, _ := wantsData(r) // The route's handler reports an invalid value later.
 	switch path := r.URL.Path; {
-	case path == ForgetPath: // Forgetting reads the runs before it erases them.
+	case path == ForgetPath: // Reserve as much as for a list, because the runs are read before they are erased.
 		return &reservation{&l.forgets, c.Namespace, listReservation}
 	case r.Method == http.MethodPost:
 		return &reservation{&l.actions, c.Namespace, actionReservation}
-	case path == "/metrics": // Scrapers have no namespace, so the pool is shared by client address.
+	case path == "/metrics": // Scrapers have no namespace, so account by client address instead.
 		host, _, _ := net.SplitHostPort(r.RemoteAddr)
 		return &reservation{&l.metrics, host, listReservation}
 	case path == RecordedPath, path == WhyPath:
@@ -194,7 +194,7 @@ func (a *bufferedAnswer) Write(p []byte) (int, error) {
 }
 
 func (a *bufferedAnswer) send(w http.ResponseWriter) {
-	a.held.resize(a.size + chunkBytes) // The connection has buffers, too.
+	a.held.resize(a.size + chunkBytes) // Reserve only the response's size now, plus a chunk for the connection's buffers.
 	w.WriteHeader(a.status)
 	for _, chunk := range a.chunks {
 		if _, err := w.Write(chunk); err != nil {
@@ -216,7 +216,7 @@ func (w *pacedWriter) extend() {
 	if !w.until.IsZero() && w.until.Before(deadline) {
 		deadline = w.until
 	}
-	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(deadline) // The next write reports a closed connection.
+	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(deadline) // If the connection is closed, the next write fails.
 }
 
 func (w *pacedWriter) Write(p []byte) (written int, _ error) {

@@ -6,6 +6,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	http.DefaultClient.Transport = new(http.Transport) // closing a test server closes the idle connections of DefaultTransport
+	http.DefaultClient.Transport = new(http.Transport) // avoid DefaultTransport, whose idle connections any test server's Close drops
 	m.Run()
 }

@@ -13,7 +13,7 @@ import (
 // The routes that migrate waiting runs to the newest definition. MigratePath returns one Migration; MigratedPath returns nothing.
 const (
 	MigratePath = "/api/v1/runs/migrate"
-	// MigratedPath notifies a process of a migration made by another process, sooner than it would find out by itself.
+	// MigratedPath notifies a process that another one has migrated runs. Without the notification it would find out later.
 	MigratedPath = "/api/v1/runs/migrated"
 )
 
@@ -24,7 +24,7 @@ type Migration struct {
 	Moved   int `json:"moved"`
 	Stay    int `json:"stay"`
 	Current int `json:"current"`
-	// Busy counts the runs that are executing or due. They migrate after their calls finish, if they still fit.
+	// Busy counts the runs that are executing or about to. They migrate after their calls, if they then fit the new definition.
 	Busy int `json:"busy,omitempty"`
 	// Groups summarises the runs that move and the runs that stay, with up to MostGroups groups of each kind.
 	Groups []MigratedRuns `json:"groups,omitempty"`
@@ -43,7 +43,7 @@ type MigratedRuns struct {
 	Stay string `json:"stay,omitempty"`
 }
 
-// Migrator moves waiting runs. An *Error that it returns sets the answer's status.
+// Migrator moves waiting runs to the newest workflow definition. A method can set the HTTP status by returning an *Error.
 type Migrator interface {
 	// Migrate migrates the waiting runs of the chosen workflow. If c.ID is set, it migrates only the runs with that id.
 	Migrate(ctx context.Context, c Choice, dryRun bool) (Migration, error)

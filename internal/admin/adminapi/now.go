@@ -37,7 +37,7 @@ type Now struct {
 	LetterSource string `json:"letterSource,omitempty"`
 	// Seen lists the steps that have answered, in order.
 	Seen []string `json:"seenBy"`
-	// LeftOut lists the steps that the event skipped because an edit removed them. Unknown names appear as one RemovedStep.
+	// LeftOut lists the steps that the event skipped because they were removed. One RemovedStep stands for all unknown names.
 	LeftOut []string `json:"leftOut,omitempty"`
 }
 

@@ -19,7 +19,7 @@ const (
 	CountsPath    = "/api/v1/history/counts" // returns one history.Count per line
 	RecordedPath  = "/api/v1/history/run"    // returns one Recorded
 	ForgetPath    = "/api/v1/history/forget" // returns one Forgotten
-	// ForgottenPath makes a process hide its recent calls for a run that another process has erased.
+	// ForgottenPath notifies a process that another one has erased a run, so that it hides the run's calls still in its memory.
 	ForgottenPath = "/api/v1/history/forgotten"
 	// WhyPath returns one Seen for an id, combining history, the store and recent calls.
 	WhyPath = "/api/v1/history/why"
@@ -46,7 +46,7 @@ type Recorded struct {
 // RecordedRun is a run from history. It omits the definition texts, which may contain credentials.
 type RecordedRun struct {
 	history.Run
-	// NextEntries is the Choice.After value for the next page of entries. If the run's middle was omitted, it fetches the first page.
+	// NextEntries is the Choice.After value for the run's next page of entries. For a shortened run, paging starts from the top.
 	NextEntries string `json:"nextEntries,omitempty"`
 	// Whole is set by a client that has read all pages of entries, so that the timeline is not shortened.
 	Whole bool `json:"-"`
@@ -54,8 +54,8 @@ type RecordedRun struct {
 	Tasks []Task `json:"tasks,omitempty"`
 	// HasData is set if history stores the run's data, even if the request did not ask for it.
 	HasData bool `json:"hasData,omitempty"`
-	// Env is the run's $env, and Secrets holds made-up values for the secret keys that it reads. Both are sent with the data, for
-	// tests.
+	// Env is the run's $env. Secrets has a made-up value for each secret key that the workflow reads. Both are for building a
+	// test case, and are set only if data was requested.
 	Env     map[string]string            `json:"env,omitempty"`
 	Secrets map[string]map[string]string `json:"secrets,omitempty"`
 	// SeesBytes is set if the workflow may depend on the exact bytes of a JSON response, not just on its value.
@@ -65,7 +65,7 @@ type RecordedRun struct {
 // Forgotten says what was erased.
 type Forgotten struct {
 	Runs []history.Summary `json:"runs"`
-	// Answers counts the answers that were kept for callers.
+	// Answers counts the erased results that had been stored for callers to fetch.
 	Answers int `json:"answers"`
 	// Files counts the workflow files deleted from the payload store.
 	Files int `json:"files,omitempty"`
@@ -73,7 +73,7 @@ type Forgotten struct {
 	Remains []string `json:"remains"`
 }
 
-// DamagedFile says where erased runs may remain while history.Extent.Damaged is set.
+// DamagedFile is the text that warns users that a damaged history database may still contain erased runs.
 const DamagedFile = "the damaged database that was set aside: delete history.db.damaged"
 
 // MayForget returns why the runs with an id cannot be erased, or nil.

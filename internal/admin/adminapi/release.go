@@ -5,7 +5,7 @@ import (
 	"net/http"
 )
 
-// ReleasePath releases events that are waiting for a newer version of their flow. They continue with this process's version.
+// ReleasePath unblocks events that wait for a newer version of their flow. They continue with the version that this process has.
 const ReleasePath = "/api/v1/release"
 
 // ReleaseHandler serves ReleasePath. A nil guard admits every caller.

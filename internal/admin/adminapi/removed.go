@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// The routes for events of removed flows. Only a process that runs from files serves them. On a cluster, such events belong to
-// SidestepChannels that carry RemovedAnnotation.
+// The routes for the leftover events of removed flows. Only a standalone process, configured by files, serves them. On a cluster,
+// such events are managed through the SidestepChannels that carry RemovedAnnotation.
 const (
 	RemovedPath        = "/api/v1/removed"
 	DeliverRemovedPath = "/api/v1/removed/deliver"
@@ -37,12 +37,11 @@ type Removed struct {
 // Holder manages the leftover events of removed flows.
 type Holder interface {
 	Removed(ctx context.Context) ([]Removed, error)
-	// Decide delivers or drops the events of everything that was removed under a name.
+	// Decide delivers or drops the leftover events of every removed object with the given name.
 	Decide(ctx context.Context, name string, deliver bool) error
 }
 
-// FlowOfRemoved returns the kind and name of the flow that a removed channel was part of, by the
-// channel's name. Both are "" if it was part of no flow.
+// FlowOfRemoved derives the kind and name of a removed channel's flow from the channel's name. Both are "" if it had no flow.
 func FlowOfRemoved(channel string) (kind, name string) {
 	name, kind = sequence.OwnerOf(channel)
 	return strings.ToLower(kind), name
@@ -94,8 +93,8 @@ func (c *Client) Decide(ctx context.Context, name string, deliver bool) error {
 	return err
 }
 
-// NextChannel returns the channel that follows a subscription within its flow: the next step of a Sequence, or the branch after a
-// filter. It returns "" for any other subscription. Note that the last step of a Sequence sends to the flow's reply instead.
+// NextChannel returns the channel that follows a subscription: the next step's in a Sequence, or the branch's after a Parallel's
+// filter. Otherwise it returns "". It does not detect a Sequence's last step, which really sends to the flow's reply.
 func NextChannel(channel, subscription string) string {
 	name, _ := sequence.OwnerOf(channel)
 	switch part := sequence.PartOf(channel, subscription); {

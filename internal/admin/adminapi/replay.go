@@ -48,7 +48,7 @@ type Replay struct {
 
 // Replayer resends delivered events. An *Error that it returns sets the response status.
 type Replayer interface {
-	// Delivered sums up the selected events, for each step that keeps any.
+	// Delivered returns one summary of the selected events for each step that retains delivered events.
 	Delivered(ctx context.Context, c Choice, r Replay) ([]Delivered, error)
 	// Replay resends the selected events and reports its progress. It stops under the same conditions as Operator.Redrive.
 	Replay(ctx context.Context, c Choice, r Replay, rate float64, report func(Progress)) error

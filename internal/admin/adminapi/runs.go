@@ -15,7 +15,7 @@ import (
 const (
 	RunsPath   = "/api/v1/runs"
 	CancelPath = "/api/v1/runs/cancel"
-	// CancelledPath notifies a process that another process has cancelled a run, sooner than it would find out by itself.
+	// CancelledPath notifies a process that another one has cancelled a run. Without the notification it would find out later.
 	CancelledPath = "/api/v1/runs/cancelled"
 )
 
@@ -44,7 +44,8 @@ type Run struct {
 	Join    string   `json:"join,omitempty"`
 	Wait    string   `json:"wait,omitempty"`
 	Missing []string `json:"missing,omitempty"`
-	// Limit identifies the limit that the run waits for: by name, or by a Service's limit-by or address. Key is the run's limit key.
+	// Limit names the limit that the run is waiting for. A Service's limit is named by its limit-by annotation or by its address.
+	// Key is the run's key, if the limit applies per key.
 	Limit string `json:"limit,omitempty"`
 	Key   string `json:"key,omitempty"`
 	// Event is the event that is stored; nil for a cancelled run.
@@ -53,7 +54,7 @@ type Run struct {
 	Cursor string `json:"cursor,omitempty"`
 }
 
-// StoredEvent is the event of a Run. Its fields are those of a DeadLetter, and all but the first three are set on request.
+// StoredEvent is the event of a Run; see DeadLetter for the fields. The fields after Type are set only if data was requested.
 type StoredEvent struct {
 	ID          string            `json:"id"`
 	Source      string            `json:"source"`
@@ -65,7 +66,7 @@ type StoredEvent struct {
 	DataError   string            `json:"dataError,omitempty"`
 }
 
-// StoredRunType is the Type of a stored event whose data is a workflow's run, as in package flow.
+// StoredRunType is the Type of a stored event whose data is the saved state of a workflow run. It equals flow.StoredRunType.
 const StoredRunType = "dev.sidestep.run"
 
 // Values of Run.Reason, beside Cancelled.
@@ -82,13 +83,13 @@ const (
 	AsDeadLetter = "dead-letter"
 )
 
-// RunReasons returns the values of Run.Reason. Cancelled runs are listed only by that reason, or by their id.
+// RunReasons returns the values of Run.Reason. Lists omit cancelled runs unless the query asks for Cancelled or for a run's id.
 func RunReasons() []string {
 	return []string{ForTurn, ForStep, ForLimit, ForRetry, ForDelay, ForResume, ForAnswer, ForParts, ForFlow, AsDeadLetter, Cancelled}
 }
 
-// WithAttempts updates each run that has a call in flight to show the step being called. The store alone would show the step
-// where the chain of calls began, because the record stays there.
+// WithAttempts updates each run that has a call in flight to show the step being called. Without this, a run that passes directly
+// from step to step would be shown at the first of them, where it remains stored.
 func WithAttempts(runs []Run, attempts []Attempt) {
 	byRecord := make(map[[2]string]*Attempt, len(attempts))
 	tasks := make(map[[2]string][]string)
@@ -116,7 +117,7 @@ func (c Choice) OfRuns() Choice {
 	return Choice{Namespace: c.Namespace, Flow: c.Flow, Channel: c.Channel, ID: c.ID, Source: c.Source, Limit: DefaultLimit}
 }
 
-// RunKeeper finds, cancels and migrates runs. An *Error that it returns sets the answer's status.
+// RunKeeper finds, cancels and migrates runs. A method can set the HTTP status of the response by returning an *Error.
 type RunKeeper interface {
 	Migrator
 	// Runs lists the chosen runs, grouped by step. If data is set, it includes the attributes and data of their events.
@@ -202,7 +203,7 @@ func IsMissing(err error) bool {
 	return errors.As(err, &refused) && refused.Status == http.StatusNotFound
 }
 
-// LeavesStepOut reports whether the run will skip its step because an edit has removed the step.
+// LeavesStepOut reports whether the run is waiting for a step that was removed from the flow, and will therefore skip it.
 func (r *Run) LeavesStepOut() bool {
 	return r.Step == RemovedStep && (r.Reason == ForTurn || r.Reason == ForRetry || r.Reason == ForResume)
 }

@@ -33,8 +33,7 @@ type Message struct {
 	Length int64
 }
 
-// Send posts an event to the channel of a choice. It returns the response whatever its status is, and the caller
-// closes its body.
+// Send posts an event to choice.Channel. It returns the response even for an error status. The caller must close the body.
 func (c *Client) Send(ctx context.Context, choice Choice, e Message) (*http.Response, error) {
 	req, err := c.request(ctx, http.MethodPost, SendPath, choice.Query(), e.Body)
 	if err != nil {

@@ -46,7 +46,7 @@ type Shadow struct {
 
 // Difference is a field in which the answers of a step and its shadow differ.
 type Difference struct {
-	// At is "status", "type", "data", or with data=true the path within the data: "data.price".
+	// At names what differs: "status", "type" or "data". If data was requested, it is a full path such as "data.price".
 	At     string `json:"at"`
 	Events int64  `json:"events"`
 	// ID and Source identify the last event with this difference. Step and Shadow are the values that each returned.

@@ -14,7 +14,7 @@ const (
 	DropPath        = "/api/v1/dead-letters/drop"
 	PausePath       = "/api/v1/pause"
 	ResumePath      = "/api/v1/resume"
-	ObjectsPath     = "/api/v1/objects" // only for a process that runs from files; on a cluster, query the API server
+	ObjectsPath     = "/api/v1/objects" // served only in standalone mode; on a cluster, query the API server
 )
 
 // Step is a subscription of a channel: where its events go, and its backlog. A channel without
@@ -30,7 +30,7 @@ type Step struct {
 	// Trigger's filter, and is empty if the Trigger accepts all events.
 	Name   string `json:"name,omitempty"`
 	Filter string `json:"filter,omitempty"`
-	// PartName is the step's name in a joined event, if it differs from Name.
+	// PartName labels the step's answer in the event that a join produces. It is empty if it equals Name.
 	PartName string `json:"partName,omitempty"`
 	// CallsFlow is the "namespace/name" of a flow that the step calls instead of a Destination.
 	CallsFlow string `json:"callsFlow,omitempty"`
@@ -55,13 +55,13 @@ type Step struct {
 	Waiting int64 `json:"waiting"`
 	// Later counts the events that request delayed delivery. They are not included in Lag.
 	Later int64 `json:"later,omitempty"`
-	// Unanswered counts the runs waiting for the step's late answer, and Unjoined the runs waiting in the step's join. Neither is
-	// included in Lag. Only the process that leads the join reports them.
+	// Unanswered counts the runs waiting for the step's asynchronous answer, and Unjoined those waiting in its join. Neither is
+	// included in Lag. Both kinds are stored in the step's join, so only the join's leader process reports them.
 	Unanswered int64 `json:"unanswered,omitempty"`
 	Unjoined   int64 `json:"unjoined,omitempty"`
 	// Limited counts the runs waiting for a per-key limit. Like Unanswered, it is not in Lag, and only the leader reports it.
 	Limited int64 `json:"limited,omitempty"`
-	// UnansweredFormer is set if the Unanswered runs date from before an edit, and the current step gives no late answers.
+	// UnansweredFormer is set if runs still await asynchronous answers, but the step has since been changed to answer directly.
 	UnansweredFormer bool `json:"unansweredFormer,omitempty"`
 	// InFlight counts the events that the queried process is working on.
 	InFlight int `json:"inFlight"`
@@ -70,8 +70,8 @@ type Step struct {
 	Attempts     int64      `json:"attempts,omitempty"`
 	AttemptSince *time.Time `json:"attemptSince,omitempty"`
 	AttemptUntil *time.Time `json:"attemptUntil,omitempty"`
-	// Passed counts the events in Lag that have already reached a later step. Arrived counts the events at this step that are
-	// still in an earlier step's Lag. Both cover only the queried process.
+	// An event that passes directly between steps stays in the first step's Lag. Passed counts this step's events that have moved
+	// on in that way, and Arrived those that have come from an earlier step. Both cover only the queried process.
 	Passed  int64 `json:"passed,omitempty"`
 	Arrived int64 `json:"arrived,omitempty"`
 	// DeadLetters counts the dead letters that are stored because the step has no dead letter sink.
@@ -82,7 +82,7 @@ type Step struct {
 	Limit *Limit `json:"limit,omitempty"`
 	// Shadow is the address, if any, that receives a copy of the events for comparison.
 	Shadow string `json:"shadow,omitempty"`
-	// Next is the following subscription, if a pod that runs both steps may pass answers to it directly.
+	// Next is the following step's subscription. It is set only if a pod that runs both steps may pass events on directly.
 	Next string `json:"next,omitempty"`
 	// RoundTrip is the minimum network round-trip time to the step, or 0 if unknown.
 	RoundTrip time.Duration `json:"roundTripNs,omitempty"`
@@ -123,8 +123,8 @@ type DeadLetter struct {
 	Task string `json:"task,omitempty"`
 	// Answered is set if the step succeeded but its answer could not be delivered.
 	Answered bool `json:"answered,omitempty"`
-	// InJoin is set if a Parallel's join was notified of the failure. The join accepts a redriven answer only while it is still
-	// waiting.
+	// InJoin is set if the step is in a Parallel whose join was told of the failure. After a redrive, that join accepts the
+	// step's answer only if it has not finished yet.
 	InJoin bool `json:"inJoin,omitempty"`
 	// Cursor is the position in the list. Pass it as Choice.After to get the following dead letters.
 	Cursor string `json:"cursor,omitempty"`
@@ -167,7 +167,7 @@ func Causes() []string {
 
 // Progress reports how far a redrive, drop or replay has got.
 type Progress struct {
-	// Of is the total number of stored dead letters. Looked counts those examined so far, and Done those resent or dropped.
+	// Of counts all stored dead letters, Looked the ones examined so far, and Done the ones resent or dropped.
 	Of     int64 `json:"of"`
 	Looked int64 `json:"looked"`
 	Done   int64 `json:"done"`
@@ -176,8 +176,8 @@ type Progress struct {
 	Why    string `json:"why,omitempty"`
 	// OrderLost is set if events of a PerKey channel were resent. They arrive after newer events with the same key.
 	OrderLost bool `json:"orderLost,omitempty"`
-	// Over is set in the last line. Error explains an early end and names the remedy. Ending is set if the cause was a shutdown
-	// of the process, in which case another process can continue.
+	// Over marks the final progress update. Error says why the action stopped early, and what to do. Ending is set if it stopped
+	// because the process is shutting down; another process can then continue.
 	Over   bool   `json:"over,omitempty"`
 	Error  string `json:"error,omitempty"`
 	Ending bool   `json:"ending,omitempty"`

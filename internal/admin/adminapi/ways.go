@@ -17,11 +17,11 @@ func Ways(hops []Hop) []Event {
 	hops = slices.Clone(hops)
 	slices.SortStableFunc(hops, func(a, b Hop) int { return a.Start.Compare(b.Start) })
 	at := make(map[visit]int)
-	parts := make(map[visit][]int) // for a joined event or a reply to it, the timelines of the other parts
+	parts := make(map[visit][]int) // maps a joined event, or a reply to it, to the other timelines that must show its hops
 	var timelines []Event
 	for i := range hops {
 		h := &hops[i]
-		if h.Ending == Repeat { // a duplicate stands alone: later hops belong to the original post
+		if h.Ending == Repeat { // give a duplicate post its own timeline, because later hops with its id belong to the original
 			timelines = append(timelines, Event{Hops: []Hop{*h}})
 			continue
 		}
@@ -97,7 +97,7 @@ func (e *Event) Shorten() {
 	e.Hops, e.Cut = slices.Delete(e.Hops, from, to), true
 }
 
-// HopsOf is the inverse of Ways. A joined event's hops appear in the timeline of every part, but are returned only once.
+// HopsOf flattens timelines into hops, undoing Ways. A hop that several timelines share after a join is returned only once.
 func HopsOf(timelines []Event) (all []Hop) {
 	type identity struct {
 		start                               int64
@@ -120,8 +120,8 @@ type visit struct{ source, id, flow string }
 
 func (v visit) anywhere() visit { return visit{v.source, v.id, ""} }
 
-// visited returns the flow that a channel ("namespace/name") is in. A Trigger does not name its
-// Broker: all Brokers of a namespace count as one.
+// visited returns a key for the flow that a channel ("namespace/name") belongs to. All Brokers and Triggers of a namespace share
+// one key, because the name of a Trigger's channel does not reveal its Broker.
 func visited(channel string) string {
 	switch flow, kind := sequence.OwnerOf(channel); kind {
 	case "":
@@ -149,8 +149,8 @@ func (e *Event) Last() (last time.Time) {
 // End returns when the attempt was over.
 func (h *Hop) End() time.Time { return h.Start.Add(h.Took) }
 
-// Newest returns up to limit matching events, the most recently seen first. It exceeds the limit rather than split events with
-// the same timestamp, such as the parts of a join, because the next page begins before that timestamp.
+// Newest returns up to limit matching events, the most recently seen first. Further events with the same timestamp as the last
+// one are included too, because the next page starts before that timestamp and would miss them.
 func (c *Choice) Newest(events []Event, limit int) []Event {
 	events = slices.DeleteFunc(events, func(e Event) bool {
 		return !c.Events.Before.IsZero() && !e.Last().Before(c.Events.Before) ||

@@ -14,8 +14,7 @@ func at(ms int, channel, leg, id, answer string) Hop {
 	return h
 }
 
-// An event may be sent to several flows, or twice to the same flow. Steps may reply with new ids, and dispatchers report hops in
-// any order.
+// Ways must build a separate timeline each time an event enters a flow, even if steps change its id and hops arrive out of order.
 func TestAnEventGoesOneWayInEachFlow(t *testing.T) {
 	t.Parallel()
 	ways := Ways([]Hop{

@@ -10,7 +10,7 @@ import (
 // WorkflowsPath lists workflows and their tasks, one Workflow per line. Choice.NamesOnly skips counting the stored runs.
 const WorkflowsPath = "/api/v1/workflows"
 
-// Workflow is a step that is a workflow, with the tasks of its present definition.
+// Workflow describes a step that runs a workflow, and lists the tasks of its current definition.
 type Workflow struct {
 	// Channel and Subscription identify the step, as in Step.
 	Channel      string `json:"channel"`
@@ -37,7 +37,7 @@ type Task struct {
 	// Parent is the Path of the enclosing task. List is the parent's field that contains this task, such as "catch.do".
 	Parent string `json:"parent,omitempty"`
 	List   string `json:"list"`
-	// Kind is the field that names the task's type. Calls is the callee of a call: a protocol, or a function.
+	// Kind is the task's type, such as "call". Calls is the protocol or function that a call task uses.
 	Kind  string `json:"kind"`
 	Calls string `json:"calls,omitempty"`
 	// Conditional is set if the task has an "if", Competes if its first successful branch ends it, and Retries if its catch retries.

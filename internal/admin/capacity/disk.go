@@ -8,9 +8,9 @@ import (
 
 // The model of a store's disk is calculated from how the store syncs (docs/design/jetstream.md), not measured.
 const (
-	// streams is the number of streams that the logs are spread over. Streams sync concurrently.
+	// streams is the number of JetStream streams that the logs are spread over. Streams sync to disk concurrently.
 	streams = 64
-	// How often per second a busy consumer's position is written, in a one-pod and a three-pod store. Each write takes two syncs.
+	// Writes per second of a busy consumer's position, in a one-pod and in a three-pod store. Each write takes two disk syncs.
 	positionsAlone, positionsCopied = 1, 10
 	// slowSync is the longest acceptable sync on a busy disk. Beyond it, the plan adds disks.
 	slowSync = 20 * time.Millisecond
@@ -65,7 +65,7 @@ func (l *Load) slowestSync() time.Duration { return max(l.Disk.Sync, slowSync) }
 // allDisks returns the combined load on all disks, given the duration of one sync.
 func (l *Load) allDisks(sync time.Duration) DiskUse {
 	records, logs := l.Events*float64(l.writes()), float64(l.Channels/l.Steps*l.writes())
-	// Records that reach a file during one sync are batched into the next sync.
+	// shared returns the syncs per second for all files. Records that arrive during one sync share the next one.
 	shared := func(files, maxRate float64) float64 { return records / (1 + records/files/maxRate) }
 	maxRate, used := 1/sync.Seconds(), min(logs, streams)
 	copied, positions := l.Copies > 1 && l.Broker != Embedded, float64(positionsAlone)
@@ -73,16 +73,16 @@ func (l *Load) allDisks(sync time.Duration) DiskUse {
 		positions = positionsCopied
 	}
 	u := DiskUse{Syncs: shared(used, maxRate) + 2*shared(logs, positions), Bytes: records * float64(l.Size)}
-	// On a busy stream a record waits for the rest of one sync, and for its own.
+	// Each write waits for its own sync. If the stream is already syncing, it first waits half a sync more on average.
 	u.Wait = time.Duration(float64(l.writes()) * float64(sync) * (1 + shared(used, maxRate)/used/maxRate/2))
 	switch {
-	case l.Size > inLog && l.Broker == Embedded: // each payload is a file on the same disk; the file and its folder are both synced
+	case l.Size > inLog && l.Broker == Embedded: // large payloads are files on this disk; add two syncs each, for file and folder
 		u.Syncs, u.Wait = u.Syncs+2*records, u.Wait+2*time.Duration(l.writes())*sync
 	case l.Size > inLog:
 		u.Bytes = 0 // large events are written to the payload store instead
 	}
 	if copied {
-		// Each consumer has a Raft log of deliveries and acks. Each record is also written to its stream's Raft log.
+		// Add the cost of Raft: each consumer syncs a log of deliveries and acks, and each record is written twice.
 		u.Syncs = (u.Syncs + 2*shared(logs, maxRate)) * float64(l.Copies)
 		u.Bytes *= 2 * float64(l.Copies)
 	}

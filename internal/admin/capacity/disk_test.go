@@ -15,11 +15,11 @@ func TestTheDiskIsCounted(t *testing.T) {
 	if p := on(Disk{}, 2000); p.Disk != nil || p.Brokers.Number != 1 {
 		t.Errorf("without syncs: %+v", p)
 	}
-	// A stream syncs at most once per Disk.Sync, regardless of the event rate.
+	// One flow writes to one stream, which can do at most 1000 syncs of 1 ms per second. So the disk is not the bottleneck.
 	if p := on(DefaultDisk, 5); p.DiskBound || p.Disk.Syncs < 500 || p.Disk.Syncs > 1020 || p.Disk.Wait < time.Millisecond {
 		t.Errorf("one busy flow: %+v", p.Disk)
 	}
-	// Events that are spread over all streams rarely share a sync.
+	// With many flows, events are spread over all streams and rarely share a sync. So the disk becomes the bottleneck.
 	if p := on(DefaultDisk, 2000); !p.DiskBound || p.Disk.Syncs > Busy*DefaultDisk.Syncs || p.Disk.Wait <= 2*time.Millisecond {
 		t.Errorf("400 flows: %d brokers, %+v", p.Brokers.Number, p.Disk)
 	}

@@ -36,8 +36,7 @@ const (
 	maxCopies   = 7
 )
 
-// inLog is the largest event that is stored in the log: the default of claim-check.threshold.
-// Larger events go to the payload store.
+// inLog is the size in bytes up to which events go to the log and not the payload store: the default claim-check.threshold.
 const inLog = 256 << 10
 
 // Load describes the traffic to plan for.
@@ -50,13 +49,13 @@ type Load struct {
 	Channels int `json:"channels"`
 	// Hottest is the events per second that enter the busiest flow. Zero means that the load is spread evenly.
 	Hottest float64 `json:"hottest,omitempty"`
-	// Mode and Broker take the constants above.
+	// Mode is Always, Never or Colocated. Broker is Embedded, NATS or Kafka.
 	Mode   string `json:"mode"`
 	Broker string `json:"broker"`
 	// Cores of each dispatcher and of each broker node.
 	Cores int `json:"cores"`
-	// Zones is the number of zones that dispatchers and brokers are spread over. The plan tolerates the loss of one zone or, if
-	// there is only one zone, of one process.
+	// Zones is the number of zones that dispatchers and brokers are spread over. The plan tolerates the loss of one zone. With a
+	// single zone, it tolerates the loss of one process.
 	Zones int `json:"zones"`
 	// Copies of each record on the brokers.
 	Copies int `json:"copies"`
@@ -173,14 +172,14 @@ func (l Load) Plan() (*Plan, error) {
 
 // brokers returns how many brokers to run, including spares, given how many the load needs.
 func (l *Load) brokers(need float64) int {
-	if l.Copies == 1 { // without replicas, a spare broker could not take over
+	if l.Copies == 1 { // add no spare broker, because without replicas it could not take over
 		return max(1, ceil(need))
 	}
 	return spread(need, l.Zones, l.Copies)
 }
 
-// spread returns how many processes to run so that the needed number survives the loss of a zone, or of one process if there is a
-// single zone. The result is at least minimum.
+// spread returns how many processes to run so that "need" of them remain after the loss of a zone. With a single zone, it allows
+// for the loss of one process. The result is at least minimum.
 func spread(need float64, zones, minimum int) int {
 	n := max(minimum, ceil(need))
 	for ; ; n++ {
@@ -210,7 +209,7 @@ func (l *Load) cost() (dispatcher, broker float64) {
 	if mode == Colocated {
 		mode, factor = Always, colocated
 	}
-	// Measurements are noisy, so never let a larger event or an extra step come out cheaper.
+	// Take the maximum over smaller sizes too, so that measurement noise never makes a larger event or an extra step cheaper.
 	at := func(size int64) (d, b float64) {
 		more := float64(l.Steps-1) / (measuredSteps - 1)
 		for _, s := range sizes {
@@ -238,9 +237,8 @@ func (l *Load) cost() (dispatcher, broker float64) {
 // measuredSteps is the number of steps in the longer of the two measured flows.
 const measuredSteps = 5
 
-// neighbours returns the two measured sizes between which the cost of a size is interpolated;
-// larger sizes cost in proportion. For events in the log these are the nearest sizes. For the
-// payload store only one size was measured, and the smallest event serves as the other.
+// neighbours returns the two benchmarked event sizes to interpolate between, normally the two nearest to size. For an event that
+// goes to the payload store, it returns the smallest and the largest, because only the largest was measured with that store.
 func neighbours(size int64) (low, high int64) {
 	logged := slices.DeleteFunc(slices.Clone(sizes), func(s int64) bool { return s > inLog })
 	if size > inLog && len(logged) < len(sizes) {
@@ -260,7 +258,7 @@ func costOf(broker, mode string, steps int, size int64) Cost {
 	return costs[i] // the generator guarantees that every combination exists
 }
 
-// resting returns how much of a core an idle dispatcher uses. Each dispatcher knows all channels.
+// resting returns how many cores an idle dispatcher uses. This grows with the channels, because each dispatcher tracks them all.
 func (l *Load) resting() float64 {
 	r := idle[l.Broker]
 	return r.Processor * float64(l.Channels) / float64(r.Channels)
@@ -279,7 +277,7 @@ func (l *Load) memory() int64 {
 	return int64(float64(r.Memory)*max(1, float64(l.Channels)/float64(r.Channels))) + budget + recentPayloads
 }
 
-// manyMore is the multiple of the measured event rate above which brokers write much larger batches.
+// A load above manyMore times the benchmarked event rate is flagged as unmeasured, because brokers then write larger batches.
 const manyMore = 10
 
 func (l *Load) unmeasured(dispatchers int) (all []string) {

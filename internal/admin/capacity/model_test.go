@@ -24,7 +24,7 @@ func plan(t *testing.T, l Load) *Plan {
 	return p
 }
 
-// The model reproduces each measurement, unless a smaller load was measured as more expensive.
+// The model must reproduce each measured cost. It may give more only where noise made a smaller load look more expensive.
 func TestTheModelSaysWhatWasMeasured(t *testing.T) {
 	t.Parallel()
 	for _, c := range Costs() {
@@ -62,7 +62,7 @@ func TestMoreNeedsMore(t *testing.T) {
 					greater := l
 					edit(&greater)
 					if size <= inLog && greater.Size > inLog {
-						continue // the larger event goes to the payload store instead of the log
+						continue // not comparable: the larger event goes to the payload store instead of the log
 					}
 					p := plan(t, greater)
 					if p.Dispatchers.Busy < less.Dispatchers.Busy-1e-9 || p.Dispatchers.Number < less.Dispatchers.Number ||

@@ -82,7 +82,7 @@ const (
 	tolerance = 0.1
 	// margin is the capacity that must remain after a scale-down, as a multiple of demand. It prevents flapping.
 	margin = 1.2
-	// workOff is the target time for draining a backlog. A backlog that takes less than smallBacklog to drain is ignored.
+	// workOff is the target time for draining a backlog. A backlog that would drain within smallBacklog is ignored.
 	workOff      = 2 * time.Minute
 	smallBacklog = 10 * time.Second
 	// How long demand must stay high before a scale-up, and low before a scale-down. Samples are 15 s apart.
@@ -90,7 +90,7 @@ const (
 	downAfter = 5 * time.Minute
 	// downInterval is the minimum time between two scale-downs, because each departing dispatcher must hand over its work.
 	downInterval = time.Minute
-	// Once a step uses the fraction fullSlots of its slots, a trial multiplies the number of dispatchers by trialFactor.
+	// When a step's concurrency slots are in use to the fraction fullSlots, the policy tries trialFactor times as many dispatchers.
 	fullSlots   = 0.95
 	trialFactor = 1.5
 	// A trial with more dispatchers is judged after trialDuration. If it did not help, no new trial starts for trialBackoff.
@@ -131,7 +131,7 @@ func (l Limits) Decide(past Past, s Sample) (Decision, Past) {
 		past.wanted = []wanted{{s.At, s.Number}} // assume that the current number has been right so far
 	}
 	if s.Number < past.number {
-		past.left = s.At // the caller has taken a dispatcher away
+		past.left = s.At // record the time of this scale-down, so that the next one waits for downInterval
 	}
 	past.number = s.Number
 	past.trial = past.trial.judge(&s)
@@ -174,7 +174,7 @@ func recent(all []wanted, now time.Time, maxAge time.Duration) []wanted {
 
 // want returns the number of dispatchers for the current demand, ignoring earlier samples.
 func (l Limits) want(s *Sample, need float64) int {
-	// Dispatchers without a report may be as busy as the others.
+	// When scaling down, count each dispatcher that sent no report as fully needed, because it may be busy.
 	silent := float64(max(0, s.Number-len(s.Reports)))
 	switch is := float64(s.Number); {
 	case need > is*(1+tolerance):
@@ -182,7 +182,7 @@ func (l Limits) want(s *Sample, need float64) int {
 	case s.Waiting >= 0:
 		return min(s.Number, max(int(math.Ceil(need*margin+silent)), l.Min))
 	}
-	return s.Number // do not scale down while a broker is unavailable: a backlog will follow its return
+	return s.Number // the backlog is unknown, so a broker is down; keep all dispatchers for the backlog on its return
 }
 
 // needs returns the number of dispatchers that each reason would require on its own.

@@ -126,7 +126,7 @@ func TestABurstIsWorkedOffAndTheFleetShrinksAgain(t *testing.T) {
 	if f.number < 3 {
 		t.Errorf("%d dispatchers are left so soon", f.number)
 	}
-	// With a fixed two dispatchers, the backlog would reach 3.6 million events.
+	// Scaling up must keep the backlog well below the 3.6 million events that two dispatchers alone would build up.
 	if f.maxWaiting > 1_200_000 {
 		t.Errorf("%.0f events waited", f.maxWaiting)
 	}

@@ -120,13 +120,13 @@ func (c *Capture) ofLetter(l *adminapi.DeadLetter) {
 		c.Event.Attributes["datacontenttype"] = l.ContentType
 	}
 	for name, value := range l.Attributes {
-		if !strings.HasPrefix(name, "knativeerror") { // these attributes were added when the event became a dead letter
+		if !strings.HasPrefix(name, "knativeerror") { // skip the attributes that were added when the event became a dead letter
 			c.Event.Attributes[name] = value
 		}
 	}
 	c.Event.Bytes = l.Bytes
 	c.Enters = Entry{Channel: l.Channel, Subscription: l.Subscription, Answered: l.Answered}
-	if !isFullName(l.Subscription) { // a removed subscription is known only by its UID
+	if !isFullName(l.Subscription) { // a UID instead of a name means that the subscription was removed
 		c.Enters.Subscription, c.Enters.Answered = "", false
 		c.Missing = append(c.Missing, "the step that failed: it was removed, and the event enters its channel")
 	}
@@ -197,7 +197,7 @@ const byteOrderMark = "\ufeff"
 
 // Read finds the Capture among the documents of a file.
 func Read(data []byte) (*Capture, error) {
-	// Concatenated files may contain a byte order mark in the middle.
+	// Strip byte order marks at the start of a line, which appear when files are concatenated.
 	docs := yaml.NewDecoder(bytes.NewReader(bytes.ReplaceAll(data, []byte("\n"+byteOrderMark), []byte("\n"))))
 	var found *Capture
 	for {

@@ -120,7 +120,7 @@ func TestAnEventOfARemovedStepEntersItsChannel(t *testing.T) {
 	}
 }
 
-// If an event succeeded, or its dead letter was deleted, dispatchers know only its hops.
+// Without a dead letter, only the event's delivery attempts are known. The capture then starts at the flow's entry, without data.
 func TestACaptureOfAWayEntersTheFlowAndHasNoData(t *testing.T) {
 	t.Parallel()
 	way := &adminapi.Event{Hops: []adminapi.Hop{

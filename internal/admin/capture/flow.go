@@ -55,9 +55,8 @@ func Among(objects []map[string]any) Source {
 // maxObjects limits the objects captured for a flow, because each one costs a request.
 const maxObjects = 500
 
-// Flow returns the objects that channels ("namespace/name") are part of, and the objects that these
-// refer to. Secrets and fields that only a cluster needs are left out. missing lists the objects
-// that were unavailable, and why.
+// Flow fetches the Kubernetes objects that own the given channels ("namespace/name"), and all objects that those refer to. It
+// strips secrets and cluster-only fields. missing lists the objects that could not be fetched, with the reasons.
 func Flow(ctx context.Context, from Source, channels []string) (objects []map[string]any, missing []string) {
 	f := &flow{from: from, known: make(map[string]bool)}
 	for _, c := range channels {
@@ -120,7 +119,7 @@ func (f *flow) channel(ctx context.Context, full string) {
 		f.want("", kind, namespace, flow)
 		return
 	}
-	// A Channel is backed by a SidestepChannel of the same name.
+	// Prefer a Channel of this name if there is one, because the SidestepChannel is then only its backing object.
 	kind := sequence.SidestepKind
 	if found, err := f.ask(ctx, sequence.ChannelKind, namespace, name); err == nil && len(found) > 0 {
 		kind = sequence.ChannelKind
@@ -137,7 +136,7 @@ func (f *flow) get(ctx context.Context, n named) {
 	found, err := f.from(ctx, n.Resource, n.namespace, n.name)
 	switch {
 	case n.Kind == serviceKind:
-		f.objects = append(f.objects, serviceOf(n, found)) // works even if the lookup failed
+		f.objects = append(f.objects, serviceOf(n, found)) // ignore err: serviceOf needs only the Service's name
 		return
 	case err != nil:
 		f.missing = append(f.missing, n.String()+": "+Text(err.Error()))
@@ -236,7 +235,7 @@ func isMade(o map[string]any) bool {
 	})
 }
 
-// Plain returns an object as a person would write it, with possible secrets hidden.
+// Plain returns a Kubernetes object without its status and generated fields, and with possible secrets masked.
 func Plain(o map[string]any) map[string]any {
 	meta := map[string]any{"name": textAt(o, "metadata", "name"), "namespace": namespaceOf(o)}
 	if said := annotations(o); len(said) > 0 {
@@ -269,8 +268,8 @@ func annotations(o map[string]any) map[string]any {
 	return out
 }
 
-// serviceOf reduces a Service to the fields that matter to its steps, and adds an address annotation for the user to fill in. It
-// drops the shadow annotations, because a replay should call only the step.
+// serviceOf reduces a Service to its name and Sidestep annotations, and adds an address annotation for the user to fill in. It
+// drops the shadow annotations, so that a replay does not send copies of the event to a second service.
 func serviceOf(n named, found []map[string]any) map[string]any {
 	said := make(map[string]any)
 	if len(found) > 0 {

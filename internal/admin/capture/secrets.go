@@ -62,7 +62,7 @@ var (
 	login  = regexp.MustCompile(`(?i)(authorization\\*["']?\s*[=:]\s*\\*["']?)(?:[\w-]+ +)?[^\s"'&,;}\\]+`)
 	cookie = regexp.MustCompile(`(?i)(cookie\\*["']?\s*[=:]\s*\\*["']?)[^\s"';\\]+(?:; *[^\s"';\\]+)*`)
 	option = regexp.MustCompile(`(?i)(\s--?` + secretName + `\s+)[^\s"'-][^\s"']*`)
-	// Quoted values may contain spaces. The quotes are escaped where JSON is embedded in a string.
+	// setting matches a secret's name and value, as in password="a b". The quotes may be escaped, as in JSON inside a string.
 	setting = regexp.MustCompile(`(?i)(` + secretName + `\\*["']?\s*[=:]\s*)(?:(\\+")[^"\\]+|(")(?:[^"\\]|\\.)+|(')[^']+|[^\s"'&,;}\\]+)`)
 	secret  = regexp.MustCompile(`(?i)` + secretWords)
 	word    = regexp.MustCompile(`^[a-z]+$`)
@@ -94,15 +94,15 @@ func isSecret(name string) bool {
 	return secret.MatchString(name) && !strings.HasSuffix(name, "name") && !strings.HasSuffix(name, "ref")
 }
 
-// withoutSecrets returns a field's value with possible secrets hidden. A Trigger's filter values
-// are changed as the events' attributes are, so they still match.
+// withoutSecrets returns a field's value with possible secrets masked. Trigger filters are masked in the same way as event
+// attributes, so a captured filter still matches the captured event.
 func withoutSecrets(name string, value any) any {
 	switch v := value.(type) {
 	case map[string]any:
 		out := make(map[string]any, len(v))
 		for key, field := range v {
 			if secret.MatchString(name) && key != "name" && key != "namespace" && key != "key" {
-				continue // of a secret, keep only the fields that form a reference to it
+				continue // drop this field: under a secret's name, only name, namespace and key are safe to keep
 			}
 			out[key] = withoutSecrets(key, field)
 		}

@@ -74,7 +74,7 @@ func (b *caseBuilder) readEntries() {
 	var died, last time.Time
 	for i := range b.run.Entries {
 		e := &b.run.Entries[i]
-		if input == nil || input.Cut { // for data in the payload store, the first entry records only the size
+		if input == nil || input.Cut { // keep looking: for a large input, the first entry records only the size
 			input = cmp.Or(e.Input, input)
 		}
 		b.ID, output = cmp.Or(b.ID, e.WorkflowID), cmp.Or(e.Output, output)
@@ -109,10 +109,10 @@ func (b *caseBuilder) readEntries() {
 	}
 }
 
-// forgetFailure drops the calls that a redrive repeats.
+// forgetFailure removes the calls of a failed attempt from the test case, because the run was redriven and made them again.
 func (b *caseBuilder) forgetFailure(failed string) {
 	b.doubt("the run was redriven: the case leaves out the failure before that")
-	if calls := b.calls[failed]; b.inParallelLoop(failed) { // the loop's other iterations keep their answers
+	if calls := b.calls[failed]; b.inParallelLoop(failed) { // drop only unsuccessful calls; finished iterations do not rerun
 		b.calls[failed] = slices.DeleteFunc(calls, func(c *recordedCall) bool { return c.Error != nil || c.Abandoned })
 	} else {
 		b.calls[failed] = calls[:min(b.begun[failed], len(calls))]
@@ -163,8 +163,8 @@ func (b *caseBuilder) readStep(step *history.Step) bool {
 	return true
 }
 
-// since returns the time since the run's start. It rounds up and call durations round down, so that no event arrives too early in
-// a test.
+// since returns the time from the run's start to t. It rounds up, while call durations are rounded down, so that the test never
+// delivers an event before the run is ready for it.
 func (b *caseBuilder) since(t time.Time) testfile.Duration {
 	return rounded(t.Sub(b.Start) - b.dead + time.Millisecond)
 }
@@ -203,9 +203,10 @@ func (b *caseBuilder) addAnswers(task string) {
 		}
 		answers = append(answers, a)
 	}
-	if n := len(calls); n > 0 && calls[n-1].Pause > 0 { // retry delays are shorter in a test, so it may reach the next attempt
+	// If a retry was still pending, add an answer for it. Retry delays are shorter in a test, so the test may get that far.
+	if n := len(calls); n > 0 && calls[n-1].Pause > 0 {
 		answers = append(answers, testfile.Answer{NoAnswer: testfile.Timeout})
-	} else if answers != nil && !slices.ContainsFunc(calls, func(c *recordedCall) bool { return c.Abandoned }) { // abandoned calls race, and may never start
+	} else if answers != nil && !slices.ContainsFunc(calls, func(c *recordedCall) bool { return c.Abandoned }) { // expect nothing if a call was cancelled: the test may never start it
 		b.Expect.Calls[task] = expected
 	}
 	if answers != nil {
@@ -227,8 +228,8 @@ func (b *caseBuilder) requestOf(c *recordedCall) (r testfile.Request) {
 	return r
 }
 
-// dropTimes deletes the fields holding a timestamp from during the run, which probably came from "now" and would differ in a
-// test. It reports whether data still contains such a timestamp.
+// dropTimes deletes the fields of data whose value is a time during the run. Such values probably came from "now", and would
+// differ in a test. It returns true if such a time remains because it is not in a field.
 func (b *caseBuilder) dropTimes(data any) (left bool) {
 	within := func(t time.Time) bool {
 		return t.After(b.Start.Add(-time.Second)) && t.Before(b.run.Updated.Add(time.Second))
@@ -250,7 +251,8 @@ func (b *caseBuilder) answerOfFlow(c *recordedCall) testfile.Answer {
 	end := cmp.Or(c.late, c.Step)
 	a := testfile.Answer{After: rounded(end.At.Add(end.Took).Sub(c.At))}
 	switch e := end.Error; {
-	case c.Abandoned, c.late == nil && c.Status == http.StatusAccepted && c.Took >= time.Second: // a call that only starts a flow returns at once
+	// The called flow never answered, so let it hang in the test too. A quick 202 is different: that call only started a flow.
+	case c.Abandoned, c.late == nil && c.Status == http.StatusAccepted && c.Took >= time.Second:
 		a.After = testfile.Duration(workflow.MaxLife)
 	case e != nil:
 		a.Error = &testfile.Error{Type: e.Type, Status: e.Status, Title: e.Title, Detail: e.Detail}
@@ -276,7 +278,7 @@ func (b *caseBuilder) answerOfServer(c *recordedCall) testfile.Answer {
 			a.Status = c.Status
 		}
 		if c.Pause >= time.Second && (c.Status == http.StatusTooManyRequests || c.Status == http.StatusServiceUnavailable) {
-			a.Headers["retry-after"] = strconv.Itoa(int(c.Pause / time.Second)) // history records the delay, but not the header that caused it
+			a.Headers["retry-after"] = strconv.Itoa(int(c.Pause / time.Second)) // history has only the retry delay, so rebuild the header from it
 		}
 	}
 	return a
@@ -295,7 +297,7 @@ func (b *caseBuilder) later(c *recordedCall) *testfile.Later {
 	return l
 }
 
-// addBody sets the answer's body. JSON is written as structured data, unless a catch or the task could see its raw text.
+// addBody sets the body of a mock answer. JSON is written as structured data, or verbatim if the workflow could see the raw text.
 func (b *caseBuilder) addBody(a *testfile.Answer, c *recordedCall) {
 	for name, value := range attributesOf(c.Output) {
 		a.Headers["ce-"+name] = value

@@ -60,7 +60,7 @@ func readNode(tokens *json.Decoder, depth int) *yaml.Node {
 
 func textNode(text string) *yaml.Node {
 	n := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: text}
-	if text == "<<" || strings.ContainsAny(text, "\n\t\u0085\u2028\u2029") { // these do not always survive the encoder's default style
+	if text == "<<" || strings.ContainsAny(text, "\n\t\u0085\u2028\u2029") { // quote these, or the YAML may not decode to the same text
 		n.Style = yaml.DoubleQuotedStyle
 	}
 	return n

@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// Shorter values are not masked: most are words such as "ok", which workflows branch on and which occur in other strings.
+	// shortestSecret is the minimum length of a value to mask. Shorter ones are mostly words like "ok", which workflows branch on
+	// and which occur inside other strings.
 	shortestSecret = 8
 	// shortestCode is the minimum length of a secret that contains a digit. Shorter values are mostly counts, such as max_tokens.
 	shortestCode = 6
@@ -27,11 +28,11 @@ const (
 var (
 	// passwordName matches the names whose values are secret however short they are.
 	passwordName = regexp.MustCompile(`(?i)(?:passw(?:or)?d|passphrase|passcode|pwd|secret|(?:^|[-_])(?:pass|pin|otp|cvv|cvc))s?\d?$`)
-	// describingName matches metadata about a secret, such as token.expires_at. It is not masked, because workflows compute with it.
+	// describingName matches fields that only describe a secret, such as expires_at. They stay unmasked, because workflows use them.
 	describingName = regexp.MustCompile(`(?i:(?:^|[-_])(?:type|kind|version|state|status|expires|expiry|expiration|ttl|count|lat|lon|lng)|[-_](?:at|in))$|` +
 		`[a-z](?:Type|Version|Status|Expiry|Count|At|In)$`)
-	// numberName matches numeric fields that would equal a PIN only by chance. In any other field, an equal number may be a copy
-	// of the PIN.
+	// numberName matches fields such as "quantity" or "price". A number in them stays unmasked even if it equals a secret PIN,
+	// because that is a coincidence and not a copy.
 	numberName = regexp.MustCompile(`(?i)(?:quantity|qty|count|total|amount|price|cost|cents|balance|stock|size|weight|length|width|height|` +
 		`year|page|limit|offset|index|(?:^|[-_])(?:id|age|sum|n)|(?-i:[a-z]I[dD]))$`)
 	formBody  = regexp.MustCompile(`^[\w.%-]+=[\w.%+~*-]*(?:&[\w.%-]+=[\w.%+~*-]*)*$`)
@@ -40,7 +41,7 @@ var (
 	dataFields = []string{"input", "output", "body", "base64", "data", "attributes", "headers", "env", "detail", "failed"}
 )
 
-// testSecrets masks the values of a test that look like secrets, and their copies under other names.
+// testSecrets masks the values in a test file that look like secrets, wherever they occur in the file.
 type testSecrets struct {
 	standIns map[string]string // placeholder for each secret string or number
 	fields   map[string]bool   // names of fields that are secret or nested in a secret
@@ -98,8 +99,8 @@ var plainValue = regexp.MustCompile(`^(?:[\d.:TZ +-]+|[A-Za-z][a-z]{0,15}(?:[-_ 
 
 func isDescription(n *yaml.Node) bool { return plainValue.MatchString(n.Value) }
 
-// documentInBase64 decodes base64 text that holds JSON or a form, and otherwise returns "". Raw outputs and non-UTF-8 answers are
-// base64.
+// documentInBase64 returns the decoded text if it is base64 for JSON or a URL-encoded form, and otherwise "". Test files store
+// raw outputs and non-UTF-8 responses as base64, so secrets can hide there.
 func documentInBase64(text string) string {
 	if data, err := base64.StdEncoding.DecodeString(text); err == nil && (isDocument(string(data)) || formBody.Match(data)) {
 		return string(data)
@@ -107,9 +108,9 @@ func documentInBase64(text string) string {
 	return ""
 }
 
-// find collects the secrets in n. under is the enclosing field name that most strongly suggests a secret, or empty if none does.
+// find collects the secrets in n. "under" is the most secret-looking name among n's enclosing fields, or "" if none looks secret.
 func (s *testSecrets) find(n *yaml.Node, under string) {
-	label := "" // the "password" in {name: password, value: ...}
+	label := "" // for a pair such as {name: password, value: ...}, the name to judge the value by
 	for i, key := range n.Content {
 		if isKey(n, i) && (strings.EqualFold(key.Value, "name") || strings.EqualFold(key.Value, "key")) {
 			label = n.Content[i+1].Value
@@ -143,7 +144,7 @@ func (s *testSecrets) find(n *yaml.Node, under string) {
 		if document := documentInBase64(value); isDocument(document) {
 			s.find(treeOf([]byte(document)), "")
 		}
-	case !isString(n) && strings.Contains(strings.ToLower(under), "tokens"): // a count, as in input_tokens
+	case !isString(n) && strings.Contains(strings.ToLower(under), "tokens"): // not a secret, but a count such as input_tokens
 	case s.addURL(value), strings.Contains(value, "***"):
 	case isDistinct(value), passwordName.MatchString(under), isString(n) && strings.Contains(strings.ToLower(under), "passw"):
 		s.add(value)
@@ -174,7 +175,7 @@ func (s *testSecrets) addURL(value string) bool {
 
 func (s *testSecrets) hideIn(test *yaml.Node) {
 	eachPart(test, "", func(n *yaml.Node, isData bool) {
-		if isData || isString(n) { // skip numbers such as a status, even if they equal a PIN
+		if isData || isString(n) { // outside the run's data, leave numbers such as a status alone, even if they equal a PIN
 			s.hide(n)
 		}
 	})
@@ -200,7 +201,7 @@ func (s *testSecrets) isUnrelated(name, value string) bool {
 	return !isDistinct(value) && isNumber(value) && !s.fields[name] && numberName.MatchString(name)
 }
 
-// key masks a secret that is used as a field name. Plain words are left alone, because a password might be "password".
+// key masks a secret that is used as a field name. It skips plain words, or the password "password" would rename its own field.
 func (s *testSecrets) key(name string) string {
 	if !isDistinct(name) || !strings.ContainsAny(name, "0123456789") {
 		return name

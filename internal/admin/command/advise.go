@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// The minimum savings worth recommending: time per event, and bytes per hour.
+// Sharing a pod is recommended only if it saves at least worthTime per event, or worthBytes of traffic per hour.
 const (
 	worthTime  = 100 * time.Microsecond
 	worthBytes = 100 << 20
@@ -71,7 +71,7 @@ func (a *app) adviseCommand() *cobra.Command {
 	return c
 }
 
-// advise asks the dispatchers, and returns the most valuable advice first.
+// advise fetches recent activity from the dispatchers and recommends steps that should share a pod, the largest time saving first.
 func (a *app) advise(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]advice, error) {
 	steps, err := a.flowSteps(ctx, f, choice)
 	if err != nil {
@@ -122,8 +122,8 @@ func adviceOn(steps []flowStep, events []adminapi.Event) []advice {
 	return all
 }
 
-// measured measures the traffic between two steps, from events sorted newest first. It returns nil if no event passed between
-// them, or if the latest event already did so within a pod.
+// measured returns the delays and bytes of the events that passed from one step to the next. events must be sorted newest first.
+// It returns nil if no event passed, or if the newest one shows that the two steps already share a pod.
 func measured(from, to *flowStep, events []adminapi.Event) *link {
 	l := &link{from: from, to: to}
 	for i := range events {
@@ -157,7 +157,7 @@ func measured(from, to *flowStep, events []adminapi.Event) *link {
 	return l
 }
 
-// sumLinks adds up the chain of links that starts at first.
+// sumLinks returns the advice for the consecutive steps that begin with first, adding up the savings between each pair.
 func sumLinks(first *flowStep, links map[*flowStep]*link) advice {
 	one := advice{Flow: flowName(&first.Step), Rate: first.Rate}
 	add := func(s *flowStep) {
@@ -170,7 +170,7 @@ func sumLinks(first *flowStep, links map[*flowStep]*link) advice {
 		n := int64(len(l.between))
 		one.Between += l.between[n/2]
 		one.Network += l.to.RoundTrip
-		// An answer goes to the dispatcher, and from there to the next step.
+		// Count the bytes twice, because an answer travels to the dispatcher and from there to the next step.
 		one.BytesPerHour += int64(2 * float64(l.bytes/n) * l.to.Rate * 3600)
 	}
 	return one

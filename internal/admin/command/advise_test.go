@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// measuredFlow is a dispatcher that has sent 20 events through three steps, a second apart.
+// measuredFlow returns a fake dispatcher that reports 20 events, sent one second apart through a flow of three steps.
 func measuredFlow(t *testing.T, edit func(steps []adminapi.Step, active []adminapi.Activity)) *Fleet {
 	t.Helper()
 	names := []string{"resize", "caption", "frame"}

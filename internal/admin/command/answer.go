@@ -25,7 +25,7 @@ type flowAnswer struct {
 	// Location is where the answer can be fetched later, relative to the flow's address.
 	Location   string            `json:"location,omitempty"`
 	Attributes map[string]string `json:"attributes,omitempty"`
-	// Data is JSON, and DataBase64 any other data.
+	// Data holds the answer's data if it is JSON. Otherwise DataBase64 holds it.
 	Data       json.RawMessage `json:"data,omitempty"`
 	DataBase64 []byte          `json:"dataBase64,omitempty"`
 	Problem    json.RawMessage `json:"problem,omitempty"`
@@ -96,7 +96,7 @@ func (a *app) showEvent(answer *flowAnswer, data io.Reader, took time.Duration) 
 	return err
 }
 
-// attributesOf returns the attributes of an event in binary mode.
+// attributesOf extracts the CloudEvents attributes from the Ce- and Content-Type headers.
 func attributesOf(h http.Header) map[string]string {
 	all := make(map[string]string)
 	for field, values := range h {

@@ -46,7 +46,7 @@ func (a *app) captureCommand() *cobra.Command {
 				return usagef("say which event: %s; \"%s dead list\" has those that failed", c.UseLine(), a.name())
 			case o.noData && o.data != "":
 				return usagef("--data and --no-data do not go together")
-			case slices.Contains([]string{"json", "yaml", "text"}, o.file): // in other commands, -o selects a format
+			case slices.Contains([]string{"json", "yaml", "text"}, o.file): // probably a mistake: in other commands, -o selects a format
 				return usagef("-o is the file to write here: want -o %s, or -o - for the standard output", fileName(args[0]))
 			}
 			return nil
@@ -70,7 +70,7 @@ func (a *app) captureCommand() *cobra.Command {
 	return c
 }
 
-// capture writes the file, and describes its content.
+// capture writes the event or workflow run with the given id to a file, and prints a summary of the file.
 func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) error {
 	choice := f.choice()
 	choice.ID, choice.Source = id, o.source
@@ -89,9 +89,10 @@ func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) er
 	waits := false
 	if letter == nil {
 		letter, err = a.waitingEvent(ctx, f, choice)
-		waits, seen.Searched = letter != nil, err == nil // if the search failed, a.unknown warns that the event may still be waiting
+		// Record whether the search of the store succeeded. If it failed, the "not found" error says that the event may be waiting.
+		waits, seen.Searched = letter != nil, err == nil
 	}
-	// Never capture a stored run as an event: its data includes the workflow definition, which may contain passwords.
+	// Capture a workflow's saved state only as a test. A raw event would include the definition, which may contain passwords.
 	onlyAsTest := o.flow+o.workflow != "" || letter != nil && letter.Type == adminapi.StoredRunType
 	if o.step+o.data != "" || o.noData {
 		if onlyAsTest {
@@ -107,7 +108,7 @@ func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) er
 		return fmt.Errorf("%s cannot be captured: %w", id, err)
 	}
 	if letter == nil && event == nil {
-		seen.Reach = new(adminapi.Reach) // do not mention history, which may know the id as a run of a non-workflow flow
+		seen.Reach = new(adminapi.Reach) // keep the error from claiming that history lacks the id; only workflows were checked
 		return a.unknown(ctx, f, id, &seen)
 	}
 	c := capture.Of(letter, event)
@@ -160,8 +161,8 @@ func (a *app) letterOf(ctx context.Context, f *Fleet, choice adminapi.Choice, ev
 	return a.fetchLetter(ctx, f, &last, adminapi.MaxDataBytes)
 }
 
-// waitingEvent returns the stored event of an unfinished run in the form of a dead letter, with all its data; nil if there is
-// none.
+// waitingEvent returns the stored event of an unfinished run, with all its data, or nil if there is none. The result has the type
+// DeadLetter so that both can be captured by the same code.
 func (a *app) waitingEvent(ctx context.Context, f *Fleet, choice adminapi.Choice) (*adminapi.DeadLetter, error) {
 	choice.Limit, choice.DataBytes = 1, min(capture.MaxDataBytes, adminapi.MaxWholeData)
 	runs, err := one(f, func(d Dispatcher) ([]adminapi.Run, error) { return d.Runs(ctx, choice, true) })
@@ -171,7 +172,8 @@ func (a *app) waitingEvent(ctx context.Context, f *Fleet, choice adminapi.Choice
 	r, e := &runs[0], runs[0].Event
 	l := &adminapi.DeadLetter{Attributes: e.Attributes, ContentType: e.ContentType, Bytes: e.Bytes, Data: e.Data, DataError: e.DataError}
 	l.Channel, l.Subscription, l.ID, l.Source, l.Type = r.Channel, r.Subscription, e.ID, e.Source, e.Type
-	l.Answered = r.Reason == adminapi.ForParts && !strings.HasSuffix(r.Subscription, "/"+r.Join) // a branch's answer
+	// An event waiting in a Parallel's join is a branch's answer, so its step has already run.
+	l.Answered = r.Reason == adminapi.ForParts && !strings.HasSuffix(r.Subscription, "/"+r.Join)
 	return l, nil
 }
 
@@ -281,7 +283,7 @@ func (a *app) flowOf(ctx context.Context, f *Fleet, l *adminapi.DeadLetter, even
 	return capture.Flow(ctx, from, slices.Compact(channels))
 }
 
-// writeCapture writes the file, and describes its content.
+// writeCapture writes c and the flow's objects to a file, and prints what the file contains and lacks.
 func (a *app) writeCapture(c *capture.Capture, objects []map[string]any, id, path string) error {
 	name := cmp.Or(path, fileName(id))
 	replay := "dispatcher standalone --replay " + words(name)
@@ -312,7 +314,7 @@ func (a *app) writeCapture(c *capture.Capture, objects []map[string]any, id, pat
 	return nil
 }
 
-// writeFile writes a file that only its owner can read, or for "-" to the standard output.
+// writeFile writes text to a file that only its owner can read. The name "-" means stdout.
 func (a *app) writeFile(name string, replace bool, text []byte) error {
 	if name == "-" {
 		_, err := a.Stdout.Write(text)
@@ -320,7 +322,7 @@ func (a *app) writeFile(name string, replace bool, text []byte) error {
 	}
 	flags := os.O_WRONLY | os.O_CREATE | os.O_TRUNC
 	if !replace {
-		flags |= os.O_EXCL // the user may have edited an existing file
+		flags |= os.O_EXCL // do not overwrite an existing file, which the user may have edited
 	}
 	to, err := os.OpenFile(name, flags, 0o600)
 	if errors.Is(err, fs.ErrExist) && !replace {
@@ -333,7 +335,7 @@ func (a *app) writeFile(name string, replace bool, text []byte) error {
 	return errors.Join(err, to.Close())
 }
 
-// fileName returns a file name for an event's id that any system accepts.
+// fileName turns an event's id into a file name that is valid on every operating system.
 func fileName(id string) string {
 	const longest = 100
 	name := strings.Map(func(r rune) rune {

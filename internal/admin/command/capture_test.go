@@ -26,7 +26,7 @@ func readCapture(t *testing.T, path string) (*capture.Capture, string) {
 	return c, string(text)
 }
 
-// Only the hops of a successful event are known, so the user must supply its data.
+// Dispatchers do not keep the data of a delivered event, so the user must supply it to capture that event.
 func TestTheDataOfAnEventThatIsNotKeptIsTheUsersToGive(t *testing.T) {
 	t.Parallel()
 	way := eventWith(time.Now(), adminapi.Hop{Type: "t", Leg: adminapi.FromOutside, Channel: "greet-kn-sequence-0", Dest: "n/greet-kn-sequence-0", Bytes: 7})

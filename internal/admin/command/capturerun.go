@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow/testfile"
 )
 
-// workflowRun returns the latest workflow run with the chosen id, or an error if there is none. Of nested runs it returns the
-// outermost.
+// workflowRun returns the latest workflow run with the chosen id, or an error if there is none. If one workflow called another,
+// it returns the outermost run.
 func (a *app) workflowRun(ctx context.Context, f *Fleet, choice adminapi.Choice, flow string) (*adminapi.RecordedRun, error) {
 	choice.Flow = flow
 	found, err := (&mergedFleet{a, f}).Recorded(ctx, choice, true)
@@ -39,7 +39,8 @@ func (a *app) workflowRun(ctx context.Context, f *Fleet, choice adminapi.Choice,
 	return run, nil
 }
 
-// isOfRun reports whether to capture the run, rather than an event that failed or began in another flow. letter and event may be nil.
+// isOfRun decides what to capture when an id matches a workflow run: true for the run, false for the plain event. It may prefer
+// the event if that failed or began in another flow, or if history lacks the run's data. letter and event may be nil.
 func isOfRun(run *adminapi.RecordedRun, letter *adminapi.DeadLetter, event *adminapi.Event) bool {
 	if letter != nil {
 		return run.HasData && (letter.Channel == run.Namespace+"/"+run.Flow || letter.Type == language.InputType)
@@ -87,6 +88,6 @@ func (a *app) captureRun(ctx context.Context, run *adminapi.RecordedRun, o *capt
 func seenFrom(file, path string) string {
 	folder, _ := filepath.Abs(filepath.Dir(file))
 	whole, _ := filepath.Abs(path)
-	relative, _ := filepath.Rel(folder, whole) // fails if the path is on another drive
+	relative, _ := filepath.Rel(folder, whole) // on an error, such as another drive, fall back to the absolute path
 	return filepath.ToSlash(cmp.Or(relative, whole))
 }

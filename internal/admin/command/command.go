@@ -23,7 +23,7 @@ import (
 const (
 	exitOK    = 0
 	exitError = 1 // includes "not found"
-	exitUsage = 2 // nothing was done
+	exitUsage = 2 // invalid command line; nothing was done
 )
 
 // DefaultAddress is the default admin address of a standalone dispatcher.
@@ -43,7 +43,7 @@ type Program struct {
 	Local   []Local
 }
 
-// Local is a subcommand that works on files. The caller of Run supplies it, because it depends on the engine.
+// Local is a subcommand that works on local files. It is passed in, so that this package need not import the engine.
 type Local struct {
 	Name, About string
 	// Run reads its own flags, prints its errors under the program's name, and returns the exit status.
@@ -78,7 +78,7 @@ func Run(ctx context.Context, p Program) int {
 	return exitError
 }
 
-// lines applies terminal.Text to each line of a text.
+// lines escapes the control characters in s, except for line breaks.
 func lines(s string) string {
 	all := strings.Split(s, "\n")
 	for i := range all {
@@ -139,7 +139,7 @@ type app struct {
 	output  string
 	fleet   *Fleet
 	status  int                                    // the exit status, unless there is an error
-	flags   interface{ Changed(name string) bool } // the flags of all commands
+	flags   interface{ Changed(name string) bool } // the global flags
 }
 
 // name returns the program's name as the user has typed it.
@@ -311,7 +311,7 @@ Flags of all commands:
 Exit status: 0, 1 if something failed or is not there, 2 if it was misspelt.
 `
 
-// explain returns an error's text with its remedy.
+// explain returns an error's text. If no local dispatcher could be reached, it adds hints on how to start or address one.
 func (a *app) explain(err error) string {
 	var dial *net.OpError
 	if errors.As(err, &dial) && dial.Op == "dial" && a.fleet != nil && a.fleet.Close == nil {

@@ -235,7 +235,7 @@ func TestFlowsShowsNothingThatIsNotSo(t *testing.T) {
 	f := &Fleet{Dispatchers: []Dispatcher{served(t, "a", map[string][]any{adminapi.ActivityPath: {}, adminapi.FlowsPath: {
 		adminapi.Step{Flow: "shop/p", Kind: "Parallel", Channel: "shop/p-kn-parallel", Subscription: "shop/idle", Name: "idle"},
 		adminapi.Step{Flow: "shop/p", Kind: "Parallel", Channel: "shop/p-kn-parallel", Subscription: "shop/behind", Name: "behind", Lag: 1},
-		// Three events are in the step's side logs. One of them is in flight here, and one at the next step.
+		// Three events are stored for a retry, but only one really waits: one is in flight at this step, and one at the next.
 		adminapi.Step{Channel: "shop/c", Subscription: "shop/c", Destination: "http://price", Lag: 3, Waiting: 3, Attempts: 1, Passed: 1},
 	}})}}
 	out, errs, _ := run(t, "kubectl-sidestep", f, "flows")
@@ -279,8 +279,7 @@ func TestDaysAreDurationsInCommands(t *testing.T) {
 	}
 }
 
-// Each step's backlog costs the broker a request. So a command for one step first finds it by names, and then
-// asks for its backlog alone.
+// A command for one step must fetch only that step's backlog, because each backlog costs a broker request.
 func TestOneStepIsFoundByNamesAlone(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
@@ -399,7 +398,7 @@ func TestALocalProcessIsAskedUnlessAClusterIsMeant(t *testing.T) {
 	}
 }
 
-// Without these flags, a suggested command would target a different namespace, cluster or process.
+// A suggested follow-up command must repeat flags such as -n, or it would target a different namespace, cluster or process.
 func TestCommandsToTypeNextHaveTheFlagsOfThisOne(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ name, line, want string }{

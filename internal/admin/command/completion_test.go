@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// removedFlows is a Holder that only lists.
+// removedFlows is a fake adminapi.Holder that returns a fixed list. Its other methods are not implemented.
 type removedFlows struct {
 	adminapi.Holder
 	all []adminapi.Removed
@@ -16,7 +16,7 @@ type removedFlows struct {
 
 func (r removedFlows) Removed(context.Context) ([]adminapi.Removed, error) { return r.all, nil }
 
-// On a cluster the name of a removed flow comes from an annotation, which users of its namespace may write.
+// Tab completion must not offer a name with shell syntax. Names of removed flows come from an annotation that users can write.
 func TestNoRemovedFlowIsCompletedThatAShellWouldRun(t *testing.T) {
 	t.Parallel()
 	f := &Fleet{Removed: removedFlows{all: []adminapi.Removed{{Name: "shop/$(true)"}, {Name: "shop/pay"}}}}

@@ -35,7 +35,7 @@ type letters struct {
 	adminapi.Choice
 }
 
-// command adds the flags and arguments that select dead letters to c, and makes c run do.
+// command sets up c as a dead letter subcommand: it adds the filter flags and arguments, and runs the callback once connected.
 func (l *letters) command(a *app, c *cobra.Command, do func(ctx context.Context, f *Fleet) error) *cobra.Command {
 	c.Use += " [FLOW [STEP]]"
 	c.Args = cobra.MaximumNArgs(2)
@@ -71,7 +71,7 @@ func (l *letters) narrow() bool {
 func (l *letters) list(ctx context.Context, f *Fleet) (all []adminapi.DeadLetter, err error) {
 	c := l.Choice
 	for left := cmp.Or(l.Limit, adminapi.DefaultLimit); ; {
-		c.Limit = min(left, adminapi.MaxListed) // dispatchers reject a limit below 1
+		c.Limit = min(left, adminapi.MaxListed) // always at least 1, because the loop ends when left reaches 0
 		some, err := one(f, func(d Dispatcher) ([]adminapi.DeadLetter, error) { return d.DeadLetters(ctx, c, false) })
 		all = append(all, some...)
 		left -= len(some)
@@ -125,7 +125,7 @@ func (a *app) printLetters(f *Fleet, all []adminapi.DeadLetter, limit int) {
 	s.Printf("\n%s\n", s.Dim("All of one:      "+a.next("dead show ID")+"\nSend them again: "+a.next("dead redrive FLOW")))
 }
 
-// inJoinNote is printed for dead letters that have InJoin set.
+// inJoinNote explains the limits of a redrive for a dead letter from a Parallel's branch.
 const inJoinNote = "The join was told of the failure.\n" +
 	"A redrive runs the branch again, but once the join has gone on, the answer is\n" +
 	"another dead letter. For a whole result, post the event to the Parallel again,\n" +

@@ -71,7 +71,7 @@ func (a *app) seen(ctx context.Context, f *Fleet, choice adminapi.Choice) (admin
 	if err != nil || len(f.Dispatchers) == 1 {
 		return all, err
 	}
-	const rounds, longest = 4, 32 << 10 // limits on repeated queries, and on the bytes of names in one query
+	const rounds, longest = 4, 32 << 10 // at most 4 further queries, each with at most 32 KiB of event ids
 	for range rounds {
 		names := adminapi.NamesIn(all.Events)
 		again := adminapi.Choice{Namespace: choice.Namespace, Limit: adminapi.MaxListed}
@@ -166,7 +166,7 @@ func (a *app) draw(e *adminapi.Event) string {
 	return text
 }
 
-// clock formats a time: with the date if it is more than 12 hours away.
+// clock formats a time of day, adding the date if t is more than 12 hours from now.
 func clock(t time.Time) string { return timeline.Clock(t, time.Now()) }
 
 // follow prints hops live, until the user interrupts it or the dispatchers close their streams.

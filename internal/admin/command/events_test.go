@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// memory is what one dispatcher remembers.
+// memory fakes the event history of one dispatcher with a fixed list of delivery attempts.
 type memory []adminapi.Hop
 
 func (m memory) Events(c adminapi.Choice) adminapi.Seen {
@@ -26,7 +26,7 @@ func (m memory) Events(c adminapi.Choice) adminapi.Seen {
 
 func (m memory) Activity(adminapi.Choice) []adminapi.Activity { return nil }
 
-// Each dispatcher handled some of the hops, and knows the event only by the id that it had in those hops.
+// The command must assemble an event's full timeline even if steps change its id, so that each dispatcher knows a different id.
 func TestAnEventIsFollowedFromDispatcherToDispatcher(t *testing.T) {
 	t.Parallel()
 	begin := time.Now().Add(-time.Minute)

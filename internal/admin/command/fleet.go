@@ -41,8 +41,8 @@ type Fleet struct {
 	Removed adminapi.Holder
 	// Objects fetches the objects that define the flows. If nil, they come from the dispatcher, which read them from files.
 	Objects capture.Source
-	// Together returns commented commands that move the steps of the given Services ("namespace/name") into the first Service's
-	// pods. It is nil if the steps are local processes.
+	// Together returns shell commands, with comments, that move the steps of the given Services ("namespace/name") into the pods
+	// of the first one. It is nil if the steps are local processes.
 	Together func(ctx context.Context, services []string) (string, error)
 	// Close closes the connections. It may be nil.
 	Close func()
@@ -51,8 +51,8 @@ type Fleet struct {
 // Connect connects to the dispatchers of a cluster.
 type Connect func(ctx context.Context, c Cluster) (*Fleet, error)
 
-// each queries all dispatchers concurrently. If at least one succeeds, the errors of the others are only passed to skipped. If
-// all fail, it returns one error, preferring an error response to a connection error.
+// each queries all dispatchers concurrently and returns the successful results. It reports failures to the skipped callback. If
+// all fail, it returns one error instead, preferring an error response to a connection error.
 func each[T any](ctx context.Context, f *Fleet, skipped func(Dispatcher, error), ask func(context.Context, Dispatcher) (T, error)) ([]T, error) {
 	answers := make([]T, len(f.Dispatchers))
 	errs := make([]error, len(f.Dispatchers))

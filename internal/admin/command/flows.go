@@ -58,7 +58,7 @@ func (a *app) flowsCommand() *cobra.Command {
 	}
 }
 
-// flowSteps joins steps with their activity.
+// flowSteps returns the chosen steps, each with its last minute's activity summed over all dispatchers.
 func (a *app) flowSteps(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]flowStep, error) {
 	steps, err := a.steps(ctx, f, choice)
 	if err != nil {
@@ -104,7 +104,7 @@ func (s *flowStep) add(one *adminapi.Activity) {
 // hangsFrom is how long a call must be in flight before the listing points it out.
 const hangsFrom = 5 * time.Second
 
-// numbers is the total width of the columns after the name.
+// numbers is the total width, in characters, of the numeric columns in the table of flows.
 const numbers = 52
 
 func (a *app) printFlows(f *Fleet, all []flowStep) {
@@ -165,8 +165,8 @@ func (a *app) printFlows(f *Fleet, all []flowStep) {
 	}
 }
 
-// onlyHandsOut reports whether s is a generated subscription with nothing to show. Such a subscription only fans events out to
-// the branches of a Parallel or the Triggers of a Broker.
+// onlyHandsOut reports whether s merely fans events out to a Parallel's branches or a Broker's Triggers, and is neither paused
+// nor holding events. The table of flows hides such steps.
 func onlyHandsOut(s *adminapi.Step) bool {
 	front := (s.Kind == sequence.ParallelKind || s.Kind == sequence.BrokerKind) && sequence.IsEntrance(s.Channel)
 	return front && s.Destination == "" && !s.Paused && s.Here()+s.Later+s.DeadLetters == 0
@@ -205,7 +205,7 @@ func (a *app) flowRow(step *flowStep, name int) string {
 		paint(step.DeadLetters > 0, s.Yellow, fmt.Sprintf("%5s", dead)))
 }
 
-// remarks returns the notes on a step that its numbers do not show.
+// remarks returns the extra lines to print under a step's row, such as limits and waiting runs.
 func remarks(step *flowStep) (all []string) {
 	if step.Removed {
 		all = append(all, "left over from an edit or a deletion: this row goes when its events have moved on")

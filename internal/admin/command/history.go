@@ -56,7 +56,7 @@ func (a *app) runsInHistory(ctx context.Context, f *Fleet, args []string, c admi
 		return usagef("--%w", err)
 	}
 	all := &mergedFleet{a, f}
-	if unknown := a.chosen(ctx, f, args, &c); unknown != nil { // a deleted flow may still have history
+	if unknown := a.chosen(ctx, f, args, &c); unknown != nil { // no such flow exists now, but accept a deleted one that has history
 		c.Flow = args[0]
 		if some, _ := all.Summaries(ctx, adminapi.Choice{Flow: c.Flow, Limit: 1}, adminapi.RunFilter{}); len(some) == 0 {
 			return unknown
@@ -125,7 +125,7 @@ func (u *mergedFleet) countRuns(ctx context.Context, c adminapi.Choice, f admina
 		if at := slices.IndexFunc(found, func(n history.Count) bool { return n.Status == status }); at >= 0 {
 			n = found[at]
 		} else if status == history.Unknown && len(f.Statuses) == 0 {
-			continue // most installations never have a run with unknown status
+			continue // omit the row "0 unknown", because most installations never see that status
 		}
 		counts, total.Runs = append(counts, n), total.Runs+n.Runs
 	}
@@ -141,7 +141,7 @@ func (u *mergedFleet) countRuns(ctx context.Context, c adminapi.Choice, f admina
 	return nil
 }
 
-// listRuns prints each page as it comes: the limit may be millions.
+// listRuns prints the runs in history page by page, without collecting them, because there may be millions.
 func (u *mergedFleet) listRuns(ctx context.Context, c adminapi.Choice, f adminapi.RunFilter) error {
 	limit, listed := cmp.Or(c.Limit, adminapi.DefaultLimit), 0
 	for {

@@ -16,10 +16,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
-// listedWaits is how many waits of each join are shown unless more are asked for.
+// listedWaits is the default for --limit: how many waiting keys are listed per join.
 const listedWaits = 10
 
-// notLed explains why none of the queried dispatchers can list a join's waits.
+// notLed is the reason shown to the user when no queried dispatcher can list what is waiting in a join.
 const notLed = "its step is paused, or another dispatcher leads it"
 
 func (a *app) joinsCommand() *cobra.Command {
@@ -28,7 +28,7 @@ func (a *app) joinsCommand() *cobra.Command {
 	return c
 }
 
-// waitsCommand adds the arguments and flags that choose waits to a command.
+// waitsCommand sets up c as a "joins" subcommand: it adds the filter flags and arguments, and runs the callback once connected.
 func (a *app) waitsCommand(c *cobra.Command, choice *adminapi.WaitChoice, do func(context.Context, *Fleet) error) *cobra.Command {
 	c.Use += " [FLOW [TRIGGER]]"
 	c.Args, c.ValidArgsFunction = cobra.MaximumNArgs(2), a.completeSteps
@@ -75,7 +75,7 @@ func (a *app) joinsListCommand() *cobra.Command {
 func (a *app) printJoin(j *adminapi.Join) {
 	s, name, what := a.screen, j.Name, "has waits from before an edit"
 	if flow, _ := adminapi.FlowOfStep(j.Channel, ""); flow != "" && j.AnswersWithin == 0 && j.Within == 0 && !j.Workflow {
-		name = path.Base(flow) // name the flow, because the step has only inherited these waits
+		name = path.Base(flow) // show the flow's name, not the step's: these events are left over from a removed join
 	}
 	if j.Workflow {
 		what = "is a workflow"
@@ -135,7 +135,7 @@ func (a *app) endWaitsCommand(drop bool) *cobra.Command {
 	return c
 }
 
-// noSuchWait explains why no wait was ended.
+// noSuchWait returns the error for a "joins release" or "joins drop" that matched nothing.
 func (a *app) noSuchWait(ctx context.Context, f *Fleet, c adminapi.WaitChoice) error {
 	all, _ := a.joins(ctx, f, c) // only needed for a hint, so ignore errors
 	for i := range all {
@@ -147,7 +147,7 @@ func (a *app) noSuchWait(ctx context.Context, f *Fleet, c adminapi.WaitChoice) e
 	return errors.New("no such wait was found; \"" + a.next("joins list") + "\" shows those that there are")
 }
 
-// joins queries all dispatchers, because only a join's leader knows its waits.
+// joins lists the chosen joins. It queries all dispatchers, because only a join's leader knows what is waiting in it.
 func (a *app) joins(ctx context.Context, f *Fleet, c adminapi.WaitChoice) ([]adminapi.Join, error) {
 	answers, err := each(ctx, f, a.skipped, func(ctx context.Context, d Dispatcher) ([]adminapi.Join, error) {
 		all, err := d.Joins(ctx, c)
@@ -167,8 +167,8 @@ func (a *app) endWaits(ctx context.Context, f *Fleet, c adminapi.WaitChoice, dro
 	return ended, err
 }
 
-// whyInJoins prints the joins in which an event waits, and reports whether it found any. If searched is set, the store has no
-// event with this id, so the id is tried only as the key of a Trigger's join.
+// whyInJoins prints the joins in which id is waiting, and reports whether there are any. searched means that the caller found no
+// stored event with this id. Then only Triggers' joins are checked, where id could be the value that they join on.
 func (a *app) whyInJoins(ctx context.Context, f *Fleet, id string, searched bool) (bool, error) {
 	choice := adminapi.WaitChoice{Choice: f.choice()}
 	choice.Limit = 1

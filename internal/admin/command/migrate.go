@@ -83,8 +83,8 @@ func (a *app) migrate(ctx context.Context, f *Fleet, c adminapi.Choice, dryRun b
 	return m, err
 }
 
-// notifyMigrated makes all dispatchers load the migrations. It fails if any dispatcher runs an older release, which would ignore
-// migrations and would use a different key for a renamed task's call.
+// notifyMigrated makes all dispatchers load the stored migrations. It fails if any dispatcher is too old to support them. Such a
+// dispatcher would ignore a migration, and would call a renamed task with a different idempotency key.
 func (a *app) notifyMigrated(ctx context.Context, f *Fleet) error {
 	older, err := each(ctx, f, a.skipped, func(ctx context.Context, d Dispatcher) (isOlder bool, _ error) {
 		if err := d.Migrated(ctx, f.choice()); !adminapi.IsMissing(err) {

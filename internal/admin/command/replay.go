@@ -103,7 +103,7 @@ func (r *replaying) parse(now time.Time) (err error) {
 		}
 	}
 	if r.to.Until.IsZero() {
-		r.to.Until = now // so that exactly the events shown are sent
+		r.to.Until = now // fix the end now, so that events delivered after the preview are not replayed
 	}
 	if r.to.Until.Before(r.to.Since) {
 		return usagef("--until is before --since: nothing was delivered between them")
@@ -203,7 +203,7 @@ func (a *app) sendDelivered(ctx context.Context, f *Fleet, r *replaying, rate fl
 	return cmp.Or(err, notDone(last, "sent again"))
 }
 
-// nothingRetained explains how to retain events, and estimates the cost.
+// nothingRetained returns the error for a flow that retains no events. It says how to turn retention on, and the disk space needed.
 func (a *app) nothingRetained(ctx context.Context, f *Fleet, flow string, r *replaying) error {
 	const day = 24 * time.Hour
 	steps, err := a.steps(ctx, f, r.choice)
@@ -214,7 +214,7 @@ func (a *app) nothingRetained(ctx context.Context, f *Fleet, flow string, r *rep
 	switch {
 	case len(steps) > 0 && steps[0].Kind == "Broker":
 		return fmt.Errorf("%s is a Broker, and what Brokers deliver is not kept", terminal.Text(flow))
-	case len(steps) > 0 && f.Close != nil: // on a cluster, a template change affects only new channels
+	case len(steps) > 0 && f.Close != nil: // on a cluster, suggest patching the channel: a template affects only new ones
 		namespace, channel, _ := strings.Cut(steps[0].Channel, "/")
 		how = "From then on it does with\n  kubectl -n " + words(namespace) + " patch sidestepchannel " + words(channel) +
 			` --type merge -p '{"spec":{"retain":"24h"}}'` + "\nWrite retain: 24h into its channelTemplate, too"

@@ -7,7 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// On a cluster, changing a flow's channel template does not affect existing channels.
+// On a cluster, the hint must say to patch the channel itself, because a changed template does not affect existing channels.
 func TestAFlowThatKeepsNothingIsToldHowToKeep(t *testing.T) {
 	t.Parallel()
 	answers := map[string][]any{

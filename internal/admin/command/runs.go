@@ -73,7 +73,7 @@ func (a *app) runsCommand() *cobra.Command {
 	return c
 }
 
-// hasHeldRuns reports whether runs are waiting for a removed flow. Such a flow does not appear in the list of steps.
+// hasHeldRuns reports whether flow names a removed flow that still has stored runs. Such a flow is not in the list of steps.
 func (a *app) hasHeldRuns(ctx context.Context, f *Fleet, flow string) bool {
 	held, _ := a.runs(ctx, f, adminapi.Choice{Namespace: f.Namespace, Flow: flow, Reason: adminapi.ForFlow, Limit: 1}, false)
 	return len(held) > 0
@@ -95,7 +95,7 @@ func (a *app) runPages(ctx context.Context, f *Fleet, c adminapi.Choice) (all []
 // runs queries one dispatcher for the stored runs, and all dispatchers for the calls in flight.
 func (a *app) runs(ctx context.Context, f *Fleet, c adminapi.Choice, data bool) ([]adminapi.Run, error) {
 	several, ofCalls := len(f.Dispatchers) > 1, c.Reason == adminapi.ForStep
-	if several && ofCalls { // each dispatcher knows only its own calls
+	if several && ofCalls { // query every dispatcher, because each knows only its own calls in flight
 		answers, err := each(ctx, f, a.skipped, func(ctx context.Context, d Dispatcher) ([]adminapi.Run, error) { return d.Runs(ctx, c, data) })
 		all := slices.Concat(answers...)
 		return all[:min(len(all), cmp.Or(c.Limit, adminapi.DefaultLimit))], err
@@ -192,7 +192,7 @@ func (a *app) cancelCommand() *cobra.Command {
 	return c
 }
 
-// confirmCancel prompts for confirmation. It pins c to the run shown, because another run with the same id may start meanwhile.
+// confirmCancel shows the run and asks for confirmation. It sets c.Entry, so that a newer run with the same id is not cancelled.
 func (a *app) confirmCancel(ctx context.Context, f *Fleet, c *adminapi.Choice) error {
 	all, err := a.runs(ctx, f, *c, false)
 	if err != nil {
@@ -205,7 +205,7 @@ func (a *app) confirmCancel(ctx context.Context, f *Fleet, c *adminapi.Choice) e
 	case len(all) == 0:
 		return fmt.Errorf("no unfinished run has the id %q%s: it is over, was never accepted, or waits in a removed flow", c.ID, inNamespace(f))
 	case len(open) == 0:
-		c.Entry = all[len(all)-1].Entry // already cancelled, which the command will report
+		c.Entry = all[len(all)-1].Entry // already cancelled, so skip the prompt; the command will say so
 		return nil
 	case slices.ContainsFunc(open, func(r adminapi.Run) bool { return r.Entry != open[0].Entry }):
 		return a.several(open)

@@ -30,7 +30,7 @@ const (
 	structuredType = "application/cloudevents+json"
 	// peekBytes is how much of a file is read to detect its format.
 	peekBytes = 8 << 20
-	// longestWait must equal ingress.MaxWait.
+	// longestWait is the maximum of --wait. It must equal ingress.MaxWait.
 	longestWait = 5 * time.Minute
 )
 
@@ -110,7 +110,7 @@ func (a *app) send(c *cobra.Command, s *sending, args []string) error {
 	return a.showAnswer(s, res, time.Since(began))
 }
 
-// event builds the event to send from a file's content. given reports whether the user set a flag.
+// event builds the event to send from a file's content. The "given" callback reports whether the user set a flag.
 func (s *sending) event(name string, data io.Reader, size int64, given func(flag string) bool) (adminapi.Message, error) {
 	body := bufio.NewReaderSize(data, peekBytes)
 	head, err := body.Peek(peekBytes)
@@ -204,6 +204,6 @@ func (u *mergedFleet) Send(w http.ResponseWriter, r *http.Request, channel strin
 	defer res.Body.Close()
 	maps.Copy(w.Header(), res.Header)
 	w.WriteHeader(res.StatusCode)
-	_, _ = io.Copy(w, res.Body) // if it fails, the page gets fewer bytes than the header announces
+	_, _ = io.Copy(w, res.Body) // too late to report an error; the browser sees a truncated body
 	return nil
 }

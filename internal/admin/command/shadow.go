@@ -113,7 +113,7 @@ func (a *app) printShadow(f *Fleet, one *adminapi.Shadow) {
 	}
 }
 
-// differently says how many answers differ.
+// differently formats how many of the shadow service's answers differed from the step's.
 func (a *app) differently(one *adminapi.Shadow) string {
 	if one.Different == 0 {
 		return a.screen.Green("none differently")
@@ -121,7 +121,7 @@ func (a *app) differently(one *adminapi.Shadow) string {
 	return a.screen.Yellow(fmt.Sprintf("%d differently (%s)", one.Different, percentage(float64(one.Different)/float64(one.Compared))))
 }
 
-// percentage formats a share as "12 %", and below ten as "7.5 %".
+// percentage formats a fraction as "12 %". Below 10 % it keeps one decimal, as in "7.5 %".
 func percentage(part float64) string {
 	digits := 0
 	if part < 0.1 {

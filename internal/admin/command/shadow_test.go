@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// Each dispatcher compares only the events that it sent itself.
+// The command must add up the shadow reports of all dispatchers, because each compares only the events that it sent itself.
 func TestWhatDispatchersTellOfAShadowIsJoined(t *testing.T) {
 	t.Parallel()
 	since := time.Now().Add(-time.Hour)

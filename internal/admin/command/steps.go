@@ -50,7 +50,7 @@ func (a *app) steps(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]ad
 	for _, more := range answers[1:] {
 		for _, s := range more {
 			i, known := at[[2]string{s.Channel, s.Subscription}]
-			if !known { // a change to the flows has not yet reached every dispatcher
+			if !known { // the first dispatcher lacks this step, because the flow has just changed
 				all = append(all, s)
 				continue
 			}
@@ -72,7 +72,7 @@ func (a *app) steps(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]ad
 	return all, nil
 }
 
-// earlier returns the earlier of two times, nil if there is none.
+// earlier returns the earlier of a and b, ignoring nil. It returns nil if both are nil.
 func earlier(a, b *time.Time) *time.Time {
 	if a == nil || b != nil && b.Before(*a) {
 		return b
@@ -122,8 +122,8 @@ func (a *app) chosen(ctx context.Context, f *Fleet, args []string, choice *admin
 	return nil
 }
 
-// stepNamed returns the step of a flow that an argument means: by its name, its number in the flow, its
-// subscription, its address, or the end of its address.
+// stepNamed finds the step that a command-line argument refers to. The argument may be the step's name, its number in the flow,
+// its subscription, its address, or the end of its address.
 func stepNamed(of []adminapi.Step, name string) (*adminapi.Step, error) {
 	numbered := func(is func(i int, s *adminapi.Step) bool) (numbers []string, found *adminapi.Step) {
 		for i := range of {
@@ -243,8 +243,8 @@ func (a *app) completeSteps(c *cobra.Command, args []string, _ string) ([]string
 	return completions(names), nothing
 }
 
-// completions returns the names that are safe to offer to a shell. Bash inserts the common prefix of several
-// names unquoted, and evaluates it at the next Tab.
+// completions returns the names that need no shell quoting and do not look like flags. Other names could inject commands, because
+// Bash inserts the common prefix of several names unquoted and evaluates it at the next Tab.
 func completions(names []string) []string {
 	names = slices.DeleteFunc(names, func(name string) bool {
 		return strings.HasPrefix(name, "-") || words(name) != name

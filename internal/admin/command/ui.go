@@ -70,7 +70,7 @@ func serveUntil(ctx context.Context, l net.Listener, h http.Handler) error {
 	return nil
 }
 
-// api serves a dispatcher's API for the whole fleet.
+// api returns a handler that serves the admin API by querying all dispatchers and merging their results.
 func (a *app) api(f *Fleet) http.Handler {
 	quiet := *a
 	quiet.notes = terminal.New(&dedupWriter{to: a.Stderr}, false)
@@ -225,7 +225,7 @@ func (u *mergedFleet) Hours(c adminapi.Choice) (all []adminapi.Hour) {
 	return all
 }
 
-// Workflows adds up the dispatchers' activity at each task. One dispatcher counts the stored runs.
+// Workflows lists workflows, with task activity summed over all dispatchers. Only one counts stored runs, since they share the store.
 func (u *mergedFleet) Workflows(ctx context.Context, c adminapi.Choice) ([]adminapi.Workflow, error) {
 	c = u.in(c)
 	var by Dispatcher

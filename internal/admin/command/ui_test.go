@@ -59,7 +59,7 @@ func TestThePageIsAboutAllDispatchers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	link := printed.ResolveReference(&url.URL{Path: "/"}) // without the key
+	link := printed.ResolveReference(&url.URL{Path: "/"}) // the printed link without its secret key
 	jar, err := cookiejar.New(nil)
 	if err != nil {
 		t.Fatal(err)

@@ -102,7 +102,7 @@ func (a *app) why(ctx context.Context, f *Fleet, id, source string, data, all bo
 	return a.unknown(ctx, f, id, &seen)
 }
 
-// printRepeats summarises the duplicate posts of an event. alone is set if nothing else is known about the event.
+// printRepeats prints how often an event was posted again as a duplicate. alone means that the original is no longer known.
 func (a *app) printRepeats(id string, repeats []*adminapi.Event, alone bool) error {
 	if a.asJSON() {
 		for _, e := range repeats {
@@ -142,7 +142,7 @@ func (a *app) located(ctx context.Context, f *Fleet, choice adminapi.Choice) (ad
 	switch runs, err := a.runs(ctx, f, choice.OfRuns(), false); {
 	case err == nil:
 		timeline.WithStored(&seen, runs, asked)
-	case adminapi.IsMissing(err): // the dispatcher's release predates searching the store
+	case adminapi.IsMissing(err): // not an error: the dispatcher is too old to search the store
 	case len(seen.Events) == 0:
 		return seen, err
 	default:
@@ -151,8 +151,8 @@ func (a *app) located(ctx context.Context, f *Fleet, choice adminapi.Choice) (ad
 	return seen, nil
 }
 
-// locatedByHops is like located, but does not search the store. A single dispatcher locates events itself. With several, their
-// hops are merged and the events are located here.
+// locatedByHops returns recent events with their current positions, inferred from their delivery attempts. A single dispatcher
+// works out the positions itself. With several dispatchers, this function does so from their merged attempts.
 func (a *app) locatedByHops(ctx context.Context, f *Fleet, choice adminapi.Choice, asked time.Time) (adminapi.Seen, error) {
 	seen, err := a.seen(ctx, f, choice)
 	if err != nil || len(seen.Events) == 0 || len(f.Dispatchers) == 1 && (seen.Searched || len(seen.Events[0].Now) > 0) {
@@ -205,7 +205,7 @@ func (a *app) unknown(ctx context.Context, f *Fleet, id string, seen *adminapi.S
 // command returns the suggested next command for an event, or "" if there is none.
 func (a *app) command(n *adminapi.Now) string {
 	where := words(n.Flow, n.Step)
-	if n.Step == "" || n.Step == adminapi.RemovedStep { // not a name that commands accept
+	if n.Step == "" || n.Step == adminapi.RemovedStep { // name only the flow, because commands would not accept this step name
 		where = words(n.Flow)
 	}
 	switch {
@@ -219,7 +219,7 @@ func (a *app) command(n *adminapi.Now) string {
 	return ""
 }
 
-// headline says in a sentence where an event is.
+// headline returns the first line of the "why" output, "ID is STATE ...", with the state coloured.
 func (a *app) headline(n *adminapi.Now) string {
 	s := a.screen
 	state, rest, paint := a.inWords(n)
@@ -227,7 +227,7 @@ func (a *app) headline(n *adminapi.Now) string {
 	return strings.Replace(line, " "+state, " "+paint(state), 1)
 }
 
-// now says in a line where an event is.
+// now returns the line "It is STATE ...", which is printed under an event's timeline.
 func (a *app) now(n *adminapi.Now) string {
 	state, rest, _ := a.inWords(n)
 	if n.Because != "" {
@@ -236,8 +236,7 @@ func (a *app) now(n *adminapi.Now) string {
 	return a.uncut("It is "+state+rest, 2)
 }
 
-// inWords returns the state of an event as people say it, the rest of the sentence, and the colour
-// of the state.
+// inWords splits the sentence about an event into its state, such as "a dead letter", and the rest. paint colours the state.
 func (a *app) inWords(n *adminapi.Now) (state, rest string, paint func(string) string) {
 	s := a.screen
 	state, rest = terminal.Text(n.State), ": "+terminal.Text(n.Text)
@@ -261,8 +260,7 @@ func (a *app) inWords(n *adminapi.Now) (state, rest string, paint func(string) s
 	return state, rest, paint
 }
 
-// uncut wraps a text instead of cutting it, if the output is a terminal. before is the number of
-// columns to its left.
+// uncut wraps text to the terminal's width, for printing at column "before". If the output is no terminal, it returns text as is.
 func (a *app) uncut(text string, before int) string {
 	if !a.screen.Terminal {
 		return text
@@ -273,7 +271,7 @@ func (a *app) uncut(text string, before int) string {
 func (a *app) printNow(all []adminapi.Now, e *adminapi.Event) error {
 	cancelled := slices.ContainsFunc(all, func(n adminapi.Now) bool { return n.State == adminapi.Cancelled })
 	for i := range all {
-		if n := &all[i]; !cancelled || n.Letter == "" { // a dead letter of a cancelled run cannot be sent again
+		if n := &all[i]; !cancelled || n.Letter == "" { // suggest no redrive for a cancelled run, which cannot be resent
 			n.Do = a.command(n)
 		}
 	}
@@ -295,7 +293,7 @@ func (a *app) printNow(all []adminapi.Now, e *adminapi.Event) error {
 		field("because", n.Because)
 		if n.Next != nil && n.State == adminapi.Waiting && n.Next.After(n.Since) && !strings.HasPrefix(n.Text, "due at") {
 			next := due(*n.Next, time.Now())
-			if n.Step == adminapi.RemovedStep { // a removed step gets no further attempt
+			if n.Step == adminapi.RemovedStep { // drop the word "attempt", because a removed step is not called again
 				next = strings.TrimPrefix(next, "attempt ")
 			}
 			field("next", next)

@@ -39,7 +39,7 @@ func (u *mergedFleet) whyWith(ctx context.Context, c adminapi.Choice, data, all 
 	return seen, nil
 }
 
-// readWhole fetches all entries of a run whose middle was omitted. c must be the choice that found the run.
+// readWhole fetches the history entries that were omitted from the middle of a long run. c must be the choice that found the run.
 func (u *mergedFleet) readWhole(ctx context.Context, c adminapi.Choice, run *adminapi.RecordedRun, data bool) error {
 	if run.Whole = true; run.NextEntries != "" {
 		run.Entries, run.Omitted = nil, 0
@@ -120,7 +120,7 @@ func (a *app) printDatum(name string, d *history.Data) {
 	about := terminal.Size(max(d.Size, int64(len(body))))
 	if d.Cut {
 		about = "the first " + terminal.Size(int64(len(body))) + " of " + about
-		for len(d.Body)-len(body) < utf8.UTFMax-1 && !utf8.Valid(body) { // truncation may have split a UTF-8 character
+		for len(d.Body)-len(body) < utf8.UTFMax-1 && !utf8.Valid(body) { // drop a UTF-8 character that truncation has split
 			body = body[:len(body)-1]
 		}
 	}
@@ -132,7 +132,7 @@ func (a *app) printDatum(name string, d *history.Data) {
 	}
 }
 
-// doubtsOf returns warnings about what history may be missing for the runs in seen.
+// doubtsOf returns warnings that the history of the runs in seen may be incomplete.
 func (a *app) doubtsOf(id string, seen *adminapi.Seen) []string {
 	reach := adminapi.Reach{Away: seen.Reach.Away}
 	for _, g := range seen.Reach.Gaps {

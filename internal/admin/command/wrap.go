@@ -81,12 +81,13 @@ func (a *app) readWhole(file string) (string, error) {
 // documentStart matches the YAML document separator. A regexp is safe here, because no line of a scalar can begin with it.
 var documentStart = regexp.MustCompile(`(?m)^---([ \t]*\n|[ \t]+|\z)`)
 
-// escape matches JSON escapes that the YAML parser may reject. They can be replaced before parsing, because names never need them.
+// escape matches JSON escapes that the YAML parser may reject. wrap blanks them out in the copy that it parses, which is safe
+// because it reads only names from that copy.
 var escape = regexp.MustCompile(`\\[\\/u]`)
 
 // wrap copies a file's documents to out, wrapping each workflow in a SidestepWorkflow. The workflow's text is kept verbatim, so
-// that line numbers in status conditions match the source. Each env value that a workflow declares is added to its spec and
-// deleted from unused.
+// that line numbers in status conditions match the source. If a workflow declares a variable that is in env, wrap sets it in
+// spec.env and deletes it from the "unused" map.
 func wrap(out io.Writer, file, namespace string, env, unused map[string]string) error {
 	workflows := 0
 	for i, text := range documentStart.Split(file, -1) {

@@ -34,7 +34,7 @@ const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src
 const otherName = "call this address by its IP address, as localhost, or by the name that it listens at (--admin NAME:PORT): " +
 	"any other name could be a stranger's, whose page would then read what is here"
 
-// Page is the page of one admin server.
+// Page serves the web UI of one admin server.
 type Page struct {
 	// Payloads allows browsers to see event data.
 	Payloads bool
@@ -48,7 +48,7 @@ type Page struct {
 	token string
 }
 
-// New makes a page with a token of its own.
+// New returns a Page with a fresh random token, which protects its actions against cross-site requests.
 func New(place string, payloads bool) *Page {
 	return &Page{Payloads: payloads, Place: place, token: rand.Text()}
 }
@@ -76,7 +76,7 @@ func (p *Page) Wrap(next http.Handler) http.Handler {
 		switch {
 		case p.mine(r):
 			r = r.Clone(r.Context())
-			r.Header.Del("Origin") // the API rejects any action that has an Origin header
+			r.Header.Del("Origin") // this is our own script; with an Origin header, the API would reject its actions
 			r.Header.Set(adminapi.CommandHeader, "yes")
 		case !p.Payloads && fromBrowser(r) && hasPayloads(r.URL.Path) && r.URL.Query().Has("data"):
 			refuse(w, "browsers are not shown payloads here: start the program with --show-payloads, or use the command sidestep")
@@ -104,7 +104,7 @@ func (p *Page) Wrap(next http.Handler) http.Handler {
 // contains the Key, and otherwise rejects the request.
 func (p *Page) enter(w http.ResponseWriter, r *http.Request) bool {
 	_, port, _ := net.SplitHostPort(r.Host)
-	name := "sidestep-" + port // browsers share cookies between all ports of a host
+	name := "sidestep-" + port // put the port in the cookie's name, because all ports of a host share cookies
 	if r.Method == http.MethodGet && r.URL.Path == "/" && isSame(r.URL.Query().Get(keyParameter), p.Key) {
 		http.SetCookie(w, &http.Cookie{Name: name, Value: p.Key, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode})
 		// Use Refresh, not a redirect: if the link was clicked on another site, a redirect would not carry the SameSite cookie.
@@ -122,7 +122,7 @@ func (p *Page) enter(w http.ResponseWriter, r *http.Request) bool {
 
 func isSame(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1 }
 
-// hasPayloads reports whether a route shows payloads if it is asked to.
+// hasPayloads reports whether a route can return event data.
 func hasPayloads(path string) bool {
 	return path == adminapi.DeadLettersPath || path == adminapi.ShadowsPath || path == adminapi.RunsPath ||
 		path == adminapi.RecordedPath || path == adminapi.WhyPath
@@ -146,7 +146,7 @@ func serveFile(w http.ResponseWriter, r *http.Request, name string) {
 	http.ServeFileFS(w, r, static, path.Join("static", name))
 }
 
-// session gives the script its token and settings. Other pages cannot read it.
+// session serves the CSRF token and the settings to the UI's script. The same-origin policy keeps other sites from reading them.
 func (p *Page) session(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(map[string]any{ // fails only if the browser has disconnected
@@ -154,7 +154,7 @@ func (p *Page) session(w http.ResponseWriter, _ *http.Request) {
 	})
 }
 
-// mine reports whether the page's own script has made a request.
+// mine reports whether r comes from the UI's own script: it has the same origin, and carries the token.
 func (p *Page) mine(r *http.Request) bool {
 	origin, token := r.Header.Values("Origin"), r.Header.Get(tokenHeader)
 	return len(origin) == 1 && (origin[0] == "http://"+r.Host || origin[0] == "https://"+r.Host) && p.IsNamed(r.Host) && isSame(token, p.token)
@@ -165,9 +165,8 @@ func fromBrowser(r *http.Request) bool {
 	return r.Header.Get("Sec-Fetch-Mode") != "" || strings.HasPrefix(r.Header.Get("User-Agent"), "Mozilla/")
 }
 
-// IsNamed reports whether a host, with or without a port, certainly means this server: an IP address,
-// localhost, or the server's own name. Any other name could be a stranger's that resolves to this server (DNS
-// rebinding), and the stranger's page would have the same origin.
+// IsNamed reports whether host, ignoring any port, is an IP address, localhost or the server's own name. Other names are not
+// trusted: an attacker could point a domain at this server (DNS rebinding) and so gain same-origin access.
 func (p *Page) IsNamed(host string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
@@ -176,8 +175,8 @@ func (p *Page) IsNamed(host string) bool {
 	return err == nil || strings.EqualFold(host, "localhost") || p.Name != "" && strings.EqualFold(host, p.Name)
 }
 
-// byProgram reports whether a request is from a program such as the command sidestep, which sends no Accept
-// header. Browsers send one with each request whose answer a page can read.
+// byProgram reports whether r comes from a non-browser client such as the sidestep command. Such a client sends no Accept header,
+// whereas a browser sends one whenever a web page could read the response.
 func byProgram(r *http.Request) bool {
 	return len(r.Header["Accept"]) == 0 && !fromBrowser(r)
 }

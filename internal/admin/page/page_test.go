@@ -59,14 +59,14 @@ func TestOnlyThePageItselfMayAct(t *testing.T) {
 		{"a file", here, "null", token, false},
 	} {
 		ask(h, "POST", tt.host, adminapi.PausePath, "Origin", tt.origin, tokenHeader, tt.token)
-		// The API rejects any action that still has an Origin header.
+		// A request counts as allowed if Page removed its Origin header, because the API rejects actions that have one.
 		if may := b.got.Header.Get("Origin") == ""; may != tt.may {
 			t.Errorf("%s: let through %v, want %v", tt.what, may, tt.may)
 		}
 	}
 }
 
-// With DNS rebinding, a foreign page has the same origin as this server, and could read every response.
+// Browser requests with an unknown Host must be rejected. Otherwise a foreign site could read every response by DNS rebinding.
 func TestOtherPagesCannotReadUnderANameOfTheirOwn(t *testing.T) {
 	b := new(behind)
 	p := New("", false)

@@ -45,7 +45,7 @@ func (s *Screen) Task(what string) *Task {
 	return t
 }
 
-// Note records a piece of work that was done for the task.
+// Note counts one finished unit of work, and sets the detail text shown beside the task.
 func (t *Task) Note(detail string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -82,12 +82,12 @@ func (t *Task) draw(i int) {
 		detail = fmt.Sprintf("%d  %s", t.notes, detail)
 	}
 	t.mu.Unlock()
-	const maxDetailWidth = 30 // a wrapped line could not be redrawn
+	const maxDetailWidth = 30 // keep the line short, because a line that wraps cannot be redrawn
 	t.s.Printf("\r\x1b[K  %s %-32s %8s  %s",
 		t.s.Blue(string(wheel[i%len(wheel)])), t.what, Brief(time.Since(t.began)), t.s.Dim(t.s.Cut(Text(detail), maxDetailWidth)))
 }
 
-// End draws the line for the last time.
+// End stops the animation and prints the task's final line, marked as failed if err is not nil.
 func (t *Task) End(err error) {
 	close(t.stop)
 	t.done.Wait()

@@ -21,14 +21,16 @@ import (
 //
 // A state log is ordered, so it has one active reader at a time, its leader. Only the leader may use the copy.
 const (
-	stateLogs     = "sidestep.standalone/" // no namespace has a dot in its name
+	// stateLogs is the name prefix of state logs. It cannot collide with a channel's log, because namespaces contain no dot.
+	stateLogs     = "sidestep.standalone/"
 	stateLogGroup = "process"
 )
 
 const (
 	// stateLogTimeout is the timeout of a request to the broker.
 	stateLogTimeout = 10 * time.Second
-	// probeTimeout is short, because the client would otherwise wait out an outage without reporting it.
+	// probeTimeout limits the check that the broker is reachable. It is short, because the broker's client blocks during an
+	// outage, and only the timeout reveals it.
 	probeTimeout = 3 * time.Second
 )
 
@@ -71,7 +73,7 @@ func (l *stateLog) term() uint64 {
 // read returns the newest state copy, or nil if there is none. Only the log's leader may call it. Records that are not state
 // copies are acked and skipped.
 func (l *stateLog) read(ctx context.Context, logger *slog.Logger) (*stateCopy, error) {
-	// A copy that was in flight to the previous reader is redelivered only after the broker has given up on that reader.
+	// Allow deadReaderTimeout extra: the broker redelivers a dead reader's unacked state copy only once it notices the death.
 	ctx, cancel := context.WithTimeout(ctx, deadReaderTimeout+stateLogTimeout)
 	defer cancel()
 	lag, err := l.backend.Lag(ctx, l.name, stateLogGroup)
@@ -79,7 +81,7 @@ func (l *stateLog) read(ctx context.Context, logger *slog.Logger) (*stateCopy, e
 		return nil, err
 	}
 	var newest *stateCopy
-	var unknown error // set if a later release wrote the newest copy
+	var unknown error // set if the newest state copy is in the format of a later release
 	l.latest = nil
 	for range lag.Records {
 		d, err := l.sub.Receive(ctx)
@@ -125,7 +127,7 @@ func (l *stateLog) writer(ctx context.Context) (process string, _ error) {
 	return process, nil
 }
 
-// isLost reports whether the broker has lost the log, or its copy.
+// isLost reports whether the broker has lost the log, or the state copy that was stored in it.
 func (l *stateLog) isLost(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, stateLogTimeout)
 	defer cancel()
@@ -133,7 +135,7 @@ func (l *stateLog) isLost(ctx context.Context) bool {
 	return err == nil && lag.Records == 0 || errors.Is(err, backend.ErrNotFound) || errors.Is(err, backend.ErrLost)
 }
 
-// replace makes d the latest copy, and acks the previous one.
+// replace remembers d as the newest state copy, and acks the previous copy, which is no longer needed.
 func (l *stateLog) replace(d *backend.Delivery) error {
 	old := l.latest
 	l.latest = d

@@ -139,7 +139,7 @@ func TestALostCopyOfTheStateIsWrittenAnew(t *testing.T) {
 	}
 	for info := range js.ListStreams(t.Context()).Info() {
 		if info.Config.Retention != jetstream.InterestPolicy {
-			continue // skip the catalog's stream
+			continue // skip the stream in which the backend keeps its catalog of logs
 		}
 		stream, err := js.Stream(t.Context(), info.Config.Name)
 		if err == nil {
@@ -153,8 +153,8 @@ func TestALostCopyOfTheStateIsWrittenAnew(t *testing.T) {
 	awaitCopies(t, b, 1)
 }
 
-// ownKafka isolates a test from other tests' state logs by giving it its own catalog on the shared Kafka broker. It returns a
-// Config option that also injects the faults in plan, a client for the catalog, and the YAML that names the broker.
+// ownKafka gives a test its own topic prefix on the shared Kafka broker, so that it sees no other test's state logs. It returns a
+// Config option that sets the prefix and injects plan's faults, a client with that prefix, and YAML that selects the broker.
 func ownKafka(t *testing.T, settings string, plan faultbackend.Plan) (apart func(*Config), client *kafkabackend.Backend, yaml string) {
 	t.Helper()
 	address := kafkabroker.Shared(t).Address
@@ -201,7 +201,7 @@ func TestTheCopyOfTheStateOutlivesKafkasRetention(t *testing.T) {
 	if got := described.Resources[0].ConfigEntries[0].ConfigValue; got != "-1" {
 		t.Errorf("the copy is kept for %s ms, want for ever", got)
 	}
-	// Some Kafka services expire every topic, so the copy must be rewritten periodically.
+	// Check that the state copy is rewritten periodically, because some Kafka services expire the records of every topic.
 	first, err := b.Lag(ctx, firstStateLog, stateLogGroup)
 	if err != nil {
 		t.Fatal(err)

@@ -45,20 +45,22 @@ type stateLogRef struct {
 const (
 	// deadReaderTimeout is longer than a broker takes to detect that the reader of an ordered log is dead.
 	deadReaderTimeout = 15 * time.Second
-	// twinWait is how long a process waits for leadership when no other process appears to have written a copy. The leader may
-	// then be running on a clone of this data folder, and so write under the same name.
+	// twinWait is how long a process waits to lead its state log before it assumes, without proof, that another process leads it.
+	// A process that runs on a clone of this data folder leaves no proof, because it writes under the same name.
 	twinWait = 5 * time.Minute
 	// leaderPoll is how often a process checks whether it leads the state log.
 	leaderPoll = 250 * time.Millisecond
 	// lastCopyTimeout is how long shutdown waits for the broker to store the final state copy.
 	lastCopyTimeout = 2 * time.Second
-	// copyPoll is how often the broker is asked whether it still has the copy.
+	// copyPoll is how often a process checks that the broker still has its state copy.
 	copyPoll = 5 * time.Second
-	// copiesPerRetention is how often the copy is rewritten per Kafka retention period. Some services expire every topic.
+	// copiesPerRetention is how many times the state copy is rewritten per Kafka retention period, so that it never expires. Some
+	// Kafka services expire the records of every topic.
 	copiesPerRetention = 8
 )
 
-// place returns the backend for the state copy. It returns nil for the embedded backend, which has a copy in its folder.
+// place returns the ID and the client of the backend that stores the state copy. It returns nil if the embedded backend is in
+// use, because the copy is then a file in that backend's folder.
 func (s *successor) place() (home string, b backend.Backend) {
 	if s.brokers.active.Load().Backend == manifest.BackendEmbedded {
 		return "", nil
@@ -70,7 +72,7 @@ func (s *successor) place() (home string, b backend.Backend) {
 // process returns the name that identifies this process in the state copies that it writes.
 func (s *successor) process() string { return s.brokers.instance("state") }
 
-// find takes over the first state copy that contains a channel of wanted and whose process has exited.
+// find adopts the state that an exited process left on the broker. It picks the first copy that shares a channel with wanted.
 func (s *successor) find(ctx context.Context, wanted *channel.Table, report func(format string, v ...any)) error {
 	home, b := s.place()
 	if b == nil {
@@ -164,7 +166,7 @@ func (s *successor) poll(ctx context.Context) error {
 		}
 	}
 	switch term := s.log.term(); {
-	case term == 0 && s.term != 0: // leadership was lost: release the unacked copy, which the next leader waits for
+	case term == 0 && s.term != 0: // no longer the leader: unsubscribe, so that the next leader gets the unacked state copy
 		s.leave()
 		return nil
 	case term == 0:
@@ -220,9 +222,9 @@ func (s *successor) leave() {
 	s.log, s.term = nil, 0
 }
 
-// isTaken reports whether another process leads the state log. The log may also have no leader, as after a broker restart, and
-// yielding then would orphan this process's events. So the wait counts only while the broker is reachable, and until twinWait has
-// passed, the other process must have proved that it exists by writing a copy.
+// isTaken reports whether another process leads the state log. A wrong "yes" would orphan this process's events, and after a
+// broker restart the log may just have no leader yet. So isTaken returns true only if another process wrote the newest copy, or
+// if this one has waited for twinWait. A broker outage restarts the wait.
 func (s *successor) isTaken(ctx context.Context) (bool, error) {
 	if err := s.log.probe(ctx); err != nil {
 		s.since = time.Now()
@@ -243,7 +245,7 @@ func (s *successor) isTaken(ctx context.Context) (bool, error) {
 func (s *successor) yield(ctx context.Context) error {
 	defer s.leave()
 	if s.reconciler.stateLog(s.home) == "" {
-		return nil // two processes created the log at the same moment
+		return nil // we never used this log (another process created it at the same moment), so keep our UIDs
 	}
 	if err := s.reconciler.rename(ctx, new(stateCopy), nil); err != nil {
 		return err

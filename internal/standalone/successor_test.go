@@ -24,7 +24,7 @@ func natsYAML(s *server.Server) string {
 	return "---\n" + configDataYAML(fmt.Sprintf("  backend: nats\n  nats: 'url: %s'\n", s.ClientURL()))
 }
 
-// elsewhere returns the same files and steps with another data folder.
+// elsewhere returns a site that shares the YAML files of s, but has a new, empty data folder.
 func (s *site) elsewhere() *site {
 	s.t.Helper()
 	other := newSite(s.t)
@@ -32,7 +32,7 @@ func (s *site) elsewhere() *site {
 	return other
 }
 
-// awaitStateLog waits until the state file names the log that has its copy.
+// awaitStateLog waits until the state file names the log on the broker to which the state is copied.
 func (s *site) awaitStateLog() {
 	s.t.Helper()
 	await.For(s.t, "the copy of the state", func() bool {
@@ -80,7 +80,7 @@ func goOnWithAnEmptyFolder(t *testing.T, broker string) {
 	a.wantDelivered("step", ids("e", 100)...)
 }
 
-// The state copy is written shortly after an edit. A shutdown within that delay must still write it.
+// The state is copied to the broker shortly after the files change. A process that is stopped sooner must still write that copy.
 func TestAStopRightAfterAnEditLeavesItsEventsToTheSuccessor(t *testing.T) {
 	t.Parallel()
 	a := newSite(t)
@@ -115,7 +115,8 @@ func TestTwoProcessesWithTheSameFilesEachGetAllEvents(t *testing.T) {
 	}
 }
 
-// The new process has a new key, so it cannot verify the headers that its predecessor signed.
+// A process with a new data folder must deliver the events that its predecessor was retrying. That must work although it has a
+// new key, and so cannot verify their signed headers.
 func TestEventsThatWaitForARetryAreGoneOnWith(t *testing.T) {
 	t.Parallel()
 	nats := startServer(t, server.Options{})
@@ -145,7 +146,8 @@ func TestEventsThatWaitForARetryAreGoneOnWith(t *testing.T) {
 	a.wantDelivered("step", ids("e", 50)...)
 }
 
-// A state copy that is in flight when its process stops is redelivered only after the broker's ack wait.
+// If a process stops without releasing its state copy, the broker redelivers the copy only after the ack timeout. The next
+// process must wait that long for it.
 func TestASuccessorWaitsForACopyThatNobodyGaveBack(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes as long as an ack wait")

@@ -21,8 +21,7 @@ func configDataYAML(data string) string {
 	return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep}\ndata:\n" + data
 }
 
-// traffic posts events to a flow until its stop is called, which returns the ids of those
-// that were accepted.
+// traffic posts events to a flow until stop is called. stop returns the ids of the accepted events.
 func (r *running) traffic(path, prefix string) (stop func() []string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var mu sync.Mutex
@@ -49,7 +48,7 @@ func (r *running) traffic(path, prefix string) (stop func() []string) {
 	})
 }
 
-// places returns the placements of the logs from the state file.
+// places reads from the state file which backend each log is on.
 func (r *running) places(t *testing.T) map[string]swapbackend.Place {
 	t.Helper()
 	s, err := openState(r.data)
@@ -147,7 +146,6 @@ func TestABackendThatIsAwayLeavesAllWhereItIs(t *testing.T) {
 	}
 }
 
-// A move between backends resumes after a restart.
 func TestAMoveGoesOnAfterARestart(t *testing.T) {
 	broker := brokertest.Start(t)
 	s := newSite(t)

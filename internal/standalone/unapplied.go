@@ -10,7 +10,8 @@ import (
 	flows "github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// unappliedFile stores the edits that are not applied yet, next to the state file, so that a crash does not merge them.
+// unappliedFile, next to the state file, stores the flow versions that were read but not applied yet. Without it, a crash would
+// make several successive changes to a flow look like a single one.
 const unappliedFile = "unapplied.json"
 
 // unapplied holds the flow versions that were read from the files but are not in the state yet. It has its own lock and file,
@@ -42,13 +43,13 @@ func (u *unapplied) remember(former, next *channel.Table) {
 	u.versions.Remember(former, next)
 }
 
-// applied drops the versions that t covers. It is called once t is saved in the state file.
+// applied forgets the pending flow versions that table t now includes. It is called once t is saved in the state file.
 func (u *unapplied) applied(t *channel.Table) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if len(u.versions) > 0 {
 		u.versions.Applied(t)
-		_ = u.save() // a failure is harmless: a version that is also in the state file counts only once
+		_ = u.save() // a stale file is harmless: versions that the state file also has are not added twice
 	}
 }
 

@@ -15,7 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Comparing [a b c] directly with [a x y c] does not reveal what became of step b. The intermediate version does.
+// A flow changes from steps [a b c] to [a x y c], by way of a version that is read but never applied. That version must be
+// remembered, because only it shows whether b was removed or became y.
 func TestEditsThatAreAppliedTogetherStillTellWhichStepIsWhich(t *testing.T) {
 	t.Parallel()
 	for _, restart := range []bool{false, true} {
@@ -32,15 +33,15 @@ func TestEditsThatAreAppliedTogetherStillTellWhichStepIsWhich(t *testing.T) {
 			r.accept("/default/seq-kn-sequence-0", "1")
 			s.waitFor("b 1")
 
-			between, wantX := []string{a, c}, 1 // b answers, and x and y are new steps after it
+			between, wantX := []string{a, c}, 1 // b is removed, so its answer goes on to the new steps x and y
 			if restart {
-				between, wantX = []string{a, x, b, c}, 0 // b is called again, at its new address y
+				between, wantX = []string{a, x, b, c}, 0 // b becomes y, so the event resumes at y and skips x
 			}
-			write("spec: {ordering: PerKey}\n", between...) // the other channel's invalid change blocks this edit
+			write("spec: {ordering: PerKey}\n", between...) // changing a channel's ordering is invalid, so this file is not applied
 			await.For(t, "the edit to fail", func() bool { return r.metric(`sidestep_reloads_total{result="failed"} 1`) })
 			if restart {
 				r.stop()
-				_ = r.end() // Run may report that it aborted the call
+				_ = r.end() // ignore the error about the stalled call that the shutdown aborts
 				write("", a, x, y, c)
 				s.start()
 			} else {
@@ -87,7 +88,8 @@ func TestFilesAreReadWhileAnEarlierEditIsNotParsedYet(t *testing.T) {
 	}
 }
 
-// Each edit lists the payload stores before it interrupts a removal's count, so listing must not need the lock.
+// Listing the payload stores must not need the state's lock. That lock is held while a removed flow's events are counted, and a
+// reload lists the stores before it can interrupt the counting.
 func TestThePayloadStoresAreListedWhileARemovalHasTheLock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -9,7 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// No process sees both versions of the flow. The second process knows the first version only from the state file.
+// An event keeps its Idempotency-Key if its step's address is corrected while no process runs. The second process knows the old
+// address only from the state file.
 func TestAnEventKeepsItsKeyIfAnAddressIsCorrectedBetweenTwoRuns(t *testing.T) {
 	t.Parallel()
 	var keys sync.Map // Idempotency-Key, keyed by request path

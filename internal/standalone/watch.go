@@ -58,7 +58,7 @@ func (w *watcher) rescan() error {
 		}
 		entries, err := os.ReadDir(at)
 		if err != nil {
-			continue // a plain file, or a missing path, which Load reports
+			continue // nothing to list: a plain file, or a missing path (loading the files reports that)
 		}
 		w.folders[at] = true
 		for _, e := range entries {
@@ -131,7 +131,7 @@ func splitPath(path string) (root string, names []string) {
 	return volume + separator, strings.Split(path[len(volume):], separator)
 }
 
-// close may be called on nil.
+// close stops watching. It does nothing if w is nil.
 func (w *watcher) close() {
 	if w != nil {
 		w.notify.Close()
@@ -163,12 +163,13 @@ func (w *watcher) run(ctx context.Context, logger *slog.Logger, changed func()) 
 	}
 }
 
-// concerns reports whether a change to name affects the manifests. Other files in the same folder, such as a log file, may change
-// constantly, and would keep resetting the debounce timer.
+// concerns reports whether a change to the file name affects the manifests. Unrelated files must be ignored, because one that
+// changes constantly, such as a log file, would keep resetting the debounce timer.
 func (w *watcher) concerns(name string) bool {
 	name = filepath.Clean(name)
 	base := filepath.Base(name)
-	return w.names[name] || w.folders[filepath.Dir(name)] && (isManifest(base) || strings.HasPrefix(base, "..")) // such as a ConfigMap's ..data
+	// The prefix ".." matches the symlink ..data, which Kubernetes replaces when a mounted ConfigMap changes.
+	return w.names[name] || w.folders[filepath.Dir(name)] && (isManifest(base) || strings.HasPrefix(base, ".."))
 }
 
 // isManifest reports whether a file with this name is loaded when its folder is given as a path.

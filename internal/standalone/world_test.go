@@ -21,8 +21,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 )
 
-// world is a reconciler on a backend in memory, in simulated time, with steps
-// that are functions. It must be made within a synctest bubble.
+// world is a test fixture that runs a reconciler on an in-memory backend, and calls Go functions in place of HTTP steps. It must
+// be created inside a synctest bubble.
 type world struct {
 	t       *testing.T
 	dir     string
@@ -124,7 +124,7 @@ func (l *lateGroups) EnsureGroup(ctx context.Context, log string, group backend.
 	return l.Backend.EnsureGroup(ctx, log, group)
 }
 
-// note is called before a group is made.
+// note marks a group that is about to be created as unused, so that it is lost at exit unless its log receives a record.
 func (l *lateGroups) note(ctx context.Context, log string, group backend.Group) {
 	g := channel.Group{Log: log, UID: group.Name}
 	if _, err := l.Backend.Lag(ctx, log, group.Name); l.gone[g] || errors.Is(err, backend.ErrNotFound) && backend.MainLog(log) == log {

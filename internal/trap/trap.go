@@ -30,7 +30,7 @@ const (
 // choiceAttribute must equal channel.ChoiceAttribute.
 const choiceAttribute = "answer"
 
-// InTable returns the kinds that Has can detect.
+// InTable returns the kinds of trap that the configuration alone reveals, which are those that Has can detect.
 func InTable() []Kind { return []Kind{NoRetries, StepsNeverRun, ChoiceLost} }
 
 // Has reports whether the configuration of s has a trap of kind k.
@@ -42,7 +42,8 @@ func Has(s *flow.Step, k Kind) bool {
 		next, handsOver := s.HandsOver()
 		return handsOver && next != nil
 	case ChoiceLost:
-		if s.Kind != flow.CallsURL || s.AnswersWithin == 0 || s.Subscriber.IDPerLink { // a JobSink answers late, but never with a choice
+		// Only a step that answers later can make a choice. A JobSink (IDPerLink) answers later too, but never with a choice.
+		if s.Kind != flow.CallsURL || s.AnswersWithin == 0 || s.Subscriber.IDPerLink {
 			return false
 		}
 		next := s.Successor()
@@ -74,7 +75,7 @@ func NoRetriesText(step string) string {
 		"add retry: 20, or retry: 0 if that is meant", step)
 }
 
-// StepsNeverRunText returns the message for StepsNeverRun. answers is Channel.Answers for the inner flow's channel.
+// StepsNeverRunText returns the message for StepsNeverRun. answers is true if the nested flow can return a result to its caller.
 func StepsNeverRunText(next string, answers bool) string {
 	remedy := "add awaitFlows: true to the spec of the channelTemplate"
 	if !answers {

@@ -22,7 +22,7 @@ type Delivery struct {
 // Open parses a body that Verify has accepted. Errors are safe to show to the sender.
 func (s *Signature) Open(contentType string, body []byte) (d Delivery, err error) {
 	d = Delivery{ID: s.id, Data: body}
-	// Content-Type is not signed, so an attacker must not be able to use it to have signed JSON parsed as a form.
+	// Never parse valid JSON as a form. Content-Type is not signed, so an attacker could set it to change the body's meaning.
 	if mediaType, _, _ := mime.ParseMediaType(contentType); mediaType == "application/x-www-form-urlencoded" && !json.Valid(body) {
 		if d.Data, err = formAsJSON(string(body)); err != nil {
 			return d, err
@@ -49,7 +49,7 @@ type names struct {
 }
 
 func namesIn(data []byte) (n names) {
-	_ = json.Unmarshal(data, &n) // fields that are not strings stay empty
+	_ = json.Unmarshal(data, &n) // best effort: a field that is missing or not a string stays empty
 	return n
 }
 
@@ -60,7 +60,7 @@ func formAsJSON(form string) ([]byte, error) {
 	if strings.Count(form, "&") >= maxFields {
 		return nil, fmt.Errorf("want a form of %d fields at most", maxFields)
 	}
-	fields, err := url.ParseQuery(strings.ReplaceAll(form, ";", "%3B")) // ParseQuery rejects semicolons, which are valid in a form
+	fields, err := url.ParseQuery(strings.ReplaceAll(form, ";", "%3B")) // escape semicolons: forms allow them, but ParseQuery does not
 	if err != nil {
 		return nil, fmt.Errorf("read the form: %w", err)
 	}

@@ -60,7 +60,7 @@ func Parse(scheme string, header func(name string) string, now time.Time) (*Sign
 	default:
 		return nil, fmt.Errorf("this dispatcher cannot check signatures of the scheme %.40q", scheme)
 	}
-	seconds, err := strconv.ParseInt(at, 10, 48) // more bits could overflow a time
+	seconds, err := strconv.ParseInt(at, 10, 48) // limit to 48 bits, so that time.Unix cannot overflow
 	switch timed := scheme != GitHub; {
 	case len(s.sums) == 0, timed && err != nil, scheme == Standard && s.id == "":
 		return nil, errors.New("this workflow takes only signed webhooks: want " + want)

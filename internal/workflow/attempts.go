@@ -2,7 +2,7 @@ package workflow
 
 import "time"
 
-// Attempts is the retry state of one effect. The run only stores it; the caller counts failures and chooses the backoff.
+// Attempts is the retry state of an Effect, such as an HTTP call. The run only stores it; the caller counts and picks the backoff.
 type Attempts struct {
 	Counted int `json:"counted,omitempty"`
 	// Uncounted is the number of attempts that found the server busy, and so do not count against the retry limit.
@@ -31,8 +31,8 @@ func (r *Run) SetAttempts(e *Effect, a Attempts) {
 	}
 }
 
-// AdoptAttempts copies a to every pending effect of a restored run, unless any effect already has retry state. It exists for
-// stored format 4, which keeps a single count for all effects, outside the run.
+// AdoptAttempts migrates a run from stored format 4, which kept one retry count for the whole run. It copies that count, a, to
+// every pending effect. It does nothing if some effect already has its own retry state.
 func (r *Run) AdoptAttempts(a Attempts) {
 	has := false
 	r.state.Root.walk(func(f *frame) { has = has || f.Attempts != nil })

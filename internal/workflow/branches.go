@@ -29,8 +29,8 @@ func (c *compiler) forTask(n node) (t forTask) {
 	return t
 }
 
-// branchesOf returns a function that checks whether any task compiled in the meantime is unrepeatable. With "durability: start"
-// that is an error: the run must be saved around such a task, which is impossible while other calls are in flight.
+// branchesOf is called before compiling tasks that run concurrently, and end after. With "durability: start", end rejects any
+// unrepeatable task among them: the run must be saved around such a task, which is impossible while other calls are in flight.
 func (c *compiler) branchesOf(n node) (end func()) {
 	before := c.unrepeatable
 	return func() {
@@ -76,7 +76,7 @@ func (t forTask) resume(at *activation) (*value, error) {
 		}
 		inRound := *at
 		inRound.scope = t.scopeOf(at, round)
-		if f.Next == round.Round { // this iteration has not started yet
+		if f.Next == round.Round { // check "while" once per iteration, and not again when the iteration resumes
 			if goOn, err := inRound.holds(t.while, round.Raw, true); err != nil || !goOn {
 				return round.Raw, err
 			}
@@ -90,7 +90,8 @@ func (t forTask) resume(at *activation) (*value, error) {
 	}
 }
 
-// loopItem refers to a loop's current item by index. Holding the item itself would keep the old list alive after tidy copies it.
+// loopItem refers to a loop's current item by index. Run.tidy may replace the list with a copy to free memory, and a direct
+// reference to the item would keep the old data alive.
 type loopItem struct {
 	list *value
 	at   int

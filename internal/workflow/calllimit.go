@@ -71,7 +71,7 @@ func (at *activation) limitKey() (string, error) {
 		return "", nil
 	}
 	data, err := at.fill(l.by, at.frame.Input)
-	if at.meter.made = 0; err != nil { // the result does not stay in the run's memory
+	if at.meter.made = 0; err != nil { // the result is temporary, so do not count it as the run's memory
 		return "", err
 	}
 	text, isScalar := scalarText(data)

@@ -7,11 +7,11 @@ import "time"
 
 // callTime tracks the timeout of an attempt that is in flight.
 type callTime struct {
-	left   moment               // value of frame.Left when the attempt started
+	left   moment               // how much of the timeout remained when the attempt started
 	queued func() time.Duration // returns the time spent queued; see StartClock
 }
 
-// StopClock pauses the timeout of a call that is due but not in flight. The pause starts at the time of the last Advance.
+// StopClock pauses the timeout of a call that is waiting to be sent. The pause counts from the time of the last Advance.
 func (r *Run) StopClock(e *Effect) {
 	if f := e.frame; f.Deadline != 0 && f.Left == 0 && (e.Request != nil || e.Target != "") {
 		f.Left = max(1, f.Deadline-momentOf(r.now))
@@ -21,8 +21,8 @@ func (r *Run) StopClock(e *Effect) {
 // IsStopped reports whether e's timeout is paused, in which case the next attempt must call StartClock.
 func (r *Run) IsStopped(e *Effect) bool { return e.frame.Left != 0 }
 
-// StartClock resumes e's timeout for an attempt and returns the new deadline, at which Advance must be called. queued must return
-// how long the attempt has waited for a slot since the previous call to queued.
+// StartClock resumes e's timeout for an attempt and returns the new deadline, at which Advance must be called. queued reports the
+// time spent waiting for a concurrency slot, which extends the deadline. Each call of it must report only new waiting time.
 func (r *Run) StartClock(e *Effect, now time.Time, queued func() time.Duration) time.Time {
 	f := e.frame
 	f.clock = &callTime{f.Left, queued}
@@ -30,7 +30,8 @@ func (r *Run) StartClock(e *Effect, now time.Time, queued func() time.Duration) 
 	return f.Deadline.time()
 }
 
-// EndAttempt updates e's timeout after an attempt. If the attempt got no slot, its time is refunded and the timeout pauses again.
+// EndAttempt updates e's timeout after an attempt. If the call never got a concurrency slot, the attempt's time does not count,
+// and the timeout is paused again.
 func (r *Run) EndAttempt(e *Effect, gotSlot bool) {
 	f := e.frame
 	if f.effect != e || f.clock == nil {

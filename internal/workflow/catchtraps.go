@@ -31,7 +31,7 @@ func (p *Program) findCatchTraps() {
 	slices.SortStableFunc(p.CatchTraps, func(a, b Place) int { return a.Line - b.Line })
 }
 
-// trialOf returns a run with an empty input. Its expressions share a small budget, because they run while a file is being loaded.
+// trialOf returns a dummy run for evaluating p's expressions at load time. Its budget is small, so that loading stays fast.
 func trialOf(p *Program) *Run {
 	const steps, bytes = 50_000, 1 << 20
 	empty := &value{data: map[string]any{}}
@@ -64,11 +64,11 @@ func (c *catchTraps) takes(t *task, try tryTask, fault *Error) bool {
 	return try.filter.matches(fault) && c.meets(t, try, try.catches, fault) && (!try.onlyRetries() || c.meets(t, try, try.retry.condition, fault))
 }
 
-// exposedCall returns a call inside t whose first 503 can propagate out of t, or nil. It also warns about catches inside t that
-// would catch such a 503 without a retry.
+// exposedCall returns a call inside t for which a single 503 response would fail t, or nil if there is none. Along the way it
+// warns about each catch that would handle such a 503 without retrying first.
 func (c *catchTraps) exposedCall(t *task) *task {
-	exposed, known := c.exposed[t]                   // a function may be called from many places
-	if known || t.retries != nil || t.unrepeatable { // never suggest a retry for an unrepeatable task
+	exposed, known := c.exposed[t]                   // cached, because a function may be called from many places
+	if known || t.retries != nil || t.unrepeatable { // skip tasks that already retry, or must never be retried
 		return exposed
 	}
 	visit := func(lists ...list) {
@@ -113,7 +113,8 @@ func (c *catchTraps) checkMistakes(t *task, try tryTask) {
 	}
 }
 
-// checkFields warns about a catch that seems to assume that "." is something other than the input of its try.
+// checkFields warns if a catch reads a field of "." that probably is not there. In a catch, "." is the input of the try; it is
+// neither the error nor the output of the tasks that were tried.
 func (c *catchTraps) checkFields(t *task, try tryTask, origins map[string]*task) {
 	conditions := []*expression{try.catches.when, try.catches.exceptWhen}
 	if try.retry != nil {

@@ -70,7 +70,7 @@ func encodingOf(charset string) encoding.Encoding {
 		return nil
 	case "iso-8859-1", "latin1", "latin-1": // htmlindex would map these to Windows-1252, as browsers do
 		return charmap.ISO8859_1
-	case "utf-16": // htmlindex would guess the byte order, as browsers do
+	case "utf-16": // require a byte order mark; htmlindex would guess the order without one
 		return unicode.UTF16(unicode.BigEndian, unicode.ExpectBOM)
 	case "cp932":
 		charset = "windows-31j"
@@ -102,9 +102,9 @@ func (m *Message) Text() (_ []byte, readable bool) {
 		return m.Data, utf8.Valid(m.Data)
 	}
 	from := encodingOf(charset)
-	// Many servers declare a western charset but send UTF-8. Unlike other charsets, western text is rarely valid UTF-8 by chance.
+	// Prefer UTF-8 to a declared western charset, which servers often get wrong. Real western text is rarely valid UTF-8.
 	mayBeUTF8 := from == charmap.Windows1252 || isJSON && from == charmap.ISO8859_1 ||
-		isJSON && strings.HasPrefix(charset, "utf-16") && bytes.IndexByte(m.Data, 0) < 0 // real UTF-16 JSON contains zero bytes
+		isJSON && strings.HasPrefix(charset, "utf-16") && bytes.IndexByte(m.Data, 0) < 0 // without zero bytes it cannot be UTF-16
 	if mayBeUTF8 && utf8.Valid(m.Data) {
 		return m.Data, true
 	}
@@ -120,7 +120,8 @@ func (m *Message) Text() (_ []byte, readable bool) {
 // content returns the data as expressions see it: JSON is decoded, text becomes a string, and anything else becomes base64. The
 // choice depends on the content type, so that a server's responses always have the same form.
 //
-// For JSON with undecodable characters it returns both data and an error, so such an event still reaches its run and fails there.
+// For JSON with undecodable characters it returns both the data and an error. The data lets an event be routed to its run, which
+// then fails with the error.
 func (m *Message) content(what string) (any, error) {
 	isJSON := IsJSON(m.ContentType)
 	switch {
@@ -164,7 +165,7 @@ func inCharset(contentType string, body []byte) ([]byte, error) {
 	switch {
 	case isUTF8(charset), !utf8.Valid(body), bytes.IndexByte(body, 0) >= 0:
 		return body, nil
-	case IsJSON(contentType) && !strings.HasPrefix(charset, "utf-16"): // many servers ignore the charset of JSON
+	case IsJSON(contentType) && !strings.HasPrefix(charset, "utf-16"): // send pure ASCII, as many servers ignore JSON's charset
 		return inASCII(body), nil
 	case !IsJSON(contentType) && !isText(contentType):
 		return body, nil

@@ -10,11 +10,11 @@ import (
 
 // crontab is a parsed schedule.cron.
 type crontab struct {
-	// wall matches wall-clock times in zone, which are passed to it as if they were UTC.
+	// wall is the schedule without its time zone. It takes and returns local wall-clock times, labelled as UTC.
 	wall cron.Schedule
 	zone *time.Location
-	// fixed is set if neither the minute nor the hour starts with *. As in cron(8), such a time fires exactly once when the
-	// clocks change: right after the jump if it is skipped, or at its first occurrence if it is repeated.
+	// fixed is set for a fixed time of day: neither the minute nor the hour starts with *. As in cron(8), it fires exactly once
+	// on the day of a daylight saving change. A skipped time fires right after the jump, and a repeated time only the first time.
 	fixed bool
 }
 
@@ -68,7 +68,7 @@ func (c *crontab) next(t time.Time) time.Time {
 	shown := t.Add(c.offset(t))
 	if began, _ := t.In(c.zone).ZoneBounds(); c.fixed && !began.IsZero() {
 		last := began.Add(-time.Nanosecond)
-		shown = laterOf(shown, last.Add(c.offset(last))) // the clocks may have gone back
+		shown = laterOf(shown, last.Add(c.offset(last))) // if the clocks went back, skip the repeated times
 	}
 	for {
 		match := c.wall.Next(shown.UTC())
@@ -77,7 +77,7 @@ func (c *crontab) next(t time.Time) time.Time {
 		}
 		due := laterOf(t, match.Add(-c.offset(t)))
 		_, end := t.In(c.zone).ZoneBounds()
-		if !end.IsZero() && !end.After(t) { // ZoneBounds ends a leap year a day early
+		if !end.IsZero() && !end.After(t) { // work around ZoneBounds, whose end is a day early in a leap year
 			end = end.Add(24 * time.Hour)
 		}
 		if end.IsZero() || due.Before(end) {

@@ -69,7 +69,7 @@ func (d *decoder) object() (map[string]any, error) {
 		if err != nil || token.Kind() == jsontext.KindEndObject {
 			return members, err
 		}
-		key := token.String() // the next read invalidates the token
+		key := token.String() // copy the key now, because the next read invalidates the token
 		if members[key], err = d.value(); err != nil {
 			return nil, err
 		}

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// Stored runs and call logs were made with encoding/json, and must replay with the same data.
+// Our decoder must agree with encoding/json, because runs that were stored using encoding/json must replay with the same data.
 func FuzzJSONIsReadAsTheStandardLibraryReadsIt(f *testing.F) {
 	for _, text := range []string{
 		"", " ", "1", "01", "1x", "-0.10e+400", "truex", "[] []", "[1,]", "[}", `{"a"}`, `{"a":}`, `{"a":1,"a":[null,false,{}]}`, `{"a`,
@@ -31,7 +31,7 @@ func FuzzJSONIsReadAsTheStandardLibraryReadsIt(f *testing.F) {
 		if string(given) != text {
 			t.Errorf("the text has become %q", given)
 		}
-		clear(given) // the decoded data must not alias the input
+		clear(given) // wipe the input, to check that the decoded data does not alias it
 		if !reflect.DeepEqual(got, want) || fmt.Sprint(err) != fmt.Sprint(wantErr) {
 			t.Errorf("got %#v, %v; want %#v, %v", got, err, want, wantErr)
 		}

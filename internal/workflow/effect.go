@@ -15,15 +15,15 @@ type Effect struct {
 	Key string
 	// Task is the path of the task.
 	Task string
-	// Guarded is set if the workflow may handle a failure itself. See Run.DealsWith.
+	// Guarded is set if the workflow may handle a failure itself, with a try or a competing fork branch. See Run.DealsWith.
 	Guarded bool
 	// Once is set if the effect must not be repeated.
 	Once bool
-	// Retries, if not nil, is the retry policy to apply before a failure is reported to the workflow. OnceWins is set if Once was
-	// declared on a more deeply nested task than Retries, and therefore takes precedence.
+	// Retries, if not nil, is the retry policy to apply before a failure is reported to the workflow. OnceWins is set if Once
+	// overrides Retries, which it does when it was declared on a more deeply nested task.
 	Retries  *Retries
 	OnceWins bool
-	// AnswersWithin is the timeout for a late answer (see Run.Promise). If it is 0, the call gets no callback link.
+	// AnswersWithin is how long the server has to answer through a callback URL (see Run.Promise). If 0, it gets no such URL.
 	AnswersWithin time.Duration
 	// Limit is the task's rate or concurrency limit, or nil. LimitKey is the key that this call is counted under.
 	Limit    *Limit
@@ -39,11 +39,11 @@ type Effect struct {
 	Detached bool
 	// File, if not nil, holds the data of Event.
 	File *File
-	// Keeps is set if a successful Outcome must carry a File instead of Data.
+	// Keeps is set if the response body must be stored as a file. A successful Outcome then has a File instead of Data.
 	Keeps bool
 
 	files    fileSet
-	number   int // index in Effects of the last Step that listed this effect
+	number   int // this effect's index in the most recent Step.Effects
 	frame    *frame
 	task     effectTask
 	pointer  string
@@ -117,7 +117,8 @@ func (b effectBody) resume(at *activation) (*value, error) {
 			Limit: at.task.limit, LimitKey: f.LimitKey, Keeps: at.task.keeps, files: at.filesOf(f.Arguments.data, deepestReference),
 			frame: f, task: b.task, pointer: at.task.pointer, try: at.scope.try,
 		}
-		// A call with a late answer may take days, so a brief outage must not make it lose to a competing branch.
+		// In a competing fork, a failed call leaves the race to the other branches. Exempt calls that are answered by callback:
+		// they may take days anyway, so a brief outage should not decide the race.
 		e.hasRival = at.scope.competes && at.task.answersWithin == 0
 		e.Guarded = e.try != nil || e.hasRival
 		if e.AnswersWithin = at.task.answersWithin; f.Asked > 0 {

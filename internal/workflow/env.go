@@ -61,13 +61,13 @@ func (c *compiler) declareEnv(n node) {
 	}
 }
 
-// envMention matches $env.NAME, as a part of a string or by itself.
+// envMention matches $env.NAME in jq, either bare or interpolated into a string as \($env.NAME).
 var envMention = regexp.MustCompile(`\\\(\s*\$env\.(\w+)\s*\)|\$env\.(\w+)`)
 
 // joinedStrings matches the plus between two strings.
 var joinedStrings = regexp.MustCompile(`"\s*\+\s*"`)
 
-// withEnvSpeltOut replaces each $env.NAME in an expression with its value. The result is only suitable for finding hosts.
+// withEnvSpeltOut replaces each $env.NAME in an expression with its value. The result may be invalid jq; only search it for URLs.
 func (c *compiler) withEnvSpeltOut(text string) string {
 	if c.program.Env == nil || !strings.Contains(text, envVariable) {
 		return text
@@ -85,7 +85,7 @@ func (c *compiler) withEnvSpeltOut(text string) string {
 // leadingEnv matches an expression whose result begins with $env.NAME.
 var leadingEnv = regexp.MustCompile(`^\$env\.(\w+)\s*(?:$|\+)|^"\\\(\s*\$env\.(\w+)\s*\)`)
 
-// envAtStart returns the expression at n and NAME if the expression starts with a declared $env.NAME. Otherwise both are "".
+// envAtStart checks whether the expression at n starts with a declared $env.NAME. It returns the expression and NAME, or "", "".
 func (c *compiler) envAtStart(n node) (text, name string) {
 	text, wrapped := unwrap(textOf(n.data))
 	found := leadingEnv.FindStringSubmatch(text)
@@ -124,7 +124,7 @@ func (c *compiler) checkEnv(n node, e *expression) {
 		return
 	}
 	c.spend(cost{steps: 100 + 4*len(e.text)})
-	query, _ := gojq.Parse(e.text) // it has been compiled
+	query, _ := gojq.Parse(e.text) // cannot fail: the same text has already compiled
 	names, isOwn := envNamesIn(query)
 	for _, name := range names {
 		if _, declared := c.program.Env[name]; !declared && !isOwn {

@@ -42,7 +42,7 @@ func decimalOf(number json.Number) (d decimal) {
 	return d
 }
 
-// equality compares data as JSON Schema does, and counts its work.
+// equality compares data as JSON Schema does. It counts the nodes and bytes that it visits, so that the work can be limited.
 type equality struct{ nodes, bytes int }
 
 func (e *equality) steps() int { return e.nodes/16 + e.bytes/256 }

@@ -19,9 +19,9 @@ type Error struct {
 	Detail string `json:"detail,omitempty"`
 	// Instance is the JSON pointer of the task that has failed.
 	Instance string `json:"instance,omitempty"`
-	// Refusal, if not nil, is the error response whose body Detail was cut from. The JSON method omits it.
+	// Refusal, if not nil, is the server's error response. Detail has only the start of its body. The JSON method omits Refusal.
 	Refusal *Refusal `json:"refusal,omitempty"`
-	// RetryAfter is copied from Outcome.RetryAfter. The JSON method omits it.
+	// RetryAfter is the minimum delay before a catch retries the failed call. The JSON method omits it.
 	RetryAfter time.Duration `json:"retryAfter,omitempty"`
 
 	raised bool
@@ -100,7 +100,7 @@ func SecretError(format string, args ...any) *Error {
 	return newError(standardTypes+"authorization", 403, notConfigured, format, args...)
 }
 
-// Error.formerly recognizes errors by these titles, which survive being stored or passed between workflows.
+// These are error titles. Error.formerly identifies errors by title, since that survives storage and calls between workflows.
 const (
 	notConfigured = "Not configured"
 	noToken       = "No token"
@@ -144,7 +144,7 @@ const OtherErrorDomain = "compares a type with one under serverlessworkflow.io, 
 // checkErrorDomain records a warning if an expression compares an error's type only with serverlessworkflow.io URIs.
 func (c *compiler) checkErrorDomain(n node, text string) {
 	if otherDomain.MatchString(text) && readsType.MatchString(text) && !strings.Contains(text, "open-workflow-specification") &&
-		!slices.Contains(c.program.ErrorComparisons, n.place("")) { // an entry of "use" is compiled wherever it is used
+		!slices.Contains(c.program.ErrorComparisons, n.place("")) { // warn only once, even if the expression is reused
 		c.spend(cost{bytes: 128 + len(n.field)})
 		c.program.ErrorComparisons = append(c.program.ErrorComparisons, n.place(""))
 	}

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// declined returns an error response whose reason is at the end of the body, past the part that senders see.
+// declined returns a 402 response of size bytes. It ends with the word "card", so a test can tell whether the body was truncated.
 func declined(size int) Outcome {
 	return Outcome{
 		Status: 402, Header: map[string]string{"retry-after": "7", "set-cookie": "session"},
@@ -42,7 +42,7 @@ func TestSendersSeeOnlyTheBeginningOfARefusal(t *testing.T) {
 		step, r := w.start(mustParse(t, header+"do: ["+task+"]"), "")
 		reported := step.Fault.Error() + string(step.Fault.JSON())
 		if !step.Fault.Raised() {
-			reported += string(r.Save()) // a dead letter contains the saved run
+			reported += string(r.Save()) // check the saved run too, because it ends up in a dead letter
 		}
 		if len(step.Fault.Detail) != maxDetail || strings.Contains(reported, "card") || strings.Contains(reported, "retry-after") {
 			t.Errorf("%s: got %s", task, reported)

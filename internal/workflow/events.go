@@ -119,7 +119,7 @@ func (t eventTask) describe(e *Effect, event map[string]any) (err error) {
 	}
 	e.Target, e.Detached = t.target, t.detached
 	e.Event, err = encodeWhole(event, "the event")
-	if IsJSON(contentType) && !isUTF8(charsetOf(contentType)) { // the receiver will decode the data in the declared charset
+	if IsJSON(contentType) && !isUTF8(charsetOf(contentType)) { // escape non-ASCII, which the receiver would misread in that charset
 		e.Event = inASCII(e.Event)
 	}
 	return err

@@ -20,7 +20,7 @@ import (
 //   - A float without a fraction is read back as an integer, whose arithmetic differs beyond 2^53. A computed 0 is read back as a
 //     literal 0, whose negation is -0. The kinds of these numbers are stored in a field that older releases ignore.
 
-// loss records what a round trip through JSON would lose: content, or the kinds of numbers.
+// loss records what a round trip through JSON would lose: content (NaN, infinity, invalid UTF-8), or the Go types of numbers.
 type loss struct{ content, kinds bool }
 
 func (l *loss) add(data any) {
@@ -113,7 +113,7 @@ func unescapeText(text string) string {
 	return text
 }
 
-// These letters encode the kind of each scalar in a saved run.
+// A saved run stores one of these letters per scalar, so that numbers get their Go types back when the JSON is decoded.
 const (
 	asWritten    = '.'
 	wholeFloat   = 'f'
@@ -140,7 +140,7 @@ func kindLetter(scalar any) byte {
 
 func sameKey(key string) string { return key }
 
-// kindsOf returns the kindLetter of each scalar in data, without trailing asWritten letters.
+// kindsOf returns one letter per scalar in data, from which withKinds restores the Go types of numbers. Trailing dots are cut.
 func kindsOf(data any) string {
 	var kinds []byte
 	rebuild(data, sameKey, func(scalar any) any {
@@ -150,7 +150,7 @@ func kindsOf(data any) string {
 	return strings.TrimRight(string(kinds), string(asWritten))
 }
 
-// withKinds restores the kinds of numbers in decoded data. kinds is the string that kindsOf returned.
+// withKinds gives the numbers in decoded data the Go types that they had before encoding. kinds is the result of kindsOf.
 func withKinds(data any, kinds string) any {
 	return rebuild(data, sameKey, func(scalar any) any {
 		if kinds == "" {
@@ -170,7 +170,7 @@ func withKinds(data any, kinds string) any {
 // encodeWhole encodes outgoing data as JSON. It fails on invalid UTF-8, which JSON would corrupt. what names the data in the error.
 func encodeWhole(data any, what string) ([]byte, error) {
 	text := encode(data)
-	if !bytes.Contains(text, []byte(`\ufffd`)) { // encode writes this escape for each invalid UTF-8 byte
+	if !bytes.Contains(text, []byte(`\ufffd`)) { // all valid: encode would have written this escape for invalid UTF-8
 		return text, nil
 	}
 	whole := true

@@ -67,7 +67,7 @@ func TestARunThatIsStoredBeforeEachTaskSendsTheSameBytes(t *testing.T) {
 	upload := func(of string) string {
 		return "{do: [" + rest + `, up: {call: http, with: {method: put, endpoint: "http://a", headers: {content-type: image/png}, body: '${ ` + of + " | " + probe + " }'}, output: {as: $input}}]}"
 	}
-	// The value passes through each field of a frame: inputs, the context, items, outputs of rounds, and the arguments of calls.
+	// Pass the value through every place where a run stores data: inputs, context, loop items, loop outputs and call arguments.
 	tasks := `
 - input: ` + upload(".") + `
 - loop: {metadata: {sidestep.dev/parallel: 2}, for: {in: '[., ., .]'}, do: [item: ` + upload("$item") + `]}
@@ -91,7 +91,7 @@ func savedWith(t *testing.T, expression string) []byte {
 	return r.Save()
 }
 
-// Older releases read only plainFormat, and do not unescape its values.
+// A run must be saved in plainFormat whenever JSON can hold its data, because older releases read no other format.
 func TestOnlyARunThatJSONWouldSpoilHasANewFormat(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

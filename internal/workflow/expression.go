@@ -114,7 +114,7 @@ func (c *compiler) expressionOrTemplate(n node) template {
 
 // expression compiles jq, with or without ${ }. It returns nil for a field that is left out.
 func (c *compiler) expression(n node) *expression {
-	text, isScalar := scalarText(n.data) // YAML parses "if: true" as a boolean
+	text, isScalar := scalarText(n.data) // accept any scalar, because YAML parses "if: true" as a boolean
 	if !isScalar {
 		as[string](n, "an expression")
 		return nil
@@ -224,15 +224,16 @@ func (e *expression) run(code *gojq.Code, at *activation, input any, values []an
 	}
 }
 
-// transform evaluates t to a value that stays in the run, where it replaces the value before. If t is nil, it returns input.
+// transform evaluates t and returns a value for the run to store. If t is nil, it returns input. The argument "before" is the
+// value that the result replaces; it speeds up measuring the result's size.
 func (at *activation) transform(t template, input, before *value) (*value, error) {
 	if t == nil {
 		return input, nil
 	}
-	at.meter.tails = &at.ledger.tails // reuse spare capacity, since a loop may append to a list in every iteration
+	at.meter.tails = &at.ledger.tails // let jq's + append in place, or a loop that grows a list would copy it every time
 	data, err := at.fill(t, input)
 	if err != nil {
-		at.enter(at.meter.made) // ledger.tails may still hold what the failed expression allocated
+		at.enter(at.meter.made) // count the failed expression's memory, which the append buffers may still hold
 		at.tidy(lightBytes / 2)
 		return nil, err
 	}
@@ -255,13 +256,13 @@ func (at *activation) evaluate(t template, input *value) (*value, error) {
 	return v, err
 }
 
-// holds evaluates the condition e. As in jq, only false and null are falsy. If e is nil, it returns the argument otherwise.
+// holds evaluates the condition e. As in jq, only false and null are falsy. "otherwise" is the result if e is nil.
 func (at *activation) holds(e *expression, input *value, otherwise bool) (bool, error) {
 	if e == nil {
 		return otherwise, nil
 	}
 	data, err := at.fill(e, input)
-	at.meter.made = 0 // the result does not stay in the run's memory
+	at.meter.made = 0 // the result is temporary, so do not count it as the run's memory
 	return data != nil && data != false, err
 }
 

@@ -136,7 +136,7 @@ func inputFields(tasks list) (names []string) {
 	return names
 }
 
-// originsOfFields maps each field to the first task that sets it, or to nil if the field seems to come from the input.
+// originsOfFields maps each data field to the first task that sets it. Fields that seem to come from the input map to nil.
 func originsOfFields(p *Program) map[string]*task {
 	origins := map[string]*task{"": nil}
 	note := func(names []string, origin *task) {
@@ -158,7 +158,7 @@ func originsOfFields(p *Program) map[string]*task {
 	}
 	noteInput(p.definition)
 	for _, t := range p.tasks {
-		if !t.isWithin("/use") { // a function has an input of its own
+		if !t.isWithin("/use") { // skip tasks in use.functions, which work on their own input
 			reads, sets := t.fields()
 			noteInput(t.definition)
 			note(reads, nil)

@@ -135,7 +135,7 @@ func formEscape(contentType string, failure *error) func(string) string {
 	if isUTF8(charset) {
 		return url.QueryEscape
 	}
-	contentType = "text/plain;charset=" + charset[:min(len(charset), 40)] // keep it short, because it is parsed for each field
+	contentType = "text/plain;charset=" + charset[:min(len(charset), 40)] // truncate the charset, because it is parsed again for each field
 	return func(text string) string {
 		data, err := inCharset(contentType, []byte(text))
 		if err != nil {

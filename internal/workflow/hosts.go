@@ -42,7 +42,7 @@ func Allows(allowed []string, u *url.URL) bool {
 	})
 }
 
-// isName reports whether host is a DNS name. A suffix check is not enough, because an IPv6 address can end in any zone string.
+// isName reports whether host is a DNS name. Without it, *.example.com would match the IPv6 address ::1%.example.com.
 func isName(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err != nil && !strings.ContainsFunc(host, func(c rune) bool {

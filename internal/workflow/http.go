@@ -29,7 +29,7 @@ type Request struct {
 
 type httpCall struct {
 	endpoint endpoint
-	with     template // method, body, and the headers and query that read no secret
+	with     template // the method, body, headers and query, except the parts that read a secret
 	answers  answerOptions
 }
 
@@ -361,7 +361,8 @@ func (a answerOptions) result(o *Outcome) (any, error) {
 	}
 	switch coding := o.Header["content-encoding"]; {
 	case !IsOtherCompression(coding):
-	case o.File != nil && o.File.Size > 0: // only in workflow tests, where the run creates the file itself
+	// Reject a compressed response that is stored as a file. This case is reached only in workflow tests.
+	case o.File != nil && o.File.Size > 0:
 		return nil, EncodingError(coding)
 	case len(o.Data) > 0:
 		return nil, validationError("the answer has the content encoding %.40q, which is not supported: send Accept-Encoding: gzip, or take it with output: raw", coding)

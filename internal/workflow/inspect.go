@@ -16,7 +16,7 @@ type Inspected struct {
 // Inspect returns the run's data at the task with the given path, or at the nearest enclosing task. Each part is cut to maxBytes.
 func (r *Run) Inspect(path string, maxBytes int) (out Inspected) {
 	text := func(v *value) []byte {
-		if v.size > MaxData { // a value with shared parts may be huge when serialized
+		if v.size > MaxData { // do not encode it: JSON repeats every shared part, so the text could be huge
 			out.Cut = true
 			return nil
 		}

@@ -85,7 +85,7 @@ func TestDearExpressionsFaultTheirRun(t *testing.T) {
 	}
 }
 
-// This test hangs if a builtin traverses its input or an argument without charging the meter.
+// The jq builtins are given enormous data. One that walks it without counting its work against the limits hangs this test.
 func TestNoBuiltinWalksDataUncharged(t *testing.T) {
 	t.Parallel()
 	var doubled any = 1
@@ -98,7 +98,7 @@ func TestNoBuiltinWalksDataUncharged(t *testing.T) {
 		name, arity, _ := strings.Cut(function, "/")
 		n, _ := strconv.Atoi(arity)
 		if rule := builtins[function]; rule.searches || slices.Contains([]string{"repeat", "while", "until", "recurse"}, name) {
-			continue // these builtins accept only strings, or are stopped by the step limit
+			continue // skip builtins that accept only strings, or that the step limit stops anyway
 		}
 		for _, pair := range [][2]string{{"list", "list"}, {"text", "objects"}, {"objects", "paths"}} {
 			if n == 0 && pair[0] != "list" {

@@ -11,9 +11,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
-// builtin describes how to meter a jq function. The zero value charges only for the instructions that the function executes.
+// builtin describes how a jq function's work is counted against the limits. The zero value counts only its jq instructions.
 type builtin struct {
-	// cost selects a case in costOf, which is given the function's input and, if it is a value, its first argument.
+	// cost names the case in costOf that estimates the function's cost from its input and its first argument.
 	cost string
 	// body is jq code that replaces the default wrapper. Its parameters are p0, p1, ..., and CALL stands for the original function.
 	body string
@@ -108,7 +108,8 @@ var builtins = func() map[string]builtin {
 	return all
 }()
 
-// definitions returns two jq definitions: a wrapper that charges for the builtin, and one that shadows the builtin with the wrapper.
+// definitions returns two jq definitions. charged is a wrapper that counts the builtin's cost and then calls it. hiding redefines
+// the builtin's name to call that wrapper.
 func (b builtin) definitions(name string, arity int) (charged, hiding string) {
 	all, body := parameters("p", arity), b.body
 	switch {

@@ -48,7 +48,7 @@ func shallow(data any) cost {
 		return copying(itemBytes * len(v))
 	case map[string]any:
 		return cost{steps: 1 + len(v), bytes: objectBytes(len(v))}
-	case *big.Int: // each multiplication can double the length of a big number
+	case *big.Int: // reject a huge number, because each multiplication can double its length
 		if v.BitLen() > 3*maxDigits {
 			return cost{steps: operationSteps + 1}
 		}
@@ -88,7 +88,7 @@ func iterating(data any) cost {
 	return copying(collectedBytes * (len(items(data)) + members)).plus(cost{steps: members * bits.Len(uint(members)) / 4})
 }
 
-// looseBytes returns the memory of a number or short string. Such values are charged when they are stored, not when created.
+// looseBytes returns the memory of a number or short string. It is counted only once the value is put into a list or object.
 func looseBytes(data any) int {
 	switch v := data.(type) {
 	case string:
@@ -155,9 +155,9 @@ func costOf(name string, input, a, b any) (cost, error) {
 		return deep(input).plus(shallow(a).times(len(list) + len(members))), nil
 	case "search":
 		return searching(input, a), nil
-	case "strftime": // each field of the format can be padded
+	case "strftime": // allow 256 times the format's size, because each field can be padded
 		return shallow(a).times(256), nil
-	case "indices": // may build a list of all characters or positions
+	case "indices": // add the cost of building a list of all characters or positions
 		return searching(input, a).plus(copying(itemBytes*len(text) + collectedBytes*len(list))), nil
 	case "path":
 		return copying(collectedBytes + listBytes(2*len(list))), nil
@@ -288,7 +288,7 @@ func assigning(data, paths any) (c cost, err error) {
 	all := items(paths)
 	for _, one := range all {
 		path, isList := one.([]any)
-		if !isList { // reject it here, because delpaths would first compare it with the other paths, at any cost
+		if !isList { // fail early: delpaths would first compare it with the other paths, which is unbounded work
 			return c, fmt.Errorf("a path is %s, want a list", kindOf(one))
 		}
 		if c.steps, c.scratch = c.steps+len(path), max(c.scratch, callBytes*len(path)); c.steps > operationSteps {
@@ -302,7 +302,7 @@ func assigning(data, paths any) (c cost, err error) {
 			list, members := items(at), object(at)
 			if copied = copied && level < len(last) && (level == 0 || identical(path[level-1], last[level-1])); !copied {
 				copies = copies.plus(shallow(at))
-				c.bytes += itemBytes * (cap(list) - len(list)) // the copy of a subslice keeps the full capacity
+				c.bytes += itemBytes * (cap(list) - len(list)) // count spare capacity too, because the copy keeps it
 			}
 			switch at = nil; key := key.(type) {
 			case string:
@@ -325,7 +325,8 @@ func assigning(data, paths any) (c cost, err error) {
 		}
 		last = path
 	}
-	if len(all) > 1 && copies.bytes > MaxData { // the paths may go back and forth between containers
+	// Cap the estimate at one copy of all the data. Paths that alternate between containers have counted them repeatedly.
+	if len(all) > 1 && copies.bytes > MaxData {
 		if e := measure(data, 2*MaxData); e.size() <= 2*MaxData {
 			copies = cost{steps: e.nodes, bytes: min(copies.bytes, e.memory)}
 		}

@@ -37,8 +37,8 @@ type guard struct {
 	defined     map[string]bool   // functions that the expression defines
 	patterns    patterns
 	loading     *loading
-	stored      bool // be lenient: an earlier release may have accepted the expression, and its runs must continue
-	shortened   bool // second pass: addShortcuts has inserted reserved names into the checked query
+	stored      bool // the definition is a stored one; be lenient, so that runs from earlier releases can continue
+	shortened   bool // allow reserved names, because addShortcuts has inserted some
 	err         error
 }
 
@@ -66,7 +66,7 @@ func (e *expression) compile(known []string, l *loading, stored bool) error {
 	if e.code, err = g.compile(query, e, known); err != nil || !strings.Contains(e.text, "reduce") && !strings.Contains(e.text, "IN") {
 		return err
 	}
-	// An expression that never uses the meter copies nothing, so it needs no shortcuts.
+	// Compile a second, optimized variant if there is anything to optimize. An expression that never uses the meter is cheap.
 	if query, _ = parse(); !g.variables[meterVariable] || !addShortcuts(query, g.defined, l) {
 		return nil
 	}
@@ -170,7 +170,7 @@ func (g *guard) rewrite(node any) {
 			g.interpolation(n)
 		}
 	case *gojq.Try:
-		if n.Catch != nil { // the text of an error may quote a whole input
+		if n.Catch != nil { // charge for the caught error's text, which may quote a whole input
 			n.Catch = pipe(g.charge("shallow"), n.Catch)
 		}
 	case *gojq.Func:
@@ -269,7 +269,7 @@ func (g *guard) term(t *gojq.Term) {
 		}
 	}
 	for i := 0; i < len(t.SuffixList); i++ {
-		if t.SuffixList[i].Iter { // .[] copies its list: a.b[].c becomes (a.b | charge)[].c
+		if t.SuffixList[i].Iter { // charge for the copy that .[] makes: a.b[].c becomes (a.b | charge)[].c
 			before := *t
 			before.SuffixList = t.SuffixList[:i:i]
 			*t = gojq.Term{Type: gojq.TermTypeQuery, Query: g.charged(&gojq.Query{Term: &before}, "each"), SuffixList: t.SuffixList[i:]}
@@ -304,7 +304,7 @@ func isConstant(q *gojq.Query, inList bool) bool {
 		return inList && isConstant(q.Right, false) && isConstant(q.Left, true)
 	case q.Term == nil || q.Term.SuffixList != nil:
 		return false
-	case q.Term.Array != nil: // guard.term has already piped non-constant lists and objects into a charge
+	case q.Term.Array != nil: // a pipe means non-constant, as guard.term adds "| charge" to such lists
 		return q.Term.Array.Query == nil || q.Term.Array.Query.Op != gojq.OpPipe
 	}
 	return q.Term.Object != nil || isScalar(q)
@@ -314,7 +314,7 @@ func isComputed(m *gojq.ObjectKeyVal) bool {
 	return m.KeyQuery != nil || m.KeyString != nil && m.KeyString.Queries != nil || strings.HasPrefix(m.Key, "$") || !isConstant(m.Val, false)
 }
 
-// charged returns a query that charges a cost for each result of q, which may be nil.
+// charged returns "q | charge", which counts the named cost for each result of q. A nil or literal q is returned unchanged.
 func (g *guard) charged(q *gojq.Query, cost string) *gojq.Query {
 	if q == nil || isScalar(q) {
 		return q
@@ -322,7 +322,7 @@ func (g *guard) charged(q *gojq.Query, cost string) *gojq.Query {
 	return pipe(q, g.charge(cost))
 }
 
-// charge returns a query that charges a cost for its input.
+// charge returns a pass-through query that counts the named cost (see costOf) of its input.
 func (g *guard) charge(cost string) *gojq.Query {
 	name := "_charge_" + cost
 	g.definitions[name] = "def " + name + ": " + charging(cost) + ";"
@@ -338,12 +338,12 @@ func (g *guard) operator(q *gojq.Query) {
 	switch symbol {
 	case "==", "!=", "<", "<=", ">", ">=":
 		if isScalar(q.Left) || isScalar(q.Right) || q.Right.Term != nil && q.Right.Term.Array != nil && q.Right.Term.Array.Query == nil {
-			return // comparing with a literal is always cheap
+			return // no metering needed: comparing with a literal is always cheap
 		}
 		fallthrough
 	case "+", "-", "*", "/", "%":
 		if symbol != "*" && isScalar(q.Right) && q.Right.Term.Type == gojq.TermTypeNumber && len(q.Right.Term.Number) <= maxDigits {
-			return // the result is a number that is at most slightly longer
+			return // no metering needed: the result is a number not much longer than the operands
 		}
 		body = "r as $r | l as $l | " + arithmetic(symbol)
 	case "|=":
@@ -368,8 +368,8 @@ func arithmetic(symbol string) string {
 	return chargeCall(symbol, "$l", "$r") + " | $l " + symbol + " $r"
 }
 
-// assignment returns the jq prefix that charges for assigning to a list of paths. The caller must pipe each assigned value
-// through placed. places is jq code for the number of paths that receive each value.
+// assignment returns jq code to put in front of an assignment, to charge for its cost. Both arguments are jq code: paths lists
+// the target paths, and places counts how many of them get each value. Pipe each assigned value through the snippet "placed".
 func assignment(paths, places string) string {
 	return paths + " as $paths | " + chargeCall("assign", "$paths", "null") + " | ($paths | if _copiesAssigned then " + places + " else false end) as $copies | "
 }
@@ -396,7 +396,7 @@ func chargeCall(cost, a, b string) string {
 	return "_charge(" + meterVariable + `; "` + cost + `"; ` + a + "; " + b + ")"
 }
 
-// charging returns jq that charges a cost for its input.
+// charging returns pass-through jq code that counts the named cost (see costOf) of its input.
 func charging(cost string) string { return chargeCall(cost, "null", "null") }
 
 // pathsOf returns jq code that collects the paths of f in a list.

@@ -64,7 +64,7 @@ func (m *meter) sorted(list, keys []any, function any) any {
 // lookups caches indexes that speed up list searches while one expression runs.
 type lookups struct {
 	tables map[identity]table    // nil for a list that has been searched only once
-	lists  map[any]candidateList // keyed by the number assigned to each IN call; see jqshortcuts.go
+	lists  map[any]candidateList // the cached candidates of each call of jq's IN, keyed by call number
 }
 
 // table maps the hash of a list item to the index of its first occurrence. On a collision, the next free key is used.
@@ -129,7 +129,7 @@ func (m *meter) slot(t table, list []any, data any, weight int) uint64 {
 	}
 }
 
-// hashOf returns the same hash for values that jq considers equal. jq compares fractions with float64 precision.
+// hashOf returns the same hash for values that jq considers equal. So it hashes fractions as float64, which is how jq compares them.
 func hashOf(data any) (h uint64) {
 	mix := func(a, b uint64) uint64 { return maphash.Comparable(hashSeed, [2]uint64{a, b}) }
 	switch v := data.(type) {
@@ -145,7 +145,7 @@ func hashOf(data any) (h uint64) {
 		}
 	default:
 		rounded, _ := gojq.ToFloat64(v)
-		whole, _ := gojq.ToInt(v) // distinct 64-bit IDs can round to the same float64
+		whole, _ := gojq.ToInt(v) // hash the integer too, since distinct 64-bit IDs can round to the same float64
 		h = mix(maphash.Comparable(hashSeed, rounded), uint64(whole))
 	}
 	return h
@@ -161,8 +161,8 @@ func (m *meter) minus(a, b any) any {
 	return slices.DeleteFunc(slices.Clone(list), func(item any) bool { return m.exceeded != nil || m.position(others, item) != nil })
 }
 
-// tails holds the lists and strings that + has built, with their spare capacity, keyed by start address. The first + that extends
-// one appends in place, which no existing value can observe. This avoids a copy per item when a list is built in a loop.
+// tails lets jq's + append in place, so that building a list or string in a loop does not copy it each time. It holds the buffers
+// that + has built, keyed by start address. Only unused capacity is written, so no existing value changes.
 type tails struct {
 	lists map[*any][]any
 	texts map[*byte][]byte
@@ -183,9 +183,9 @@ func (m *meter) plus(a, b any) any {
 	if areLists {
 		return extend(m, &m.tails.lists, list, more, itemBytes)
 	}
-	bytesOf := func(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) } // the bytes are only read
+	bytesOf := func(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) } // safe: the bytes are only read
 	whole := extend(m, &m.tails.texts, bytesOf(text), bytesOf(rest), 1)
-	return unsafe.String(unsafe.SliceData(whole), len(whole)) // these bytes are never written again
+	return unsafe.String(unsafe.SliceData(whole), len(whole)) // safe: these bytes are never written again
 }
 
 // extend concatenates a and b, in place if possible. each is the element size in bytes. It returns nil if m exceeds a limit.

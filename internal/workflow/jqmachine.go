@@ -16,8 +16,8 @@ func compiling(code *gojq.Code) cost {
 	return cost{steps: 8 * instructions, bytes: 512 + 56*instructions}
 }
 
-// memoryOfMachine estimates the bytes in the variables and stacks of a running expression. It triples their size, because a
-// growing slice briefly exists twice, and also holds numbers and short strings that are not charged elsewhere.
+// memoryOfMachine estimates the bytes in the variables and stacks of a running expression. It triples the slices' size, to cover
+// the temporary copy when a slice grows, and the numbers and short strings that they point to.
 func memoryOfMachine(machine gojq.Iter) (bytes int) {
 	v := reflect.Indirect(reflect.ValueOf(machine))
 	if v.Type() != machineType {

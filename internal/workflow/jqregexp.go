@@ -23,7 +23,8 @@ type patterns map[[2]any]*jqPattern
 // jqPattern is a regular expression that is compiled on first use.
 type jqPattern struct {
 	pattern
-	// first finds the first match. next finds later ones, as group 1: it starts one byte early so that ^ and \b see their context.
+	// first returns the regexp for the first match, and next the one for later matches. next consumes one byte before the match,
+	// so that ^ and \b see their context, and captures the real match as group 1.
 	first, next func() (*regexp.Regexp, error)
 }
 
@@ -147,12 +148,12 @@ func (s *search) find() []int {
 		compile, begin = s.next, s.from-1
 	}
 	re, err := compile()
-	if err != nil { // the extra group in s.next can exceed the nesting limit
+	if err != nil { // s.next wraps the pattern in a group, which can exceed regexp's nesting limit
 		s.meter.exceeded = LimitError("a regular expression is too large to find all its matches")
 	}
-	// Charge 1/8 step per instruction and character: at worst, every instruction is active and copies its groups.
+	// Charge for the worst case, in which every regexp instruction runs for every character, at 1/8 step each plus group copies.
 	rate, steps := (8+s.size*(1+s.groups/16))*matchesPerStep/8, 8
-	isShort := s.from == 0 && s.size*len(s.text) <= 1<<14 // regexp is much faster on a string than on a reader
+	isShort := s.from == 0 && s.size*len(s.text) <= 1<<14 // search short text as a string, which is much faster than a metered reader
 	if isShort {
 		steps += rate * len(s.text) / matchesPerStep
 	}
@@ -163,7 +164,7 @@ func (s *search) find() []int {
 		return re.FindStringSubmatchIndex(s.text)
 	}
 	text := meteredText{rest: s.text[begin:], size: rate, meter: s.meter}
-	s.meter.bytes += s.matchingBytes() // the search still holds this memory when it yields the CPU
+	s.meter.bytes += s.matchingBytes() // count the search's memory while it runs, because it may pause midway
 	found := re.FindReaderSubmatchIndex(&text)
 	if s.meter.spend(text.owed/matchesPerStep, -s.matchingBytes()) != nil || found == nil || s.from == 0 {
 		return found

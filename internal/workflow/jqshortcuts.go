@@ -56,7 +56,8 @@ var shortcuts = func() map[string]string {
 
 func inPlace(operator gojq.Operator) string { return "_inPlace" + strconv.Itoa(int(operator)) }
 
-// addShortcuts optimizes a query that the guard has accepted, and reports whether it changed. own lists the query's own functions.
+// addShortcuts optimizes reduce and IN in a validated query, and reports whether it changed anything. own holds the functions
+// that the query defines.
 func addShortcuts(query *gojq.Query, own map[string]bool, l *loading) bool {
 	s := shortening{own: own, loading: l, changing: map[string]bool{}}
 	s.visit(query, func(node any) {
@@ -111,8 +112,8 @@ func (s *shortening) reduce(t *gojq.Term) {
 	}}
 }
 
-// update rewrites q into stages with exactly one result each, so that jq never backtracks to an object that was modified in
-// place. *changes tracks whether an earlier stage may have modified an object.
+// update rewrites q, the body of a reduce, to modify objects in place. Each stage must yield exactly one result, so that jq never
+// backtracks to a modified object. *changes tracks whether an earlier stage may have modified one.
 func (s *shortening) update(q *gojq.Query, changes *bool) *gojq.Query {
 	if q == nil || isIdentity(q) {
 		return q
@@ -134,7 +135,8 @@ func (s *shortening) update(q *gojq.Query, changes *bool) *gojq.Query {
 	case t.Type == gojq.TermTypeQuery:
 		return parenthesized(s.update(t.Query, changes))
 	case t.Func != nil && signature(t.Func.Name, len(t.Func.Args)) == "select/1" && !s.own["select/1"] && !*changes:
-		return call("select", call("_whether", o, t.Func.Args[0])) // an iteration without a result must leave the object unchanged
+		// Allow select only before any in-place change, because an iteration that it drops must leave the object unchanged.
+		return call("select", call("_whether", o, t.Func.Args[0]))
 	case t.Func != nil && signature(t.Func.Name, len(t.Func.Args)) == "setpath/2" && len(s.own) == 0:
 		*changes = true
 		return call(inPlace(gojq.OpAssign), o, call("getpath", t.Func.Args[0]), t.Func.Args[1])
@@ -157,7 +159,7 @@ func (s *shortening) lookUp(f *gojq.Func) {
 	candidates := f.Args[len(f.Args)-1]
 	source, others := sourceOf(candidates), -1
 	if source == "" || s.changing[source] || len(s.changing) > 0 && len(s.own) > 0 || s.own["any/2"] {
-		return // a user-defined function could also receive an object that is modified in place
+		return // do not cache candidates that may be modified in place, even through a user-defined function
 	}
 	s.visit(candidates, func(node any) {
 		switch n := node.(type) {
@@ -204,7 +206,7 @@ func sourceOf(q *gojq.Query) string {
 // candidateList caches the candidates of an IN call. source is the variable's value that they were computed from.
 type candidateList struct{ source, candidates any }
 
-// listed returns the cached candidates of the numbered IN call, or nil unless they were computed from source.
+// listed returns the cached candidates of the IN call with this number. It returns nil if none are cached for this source value.
 func (m *meter) listed(number, source any) any {
 	if last := m.lookups.lists[number]; identical(last.source, source) {
 		return last.candidates
@@ -228,7 +230,8 @@ type owner struct {
 	visits int                    // number of nodes that release may still visit
 }
 
-// only returns the single value in results. That value may be stored anywhere, so its objects are no longer modified in place.
+// only returns the single value in results; any other count aborts the optimized code. The value may get stored anywhere, so the
+// objects in it are no longer modified in place.
 func (o *owner) only(results []any) any {
 	const maxVisits = 4096
 	if len(results) != 1 {
@@ -244,7 +247,7 @@ func (o *owner) only(results []any) any {
 	return results[0]
 }
 
-// release gives up ownership of the objects in data. It stops early when o.visits reaches zero.
+// release marks the objects in data as no longer safe to modify in place. It stops early when o.visits reaches zero.
 func (o *owner) release(data any) {
 	if o.visits--; !isContainer(data) {
 		return

@@ -52,6 +52,6 @@ func (r *Run) Labels(clock func() time.Time, set func(name, value string)) {
 			}
 			set(l.name, text)
 		}
-		r.meter.made = 0 // the result does not stay in the run's memory
+		r.meter.made = 0 // the result is temporary, so do not count it as the run's memory
 	}
 }

@@ -13,7 +13,7 @@ import (
 type ledger struct {
 	totals  map[identity]total
 	tails   tails
-	counted extent // result of the last census
+	counted extent // result of the last census (a full measurement of the data)
 	added   int    // size of the data created since the last census; much of it may be garbage by now
 	made    int    // size of the data created since the last checkSize
 }
@@ -28,21 +28,22 @@ func (t *total) add(part total) {
 	*t = total{min(t.size+part.size, hugeTotal), min(t.memory+part.memory, hugeTotal), max(t.depth, part.depth+1)}
 }
 
-// weighing is one traversal that computes the total of a value, using the ledger as a cache.
+// weighing is one traversal that computes a value's size, memory and depth, using the ledger as a cache.
 type weighing struct {
 	*ledger
-	fresh    extent // extent of the parts that were not in the ledger
+	fresh    extent // combined size of the parts that were not cached
 	visits   int    // number of nodes visited
 	compared int    // number of items and members compared with their previous version
 	maxWork  int    // maximum for visits + compared
 }
 
-// largePart is the minimum number of node visits that a part must take for its total to be cached.
+// largePart is the threshold for caching: a part's size is cached only if measuring it visited at least this many nodes.
 const largePart = 32
 
 func (w *weighing) hasFailed() bool { return w.fresh.unfit || w.visits+w.compared > w.maxWork }
 
-// weigh returns the total of data, and how many visits it would take to weigh it again. data may be a modified copy of before.
+// weigh measures data. visits is how many nodes a second measurement would visit, which is 1 if the result is now cached. The
+// argument "before" is an optional earlier version of data, whose cached size saves work.
 func (w *weighing) weigh(data, before any, depth int) (t total, visits int) {
 	w.visits++
 	id, matters := identityOf(data)
@@ -70,7 +71,7 @@ func (w *weighing) weigh(data, before any, depth int) (t total, visits int) {
 func (w *weighing) weighParts(data, before any, depth int) (t total, visits int) {
 	var own extent
 	own.addOwn(data)
-	visits = 1 + own.bytes/largePart // cache long strings too, so that they count as new only once
+	visits = 1 + own.bytes/largePart // a long string counts as many visits, so that its size gets cached too
 	for _, item := range items(data) {
 		part, n := w.weigh(item, nil, depth+1)
 		if t.add(part); w.hasFailed() {
@@ -90,8 +91,8 @@ func (w *weighing) weighParts(data, before any, depth int) (t total, visits int)
 	return total{t.size + nodeSize + own.bytes, t.memory + own.memory, t.depth}, visits
 }
 
-// weighChanges derives data's total from the cached total of before, if only a few items changed or items were added. Otherwise
-// it returns the zero total.
+// weighChanges measures data by adjusting the cached size of its earlier version, "before". That works if only a few items
+// changed or items were added. Otherwise it returns the zero total.
 func (w *weighing) weighChanges(data, before any, depth int) total {
 	const maxChanges = 8
 	list, oldList, members, oldMembers := items(data), items(before), object(data), object(before)
@@ -128,7 +129,7 @@ func (w *weighing) weighChanges(data, before any, depth int) total {
 	own.addOwn(data)
 	oldOwn.addOwn(before)
 	t.size, t.memory = t.size+own.bytes, t.memory+own.memory-oldOwn.memory
-	// The copy nearly always replaces the original, so count only one byte per item until the next census.
+	// Count only one new byte per existing item, because the modified copy nearly always replaces the original in memory.
 	w.compared, w.fresh.bytes = w.compared+length, w.fresh.bytes+own.bytes+length
 	for _, pair := range changed {
 		old, _ := w.weigh(pair[1], nil, depth+1)
@@ -145,9 +146,9 @@ func (w *weighing) weighChanges(data, before any, depth int) total {
 	return t
 }
 
-// hold wraps data in a value that stays in the run. Shared parts count once, so the value may be too large to serialize; see
-// checkWhole. data may be a modified copy of before. what names the data in errors.
-// As a side effect, hold may replace the data of any of the run's values with a copy.
+// hold checks data against the size limits, and wraps it in a value for the run to store. Shared parts count once, so the value
+// may be too large to serialize; see checkWhole. "before" is an optional earlier version of data, and "what" names it in errors.
+// To free memory, hold may replace the data of any of the run's values with a copy.
 func (at *activation) hold(data, before any, what string) (*value, error) {
 	if err := at.checkGrowth(); err != nil {
 		return nil, err
@@ -159,7 +160,7 @@ func (at *activation) hold(data, before any, what string) (*value, error) {
 		return nil, unfitError(what)
 	case w.hasFailed():
 		return nil, TooLarge(what)
-	case w.fresh.size() > MaxData: // small parts are not cached, so shared ones may have been counted repeatedly
+	case w.fresh.size() > MaxData: // measure exactly before rejecting: the estimate may count shared parts repeatedly
 		var c census
 		if c.add(data); c.size() > MaxData {
 			return nil, TooLarge(what)
@@ -173,13 +174,13 @@ func (at *activation) hold(data, before any, what string) (*value, error) {
 	return v, at.meter.spend(w.visits/2+w.compared/32, 0)
 }
 
-// keep wraps data in a value that can be serialized. Shared parts therefore count once per occurrence.
+// keep wraps data in a value that is small enough to serialize. Unlike hold, it counts a shared part once per occurrence.
 func (r *Run) keep(data any, what string) (*value, error) {
 	v, err := newValue(data, what)
 	if err != nil {
 		return nil, err
 	}
-	r.meter.needs(writingCopies * v.memory) // the value may be copied or sent
+	r.meter.needs(writingCopies * v.memory) // reserve memory for encoding the value, since it may be copied or sent
 	r.ledger.made += v.size
 	return v, cmp.Or(r.checkGrowth(), r.meter.spend(v.size/(2*nodeSize), 0))
 }
@@ -208,7 +209,7 @@ func (r *Run) checkGrowth() error {
 }
 
 func (r *Run) checkSize() error {
-	const slack = MaxData / 16 // keeps a run that is close to the limit from taking a census in every iteration
+	const slack = MaxData / 16 // tolerated growth, so that a run near the limit is not fully measured in every iteration
 	size, l := 0, &r.ledger
 	r.eachValue(func(v *value) {
 		r.count(v, v.size)
@@ -223,7 +224,7 @@ func (r *Run) checkSize() error {
 	return TooLarge("the data of the run")
 }
 
-// takeCensus rebuilds the ledger by measuring the run's values and the non-nil values in others. It returns the steps used.
+// takeCensus measures all the run's values from scratch, plus the non-nil ones in others. It returns its own cost in steps.
 func (r *Run) takeCensus(copies bool, others ...*value) (steps int) {
 	r.ledger = ledger{}
 	c, w := census{copies: copies}, weighing{ledger: &r.ledger, maxWork: math.MaxInt}
@@ -232,8 +233,8 @@ func (r *Run) takeCensus(copies bool, others ...*value) (steps int) {
 	r.eachValue(func(v *value) {
 		before := c.size()
 		v.data, v.counted, w.fresh.unfit = c.add(v.data), true, false
-		t, _ := w.weigh(v.data, nil, -1)                       // allow one extra level for a loop's outputs, which are checked when the loop ends
-		if v.size, v.memory = t.size, t.memory; arguments[v] { // each call serializes its own copy of its arguments
+		t, _ := w.weigh(v.data, nil, -1)                       // depth -1 allows for the list around a loop's outputs, which is checked later
+		if v.size, v.memory = t.size, t.memory; arguments[v] { // count call arguments in full, as each call serializes its own copy
 			c.bytes += v.size - (c.size() - before)
 		}
 	}, others...)

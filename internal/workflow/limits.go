@@ -31,7 +31,7 @@ const (
 	operationSteps = 2_000_000
 	operationBytes = 64 << 20
 
-	// briefSteps limits a schema validation, or an expression in a call's credentials.
+	// briefSteps is the step limit for one schema validation, or for one expression in a call's credentials.
 	briefSteps = 5_000_000
 	// patternBytes limits the memory for parsing a regular expression, and for one search.
 	patternBytes = 32 << 20

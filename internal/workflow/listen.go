@@ -114,8 +114,8 @@ func (c *compiler) eventExpression(n node) *expression {
 // Correlates reports whether the filter routes each event to specific runs, rather than to all listening runs.
 func (f *Filter) Correlates() bool { return len(f.from) > 0 }
 
-// Names returns the names of the Waits that event satisfies, with the canonical name first. It returns nil if the event does not
-// match the filter or an expression fails. gate and giveWay work like Run.Gate and Run.GiveWay.
+// Names returns the keys (Wait.Name) under which runs may be waiting for event, the canonical one first. It returns nil if the
+// event does not match the filter or an expression fails. gate and giveWay work like Run.Gate and Run.GiveWay.
 func (f *Filter) Names(event Message, clock func() time.Time, gate Gate, giveWay GiveWay) []string {
 	for name, text := range f.Attributes {
 		if event.Attributes[name] != text {
@@ -146,7 +146,7 @@ func (f *Filter) Names(event Message, clock func() time.Time, gate Gate, giveWay
 		if remaining -= shallow(data).bytes; err != nil || !correlatable(data) || remaining < 0 {
 			return nil
 		}
-		values[i] = cloneTop(data) // a substring would keep the whole string alive
+		values[i] = cloneTop(data) // copy it, because a substring would keep the whole string alive
 	}
 	return waitNames(f, values)
 }
@@ -154,7 +154,8 @@ func (f *Filter) Names(event Message, clock func() time.Time, gate Gate, giveWay
 // correlatable reports whether data is a text, a number or a boolean.
 func correlatable(data any) bool { return data != nil && !isContainer(data) }
 
-// waitNames hashes f and values into a wait name, with numbers in canonical form. If their spelling differs, it adds a second name.
+// waitNames hashes a filter and its correlation values into the key that matches events to waiting runs. The first key uses
+// canonical numbers (7 for 7.0). If a number is spelled differently, a second key uses that spelling.
 func waitNames(f *Filter, values []any) []string {
 	usual, written := []any{f.Text}, []any{f.Text}
 	for _, data := range values {
@@ -241,7 +242,7 @@ func (c *compiler) listenTask(task node) body {
 	return t
 }
 
-// resume waits for the events. frame.Items holds the awaited names; each is set to nil once its event is in frame.Outputs.
+// resume waits for the events. frame.Items holds one key per awaited event; a key becomes nil once its event is in frame.Outputs.
 func (t listenTask) resume(at *activation) (*value, error) {
 	f := at.frame
 	if f.Items == nil {

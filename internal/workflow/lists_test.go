@@ -52,7 +52,7 @@ func TestEverydayExpressionsWorkOnAMebibyte(t *testing.T) {
 	records, _ := orders(1 << 20)
 	const line, byID = "Dear  Ann, order 1042 of a lamp is on its way to ann@shop.example.\n", `.items | map({(.id | tostring): .}) | add`
 	text, numbers := strconv.Quote(strings.Repeat(line, 1+1<<20/len(line))), "["+each(166_000, "#")+"]"
-	// If plain gojq would take minutes for an expression, the field like holds a faster equivalent.
+	// The field "like" is a faster equivalent that gives the expected result, where plain gojq would take minutes.
 	for _, c := range []struct{ input, expression, like string }{
 		{records, `.items | map(select(.status == "open" and .qty > 0)) | length`, ""},
 		{records, `.items | map({id, total: (.qty * 2.5), label: "\(.sku) x \(.qty)"})`, ""},
@@ -155,7 +155,7 @@ func TestRandomExpressionsHaveTheResultsOfGojq(t *testing.T) {
 		}
 		sameAsGojq(t, ".l as $v | ["+strings.ReplaceAll(expression, "#", "INDEX")+"]", `{"a":{"b":2},"l":[3,1,2],"n":1}`)
 	}
-	sameAsGojq(t, "reduce range(3) as $i (.; . + 1)", "0") // this expression never charges the meter
+	sameAsGojq(t, "reduce range(3) as $i (.; . + 1)", "0") // a reduce that needs no metering must work too
 }
 
 func TestFunctionsForLongListsHaveTheResultsOfGojq(t *testing.T) {
@@ -208,7 +208,7 @@ func TestARoundCostsWhatItChanges(t *testing.T) {
 		{`set: {n: '${ .n + 1 }', all: '${ $workflow.input }'}`, ".n", 1 << 20, 300},
 		{`set: '.ids += [$item.id]'`, ".ids | length", 1 << 20, 2000},
 		{`set: $item, export: {as: '$context + {seen: ($context.seen + [.])}'}`, "$context.seen | length", 1 << 20, 2000},
-		// These cases make only a shallow copy of the list or object that they change.
+		// These cases copy the changed list or object (shallowly) in every iteration, so they get a smaller input.
 		{`set: '.items[$index].done = true'`, ".items | map(select(.done)) | length", 100 << 10, 1000},
 		{`set: '.by[$item.id | tostring] = $item'`, ".by | length", 100 << 10, 2000},
 	} {

@@ -2,8 +2,8 @@ package workflow
 
 import "fmt"
 
-// These limits bound compilation. A size limit is not enough: an entry of "use" is compiled once per use, and ten bytes of jq or
-// regexp can expand to thousands. No limit depends on elapsed time, so all processes agree on which definitions are valid.
+// These limits bound the work of compiling a definition. Limiting its size is not enough: a reusable part is compiled at every
+// reference, and ten bytes of jq or regexp can expand to thousands. No limit depends on time, so all processes agree on validity.
 const (
 	// maxProgram bounds the memory of a compiled definition, in bytes.
 	maxProgram  = 48 << 20
@@ -20,7 +20,7 @@ type loading struct {
 // abandoned is the panic value that aborts a compilation, even from inside a library. compiler.guarded recovers it.
 type abandoned struct{ why string }
 
-// spend counts work that is about to be done.
+// spend adds c to the cost of the compilation, before that work is done. It panics with abandoned if a limit is exceeded.
 func (l *loading) spend(c cost) {
 	switch l.spent = l.spent.plus(c); {
 	case l.spent.bytes > maxProgram:

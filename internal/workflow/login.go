@@ -11,7 +11,7 @@ import (
 // login is an authentication policy. The zero value means no authentication.
 type login struct {
 	kind string // basic, bearer, oauth2 or oidc
-	// fields is keyed by dotted paths such as client.id. If secret is set, the secret with that name supplies the same keys instead.
+	// fields holds the login's settings, keyed by dotted paths such as client.id. If secret is set, they are read from that secret.
 	fields objectTemplate
 	secret string
 }
@@ -144,7 +144,7 @@ func (r *resolution) fieldsInSecret(l login) (_ map[string]string, err error) {
 	return fields, err
 }
 
-// keyAsName is the length in bytes from which a username is treated as an API key.
+// keyAsName is a length in bytes. A username at least this long is assumed to be an API key, and is masked.
 const keyAsName = 20
 
 // isCredential reports whether a login field is confidential and must be masked. Names, URLs and scopes are not masked, because

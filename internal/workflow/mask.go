@@ -42,7 +42,8 @@ func (m *Mask) add(secret string) {
 		return
 	}
 	own, recoded := secretForm{secret, []string{strings.ReplaceAll(secret, "+", " ")}}, inOtherCharsets(secret)
-	if text := withoutEscapes(secret); text != own.unescaped[0] && len(text) >= shortestHidden { // a server may echo a % in the secret unescaped
+	// Also search for the secret with its own escapes decoded: if it contains %41, unescaping the response turns that into A.
+	if text := withoutEscapes(secret); text != own.unescaped[0] && len(text) >= shortestHidden {
 		own.unescaped = append(own.unescaped, text)
 	}
 	for _, text := range recoded {
@@ -194,7 +195,7 @@ func (m *Mask) Answer(answer *Message) {
 		answer.Data = m.Body(answer.Data)
 		return
 	}
-	answer.Data = []byte(m.Text(string(answer.Data))) // the server may echo the secret's bytes without converting them
+	answer.Data = []byte(m.Text(string(answer.Data))) // mask before converting too: the secret may be echoed as raw bytes
 	text := answer.UTF8()
 	if without := m.Body(text); !bytes.Equal(without, text) {
 		answer.ContentType, answer.Data = mediaTypeOf(answer.ContentType)+"; charset=utf-8", without
@@ -203,7 +204,8 @@ func (m *Mask) Answer(answer *Message) {
 
 // Body masks the secrets in a response body. JSON stays valid, and a body without secrets is returned unchanged.
 func (m *Mask) Body(body []byte) []byte {
-	if m.IsEmpty() || !bytes.Contains(body, []byte(`\`)) && m.Text(string(body)) == string(body) { // a JSON escape could hide a secret
+	// Return early if no secret is found. A body with a backslash needs the full scan, because JSON escapes could hide one.
+	if m.IsEmpty() || !bytes.Contains(body, []byte(`\`)) && m.Text(string(body)) == string(body) {
 		return body
 	}
 	if !utf8.Valid(body) { // mask the raw bytes first, because decoding JSON would replace invalid UTF-8

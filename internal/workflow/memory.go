@@ -73,7 +73,7 @@ func tokenLength(text []byte) (length int) {
 
 // MemoryOf estimates the bytes that an input, a response or a saved run uses once decoded, not counting text itself.
 func MemoryOf(text []byte) int {
-	// JSON that would need more than this is rejected before decoding, and non-JSON text becomes a single string.
+	// Cap the estimate, because JSON that would need more memory is rejected before it is decoded.
 	const maxMemory = MaxData / nodeSize * 352
 	return max(min(surveyJSON(text).memory, maxMemory+len(text)), 2*len(text))
 }
@@ -103,8 +103,8 @@ func (r *Run) Memory() int {
 	return memory
 }
 
-// valueMemory returns the memory of the run's values plus those in others. If the values fit in MaxData only because they share
-// parts, it returns the figure from the last census.
+// valueMemory estimates the bytes held by the run's values and those in others. A size sum above MaxData means that shared parts
+// were counted repeatedly, so it then returns the last full measurement instead.
 func (r *Run) valueMemory(others ...*value) int {
 	size, memory := 0, 0
 	if r.eachValue(func(v *value) { size, memory = size+v.size, memory+v.memory }, others...); size > MaxData {
@@ -126,12 +126,13 @@ func (r *Run) detach(v *value) {
 	r.enter(made)
 }
 
-// enter records memory that expression results may retain.
+// enter adds bytes, which an expression's result may keep alive, to the run's memory count.
 func (r *Run) enter(bytes int) {
 	r.entered, r.meter.kept, r.meter.made = r.entered+bytes, r.meter.kept+bytes, 0
 }
 
-// tidy copies the run's values and those in others if they may retain much more memory than they need, to free the excess.
+// tidy frees memory that substrings and sublists keep alive, by copying the run's values and those in others. It does so only if
+// they may retain more than twice what they need, plus slack bytes.
 func (r *Run) tidy(slack int, others ...*value) {
 	if r.entered <= slack {
 		return

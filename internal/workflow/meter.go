@@ -8,8 +8,8 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// Gate is a semaphore that limits how many runs use a lot of unreserved memory at once. An Advance only finds out midway that it
-// needs hundreds of megabytes. A nil Gate sets no limit. A holder waits for nothing except the CPU.
+// Gate is a semaphore that limits how many runs use a lot of memory at once. That memory cannot be reserved up front, because a
+// run finds out only midway that it needs it. A nil Gate sets no limit. A holder must wait for nothing except the CPU.
 type Gate chan struct{}
 
 // GiveWay yields the CPU to other runs, and returns when the calling computation may continue. If it returns false, the
@@ -18,7 +18,7 @@ type GiveWay func(Pause) (goOn bool)
 
 // Pause describes a computation that is yielding the CPU.
 type Pause struct {
-	// Memory estimates the bytes held during the pause, excluding memory that the Gate covers.
+	// Memory estimates the bytes held during the pause. It excludes what was allocated after acquiring the Gate.
 	Memory int
 	// Await, if not nil, must be called during the pause. It blocks until the Gate is acquired.
 	Await func()
@@ -30,7 +30,7 @@ const (
 	// timeSlice is how long a computation runs before it yields. The clock is read every clockSteps steps.
 	timeSlice  = 50 * time.Millisecond
 	clockSteps = 64
-	// lightBytes is how much memory a run may use without acquiring the Gate.
+	// lightBytes is how much memory a run may use freely. Beyond that it must acquire the Gate, a semaphore for large runs.
 	lightBytes = 32 << 20
 	// writingCopies is the memory needed to encode a value as JSON, as a multiple of the value's own memory.
 	writingCopies = 3
@@ -94,7 +94,7 @@ func (m *meter) charge(c cost) error {
 }
 
 func (m *meter) checkLimits() {
-	const unwatchedSteps = 256 // too few steps for jq's stacks to grow large
+	const unwatchedSteps = 256 // do not measure jq's stacks during the first steps, when they are still small
 	if m.checkAt = m.steps + clockSteps; m.machine != nil && m.steps-m.began > unwatchedSteps {
 		m.machineBytes = memoryOfMachine(m.machine)
 	}
@@ -118,9 +118,9 @@ func (m *meter) checkLimits() {
 
 func (m *meter) allocated() int { return m.bytes + m.machineBytes }
 
-// endSlice yields the CPU. It also aborts a run whose steps have been about a hundred times too slow for seconds. That happens
-// when single steps do a lot of work, such as hashing a huge key or quoting a huge object in an error. A process that is starved
-// of CPU looks the same, so endSlice first times a sample of ordinary steps to rule that out.
+// endSlice yields the CPU at the end of a time slice. It aborts the run instead if its steps have been about a hundred times too
+// slow for seconds, as when each step hashes a huge key. Before aborting, it times some ordinary steps, to make sure that the
+// cause is the run and not an overloaded machine.
 func (m *meter) endSlice() {
 	const graceSlices, minSteps = 100, 10_000 // slices before the check applies, and steps expected per slice
 	if m.slices++; m.slices > graceSlices && m.steps < m.slices*minSteps {
@@ -148,7 +148,7 @@ func (m *meter) pause(await func()) {
 	m.read = m.clock()
 }
 
-// needs acquires the Gate if bytes plus the results so far exceed lightBytes.
+// needs announces that the run is about to use more bytes. If the total exceeds lightBytes, it blocks until it has the Gate.
 func (m *meter) needs(bytes int) {
 	if m.kept+bytes <= lightBytes || m.passed || m.run == nil || m.run.Gate == nil {
 		return
@@ -167,7 +167,7 @@ func (m *meter) leaveGate() {
 	}
 }
 
-// begin starts a named piece of work, which may take up to limit steps before end is called.
+// begin starts metering one expression or validation, which may take up to limit steps. name appears in the limit's error.
 func (m *meter) begin(name string, limit int) {
 	if m.run == nil {
 		limit = min(limit, briefSteps)
@@ -183,7 +183,7 @@ var closed = func() chan struct{} {
 	return c
 }()
 
-// Done counts one instruction of jq.
+// Done implements context.Context. gojq calls it before each instruction, so it counts a step, and cancels once over a limit.
 func (m *meter) Done() <-chan struct{} {
 	if m.spend(1, 0) != nil {
 		return closed

@@ -106,7 +106,7 @@ func (u *upload) add(name string, data any, rule partRule) error {
 	return u.bound.spend(len(disposition) + len(rule.contentType) + len(content))
 }
 
-// encode returns the content of a part, and fills in rule's defaults from data. A string is never JSON-encoded, whatever its type.
+// encode returns the content of a part, and fills in rule's defaults from data. A string is sent unquoted, even in a JSON part.
 func (rule *partRule) encode(name string, data any) ([]byte, error) {
 	text, isScalar := scalarText(data)
 	switch {

@@ -16,8 +16,8 @@ type Move struct {
 	At time.Time `json:"at,omitzero"`
 	// Renames maps old task names to new ones. Either name may be a task path.
 	Renames map[string]string `json:"renames,omitempty"`
-	// Waiting is set if the run is waiting rather than faulted. Its sleeps, timeouts and promised answers then keep their
-	// deadlines, and a call that is the same in both definitions is repeated unchanged.
+	// Waiting is set if the run is waiting, as opposed to failed. The migration then keeps the deadlines of its sleeps, timeouts
+	// and callbacks. A pending call that is the same in both definitions is sent again unchanged.
 	Waiting bool `json:"waiting,omitempty"`
 }
 
@@ -69,7 +69,7 @@ func (p *Program) CheckRenames(renames map[string]string) error {
 	return nil
 }
 
-// RenamedPaths maps old to new paths for the tasks of p whose paths change in the given migration.
+// RenamedPaths maps the old path to the new one, for each task whose path changes when a run migrates from p to "to".
 func (p *Program) RenamedPaths(to *Program, how Move) map[string]string {
 	paths := map[string]string{}
 	var visit func(from, to *task)
@@ -118,7 +118,8 @@ func (l list) index(name string) int {
 	return slices.IndexFunc(l, func(t *task) bool { return t.name == name })
 }
 
-// find returns the index of a task in the new list, or -1. It ignores a rename to a name that the old list already has.
+// find returns the index in the new list "to" of the old task "was", or -1. It applies m.Renames, but ignores a rename whose new
+// name already exists in the old list.
 func (m Move) find(was *task, from, to list) int {
 	if name := cmp.Or(m.Renames[was.path], m.Renames[was.name]); name != "" {
 		if at := slices.IndexFunc(to, func(t *task) bool { return t.name == name || t.path == name }); at >= 0 && from.index(to[at].name) < 0 {
@@ -128,7 +129,8 @@ func (m Move) find(was *task, from, to list) int {
 	return to.index(was.name)
 }
 
-// position finds f's task in the new list. It keeps the task's original name in f, because effect keys are built from it.
+// position returns the index of f's task in the new list. If the task was renamed, it stores the original name in f, so that the
+// keys that identify its calls stay the same.
 func (m mover) position(f *frame, was *task, from, to list) (int, error) {
 	at, path, began := m.find(was, from, to), cmp.Or(was.path, was.name), cmp.Or(f.FormerName, was.name)
 	switch {
@@ -170,13 +172,13 @@ func (m mover) task(f *frame, from, to *task) error {
 		if m.Waiting && slices.Contains(items(f.Items.data), nil) {
 			return fmt.Errorf("the run has some of the events of the task %s, which listens for others in the newest definition: migrate it when it has all", path)
 		}
-		f.Items, f.Outputs = nil, nil // discard the state of the old filters
+		f.Items, f.Outputs = nil, nil // the filters have changed, so start listening from scratch
 	}
 	waits := m.Waiting && (f.Arguments != nil || f.Failure != nil || f.Until != 0)
 	switch {
 	case f.Children == nil && f.Items == nil && f.Result == nil && !waits:
 		if sameKind && bytes.Equal(encode(from.definition), encode(to.definition)) {
-			f.Arguments = nil // the arguments may depend on an entry of "use" that has changed
+			f.Arguments = nil // evaluate the arguments again, because the workflow's "use" section may have changed
 		} else {
 			f.restart()
 		}
@@ -198,7 +200,7 @@ func (m mover) task(f *frame, from, to *task) error {
 	return nil
 }
 
-// restart resets f so that its task starts again. It keeps the input and the fields that determine the call's key.
+// restart resets f so that its task starts again. It keeps the input, and the fields that Effect.Key is built from.
 func (f *frame) restart() {
 	*f = frame{Round: f.Round, Lap: f.Lap, At: f.At, FormerName: f.FormerName, Raw: f.Raw, Asked: f.Asked, Unsure: f.Unsure}
 }
@@ -210,7 +212,7 @@ func (m mover) sameCall(from, to *task) bool {
 		(m.sameLogins || !bytes.Contains(encode(object(from.definition)["with"]), []byte(`"use":`)))
 }
 
-// taskKind classifies tasks. Two tasks of the same kind have compatible frames.
+// taskKind classifies tasks. A migration can carry a task's saved state over only to a task of the same kind.
 type taskKind struct {
 	body, effect reflect.Type
 	parallel     bool
@@ -247,7 +249,8 @@ func tasksWithin(t *task, f *frame) list {
 	return nil
 }
 
-// branches reorders a fork's frames to match the new definition. Each keeps its Round, so its effect keys do not change.
+// branches reorders the saved state of a fork's branches to match the new definition. Each branch keeps its old index in Round,
+// so that the keys that identify its calls stay the same.
 func (m mover) branches(f *frame, from, to list, compete bool) error {
 	moved := make([]*frame, len(to))
 	for i, branch := range f.Children {

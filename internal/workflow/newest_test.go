@@ -84,7 +84,7 @@ func TestAWaitingRunKeepsWhatItWaitsFor(t *testing.T) {
 	t.Parallel()
 	call, other := "{"+post("/a", "now")+"}", "{"+post("/b", "1")+"}"
 	hears := func(filters string) string { return "a: {listen: {to: {all: [" + filters + "]}}}" }
-	// pending describes the externally visible parts of a Step.
+	// pending formats what the run is waiting for, to compare it before and after the migration.
 	pending := func(s Step) (text string) {
 		for _, e := range s.Effects {
 			text += e.Key + " " + e.Request.URL.Path + " " + string(e.Request.Body) + " "

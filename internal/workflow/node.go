@@ -35,7 +35,7 @@ func (ps Problems) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// distinct sorts the problems, and drops repeated ones: an entry of "use" is compiled wherever it is used.
+// distinct sorts the problems and drops duplicates. Those arise because a reusable part is compiled at every reference to it.
 func (ps Problems) distinct() Problems {
 	slices.SortFunc(ps, func(a, b Problem) int {
 		return cmp.Or(a.Line-b.Line, strings.Compare(a.Field, b.Field), strings.Compare(a.Message, b.Message))
@@ -209,7 +209,7 @@ func (n node) oneOf(allowed ...string) string {
 	return word
 }
 
-// declared looks up the name at n in the given section of "use", and records a problem if it is not there.
+// declared returns the entry use.<section>.<name> of the workflow, where name is n's text. It records a problem if there is none.
 func (n node) declared(section string) node {
 	all := n.c.root.get("use").get(section)
 	entry := all.get(n.text())
@@ -220,7 +220,7 @@ func (n node) declared(section string) node {
 	return entry
 }
 
-// inlineOrDeclared returns n, or the entry of a section of "use" if n is a name.
+// inlineOrDeclared returns the entry use.<section>.<name> if n is a name, and otherwise n itself, which is an inline definition.
 func (n node) inlineOrDeclared(section string) node {
 	if n.isString() {
 		return n.declared(section)

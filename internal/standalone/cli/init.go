@@ -32,7 +32,7 @@ var Schema = Command{
 //go:embed starter
 var starter embed.FS
 
-// onlyArgument returns the single optional argument of a command without flags. The default is usual.
+// onlyArgument returns the single optional argument of a command without flags. If there is none, it returns the value of usual.
 func (p Program) onlyArgument(name, usage, usual string, args []string) (string, error) {
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	flags.Usage = func() { fmt.Fprintf(p.Stderr, "Usage: %s %s %s\n", p.Name, name, usage) }
@@ -53,7 +53,7 @@ func runInit(_ context.Context, p Program, args []string) error {
 	}
 	files := map[string][]byte{
 		".sidestep/workflow.json": []byte(schemas.Workflow), ".sidestep/test.json": []byte(schemas.Test),
-		".sidestep/.gitignore": []byte("/data\n"), // the data folder contains a key and the data of runs
+		".sidestep/.gitignore": []byte("/data\n"), // keep the signing key and the runs' data out of git
 	}
 	for _, name := range []string{"order.yaml", "order.test.yaml", "shop.py"} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {

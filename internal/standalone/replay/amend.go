@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// amender adapts a table for a replay.
+// amender rewrites the table of channels and subscriptions for a replay.
 type amender struct {
 	*replay
 	table *channel.Table
@@ -50,13 +50,14 @@ func (r *replay) amend(t *channel.Table, uid func(kind, namespace, name string) 
 	return err
 }
 
-// isCalled reports whether an address may be called.
+// isCalled reports whether the replay is allowed to call address.
 func (r *replay) isCalled(address string) bool {
 	u, err := url.Parse(address)
 	return err == nil && !capture.Hidden(address) && (r.Remote || capture.IsLocal(u)) && !isAdmin(address)
 }
 
-// isAdmin reports whether address is an admin route with side effects. Older dispatchers act on an event posted to one.
+// isAdmin reports whether address is an admin API route with side effects. A replay must not post there, because older
+// dispatchers would take the event for a command.
 func isAdmin(address string) bool {
 	u, err := url.Parse(address)
 	return err == nil && adminapi.Acts(u.Path)
@@ -78,7 +79,7 @@ func (a *amender) add(c *channel.Channel, name string, s *channel.Subscription) 
 	if s.Name == "" {
 		s.Namespace, s.Name = c.Namespace, name
 	}
-	s.UID = a.uid("Replay", c.Namespace, name) // "Replay" cannot collide with a kind in the files
+	s.UID = a.uid("Replay", c.Namespace, name) // no object in the files has the kind "Replay", so this UID is unique
 	made := &channel.Channel{
 		Namespace: c.Namespace, Name: name, URL: strings.TrimSuffix(c.URL, c.Name) + name, ShortCircuit: c.ShortCircuit,
 		Subscriptions: []*channel.Subscription{s},
@@ -112,7 +113,7 @@ func (a *amender) enter() error {
 		return a.wrong("has no step %s in the channel %s, where the event enters", at.Subscription, at.Channel)
 	}
 	step := *c.Subscriptions[i]
-	if at.Answered { // the step has run
+	if at.Answered { // the captured event is the step's answer, so forward it without calling the step again
 		if step.Reply == nil {
 			return a.wrong("has an answer of %s, and no place for its answers to go", at.Subscription)
 		}
@@ -122,7 +123,7 @@ func (a *amender) enter() error {
 	return nil
 }
 
-// missing returns the sorted addresses that the replay must not call, for the subscriptions that match the predicate.
+// missing returns the addresses that the replay must not call, sorted. It covers only subscriptions for which "of" returns true.
 func (r *replay) missing(of func(subscription string) bool) (all []string) {
 	for subscription, address := range r.remote {
 		if of(subscription) {

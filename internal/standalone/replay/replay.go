@@ -150,7 +150,6 @@ func (r *replay) run(ctx context.Context, dir string) (s *result, err error) {
 	return s, errors.Join(err, <-ended)
 }
 
-// post sends the event.
 func (r *replay) post(ctx context.Context, url string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(r.data))
 	if err != nil {
@@ -227,8 +226,8 @@ func (r *replay) follow(ctx context.Context, api *adminapi.Client) (*result, err
 		for i := range seen.Events {
 			count += len(seen.Events[i].Hops)
 		}
-		// Require two idle polls with the same hop count. Steps are queried one by one, so a single poll can miss an event that
-		// is between two steps.
+		// Finish only after two idle polls that saw the same number of calls (hops). Steps are queried one by one, so a single
+		// poll can miss an event that is between two steps.
 		if !busy && count == hops {
 			s.dead, err = api.DeadLetters(ctx, adminapi.Choice{}, false)
 			return s, err

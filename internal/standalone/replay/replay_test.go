@@ -159,8 +159,8 @@ func TestAnEventRunsFromWhereItEntersAndEachStepOnce(t *testing.T) {
 	}
 }
 
-// Older dispatchers treat any POST to their admin API as a command. So replaying an event to a step with such an address could
-// drop stored events, or send them anywhere.
+// A replay must not call a step whose address is a dispatcher's admin API. Older dispatchers treat any POST there as a command,
+// so the call could drop stored events or send them anywhere.
 func TestNoStepHasADispatcherChangeSomething(t *testing.T) {
 	s := newSteps(t)
 	for _, path := range []string{"/api/v1/dead-letters/drop?all=true", "/x/../api/v1//delivered/%72eplay?all=true&to=http://elsewhere.example"} {
@@ -175,7 +175,7 @@ func TestNoStepHasADispatcherChangeSomething(t *testing.T) {
 	}
 }
 
-// A replay must not call a step's shadow, which may be on any machine and is not part of the flow.
+// A replay must not call a step's shadow (a second address that gets copies of its events), which may be on another machine.
 func TestTheShadowOfAStepGetsNothing(t *testing.T) {
 	s, shadow := newSteps(t), newSteps(t)
 	service := strings.Replace(fmt.Sprintf(address, s.URL), "annotations: {", "annotations: {sidestep.dev/shadow: \""+shadow.URL+"\", ", 1)
@@ -230,7 +230,7 @@ func TestWhatIsWrongWithAFileIsToldBeforeAnythingStarts(t *testing.T) {
 func TestARunCanBeStopped(t *testing.T) {
 	came := make(chan struct{}, 1)
 	step := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		io.Copy(io.Discard, r.Body) // net/http detects a disconnect only once the body is read
+		io.Copy(io.Discard, r.Body) // read the body, or net/http does not cancel the context on a disconnect
 		came <- struct{}{}
 		<-r.Context().Done()
 	}))

@@ -99,7 +99,7 @@ func why(status int, reason string) string {
 	return "gave no answer: " + terminal.Text(reason)
 }
 
-// maxMissing is the maximum number of further steps without a local address that the report lists.
+// maxMissing limits the report's list of steps that the event may still reach and that have no local address.
 const maxMissing = 10
 
 // printHeld prints which steps were not called, and what the user can do about each.
@@ -130,7 +130,6 @@ func (r *replay) printHeld(out *terminal.Screen, d *timeline.Drawer, id string, 
 	}
 }
 
-// printJSON prints the result as one JSON object.
 func (r *replay) printJSON(s *result, outcome string) error {
 	var at []string
 	for i := range s.held {

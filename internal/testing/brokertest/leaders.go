@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// AwaitReplicas returns once every stream and consumer has been seen with a leader and two current followers. Only then
-// may the next node fail.
+// AwaitReplicas waits until every stream and consumer has been seen with a leader and two up-to-date followers. Call it before
+// killing another node.
 func (c Cluster) AwaitReplicas(t testing.TB) {
 	t.Helper()
 	c.awaitGroups(t, "all replicas to be current", func(_ *nats.Conn, _ string, group *jetstream.ClusterInfo) bool {

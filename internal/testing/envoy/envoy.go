@@ -45,7 +45,7 @@ func (m *Mesh) Start() {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		_ = cmd.Wait() // Envoy was either killed or has logged why it exited
+		_ = cmd.Wait() // ignore the error: the test killed Envoy, or Envoy's log says why it exited
 	}()
 	t.Cleanup(func() { <-ended })
 	await.For(t, "Envoy to serve", func() error {

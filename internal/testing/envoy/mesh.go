@@ -60,7 +60,7 @@ func (m *Mesh) Inbound(p Protocol, server string, denied ...string) string {
 		object{"common_tls_context": m.identity, "require_client_certificate": true})})
 }
 
-// Outbound adds the proxy of a caller's pod. With TCP only the first share counts.
+// Outbound adds the proxy of a caller's pod, which splits requests among shares by weight. With TCP all go to the first share.
 func (m *Mesh) Outbound(p Protocol, shares ...Share) string {
 	mutual := typed("transport_sockets.tls.v3.UpstreamTlsContext", object{"common_tls_context": m.identity})
 	if p == TCP {

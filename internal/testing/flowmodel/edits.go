@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// Edits never change a flow's result, so the interpreter can ignore them. They only add, remove and move extra pass-through
-// steps, or change step addresses. Misrouting is still detected: skipping or repeating a regular step changes the event's data,
-// and the calls of extra steps that were always present are counted.
+// This file makes random changes to running flows. A change only adds, removes or moves an "extra" (a pass-through step), or
+// gives a step a new address, so the flow's expected result stays the same. Misrouting is still detected: skipping or repeating a
+// regular step changes the event's data, and an extra that was always present must be called.
 
 // extra is a step of a Sequence that passes its data through unchanged.
 type extra struct {
@@ -23,9 +23,9 @@ type manner uint8
 
 const (
 	quick   manner = iota
-	slow           // calls take longer than a removed step may drain
+	slow           // calls outlast the time that a removed step is given to finish
 	failing        // fails the first few attempts
-	late           // responds with 202, and answers later through its link
+	late           // responds with 202, and later posts its answer to a callback URL
 )
 
 // position is one step of a Sequence. Either part or extra is set.
@@ -66,7 +66,8 @@ func (t *tree) edit(r *rand.Rand) {
 		}
 	}
 	switch how, i := r.IntN(7), r.IntN(len(n.positions)); {
-	// Only change addresses in a deduplicated root flow. Elsewhere a repeated event starts over, and gets new idempotency keys.
+	// Give the step a new address, but only in a root flow that deduplicates. In other flows a repeated event starts over, and
+	// would get new idempotency keys.
 	case how == 0 && n == t.root && t.deduplicate && (n.positions[i].extra != nil || n.positions[i].part.kind == step):
 		n.positions[i].address++
 	case how < 3 || len(extras) == 0:
@@ -82,7 +83,7 @@ func (t *tree) edit(r *rand.Rand) {
 	}
 }
 
-// Edit makes a random edit, and returns the new YAML of all flows.
+// Edit makes a random change to one Sequence, and returns the new YAML of all flows.
 func (h *History) Edit(r *rand.Rand) (yaml string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -90,7 +91,7 @@ func (h *History) Edit(r *rand.Rand) (yaml string) {
 	return h.tree.yaml(h.Server)
 }
 
-// ticksOf returns how long a step takes for an order.
+// ticksOf returns how long the step call e takes, in units of Options.Tick.
 func (h *History) ticksOf(e effect) int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -120,13 +121,14 @@ func (h *History) serveExtra(w http.ResponseWriter, x *extra, c *call, data, lin
 	w.WriteHeader(http.StatusAccepted)
 }
 
-// letGoOn posts an empty body to an answer link, so that the event continues unchanged. This must work even if the step was removed.
+// letGoOn posts an empty body to link, the callback URL of a step that answers late, so that the event continues unchanged. This
+// must work even if the step was removed from the flow.
 func (h *History) letGoOn(link string, e effect) {
 	h.Sleep(int(dice("late", e.step, e.order) % 30))
 	status, text := h.insist(http.MethodPost, link, func(http.Header) []byte { return nil })
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// 410 is allowed for a removed step: if a crash interrupted its call, the event continues without the answer.
+	// Tolerate 410 Gone for a cancelled order or a removed step. After a crash, an event skips a removed step's answer.
 	if status != http.StatusAccepted && status != http.StatusOK && !(status == http.StatusGone && (h.orders[e.order].cancelled || !h.tree.extras[e.step].lasting)) {
 		h.fault("the link of %v answers %d, %q", e, status, text)
 	}

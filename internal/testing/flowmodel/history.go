@@ -18,7 +18,7 @@ import (
 const (
 	// LargeBytes is the size of large events. A System can set its claim check threshold lower to exercise the payload store.
 	LargeBytes = 2 << 10
-	// answersWithin is the timeout for late answers. It exceeds the total time for which a System may be disturbed.
+	// answersWithin is how long a flow waits for a step that answers asynchronously. It outlasts all outages of a test together.
 	answersWithin = 10 * time.Minute
 )
 
@@ -42,7 +42,7 @@ type System interface {
 type Stay struct {
 	ID, Step, Reason string
 	DeadLetter       bool
-	// ForParts is true if the run waits for the other parts of a join, and AtTrigger if that join belongs to a Trigger.
+	// ForParts is true if the run waits at a join for the other branches. AtTrigger is true if that join belongs to a Trigger.
 	ForParts, AtTrigger bool
 }
 
@@ -59,7 +59,7 @@ type Options struct {
 	Recorded bool
 }
 
-// History is one random test scenario: flows, the orders posted to them, and disturbances.
+// History is one random test scenario: flows, the events ("orders") posted to them, and injected failures.
 type History struct {
 	Options
 	random  *rand.Rand
@@ -81,7 +81,7 @@ type History struct {
 type order struct {
 	name, id, token    string
 	posts              int  // number of POST attempts, successful or not
-	cancelled, stopped bool // set when a cancellation begins, and when it has taken effect
+	cancelled, stopped bool // cancelled: a cancellation has begun; stopped: it has taken effect
 }
 
 // New generates a random History from o.Seed.
@@ -133,7 +133,7 @@ func (h *History) Run(s System) error {
 		}
 	}
 	settled := h.settle()
-	// Listing runs is not atomic, so on a slow machine settle may miss an event in flight. Retry while effects are missing.
+	// Keep waiting while expected step calls are missing. On a slow machine settle can return early, as its listing is not atomic.
 	for end := time.Now().Add(h.Patience); !h.Simulated && settled == nil && h.lacksEffects(orders) && time.Now().Before(end); {
 		h.Sleep(h.longestPause())
 		settled = h.settle()
@@ -148,7 +148,7 @@ func (h *History) Run(s System) error {
 	return nil
 }
 
-// lacksEffects reports whether an expected effect is still missing for an order that was not cancelled.
+// lacksEffects reports whether a step call that the model predicts has not happened yet. It ignores cancelled orders.
 func (h *History) lacksEffects(orders []*order) bool {
 	want := make(map[effect]int)
 	for _, o := range orders {
@@ -179,7 +179,7 @@ func (h *History) drawOrders() (all []*order) {
 	for i := range 2 + h.random.IntN(3) {
 		o := &order{name: fmt.Sprint("h", h.Seed, "-order-", i)}
 		if o.id = o.name; i > 1 && !h.tree.deduplicate && h.tree.root.kind != broker && h.random.IntN(2) == 0 {
-			o.id = all[1].id // some senders reuse an ID for different data
+			o.id = all[1].id // imitate a sender that reuses an event ID for different data
 		}
 		if k := h.tree.root.kind; (k == sequence || k == joined) && h.random.IntN(2) == 0 {
 			o.token = "the-token-of-order-" + o.name
@@ -279,7 +279,7 @@ func (h *History) awaitQuiet() (letters []Stay, _ error) {
 	return letters, nil
 }
 
-// longestPause returns the maximum poll interval in ticks. In simulated time sleeping is free, while polling still costs CPU.
+// longestPause returns the maximum poll interval in ticks. It is longer in simulated time, where only the polls cost real time.
 func (h *History) longestPause() int {
 	if h.Simulated {
 		return 1024
@@ -287,8 +287,10 @@ func (h *History) longestPause() int {
 	return 16
 }
 
-// left returns the waiting runs and the dead letters. It omits those that are expected to stay: dead letters of cancelled orders,
-// and join parts that wait for a flow that could not return or, at a Trigger, for a dead-lettered or cancelled event.
+// left returns the runs that still wait, and the dead letters. It omits those that are expected to stay:
+//   - dead letters of cancelled orders
+//   - runs that wait at a join for a nested flow that failed to return to its caller
+//   - runs that wait at a Trigger's join for an event that was dead-lettered or cancelled
 func (h *History) left() (waiting, letters []Stay) {
 	all := h.system.Runs()
 	h.mu.Lock()
@@ -333,7 +335,7 @@ func (h *History) compare(orders []*order) error {
 	maps.Copy(all, h.effects)
 	for e := range all {
 		if h.tree.extras[e.step] != nil && h.effects[e] == 1 {
-			continue // one call of an extra step is always allowed, since it depends on the flow version
+			continue // allow one call of a pass-through step: the model cannot know if the event's flow version had it
 		}
 		if got, o := h.effects[e], h.orders[e.order]; got > want[e] || got < want[e] && !o.cancelled {
 			h.fault("%v has happened %d times, want %d", e, got, want[e])

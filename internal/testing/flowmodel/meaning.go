@@ -13,14 +13,15 @@ const (
 	stumbles            // the step fails once before it acts
 	losesAnswer         // the step acts, and then fails once
 	ends                // the step responds without an event
-	refuses             // the step responds with 400: always inside a join, elsewhere until History.healed
-	ignores             // the step never sends its first late answer
+	refuses             // the step responds with 400 until History.healed is set; inside a join, forever
+	ignores             // the step promises to answer later, but does so only when it is called again
 )
 
 // conductOf derives a step's behaviour from the step and order names only, so that the steps and the interpreter agree.
 func (h *History) conductOf(n *node, order string) conduct {
 	switch d := dice(n.name, order) % 16; {
-	case d == 0 && !n.late && !(h.tree.root.kind == broker && h.tree.root.reply): // a Broker's join would wait a day for the reply
+	// Never let a step end without a reply if a Broker joins the replies, because that join would wait for a day.
+	case d == 0 && !n.late && !(h.tree.root.kind == broker && h.tree.root.reply):
 		return ends
 	case d == 1:
 		return refuses
@@ -50,7 +51,7 @@ type result struct {
 
 const arrived, empty, failed, unwanted = "arrived", "empty", "failed", "unwanted"
 
-// meaning is the interpreter for one order. It collects the expected effects.
+// meaning is the reference interpreter. It predicts which step calls (effects) one posted order causes.
 type meaning struct {
 	history *History
 	order   string
@@ -109,7 +110,7 @@ func (m *meaning) call(n *node, data string) result {
 		m.acts(n.name, data)
 		return result{outcome: empty}
 	case ignores:
-		m.acts(n.name, data) // the step acts again after the redrive
+		m.acts(n.name, data) // expect an additional call: the first gets no answer, so the event is redriven
 	}
 	m.acts(n.name, data)
 	return result{arrived, answerOf(n.name, data)}

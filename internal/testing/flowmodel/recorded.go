@@ -78,7 +78,8 @@ func (h *History) judgeRuns(orders []*order, runs []history.Run, left []Stay) er
 			}
 		}
 	}
-	if roots < len(orders) || roots > posts && !letters { // parts that miss their join are recorded as an extra dead run
+	// Allow extra runs if dead letters are expected, because a branch that misses its join is recorded as a run of its own.
+	if roots < len(orders) || roots > posts && !letters {
 		fault("has %d runs, want %d to %d", roots, len(orders), posts)
 	}
 	if !cancelled && slices.ContainsFunc(left, func(s Stay) bool { return s.DeadLetter }) &&

@@ -11,12 +11,12 @@ import (
 // The first segment of a step's path is its role.
 const (
 	roleStep   = "step"
-	roleExtra  = "extra" // see edits.go
+	roleExtra  = "extra" // a pass-through step; see edits.go
 	roleFilter = "filter"
 	roleSink   = "sink"
 )
 
-// maxAttempts detects endless retries. No disturbance causes this many attempts.
+// maxAttempts is the number of attempts at one call after which the test panics. Only an endless retry loop gets that far.
 const maxAttempts = 200
 
 // call is the state that the steps keep for each Idempotency-Key.
@@ -25,7 +25,7 @@ type call struct {
 	attempts int
 	acted    bool
 	ignored  bool
-	links    map[string]bool // answer links received; an edit may change a link's URL
+	links    map[string]bool // callback URLs received for a late answer; a change to the flow may alter the URL
 	counted  int             // late answers that were accepted with 202
 }
 
@@ -42,7 +42,7 @@ func (h *History) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case roleFilter:
 		e.step += "-filter"
 	case roleExtra:
-		e.data = "" // ignore the data, which depends on the step's position
+		e.data = "" // ignore a pass-through step's data, which changes when the step is moved
 	}
 	h.checkNotCancelled(r.Header.Get("Idempotency-Key"), e)
 	h.Sleep(h.ticksOf(e))
@@ -120,7 +120,7 @@ func (h *History) serveStep(w http.ResponseWriter, n *node, c *call, link string
 	}
 }
 
-// answerLate posts the step's answer to its link, sometimes before the step has responded with 202, and sometimes twice.
+// answerLate posts a step's answer to the callback URL link. It may do so before the step has responded with 202, or twice.
 func (h *History) answerLate(link string, c *call) {
 	e := c.effect
 	d := dice("late", e.step, e.order)

@@ -24,10 +24,10 @@ type node struct {
 	namespace, name string
 	parts           []*node
 	shortCircuit    string
-	late            bool       // the step answers later through its link
-	inJoin          bool       // the step is inside a join, which consumes its failure, so there is no redrive
+	late            bool       // the step responds with 202, and later posts its answer to a callback URL
+	inJoin          bool       // the step is in a joined branch, so its failure goes to the join and is not redriven
 	filtered        bool       // the branch has a filter
-	reply           bool       // the flow has a reply of its own; for a Broker, a Trigger that joins all types
+	reply           bool       // the flow sends its result to a sink; a Broker uses a joining Trigger for that
 	positions       []position // a Sequence's current steps
 }
 
@@ -168,7 +168,7 @@ func (w *writer) object(n *node) {
 	case joined:
 		channel += ", join: {within: 24h}"
 	}
-	if w.tree.deduplicate { // also set on nested flows, where it must have no effect
+	if w.tree.deduplicate { // nested flows get the setting too, to check that they ignore it
 		channel += ", deduplicate: 24h"
 	}
 	if w.tree.recorded {

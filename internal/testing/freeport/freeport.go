@@ -11,7 +11,7 @@ import (
 	"syscall"
 )
 
-// reserved keeps the marker listeners open for the life of the process.
+// reserved holds the listeners that tell other processes which ports are taken. They stay open until this process exits.
 var reserved struct {
 	sync.Mutex
 	listeners []net.Listener
@@ -27,7 +27,8 @@ func Address() (string, error) {
 	for range 1000 {
 		port := 12000 + rand.IntN(20000)
 		marker, err := net.Listen("tcp", fmt.Sprintf("%s:%d", markerHost, port))
-		if err != nil && !errors.Is(err, syscall.EADDRNOTAVAIL) { // macOS has only 127.0.0.1, so continue without a marker
+		// Skip a port that is already reserved. EADDRNOTAVAIL only means that markerHost does not exist, as on macOS.
+		if err != nil && !errors.Is(err, syscall.EADDRNOTAVAIL) {
 			continue
 		}
 		address := fmt.Sprintf("127.0.0.1:%d", port)

@@ -7,7 +7,7 @@ import (
 
 func TestNoAddressIsGivenTwice(t *testing.T) {
 	given := map[string]bool{}
-	for range 500 { // 500 random picks from 20,000 ports would almost surely collide
+	for range 500 { // enough that, without reservation, some port would almost surely come up twice
 		a, err := Address()
 		if err != nil {
 			t.Fatal(err)

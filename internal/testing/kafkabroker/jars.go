@@ -62,7 +62,7 @@ func jars(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("have mvn fetch Kafka %s: %w\n%s", Version, err, out)
 	}
 	if err := os.Rename(tmp, dir); err != nil {
-		// Either another process finished first, or the folder holds the jars of an older pom.xml.
+		// The folder exists. Use it if another process has just fetched the same jars; otherwise it is outdated, so replace it.
 		if have, err := os.ReadFile(want); err == nil && bytes.Equal(have, pom) {
 			return complete, nil
 		}

@@ -84,7 +84,6 @@ func SharedRuns() goleak.Option {
 	return goleak.IgnoreAnyFunction("github.com/sidestep-dev/sidestep/internal/testing/kafkabroker.(*Broker).start.func1")
 }
 
-// skipShort skips the test under -short.
 func skipShort(t testing.TB) {
 	t.Helper()
 	if testing.Short() {

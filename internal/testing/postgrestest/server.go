@@ -43,7 +43,7 @@ func New(t testing.TB) *Server {
 	}
 	s := &Server{bin: filepath.Dir(found[len(found)-1])}
 	var err error
-	s.dir, err = os.MkdirTemp("", "postgres") // the user nobody could not access t.TempDir
+	s.dir, err = os.MkdirTemp("", "postgres") // not t.TempDir, which a server that runs as user "nobody" cannot access
 	must(t, err)
 	t.Cleanup(func() {
 		s.Stop()

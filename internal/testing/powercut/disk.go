@@ -30,7 +30,7 @@ func Flags(trace string) []string {
 type Disk struct {
 	root         string
 	names, saved map[string]*recordedFile // current and synced directory entries; a folder maps to nil
-	savedAt      int                      // trace line at which saved was captured
+	savedAt      int                      // number of the trace line at which the directory entries were last synced
 	open         map[string]*descriptor
 	unfinished   map[string]call // keyed by thread ID
 	// Line is the number of the line that is being read.
@@ -39,7 +39,7 @@ type Disk struct {
 	printed func(line string)
 	// removed is called when a JetStream message file (.blk) has been removed or replaced.
 	removed func()
-	// BlockSyncs counts the syncs of message files, excluding those of object stores. Replaced counts compactions.
+	// BlockSyncs counts syncs of JetStream message files outside object stores. Replaced counts message files that were compacted.
 	BlockSyncs, Replaced int
 }
 
@@ -231,7 +231,7 @@ func (d *Disk) Cut(to string, chance *rand.Rand, allNames bool) error {
 			n += chance.IntN(len(file.changes) - n + 1)
 		}
 		kept := slices.Clone(file.changes[:n])
-		if n > file.synced && chance.IntN(2) == 0 { // a torn write
+		if n > file.synced && chance.IntN(2) == 0 { // simulate a torn write: keep only half of the last one
 			kept[n-1].data = kept[n-1].data[:len(kept[n-1].data)/2]
 		}
 		if err := os.WriteFile(path, content(kept), 0o600); err != nil {

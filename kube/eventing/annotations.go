@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// These annotations set fields of the underlying SidestepChannel. The first applies to Brokers, the others to Triggers. The last
-// is borrowed from Knative's Kafka Broker.
+// These annotations set fields of the SidestepChannel behind a Broker or Trigger. Short-circuit is set on Brokers, and ordering
+// on Triggers. The ordering annotation of Knative's Kafka Broker is accepted too.
 const (
 	shortCircuitAnnotation  = "sidestep.dev/short-circuit"
 	orderingAnnotation      = "sidestep.dev/ordering"
@@ -95,8 +95,8 @@ func joinOf(t *eventingv1.Trigger, o v1alpha1.Ordering) (*v1alpha1.TriggerJoin, 
 	}, nil
 }
 
-// warnOfJoin warns that join annotations have no effect on a Broker of another class. It emits a Kubernetes event, because that
-// class's controller owns the Trigger's status.
+// warnOfJoin warns that a Trigger's join annotations have no effect because b is not a Sidestep Broker. The warning is a
+// Kubernetes event and not a condition, because another controller owns the Trigger's status.
 func (w *trigger) warnOfJoin(b *eventingv1.Broker) {
 	if slices.ContainsFunc(join.Annotations(), func(key string) bool { return w.Annotations[key] != "" }) {
 		w.Events.Eventf(w.Trigger, b, corev1.EventTypeWarning, "JoinNotFollowed", "Reconcile",

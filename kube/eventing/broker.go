@@ -33,7 +33,7 @@ func (r *Brokers) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result,
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
 	if !ours(stored) || !stored.DeletionTimestamp.IsZero() {
-		return ctrl.Result{}, nil // Kubernetes garbage-collects a deleted Broker's channel
+		return ctrl.Result{}, nil // no cleanup is needed: Kubernetes garbage-collects a deleted Broker's channel
 	}
 	b := stored.DeepCopy()
 	b.Status.InitializeConditions()
@@ -89,7 +89,8 @@ func (r *Brokers) channel(ctx context.Context, b *eventingv1.Broker) error {
 	} {
 		follow(manage, f.condition, is.GetCondition(f.of))
 	}
-	// The filter condition mirrors the channel's subscription, which fans out events that match several Triggers.
+	// Report the state of the channel's only subscription as the Broker's filter condition, because that subscription fans out
+	// the events that match several Triggers.
 	follow(manage, eventingv1.BrokerConditionFilter, subscribed(c))
 	followWarnings(manage, is, v1alpha1.ConditionCircleFree, v1alpha1.ConditionRunsOnce, v1alpha1.ConditionRestored, v1alpha1.ConditionWithinQuota)
 	b.Status.AddressStatus = *c.Status.AddressStatus.DeepCopy()
@@ -119,7 +120,7 @@ func followWarnings(manage, channel apis.ConditionManager, types ...apis.Conditi
 		if warning := channel.GetCondition(t); warning != nil {
 			follow(manage, t, warning)
 		} else {
-			_ = manage.ClearCondition(t) // fails only for conditions that Ready depends on
+			_ = manage.ClearCondition(t) // cannot fail, as Ready does not depend on warnings
 		}
 	}
 }

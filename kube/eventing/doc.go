@@ -17,10 +17,11 @@
 //
 // # Decisions
 //
-//   - spec.broker and spec.trigger are not in spec.subscribers, which Knative's controller patches from a cache.
+//   - spec.broker and spec.trigger are separate from spec.subscribers, because Knative's controller patches that list from a
+//     cache.
 //   - Senders see the Broker, not its channel: tokens and EventPolicies name the Broker.
 //   - A workflow gets Trigger channels but no Trigger objects. Users who may not edit the workflow could edit such Triggers, and
 //     the workflow's EventPolicies would have to name them.
-//   - The class of a Trigger without a Broker is unknown, so its status is written only if Knative's controller has not already
-//     written it.
+//   - A Trigger whose Broker is missing may belong to any controller. Sidestep writes its status only if Knative's controller has
+//     not already done so.
 package eventing

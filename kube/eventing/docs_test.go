@@ -37,7 +37,7 @@ func TestShippedDefaultsLeaveRetriesToUs(t *testing.T) {
 	}
 }
 
-// withShippedDefaults returns the context in which Knative's webhook would fill in a Broker.
+// withShippedDefaults returns a context in which Broker.SetDefaults applies the defaults in config/brokers.
 func withShippedDefaults(t *testing.T) context.Context {
 	t.Helper()
 	text, err := os.ReadFile("../../config/brokers/defaults.yaml")
@@ -55,8 +55,8 @@ func withShippedDefaults(t *testing.T) context.Context {
 	return config.ToContext(t.Context(), &config.Config{Defaults: defaults})
 }
 
-// Knative's webhook applies our class's defaults only to an annotated Broker without spec.config. Any other Broker gets ten
-// retries unless it sets "delivery: {}", as the manual and the Trigger status advise.
+// Knative's webhook gives a Broker ten retries if it has spec.config or lacks the class annotation. The manual and the Trigger's
+// status advise setting "delivery: {}" to prevent that. This test checks the advice.
 func TestAnEmptyDeliveryKeepsKnativesRetriesOffABrokerWithAConfig(t *testing.T) {
 	ctx := withShippedDefaults(t)
 	for want, delivery := range map[string]*eventingduckv1.DeliverySpec{

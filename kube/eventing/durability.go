@@ -10,9 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// setDurability copies the definition's durability to want. It returns errAwaitsUpgrade instead if an older dispatcher, which
-// cannot read call logs, is running. A dispatcher that is merely unreachable never turns a call log off. The existing channel,
-// is, may be nil.
+// setDurability copies the workflow's durability setting to the desired channel, want. The existing channel, is, may be nil.
+// Older dispatchers cannot read the log of finished calls that DurableCalls needs. While one is running, setDurability does not
+// turn that log on, and returns errAwaitsUpgrade. An unreachable dispatcher never causes the log to be turned off.
 func (w *workflow) setDurability(ctx context.Context, is, want *v1alpha1.SidestepChannel) error {
 	wanted := cmp.Or(w.file.Channel.Durability, sequence.DurableCalls)
 	if w.Upgraded != nil && wanted == sequence.DurableCalls && (is == nil || is.Spec.Workflow.Durability != wanted) {
@@ -24,6 +24,6 @@ func (w *workflow) setDurability(ctx context.Context, is, want *v1alpha1.Sideste
 		}
 	}
 	want.Spec.Workflow.Durability = wanted
-	_ = w.Conditions().ClearCondition(v1alpha1.ConditionCallsDurable) // fails only for conditions that Ready depends on
+	_ = w.Conditions().ClearCondition(v1alpha1.ConditionCallsDurable) // cannot fail, as Ready does not depend on it
 	return nil
 }

@@ -320,7 +320,7 @@ func TestATriggerShowsItsOwnTokensWhereTheyAreAskedFor(t *testing.T) {
 	}
 }
 
-// The same annotations also work in the files of a standalone process.
+// The short-circuit and ordering annotations of Brokers and Triggers are copied to their channels' specs.
 func TestAnnotationsSayHowEventsTravel(t *testing.T) {
 	b, w := broker(Class), wanting("b")
 	b.Annotations["sidestep.dev/short-circuit"] = "Never"
@@ -362,7 +362,7 @@ func TestATriggerOfAnotherNamespacesBroker(t *testing.T) {
 	}
 }
 
-// If its Broker is recreated with another class, a Trigger that kept its channel would get events twice.
+// When a Broker is recreated with another class, its Triggers' channels must be deleted, or subscribers would get events twice.
 func TestATriggerThatIsNoLongerOursLosesItsChannel(t *testing.T) {
 	c := ready(t, broker(Class), wanting("b"))
 	b := new(eventingv1.Broker)

@@ -11,9 +11,9 @@ import (
 
 const notGranted = "SecretNotGranted"
 
-// checkGrants sets the ReferencesResolved condition according to whether the workflow's Secrets are granted. The definition takes
-// effect either way, because a run may catch the error. The Secrets cannot be watched, so checkGrants returns errUnresolved to
-// schedule another check, even if they are granted.
+// checkGrants records in the ReferencesResolved condition whether the workflow may read its Secrets. A missing grant does not
+// block the definition, because a run may catch the error. Secrets cannot be watched, so checkGrants schedules another check by
+// returning errUnresolved, even if all are granted.
 func (w *workflow) checkGrants(ctx context.Context) error {
 	manage, names := w.Conditions(), secrets.Declared(w.file.Definition)
 	if len(names) == 0 || w.Grants == nil {

@@ -40,12 +40,12 @@ func refOf(d *duckv1.Destination, namespace string) ref {
 // metadata is enough, because status updates also change the resource version.
 type Refs struct {
 	cache   cache.Cache
-	mapper  apimeta.RESTMapper // if nil, forbidden watches are not tracked
+	mapper  apimeta.RESTMapper // maps kinds to resources; if nil, Unwatched never reports a forbidden watch
 	ended   chan struct{}
 	changed chan event.TypedGenericEvent[*metav1.PartialObjectMetadata]
 
 	mu      sync.Mutex
-	named   map[types.NamespacedName][]ref // keyed by the referring object
+	named   map[types.NamespacedName][]ref // maps each object to the objects that it refers to
 	watched map[schema.GroupVersionKind]bool
 	refused map[schema.GroupResource]time.Time // when a watch was last refused
 	kinds   map[schema.GroupVersionKind]schema.GroupResource

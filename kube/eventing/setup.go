@@ -47,7 +47,7 @@ type Options struct {
 
 // AddWith is Add with Options.
 func AddWith(m ctrl.Manager, direct client.Reader, domain string, features func(context.Context) (feature.Flags, error), o Options) error {
-	// Referenced objects get their own cache, as the manager's cache has only our objects.
+	// Watch referenced objects, such as subscribers, in a separate cache, because the manager's cache has only Sidestep's objects.
 	var refs []*Refs
 	named, err := cache.New(m.GetConfig(), cache.Options{
 		Scheme: m.GetScheme(), DefaultTransform: keepVersion, NewInformer: informers.New,

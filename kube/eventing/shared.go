@@ -52,7 +52,7 @@ var (
 	errUnresolved = errors.New("a name leads nowhere")
 )
 
-// unresolved returns errUnresolved unless the API server is to blame.
+// unresolved converts the error of a failed reference lookup to errUnresolved. Failures of the API server are returned unchanged.
 func unresolved(err error) error {
 	switch apierrors.ReasonForError(err) {
 	case metav1.StatusReasonNotFound, metav1.StatusReasonForbidden, metav1.StatusReasonUnknown:
@@ -104,7 +104,7 @@ func (r *Shared) ensure(ctx context.Context, owner client.Object, want *v1alpha1
 	if t := want.Spec.Trigger; t != nil && is.Spec.Trigger != nil {
 		t.Subscriber.Generation = is.Spec.Trigger.Subscriber.Generation
 		if !equality.Semantic.DeepEqual(is.Spec.Trigger, t) {
-			t.Subscriber.Generation++ // the Trigger is ready once the dispatchers apply this generation
+			t.Subscriber.Generation++ // a new generation keeps the Trigger unready until the dispatchers apply the change
 		}
 	}
 	next := is.DeepCopy()
@@ -147,7 +147,7 @@ func (r *Shared) account(ctx context.Context, of kmeta.OwnerRefable) (*duckv1.Au
 	return &duckv1.AuthStatus{ServiceAccountName: &want.Name}, nil
 }
 
-// save writes a status that has changed.
+// save writes an object's status to the API server, if it has changed.
 func (r *Shared) save(ctx context.Context, was, is client.Object) error {
 	if equality.Semantic.DeepEqual(was, is) {
 		return nil
@@ -182,8 +182,8 @@ func subscribed(c *v1alpha1.SidestepChannel) *apis.Condition {
 	return unknown
 }
 
-// outcome returns the result of a reconciliation. An object that refers to a kind that we may not
-// watch is reconciled again after a while.
+// outcome converts err to a reconcile result. If who refers to a kind that the controller may not watch, the result requeues who
+// after resolveInterval, to poll for changes.
 func (r *Shared) outcome(ctx context.Context, who client.Object, err error) (ctrl.Result, error) {
 	result, err := outcome(ctx, err)
 	if err == nil && result.RequeueAfter == 0 && r.Refs.Unwatched(client.ObjectKeyFromObject(who)) != "" {
@@ -192,7 +192,7 @@ func (r *Shared) outcome(ctx context.Context, who client.Object, err error) (ctr
 	return result, err
 }
 
-// outcome returns the result of a reconciliation. Expected errors are not reported as failures.
+// outcome converts err to a reconcile result. Expected errors, such as conflicts, become a delayed requeue and not a failure.
 func outcome(ctx context.Context, err error) (ctrl.Result, error) {
 	switch {
 	case err == nil:

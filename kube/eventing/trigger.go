@@ -76,8 +76,8 @@ type trigger struct {
 	flags feature.Flags
 }
 
-// withoutBroker reports a missing Broker in the words of Knative's own controller. Neither
-// controller can know the Broker's class yet, and each leaves the other's condition as it is.
+// withoutBroker records in the Trigger's status that its Broker is missing. Without a Broker the class is unknown, so Knative's
+// controller reports this too. Both use the same reason, so that neither overwrites the other's condition.
 func (w *trigger) withoutBroker(name string) {
 	const reason = "BrokerDoesNotExist"
 	if is := w.Status.GetCondition(eventingv1.TriggerConditionBroker); is == nil || is.Reason != reason {
@@ -86,7 +86,7 @@ func (w *trigger) withoutBroker(name string) {
 	}
 }
 
-// release deletes the channel of a Trigger whose Broker now has another class.
+// release deletes the channel of a Trigger whose Broker is no longer a Sidestep Broker.
 func (w *trigger) release(ctx context.Context) error {
 	c := new(v1alpha1.SidestepChannel)
 	err := w.Client.Get(ctx, types.NamespacedName{Namespace: w.Namespace, Name: (&sequence.Trigger{Name: w.Name}).ChannelName()}, c)
@@ -265,7 +265,7 @@ func (w *trigger) deadLetterSink(ctx context.Context, b *eventingv1.Broker) erro
 // identity creates the Trigger's ServiceAccount if OIDC authentication is enabled.
 func (w *trigger) identity(ctx context.Context) error {
 	if !w.flags.IsOIDCAuthentication() {
-		w.Status.Auth = nil // an existing ServiceAccount is deleted along with the Trigger
+		w.Status.Auth = nil // no need to delete an existing ServiceAccount: it is garbage-collected with the Trigger
 		w.Status.MarkOIDCIdentityCreatedSucceededWithReason(feature.OIDCAuthentication+" feature disabled", "")
 		return nil
 	}

@@ -85,7 +85,8 @@ func (w *workflow) reconcile(ctx context.Context) error {
 		if missing = unresolved(missing); c != nil {
 			return missing
 		}
-		want.Spec.Workflow = &v1alpha1.WorkflowOfChannel{Subscriber: w.subscriber()} // create the channel only to get an address
+		// Create the channel without a definition, so that the workflow gets an address before its references resolve.
+		want.Spec.Workflow = &v1alpha1.WorkflowOfChannel{Subscriber: w.subscriber()}
 	} else {
 		missing = w.checkGrants(ctx)
 	}
@@ -105,9 +106,9 @@ func (w *workflow) reconcile(ctx context.Context) error {
 
 var errAwaitsUpgrade = errors.New("a webhook, an unrepeatable branch, a secret in parameters, schedule.after, sidestep.dev/env, sidestep.dev/keep, sidestep.dev/limit or sidestep.dev/retry waits until all dispatchers are known to support it")
 
-// awaitUpgrade returns an error if want needs features that older dispatchers lack. They would accept unsigned webhook posts, and
-// fail every run that uses schedule.after, $env, references, a secret in OpenAPI parameters, or a task's retries or limit. The
-// existing channel, is, may be nil.
+// awaitUpgrade returns an error if the desired channel, want, needs a feature that some dispatcher may be too old for. Old
+// dispatchers would accept unsigned webhook posts. They would also fail every run that uses schedule.after, $env, references, a
+// secret in OpenAPI parameters, or a task's retries or limit. The existing channel, is, may be nil.
 func (w *workflow) awaitUpgrade(ctx context.Context, is, want *v1alpha1.SidestepChannel) error {
 	if w.Upgraded == nil || !needsUpgrade(want) || is != nil && needsUpgrade(is) {
 		return nil
@@ -142,7 +143,7 @@ func (w *workflow) ownChannel(ctx context.Context) (*v1alpha1.SidestepChannel, e
 func (w *workflow) apply(ctx context.Context, want *v1alpha1.SidestepChannel, from *brokerOfWorkflow, c **v1alpha1.SidestepChannel) (*apis.Condition, error) {
 	var err error
 	if !w.flags.IsOIDCAuthentication() {
-		w.Status.Auth = nil // an existing ServiceAccount is deleted along with the workflow
+		w.Status.Auth = nil // no need to delete an existing ServiceAccount: it is garbage-collected with the workflow
 	} else if w.Status.Auth, err = w.account(ctx, w.SidestepWorkflow); err != nil {
 		return nil, err
 	}
@@ -155,7 +156,7 @@ func (w *workflow) apply(ctx context.Context, want *v1alpha1.SidestepChannel, fr
 		return &apis.Condition{Status: corev1.ConditionUnknown, Reason: "ReferenceUnresolved", Message: "it takes events once its references are resolved"}, nil
 	}
 	if ready := subscribed(is); !ready.IsTrue() || is.Status.Address == nil {
-		return ready, nil // subscribe to the Broker only once every dispatcher has the definition
+		return ready, nil // do not subscribe to the Broker yet: first every dispatcher must have the definition
 	}
 	return w.triggers(ctx, from, is.Status.Address)
 }
@@ -163,7 +164,7 @@ func (w *workflow) apply(ctx context.Context, want *v1alpha1.SidestepChannel, fr
 // notices reports likely mistakes in the definition in the TrapFree condition, which does not affect Ready.
 func (w *workflow) notices() {
 	if len(w.file.Notices) == 0 {
-		_ = w.Conditions().ClearCondition(v1alpha1.ConditionTrapFree) // fails only for conditions that Ready depends on
+		_ = w.Conditions().ClearCondition(v1alpha1.ConditionTrapFree) // cannot fail, as Ready does not depend on it
 		return
 	}
 	w.Conditions().MarkFalse(v1alpha1.ConditionTrapFree, "Notice", "%v", w.file.Notices)

@@ -109,7 +109,7 @@ func (l *lookup) broker(ctx context.Context) *brokerOfWorkflow {
 	case b.Status.Address == nil:
 		err = errors.New("the Broker has no address yet")
 	default:
-		mode, _ := shortCircuit(b) // an invalid mode is reported in the Broker's status
+		mode, _ := shortCircuit(b) // ignore the error, which the Broker's own status reports
 		return &brokerOfWorkflow{watch.Key(b.Namespace, (&sequence.Broker{Name: b.Name}).ChannelName()), mode}
 	}
 	l.problems = append(l.problems, l.file.ProblemAt(nil, err))
@@ -129,7 +129,7 @@ func (l *lookup) address(ctx context.Context, d *sequence.Destination) duckv1.Ad
 	return duckv1.Addressable{URL: a.URL, CACerts: a.CACerts, Audience: a.Audience}
 }
 
-// target resolves a step or flow that a task calls. It records a problem if the target's annotations need features that tasks lack.
+// target resolves a step or flow that a task calls. It records a problem if that object has annotations that tasks do not support.
 func (l *lookup) target(ctx context.Context, d *sequence.Destination) duckv1.Addressable {
 	a := l.address(ctx, d)
 	if a.URL == nil || d.Ref == nil {
@@ -153,7 +153,7 @@ func destinationOf(d *sequence.Destination) *duckv1.Destination {
 		return nil
 	}
 	out := &duckv1.Destination{CACerts: unlessEmpty(d.CACerts), Audience: unlessEmpty(d.Audience)}
-	out.URI, _ = apis.ParseURL(d.URI) // the definition has already been validated
+	out.URI, _ = apis.ParseURL(d.URI) // cannot fail: the URI was validated with the workflow's definition
 	if r := d.Ref; r != nil {
 		out.Ref = &duckv1.KReference{APIVersion: r.APIVersion, Kind: r.Kind, Namespace: r.Namespace, Name: r.Name}
 	}
@@ -217,7 +217,7 @@ func listensOf(all []flow.Listen) (out []v1alpha1.Listen) {
 // editedWorkflow merges the desired spec of a workflow's channel with the existing one, and returns the spec to store.
 func editedWorkflow(is, want *v1alpha1.SidestepChannelSpec) v1alpha1.SidestepChannelSpec {
 	if want.Workflow.Definition == "" {
-		return *is // want is a placeholder for a new channel, built from a stale cache
+		return *is // keep the stored spec: want has no definition only because a stale cache made the channel look new
 	}
 	next := *want.DeepCopy()
 	if is.Workflow != nil {
@@ -225,7 +225,7 @@ func editedWorkflow(is, want *v1alpha1.SidestepChannelSpec) v1alpha1.SidestepCha
 		next.Workflow.Subscriber.Generation = is.Workflow.Subscriber.Generation
 	}
 	if !equality.Semantic.DeepEqual(*is, next) {
-		next.Workflow.Subscriber.Generation++ // the workflow is ready once the dispatchers apply this generation
+		next.Workflow.Subscriber.Generation++ // keeps the workflow unready until the dispatchers apply the change
 	}
 	return next
 }

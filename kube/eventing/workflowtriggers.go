@@ -48,8 +48,8 @@ func (w *workflow) triggers(ctx context.Context, from *brokerOfWorkflow, to *duc
 	return ready, nil
 }
 
-// triggerChannel returns the channel that a Trigger with t's name and filters would have. It needs no OIDC token, because its
-// events do not pass through the ingress.
+// triggerChannel returns the channel that forwards the Broker's events that match t to the workflow. It gets no OIDC identity,
+// because these events bypass the ingress, where tokens are checked.
 func (w *workflow) triggerChannel(t manifest.WorkflowTrigger, from *brokerOfWorkflow, to *duckv1.Addressable) *v1alpha1.SidestepChannel {
 	of := &v1alpha1.TriggerOfChannel{
 		Broker: from.channel, Workflow: w.UID,

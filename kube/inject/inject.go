@@ -28,9 +28,9 @@ const (
 	ClaimsAnnotation = "sidestep.dev/claims"
 )
 
-// These volumes are added along with the sidecar. If the pod already has a volume named ClaimsVolume, that volume is used. The
-// /sidestep paths avoid /var/run, which is a symbolic link in some images, because the steps and the sidecar must use the same
-// name for a file.
+// The volumes that are added with the sidecar, and their mount paths. A pod's own volume named ClaimsVolume is used as it is. The
+// steps and the sidecar must see a file under the same path, so volumes are mounted under /sidestep and not under /var/run, which
+// is a symbolic link in some images.
 const (
 	ClaimsVolume = "sidestep-claims"
 	ClaimsPath   = "/sidestep/claims"
@@ -49,8 +49,8 @@ const (
 	// total memory: see heapSpare in cmd/sidecar.
 	inMemory    = 32 << 20
 	memoryLimit = 160 << 20
-	// If the pod has a pod-level memory limit, payload files may use a quarter of it and in-memory events an eighth. The margin
-	// lets a crashed sidecar restart while the files that it left behind still use memory.
+	// These divide the pod-level memory limit, if there is one: payload files may use a quarter, and in-memory events an eighth.
+	// The shares are small so that a crashed sidecar can restart while its leftover files still use memory.
 	claimsShare   = 4
 	inMemoryShare = 8
 	nobody        = 65532
@@ -206,7 +206,7 @@ func claimsOf(p *corev1.Pod) (int64, error) {
 	if hasClaimsVolume(p) {
 		return q.Value(), nil
 	}
-	// Cap the files at half of the pod's memory. They count against its limit, and survive an OOM kill of the container.
+	// Cap the payload files at half of the pod's memory limit, because they are in memory and even an OOM kill does not free them.
 	return memoryOf(p, 2*min(q.Value(), math.MaxInt64/2)) / 2, nil
 }
 
@@ -277,8 +277,8 @@ func (in *injection) user() *int64 {
 	return &id
 }
 
-// livenessProbe returns the sidecar's probe, or nil if Istio's webhook has run before ours. That webhook redirects
-// probes to Istio's agent; under STRICT mTLS a probe that it has not seen fails, and the pod leaves its Services.
+// livenessProbe returns the sidecar's probe, or nil if Istio has already injected its proxy. Istio redirects only the probes that
+// exist at that time. Under STRICT mTLS, a probe added later would fail and take the pod out of its Services.
 func (in *injection) livenessProbe() *corev1.Probe {
 	isProxy := func(c corev1.Container) bool { return c.Name == "istio-proxy" }
 	if s := &in.pod.Spec; slices.ContainsFunc(s.InitContainers, isProxy) || slices.ContainsFunc(s.Containers, isProxy) {
@@ -298,7 +298,7 @@ func (in *injection) container() corev1.Container {
 	always := corev1.ContainerRestartPolicyAlways
 	limit := int64(memoryLimit)
 	if !hasClaimsVolume(in.pod) {
-		limit += in.claims // files in memory count against the container that wrote them
+		limit += in.claims // add space for the payload files, which are in memory and count against the sidecar's limit
 	}
 	limit = memoryOf(in.pod, limit)
 	from := func(path string) *corev1.EnvVarSource {
@@ -334,7 +334,7 @@ func (in *injection) container() corev1.Container {
 	return c
 }
 
-// volumes adds the sidecar's volumes, and mounts the volume for claims in the steps.
+// volumes adds the sidecar's volumes to the pod, and mounts the volume for payload files in the steps' containers.
 func (in *injection) volumes() {
 	s := &in.pod.Spec
 	optional := true

@@ -22,7 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/ring"
 )
 
-// Objects in the namespace of the installation. The Secrets are installed empty.
+// Names of the Kubernetes objects that the Keeper maintains. The Secrets are in Sidestep's namespace, and are installed empty.
 const (
 	// SlipSecret holds the keys that sign routing slips; see ring.Slips. Dispatchers mount its ring.Current entry.
 	SlipSecret = "sidestep-slip-key"

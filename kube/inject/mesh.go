@@ -26,8 +26,8 @@ const (
 
 const meshRole = "sidecars"
 
-// keepMeshServices creates the meshService in each namespace with sidecars if any dispatcher has an Istio proxy, and deletes it
-// everywhere else. It does not touch a Service of that name that Sidestep did not create.
+// keepMeshServices creates or deletes the meshService of each namespace. A namespace needs one if it has sidecars and any
+// dispatcher has an Istio proxy. A Service of that name that Sidestep did not create is left alone.
 func (k *Keeper) keepMeshServices(ctx context.Context) error {
 	var dispatchers corev1.PodList
 	err := k.Client.List(ctx, &dispatchers, client.InNamespace(k.Namespace),
@@ -36,7 +36,7 @@ func (k *Keeper) keepMeshServices(ctx context.Context) error {
 		return fmt.Errorf("list dispatchers: %w", err)
 	}
 	if len(dispatchers.Items) == 0 {
-		return nil // without dispatchers, it is unknown whether Sidestep is in the mesh
+		return nil // change nothing: only dispatcher pods show whether Sidestep is in the Istio mesh
 	}
 	missing := make(map[string]bool)
 	if slices.ContainsFunc(dispatchers.Items, func(p corev1.Pod) bool { return p.Labels[istioLabel] == istioValue }) {
@@ -71,9 +71,10 @@ func (k *Keeper) keepMeshServices(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// newMeshService builds the meshService. Apart from channels' Services, config/300-admission.yaml lets the controller create no other.
+// newMeshService builds a namespace's meshService. It must match config/300-admission.yaml, which lets the controller create only
+// this Service and those of channels.
 func newMeshService(namespace string, owners []metav1.OwnerReference) *corev1.Service {
-	tcp := "tcp" // in HTTP mode the proxy would hold back the sidecar's heartbeats
+	tcp := "tcp" // declare plain TCP, because in HTTP mode Istio's proxy would delay the sidecar's heartbeats
 	return &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: namespace, Name: meshService, OwnerReferences: owners,
@@ -83,7 +84,7 @@ func newMeshService(namespace string, owners []metav1.OwnerReference) *corev1.Se
 			ClusterIP: corev1.ClusterIPNone,
 			// Select only pods with a proxy. A single pod without one would make Istio call all of them in plaintext.
 			Selector: map[string]string{Label: "true", istioLabel: istioValue},
-			// Proxies must know a pod before it runs its first chain, and until it finishes its last.
+			// Include unready pods, because Istio must know a pod before its first call and until its last call has finished.
 			PublishNotReadyAddresses: true,
 			Ports:                    []corev1.ServicePort{{Name: "tcp-sidestep", Port: firstPort, AppProtocol: &tcp}},
 		},

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
-// controller-runtime's own panic recovery would deny the pod, regardless of failurePolicy.
+// After a panic, the webhook must admit the pod. controller-runtime's own recovery would deny it, regardless of failurePolicy.
 func TestAPanicCostsAPodOnlyItsSidecar(t *testing.T) {
 	h := httptest.NewServer(Handler(&Webhook{
 		Image: "sidecar:1", Logger: slog.New(slog.DiscardHandler),

@@ -96,7 +96,8 @@ func TestRestrictedClustersTakeInstalledPods(t *testing.T) {
 			}
 			found++
 			if o.Kind == "StatefulSet" {
-				// Ordinary clusters need fsGroup to make the volume writable. The Helm chart can omit it.
+				// Exclude fsGroup from the check. Ordinary clusters need it for a writable volume, and the Helm chart can omit it
+				// for OpenShift.
 				p.SecurityContext.FSGroup = nil
 			}
 			for _, why := range refusals(p) {

@@ -32,8 +32,8 @@ func (k *Keeper) WantsTLS(ctx context.Context) bool {
 	return mode == "permissive" || mode == "strict"
 }
 
-// addCertificate puts an init container in front of the sidecar that Inject has just appended. It makes the
-// sidecar's key, in a volume that no step mounts.
+// addCertificate inserts an init container before the sidecar, which Inject must have just appended. The new container writes the
+// sidecar's TLS key to a volume that no step mounts.
 func addCertificate(p *corev1.Pod) {
 	at := len(p.Spec.InitContainers) - 1
 	sidecar := &p.Spec.InitContainers[at]

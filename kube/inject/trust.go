@@ -67,7 +67,7 @@ func (k *Keeper) Trust(ctx context.Context, namespace string) error {
 		},
 		Data: map[string]string{TrustKey: *keys},
 	}
-	// AlreadyExists means that we lost a race or the cache is stale. The Keeper fills in the existing ConfigMap shortly.
+	// Ignore AlreadyExists, which means a lost race or a stale cache. The Keeper will soon write the keys to that ConfigMap.
 	if err := k.Client.Create(ctx, cm); err != nil && !apierrors.IsAlreadyExists(err) {
 		return fmt.Errorf("make ConfigMap %s: %w", TrustName, err)
 	}
@@ -84,7 +84,7 @@ func (k *Keeper) update(ctx context.Context, cm *corev1.ConfigMap, keys string) 
 		cm.Data = make(map[string]string)
 	}
 	cm.Data[TrustKey] = keys
-	// A conflict needs no retry, because the watch reports the newer version.
+	// Ignore a conflict: the watch will report the newer ConfigMap, which triggers another update.
 	if err := k.Client.Update(ctx, cm); err != nil && !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("fill ConfigMap %s: %w", TrustName, err)
 	}

@@ -31,7 +31,7 @@ type Webhook struct {
 // regardless of failurePolicy.
 func (w *Webhook) Handle(ctx context.Context, r admission.Request) (response admission.Response) {
 	defer func() {
-		if v := recover(); v != nil { // controller-runtime would deny the pod after a panic
+		if v := recover(); v != nil { // recover here to admit the pod; controller-runtime's own recovery would deny it
 			response = w.failed(&r, panics.Caught(w.Logger, v, "namespace", r.Namespace, "pod", r.Name))
 		}
 	}()
@@ -55,7 +55,7 @@ func (w *Webhook) Handle(ctx context.Context, r admission.Request) (response adm
 		return response
 	}
 	if err := w.Trust(ctx, r.Namespace); err != nil {
-		// The next pod triggers another attempt. Until then, the sidecar waits for the keys.
+		// Admit the pod anyway. Its sidecar waits for the keys, and the next pod's admission tries to publish them again.
 		w.Logger.Error("the keys that sidecars trust cannot be published", "namespace", r.Namespace, "error", err)
 		return response.WithWarnings("Sidestep: the sidecar waits for the ConfigMap " + TrustName + ": " + err.Error())
 	}

@@ -111,7 +111,7 @@ func TestADryRunPublishesNothing(t *testing.T) {
 	}
 }
 
-// A pod with a hand-written sidecar uses the label only to get the trusted keys.
+// A labelled pod that already has a hand-written sidecar is not patched, but its namespace still gets the trusted keys.
 func TestASidecarByHandIsTrustedToo(t *testing.T) {
 	s := newServer(t)
 	if r := s.review(newer(t, inject(t, asks())), false); !r.Allowed || len(r.Patch) != 0 || len(s.published) != 1 {

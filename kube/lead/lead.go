@@ -93,7 +93,7 @@ func (l *Leads) Run(ctx context.Context) {
 
 // contest keeps trying to acquire Lease i, and holds it for as long as it can.
 func (l *Leads) contest(ctx context.Context, i int) {
-	quiet := logr.NewContext(ctx, logr.Discard()) // lease logs the important events itself
+	quiet := logr.NewContext(ctx, logr.Discard()) // silence client-go's elector, because the lock below logs what matters
 	lock := &lease{ctx: ctx, logger: l.Logger, Interface: &resourcelock.LeaseLock{
 		LeaseMeta:  metav1.ObjectMeta{Namespace: l.Namespace, Name: Name(i)},
 		Client:     l.API,
@@ -126,7 +126,7 @@ func (l *Leads) election(lock resourcelock.Interface, i int) leaderelection.Lead
 		LeaseDuration: LeaseFor, RenewDeadline: renewWithin, RetryPeriod: retryInterval,
 		ReleaseOnCancel: true,
 		Callbacks: leaderelection.LeaderCallbacks{
-			// OnStartedLeading runs in its own goroutine, possibly after leadership has already ended.
+			// Check leading.Err first, because this callback runs in its own goroutine, possibly after leadership has ended.
 			OnStartedLeading: func(leading context.Context) {
 				mu.Lock()
 				defer mu.Unlock()

@@ -39,7 +39,7 @@ func (d *running) call(method, path string, headers ...string) (*http.Response, 
 	return res, string(body)
 }
 
-// An ordered channel is read by one dispatcher, so one of the two callers gets its answer from another process.
+// A caller gets the flow's answer from either dispatcher. The channel is ordered, so only one of the two runs the flow.
 func TestEachDispatcherHasTheAnswerOfAFlow(t *testing.T) {
 	w := begin(t)
 	var busy sync.RWMutex

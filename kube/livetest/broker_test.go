@@ -103,8 +103,8 @@ func TestTriggersGetWhatTheyAreReadyFor(t *testing.T) {
 	}
 	await.For(t, "both", func() error { return firstError(wants.has("3"), other.has("3")) })
 
-	// Deleting a Trigger removes its channel and leaves other Triggers working. The garbage collector may delete the channel
-	// first, or may not have discovered these kinds yet.
+	// Delete a Trigger, which must leave the others working. Delete its channel too, because the garbage collector may not have
+	// discovered these kinds yet. NotFound means that the collector was faster.
 	c := w.get("other-kn-trigger")
 	if err := w.client.Delete(t.Context(), is); err != nil {
 		t.Fatal(err)
@@ -125,7 +125,7 @@ func TestTriggersGetWhatTheyAreReadyFor(t *testing.T) {
 	await.For(t, "the event", func() error { return wants.has("4") })
 }
 
-// A user who could set spec.trigger on a channel could receive the events of any Broker.
+// Users must not be able to set spec.broker or spec.trigger on a channel, or they could receive the events of any Broker.
 func TestWhoseEventsAChannelGetsIsNotSaidByHand(t *testing.T) {
 	w := begin(t)
 	for name, spec := range map[string]v1alpha1.SidestepChannelSpec{

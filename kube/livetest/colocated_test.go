@@ -146,7 +146,8 @@ func TestStepsThatShareAPodRunThere(t *testing.T) {
 	w := begin(t)
 	ip := ownAddress(t)
 	key := w.slipKeyFile()
-	// Avoid checkpoints on a slow machine. After one, the next step would be called by its unresolvable address.
+	// Raise checkpointAfter so that a slow machine does not store the event between steps. The next step would then be called by
+	// its host name, which does not resolve here.
 	w.configure(map[string]string{"dispatch": "checkpointAfter: " + guard.String()})
 	await.For(t, "that to be in effect", func() error {
 		if got := w.state().Config.Dispatch.CheckpointAfter; got != guard {
@@ -181,7 +182,7 @@ func TestStepsThatShareAPodRunThere(t *testing.T) {
 	n := 0
 	await.For(t, "an event at the end", func() error {
 		n++
-		time.Sleep(100 * time.Millisecond) // post slowly, as each undeliverable event occupies a slot
+		time.Sleep(100 * time.Millisecond) // post slowly, as each undeliverable event takes up a concurrency slot
 		if status := d.post("a", fmt.Sprint(n)); status != 202 {
 			t.Fatalf("answered %d", status)
 		}

@@ -145,7 +145,7 @@ func TestNothingOfASequenceIsDeliveredWhileItIsBeingChanged(t *testing.T) {
 	post("s-kn-sequence-0", "1")
 	await.For(t, "the event at both steps", func() error { return v.want("1", "ab") })
 
-	// Knative updates the Subscriptions one at a time.
+	// Insert the step x, and post an event while only the first Subscription is updated. Knative updates them one at a time.
 	s.edit(x, a, b)
 	w.make("s-kn-sequence-2", v1alpha1.SidestepChannelSpec{})
 	s.change(0)

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// A namespace that is deleted stays for as long as something in it has a finalizer, such as its channels.
+// Channels in a deleted namespace must not wait out drainOnDelete, because their finalizers block the namespace's deletion.
 func TestADeletedNamespaceDoesNotWaitForStepsThatAreGone(t *testing.T) {
 	w := begin(t)
 	w.configure(map[string]string{"dispatch": "drainOnDelete: 1h"})

@@ -93,7 +93,7 @@ func TestEventTypesAreMadeForWhatEnters(t *testing.T) {
 		return err
 	})
 
-	// A source that contains an order ID has unlimited distinct values.
+	// Send from 150 distinct sources, to check that the number of EventTypes is capped.
 	for i := range 150 {
 		if status, err := d.sendFrom(fmt.Sprint("/orders/", i), "b-kn-broker", "1", nil); err != nil || status != http.StatusAccepted {
 			t.Fatal(status, err)

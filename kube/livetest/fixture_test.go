@@ -234,7 +234,7 @@ func beginWith(t *testing.T, open func(w *world) reconcile.Servers) *world {
 	if err := os.WriteFile(w.keyFile, w.encodedKey(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	// The test's namespace doubles as the system namespace.
+	// Create the state ConfigMap in the test's namespace, which doubles as Sidestep's system namespace.
 	w.configMap(clusterbackends.StateName, nil)
 	w.open = w.servers
 	if open != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/direct"
 )
 
-// An ingress is not bypassed if it checks authorization, or might.
+// A dispatcher must not bypass Knative Serving's ingress if that ingress might check authorization.
 func TestADispatcherSeesWhetherTheIngressAuthorizesRequests(t *testing.T) {
 	const serving = "knative-serving"
 	w := begin(t)
@@ -56,7 +56,7 @@ func TestADispatcherSeesWhetherTheIngressAuthorizesRequests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// want waits until the Guard gives the expected reason for an ingress. "" means that it may be bypassed.
+	// want waits until the reason for not bypassing the ingress is why. An empty why means that it may be bypassed.
 	want := func(ingress, why string) {
 		t.Helper()
 		await.For(t, "what is known of "+ingress, func() error {

@@ -77,7 +77,7 @@ func (w *world) injector() *injector {
 		Client: c, TrustCache: trust, Namespace: system, Host: "127.0.0.1", Every: 50 * time.Millisecond, Logger: w.logger,
 		Now: func() time.Time { return time.Now().Add(time.Duration(in.ahead.Load())) },
 	}
-	// The API server checks certificates against real time, so start the test's clock in the past to leave room to advance it.
+	// Start the Keeper's clock 40 days back. The test advances it, and the API server would reject a certificate from the future.
 	in.ahead.Store(int64(-40 * 24 * time.Hour))
 	if err := in.keeper.Load(w.t.Context()); err != nil {
 		w.t.Fatal(err)
@@ -302,14 +302,14 @@ func TestKeysAreRenewedWhilePodsAreMade(t *testing.T) {
 		ahead   time.Duration
 		trusted int
 	}{
-		// The first clock advance is long enough for two rotation steps of the slip key.
+		// Advancing the clock by Age also takes the routing slip key through two phases of its rotation.
 		{ring.Next, ring.Certificates("").Age, 2},
 		{ring.Former, ring.Certificates("").Overlap, 2},
 		{"", ring.Certificates("").Overlap, 1},
 	} {
 		in.ahead.Add(int64(state.ahead))
-		// Wait for the Secret first, because two phases have the same number of trusted certificates. Advancing the clock before
-		// a phase has begun would shift that phase's start time.
+		// Wait until the Secret shows this rotation phase, so that the clock is not advanced before the phase has begun. Counting
+		// the trusted certificates is not enough, because two phases have the same count.
 		await.For(t, "the certificate's turn", func() error {
 			s := new(corev1.Secret)
 			if err := w.client.Get(t.Context(), types.NamespacedName{Namespace: system, Name: inject.CertificateSecret}, s); err != nil {

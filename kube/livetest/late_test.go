@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// Knative adds a Subscription to its channel only once the step's Service has an address.
+// A Sequence's Subscription can reach its channel late, because Knative waits until the step's Service has an address.
 func TestASequenceLosesNothingWhileItsSecondSubscriptionIsMissing(t *testing.T) {
 	w := begin(t)
 	d := w.dispatcher("d-1", "127.0.0.1")

@@ -62,7 +62,7 @@ func (w *world) get(name string) *v1alpha1.SidestepChannel {
 	return c
 }
 
-// condition returns a check that a channel's condition has the given status, and the given reason unless that is empty.
+// condition returns a check that a channel's condition has the given status and reason. An empty reason matches any.
 func (w *world) condition(name string, kind apis.ConditionType, status corev1.ConditionStatus, reason string) func() error {
 	return func() error {
 		got := w.get(name).Conditions().GetCondition(kind)
@@ -287,7 +287,7 @@ func TestEventsThatAreDroppedWithAChannelAreCounted(t *testing.T) {
 		t.Errorf("%v events were dropped before somebody decided", got)
 	}
 	await.For(t, "its event to be dropped", func() error {
-		// The undelivered events are in a separate holding channel, so delete all channels.
+		// Delete all channels, because the controller has moved the undelivered events to a channel of their own.
 		if err := w.client.DeleteAllOf(t.Context(), new(v1alpha1.SidestepChannel), client.InNamespace(w.namespace)); err != nil {
 			return err
 		}
@@ -401,7 +401,7 @@ func TestBadChannelsAreRefusedWithTheFieldThatIsWrong(t *testing.T) {
 		is := was.DeepCopy()
 		tt.change(is)
 		err := w.client.Patch(t.Context(), is, client.MergeFrom(was))
-		// Before Kubernetes 1.35, validation errors print an object's value as "object".
+		// Strip the value "object" from the error, because only Kubernetes before 1.35 prints it.
 		if err == nil || !strings.Contains(strings.Replace(err.Error(), `Invalid value: "object": `, "Invalid value: ", 1), tt.want) {
 			t.Errorf("%s: %v, want %q", tt.name, err, tt.want)
 		}

@@ -27,7 +27,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/secrets"
 )
 
-// A three-member store with one running member accepts no events. Channels report this, with a remedy, until it recovers.
+// A store with only one of its three servers running accepts no events. Channels report this, with a remedy, until it recovers.
 func TestAStoreWithoutAMajorityIsToldOf(t *testing.T) {
 	password := filepath.Join(t.TempDir(), "password")
 	if err := os.WriteFile(password, []byte("correct horse battery"), 0o600); err != nil {
@@ -138,7 +138,7 @@ func (w *world) readiness(name string) (history func() []corev1.ConditionStatus)
 		for change := range changes.ResultChan() {
 			c, is := change.Object.(*v1alpha1.SidestepChannel)
 			if !is {
-				if !stopped.Load() { // the client may report its own Stop as an error
+				if !stopped.Load() { // ignore errors after Stop, which the client may report as a watch error
 					w.t.Errorf("watching %s: %+v", name, change)
 				}
 				return

@@ -131,7 +131,7 @@ func TestLimitsHoldForAllDispatchersTogether(t *testing.T) {
 		w.annotate(s, "sidestep.dev/rate", fmt.Sprint(rate))
 		time.Sleep(heard)
 		const span = 5
-		// A busy machine may stay below the rate for a while, but never above it.
+		// Retry the measurement, because a busy machine may stay below the rate limit for a while. It must never exceed it.
 		await.For(t, "the step to get its rate", func() error {
 			before, began := k.calls.Load(), time.Now()
 			time.Sleep(span * time.Second)
@@ -192,7 +192,7 @@ func (k *weak) got(n int64) error {
 	return nil
 }
 
-// Every dispatcher copies the step's events to the shadow, until the annotation is removed.
+// Every dispatcher sends a copy of a step's events to the Service named in sidestep.dev/shadow, until that annotation is removed.
 func TestAShadowGetsWhatAllDispatchersSend(t *testing.T) {
 	resolve(t)
 	w, k := begin(t), newWeak(t)

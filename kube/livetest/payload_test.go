@@ -28,7 +28,7 @@ func (w *world) payloads(dir string) int {
 	return len(files)
 }
 
-// Payloads in the previous store remain readable after the change.
+// After the payload store is switched, the payloads in the previous store remain readable.
 func TestTheStoreOfPayloadsIsChangedWhileItIsUsed(t *testing.T) {
 	w := begin(t)
 	l := newLedger(t)
@@ -82,8 +82,8 @@ func TestTheStoreOfPayloadsIsChangedWhileItIsUsed(t *testing.T) {
 	w.delivered(l, []string{"last"})
 }
 
-// Payloads are deleted early with one subscription, but not with two. The second group is created only after every dispatcher has
-// stopped deleting early.
+// With one subscription, a payload is deleted right after delivery. Every dispatcher must stop doing so before a second
+// subscription gets its consumer group.
 func TestPayloadsOfASingleSubscriptionAreDeletedEarly(t *testing.T) {
 	w := begin(t)
 	l, second := newLedger(t), newLedger(t)
@@ -99,7 +99,7 @@ func TestPayloadsOfASingleSubscriptionAreDeletedEarly(t *testing.T) {
 	}
 	w.subscribe("c", subscriber(t, "a", l.url))
 	await.For(t, "early deletion to be allowed", early(v1alpha1.EarlyAllowed))
-	w.make("later", v1alpha1.SidestepChannelSpec{}) // once this is ready, dispatchers have also seen the earlier change
+	w.make("later", v1alpha1.SidestepChannelSpec{}) // a barrier: once it is ready, dispatchers have seen all earlier changes
 	await.For(t, "a later channel", w.condition("later", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 	if status := d.postData("c", "1", large); status != 202 {
 		t.Fatalf("answered %d", status)

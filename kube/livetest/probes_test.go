@@ -22,8 +22,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/reconcile"
 )
 
-// A probe times out after 5 s, and the next starts 2 s later. A backend counts as down after 10 s. During this outage the first
-// probe therefore fails, and the second succeeds late.
+// The outage is timed so that the first health probe fails, and the second succeeds only after the 10 s at which a backend counts
+// as down. A probe times out after 5 s, and the next starts 2 s later.
 const (
 	outage     = 11700 * time.Millisecond
 	outageLate = 10100 * time.Millisecond

@@ -84,7 +84,7 @@ func TestEventsOfADeletedFlowWaitUntilSomebodyDecides(t *testing.T) {
 	}
 }
 
-// The event waits at the first step, so the channels behind it are empty when the flow is deleted.
+// An event waits at the first step when its Sequence is deleted. It must still pass the later steps, whose channels were empty.
 func TestADeletedSequenceIsDeliveredToItsEnd(t *testing.T) {
 	w := begin(t)
 	w.configure(map[string]string{"dispatch": "drainOnDelete: 1s"})

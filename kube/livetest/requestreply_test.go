@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// The Secret and the Triggers are as Knative's controller makes them for a RequestReply.
+// The test creates the Secret and the Triggers that Knative's controller would create for a RequestReply.
 func TestARequestReplyGetsItsReplies(t *testing.T) {
 	// SetCorrelationId of Knative Eventing 0.50 made this id with this key.
 	const id, key = "order-7:-o25aFeBzycr1mMBtchp90n3WcHvHI-d5UaIaW5o7vlagDQ=:3", "0123456789abcdef0123456789abcdef"
@@ -60,7 +60,7 @@ func TestARequestReplyGetsItsReplies(t *testing.T) {
 	reply("paid", id)
 	await.For(t, "the reply", func() error { return pay.has("paid") })
 
-	// A RequestReply that is made while dispatchers run adds its key.
+	// Add a key to the Secret, as if another RequestReply were created while the dispatchers run.
 	keys.Data[w.namespace+".ship.key-0"] = []byte(key)
 	if err := w.client.Update(t.Context(), keys); err != nil {
 		t.Fatal(err)

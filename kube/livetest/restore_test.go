@@ -36,7 +36,7 @@ func (w *world) stateMap() *corev1.ConfigMap {
 	return cm
 }
 
-// loseCluster ends all processes, and leaves nothing but the backends, the payloads, the key and sidestep-state.
+// loseCluster simulates losing the cluster. Only the backends, the payloads, the signing key and sidestep-state survive.
 func (w *world) loseCluster(d *running) {
 	w.t.Helper()
 	ctx, here := w.t.Context(), client.InNamespace(w.namespace)
@@ -70,7 +70,7 @@ func (w *world) loseCluster(d *running) {
 	}
 }
 
-// unowned waits until the report of unowned events contains want, or is empty if want is "".
+// unowned waits until the report of events that no subscription owns contains want. If want is "", the report must be empty.
 func (w *world) unowned(want string) {
 	w.t.Helper()
 	await.For(w.t, "the unowned events", func() error {
@@ -127,7 +127,7 @@ func TestRestoredFlowsGoOnWithTheirRuns(t *testing.T) {
 	w.loseCluster(d)
 	w.controller()
 	serving.Store(w.dispatcher("d-2", "127.0.0.2"))
-	flows(2) // the waiting runs listen with a filter that version 2 no longer has
+	flows(2) // restore the flows at version 2, which lacks the event filter that the waiting runs use
 	w.unowned(w.namespace + "/c, subscription step: 6 records")
 	await.For(t, "the pause", w.condition("order", v1alpha1.ConditionRestored, corev1.ConditionFalse, "AwaitsFlows"))
 	decide()
@@ -136,7 +136,8 @@ func TestRestoredFlowsGoOnWithTheirRuns(t *testing.T) {
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	await.For(t, "the warning", w.condition("c", v1alpha1.ConditionRestored, corev1.ConditionFalse, "EventsUnowned"))
 	w.awaitGone("c", true)
-	if err := w.client.DeleteAllOf(t.Context(), new(corev1.Service), client.InNamespace(w.namespace)); err != nil { // the garbage collector is slow
+	// Delete the Services here, because the garbage collector is slow to do it.
+	if err := w.client.DeleteAllOf(t.Context(), new(corev1.Service), client.InNamespace(w.namespace)); err != nil {
 		t.Fatal(err)
 	}
 	if n := shop.Report().Ended; n > 0 {

@@ -109,7 +109,7 @@ func TestADispatcherMakesTokensForOIDCAlone(t *testing.T) {
 	made(account, "for one audience", channel, "https://kubernetes.default.svc.cluster.local")
 }
 
-// After a reinstall, the API server would keep using a policy's stale parameters until it restarts.
+// Admission policies must have no parameters, because after a reinstall the API server uses the stale ones until it restarts.
 func TestNoAdmissionPolicyHasParameters(t *testing.T) {
 	_, c := api(t)
 	var ours admissionregistrationv1.ValidatingAdmissionPolicyList

@@ -87,14 +87,14 @@ func scalesUnlessSomebodyElseDoes(t *testing.T, install func(*world, *appsv1.Dep
 	for _, how := range []func(){func() {}, func() { byHand(1) }} {
 		how()
 		await.For(t, "as many dispatchers as there are to be at least", func() error {
-			look() // may need a retry if the Deployment has just changed
+			look() // run the scaler on each poll, as it skips scaling if the Deployment has just changed
 			return number(3)()
 		})
 	}
 
 	byHand(4)
 	await.For(t, "the controller to leave it to others", func() error {
-		look() // may need a retry if the Deployment has just changed
+		look() // run the scaler on each poll, as it skips scaling if the Deployment has just changed
 		for len(said.Events) > 0 {
 			if strings.Contains(<-said.Events, "The number was set to 4") {
 				return nil
@@ -108,12 +108,11 @@ func scalesUnlessSomebodyElseDoes(t *testing.T, install func(*world, *appsv1.Dep
 	now = now.Add(time.Hour + time.Minute)
 	limits.Max = 3
 	await.For(t, "the controller to scale again an hour later", func() error {
-		look() // may need a retry if the Deployment has just changed
+		look() // run the scaler on each poll, as it skips scaling if the Deployment has just changed
 		return number(3)()
 	})
 }
 
-// The controller may scale the dispatchers, and nothing else.
 func TestTheControllerMayScaleTheDispatchersAlone(t *testing.T) {
 	w := begin(t)
 	if err := w.client.Get(t.Context(), client.ObjectKey{Namespace: system, Name: "sidestep-controller"}, &appsv1.Deployment{}); err == nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// createYAML makes an object in the test's namespace. Its kind may have been installed a moment ago.
+// createYAML creates an object in the test's namespace. It retries, because the object's CRD may have only just been installed.
 func (w *world) createYAML(format string, args ...any) *unstructured.Unstructured {
 	w.t.Helper()
 	u := new(unstructured.Unstructured)
@@ -35,7 +35,7 @@ func mergePatch(format string, args ...any) client.Patch {
 	return client.RawPatch(types.MergePatchType, fmt.Appendf(nil, format, args...))
 }
 
-// Two JobSinks have one host, and only one of them answers late.
+// Two JobSinks share a host name, and only one is annotated to answer late. The annotation must not apply to the other.
 func TestAnnotationsAreReadFromTheObjectThatARefNames(t *testing.T) {
 	w := begin(t)
 	d := w.dispatcher("d-1", "127.0.0.1")

@@ -18,8 +18,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/secrets"
 )
 
-// The built-in store holds logs and payloads. It can also be configured as an ordinary NATS server with credentials from a
-// Secret, in which case the log is the same and no records move.
+// The built-in store holds logs and payloads. The test also configures it as an ordinary NATS server, with credentials from a
+// Secret. No records may move then, because it is still the same server.
 func TestTheStoreThatComesWithSidestepHasLogsAndPayloads(t *testing.T) {
 	const password = "correct horse battery"
 	file := filepath.Join(t.TempDir(), "password")

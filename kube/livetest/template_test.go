@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// The API server drops a misspelt field of a channel, while it keeps it in a Sequence.
+// A misspelt field in a Sequence's channelTemplate must be reported, because the API server drops it from the channel.
 func TestAMisspeltFieldOfATemplateIsSaid(t *testing.T) {
 	w := begin(t)
 	w.dispatcher("d-1", "127.0.0.1")

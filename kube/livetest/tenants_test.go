@@ -23,8 +23,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// Knative creates channels from a channelTemplate. If a template could list subscribers, the author of a Sequence could send
-// events anywhere with any ServiceAccount's token.
+// Creating a channel with subscribers must be rejected. Otherwise a Sequence's author could list subscribers in its
+// channelTemplate, and send events anywhere with any ServiceAccount's token.
 func TestNobodyMakesAChannelWithSubscribers(t *testing.T) {
 	w := begin(t)
 	channel := func(name string) *v1alpha1.SidestepChannel {
@@ -105,7 +105,7 @@ func TestAChannelThatCannotBeReadStopsNoOther(t *testing.T) {
 	bad.SetNamespace(w.namespace)
 	bad.SetName("bad")
 	await.For(t, "the channel to be stored", func() error { return w.client.Create(t.Context(), bad) })
-	// A newly started process lists all channels, including the unreadable one.
+	// Restart the controller, so that its initial list of channels includes the unreadable one.
 	w.stop()
 	w.controller()
 	d := w.dispatcher("d-1", "127.0.0.1")
@@ -122,7 +122,8 @@ func TestAChannelThatCannotBeReadStopsNoOther(t *testing.T) {
 	await.For(t, "the corrected channel", w.condition("bad", v1alpha1.ConditionReady, corev1.ConditionTrue, ""))
 }
 
-// RBAC alone cannot restrict the controller to channels' Services, or let it change a finalizer but not an image.
+// An admission policy restricts the controller where RBAC cannot. It may write channels' Services but not users' Services, and
+// change its Deployment's finalizers but not its image.
 func TestTheControllerWritesWhatItNeedsAlone(t *testing.T) {
 	w := begin(t)
 	if err := w.client.Get(t.Context(), types.NamespacedName{Namespace: system, Name: "sidestep-controller"}, &appsv1.Deployment{}); err == nil {
@@ -193,7 +194,7 @@ func TestTheControllerWritesWhatItNeedsAlone(t *testing.T) {
 	theirs.Spec = s.Spec
 	refused("to take somebody's Service", ours.Update(t.Context(), theirs))
 
-	// Other components keep their Leases in the same namespace.
+	// The controller must not be able to change the Leases that other components keep in the same namespace.
 	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: system, Name: "eventing-controller-" + w.namespace}}
 	if err := w.client.Create(t.Context(), lease); err != nil {
 		t.Fatal(err)

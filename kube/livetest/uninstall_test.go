@@ -40,7 +40,7 @@ func fromFile(t *testing.T, change func(file string) string) *installation {
 	if err := c.Get(t.Context(), types.NamespacedName{Namespace: system, Name: "sidestep-controller"}, &appsv1.Deployment{}); err == nil {
 		t.Skip("Sidestep is installed here: it is left alone")
 	}
-	letChannelsGo(t, c) // release channels left by other tests, whose controllers are gone
+	letChannelsGo(t, c) // remove the finalizers from channels left by other tests, whose controllers are gone
 	text, err := exec.Command("../../hack/release", "registry.example/sidestep", "v0").Output()
 	if err != nil {
 		t.Fatal(err)
@@ -145,7 +145,7 @@ func TestWhatNeverRanIsUninstalled(t *testing.T) {
 	in.uninstall()
 }
 
-// Up to 0.1 the finalizers were in the install manifest, so the first upgrade removes them.
+// Releases up to 0.1 had the finalizers in the install manifest, so upgrading removes them. The controller must add them back.
 func TestAnUpgradedInstallationIsUninstalledWithItsChannels(t *testing.T) {
 	names := regexp.MustCompile(`(?m)^  name: sidestep-controller\n`)
 	in := fromFile(t, func(file string) string {
@@ -208,7 +208,8 @@ func (b beforePatch) RoundTrip(r *http.Request) (*http.Response, error) {
 	return b.RoundTripper.RoundTrip(r)
 }
 
-// The garbage collector may remove its own finalizer at any time, and the controller cannot retry its last patches.
+// The controller cannot retry its last uninstall patches. They must succeed even if another finalizer, such as the garbage
+// collector's, is removed at the same time.
 func TestAnotherFinalizerThatGoesMeanwhileHoldsNothingUp(t *testing.T) {
 	in := fromFile(t, same)
 	account := &corev1.ServiceAccount{}

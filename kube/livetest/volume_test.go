@@ -43,7 +43,7 @@ func TestTheControllerMaySeeWhyTheStoreHasNoVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 	v := &reconcile.Volumes{Client: c, Namespace: system, Replicas: 1}
-	await.For(t, "the reason", func() error { // the API server may not know the roles yet
+	await.For(t, "the reason", func() error { // retry, because the new RBAC roles may not be in effect yet
 		if err := v.Check(t.Context()); !errors.Is(err, reconcile.ErrNoVolume) || !strings.Contains(err.Error(), class) {
 			return fmt.Errorf("got %w", err)
 		}

@@ -25,7 +25,7 @@ var oneKeyWaits = regexp.MustCompile(`(?m)^sidestep_join_waiting_keys\{channel="
 
 func TestALinkWorksAgainWhenItsDeletedFlowIsAppliedUnlessItsEventWasDropped(t *testing.T) {
 	w := begin(t)
-	w.secrets() // the controller needs the signing key to find the links of dropped events
+	w.secrets() // the controller needs the signing key to find the answer links of events that it drops
 	if err := reconcile.FillSecrets(t.Context(), w.client, w.namespace); err != nil {
 		t.Fatal(err)
 	}
@@ -77,7 +77,7 @@ func TestALinkWorksAgainWhenItsDeletedFlowIsAppliedUnlessItsEventWasDropped(t *t
 	}
 
 	user := w.user()
-	// deleteFlow deletes a flow's objects, and returns the flow name under which its waiting event is held.
+	// deleteFlow deletes a flow's objects, and returns the name under which the flow's undelivered event is then listed.
 	deleteFlow := func(objects []client.Object) (flow string) {
 		for _, o := range objects {
 			if err := w.client.Delete(t.Context(), o); err != nil {

@@ -129,7 +129,7 @@ func (w *world) policy(app, from string) {
 	}
 }
 
-// The runs are started by schedules, because the ingress cannot verify this API server's tokens.
+// The test starts runs by schedule and not by posting, because the ingress cannot verify the test API server's tokens.
 func TestAWorkflowShowsItsTokenToTargetsAloneAndHasEventPolicies(t *testing.T) {
 	w := beginWithRoles(t)
 	w.configMap(watch.FeaturesName, map[string]string{"authentication-oidc": "enabled"})

@@ -120,7 +120,7 @@ func (d *running) expect(workflow, input, want string) {
 	}
 }
 
-// shop is a server that workflows call. It notes each request as "path body".
+// shop is a server that workflows call. It records each request as "path body".
 type shop struct {
 	url string
 
@@ -146,7 +146,7 @@ func newShop(t *testing.T) *shop {
 	return s
 }
 
-// post returns the fields of a task that posts the result of an expression, and keeps its input.
+// post returns the YAML fields of a task that posts the value of the expression body to path, and outputs its input unchanged.
 func (s *shop) post(path, body string) string {
 	return "call: http, with: {method: post, endpoint: '" + s.url + path + "', body: '${ " + body + " }'}, output: {as: $input}"
 }
@@ -312,7 +312,7 @@ func TestAWorkflowWaitsUntilNoOlderDispatcherRuns(t *testing.T) {
 	w.workflowSays("order", "")
 	d.expect("order", "{}", "202")
 
-	// An older dispatcher would see the channel without spec.workflow.
+	// Drop spec.workflow, as an older dispatcher would. The channel must then have no subscription to deliver to.
 	c := w.get("order")
 	c.Spec.Workflow = nil
 	if table, _, _ := watch.Table([]*v1alpha1.SidestepChannel{c}, watch.Options{}); len(table.Channels[0].Subscriptions) > 0 {

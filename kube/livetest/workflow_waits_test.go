@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/ordershop"
 )
 
-// No order is decided until the end, so that every run waits through all the changes.
+// No order is decided until the end, so every run waits through a workflow change, a backend move and new dispatchers.
 func TestOrdersWaitThroughAnEditAMoveAndNewDispatchers(t *testing.T) {
 	w := begin(t)
 	ds := []*running{w.dispatcher("d-1", "127.0.0.1"), w.dispatcher("d-2", "127.0.0.2")}

@@ -14,7 +14,7 @@ import (
 // certificate.
 const CertificateContainer = "sidestep-certificate"
 
-// certificateStatus returns nil for a pod without a CertificateContainer.
+// certificateStatus returns the status of the pod's CertificateContainer, or nil if there is none.
 func certificateStatus(p *corev1.Pod) *corev1.ContainerStatus {
 	for i := range p.Status.InitContainerStatuses {
 		if s := &p.Status.InitContainerStatuses[i]; s.Name == CertificateContainer {

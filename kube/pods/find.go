@@ -209,9 +209,9 @@ func (f *finder) slice(s *discoveryv1.EndpointSlice) {
 	}
 }
 
-// scanEndpoints records this process's zone and the terminating pods. An EndpointSlice gives the zone even before our pod is
-// ready, and without permission to read nodes. One slice may show that a pod is terminating before the other slices or the Pod
-// object do.
+// scanEndpoints records this process's zone and which pods are terminating. It takes the zone from the EndpointSlice because that
+// needs no permission to read nodes, and works before our pod is ready. One slice is enough to mark a pod as terminating, because
+// the other slices and the Pod object may lag behind.
 func (f *finder) scanEndpoints(s *discoveryv1.EndpointSlice) {
 	for i := range s.Endpoints {
 		e := &s.Endpoints[i]
@@ -224,7 +224,7 @@ func (f *finder) scanEndpoints(s *discoveryv1.EndpointSlice) {
 	}
 }
 
-// carrier returns an endpoint's pod, if steps may be called in it.
+// carrier returns the pod behind an endpoint, or nil if the pod is not ready or has no usable sidecar.
 func (f *finder) carrier(s *discoveryv1.EndpointSlice, e *discoveryv1.Endpoint) *carrier {
 	t := e.TargetRef
 	if t == nil || t.Kind != podKind || t.Namespace != s.Namespace ||

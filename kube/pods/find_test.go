@@ -234,7 +234,7 @@ func TestHostsAreThoseOfTheClustersDomain(t *testing.T) {
 func TestPayloadsByReferenceAreAServicesToAskFor(t *testing.T) {
 	town := newObjects()
 	town.resize.Annotations = map[string]string{PayloadAnnotation: "reference"}
-	// A Knative Service appears only as an ExternalName Service.
+	// Make resize an ExternalName Service without endpoints, which is how a Knative Service appears.
 	town.resize.Spec.Type, town.resize.Spec.Selector = corev1.ServiceTypeExternalName, nil
 	town.more, town.resizeSlice.Endpoints = nil, nil
 	town.caption.Annotations = map[string]string{PayloadAnnotation: "value"}

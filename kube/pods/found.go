@@ -15,7 +15,7 @@ import (
 const (
 	// Container is the name of the init container that is the sidecar.
 	Container = "sidestep"
-	// PortName names the port on which the sidecar accepts chains. It is only needed if the sidecar has several ports.
+	// PortName names the port on which the sidecar accepts dispatchers' requests. It is only needed if the sidecar has several ports.
 	PortName = "sidestep"
 )
 
@@ -44,7 +44,7 @@ const (
 // podKind is the kind of the endpoints of a Service with a selector.
 const podKind = "Pod"
 
-// sliceController makes the EndpointSlices of a Service with a selector.
+// sliceController is the managed-by label value of the EndpointSlices that Kubernetes creates for a Service's selector.
 const sliceController = "endpointslice-controller.k8s.io"
 
 // Objects are the API server's objects that Find reads. They are not changed.

@@ -226,7 +226,7 @@ func listens(o Objects, s *discoveryv1.EndpointSlice, p *corev1.Pod, name string
 	return 0
 }
 
-// expected counts the usable pods that have a step on whose port all slices agree.
+// expected counts the pods that Find should report: usable pods where all EndpointSlices agree on the port of at least one step.
 func expected(o Objects) (n int) {
 	for _, p := range o.Pods {
 		if !usable(o, p) {

@@ -37,7 +37,7 @@ func ByObject() map[client.Object]cache.ByObject {
 	}
 }
 
-// meta returns the part of an object's metadata that is kept. Watches need the version.
+// meta returns the part of an object's metadata that the cache keeps. It includes ResourceVersion, which watches need.
 func meta(m *metav1.ObjectMeta, annotations, labels []string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{
 		Namespace: m.Namespace, Name: m.Name, UID: m.UID, ResourceVersion: m.ResourceVersion,

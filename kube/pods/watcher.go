@@ -93,7 +93,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-w.dirty: // changes during the pause are part of this update
+		case <-w.dirty: // drain the signal, because the coming update covers the changes made during the pause
 		default:
 		}
 	}
@@ -120,7 +120,7 @@ func (w *Watcher) handler(kind string) toolscache.ResourceEventHandler {
 func (w *Watcher) set(name string, o client.Object) {
 	if p, ok := o.(*corev1.Pod); ok {
 		if c, _ := sidecarOf(p); c == nil && !inMesh(p) {
-			o = nil // ignore this pod, but remove any earlier pod with the same name
+			o = nil // treat this irrelevant pod as deleted, in case it replaces a tracked pod of the same name
 		}
 	}
 	w.mu.Lock()

@@ -13,13 +13,13 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// backlog returns the backlog of a position's consumer group, or ErrNotFound if the group does not exist.
+// backlog returns the backlog of the consumer group that p describes, or ErrNotFound if the group does not exist.
 func (w *work) backlog(ctx context.Context, p *v1alpha1.Position) (channel.Backlog, error) {
 	return channel.BacklogOf(ctx, w.admin, channel.Group{Log: w.log(), UID: p.GroupName()})
 }
 
-// left returns the number of unacked events and dead letters in p's group, or 0 if the group is gone. If p's step was cut from
-// the end of its flow, the events retained for replay count too, because they must be moved first.
+// left counts the unacked events and dead letters in p's consumer group. A missing group counts as 0. If p's step was removed
+// from the end of its flow, events retained for replay count too, because they must be moved before the group is deleted.
 func (w *work) left(ctx context.Context, p *v1alpha1.Position) (int64, error) {
 	all, err := w.backlog(ctx, p)
 	if isNotFound(err) {
@@ -35,8 +35,8 @@ func (w *work) left(ctx context.Context, p *v1alpha1.Position) (int64, error) {
 	return remover.Retained(ctx, w.admin, channel.Group{Log: w.log(), UID: p.GroupName()})
 }
 
-// unsettledOf sums the unacked records of the given groups. It takes each log's placement from the channel's status, because
-// w.admin may not know that placement yet.
+// unsettledOf sums the unacked records of the given consumer groups. It finds each log's backends in the channel's status,
+// because w.admin may not know them yet.
 func (w *work) unsettledOf(ctx context.Context, groups map[*v1alpha1.SidestepChannel][]channel.Group) (all backend.Lag, err error) {
 	on := make(map[string][]channel.Group)
 	for c, of := range groups {
@@ -70,7 +70,7 @@ func (w *work) expires() {
 	_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionEventsKept)
 }
 
-// oldestOn returns the storage time of a channel's oldest record on the backend id, including dead letters.
+// oldestOn returns when a channel's oldest record on the given backend was stored. Dead letters count too.
 func (s *System) oldestOn(ctx context.Context, c *v1alpha1.SidestepChannel, id string) (time.Time, error) {
 	left, err := backlogOn(ctx, s.pool.Swap, id, groupsOf(c))
 	return left.Oldest(), err

@@ -18,13 +18,14 @@ import (
 // branchPoll is how often a Parallel is checked while one of its branches has no Subscription.
 const branchPoll = 15 * time.Second
 
-// branch sets a warning condition if Knative created a new branch's channel but will never subscribe it. This happens when
-// Knative cannot update the earlier Subscriptions. The Parallel still shows as ready, and would wait for the branch forever.
+// branch sets a warning condition on the channel of a Parallel's new branch if Knative will never subscribe to it. This happens
+// when Knative cannot update the existing Subscriptions. The Parallel still shows as ready, but would wait for the branch
+// forever.
 func (w *work) branch(ctx context.Context) {
 	manage := w.c.Conditions()
 	name, kind := sequence.OwnerOf(w.c.Name)
 	if kind != sequence.ParallelKind || !sequence.IsInner(w.c.Name) || len(w.c.Spec.Subscribers) > 0 || isHeld(w.c) {
-		_ = manage.ClearCondition(v1alpha1.ConditionBranchSubscribed) // fails only for conditions that Ready depends on
+		_ = manage.ClearCondition(v1alpha1.ConditionBranchSubscribed) // cannot fail, as Ready does not depend on it
 		return
 	}
 	w.soon(branchPoll)

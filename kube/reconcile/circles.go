@@ -85,7 +85,7 @@ func (w *work) circle() {
 	}
 	triggers := w.Dispatchers.circleOf(w.log())
 	if len(triggers) == 0 {
-		_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionCircleFree) // fails only for conditions that Ready depends on
+		_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionCircleFree) // cannot fail, as Ready does not depend on it
 		return
 	}
 	w.c.Conditions().MarkFalse(v1alpha1.ConditionCircleFree, dispatcherstatus.CircleReason, "%s", dispatcherstatus.CircleMessage(triggers))

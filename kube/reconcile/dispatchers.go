@@ -39,11 +39,11 @@ type want struct {
 	subscriptions map[types.UID]int64
 	// without lists the subscriptions that every dispatcher must have dropped.
 	without []types.UID
-	// place, if not nil, is the log placement that every dispatcher must use. uses, if not empty, is the ID of a backend that
-	// every dispatcher must have opened.
+	// place, if set, names the backends that every dispatcher must use for the channel's log. uses, if set, is the ID of a
+	// backend that every dispatcher must have opened.
 	place *dispatcherstatus.Place
 	uses  string
-	// shared requires every dispatcher to have stopped deleting payloads early.
+	// shared requires every dispatcher to keep payloads after delivery, because another subscription may need them.
 	shared bool
 	// partitions and workflows require every dispatcher to support partitioned logs and workflows, respectively.
 	partitions, workflows bool
@@ -53,13 +53,13 @@ type want struct {
 type finding struct {
 	// replicas is the number of dispatchers that were polled. It may be zero.
 	replicas int
-	// early is true if the wait began less than learnTime ago.
+	// early is true if polling for this state began less than learnTime ago.
 	early bool
-	// unknown names a dispatcher that does not know the channel. unclosed names one that may still accept its events, and present
-	// names one that still uses it.
+	// Each of these describes a dispatcher that lags behind: it does not know the channel (unknown), may still accept the
+	// channel's events (unclosed), or still uses the channel (present).
 	unknown, unclosed, present string
-	// elsewhere names a dispatcher that does not use the wanted placement or backend. alone names one that may still delete
-	// payloads early.
+	// elsewhere names a dispatcher that does not use the wanted backends yet. alone names one that may still delete payloads
+	// right after delivery.
 	elsewhere, alone string
 	// former names a dispatcher that is too old to support partitions or workflows.
 	former string
@@ -150,8 +150,8 @@ type Roll = Dispatchers
 // Deprecated: use NewDispatchers.
 var NewRoll = NewDispatchers
 
-// Dispatchers polls the dispatcher pods on behalf of channels that are waiting for them, and requeues a channel when its result
-// changes. It is a manager.Runnable.
+// Dispatchers polls the dispatcher pods until they have applied a channel's changes. It requeues the channel whenever the poll
+// result changes. It is a manager.Runnable.
 type Dispatchers struct {
 	// Reader lists pods.
 	Reader client.Reader
@@ -281,7 +281,7 @@ func (r *Dispatchers) round(ctx context.Context) (news bool) {
 	return news
 }
 
-// record stores f and enqueues the channel, unless f is unchanged or w has been superseded. It reports whether it stored f.
+// record stores the poll result f in w and enqueues the channel. If f is unchanged or w is outdated, it only returns false.
 func (r *Dispatchers) record(ctx context.Context, key types.NamespacedName, w *waiting, f *finding) bool {
 	r.mu.Lock()
 	same := r.waiting[key] != w || w.found != nil && reflect.DeepEqual(w.found, f)
@@ -313,7 +313,7 @@ func (r *Dispatchers) ask(ctx context.Context, replicas []replica, keys []types.
 	return r.call(ctx, replicas, func(replica) *dispatcherstatus.Call { return call })
 }
 
-// loads polls the dispatchers for their load. Only the one named reporter also queries the backends for the backlog.
+// loads polls the dispatchers for their load. Only one of them, given by reporter, is also asked for the backlog.
 func (r *Dispatchers) loads(ctx context.Context, replicas []replica, reporter string) []reply {
 	return r.call(ctx, replicas, func(to replica) *dispatcherstatus.Call {
 		return &dispatcherstatus.Call{Load: true, Waiting: to.name == reporter}
@@ -337,8 +337,7 @@ func (r *Dispatchers) call(ctx context.Context, replicas []replica, call func(re
 	return replies
 }
 
-// storing reports whether a dispatcher may write to a payload store. A dispatcher that does not
-// answer is assumed to.
+// storing reports whether any dispatcher may still write to a payload store. An unresponsive dispatcher counts as writing.
 func (r *Dispatchers) storing(ctx context.Context, store string) (bool, error) {
 	replicas, err := r.replicas(ctx)
 	if err != nil {

@@ -9,11 +9,11 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// notifyDropped notifies the waiting callers and answer links of events that are deleted with a channel's log. A failure does not
-// block the deletion, which may be the only way to free a full payload store.
+// notifyDropped reports the events that are deleted with a channel's log as dropped, so that their callers and answer links stop
+// waiting. A failure does not block the deletion, which may be the only way to free a full payload store.
 func (w *work) notifyDropped(ctx context.Context) {
 	if w.settings.dropNotice == nil || w.holdTime() > 0 || w.c.Spec.Broker != nil {
-		return // the events were moved, or have no callers and links
+		return // nobody to notify: the events were moved and not dropped, or nobody waits for them
 	}
 	for i := range w.c.Status.Positions {
 		if err := w.notifyDroppedAt(ctx, &w.c.Status.Positions[i]); err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// oneDispatcher returns a System and a dispatcher Pod for the test to create. Setting knows makes the dispatcher support early steps.
+// oneDispatcher returns a System, and a dispatcher Pod that the test must create. The dispatcher reports knows as Answer.EarlySteps.
 func oneDispatcher(t *testing.T) (s *System, pod *corev1.Pod, knows *atomic.Bool) {
 	t.Helper()
 	knows = new(atomic.Bool)
@@ -53,7 +53,7 @@ func oneDispatcher(t *testing.T) (s *System, pod *corev1.Pod, knows *atomic.Bool
 	return s, pod, knows
 }
 
-// An older dispatcher would rerun the steps of an event that another dispatcher had already started.
+// Steps must not start before their event is stored while an older dispatcher runs, because it would run them a second time.
 func TestStepsBeginEarlyOnceNoOlderDispatcherIsThere(t *testing.T) {
 	s, pod, knows := oneDispatcher(t)
 	api := s.Client

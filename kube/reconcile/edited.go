@@ -25,8 +25,8 @@ import (
 //	[x, b]    the first Subscription is changed: an event that left x would go to b
 //	[x, a, b] all agree
 //
-// A position therefore adopts a new generation of its subscription only when all Subscriptions match the Sequence. While any
-// position has an older generation, dispatchers pause the whole flow; see watch.EditMost.
+// The controller therefore copies a changed Subscription to status.positions only when all Subscriptions match the Sequence.
+// While any entry there is out of date, dispatchers pause the whole flow; see watch.EditMost.
 
 // An edited Sequence is compared with its Subscriptions every editPoll at first, and every lateEditPoll after watch.EditMost.
 const (
@@ -36,7 +36,8 @@ const (
 
 var sequenceKind = schema.GroupVersionKind{Group: "flows.knative.dev", Version: "v1", Kind: "Sequence"}
 
-// holdEdit reverts the entries of next to their previous values while Knative is still updating the Sequence's Subscriptions.
+// holdEdit postpones changes to a Sequence's steps until Knative has updated all its Subscriptions. It does so by resetting the
+// changed entries of next, the channel's new status.positions, to their stored values.
 func (w *work) holdEdit(ctx context.Context, next []v1alpha1.Position) {
 	was := w.c.Status.Positions
 	for i := range was {
@@ -131,7 +132,7 @@ func (w *work) disagreement(ctx context.Context, flow string) (string, error) {
 			return "channel " + name, nil
 		}
 	}
-	// A step that was removed has a channel until Knative deletes it.
+	// Check for a channel past the last step. It belongs to a removed step, so the change is unfinished until Knative deletes it.
 	next := new(v1alpha1.SidestepChannel)
 	name := fmt.Sprintf("%s-%d", flow, len(steps))
 	err = w.Client.Get(ctx, types.NamespacedName{Namespace: namespace, Name: name}, next)
@@ -152,7 +153,7 @@ func (w *work) read(ctx context.Context, kind schema.GroupVersionKind, name stri
 	return u, err
 }
 
-// delivers reports whether a channel has this generation of a subscription, and a position for it.
+// delivers reports whether c has this generation of a subscription, and lists the subscription as active in status.positions.
 func delivers(c *v1alpha1.SidestepChannel, uid types.UID, generation int64) bool {
 	for i := range c.Status.Positions {
 		if p := &c.Status.Positions[i]; p.Subscriber.UID == uid && p.State == v1alpha1.Active {

@@ -33,7 +33,7 @@ func TestEachEditOfASequenceHasItsOwnMinute(t *testing.T) {
 		{time.Second, false, true, false},
 		{watch.EditMost, false, false, true}, // a second edit gets a fresh timeout
 		{watch.EditMost, false, false, false},
-		{time.Second, true, false, true}, // a half-applied change of steps would make events skip one
+		{time.Second, true, false, true}, // a changed step waits even past the timeout, or events would skip a step
 		{time.Second, true, true, false},
 	} {
 		if step.newStep {

@@ -16,8 +16,8 @@ import (
 // subscriptionKind is Knative's Subscription. It is read as an unstructured object, because its Go type has many dependencies.
 var subscriptionKind = schema.GroupVersionKind{Group: "messaging.knative.dev", Version: "v1", Kind: "Subscription"}
 
-// formats fills in each position's delivery format, and reports whether any changed. Knative does not copy delivery.format to the
-// channel, so it is read from the Subscription, once per generation.
+// formats fills in the delivery format of each subscription in status.positions, and reports whether any changed. Knative does
+// not copy delivery.format to the channel, so it is read from the Subscription, once per generation.
 func (w *work) formats(ctx context.Context) (changed bool) {
 	if w.c.Spec.Broker != nil || w.c.Spec.Trigger != nil || w.c.Spec.Workflow != nil {
 		return false // these channels have no Subscription, and their spec includes the format
@@ -29,7 +29,7 @@ func (w *work) formats(ctx context.Context) (changed bool) {
 		}
 		format, err := w.format(ctx, *p.Subscriber.Name, p.Subscriber.UID)
 		if err != nil {
-			// Events are still delivered, and the next reconciliation tries again.
+			// Only log the error: events are delivered anyway, and the next reconciliation tries again.
 			log.FromContext(ctx).Info("the format that a subscription wants is not known", "subscription", *p.Subscriber.Name, "error", err.Error())
 			continue
 		}

@@ -37,8 +37,8 @@ const moveTime = adminTimeout / 2
 
 func isHeld(c *v1alpha1.SidestepChannel) bool { return c.Annotations[adminapi.RemovedAnnotation] != "" }
 
-// holdTime returns how long a removed subscription's events wait for an operator, which is the dead letter retention time. Zero
-// means that they are dropped, for example because the namespace is over its quota.
+// holdTime returns how long a removed subscription's events wait for an operator: as long as dead letters are kept. Zero means
+// that the events are dropped at once, for example because the namespace is over its quota.
 func (w *work) holdTime() time.Duration {
 	own, _ := time.ParseDuration(w.c.Spec.KeepDeadLetters) // validated by the CRD
 	if w.c.Spec.KeepDeadLetters == "" {
@@ -50,7 +50,8 @@ func (w *work) holdTime() time.Duration {
 	return max(0, own)
 }
 
-// hold moves p's undelivered events to a holding channel, and reports whether the move is complete.
+// hold moves a removed subscription's undelivered events to a holding channel, a paused channel in which they wait for an
+// operator. It reports whether the move is complete.
 func (w *work) hold(ctx context.Context, p *v1alpha1.Position) (done bool, err error) {
 	left, err := w.backlog(ctx, p)
 	events := left.Unsettled.Records + left.Kept.Records
@@ -83,8 +84,8 @@ func (w *work) hold(ctx context.Context, p *v1alpha1.Position) (done bool, err e
 	return w.moveEvents(ctx, m, to)
 }
 
-// moveFromEachBackend calls moveEvents for each backend that a deleted channel's ordered log is on. An ordered log is read only
-// from its oldest backend, and a deleted channel never finishes moving between backends.
+// moveFromEachBackend moves the events out of a deleted channel's ordered log, one backend at a time. A single moveEvents call
+// could miss some: an ordered log is read only from its oldest backend, and a deleted channel never finishes changing backends.
 func (w *work) moveFromEachBackend(ctx context.Context, m *records.Move, to *v1alpha1.SidestepChannel) (done bool, err error) {
 	place := w.admin.Place(m.From.Log)
 	defer func() { err = errors.Join(err, w.admin.Set(m.From.Log, place)) }()
@@ -99,8 +100,8 @@ func (w *work) moveFromEachBackend(ctx context.Context, m *records.Move, to *v1a
 	return true, nil
 }
 
-// holdAll moves a deleted channel's remaining events to holding channels. Before the drain deadline (late is false), it moves
-// only the events of subscriptions whose own deadline has passed.
+// holdAll moves a deleted channel's remaining events to paused channels, where they wait for an operator. late means that the
+// channel's drain deadline has passed. Until then, only the events of subscriptions already in the Moving state are moved.
 func (w *work) holdAll(ctx context.Context, late bool) (done bool, err error) {
 	if w.holdTime() == 0 {
 		return true, nil
@@ -115,7 +116,7 @@ func (w *work) holdAll(ctx context.Context, late bool) (done bool, err error) {
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]
 		if p.State != v1alpha1.Moving && !(late && p.Delivered()) {
-			continue // these records arrived after the subscription was removed
+			continue // skip: the subscription is still draining, or its records were never meant for it
 		}
 		there, err := w.hold(ctx, p)
 		if err == nil && there && whole {
@@ -129,7 +130,7 @@ func (w *work) holdAll(ctx context.Context, late bool) (done bool, err error) {
 	return done, nil
 }
 
-// group returns the group of a position.
+// group returns the consumer group that p describes on c's log.
 func (w *work) group(c *v1alpha1.SidestepChannel, p *v1alpha1.Position) records.Group {
 	g := records.Group{Log: watch.Key(c.Namespace, c.Name), Name: p.GroupName(), Ordered: c.Spec.Ordering == v1alpha1.PerKey}
 	if c.Status.Place != nil {
@@ -155,10 +156,11 @@ func (w *work) moveEvents(ctx context.Context, m *records.Move, to *v1alpha1.Sid
 	return true, nil
 }
 
-// heldChannel builds the holding channel for p's undelivered events. oldest is the storage time of the oldest event, or zero.
+// heldChannel builds the paused channel that keeps the undelivered events of the removed subscription p. oldest is when the
+// oldest of them was stored, or zero.
 func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.SidestepChannel {
 	key := string(w.c.UID) + p.GroupName()
-	if p.Since != nil { // the same subscription may be removed more than once
+	if p.Since != nil { // include the removal time, so that each removal of a subscription gets its own channel
 		key += p.Since.UTC().String()
 	}
 	sum := sha256.Sum256([]byte(key))
@@ -180,7 +182,8 @@ func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.Sid
 	s := watch.Current(w.c, p).DeepCopy()
 	s.UID = types.UID(p.GroupName())
 
-	if watch.CheckSubscriber(c, s) != nil { // an invalid subscriber would get no group to hold its events
+	// Replace an invalid subscriber with a placeholder. Otherwise it would get no consumer group to keep its events in.
+	if watch.CheckSubscriber(c, s) != nil {
 		s = &eventingduckv1.SubscriberSpec{UID: s.UID, Name: s.Name, Generation: s.Generation, SubscriberURI: apis.HTTP(unusableHost)}
 	}
 	c.Spec.Subscribers = []eventingduckv1.SubscriberSpec{*s}
@@ -190,11 +193,13 @@ func (w *work) heldChannel(p *v1alpha1.Position, oldest time.Time) *v1alpha1.Sid
 // unusableHost stands in for a subscriber that cannot be used. No such host exists (RFC 2606).
 const unusableHost = "unusable-subscriber.invalid"
 
-// oldestAnnotation records when a holding channel's oldest event was first stored, so that the sweeper keeps its payload.
+// oldestAnnotation is set on a channel that keeps a removed subscription's events. It records when the oldest of them was first
+// stored, so that the payload sweeper does not delete their payloads.
 const oldestAnnotation = "sidestep.dev/oldest"
 
-// cleanUpHeld deletes a holding or rollback channel once it is empty. A holding channel is also deleted when it expires or its
-// namespace is over quota. If the original subscription reappears, the events are moved back to it.
+// cleanUpHeld deletes a temporary channel once it is empty. Such channels keep the events left by a rollback or by a removed
+// subscription. A removed subscription's channel is also deleted when it expires or its namespace is over quota. If the
+// subscription reappears, its events are moved back to it.
 func (w *work) cleanUpHeld(ctx context.Context) error {
 	ps := w.c.Status.Positions
 	if !isHeld(w.c) && w.c.Labels[returnedLabel] == "" || len(ps) != 1 || ps[0].State != v1alpha1.Active {
@@ -220,7 +225,7 @@ func (w *work) cleanUpHeld(ctx context.Context) error {
 	return client.IgnoreNotFound(w.Client.Delete(ctx, w.c, client.Preconditions{UID: &w.c.UID}))
 }
 
-// staysEmpty reports whether an empty holding or rollback channel must stay because it may still receive events.
+// staysEmpty reports whether an empty temporary channel must not be deleted yet, because it may still receive events.
 func (w *work) staysEmpty(ctx context.Context) (bool, error) {
 	young := w.now.Sub(w.c.CreationTimestamp.Time) < returnedStays
 	switch {
@@ -233,7 +238,7 @@ func (w *work) staysEmpty(ctx context.Context) (bool, error) {
 	return w.isNeeded(ctx)
 }
 
-// moveBack returns a holding channel's events to their subscription if it has reappeared, and reports whether it is done.
+// moveBack returns a removed subscription's saved events to it, if it has reappeared. It reports whether the move is complete.
 func (w *work) moveBack(ctx context.Context, p *v1alpha1.Position) (done bool, err error) {
 	to := new(v1alpha1.SidestepChannel)
 	err = w.Client.Get(ctx, client.ObjectKey{Namespace: w.c.Namespace, Name: w.c.Annotations[adminapi.RemovedAnnotation]}, to)
@@ -250,14 +255,14 @@ func (w *work) moveBack(ctx context.Context, p *v1alpha1.Position) (done bool, e
 	if slices.ContainsFunc(to.Status.Positions, func(is v1alpha1.Position) bool {
 		return is.State == v1alpha1.Moving && is.GroupName() == p.GroupName()
 	}) {
-		return false, nil // more events are still arriving, and would be deleted with this channel
+		return false, nil // wait, because events are still being moved here and would be lost when this channel is deleted
 	}
 	return w.moveEvents(ctx, &records.Move{
 		From: w.group(w.c, p), To: w.group(to, &to.Status.Positions[at]), Purpose: channel.HeldPurpose,
 	}, to)
 }
 
-// noteHeld records in a holding channel's status how many events wait for an operator, and until when.
+// noteHeld records in the status how many of a removed subscription's events wait in this channel, and until when.
 func (w *work) noteHeld() {
 	if !isHeld(w.c) || w.c.Status.Lag == nil {
 		return

@@ -64,7 +64,7 @@ func (r *removal) nextEvent() string {
 	}
 }
 
-// held returns the only holding channel in all.
+// held returns the one channel in all that keeps a removed subscription's events.
 func held(t *testing.T, all []v1alpha1.SidestepChannel) *v1alpha1.SidestepChannel {
 	t.Helper()
 	var found *v1alpha1.SidestepChannel
@@ -183,7 +183,7 @@ func TestEventsOfAChannelThatKeepsNoDeadLettersAreDropped(t *testing.T) {
 	}
 }
 
-// The channel stays in use, so a leftover group would make its log retain every new event.
+// A removed subscription's consumer group must be deleted, or the channel's log would retain every new event for it.
 func TestEventsOfARemovedSubscriptionLeaveTheChannel(t *testing.T) {
 	c, gone := named("c"), sub("s", 1)
 	c.Status.Backend, c.Status.Place = "embedded", &v1alpha1.Place{Home: "a"}
@@ -236,7 +236,7 @@ func (r *removal) edit(change func(*v1alpha1.SidestepChannel)) {
 	}
 }
 
-// A user who has broken a step may delete the flow, and apply it afresh.
+// Deleting a flow must preserve its events even if the subscriber is invalid, because users delete and reapply flows to fix them.
 func TestEventsOfASubscriberThatCannotBeUsedAreHeldToo(t *testing.T) {
 	r := undelivered(t)
 	r.edit(func(c *v1alpha1.SidestepChannel) {
@@ -261,7 +261,7 @@ func TestHeldEventsDoNotGoBackWhileMoreAreToCome(t *testing.T) {
 	}
 	r.log("a", "n/c", "another")
 	r.now = r.now.Add(time.Hour)
-	_, _ = r.Reconcile(t.Context(), ctrl.Request{NamespacedName: client.ObjectKeyFromObject(h)}) // errors are expected; see round
+	_, _ = r.Reconcile(t.Context(), ctrl.Request{NamespacedName: client.ObjectKeyFromObject(h)}) // the incomplete fixture causes errors
 	if err := r.Client.Get(t.Context(), client.ObjectKeyFromObject(h), h); err != nil || !h.DeletionTimestamp.IsZero() {
 		t.Errorf("the channel that is being filled is deleted: %v", err)
 	}

@@ -26,8 +26,9 @@ const (
 	historyName  = "sidestep-history"
 	historyClaim = "data-" + historyName + "-0"
 	historyPoll  = 3 * time.Second
-	// volumeTimeout is how long the pod waits for its first volume. It is below the five-minute timeout of Helm and Flux. The pod
-	// is started again every volumeRetry, because many provisioners create a volume only for a pending pod.
+	// volumeTimeout is how long the history pod may wait for its first volume before it is stopped. It is below the five-minute
+	// timeout of Helm and Flux. The pod is restarted every volumeRetry, as many provisioners create volumes only for pending
+	// pods.
 	volumeTimeout = 3 * time.Minute
 	volumeRetry   = time.Hour
 	// historyStartedAnnotation is set on sidestep-state while the controller wants the history pod to run. If the StatefulSet
@@ -63,8 +64,8 @@ func (s *System) decideHistory(ctx context.Context, pod *historyPod) error {
 	if err != nil {
 		return err
 	}
-	if state.Empty() { // on a new installation, decide before the first run starts
-		state.Config, _ = watch.Config(settings) // followConfig reports an invalid configuration
+	if state.Empty() { // on a new installation, read config-sidestep directly, to decide before the first run starts
+		state.Config, _ = watch.Config(settings) // ignore the error, which followConfig reports
 	}
 	off, err := s.provideHistoryPod(ctx, pod, cm, &state.Config.RunHistory)
 	if err != nil {
@@ -98,7 +99,7 @@ func (s *System) whyNoHistory(ctx context.Context, h *manifest.RunHistory) (stri
 		return "run-history.maxBytes is 0 in config-sidestep", nil
 	}
 	pods, err := usersOfSecrets(ctx, s.Reader, s.Namespace)
-	// An older dispatcher records no history, so a run that it finishes would appear unfinished forever.
+	// Keep history off while an older dispatcher runs. It records no history, so the runs that it finishes would look unfinished.
 	if slices.ContainsFunc(pods, func(p corev1.Pod) bool {
 		return p.Labels["app.kubernetes.io/component"] == "dispatcher" && !mounts(&p, historyName, "")
 	}) {
@@ -144,8 +145,8 @@ func (s *System) provideHistoryPod(ctx context.Context, p *historyPod, state *co
 		scale.Spec.Replicas = replicas
 		return p.client.SubResource("scale").Update(ctx, set, client.WithSubResourceBody(scale))
 	}
-	// The annotation is set after a start and deleted before a stop, so that a controller which crashes in between
-	// never takes its own stop for an operator's.
+	// Set the annotation after scaling up, and delete it before scaling down. A crash in between then cannot leave it set with 0
+	// replicas, which would look as if an operator had stopped the pod.
 	started := metav1.HasAnnotation(state.ObjectMeta, historyStartedAnnotation)
 	switch {
 	case run && started:

@@ -96,7 +96,7 @@ func TestHistoryPod_StaysStoppedForABackup(t *testing.T) {
 		set.Spec.Replicas = &replicas
 		must(i.Update(ctx, set))
 	}
-	// Each decision is made by a new controller, since one may restart during a backup.
+	// want checks the history pod's replica count. It uses a new System each time, as the controller may restart during a backup.
 	want := func(when string, replicas int32) {
 		t.Helper()
 		for range 2 {

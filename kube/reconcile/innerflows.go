@@ -10,7 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// inInnerFlows counts the events that a deleted or holding channel has passed to nested flows and expects back.
+// inInnerFlows counts the events that c has sent to nested flows and still expects back. c is being deleted, or keeps the events
+// of a removed subscription.
 func (w *work) inInnerFlows(ctx context.Context, c *v1alpha1.SidestepChannel) (int64, error) {
 	if !c.Spec.AwaitFlows || remover.FlowOf(origin(c)) == (remover.Flow{}) {
 		return 0, nil
@@ -20,7 +21,7 @@ func (w *work) inInnerFlows(ctx context.Context, c *v1alpha1.SidestepChannel) (i
 		return 0, err
 	}
 	outer := *c
-	outer.Status.Backend = "any" // watch.Table skips channels whose backend has been cleared
+	outer.Status.Backend = "any" // set a dummy backend, because watch.Table skips channels that have none
 	list := []*v1alpha1.SidestepChannel{&outer}
 	for i := range all.Items {
 		if other := &all.Items[i]; other.DeletionTimestamp.IsZero() && !isHeld(other) {

@@ -34,7 +34,8 @@ type stock struct {
 	records map[inventory.ID]count
 	// incomplete is true while a restore is still missing a subscription.
 	incomplete bool
-	// taken is when the channels were listed. adopted is when a group was last adopted, or else when the controller started.
+	// taken is when the channels were listed. adopted is when a restored subscription last took over a consumer group; initially
+	// it is the controller's start time.
 	taken, adopted time.Time
 }
 
@@ -68,7 +69,7 @@ func (s *System) loadInventory(cm *corev1.ConfigMap) {
 	s.stock.change(func(is *stock) { *is = stock{all: all, adopted: time.Now()} })
 }
 
-// entriesOf returns the groups that channels own.
+// entriesOf returns an inventory entry for each consumer group of the given channels.
 func entriesOf(channels ...v1alpha1.SidestepChannel) inventory.List {
 	var all []inventory.Entry
 	for i := range channels {
@@ -98,12 +99,12 @@ type inventoryKeeper struct {
 	nextSearch map[string]time.Time // keyed by backend ID
 	written    inventory.List
 	encoded    []byte // cached encoding of the written list
-	// owned caches the channels' groups. versions holds the resource versions that it was computed from.
+	// owned caches the consumer groups that belong to channels. versions holds the channels' resource versions at that time.
 	owned    inventory.List
 	versions map[types.UID]string
 }
 
-// keepInventory writes the inventory into sidestep-state, and reports unowned groups, until ctx ends.
+// keepInventory saves the list of consumer groups in sidestep-state, and reports groups that no channel owns, until ctx ends.
 func (s *System) keepInventory(ctx context.Context) {
 	k := &inventoryKeeper{System: s, nextSearch: make(map[string]time.Time)}
 	for said := (time.Time{}); sleep.For(ctx, inventoryPoll); {
@@ -118,7 +119,8 @@ func (s *System) keepInventory(ctx context.Context) {
 }
 
 func (k *inventoryKeeper) refresh(ctx context.Context) error {
-	found, searchErr := k.search(ctx) // search first, because a group appears in a channel's status before it is created
+	// Search the backends for consumer groups before listing the channels. Otherwise a group created in between would look unowned.
+	found, searchErr := k.search(ctx)
 	was, next := k.stock.get(), stock{taken: time.Now()}
 	var channels v1alpha1.SidestepChannelList
 	if err := k.Reader.List(ctx, &channels, client.UnsafeDisableDeepCopy); err != nil {
@@ -175,7 +177,7 @@ func (k *inventoryKeeper) write(ctx context.Context, cached *corev1.ConfigMap, i
 		}
 		k.encoded = encoded
 	}
-	k.written = is.all // DeepEqual is fast when both sides are the same slice
+	k.written = is.all // assign even if equal, so that the next DeepEqual sees the same slice and returns quickly
 	report := is.report()
 	if bytes.Equal(cached.BinaryData[inventory.Key], k.encoded) && cached.Annotations[unownedAnnotation] == report {
 		return nil

@@ -37,7 +37,7 @@ func (w *work) lags(ctx context.Context) error {
 			return err
 		}
 		events := left.Unsettled.Records - left.Journaled
-		if isHeld(w.c) { // include dead letters, as operators use this number to decide whether to drop the channel
+		if isHeld(w.c) { // for a removed subscription, count dead letters too: operators use the total to decide what to drop
 			events += left.Kept.Records
 		}
 		if isHeld(w.c) && left.Journaled > 0 {

@@ -7,8 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// recreateGroup recreates a group, and its log if needed, after the backend has lost it. It creates the log with all groups at
-// once and leaves the status unchanged, because dispatchers keep publishing and a missing group would miss records.
+// recreateGroup recreates a consumer group that the backend has lost, and the log too if needed. Dispatchers keep publishing
+// meanwhile. So that no group misses records, it creates the log with all its groups at once, and leaves the status unchanged.
 func (w *work) recreateGroup(ctx context.Context, lost *v1alpha1.Position) error {
 	if err := w.confirm(ctx); err != nil {
 		return err

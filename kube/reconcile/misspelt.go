@@ -22,7 +22,7 @@ func misspelt(owner *unstructured.Unstructured) string {
 	if template["kind"] != v1alpha1.Kind || spec == nil {
 		return ""
 	}
-	unstructured.RemoveNestedField(spec, "delivery", "backoffMax") // see SidestepChannel.BackoffMax
+	unstructured.RemoveNestedField(spec, "delivery", "backoffMax") // valid, but decoded into SidestepChannel.BackoffMax, not the spec
 	unknown := unknownFields(spec, reflect.TypeFor[v1alpha1.SidestepChannelSpec](), "spec.")
 	if len(unknown) == 0 {
 		return ""

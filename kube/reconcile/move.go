@@ -34,8 +34,8 @@ func placeOf(p *v1alpha1.Place, ordered bool) swapbackend.Place {
 	}
 }
 
-// locate sets w.admin and registers the log's placement with it. The placement comes from the channel's status, and defaults to
-// the namespace's backend.
+// locate sets w.admin, and tells it which backends the channel's log is on. It takes them from the channel's status, and defaults
+// to the namespace's backend.
 func (w *work) locate(ctx context.Context) (err error) {
 	if w.admin, err = w.Backend(ctx); err != nil {
 		return err
@@ -46,9 +46,9 @@ func (w *work) locate(ctx context.Context) (err error) {
 	return nil
 }
 
-// leavePlace unregisters a deleted channel's log. A backend cannot be closed while a log is placed on it.
+// leavePlace unregisters a deleted channel's log, so that the log no longer keeps its backend from being closed.
 func (r *Reconciler) leavePlace(ctx context.Context, key types.NamespacedName) {
-	if all, err := r.Backend(ctx); err == nil { // without a backend, no log has been registered
+	if all, err := r.Backend(ctx); err == nil { // an error means that there is no backend yet, and so nothing to unregister
 		all.Leave(watch.Key(key.Namespace, key.Name))
 	}
 }
@@ -63,7 +63,7 @@ func (w *work) place() swapbackend.Place {
 // belongs returns the ID of the backend that is configured for the channel's namespace.
 func (w *work) belongs() string { return w.settings.State.Homes.Of(w.c.Namespace) }
 
-// setPlace records the log's placement in the channel's status.
+// setPlace records the log's backends and partition count in the channel's status.
 func (w *work) setPlace(p swapbackend.Place) {
 	w.c.Status.Place = &v1alpha1.Place{
 		Home: p.Home, Next: p.Next, Former: slices.Clone(p.Former), Partitions: p.Partitions, Growing: p.Growing,
@@ -77,8 +77,8 @@ func (w *work) moves() bool {
 	return p != nil && w.belongs() != "" && (p.Home != w.belongs() || placeOf(p, false).Moving())
 }
 
-// move performs the next step of moving the log to its configured backend; see swapbackend. Each placement is saved in the status
-// before it is used, and every dispatcher must adopt it before the next step.
+// move performs the next step of moving the log to its configured backend; see swapbackend. Each step's result is saved in
+// status.place before it is used, and every dispatcher must apply it before the next step.
 func (w *work) move(ctx context.Context) error {
 	manage := w.c.Conditions()
 	if !w.moves() {
@@ -162,7 +162,7 @@ func (w *work) confirm(ctx context.Context) error {
 // errBehind means that the cached object is stale.
 var errBehind = errors.New("the channel has changed meanwhile")
 
-// groups returns all groups that the log may have.
+// groups returns the names of the consumer groups in the channel's status. Some may not exist in the backend.
 func (w *work) groups() []string {
 	names := make([]string, len(w.c.Status.Positions))
 	for i := range w.c.Status.Positions {
@@ -171,7 +171,7 @@ func (w *work) groups() []string {
 	return names
 }
 
-// wantPlace adds the log's placement to the state that dispatchers must reach, if the log is moving.
+// wantPlace adds the log's backends to the state that dispatchers must reach. It does nothing unless the log is changing backends.
 func (w *work) wantPlace(to *want) {
 	if !w.moves() {
 		return
@@ -183,15 +183,16 @@ func (w *work) wantPlace(to *want) {
 	}
 }
 
-// Dispatchers may delete payloads early while a log has only one group, so all of them must stop before a second group is
-// created. status.earlyDeletion tracks this:
+// While a log has only one consumer group, dispatchers may delete a payload right after delivery ("early"). Every dispatcher must
+// stop doing so before a second group is created. status.earlyDeletion tracks this:
 //
 //	"" --one subscription, ready--> Allowed --another is to be made--> Ending --all know--> ""
 
 // alone reports whether a log has exactly one group, and that group is active.
 func alone(ps []v1alpha1.Position) bool { return len(ps) == 1 && ps[0].State == v1alpha1.Active }
 
-// endEarlyDeletion revokes early payload deletion unless the log has just one active group. It reports whether it did.
+// endEarlyDeletion tells dispatchers to stop deleting payloads right after delivery, once the log no longer has just one active
+// consumer group. It reports whether it changed the status.
 func (w *work) endEarlyDeletion() (changed bool) {
 	if w.c.Status.EarlyDeletion != v1alpha1.EarlyAllowed || alone(w.c.Status.Positions) {
 		return false
@@ -200,7 +201,7 @@ func (w *work) endEarlyDeletion() (changed bool) {
 	return true
 }
 
-// mayMakeGroups reports whether new groups may be created, which requires that no dispatcher deletes payloads early.
+// mayMakeGroups reports whether consumer groups may be added. No dispatcher may still be deleting payloads right after delivery.
 func (w *work) mayMakeGroups() bool {
 	if w.c.Status.EarlyDeletion != v1alpha1.EarlyEnding {
 		return true

@@ -7,7 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// namesFlawed records why the payload store cannot reserve unique names, or "" once it can, and requeues all channels.
+// namesFlawed records why the payload store cannot reserve the unique names that prevent duplicate runs, and requeues all
+// channels. An empty flaw clears the problem.
 func (s *System) namesFlawed(flaw string) {
 	s.mu.Lock()
 	s.namesFlaw = flaw
@@ -15,13 +16,13 @@ func (s *System) namesFlawed(flaw string) {
 	s.poke()
 }
 
-// runsOnce sets a warning condition if the channel's runs need unique names and the payload store cannot reserve them.
+// runsOnce sets a warning condition if the channel must prevent duplicate runs, but the payload store cannot reserve unique names.
 func (w *work) runsOnce() {
 	if flaw := w.settings.namesFlaw; flaw != "" && takesNames(w.c) {
 		w.c.Conditions().MarkFalse(v1alpha1.ConditionRunsOnce, "StoreLacksCondition", "%s", flaw)
 		return
 	}
-	_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionRunsOnce) // fails only for conditions that Ready depends on
+	_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionRunsOnce) // cannot fail, as Ready does not depend on it
 }
 
 // takesNames reports whether a channel reserves unique names, which it does for deduplication and scheduled workflows.

@@ -25,18 +25,18 @@ func (s *System) announceOlderRelease(ctx context.Context) error {
 	})
 }
 
-// endOlderRelease closes the rollback window early once the older release has been replaced again. Otherwise late answers, joins
-// and workflows, which wait in side logs, would stall for the rest of the hour.
+// endOlderRelease closes the one-hour rollback window early if the dispatchers have been upgraded again. Late answers, joins and
+// workflows are stalled while the window is open, because they need side logs.
 func (s *System) endOlderRelease(ctx context.Context, state *corev1.ConfigMap) (ended bool, err error) {
 	revision, err := s.dispatchersRevision(ctx)
 	if err != nil || !clusterbackends.EndOlderRelease(state.DeepCopy(), revision) {
 		return false, err
 	}
-	// The second rollout may still be in progress, or may only be a restart of the older release.
+	// Check that no dispatcher is still old. The latest rollout may be unfinished, or may only have restarted the older release.
 	if all, err := s.allKnowEarlySteps(ctx); !all {
 		return false, err
 	}
-	// The state is read again, as another rollback may have begun meanwhile.
+	// Repeat the check on a fresh copy of the state, because another rollback may have begun meanwhile.
 	if err := s.note(ctx, func(state *corev1.ConfigMap) { ended = clusterbackends.EndOlderRelease(state, revision) }); err != nil {
 		return false, err
 	}

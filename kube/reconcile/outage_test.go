@@ -25,7 +25,7 @@ func TestAChannelIsReconciledAgainWhileItsBackendIsAway(t *testing.T) {
 	}
 }
 
-// A stale cache may cause one more reconciliation after a channel's log was deleted, which registers the log again.
+// With a stale cache, an extra reconciliation may register a deleted channel's log again. That must not keep its backend open.
 func TestAChannelThatIsGoneKeepsNoBackendOpen(t *testing.T) {
 	c := named("c")
 	c.Status.Backend, c.Status.Place = "embedded", &v1alpha1.Place{Home: "b"}
@@ -45,7 +45,7 @@ func TestAChannelThatIsGoneKeepsNoBackendOpen(t *testing.T) {
 	}
 }
 
-// Dispatchers keep publishing during the repair, so the channel and its subscriptions must stay in their tables.
+// Dispatchers keep publishing while a lost log is recreated, so the channel and its subscriptions must stay in their routing tables.
 func TestALostLogOrGroupIsMadeAnewInOneReconciliation(t *testing.T) {
 	for name, lose := range map[string]func(context.Context, backend.Backend) error{
 		"group": func(ctx context.Context, b backend.Backend) error { return b.DeleteGroup(ctx, "n/c", "u") },

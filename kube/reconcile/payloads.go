@@ -96,8 +96,8 @@ func (s *System) openStores(ctx context.Context, url string, c *manifest.ClaimCh
 	return nil
 }
 
-// oldest returns the storage time of the oldest unacked record in a namespace. It lists the channels without the cache, because a
-// stale placement would make records that have moved look acked.
+// oldest returns when the oldest unacked record in a namespace was stored. It lists the channels without the cache, because a
+// stale status could point to a log's previous backend, and records on the new one would be missed.
 func (s *System) oldest(ctx context.Context, namespace string) (time.Time, error) {
 	var all v1alpha1.SidestepChannelList
 	if err := s.Client.List(ctx, &all, client.InNamespace(namespace)); err != nil {

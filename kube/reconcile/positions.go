@@ -12,8 +12,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// grace is how long a group is kept after its subscription disappears from spec.subscribers. The subscription may reappear,
-// because Knative's controller patches the whole list from a cache (eventing#6636).
+// grace is how long a consumer group is kept after its subscription disappears from spec.subscribers. The subscription may
+// reappear, because Knative's controller patches the whole list from a cache that can be stale (eventing#6636).
 const grace = time.Minute
 
 // states maps each remover.State to the corresponding PositionState.
@@ -37,8 +37,8 @@ func advance(p *v1alpha1.Position, f remover.Facts, now time.Time) bool {
 	return true
 }
 
-// positions returns the channel's positions, updated to match spec.subscribers, and reports whether any changed. It does not
-// create or delete groups.
+// positions returns status.positions, the list of the channel's consumer groups, updated to match spec.subscribers. It reports
+// whether the list changed. It does not create or delete groups in the backend.
 func positions(c *v1alpha1.SidestepChannel, now time.Time) (next []v1alpha1.Position, changed bool) {
 	next = slices.Clone(c.Status.Positions)
 	consumers := c.Spec.Consumers()
@@ -72,7 +72,7 @@ func positions(c *v1alpha1.SidestepChannel, now time.Time) (next []v1alpha1.Posi
 	return next, changed
 }
 
-// nextPoll returns the delay until the positions of removed subscriptions must be checked again, or 0 if there are none.
+// nextPoll returns the delay until the removed subscriptions in ps must be checked again, or 0 if there are none.
 func nextPoll(ps []v1alpha1.Position, now time.Time) time.Duration {
 	next := time.Duration(0)
 	for i := range ps {

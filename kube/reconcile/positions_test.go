@@ -29,7 +29,7 @@ func at(state v1alpha1.PositionState, s eventingduckv1.SubscriberSpec, ago time.
 	return p
 }
 
-// show writes positions as "uid/generation:State".
+// show formats each position as "uid:State".
 func show(ps []v1alpha1.Position) string {
 	var out []string
 	for _, p := range ps {
@@ -80,7 +80,7 @@ func TestPositionsFollowSpecSubscribers(t *testing.T) {
 	}
 }
 
-// The state transitions themselves are tested in package remover.
+// This test covers Position.Since. The transitions between states are tested in package remover.
 func TestAPositionKnowsSinceWhenItsSubscriptionIsGone(t *testing.T) {
 	p := at(v1alpha1.Active, sub("a", 1), -1)
 	for _, step := range []struct {

@@ -82,7 +82,7 @@ type Reconciler struct {
 
 	mu         sync.Mutex
 	lagChecked map[types.NamespacedName]time.Time // time of each channel's last lag measurement
-	templates  map[types.UID]string               // warnings about unknown template fields, keyed by unedited owner
+	templates  map[types.UID]string               // cached warnings about unknown channelTemplate fields, by owner UID
 	remaining  map[types.NamespacedName]remaining
 	edits      map[types.NamespacedName]time.Time // start time of each flow's ongoing edit
 }
@@ -98,7 +98,7 @@ func (r *Reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
 	if r.writes.isStale(c) {
-		return ctrl.Result{RequeueAfter: cacheWait}, nil // the cache update may requeue the channel sooner
+		return ctrl.Result{RequeueAfter: cacheWait}, nil // wait until the cache has our last write
 	}
 	s, err := r.Settings(ctx)
 	if err != nil {
@@ -125,11 +125,11 @@ func outcome(ctx context.Context, again time.Duration, err error) (ctrl.Result, 
 	case err == nil:
 		return ctrl.Result{RequeueAfter: again}, nil
 	case apierrors.IsConflict(err) || errors.Is(err, errBehind):
-		// The cache is behind; the newer object is on its way.
+		// The cached channel was stale, so retry shortly, when the cache has caught up.
 		log.FromContext(ctx).V(1).Info("the object has changed meanwhile", "error", err.Error())
 		return ctrl.Result{RequeueAfter: 20 * time.Millisecond}, nil
 	case apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
-		// The channel is about to be deleted along with its namespace.
+		// This is not a failure, because the channel is about to be deleted along with its namespace.
 		log.FromContext(ctx).V(1).Info("the namespace is being deleted", "error", err.Error())
 		return ctrl.Result{RequeueAfter: endPoll}, nil
 	}
@@ -187,7 +187,7 @@ func (w *work) keep(ctx context.Context) error {
 	} else if ends {
 		return client.IgnoreNotFound(w.Client.Delete(ctx, w.c, client.Preconditions{UID: &w.c.UID}))
 	}
-	if w.c.Unreadable != "" { // stop here, because applying the empty spec would remove all subscriptions
+	if w.c.Unreadable != "" { // stop here: an unreadable spec looks empty, and applying it would remove all subscriptions
 		w.c.Conditions().MarkFalse(v1alpha1.ConditionBackendReady, "SpecUnreadable", "correct what cannot be read: %s", w.c.Unreadable)
 		return w.save(ctx)
 	}
@@ -196,7 +196,7 @@ func (w *work) keep(ctx context.Context) error {
 	}
 	w.c.Conditions().InitializeConditions()
 	if w.c.Status.ObservedGeneration == 0 {
-		// The channel is new. Existing channels keep the default that they were created with.
+		// Set the default only on new channels, so that existing ones keep the default that they were created with.
 		w.c.Status.DefaultShortCircuit = v1alpha1.Always
 	}
 	w.c.Status.ObservedGeneration = w.c.Generation
@@ -294,7 +294,7 @@ func (w *work) store(ctx context.Context) (err error) {
 			manage.MarkTrue(v1alpha1.ConditionBackendReady)
 			return
 		}
-		w.invalidateLag(w.key()) // otherwise the retry could skip the failing backend call and report success
+		w.invalidateLag(w.key()) // make the retry measure the lag, or it could skip the backend and wrongly report success
 		manage.MarkFalse(v1alpha1.ConditionBackendReady, reasonOf(err), "%v", err)
 	}()
 	if err := w.locate(ctx); err != nil {
@@ -327,7 +327,7 @@ func (w *work) store(ctx context.Context) (err error) {
 	}
 	changed = w.formats(ctx) || annotated || changed
 	if w.endEarlyDeletion() || changed {
-		// Save the positions before creating or retiring a group, so that a failure cannot orphan the group.
+		// Save the status before creating or deleting a consumer group, so that a failure cannot leave a group unrecorded.
 		if err := w.save(ctx); err != nil {
 			return err
 		}
@@ -358,7 +358,7 @@ func (w *work) description() backend.Log {
 	return l
 }
 
-// makeGroups creates the groups of pending positions. It need not save the status, because repeating it is harmless.
+// makeGroups creates the consumer groups of new subscriptions. It does not save the status, as creating a group twice is harmless.
 func (w *work) makeGroups(ctx context.Context) error {
 	may := w.mayMakeGroups()
 	for i := range w.c.Status.Positions {
@@ -378,7 +378,7 @@ func (w *work) makeGroups(ctx context.Context) error {
 	return nil
 }
 
-// retire advances the state of each position whose subscription was removed from spec.subscribers.
+// retire takes each subscription that was removed from spec.subscribers one step further towards deleting its consumer group.
 func (w *work) retire(ctx context.Context) error {
 	ps, changed, dropped := w.c.Status.Positions, false, int64(0)
 	for i := range ps {
@@ -387,7 +387,7 @@ func (w *work) retire(ctx context.Context) error {
 			continue
 		}
 		gone, left := w.now.Sub(p.Since.Time), int64(0)
-		if p.State == v1alpha1.Draining { // records that arrive after draining are not meant for this subscription
+		if p.State == v1alpha1.Draining { // count only while draining: later records are not meant for this subscription
 			var err error
 			if left, err = w.left(ctx, p); err != nil {
 				return err
@@ -458,7 +458,7 @@ func (w *work) deleteGroups(ctx context.Context) error {
 		return nil
 	}
 	w.c.Status.Positions = stay
-	w.soon(drainPoll) // recreate the group soon if its subscription has reappeared
+	w.soon(drainPoll) // reconcile again soon, in case a removed subscription has reappeared and needs a new group
 	return w.save(ctx)
 }
 

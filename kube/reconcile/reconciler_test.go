@@ -41,7 +41,7 @@ func TestWhatIsNoFailureIsNotToldAsOne(t *testing.T) {
 	}
 }
 
-// The cache may still have a channel whose finalizer was just removed.
+// A deleted channel may linger in the cache and be reconciled again. Failing to write its status must not count as an error.
 func TestTheStatusOfAChannelThatIsGoneIsNoFailure(t *testing.T) {
 	gone := named("gone")
 	w := &work{Reconciler: &Reconciler{Client: apiServer(t, named("other"))}, stored: gone, c: gone.DeepCopy()}

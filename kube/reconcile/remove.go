@@ -62,11 +62,11 @@ func (w *work) remove(ctx context.Context) error {
 	return nil
 }
 
-// formerWait is how long past its drain deadline a deleted channel waits for a backend that its log was moving away from. That
-// backend may never recover, which would block the deletion of the namespace forever.
+// formerWait is how long past its drain deadline a deleted channel waits for an unreachable backend that its log was leaving.
+// Without this limit, a backend that never recovers would block the deletion of the namespace forever.
 const formerWait = 5 * time.Minute
 
-// abandon removes unreachable former backends from the log's placement once formerWait has passed. It reports whether it removed any.
+// abandon gives up on unreachable backends that the log was leaving, once formerWait has passed. It reports whether there were any.
 func (w *work) abandon(ctx context.Context) bool {
 	p := w.c.Status.Place
 	if p == nil || w.now.Before(w.drainsUntil().Add(formerWait)) {
@@ -92,8 +92,8 @@ func (w *work) abandon(ctx context.Context) bool {
 	return true
 }
 
-// drain reports whether the channel is empty or past its drain deadline. If so, it clears status.backend, which removes the
-// channel from the dispatchers' tables.
+// drain reports whether a deleted channel is empty or past its drain deadline. If so, it clears status.backend, which removes the
+// channel from the dispatchers' routing tables.
 func (w *work) drain(ctx context.Context) (bool, error) {
 	manage := w.c.Conditions()
 	// Check for senders before counting events. In the other order, a sender could publish and finish between the two checks.
@@ -150,12 +150,13 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	if next != remover.Leaving {
-		left = 0 // holdAll preserves the remaining events, so none are dropped
+		left = 0 // count nothing as dropped, because holdAll will move the remaining events to another channel
 	}
 	if left > 0 {
 		w.event(warning, "RecordsDiscarded", "Removed before it was drained: %d events are dropped", left)
 	}
-	if broker.Records > 0 && broker.Oldest.Before(w.c.DeletionTimestamp.Add(time.Second)) { // the timestamp has whole seconds
+	// Warn if the Broker still has events from before the deletion. Add a second, because DeletionTimestamp is rounded down.
+	if broker.Records > 0 && broker.Oldest.Before(w.c.DeletionTimestamp.Add(time.Second)) {
 		w.event(warning, "EventsMissed", "Removed before channel %s had handed out all that came before: this Trigger may have missed some of it",
 			w.c.Spec.Trigger.Broker)
 	}
@@ -164,13 +165,13 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 	if err := w.save(ctx); err != nil {
 		return true, err
 	}
-	w.Dispatchers.Done(w.key()) // discard replies from before the channel left the tables
+	w.Dispatchers.Done(w.key()) // discard the dispatchers' earlier replies, which predate clearing status.backend
 	w.Discarded.Add(float64(left))
 	return true, nil
 }
 
 // deleteLog deletes a drained channel's log, and reports whether the log is gone. If events arrived after the last count,
-// draining resumes. Past the drain deadline, remaining events are moved to a holding channel or dropped.
+// draining resumes. Past the drain deadline, they are instead saved in a paused channel for an operator, or dropped.
 func (w *work) deleteLog(ctx context.Context) (bool, error) {
 	ends, err := w.ending(ctx)
 	if err != nil {
@@ -211,7 +212,8 @@ func (w *work) deleteLog(ctx context.Context) (bool, error) {
 	return false, w.save(ctx)
 }
 
-// isLate reports whether a deleted channel is past its drain deadline. A step cut from the end of a live flow has no deadline.
+// isLate reports whether a deleted channel is past its drain deadline. There is no deadline if the channel's step was removed
+// from the end of a flow that still exists.
 func (w *work) isLate(ctx context.Context) (bool, error) {
 	if isHeld(w.c) || w.now.Before(w.drainsUntil()) {
 		return isHeld(w.c), nil
@@ -234,7 +236,7 @@ func (w *work) noteEventsLeft() {
 		w.drainsUntil().UTC().Format(time.RFC3339))
 }
 
-// leftToDeliver counts the records of the subscriptions that dispatchers deliver to.
+// leftToDeliver counts the remaining records of the channel's active and draining subscriptions.
 func (w *work) leftToDeliver(ctx context.Context) (left int64, err error) {
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]
@@ -250,8 +252,8 @@ func (w *work) leftToDeliver(ctx context.Context) (left int64, err error) {
 	return left, nil
 }
 
-// fed returns the key of a channel that still sends replies, dead letters or workflow events to this one, or "". It ensures that
-// a flow drains from its first channel to its last.
+// fed returns the key of a channel that still sends replies, dead letters or workflow events to this one, or "". The caller waits
+// for that channel, so that a deleted flow drains from its first channel to its last.
 func (w *work) fed(ctx context.Context) (string, error) {
 	var all v1alpha1.SidestepChannelList
 	if err := w.Client.List(ctx, &all, client.UnsafeDisableDeepCopy); err != nil {
@@ -283,7 +285,7 @@ func (w *work) fed(ctx context.Context) (string, error) {
 	if w.c.Spec.Broker == nil && replied || first == "" {
 		return first, nil
 	}
-	// Triggers outlive their Broker and workflows outlive their targets, so they count only while they have unacked events.
+	// The senders here are Triggers or workflows, which can outlive this channel. Wait only while they have unacked events.
 	left, err := w.unsettledOf(ctx, groups)
 	if err != nil || left.Records > 0 {
 		return first, err
@@ -291,8 +293,8 @@ func (w *work) fed(ctx context.Context) (string, error) {
 	return "", nil
 }
 
-// brokerHas returns the backlog of a Trigger's Broker. An event that matches several Triggers is stored only in the Broker's log,
-// so a Trigger that left the dispatchers' tables too early would miss it.
+// brokerHas returns the backlog of a Trigger's Broker. A deleted Trigger must wait for that backlog, because an event that
+// matches several Triggers is stored only in the Broker's log.
 func (w *work) brokerHas(ctx context.Context) (backend.Lag, error) {
 	t := w.c.Spec.Trigger
 	if t == nil {
@@ -300,7 +302,7 @@ func (w *work) brokerHas(ctx context.Context) (backend.Lag, error) {
 	}
 	namespace, name, _ := strings.Cut(t.Broker, "/")
 	broker := new(v1alpha1.SidestepChannel)
-	// Bypass the cache, which may hold a stale placement for the Broker's log.
+	// Bypass the cache, which may be out of date about which backends the Broker's log is on.
 	err := w.Direct.Get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, broker)
 	if err != nil || !watch.Known(broker) {
 		return backend.Lag{}, client.IgnoreNotFound(err)

@@ -24,7 +24,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// removal is a fixture with a deleted channel and a freshly started controller, which knows no log placements yet.
+// removal is a fixture with a deleted channel and a freshly started controller, which does not know any log's backend yet.
 type removal struct {
 	*Reconciler
 	t       *testing.T
@@ -94,7 +94,7 @@ func (r *removal) ack(on, log, group string) {
 	}
 }
 
-// served reconciles the channel, and reports whether it would still be in the dispatchers' tables.
+// served reconciles the channel, and reports whether dispatchers would still deliver its events.
 func (r *removal) served() bool {
 	r.t.Helper()
 	for range 5 {
@@ -124,7 +124,7 @@ func triggered(on string) (broker, trigger *v1alpha1.SidestepChannel) {
 	return broker, trigger
 }
 
-// An event that matches several Triggers is stored only in the Broker's log, along with their names.
+// A deleted Trigger must wait for its Broker's backlog, because events that match several Triggers are stored only there.
 func TestADeletedTriggerStaysUntilItsBrokerHasHandedOutWhatItWanted(t *testing.T) {
 	for _, on := range []string{"a", "b"} {
 		broker, trigger := triggered(on)
@@ -135,7 +135,7 @@ func TestADeletedTriggerStaysUntilItsBrokerHasHandedOutWhatItWanted(t *testing.T
 		if !r.served() {
 			t.Fatalf("on %s: it is gone while its Broker has an event that it may want", on)
 		}
-		// The Trigger is slow, so its pending event moves to its own log.
+		// Move the event from the Broker's log to the Trigger's own, as a dispatcher does when a Trigger is slow.
 		r.publish("a", "n/t")
 		r.ack(on, "n/b", "broker")
 		if !r.served() {
@@ -183,7 +183,7 @@ func TestADeletedTriggerDoesNotWaitForABrokerThatIsGone(t *testing.T) {
 	}
 }
 
-// A freshly started controller must read the placement of the Triggers' logs from their status.
+// A freshly started controller must find the Triggers' logs on any backend, by reading their channels' status.
 func TestADeletedBrokerStaysForTheAnswersOfItsTriggersWhereverTheyAre(t *testing.T) {
 	for _, on := range []string{"a", "b"} {
 		trigger := named("t")
@@ -240,8 +240,7 @@ func waitsForNoBackend(t *testing.T, ordering v1alpha1.Ordering) {
 	}
 }
 
-// An event waiting in a dispatcher's memory is not counted as backlog. It may still be written to the log until the last
-// dispatcher has dropped the channel.
+// A dispatcher may write an event from its memory to the log after the channel was found empty. Draining must then resume.
 func TestADeletedChannelDrainsOnIfAnEventComesWhileItLeaves(t *testing.T) {
 	for name, keep := range map[string]string{"it would be held": "", "it would be dropped": "0s"} {
 		t.Run(name, func(t *testing.T) {

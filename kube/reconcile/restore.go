@@ -56,7 +56,7 @@ func (w *work) restorePlace(ctx context.Context) error {
 	return w.locate(ctx)
 }
 
-// adoptGroups assigns each new position the existing group that belonged to a subscription with the same name.
+// adoptGroups lets each new subscription take over the consumer group of an earlier one with the same name, as after a restore.
 func (w *work) adoptGroups(ctx context.Context, fresh []v1alpha1.Position) error {
 	if len(fresh) == 0 {
 		return nil
@@ -70,7 +70,7 @@ func (w *work) adoptGroups(ctx context.Context, fresh []v1alpha1.Position) error
 		var own *inventory.Entry
 		for j := range former {
 			if e := &former[j]; e.Group == p.GroupName() {
-				own = nil // the group already matches the UID; only the status was lost
+				own = nil // nothing to take over: the subscription's own group exists, and only the status was lost
 				break
 			} else if e.Name == nameOf(&p.Subscriber) && !owns(fresh, e.Group) && (own == nil || own.Removed) {
 				own = e
@@ -89,7 +89,8 @@ func (w *work) adoptGroups(ctx context.Context, fresh []v1alpha1.Position) error
 	return nil
 }
 
-// restoreSettings restores a channel's pause annotation, and the listen filters of earlier workflow definitions.
+// restoreSettings copies two settings from the inventory back to a restored channel: its pause annotation, and the event filters
+// that runs of earlier workflow definitions still wait with.
 func (w *work) restoreSettings(ctx context.Context, e *inventory.Entry) error {
 	next := w.stored.DeepCopy()
 	if e.Paused != "" && next.Annotations[adminapi.PausedAnnotation] == "" {
@@ -140,8 +141,8 @@ func (w *work) endRestore() {
 	_ = manage.ClearCondition(v1alpha1.ConditionRestored)
 }
 
-// leaveLog deletes a deleted channel's groups but keeps its log, which holds unowned events that a later channel may adopt. It
-// reports whether the groups are gone.
+// leaveLog deletes a deleted channel's consumer groups, and reports whether they are gone. It keeps the log, which still holds
+// events for subscriptions that may be restored later.
 func (w *work) leaveLog(ctx context.Context, drop func()) (bool, error) {
 	if drop != nil {
 		drop()

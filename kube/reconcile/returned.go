@@ -19,12 +19,12 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// A rollback moves a subscription's waiting events from its side logs to a rollback channel, which has only that subscription. In
-// the original channel, the other subscriptions would receive the events a second time.
+// A rollback moves a subscription's waiting events from its side logs to a new "rollback channel" with only that subscription. If
+// they went back to the original channel, its other subscriptions would receive them a second time.
 //
 //	default/greet-0//<uid>/retry-4s  -->  default/waiting-<hash>   deleted once it is empty
 const (
-	// returnedLabel marks a rollback channel. The waitedFor annotation names the channel that its events came from.
+	// returnedLabel marks a channel that a rollback created for waiting events. The waitedFor annotation names their original channel.
 	returnedLabel = watch.ReturnedLabel
 	waitedFor     = "sidestep.dev/waited-for"
 	// returnedReady limits the wait for a rollback channel's log to be created.
@@ -77,7 +77,7 @@ func returnedChannel(from *v1alpha1.SidestepChannel, p *v1alpha1.Position, key s
 	}
 	if sub.Delivery.Format == nil && p.Format == v1alpha1.FormatJSON {
 		json := eventingduckv1.DeliveryFormatJson
-		sub.Delivery.Format = &json // the new channel has no Subscription to read the format from
+		sub.Delivery.Format = &json // set it here, as the new channel has no Subscription to read the format from
 	}
 	if *sub.Delivery == (eventingduckv1.DeliverySpec{Format: sub.Delivery.Format}) {
 		// Set the retries explicitly. An older release defaults to one attempt, which these events have already used.

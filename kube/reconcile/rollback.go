@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// olderReleaseStays is how long an older release may run beside this one after it was announced.
+	// olderReleaseStays is how long an older release may run alongside this one after a rollback is announced.
 	olderReleaseStays = time.Hour
 	// rollbackPoll is the delay before retrying a failed step. progressInterval is the time between progress messages.
 	rollbackPoll     = time.Second
@@ -85,7 +85,8 @@ func (rb *Rollback) Run(ctx context.Context) (waited, letters int, err error) {
 	return waited + n, letters, err
 }
 
-// Downgrade converts the streams of users' NATS clusters for releases up to stored format 5. It needs only System and Progress.
+// Downgrade converts the streams in users' own NATS clusters so that older releases (stored format 5 or earlier) can use them.
+// Only rb.System and rb.Progress need to be set.
 func (rb *Rollback) Downgrade(ctx context.Context) error {
 	cm, err := rb.System.stateMap(ctx)
 	if err != nil {
@@ -246,7 +247,7 @@ func (rb *Rollback) engine(ctx context.Context, state *clusterbackends.State) (*
 		Backend: s.pool.Swap, Sender: sendsNothing{}, Key: keys[0].Bytes, Claims: payloads, Logger: s.Logger.With(slog.Bool("rollback", true)),
 		Tuning: channel.Tuning{
 			Threshold: int(state.Config.ClaimCheck.Threshold), MaxEventBytes: state.Config.ClaimCheck.MaxEventBytes,
-			// Pruning kept dead letters is left to the dispatchers.
+			// Set limits that are never reached, so that the rollback prunes no dead letters. That is the dispatchers' job.
 			DeadLetters: channel.DeadLetterLimits{Keep: keepsForever, Bytes: 1 << 60},
 		},
 	})
@@ -259,7 +260,7 @@ func (rb *Rollback) engine(ctx context.Context, state *clusterbackends.State) (*
 // keepsForever is longer than any configured retention of dead letters.
 const keepsForever = 100 * 365 * 24 * time.Hour
 
-// place registers the placement of every channel's log with the backend.
+// place tells the combined backend which backends each channel's log is on.
 func (rb *Rollback) place(ctx context.Context) error {
 	var all v1alpha1.SidestepChannelList
 	if err := rb.System.Client.List(ctx, &all); err != nil {

@@ -28,8 +28,7 @@ import (
 const (
 	// scaleInterval is how often the number of dispatchers is reevaluated.
 	scaleInterval = 15 * time.Second
-	// warmUp is how long a new dispatcher's load is ignored. Startup work must not cause scaling, because an additional
-	// dispatcher would be just as busy.
+	// warmUp is how long a new dispatcher's load is ignored. Otherwise its startup work could cause another scale-up.
 	warmUp = time.Minute
 	// byHandFor is how long the Scaler leaves a manually set replica count unchanged.
 	byHandFor = time.Hour
@@ -65,7 +64,7 @@ type Scaler struct {
 	reporter    string              // the pod that reports the backlog
 	lastMessage string              // last message emitted about another scaler
 	byHand      handSet
-	number      int32 // replica count last set, or last seen without a field manager; otherwise 0
+	number      int32 // last known replica count, to detect changes without a field manager; 0 if unknown
 
 	wanted, needed *prometheus.GaugeVec
 }
@@ -228,7 +227,8 @@ func (s *Scaler) setByHand(d *appsv1.Deployment) (last time.Time) {
 	byHand, now := handSet{}, s.now()
 	defer func() { s.byHand = byHand }()
 	if d.Spec.Replicas != nil && !slices.ContainsFunc(d.ManagedFields, ownsNumber) {
-		// After a server-side apply without replicas, as Helm 4 does, the API server does not record who scales.
+		// No field manager owns the replica count, as after Helm 4's server-side apply without replicas. Detect manual scaling by
+		// comparing the count with the last known one.
 		if s.number == *d.Spec.Replicas {
 			byHand = s.byHand
 		} else if s.number != 0 {
@@ -243,7 +243,7 @@ func (s *Scaler) setByHand(d *appsv1.Deployment) (last time.Time) {
 			continue
 		}
 		if ownsField(m, "f:selector") && *d.Spec.Replicas == 1 {
-			continue // the API server's default, which it attributes to the Deployment's creator
+			continue // not set by hand: 1 is the API server's default, which it attributes to the Deployment's creator
 		}
 		if m.Time != nil {
 			last = m.Time.Time

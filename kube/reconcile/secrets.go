@@ -80,7 +80,7 @@ func renewSecrets(ctx context.Context, c client.Client, namespace string, now ti
 		change(ctx, c, namespace, StoreSecret, func(s *corev1.Secret) error {
 			return renewStore(s, hostsOf(StoreSecret, namespace), now, users, older)
 		}),
-		// The history Secret is optional. Without it, only run history is unavailable.
+		// Ignore a missing history Secret, because only run history needs it.
 		client.IgnoreNotFound(change(ctx, c, namespace, historyName, func(s *corev1.Secret) error {
 			return renewCertificate(s, hostsOf(historyName, namespace), now)
 		})),
@@ -109,7 +109,7 @@ func change(ctx context.Context, c client.Client, namespace, name string, f func
 	if maps.EqualFunc(was.Data, s.Data, bytes.Equal) && maps.Equal(was.Annotations, s.Annotations) {
 		return nil
 	}
-	// A conflict means that another process has done the same first.
+	// Ignore a conflict, which means that another process has already renewed the Secret.
 	if err := c.Update(ctx, s); err != nil && !apierrors.IsConflict(err) {
 		return fmt.Errorf("write Secret %s: %w", name, err)
 	}
@@ -184,7 +184,7 @@ func (s *System) keepSecrets(ctx context.Context) {
 	}
 }
 
-// useKeys reloads the signing keys with which the payload stores verify claims.
+// useKeys reloads the signing keys with which the payload stores verify claims (references to stored payloads).
 func (s *System) useKeys(ctx context.Context) error {
 	keys, err := s.signingKeys(ctx)
 	if err != nil {

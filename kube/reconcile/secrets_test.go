@@ -177,7 +177,7 @@ func TestSigningKeysAreRenewedOnceAllDispatchersKnowOfSeveral(t *testing.T) {
 	}
 }
 
-// The pods in config/ must mount the Secret keys that distinguish them from an older release.
+// The controller recognizes an older release's pods by the Secret keys that they lack, so the pods in config/ must mount them all.
 func TestTheInstalledPodsTakeAllThatTheyKnowOf(t *testing.T) {
 	for file, want := range map[string][][2]string{
 		"500-store.yaml":      {{StoreSecret, ring.Current}, {StoreSecret, TrustKey}, {StoreSecret, modeKey}},

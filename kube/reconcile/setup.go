@@ -24,7 +24,7 @@ import (
 )
 
 // workers is the number of concurrent reconciliations. It is high because they mostly wait for the API server or the backend.
-// With many logs, NATS is slow to add one more, but adding a whole batch takes hardly longer.
+// Also, once NATS has many logs, creating a whole batch concurrently takes hardly longer than creating one.
 const workers = 256
 
 // NewInformer creates informers for the manager's cache that recover from panics in transforms and handlers.
@@ -69,12 +69,12 @@ func (r *Reconciler) SetupWithManager(m ctrl.Manager) error {
 	return r.watchSteps(m, c)
 }
 
-// changesData reports whether a ConfigMap's Data changed. It filters out the inventory write that follows each new channel.
+// changesData reports whether a ConfigMap's Data changed. It ignores BinaryData, where each new channel updates the inventory.
 func changesData(e event.UpdateEvent) bool {
 	return !maps.Equal(e.ObjectOld.(*corev1.ConfigMap).Data, e.ObjectNew.(*corev1.ConfigMap).Data)
 }
 
-// ofBroker returns a request for the channel of a Broker: a policy may select the Broker by its labels.
+// ofBroker requeues a Broker's channel when the Broker's labels change, because EventPolicies can select a Broker by label.
 func ofBroker(_ context.Context, b client.Object) []ctrlreconcile.Request {
 	return []ctrlreconcile.Request{{NamespacedName: client.ObjectKey{Namespace: b.GetNamespace(), Name: (&sequence.Broker{Name: b.GetName()}).ChannelName()}}}
 }

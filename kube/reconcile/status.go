@@ -85,7 +85,7 @@ func (w *work) ensureService(ctx context.Context) error {
 		if !apierrors.IsAlreadyExists(err) {
 			return err
 		}
-		err = w.Direct.Get(ctx, client.ObjectKeyFromObject(want), got) // the cache is behind
+		err = w.Direct.Get(ctx, client.ObjectKeyFromObject(want), got) // the Service exists but is not cached, so read it directly
 	}
 	if err != nil {
 		return err
@@ -136,7 +136,7 @@ func (w *work) policies(ctx context.Context) error {
 	kind, meta := w.c.Recipient()
 	for i := range list.Items {
 		for _, to := range list.Items[i].Spec.To {
-			if s := to.Selector; s != nil && s.TypeMeta == nil { // Knative accepts a nil TypeMeta, but then panics on it
+			if s := to.Selector; s != nil && s.TypeMeta == nil { // fill in a nil TypeMeta, or Knative's code would panic
 				s.TypeMeta = &metav1.TypeMeta{APIVersion: kind.GroupVersion().String(), Kind: kind.Kind}
 			}
 		}
@@ -144,7 +144,7 @@ func (w *work) policies(ctx context.Context) error {
 			return fmt.Errorf("index EventPolicies: %w", err)
 		}
 	}
-	var owner client.Object // a policy may select the owner by its labels
+	var owner client.Object // the channel's Broker or workflow, whose labels a policy may select
 	if w.c.Spec.Broker != nil {
 		owner = new(eventingv1.Broker)
 	} else if w.c.Spec.Workflow != nil {
@@ -168,7 +168,8 @@ func (w *work) want() want {
 		p := &w.c.Status.Positions[i]
 		switch p.State {
 		case v1alpha1.Active:
-			out.subscriptions[types.UID(p.GroupName())] = watch.Current(w.c, p).Generation // p's own copy lags during an edit
+			// Use the spec's generation, because p.Subscriber lags behind it while a change to a Sequence is being applied.
+			out.subscriptions[types.UID(p.GroupName())] = watch.Current(w.c, p).Generation
 		case v1alpha1.Moving, v1alpha1.Leaving:
 			out.without = append(out.without, types.UID(p.GroupName()))
 		case v1alpha1.Pending, v1alpha1.Draining, v1alpha1.Held:
@@ -207,7 +208,7 @@ func (w *work) attend(ctx context.Context) {
 	case known || f == nil:
 	case f.replicas == 0:
 		manage.MarkFalse(v1alpha1.ConditionDispatchersReady, "NoDispatcher", "no dispatcher is running; see the Deployment sidestep-dispatcher")
-	case f.unknown != "" && f.early: // too early to report a failure
+	case f.unknown != "" && f.early: // report nothing yet: the dispatchers have had little time to learn of the channel
 	case f.unknown != "":
 		manage.MarkFalse(v1alpha1.ConditionDispatchersReady, "NotYetKnown", "%s", f.unknown)
 	default:

@@ -35,8 +35,8 @@ import (
 // stepPoll is the pause before a step's object is read again after a failure.
 const stepPoll = time.Second
 
-// steps copies the annotations of each subscriber's referenced object into its position, because dispatchers may not read those
-// objects. It reports whether any changed. It fails only for a new subscription, which must not receive events before its
+// steps copies the annotations of each subscriber's object into status.positions, because dispatchers have no permission to read
+// those objects. It reports whether any changed. It fails only for a new subscription, which must not receive events before its
 // annotations are known.
 func (w *work) steps(ctx context.Context) (changed bool, _ error) {
 	for i := range w.c.Status.Positions {
@@ -85,11 +85,11 @@ func (w *work) step(ctx context.Context, p *v1alpha1.Position) (*v1alpha1.Step, 
 		step.Annotations = stepAnnotations(o.Annotations)
 	case !apierrors.IsNotFound(err) && !apierrors.IsForbidden(err) && !meta.IsNoMatchError(err):
 		return nil, err
-	} // otherwise keep the last known annotations, as events for a deleted object may still be in flight
+	} // if the object is gone or unreadable, keep its last known annotations for events still in flight
 	return step, nil
 }
 
-// stepRef returns the object that has the annotations of a position's subscriber, or nil.
+// stepRef returns a reference to the object whose annotations configure p's subscriber, or nil.
 func (w *work) stepRef(ctx context.Context, p *v1alpha1.Position) (*v1alpha1.ObjectRef, error) {
 	if t := w.c.Spec.Trigger; t != nil {
 		return t.Ref, nil
@@ -148,7 +148,7 @@ func (r *Reconciler) watchSteps(m ctrl.Manager, c controller.Controller) error {
 			return object, nil
 		},
 		DefaultWatchErrorHandler: func(ctx context.Context, r *toolscache.Reflector, err error) {
-			if !apierrors.IsForbidden(err) { // objects that we may not watch are fetched at each reconciliation
+			if !apierrors.IsForbidden(err) { // ignore Forbidden: such objects are fetched at each reconciliation instead
 				toolscache.DefaultWatchErrorHandler(ctx, r, err)
 			}
 		},

@@ -343,7 +343,7 @@ func (s *System) update(ctx context.Context, change func(*clusterbackends.State)
 	s.state = next
 	s.mu.Unlock()
 	if changed {
-		s.poke() // a reconciliation triggered by the ConfigMap update may have read the old state
+		s.poke() // requeue all channels, as the ConfigMap update may have triggered them before s.state was set
 	}
 	return nil
 }

@@ -238,7 +238,7 @@ func TestWhatCannotBeUsedLeavesWhatIsInEffect(t *testing.T) {
 	}
 	o.want("embedded", "embedded")
 
-	// An unreachable backend changes nothing either, and a new controller keeps the previous configuration.
+	// Configure an unreachable backend and restart the controller. The previous configuration must stay in effect.
 	o.servers.down = errors.New("nobody at home")
 	o.configure(nats1())
 	o.restart(o.Client)
@@ -327,7 +327,7 @@ func TestABackendIsLetGoOnceNoLogIsOnIt(t *testing.T) {
 	o.want("embedded", "embedded")
 }
 
-// Unacked records protect their payloads on whichever backend they are. If a backend cannot be queried, all payloads are kept.
+// The payloads of unacked records must be kept, whichever backend has the records. If a backend cannot be queried, all are kept.
 func TestTheOldestRecordIsLookedForWhereverTheLogIs(t *testing.T) {
 	o := newOffice(t)
 	o.configure(nats1())

@@ -110,7 +110,7 @@ spec: {channel: {name: c}, `+delivery+`}
 		if w.formats(t.Context()) {
 			t.Errorf("{%s}: it is asked again", delivery)
 		}
-		// A new generation clears the format, which may have changed.
+		// A new generation of the subscription must clear the stored delivery format, so that it is read again.
 		c.Spec.Subscribers = []eventingduckv1.SubscriberSpec{sub("a", 2)}
 		if next, _ := positions(c, epoch); next[0].Format != "" {
 			t.Errorf("{%s}: it is not asked of the next generation", delivery)

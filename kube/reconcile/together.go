@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// authorized is a barrier for requests that each revoke a permission that the others need. It holds back their bodies until all
+// authorized is a barrier for concurrent requests that would revoke each other's permissions. It delays their bodies until all
 // are authorized. This works because the API server authorizes a request from its headers, before it asks for the body:
 //
 //	PATCH ServiceAccount, Expect: 100-continue      --> 100 Continue --.
@@ -56,7 +56,7 @@ func (h bodyHolder) RoundTrip(r *http.Request) (*http.Response, error) {
 		return h.next.RoundTrip(r)
 	}
 	answered := sync.OnceFunc(a.answered)
-	defer answered() // a rejected request never gets 100 Continue
+	defer answered() // count a rejected request too, which gets no 100 Continue and would block the others
 	r = r.Clone(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{Got100Continue: answered}))
 	r.Header.Set("Expect", "100-continue")
 	r.Body, r.GetBody = &heldBody{ReadCloser: r.Body, ctx: r.Context(), until: a.all}, nil

@@ -9,7 +9,7 @@ import (
 // Path is the status endpoint on a dispatcher's admin server.
 const Path = "/rollcall"
 
-// Limits on the exchange: the channels in a call, and the sizes of a call and an answer.
+// Limits on the number of channels in a status request, and on the sizes of the request and its response.
 const (
 	MaxChannels    = 1000
 	maxCallBytes   = 1 << 20
@@ -23,16 +23,16 @@ type Call struct {
 	Load bool `json:"load,omitempty"`
 	// Waiting adds the backlog to the load report. All replicas report the same backlog.
 	Waiting bool `json:"waiting,omitempty"`
-	// Secrets lists Secrets whose grants to check. Channels must then hold only the workflow's channel.
+	// Secrets asks whether a workflow may read these Secrets. If it is set, Channels must list only that workflow's channel.
 	Secrets []string `json:"secrets,omitempty"`
 }
 
 // Answer is a replica's report of its state.
 type Answer struct {
-	// Epoch is the epoch of the current table, or 0 if there is none yet. Observed is the oldest epoch still in use.
+	// Epoch is the version of the replica's routing table, or 0 if it has none yet. Observed is the oldest version still in use.
 	Epoch    uint64 `json:"epoch"`
 	Observed uint64 `json:"observed"`
-	// ObservedOf holds, for each requested channel, the oldest epoch whose in-flight work may still reach that channel. Older
+	// ObservedOf is Observed for each requested channel. It counts only in-flight work that may still reach that channel. Older
 	// releases omit it.
 	ObservedOf map[string]uint64 `json:"observedOf,omitempty"`
 	// Channels holds the requested channels that are in the current table.
@@ -43,7 +43,7 @@ type Answer struct {
 	Storing []string `json:"storing,omitempty"`
 	// Partitions is true if the replica supports partitioned logs. Older releases omit it.
 	Partitions bool `json:"partitions,omitempty"`
-	// EarlySteps is true if the replica can handle the record of an event that another replica has already started processing.
+	// EarlySteps is true if the replica can handle an event whose steps another replica started before the event was stored.
 	// Older releases omit it.
 	EarlySteps bool `json:"earlySteps,omitempty"`
 	// Workflows is true if the replica can run workflows. Older releases omit it.
@@ -92,27 +92,27 @@ func (p Place) Equal(q Place) bool {
 // Moving reports whether the log is moving between backends.
 func (p Place) Moving() bool { return p.Next != "" || len(p.Former) > 0 }
 
-// Channel is the state of a channel in a replica's table.
+// Channel is the state of a channel in a replica's routing table.
 type Channel struct {
 	// UID distinguishes the channel from a recreated one with the same name.
 	UID string `json:"uid"`
 	// Draining is true if the channel no longer accepts events from outside.
 	Draining bool `json:"draining,omitempty"`
-	// Changed is the epoch in which Draining or the set of subscriptions last changed.
+	// Changed is the version (epoch) of the routing table in which Draining or the set of subscriptions last changed.
 	Changed uint64 `json:"changed"`
 	// Subscriptions is keyed by subscription UID.
 	Subscriptions map[string]Subscription `json:"subscriptions"`
-	// Shared is true if payloads are not deleted early. See channel.Channel.
+	// Shared is true if the replica keeps payloads after delivery, as another consumer group may need them. See channel.Channel.
 	Shared bool `json:"shared,omitempty"`
-	// Place is the log's placement. Joined is true once the replica receives from all backends in Place, and no publish still
-	// uses an earlier placement.
+	// Place names the backends that the channel's log is on. Joined is true once the replica receives from all of them, and has
+	// finished every publish that used an earlier Place.
 	Place  Place `json:"place,omitzero"`
 	Joined bool  `json:"joined,omitempty"`
 }
 
 // Subscription is the state of a subscription in a replica's table.
 type Subscription struct {
-	// Generation is the generation of the Kubernetes object that the table was built from.
+	// Generation is the generation of the subscription's Kubernetes object that the replica has applied.
 	Generation int64 `json:"generation"`
 	// Error is why records cannot be received just now, "" if they can.
 	Error string `json:"error,omitempty"`
@@ -131,9 +131,9 @@ func (a *Answer) Knows(channel, uid string) bool {
 	return ok && c.UID == uid
 }
 
-// Has returns "" if the subscription is active on the replica, and otherwise the reason. Active means that the replica delivers
-// to this generation or a later one, and that no in-flight event can reach the channel through a table with different
-// subscriptions.
+// Has returns "" if the subscription is active on the replica, and otherwise the reason why not. The replica must deliver to the
+// given generation or a later one. It must also have finished the events that could still reach the channel through a routing
+// table with different subscriptions.
 func (a *Answer) Has(channel, uid, subscription string, generation int64) (why string) {
 	c, ok := a.Channels[channel]
 	switch s, has := c.Subscriptions[subscription]; {
@@ -169,7 +169,7 @@ func (a *Answer) Without(channel, uid, subscription string) bool {
 	return a.observed(channel) >= c.Changed
 }
 
-// Shares reports whether the replica has stopped deleting the channel's payloads early, so that a consumer group can be added.
+// Shares reports whether the replica keeps the channel's payloads after delivery, so that another consumer group can be added.
 func (a *Answer) Shares(channel, uid string) bool {
 	c, ok := a.Channels[channel]
 	return !ok || c.UID != uid || c.Shared

@@ -1,5 +1,5 @@
 // Package dispatcherstatus is the protocol with which the controller polls the dispatchers. A subscription is ready only when
-// every replica has applied a table that contains it, and has finished all work based on older tables.
+// every replica has applied a routing table that contains it, and has finished all work based on older tables.
 //
 //	controller                          dispatcher
 //	   |  POST /rollcall                    |

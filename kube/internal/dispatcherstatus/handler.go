@@ -10,7 +10,7 @@ import (
 	"sync"
 )
 
-// Entry is a channel in a table that was applied.
+// Entry describes one channel in a routing table that the dispatcher has applied.
 type Entry struct {
 	UID      string
 	Draining bool
@@ -33,7 +33,7 @@ type Resources interface {
 	// Backends and Storing supply the Answer fields of the same names.
 	Backends() map[string]string
 	Storing() []string
-	// Place returns a log's placement, and whether the replica has fully switched to it.
+	// Place returns the backends that a log is on, and whether the replica has fully switched to them.
 	Place(log string) (p Place, joined bool)
 }
 
@@ -64,8 +64,8 @@ type noted struct {
 // NewHandler returns a Handler with no channels.
 func NewHandler(t Table) *Handler { return &Handler{table: t, channels: map[string]noted{}} }
 
-// Applied stores the entries of an epoch's table, by "namespace/name". It is called after each
-// Apply, in the order of the epochs; the Handler owns the map from then on.
+// Applied records the channels of the routing table with the given epoch (version), keyed by "namespace/name". Call it after each
+// Dispatcher.Apply, in epoch order. The Handler takes ownership of the map.
 func (r *Handler) Applied(epoch uint64, entries map[string]Entry) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -94,7 +94,7 @@ func sameKeys(a, b map[string]int64) bool {
 	return true
 }
 
-// Answer returns the answer to a call.
+// Answer builds the response to a status request.
 func (r *Handler) Answer(c *Call) *Answer {
 	r.mu.Lock()
 	found := make(map[string]noted, len(c.Channels))
@@ -105,8 +105,7 @@ func (r *Handler) Answer(c *Call) *Answer {
 		}
 	}
 	r.mu.Unlock()
-	// The epochs are read after the channels, so that they are never older than the table
-	// that the channels are from.
+	// Read the epochs (routing table versions) after the channels, so that they are at least as new as the channel data.
 	a := &Answer{
 		Partitions: true, EarlySteps: true, Workflows: true, Webhooks: true,
 		Epoch: r.table.Epoch(), Observed: r.table.Observed(), ObservedOf: r.table.ObservedOf(c.Channels...),

@@ -75,7 +75,7 @@ func TestASubscriptionIsThereOnlyOnceNothingWorksFromATableWithoutIt(t *testing.
 	want("under way")
 	f.observed = f.epoch
 	want("")
-	f.apply(r, one("u", map[string]int64{"b": 2})) // some other channel has changed
+	f.apply(r, one("u", map[string]int64{"b": 2})) // a new table in which this channel is unchanged
 	want("")
 	f.broken = map[string]error{"b": errors.New("the group is gone")}
 	want("the group is gone")

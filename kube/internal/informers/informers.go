@@ -19,7 +19,8 @@ func New(from toolscache.ListerWatcher, kind runtime.Object, resync time.Duratio
 
 type informer struct{ toolscache.SharedIndexInformer }
 
-// SetTransform wraps transform so that a panic caches the object untransformed. An error would fail the entire list.
+// SetTransform wraps transform so that, if it panics, the object is cached untransformed. Returning an error instead would fail
+// the informer's entire list operation.
 func (i informer) SetTransform(transform toolscache.TransformFunc) error {
 	if transform == nil {
 		return i.SharedIndexInformer.SetTransform(nil)

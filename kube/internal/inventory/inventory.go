@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// Key is the inventory's key in the ConfigMap's binaryData, which older releases leave as it is.
+// Key is the inventory's key in the ConfigMap's binaryData. Older releases do not touch binaryData, so they preserve it.
 const Key = "inventory.json.gz"
 
 const (
@@ -34,7 +34,7 @@ type Entry struct {
 	// Name is the subscription's name, or "" if the group was only discovered in a backend.
 	Name  string         `json:"name,omitempty"`
 	Place v1alpha1.Place `json:"place"`
-	// Removed is true if no flow is expected to adopt the group.
+	// Removed is true if no restored subscription is expected to take over this consumer group.
 	Removed bool `json:"removed,omitempty"`
 	// Paused is the value of the channel's annotation that pauses subscriptions.
 	Paused string `json:"paused,omitempty"`

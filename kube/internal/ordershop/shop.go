@@ -22,8 +22,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Order returns the definition of the workflow "order", which uses a Shop at url and the Broker "news". Each version listens with
-// a different filter, so runs of an earlier version only finish if their filter is preserved.
+// Order returns the definition of the workflow "order", which uses a Shop at url and the Broker "news". Each version listens for
+// a different event type, to test that waiting runs keep their event filter when the definition changes.
 func Order(url string, version int) string {
 	return fmt.Sprintf(`document:
   {dsl: '1.0.3', namespace: shop, name: order, version: '%[2]d', metadata: {sidestep.dev/broker: news, sidestep.dev/channel: {deduplicate: 2h, delivery: {retry: 20}}}}
@@ -70,7 +70,7 @@ type Shop struct {
 	// Orders is the number of orders to post, and Every is the interval between them.
 	Orders int
 	Every  time.Duration
-	// Think returns when the approver or the customer of an order has decided, or ctx has ended.
+	// Think simulates the time that a person takes to decide on an order. It must return when ctx ends.
 	Think func(ctx context.Context)
 
 	mu     sync.Mutex
@@ -115,7 +115,7 @@ func (s *Shop) Report() (r Report) {
 		if r.Ended++; reference(n) == "yes" {
 			refunds = 0
 		}
-		// After a kill a call may be made again, but only with the same key.
+		// Count distinct idempotency keys and not calls, because a call may be repeated with the same key after a crash.
 		if ends != 1 || len(o.keys[reference(n)]) != 1 || len(o.keys["charge"]) != 1 || len(o.keys["refund"]) != refunds {
 			r.Wrong = append(r.Wrong, fmt.Sprintf("order %d, which is to end with %s, has made the calls %v", n, reference(n), o.keys))
 		}

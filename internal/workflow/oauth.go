@@ -17,7 +17,7 @@ import (
 type client struct {
 	authority string
 	discovery string            // URL of the OpenID discovery document; empty if discovery is not used
-	fields    map[string]string // the login's evaluated fields
+	fields    map[string]string // evaluated fields of the call's "authentication", keyed by path, such as "client.id"
 	issuer    *string           // issuer from the discovery document; nil if that was not fetched
 }
 
@@ -79,7 +79,8 @@ func (r *resolution) setClient(l login, fields map[string]string) error {
 	if _, err := parseURL(fields["authority"]); err != nil { // do not return err: it quotes the value, which may be a misplaced secret
 		return ConfigurationError("the authority of the login must be a URL with http:// or https://, and without a password")
 	}
-	authority, _, isDocument := strings.Cut(fields["authority"], discoveryPath) // the language reference includes this path in the authority
+	// Strip the discovery path, because the workflow language's reference writes it as part of the authority.
+	authority, _, isDocument := strings.Cut(fields["authority"], discoveryPath)
 	r.client = &client{authority: strings.TrimSuffix(authority, "/"), fields: fields}
 	if isDocument && (l.kind == "oidc" || fields["endpoints.token"] == "") {
 		r.client.discovery = fields["authority"]
@@ -100,7 +101,7 @@ func (c *client) authorization() string {
 // NeedsToken reports whether UseToken must be called before Apply.
 func (a *Access) NeedsToken() bool { return a.client != nil }
 
-// Identity returns a hash that is equal for attempts that authenticate as the same caller.
+// Identity returns a hash of the credentials. Two requests that authenticate as the same caller get the same hash.
 func (a *Access) Identity() [sha256.Size]byte {
 	who := cmp.Or(a.client, new(client))
 	return sha256.Sum256(fmt.Appendf(nil, "%q %q %q", who.fields, who.discovery, a.ownAuthorization()))
@@ -222,8 +223,8 @@ func (a *Access) tokenEndpoint(send func(*Request) (*Outcome, error)) (string, e
 	return endpoint, nil
 }
 
-// OtherIssuer reports whether FetchToken discovered an issuer that differs from the authority (OpenID Connect Discovery, 4.3).
-// Some providers do that by design, and it also happens when a provider is called by its cluster-internal name.
+// OtherIssuer reports whether the discovery document names an issuer other than the authority URL. OpenID Connect Discovery (4.3)
+// forbids that, but some providers do it by design. It also happens when a provider is called by its cluster-internal name.
 func (a *Access) OtherIssuer() (issuer string, isOther bool) {
 	c := a.client
 	if c.issuer == nil || strings.TrimSuffix(*c.issuer, "/") == c.authority || c.lists(*c.issuer) {
@@ -242,7 +243,7 @@ func (a *Access) callAuthority(send func(*Request) (*Outcome, error), arguments 
 	if err != nil {
 		return nil, err
 	}
-	data, _ := decode(o.Data) // the caller reports invalid JSON as missing fields
+	data, _ := decode(o.Data) // ignore invalid JSON here: the caller then reports that fields are missing
 	answer := object(data)
 	if o.Status > 299 {
 		code, _ := answer["error"].(string)
@@ -250,7 +251,7 @@ func (a *Access) callAuthority(send func(*Request) (*Outcome, error), arguments 
 		fault := authenticationError("%s", a.Mask.Text(strings.TrimSpace(
 			fmt.Sprintf("%s%s has answered %d %s %s", r.URL.Host, shownPath(r.URL), o.Status, code, description))))
 		if refused := o.Status == 400 || o.Status == 401 || o.Status == 403; !refused {
-			// A catch must not mistake the authorization server's 404 for the response to the call itself.
+			// Report at least 500. Otherwise a catch could mistake the authorization server's 404 for a 404 from the called API.
 			fault.Type, fault.Status = standardTypes+"communication", max(o.Status, 500)
 		}
 		return nil, fault

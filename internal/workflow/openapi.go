@@ -22,7 +22,7 @@ type Operation struct {
 type openAPICall struct {
 	document endpoint
 	with     template             // operationId, and the parameters that read no secret
-	login    *credentialsTemplate // may be nil; its headers hold the secret parameters until placeSecrets sorts them
+	login    *credentialsTemplate // may be nil; login.headers holds all parameters that read secrets, even those for the query
 	answers  answerOptions
 }
 
@@ -72,7 +72,8 @@ type Document struct {
 	memory int
 }
 
-// maxDocumentNodes limits the nodes of a YAML document before it is parsed. A document of MaxData bytes has about half as many.
+// maxDocumentNodes limits the YAML nodes of an OpenAPI document, as estimated before parsing. It is about twice the number of
+// nodes in a document of MaxData bytes.
 const maxDocumentNodes = 700_000
 
 // MemoryToParse returns about how many bytes ParseDocument needs for a text.
@@ -80,7 +81,7 @@ func MemoryToParse(text []byte) int {
 	if json.Valid(text) {
 		return MemoryOf(text)
 	}
-	// The YAML nodes and the decoded data are in memory together. At worst, every three nodes become one object.
+	// Count both the YAML nodes and the data decoded from them. At worst, the data has one object for every three nodes.
 	return 2*len(text) + (yamlNodeBytes+objectBytes(1)/3)*min(yamlNodes(text), maxDocumentNodes)
 }
 
@@ -141,7 +142,7 @@ func Redirect(allowed []string, from *Request, answer *Outcome, earlier int) (*R
 	case !Allows(allowed, to):
 		return nil, refuse("to " + hostOf(to) + ": write its new address, or add that host to sidestep.dev/allow-hosts in document.metadata")
 	}
-	addQuery(to, "") // escapes spaces in the query
+	addQuery(to, "") // adds nothing; called only to escape spaces in the existing query
 	r := &Request{Method: from.Method, URL: to}
 	if sameOrigin(from.URL, to) {
 		r.Credentials = from.Credentials

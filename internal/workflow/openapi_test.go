@@ -11,7 +11,7 @@ import (
 
 var boundary = regexp.MustCompile(`(; boundary=|(\r\n)?--)[0-9a-f]{32}(--)?(\r\n)?(Content-Disposition: form-data)?`)
 
-// called returns the request for the operation "it" on one line, or its error.
+// called builds the request for the operation whose ID is "it". It returns the request as one line, or the error text.
 func called(t *testing.T, document, parameters string) string {
 	t.Helper()
 	given, err := decode([]byte(parameters))

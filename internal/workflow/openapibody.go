@@ -9,7 +9,8 @@ import (
 	"unicode/utf8"
 )
 
-// setBody builds the request body from the declared body parameters (OpenAPI 2.0) or from the undeclared parameters (OpenAPI 3).
+// setBody builds the request body. In OpenAPI 2.0, it comes from the declared body or formData parameters. In OpenAPI 3, it comes
+// from the call's parameters that the operation does not declare.
 func (c *operationCall) setBody(r *Request, declared []parameter, undeclared map[string]any) error {
 	r.files = c.files
 	described, err := c.resolve(c.levels[0]["requestBody"])
@@ -35,7 +36,8 @@ func (c *operationCall) setBody(r *Request, declared []parameter, undeclared map
 	return r.setBody(body)
 }
 
-// chooseType sets the content type, unless the call specifies one. It returns the matching entry of offered, if any.
+// chooseType picks and returns one of the offered content types, and sets it on r. If r already has a content type, it keeps that
+// one and returns the offered type that matches it, or "".
 func (c *operationCall) chooseType(r *Request, offered []string, body any) (string, error) {
 	if len(offered) > maxParameters || slices.ContainsFunc(offered, func(t string) bool { return len(t) > maxName }) {
 		return "", LimitError("the operation %s has more than %d media types, or one of more than %d bytes", c.id, maxParameters, maxName)
@@ -68,7 +70,7 @@ func (c *operationCall) chooseType(r *Request, offered []string, body any) (stri
 		isRange, isForm, isJSON := strings.Contains(t, "*"), t == formType || t == multipartType, IsJSON(t) && !isBytes
 		return slices.Index([]bool{
 			isJSON && t == "application/json",
-			isJSON && !isRange && (t == "application/json-patch+json") == (items(body) != nil), // such a patch is a list
+			isJSON && !isRange && (t == "application/json-patch+json") == (items(body) != nil), // prefer JSON Patch for lists only
 			isJSON,
 			hasFile && t == multipartType,
 			object(body) != nil && isForm,
@@ -99,7 +101,7 @@ func (c *operationCall) setRequestBody(r *Request, content, fields map[string]an
 	for _, contentType := range offered {
 		schemas = append(schemas, object(content[contentType])["schema"])
 	}
-	schema, _ := c.partsOf(schemas...) // only multipart uploads require the schema, and they check it again
+	schema, _ := c.partsOf(schemas...) // ignore the error: only multipart uploads need the schema, and they resolve it again
 	var body any = fields
 	switch whole, named := fields["body"]; {
 	case len(fields) == 0 && required && schema.text("type") == "object" && schema.at("required") == nil:
@@ -132,7 +134,6 @@ func hasStyle(encoding map[string]any) bool {
 	return encoding["style"] != nil || encoding["explode"] != nil || encoding["allowReserved"] != nil
 }
 
-// isJSONDocument reports whether a text is a list or an object in JSON.
 func isJSONDocument(text string) bool {
 	return (strings.HasPrefix(text, "{") || strings.HasPrefix(text, "[")) && json.Valid([]byte(text))
 }
@@ -214,7 +215,7 @@ func (c *operationCall) setEncodedUpload(r *Request, members, media map[string]a
 	return nil
 }
 
-// ruleOf derives a partRule from the OpenAPI schemas and encoding object of a part.
+// ruleOf returns how to encode one part of a multipart upload, according to the part's OpenAPI schemas and encoding object.
 func (c *operationCall) ruleOf(name string, schemas []any, encoding map[string]any) (rule partRule, _ error) {
 	for header, data := range object(encoding["headers"]) {
 		if fields, err := c.resolve(data); err != nil {
@@ -243,7 +244,7 @@ func (c *operationCall) addStyled(u *upload, p parameter, data any) error {
 	if err != nil {
 		return err
 	}
-	s.allowReserved = false // nothing in a part is escaped
+	s.allowReserved = false // multipart parts are not percent-escaped, so there is nothing to unescape
 	f := newForm(data, "body")
 	err = s.write(f, p.name, data, unchanged)
 	for i := 0; err == nil && i < len(f.fields); i++ {

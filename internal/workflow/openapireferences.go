@@ -9,9 +9,9 @@ import (
 // These limits are needed because, with $ref, a short document can repeat a large part any number of times.
 const (
 	maxReferences   = 16 // length of a chain of $refs
-	searchedSchemas = 64 // schemas searched for one property
+	searchedSchemas = 64 // maximum number of schemas to search for one property
 	maxParameters   = 4096
-	maxName         = 1024 // bytes
+	maxName         = 1024 // maximum length of a name, media type or $ref, in bytes
 )
 
 // references follows the $refs of a Document for one request. Only the parts that the request needs are followed, so a mistake
@@ -76,7 +76,7 @@ func (r *references) partsOf(schemas ...any) (parts schemaParts, err error) {
 	return parts, err
 }
 
-// at returns the values that the parts have at a key path, such as ("properties", name).
+// at looks up a key path, such as ("properties", name), in each of the schemas and returns the values found.
 func (parts schemaParts) at(keys ...string) (found []any) {
 	for _, part := range parts {
 		var data any = part

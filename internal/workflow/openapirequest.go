@@ -18,7 +18,6 @@ type operationCall struct {
 	levels [3]map[string]any
 }
 
-// parameter is a parameter that an operation declares.
 type parameter struct {
 	name, in string
 	fields   map[string]any
@@ -140,7 +139,7 @@ func (c *operationCall) declared() (all []parameter, _ error) {
 		if p.in == "header" {
 			identity[1] = strings.ToLower(p.name)
 		}
-		if !seen[identity] { // an operation's parameter overrides that of its path item
+		if !seen[identity] { // the first one wins, so that the operation's parameter overrides that of its path item
 			all, seen[identity], names[p.name] = append(all, p), true, true
 		}
 	}
@@ -269,7 +268,7 @@ func (c *operationCall) accept() string {
 	if all == "" || len(all) > maxName || strings.Contains(all, "*") || slices.ContainsFunc(types, func(t string) bool { return !IsJSON(t) }) {
 		return ""
 	}
-	return all + ", */*;q=0.1" // documents often omit the media types of files and errors
+	return all + ", */*;q=0.1" // also accept any other type, because documents often omit those of files and errors
 }
 
 // server returns the base URL of the operation.
@@ -277,7 +276,7 @@ func (c *operationCall) server() (string, error) {
 	if c.isVersion2() {
 		scheme := c.from.Scheme
 		if schemes := textsOf(c.inherited("schemes")); len(schemes) > 0 && !slices.Contains(schemes, scheme) {
-			scheme = slices.Min(schemes) // http and https sort before ws
+			scheme = slices.Min(schemes) // Min prefers http and https, because they sort before ws
 		}
 		return scheme + "://" + cmp.Or(textOf(c.root["host"]), c.from.Host) + textOf(c.root["basePath"]), nil
 	}

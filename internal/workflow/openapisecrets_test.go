@@ -41,7 +41,7 @@ components: {securitySchemes: {h: {type: apiKey, in: header, name: X-Key}, q: {t
 			t.Fatal(err)
 		}
 		operation := r.Advance(time.Now).Effects[0].Operation
-		for range 2 { // a retry asks for the request again
+		for range 2 { // build the request twice, as a retry would
 			open, err := d.Request(operation)
 			if err != nil {
 				if !strings.Contains(err.Error(), want) {

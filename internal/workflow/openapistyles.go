@@ -10,7 +10,7 @@ import (
 // style describes how a parameter or form field is serialized.
 type style struct {
 	name          string // OpenAPI 3 style name
-	delimiter     string // separates the items of a value that is not exploded
+	delimiter     string // separates the items of a list or object if explode is false
 	explode       bool
 	allowReserved bool
 }
@@ -43,7 +43,8 @@ func (d *Document) styleOf(p parameter, data any) (style, error) {
 		return s, nil
 	}
 	s := style{name: cmp.Or(textOf(p.fields["style"]), known[0]), allowReserved: p.in == "query" && p.fields["allowReserved"] == true}
-	if !isComposite(data) && (s.name == "form" || s.name == "simple") { // documents confuse these two styles; both mean the plain value
+	// Documents often mix up "form" and "simple". Both mean the same for a scalar, so use the default style of the location.
+	if !isComposite(data) && (s.name == "form" || s.name == "simple") {
 		s.name = known[0]
 	}
 	if !slices.Contains(known, s.name) {
@@ -54,7 +55,7 @@ func (d *Document) styleOf(p parameter, data any) (style, error) {
 	return s, nil
 }
 
-// write adds a value to a form, with its names and texts escaped.
+// write serializes data in style s and adds it to the form. It applies escape to all names and values.
 func (s style) write(to *form, name string, data any, escape func(string) string) error {
 	first := len(to.fields)
 	if err := s.spread(to, name, data); err != nil {
@@ -63,7 +64,8 @@ func (s style) write(to *form, name string, data any, escape func(string) string
 	own, joins := to.fields[first:], isComposite(data) && !s.explode && s.name != "deepObject"
 	var texts []string
 	for i, f := range own {
-		if joins && s.delimiter != "," && strings.Contains(f.text, s.delimiter) { // other delimiters are escaped like the items, so they would be ambiguous
+		// Reject an item that contains the delimiter. A comma is fine, because it is escaped inside items but not between them.
+		if joins && s.delimiter != "," && strings.Contains(f.text, s.delimiter) {
 			return validationError("an item of the parameter %s has %q in it, which separates its items", name, s.delimiter)
 		}
 		if own[i] = (formField{escape(f.name), escape(f.text)}); s.allowReserved {
@@ -86,7 +88,8 @@ func (s style) write(to *form, name string, data any, escape func(string) string
 	return nil
 }
 
-// reservedUnescapes implements allowReserved. It leaves & + # [ ] escaped, because they would change how the query is parsed.
+// reservedUnescapes undoes the escaping of reserved characters, for parameters with allowReserved. It leaves & + # [ ] escaped,
+// because they would change how the query is parsed.
 var reservedUnescapes = strings.NewReplacer(
 	"%3A", ":", "%2F", "/", "%3F", "?", "%40", "@", "%21", "!", "%24", "$", "%27", "'", "%28", "(", "%29", ")", "%2A", "*", "%2C", ",",
 	"%3B", ";", "%3D", "=",
@@ -111,7 +114,7 @@ func (s style) spread(to *form, name string, data any) error {
 	return nil
 }
 
-// text returns a value for a path or a header, as RFC 6570 expands {name}, {.name} and {;name}.
+// text serializes a path or header parameter, following the RFC 6570 expansions {name}, {.name} and {;name}.
 func (s style) text(name string, data any, escape func(string) string) (string, error) {
 	f := newForm(data, "parameters")
 	if err := s.write(f, name, data, escape); err != nil {

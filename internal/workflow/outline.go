@@ -8,15 +8,15 @@ import (
 )
 
 // A task's path is its name prefixed with the names of its enclosing tasks: "deliver/both/ship", or "deliver/catch/refund" in a
-// catch. Unlike a JSON pointer, a path does not change when other tasks are inserted, so runs of older definitions still fit the
-// newest outline. The tasks of a function use the path of the calling task.
+// catch. Unlike a JSON pointer, a path does not change when other tasks are inserted, so it names the same task in old and new
+// versions of a definition. Tasks inside a function use the path of the task that calls the function.
 
 // Outlined describes the structure of one task, without its arguments, expressions or credentials.
 type Outlined struct {
 	Path, Name string
 	// Parent is the Path of the enclosing task. List is the parent's field that contains this task, such as "catch.do".
 	Parent, List string
-	// Kind is the field that names the task's type. Calls is the callee of a call: a protocol, or a function.
+	// Kind is the type of the task, such as "call" or "for". Calls is what a call task calls: a protocol or a function.
 	Kind, Calls string
 	// Conditional is set if the task has an "if", Competes if it is a fork whose branches race, and Retries if its catch retries.
 	Conditional, Competes, Retries bool
@@ -91,7 +91,7 @@ func casesOf(fields map[string]any) (all []Case) {
 	return all
 }
 
-// listed identifies a task by its list and its name. The name is escaped as in a JSON pointer.
+// listed identifies a task by the list that contains it, such as "catch.do", and by its name, escaped as in a JSON pointer.
 type listed struct{ list, name string }
 
 // routeOf returns the chain of tasks from the root to the task at pointer. It returns nil for tasks inside a function.
@@ -118,7 +118,8 @@ func pathOf(route []listed) string {
 		case m.list == "catch.do":
 			names = append(names, "catch")
 		case m.name == "", m.list == "try" && m.name == "catch":
-			m.name = "~" + m.name // cannot collide with an escaped name, where 0 or 1 follows every ~
+			// Prefix these ambiguous names with ~. That cannot collide with another name, since JSON pointers only have ~0 and ~1.
+			m.name = "~" + m.name
 		}
 		names = append(names, m.name)
 	}

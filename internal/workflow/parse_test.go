@@ -87,7 +87,7 @@ paths:
 	}
 }
 
-// FuzzParse also runs each valid definition up to its first effects, and saves the run.
+// FuzzParse parses arbitrary text. If it is a valid definition, it starts a run, advances it until it waits, and saves it.
 func FuzzParse(f *testing.F) {
 	for _, c := range mistakes {
 		f.Add(header + c.text)

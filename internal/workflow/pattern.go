@@ -12,7 +12,8 @@ import (
 // maxPattern is the maximum number of instructions in a compiled regular expression.
 const maxPattern = 100_000
 
-// pattern holds the cost of a regular expression, estimated before compiling it: (?:text){1000} expands to 1,000 copies of text.
+// pattern holds the estimated cost of a regular expression that is not compiled yet. A short one can be expensive: (?:text){1000}
+// expands to 1,000 copies of text.
 type pattern struct {
 	// runnable is the text to compile.
 	runnable string
@@ -22,8 +23,8 @@ type pattern struct {
 	memory int
 }
 
-// parsingPattern returns the cost of parsing a regular expression. A class such as \pL has hundreds of ranges, and in
-// case-insensitive mode the parser looks up every character of a range.
+// parsingPattern estimates the cost of parsing a regular expression. Two things cost extra: Unicode classes such as \pL, which
+// have hundreds of ranges, and ranges in case-insensitive mode, where the parser looks up every character.
 func parsingPattern(text string) cost {
 	const classBytes, rangeSteps = 16 << 10, 50_000
 	classes := strings.Count(text, `\p`) + strings.Count(text, `\P`)
@@ -48,7 +49,7 @@ func parsingPattern(text string) cost {
 
 var ignoresCase = regexp.MustCompile(`\(\?[msU]*i`)
 
-// parsePattern parses a regular expression. The caller must charge parsingPattern(text) for it.
+// parsePattern parses a regular expression. The caller must count the cost, parsingPattern(text), against its work limit.
 func parsePattern(text string) (*syntax.Regexp, error) {
 	parsed, err := syntax.Parse(text, syntax.Perl)
 	if wrong := (*syntax.Error)(nil); errors.As(err, &wrong) {
@@ -57,7 +58,7 @@ func parsePattern(text string) (*syntax.Regexp, error) {
 	return parsed, err
 }
 
-// pattern validates a regular expression and charges for parsing it. flags, such as (?i), is the prefix it will be compiled with.
+// pattern validates a regular expression and counts the parsing against l's work limit. flags is a prefix for text, such as (?i).
 func (l *loading) pattern(flags, text string) (pattern, error) {
 	const tooLarge = "the regular expression is too large: make it shorter, or have it repeat less"
 	parsing := parsingPattern(flags + text)
@@ -85,12 +86,12 @@ func (l *loading) pattern(flags, text string) (pattern, error) {
 	return p, nil
 }
 
-// compileWithin compiles a valid regular expression as a part of another.
+// compileWithin compiles before + text + after. text must be a valid regular expression by itself.
 func compileWithin(before, text, after string) (*regexp.Regexp, error) {
 	if re, err := regexp.Compile(before + text + after); err == nil {
 		return re, nil
 	}
-	return regexp.Compile(before + text + `\E` + after) // text ends inside an unterminated \Q
+	return regexp.Compile(before + text + `\E` + after) // text must have left a \Q quote open, so close it with \E
 }
 
 // sizeOfPattern returns an upper bound on r's instructions, and the number of literal characters and range bounds in r.
@@ -119,10 +120,9 @@ func sizeOfPattern(r *syntax.Regexp) (size, runes int) {
 	return max(size, 1), runes
 }
 
-// matchingBytes is the memory of one search: each instruction may hold the positions of all groups, twice.
+// matchingBytes estimates the memory of one search. Each instruction may hold two copies of all capture positions.
 func (p pattern) matchingBytes() int { return 32 * p.size * (1 + p.groups) }
 
-// compiledPattern is a regular expression of a schema.
 type compiledPattern struct {
 	*regexp.Regexp
 	text string
@@ -134,14 +134,15 @@ func (p *compiledPattern) String() string { return p.text }
 
 // matches reports whether text matches, and charges the work to m. The result is invalid if m has exceeded a limit.
 func (p *compiledPattern) matches(text string, m *meter) bool {
-	const short = 1 << 16 // instructions times bytes: a millisecond at most
+	const short = 1 << 16 // a match of up to this much work takes a millisecond at most, so it need not be interruptible
 	if work := p.size * len(text); work <= short {
 		return m.spend(1+work/matchesPerStep, 0) == nil && p.MatchString(text)
 	}
 	return p.MatchReader(&meteredText{rest: text, size: p.size, meter: m})
 }
 
-// matchesPerStep is how many regexp instructions count as one step, per input byte. Usually only a few are active at once.
+// matchesPerStep converts the work of a regexp match (instructions times input bytes) to meter steps. The divisor is large
+// because usually only a few instructions are active at once.
 const matchesPerStep = 64
 
 // meteredText is an io.RuneReader that charges a meter as it is read, and returns EOF early once a limit is exceeded.

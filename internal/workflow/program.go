@@ -12,8 +12,7 @@ type Program struct {
 	// Namespace and Name are document.namespace and document.name, in lower case.
 	Namespace, Name string
 	// Text is the definition as JSON, for Compile.
-	Text string
-	// Digest is a hash of Text.
+	Text   string
 	Digest string
 	// Schedule describes the times and events that start runs automatically.
 	Schedule Schedule
@@ -21,7 +20,7 @@ type Program struct {
 	Hosts []string
 	// Secrets are the names in use.secrets.
 	Secrets []string
-	// Env holds the values of $env. It is nil if the document has no EnvKey.
+	// Env holds the values of $env. It is nil if document.metadata has no "sidestep.dev/env" entry.
 	Env map[string]any
 	// Emits locates the emit tasks, which need a Broker. Targets locates the calls that need a named target.
 	Emits, Targets []Place
@@ -33,11 +32,11 @@ type Program struct {
 	Literals []Place
 	// BadPatterns locates event filter values that look like regular expressions but do not compile. Each Name holds the reason.
 	BadPatterns []Place
-	// ErrorComparisons locates the expressions that deserve the OtherErrorDomain warning.
+	// ErrorComparisons locates expressions that compare an error type with a serverlessworkflow.io URL. See OtherErrorDomain.
 	ErrorComparisons []Place
-	// CatchTraps locates catches that are probably mistakes. Each Name holds the reason and a fix. Compile leaves this empty.
+	// CatchTraps locates catches that are probably mistakes. Each Name holds the reason and a fix. Only Parse and FromYAML set it.
 	CatchTraps []Place
-	// EnvTraps locates durations and URLs that a $env value makes invalid. Each Name holds the reason.
+	// EnvTraps locates durations and URLs that are invalid once their $env value is filled in. Each Name holds the reason.
 	EnvTraps []Place
 
 	root       *task
@@ -48,7 +47,7 @@ type Program struct {
 
 	unrepeatableBranch bool
 	secretParameter    bool
-	keeps              bool // the definition uses KeepKey
+	keeps              bool // the definition passes some data by reference (KeepKey)
 }
 
 // taskBytes is the memory of a compiled task, without its expressions and schemas.
@@ -83,16 +82,16 @@ type compiler struct {
 	root     node
 	lines    map[string]int
 	problems Problems
-	misspelt map[string]bool // fields that are missing because of a typo that was already reported
+	misspelt map[string]bool // required fields not to report as missing, because their misspelling was reported
 
 	expressions   map[[2]string]*expression // keyed by source and by the variables in scope
 	functions     map[string]*function
 	variables     []string // variables declared by the enclosing loops and catches
-	inCredentials bool     // $secrets is allowed
+	inCredentials bool     // set while compiling a field that may read $secrets
 	tasks         int
 	scheduleSize  int // total size of the regular expressions in schedule.on
 	computed      int // number of expressions and function calls compiled so far
-	unrepeatable  int // number of unrepeatable tasks so far, plus calls of functions that contain one
+	unrepeatable  int // counts the tasks marked as not repeatable, and calls of functions with such a task
 }
 
 // Parse compiles a file with one document in YAML or JSON. The error is of type Problems.
@@ -196,7 +195,7 @@ func (c *compiler) use(n node) {
 	for _, entry := range n.get("functions").members() {
 		c.function(entry)
 	}
-	c.variables = []string{anyVariable} // an entry may use the variables of the place that refers to it
+	c.variables = []string{anyVariable} // accept any variable below, because what is in scope depends on the task that uses the entry
 	for _, entry := range n.get("authentications").members() {
 		c.login(entry)
 	}

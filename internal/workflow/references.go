@@ -21,7 +21,8 @@ import (
 //
 // The ID is only looked up in the run's own list of files, so a forged or copied reference gives access to nothing.
 
-// KeepKey is the metadata key that turns data into a File: the response if set on a call, or the run's input if set on the document.
+// KeepKey is the metadata key for passing data by reference, as a File. On a call it applies to the response, and on the document
+// to the run's input.
 const KeepKey = ownPrefix + "keep"
 
 const (
@@ -42,7 +43,7 @@ type File struct {
 	Shared bool `json:"shared,omitempty"`
 	// LinkedUntil is when the file's last signed URL expires.
 	LinkedUntil time.Time `json:"linkedUntil,omitzero"`
-	// Data is set in place of Claim in a run without a FileStore, as in a test. Such a run is never saved.
+	// Data holds the content itself if the run has no FileStore, as in a test. Such a run is never saved.
 	Data []byte `json:"-"`
 }
 
@@ -50,7 +51,7 @@ type File struct {
 type FileStore interface {
 	// SignedURL returns a URL that serves f for the duration life. 0 selects the default duration.
 	SignedURL(f *File, from time.Time, life time.Duration) (url string, until time.Time, _ error)
-	// StoresEvents reports whether the events for an Effect.Target are stored, and so may outlive the run.
+	// StoresEvents reports whether events sent to target are stored, in which case they may outlive the run.
 	StoresEvents(target string) bool
 }
 
@@ -60,13 +61,13 @@ type Insert struct {
 	File
 }
 
-// HasKeep reports whether a Program.Text has a KeepKey.
+// HasKeep reports whether a definition in JSON (Program.Text) passes any data by reference, using KeepKey.
 func HasKeep(text string) bool { return strings.Contains(text, `"`+KeepKey+`":`) }
 
-// CountKeeps returns how often a Program.Text has a KeepKey.
+// CountKeeps counts the occurrences of KeepKey in a definition in JSON (Program.Text).
 func CountKeeps(text string) int { return strings.Count(text, `"`+KeepKey+`":`) }
 
-// KeepsInput reports whether the document of a Program.Text has a KeepKey. It compiles nothing.
+// KeepsInput reports whether a definition in JSON (Program.Text) takes its input by reference. It does not compile the text.
 func KeepsInput(text string) bool {
 	if !HasKeep(text) {
 		return false
@@ -77,7 +78,8 @@ func KeepsInput(text string) bool {
 
 func (r *Run) mayHaveFiles() bool { return r.program.keeps || r.state.Files != nil }
 
-// keep compiles the KeepKey entry n and reports whether it is present. form is the "output" or "read" field for the same data.
+// keep validates n, a KeepKey metadata entry, and reports whether it is present. form is the related "output" or "read" field,
+// which must not ask for the raw data at the same time.
 func (c *compiler) keep(n, form node) bool {
 	if n.oneOf("reference") != "" && form.data == "raw" {
 		form.problem("raw gives the data itself, and %s a reference to it: leave out one of them", KeepKey)
@@ -86,7 +88,7 @@ func (c *compiler) keep(n, form node) bool {
 	return n.given
 }
 
-// Files returns the run's files. The caller may renew their claims.
+// Files returns the run's files, so that the caller can keep them from expiring in the store.
 func (r *Run) Files() []*File { return r.state.Files }
 
 // FilesIn returns the files of a saved run. It reads only the beginning, where Save has put them.
@@ -107,7 +109,8 @@ func FilesIn(saved io.Reader) (files []*File, _ error) {
 	return files, nil
 }
 
-// WantsAnswer reports whether the named late answer is needed as Data or as a File. Before Promise is called, both may be true.
+// WantsAnswer reports in which form the run needs the late answer with this name: as data, or as a File. Both may be true if no
+// task is waiting for that answer yet.
 func (r *Run) WantsAnswer(name string) (data, file bool) {
 	data, file = true, r.program.keeps
 	r.state.Root.walk(func(f *frame) {
@@ -133,7 +136,7 @@ func (r *Run) addFile(m *Message, key string) error {
 	switch {
 	case m.File != nil:
 		f = *m.File
-	case r.FileStore != nil, len(m.Data) == 0 && m.ContentType == "": // there is no body
+	case r.FileStore != nil, len(m.Data) == 0 && m.ContentType == "": // the message has no body, so there is no file to add
 		return nil
 	default:
 		sum := sha256.Sum256(m.Data)
@@ -150,7 +153,7 @@ func (r *Run) addFile(m *Message, key string) error {
 	return nil
 }
 
-// readMail chooses between the Data and the File of a late answer, which may carry both, according to what the task expects.
+// readMail prepares the late answer l for its task. It registers a File if the task wants a reference, and else clears l.File.
 func (r *Run) readMail(l *Mail, p *promise) error {
 	switch f := l.File; {
 	case p.Keeps && l.Choice == nil && l.Failure == nil:
@@ -166,7 +169,8 @@ func (f *File) reference() map[string]any {
 	return map[string]any{referenceField: f.ID, "size": int(f.Size), "contentType": f.ContentType, "sha256": f.SHA256}
 }
 
-// isReference reports whether data is a file reference. An object with extra fields is not, because those fields would be lost.
+// isReference reports whether data is a file reference. An object with extra fields does not count as one, because replacing it
+// by the file would lose those fields.
 func isReference(data any) bool {
 	members := object(data)
 	if members[referenceField] == nil {

@@ -25,7 +25,7 @@ func (o *Outcome) refusal(highest int) error {
 	fault := newError(standardTypes+"communication", o.Status, "Answered "+strconv.Itoa(o.Status), "%s", start(maxDetail))
 	fault.Refusal = &Refusal{Body: strings.Clone(strings.ToValidUTF8(start(MaxRefusal), "")), Header: map[string]string{}}
 	for name, value := range o.Header {
-		if name != "set-cookie" { // a cookie may hold a session, and catches often forward the whole error
+		if name != "set-cookie" { // leave out cookies: they may hold a session, and catches often forward the whole error
 			fault.Refusal.Header[strings.ToValidUTF8(name, "")] = strings.ToValidUTF8(value, "\ufffd")
 		}
 	}

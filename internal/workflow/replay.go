@@ -9,10 +9,11 @@ import (
 	"time"
 )
 
-// ErrOtherWay means that a replay diverged: the tape belongs to another run, or was recorded by a release that behaves differently.
+// ErrOtherWay means that a replay diverged. The recording is from another run, or from a release that behaves differently.
 var ErrOtherWay = errors.New("the recorded results do not fit the run")
 
-// Replayer feeds a recorded tape to a run. The run must be in the state in which the tape began, and must not be recording.
+// Replayer feeds a tape (a recording of a run's inputs) to Run. Run must be in the state in which the recording began, and must
+// have recording turned off.
 type Replayer struct {
 	Run *Run
 	// Clock is only used to decide when to yield the CPU.
@@ -28,7 +29,7 @@ type Replayer struct {
 	broken bool
 }
 
-// Replay applies one result of TakeTape to the run. Like Advance, it can be CPU-intensive.
+// Replay applies recorded inputs, as returned by one call of TakeTape, to the run. Like Advance, it can be CPU-intensive.
 func (p *Replayer) Replay(data []byte) error {
 	r := p.Run
 	for p.rest = data; len(p.rest) > 0 && !p.broken; {
@@ -66,10 +67,11 @@ func (p *Replayer) Replay(data []byte) error {
 	return nil
 }
 
-// HasUnseenMail reports whether the run has received signals (Mail) that are not on the tape.
+// HasUnseenMail reports whether the run has received late answers or events that are not in the replayed recording.
 func (p *Replayer) HasUnseenMail() bool { return len(p.Run.tape.unseen) > 0 }
 
-// Resume ends the replay and turns recording on. It restores signals missing from the tape, and pauses the timeouts of pending calls.
+// Resume ends the replay and turns recording on. It pauses the timeouts of pending calls, and gives back to the run the late
+// answers and events that arrived after the recording.
 func (p *Replayer) Resume() {
 	r := p.Run
 	r.state.Root.walk(func(f *frame) { f.taped = f.timers() })
@@ -114,7 +116,8 @@ func (p *Replayer) advance() {
 	}
 }
 
-// replaceMail replaces the run's unopened signals with those on the tape. Signals that arrived later are moved to tape.unseen.
+// replaceMail replaces the run's new signals (late answers and events) with the recorded ones, so that the replay sees what the
+// original run saw. Signals that are not in the recording are kept in tape.unseen.
 func (p *Replayer) replaceMail() {
 	r, t := p.Run, &p.Run.tape
 	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(l *bufferedMail) bool {
@@ -150,7 +153,7 @@ func (p *Replayer) outcome() Outcome {
 		return o
 	}
 	o.Header, o.Attributes, o.ContentType = p.fields(), p.fields(), string(p.text())
-	if p.flag() { // URL.String returns Opaque verbatim, so the URL need not be parsed
+	if p.flag() { // store the recorded URL in Opaque to avoid parsing it; URL.String returns Opaque verbatim
 		o.Request.Method, o.Request.URL.Opaque, o.Request.Header = string(p.text()), string(p.text()), p.fields()
 	}
 	o.Data = p.text()

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// twins returns a recording run, and a Replayer for a second run whose clock is days ahead.
+// twins starts two identical runs. The first records its inputs. The second is in a Replayer whose clock is 100 hours ahead.
 func twins(t testing.TB, tasks string) (*Run, *Replayer) {
 	t.Helper()
 	p, err := Parse([]byte(header + "timeout: {after: PT10M}\ndo: " + tasks))

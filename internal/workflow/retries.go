@@ -12,10 +12,10 @@ import (
 // RetryKey is the metadata key that sets Retries for all calls inside a task or document. The innermost setting wins.
 const RetryKey = ownPrefix + "retry"
 
-// HasRetries reports whether a Program.Text has a RetryKey.
+// HasRetries reports whether RetryKey occurs in a definition in JSON (Program.Text).
 func HasRetries(text string) bool { return strings.Contains(text, `"`+RetryKey+`":`) }
 
-// Retries mirrors the retry fields of a step's delivery spec. Unset fields are nil or "".
+// Retries holds a call's retry settings, with the same fields as a Knative delivery spec. Unset fields are nil or "".
 type Retries struct {
 	Retry                                   *int
 	BackoffPolicy                           string
@@ -72,7 +72,8 @@ func (o *Outcome) MayPass() bool {
 		(f.Status == 408 || f.Status == 429 || f.Status >= 500)
 }
 
-// DealsWith reports whether a catch or a competing branch would handle e's failure. Like Advance, it can be CPU-intensive.
+// DealsWith reports whether the workflow itself would handle the failure o of the call e: a catch takes it, or another branch of
+// a competing fork can still win. Like Advance, it can be CPU-intensive.
 func (r *Run) DealsWith(e *Effect, o Outcome, clock func() time.Time) bool {
 	shared := o.fault()
 	if e.hasRival || shared == nil {
@@ -90,7 +91,8 @@ func (r *Run) DealsWith(e *Effect, o Outcome, clock func() time.Time) bool {
 	return false
 }
 
-// wouldTake reports whether t would catch fault. It also returns true if a condition has an error, so that the error surfaces at once.
+// wouldTake reports whether t would catch fault. If the catch's condition fails to evaluate, it returns true, so that this
+// mistake is reported at once.
 func (t tryTask) wouldTake(at activation, fault *Error) bool {
 	if !t.filter.matches(fault) {
 		return false

@@ -19,19 +19,19 @@ type Run struct {
 	Took func(task string, l *Mail)
 	// Lost, if not nil, is called when a competing branch fails and drops out. That error is not reported anywhere else.
 	Lost func(task string, fault *Error)
-	// Gate is acquired when Advance or Save turns out to need a lot of memory.
+	// Gate is a semaphore that Advance and Save acquire when they find that they need a lot of memory.
 	Gate Gate
 	// GiveWay, if not nil, is called every 50 ms during Advance to yield the CPU, and also to wait for the Gate.
 	GiveWay GiveWay
-	// FileStore must be set if the run receives files that have a Claim.
+	// FileStore must be set if the run receives files whose content is in a store, rather than in File.Data.
 	FileStore FileStore
-	// UnrepeatableTargets are the targets whose tasks count as unrepeatable, whatever their own metadata says.
+	// UnrepeatableTargets names the targets whose calls must not be repeated. It overrides the metadata of the calling tasks.
 	UnrepeatableTargets []string
 
 	program *Program
 	state   state
 	visits  int // number of eachValue calls so far
-	entered int // bytes that the run has read or created and that its values may still retain; see tidy
+	entered int // bytes read or created that the run's values may still keep alive; see Run.tidy
 	ledger  ledger
 	tape    tape
 
@@ -40,7 +40,7 @@ type Run struct {
 	meter   meter
 	step    Step
 	waiting int    // number of waiting branches
-	opening moment // send time of the signal being processed, or 0
+	opening moment // when the late answer or event now being processed was sent, or 0
 }
 
 // Step is the state of a run after Advance. If Output or Fault is set (never both), Effects, Waits and Wake are empty.
@@ -51,7 +51,7 @@ type Step struct {
 	OutputFile *File
 	// Fault is an uncaught error. The run stays in front of the failed task, so another Advance tries that task again.
 	Fault *Error
-	// Effects lists all pending effects. Each keeps the same pointer across Steps until it is delivered or abandoned.
+	// Effects lists all pending requests and events to send. An effect has the same pointer in every Step that lists it.
 	Effects []*Effect
 	// Waits lists the late answers and events that the run is waiting for.
 	Waits []Wait
@@ -61,7 +61,7 @@ type Step struct {
 	Tasks []string
 }
 
-// errWaiting is returned by a task that is blocked on an effect, a signal or a timer.
+// errWaiting is returned by a task that is blocked on a call, a late answer, an event or a timer.
 var errWaiting = errors.New("waiting")
 
 // ended is returned by a task with "then: end", and propagates through all enclosing tasks.
@@ -73,7 +73,7 @@ func (ended) Error() string { return "ended" }
 func (p *Program) Start(id string, input Message) (*Run, error) {
 	r := &Run{program: p, state: state{ID: id, Context: &value{data: map[string]any{}}}}
 	if p.root.keeps {
-		_ = r.addFile(&input, "") // the first file cannot exceed maxFiles
+		_ = r.addFile(&input, "") // cannot fail: the only error is for too many files, and this is the first
 	}
 	data, err := p.Schedule.input(input)
 	if err != nil {
@@ -134,15 +134,16 @@ func (r *Run) advance() Step {
 			return Step{Output: text, OutputFile: file}
 		}
 	}
-	r.ledger.totals, r.ledger.tails = nil, tails{} // these caches may retain a rejected result
-	r.state.Root.walk(func(f *frame) {             // if the run is resumed, its timeouts restart and calls awaiting late answers are repeated
+	r.ledger.totals, r.ledger.tails = nil, tails{} // clear these caches, which could keep a rejected result in memory
+	// The run has failed. Reset its frames, so that resuming it restarts timeouts and repeats calls that awaited a late answer.
+	r.state.Root.walk(func(f *frame) {
 		f.Left, f.clock = 0, nil
 		if f.Deadline, f.AttemptDeadline = 0, 0; f.Promise != nil && f.Result == nil {
 			f.forgetEffect()
 		}
-		f.Unsure, f.Conflict, f.Attempts = f.Unsure || f.effect != nil, 0, nil // calls in other branches are aborted
+		f.Unsure, f.Conflict, f.Attempts = f.Unsure || f.effect != nil, 0, nil // aborted calls have an unknown outcome
 	})
-	for _, l := range r.state.Mail { // mark events as unopened, so that they do not expire before the run is resumed
+	for _, l := range r.state.Mail { // mark buffered events as new again, so that they do not expire before the run is resumed
 		if l.Event != "" {
 			l.Opened = 0
 		}
@@ -158,7 +159,7 @@ func (r *Run) startMeter(clock func() time.Time) {
 	r.now = r.meter.read.Truncate(time.Millisecond)
 }
 
-// activation pairs a task with its frame for the duration of one Advance.
+// activation is a task being executed, together with its saved progress (frame). It lasts for one call of Advance.
 type activation struct {
 	*Run
 	task  *task
@@ -171,8 +172,8 @@ type activation struct {
 
 // scope is what a task inherits from its enclosing tasks.
 type scope struct {
-	// key encodes the path from the root, including the iteration of each enclosing loop and try. It is the same after a crash,
-	// regardless of the order in which branches ran.
+	// key identifies this execution of the task: its path from the root, with the iteration of each enclosing loop and try. It is
+	// the same after a crash, regardless of the order in which branches ran.
 	key       string
 	task      string // path of the current task
 	variables *variable
@@ -180,7 +181,7 @@ type scope struct {
 	try       *activation // innermost try that may catch the task's failures
 	competes  bool        // a competing branch may succeed if this one fails
 	once      bool        // the task must not be repeated
-	onceWins  bool        // once was declared on a more deeply nested task than retries, so it takes precedence
+	onceWins  bool        // the field once overrides the field retries, because a more deeply nested task set it
 }
 
 type variable struct {
@@ -241,7 +242,8 @@ func (at *activation) run() (*value, error) {
 	at.step = before // the task has ended, so drop the pending effects of its branches
 	if fault := (*Error)(nil); errors.As(err, &fault) {
 		fault.Instance, fault.task = cmp.Or(fault.Instance, at.task.pointer), cmp.Or(fault.task, at.scope.task)
-		if !at.scope.once && at.frame.Promise == nil || at.frame.Result == nil { // keep the result of a call that must not be made again
+		// Reset the call, so that resuming the task repeats it. Exception: keep the result of an unrepeatable or late-answered call.
+		if !at.scope.once && at.frame.Promise == nil || at.frame.Result == nil {
 			at.frame.forgetEffect()
 		}
 	}
@@ -295,7 +297,8 @@ func (at *activation) begin() (wanted bool, err error) {
 	return true, err
 }
 
-// hasWaited resets the count for maxTasks. That limit only stops runaway loops; a run that waits is limited by MaxLife.
+// hasWaited resets the count of started tasks after a wait, because maxTasks is only meant to stop loops that never wait. A run
+// that does wait is limited by MaxLife instead.
 func (r *Run) hasWaited() { r.state.Tasks = 0 }
 
 // finish computes the task's output and updates the run's context.

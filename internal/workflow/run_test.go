@@ -24,9 +24,8 @@ func mustParse(t *testing.T, text string) *Program {
 	return p
 }
 
-// world runs workflows in virtual time. By default, the URL path determines how its fake servers respond:
-//
-//	/status/N  with that status       /slow  after a minute       /flaky  with 503, twice       else with the body
+// world runs workflows in virtual time. By default, the URL path determines how its fake servers respond. /status/N returns
+// status N, /slow takes a minute, and /flaky returns 503 twice. Any other path echoes the request body.
 type world struct {
 	now      time.Time
 	saves    bool // the run is saved and restored before each Advance
@@ -122,7 +121,7 @@ func describe(s Step) string {
 	return string(s.Output)
 }
 
-// post returns the fields of a task that posts the result of an expression.
+// post returns the YAML fields of a task that POSTs the result of the jq expression body to path.
 func post(path, body string) string {
 	return `call: http, with: {method: post, endpoint: "http://a` + path + `", body: '${ ` + body + ` }'}`
 }

@@ -7,7 +7,7 @@ import (
 
 // Schedule describes the times and events that start runs automatically.
 type Schedule struct {
-	// On is set if Broker events start runs. An event must match all attributes of one filter. With no Filters, every event matches.
+	// On is non-nil if Broker events start runs. An event must match one of Filters in full. With no Filters, every event matches.
 	On      *Place
 	Filters []map[string]string
 	// After is the delay between the end of one scheduled run and the start of the next, or 0 if schedule.after is not set.
@@ -85,7 +85,7 @@ func (c *compiler) eventFilter(n node) map[string]string {
 		} else if !attributeName.MatchString(name) {
 			attribute.problem("the name of an attribute has only lower-case letters and digits")
 		} else if p := c.valuePattern(attribute, text); p != nil {
-			const maxSize = 4096 // kept small because the Broker matches these patterns without metering
+			const maxSize = 4096 // kept small, because the Broker puts no CPU limit on matching these patterns
 			if c.scheduleSize += p.Size; c.scheduleSize > maxSize {
 				attribute.problem("the regular expressions of a schedule have %d letters at most, with their repetitions written out", maxSize)
 			}
@@ -110,7 +110,6 @@ func (s *Schedule) Next(t time.Time) (next time.Time) {
 	return next
 }
 
-// input returns the input of the run that a message starts.
 func (s *Schedule) input(m Message) (any, error) {
 	if s.On == nil {
 		return m.content("the input")

@@ -46,7 +46,8 @@ func (l *loading) compileSchema(document any) (*jsonschema.Schema, error) {
 		return nil, references.err
 	}
 	var size schemaSize
-	if size.add(document, "", "", 0); size.strays > 0 { // a $ref can turn any value into a subschema
+	// If a $ref points outside $defs and definitions, any value may be a subschema. So measure again, with enums and examples.
+	if size.add(document, "", "", 0); size.strays > 0 {
 		size = schemaSize{all: true}
 		size.add(document, "", "", 0)
 	}
@@ -57,7 +58,7 @@ func (l *loading) compileSchema(document any) (*jsonschema.Schema, error) {
 
 	const name = "urn:schema"
 	patterns := l
-	defer func() { patterns = nil }() // the compiled schema may retain the closure below, which must not keep the compiler alive
+	defer func() { patterns = nil }() // drop the reference to l, or the compiled schema could keep l alive through the closure below
 	compiler := jsonschema.NewCompiler()
 	compiler.UseLoader(jsonschema.SchemeURLLoader{}) // an empty loader disables external references
 	compiler.UseRegexpEngine(func(text string) (jsonschema.Regexp, error) { return patterns.compilePattern(text) })
@@ -110,21 +111,22 @@ const maxSchemaParts = 2 * maxSubschemas
 
 // schemaSize estimates the cost of compiling a schema in advance, because the jsonschema library cannot be interrupted.
 type schemaSize struct {
-	all bool // enums and examples count as parts too
+	all bool // if set, values inside "enum" and "examples" are counted too
 
-	parts      int // values that are not within an enum or an example
+	parts      int // number of values that could be subschemas
 	subschemas int
-	paths      int // bytes in the paths of the subschemas
+	paths      int // total length of the subschemas' JSON pointers, in bytes
 	strays     int // $refs that point outside $defs and definitions; each makes the library copy its tables
-	steps      int // steps for parsing numbers and for checking that list items are unique
+	steps      int // estimated CPU cost of parsing numbers and of checking that list items are unique
 	bytes      int // memory for parsed numbers
 }
 
-// add measures data and returns the steps that one comparison with it takes. keyword is data's key, and parent the key above it.
+// add adds data to the estimate, and returns the CPU cost of comparing data with another value. keyword is the key that holds
+// data, and parent is the key one level up.
 func (s *schemaSize) add(data any, keyword, parent string, path int) (comparing int) {
 	s.parts++
 	switch v := data.(type) {
-	case json.Number: // the library converts a number to a big.Rat for each comparison
+	case json.Number: // charge by the digit, because the library converts the number to a big.Rat for each comparison
 		digits := len(v) + abs(decimalOf(v).exponent)
 		s.steps, s.bytes = s.steps+digits, s.bytes+digits
 		return 10 + digits/4
@@ -147,7 +149,8 @@ func (s *schemaSize) add(data any, keyword, parent string, path int) (comparing 
 				containers++
 			}
 		}
-		// The library compares all pairs in a short list. In a long list it uses hashes, which can collide for lists and objects.
+		// Estimate the library's check for duplicate items. In a short list, it compares all pairs. In a long list it uses
+		// hashes, so only nested lists and objects count, whose hashes can collide.
 		const short = 20
 		if len(v) <= short {
 			containers = len(v)
@@ -222,7 +225,7 @@ func follow(document any, reference string) any {
 	if unescaped, err := url.PathUnescape(reference); err == nil {
 		reference = unescaped
 	}
-	segments := strings.SplitN(reference, "/", maxDepth+3)[1:] // no document is deeper
+	segments := strings.SplitN(reference, "/", maxDepth+3)[1:] // limit the split, since no document is nested deeper than maxDepth
 	for _, segment := range segments {
 		items, _ := document.([]any)
 		members, _ := document.(map[string]any)

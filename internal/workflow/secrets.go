@@ -135,7 +135,7 @@ func newCredentials(l login, uri *expression, headers, query template) *credenti
 	return t
 }
 
-// remember adds the variables that t reads to the arguments of a call. t may be nil.
+// remember copies the variables that t reads into a call's arguments, so that t can be evaluated at send time. t may be nil.
 func (t *credentialsTemplate) remember(at *activation, arguments map[string]any) {
 	if t == nil {
 		return
@@ -145,7 +145,7 @@ func (t *credentialsTemplate) remember(at *activation, arguments map[string]any)
 	}
 }
 
-// of returns the Credentials for e. arguments must have been passed to remember before. t may be nil.
+// of returns the Credentials for the call e, using the variables that t.remember stored in arguments. t may be nil.
 func (t *credentialsTemplate) of(e *Effect, arguments map[string]any) *Credentials {
 	if t == nil {
 		return nil
@@ -212,7 +212,7 @@ func (r *resolution) resolve(t *credentialsTemplate) error {
 	if r.header, err = headerOf(headers); err != nil {
 		return err
 	}
-	if _, given := r.header["content-type"]; given { // the body is encoded already
+	if _, given := r.header["content-type"]; given { // too late to set the content type: the body is already encoded
 		return expressionError("the header content-type cannot come from an expression with $secrets; write it as a field of its own")
 	}
 	r.Mask.add(r.header["authorization"])
@@ -229,7 +229,7 @@ func (r *resolution) resolve(t *credentialsTemplate) error {
 	return r.resolveURL(t.uri)
 }
 
-// fill evaluates a template for headers or a query, and adds its secrets to the mask. t may be nil.
+// fill evaluates a template for headers or a query, and adds the secrets in the result to r.Mask. t may be nil.
 func (r *resolution) fill(t template, what string) (any, error) {
 	if t == nil {
 		return nil, nil
@@ -244,7 +244,7 @@ func (r *resolution) fill(t template, what string) (any, error) {
 	return data, r.hide(t, data)
 }
 
-// hide adds the values that t derived from secrets to the mask. data is the result of evaluating t.
+// hide adds to r.Mask the parts of data that came from secrets. data is the result of evaluating t.
 func (r *resolution) hide(t template, data any) (err error) {
 	switch t := t.(type) {
 	case listTemplate:
@@ -259,7 +259,7 @@ func (r *resolution) hide(t template, data any) (err error) {
 		if t.secrets == nil {
 			return nil
 		}
-		if data == nil { // otherwise a misspelt key would send the request without the secret
+		if data == nil { // reject null, or a misspelt key would send the request without the secret
 			return r.lacks(t.secrets[0], t.text+" is null")
 		}
 		if text, isScalar := scalarText(data); isScalar {
@@ -270,8 +270,8 @@ func (r *resolution) hide(t template, data any) (err error) {
 	return err
 }
 
-// hideWithin masks the values of the named secrets that occur in the JSON text sent. It removes the longest values first, so that
-// a short value such as "shop" is not masked merely because a token contains it.
+// hideWithin adds to r.Mask each value of the named secrets that occurs in sent, a JSON text. It cuts longer values out of sent
+// first, so that a short value such as "shop" is not masked merely because a token contains it.
 func (r *resolution) hideWithin(sent string, names []string) {
 	var values []string
 	for _, name := range names {

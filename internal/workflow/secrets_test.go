@@ -18,7 +18,7 @@ var granted = map[string]map[string]string{
 
 const useSecrets = "use: {secrets: [shop, my-idp]}\n"
 
-// sent resolves the credentials of open and returns the request as it would be sent.
+// sent returns the request as it would be sent, with its credentials filled in from secrets.
 func sent(t *testing.T, open *Request, secrets map[string]map[string]string) (*Request, *Access) {
 	t.Helper()
 	access, err := open.Credentials.Resolve(secrets, time.Now)
@@ -175,15 +175,15 @@ func TestASecretIsHiddenInEachSpellingOfItsLetters(t *testing.T) {
 		m.add(secret)
 	}
 	for _, spelling := range []string{
-		"s&uuml;&szlig;&amp;sauer", "s&#252;&#xDF;&#38;sauer", "key&#128273;", // HTML
+		"s&uuml;&szlig;&amp;sauer", "s&#252;&#xDF;&#38;sauer", "key&#128273;", // HTML entities
 		"s\xfc\xdf&sauer", "s\xfc\xdf&amp;sauer", "s%FC%DF%26sauer", // written as Latin-1
-		"sÃ¼Ã\u009f&amp;sauer", "s&Atilde;&frac14;&#195;&#159;&amp;sauer", "sÃ¼ÃŸ&sauer", // read as Latin-1
+		"sÃ¼Ã\u009f&amp;sauer", "s&Atilde;&frac14;&#195;&#159;&amp;sauer", "sÃ¼ÃŸ&sauer", // UTF-8 misread as Latin-1
 	} {
 		if got, want := m.Text("&eacute; "+spelling+" &euro;"+spelling), "&eacute; *** &euro;***"; got != want {
 			t.Errorf("%q: got %q, want %q", spelling, got, want)
 		}
 	}
-	// The second byte of é is © in Latin-1.
+	// The secret "©2026" must not match half of the é in "é2026", although the second UTF-8 byte of é is © in Latin-1.
 	if got, want := m.Text("&eacute;2026 &copy;2026."), "&eacute;*** ***."; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

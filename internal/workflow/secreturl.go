@@ -9,14 +9,14 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/address"
 )
 
-// A URL that reads a secret, such as a webhook's, is computed when its request is sent. Until then, and wherever it is shown, the
-// request has a placeholder: https://hooks.example/***, or https://***/*** if the expression does not begin with its host.
+// A URL that contains a secret, such as a webhook's, is computed only when its request is sent. The request holds and displays a
+// placeholder instead: https://hooks.example/***. If the host is computed too, the placeholder is https://***/***.
 
 var (
 	leadingOrigin = regexp.MustCompile(`(?i)^"(https?://[\w.:\[\]-]+)[/?]`)
 	// keyMention is like secretMention, but also captures the key that follows the secret's name.
 	keyMention = regexp.MustCompile(secretMention.String() + `\]?(?:\.([a-zA-Z_]\w*)|\.?\[?"([^"\\]+)")`)
-	// credentialInQuery matches query values with credential-like names. Masking all values, such as "true", would corrupt responses.
+	// credentialInQuery matches query parameters named like credentials. Masking every value, even "true", would corrupt responses.
 	credentialInQuery = regexp.MustCompile(`(?i)(?:key|tok|token|secret|sig|signature|pass|password|pwd|auth|code)=([^&#]+)`)
 )
 
@@ -43,7 +43,8 @@ func shownPath(u *url.URL) string {
 	return strings.Join(segments, "/")
 }
 
-// MaskOfPath returns a Mask for the tokens in u's path or query that are hard-coded in definition. Error pages often echo them.
+// MaskOfPath returns a Mask that hides tokens from u's path and query, because error pages often echo them. It covers only the
+// tokens that are hard-coded in definition.
 func MaskOfPath(u *url.URL, definition string) *Mask {
 	m := new(Mask)
 	for _, token := range address.TokensOf(u.String()) {
@@ -54,14 +55,15 @@ func MaskOfPath(u *url.URL, definition string) *Mask {
 	return m
 }
 
-// HostIsSecret reports whether the host is known only after Access.Apply, and has to be checked then.
+// HostIsSecret reports whether the host may come from a secret. If so, the caller must check the host after Access.Apply.
 func (r *Request) HostIsSecret() bool {
 	return r.Credentials != nil && r.Credentials.template.uri != nil && r.URL.Host == hidden
 }
 
 // resolveURL computes the URL, and adds its secret parts to the mask.
 func (r *resolution) resolveURL(uri *expression) error {
-	for _, found := range keyMention.FindAllStringSubmatch(uri.text, -1) { // check the keys first, because jq silently concatenates null
+	// Check that each secret key in the expression exists. jq would read a missing key as null and silently build a wrong URL.
+	for _, found := range keyMention.FindAllStringSubmatch(uri.text, -1) {
 		secret, key := cmp.Or(found[1], found[2]), cmp.Or(found[3], found[4])
 		if _, given := r.secrets[secret][key]; secret != "" && !given {
 			return r.lacks(secret, "the endpoint needs the key "+key)
@@ -82,13 +84,14 @@ func (r *resolution) resolveURL(uri *expression) error {
 	for _, name := range uri.secrets {
 		for _, secret := range r.secrets[name] {
 			isSent := strings.Contains(text, secret) || strings.Contains(unescaped, strings.ReplaceAll(secret, "+", " "))
-			if isSent && len(secret) >= shortestHidden && !strings.Contains(uri.text, secret) { // skip values that match only by chance
+			// Do not mask a value that may be in the URL by chance: a very short one, or one that the expression itself contains.
+			if isSent && len(secret) >= shortestHidden && !strings.Contains(uri.text, secret) {
 				r.Mask.addPartOfURL(secret)
 				found = true
 			}
 		}
 	}
-	if r.Mask.add(text); !found { // the secret was encoded or truncated, so it could be in any part of the URL
+	if r.Mask.add(text); !found { // no secret appears verbatim, so it was encoded or truncated: mask all parts of the URL
 		r.Mask.addPartOfURL(text)
 	}
 	return nil

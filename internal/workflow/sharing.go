@@ -10,8 +10,8 @@ import (
 	"unsafe"
 )
 
-// jq copies only what it changes, so the values of a run share most of their parts. A shared part counts once, and stays
-// shared when the run is copied or stored.
+// jq copies only what it changes, so the values of a run share most of their lists, objects and strings. This file makes sure
+// that a shared part counts only once towards the run's size, and stays shared when the run is copied or stored.
 
 // identity identifies a list, object or string by its memory address. Holding an identity keeps the data alive.
 type identity struct {
@@ -42,14 +42,14 @@ func identical(a, b any) bool {
 	return x == y && reflect.TypeOf(a) == reflect.TypeOf(b) && (isContainer(a) || a == b)
 }
 
-// census measures data, counting each shared part once.
+// census adds up the size and memory of JSON data. A list, object or string that is shared counts only once.
 type census struct {
 	extent
 	copies bool
 	seen   map[identity]any
 }
 
-// add measures data and returns it. If c.copies is set, it returns a deep copy that retains no other memory.
+// add counts data and returns it. If c.copies is set, it returns a deep copy, so that the original's memory can be freed.
 func (c *census) add(data any) any {
 	id, matters := identityOf(data)
 	if c.nodes++; matters {
@@ -104,8 +104,9 @@ func cloneTop(data any) any {
 	return data
 }
 
-// A saved run lists its repeats: nodes that share their data with an earlier node. Nodes are numbered in JSON order, skipping
-// those inside a repeat. Each repeat is two varints: the distance from the previous repeat, and the number of the earlier node.
+// To preserve sharing, a saved run lists its "repeats": JSON nodes that are the same in memory as an earlier node. Nodes are
+// numbered in the order in which they are written, skipping those inside a repeat. Each repeat is stored as two varints: its
+// distance from the previous repeat, and the number of the earlier node.
 
 // folding finds the shared parts of a run's values when the run is saved.
 type folding struct {
@@ -136,7 +137,7 @@ func (f *folding) fold(data any) any {
 	return data
 }
 
-// unfold restores sharing in freshly decoded values, by replacing each repeat with the earlier part that it refers to.
+// unfold restores shared memory in freshly decoded values. It replaces each node listed in repeats by its first occurrence.
 func unfold(values []any, repeats []byte) {
 	next := func() int {
 		n, length := binary.Uvarint(repeats) // returns 0 when repeats is exhausted

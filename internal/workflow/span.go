@@ -55,7 +55,7 @@ func durationOf(data any) (time.Duration, error) {
 	return d, err
 }
 
-// timeLeft is like durationOf, but turns a negative duration into 0. A wait is often computed from a deadline that may have passed.
+// timeLeft is like durationOf, but turns a negative duration into 0, because waits are often computed from a past deadline.
 func timeLeft(data any) (time.Duration, error) {
 	d, err := signedDuration(data)
 	return max(d, 0), err

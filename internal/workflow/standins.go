@@ -23,7 +23,7 @@ func StandIns(text string) (env map[string]string, secrets map[string]map[string
 	env, secrets = map[string]string{}, map[string]map[string]string{}
 	for name, value := range object(metadata[EnvKey]) {
 		env[name], _ = scalarText(value)
-		if strings.Contains(env[name], "://") && !strings.Contains(env[name], "{") { // masking would destroy the variables of a URI template
+		if strings.Contains(env[name], "://") && !strings.Contains(env[name], "{") { // mask URLs, but not URI templates, whose variables would be lost
 			env[name] = address.Display(env[name])
 		}
 	}
@@ -52,7 +52,7 @@ func StandIns(text string) (env map[string]string, secrets map[string]map[string
 	return env, secrets
 }
 
-// SeesBytes reports whether any call in a Program.Text outputs the raw bytes or the content type of its response.
+// SeesBytes reports whether any call in a definition (Program.Text) outputs the raw bytes or the content type of its response.
 func SeesBytes(text string) bool {
 	return strings.Contains(text, `"output":"raw"`) || strings.Contains(text, `"output":"response"`)
 }

@@ -17,14 +17,14 @@ type state struct {
 	Tasks   int    `json:"tasks"` // number of tasks started since the last wait
 	Context *value `json:"context"`
 	Root    *frame `json:"root"`
-	// Mail holds the signals that no task has consumed yet. Heard holds hashes of recently consumed events, to drop duplicates.
+	// Mail holds late answers and events not yet consumed. Heard holds hashes of recently consumed events, to drop duplicates.
 	Mail  []*bufferedMail `json:"letters,omitempty"`
 	Heard []string        `json:"heard,omitempty"`
-	// UnsureUntil is the time until which new calls are marked Unsure, as another process may have sent them. See unsure.go.
+	// Calls that start before UnsureUntil may already have been sent by another process. See unsure.go.
 	UnsureUntil moment `json:"unsureUntil,omitempty"`
-	// Moved is Move.At of the last MoveTo.
+	// Moved is when the run's latest migration to another definition was requested.
 	Moved moment `json:"moved,omitempty"`
-	// Bookmark is an opaque string for the code that stores the tape. See SetBookmark.
+	// Bookmark tells the caller where the recording of the run's inputs continues. This package does not interpret it.
 	Bookmark string `json:"bookmark,omitempty"`
 }
 
@@ -35,7 +35,7 @@ type frame struct {
 	// Lap counts how often a "then" directive has jumped backwards in the list.
 	Lap int `json:"lap,omitempty"`
 	At  int `json:"at,omitempty"`
-	// FormerName is the task's original name if a migration renamed it. Effect keys keep using that name.
+	// FormerName is the task's original name if a migration renamed it. It keeps the idempotency keys of its calls unchanged.
 	FormerName string `json:"formerName,omitempty"`
 	// Exited is set if the list was left with "then: exit". Lost is set if the branch failed while others were still competing.
 	Exited bool `json:"exited,omitempty"`
@@ -55,33 +55,33 @@ type frame struct {
 	Items   *value `json:"items,omitempty"`
 	Next    int    `json:"next,omitempty"`
 	Outputs *value `json:"outputs,omitempty"`
-	// UsualNames maps a listen task's wait names to their canonical variants, which it also waits for. See listen.go.
+	// UsualNames maps each name that a listen task waits for to its normalized form. An event with either name ends the wait.
 	UsualNames map[string]string `json:"usualNames,omitempty"`
 
 	// Caught is the error that a try task's catch is handling.
 	Caught          *Error `json:"caught,omitempty"`
 	AttemptDeadline moment `json:"attemptDeadline,omitempty"`
 
-	// Arguments holds the evaluated inputs of the task's effect. Result or Failure is set when the effect completes.
+	// Arguments holds the evaluated inputs of the task's call. Result or Failure is set when the call completes.
 	Arguments *value `json:"arguments,omitempty"`
 	Result    *value `json:"result,omitempty"`
 	Failure   *Error `json:"failure,omitempty"`
 	effect    *Effect
-	// Promise is set if the call will answer late. Asked counts failed promises; each uses up its link, so the next call gets a
-	// new key.
+	// Promise is set if the call will answer later, through a callback link. Asked counts how often such an answer has failed. It
+	// is part of the call's key, so that a repeated call gets a fresh link.
 	Promise *promise `json:"promise,omitempty"`
 	Asked   int      `json:"asked,omitempty"`
-	// Unsure is set if the server may still be processing an earlier attempt with this key. Conflict is the time of its first 409.
+	// Unsure is set if the server may still be processing an earlier attempt at the call. Conflict is when it first returned 409.
 	Unsure   bool   `json:"unsure,omitempty"`
 	Conflict moment `json:"conflict,omitempty"`
-	// LimitKey is the call's key in its Limit. It is evaluated together with Arguments.
+	// LimitKey is the key under which the call counts against the task's Limit. It is evaluated together with Arguments.
 	LimitKey string `json:"limitKey,omitempty"`
 	// Attempts is nil until an attempt has failed.
 	Attempts *Attempts `json:"attempts,omitempty"`
 	// Left is the remaining milliseconds of a paused call timeout. If it is not 0, Deadline is ignored. See calltime.go.
 	Left  moment `json:"left,omitempty"`
 	clock *callTime
-	taped timers // the timer values that a replay of the tape would arrive at
+	taped timers // the timers as of the last recorded Advance, so that only changes need to be recorded
 }
 
 // moment is a time in Unix milliseconds. 0 means unset.
@@ -114,7 +114,7 @@ func (f *frame) walk(visit func(*frame)) {
 	}
 }
 
-// eachReference visits the fields that refer to a value.
+// eachReference calls visit with the address of each *value field that is set in the state.
 func (s *state) eachReference(visit func(**value)) {
 	visit(&s.Context)
 	s.Root.walk(func(f *frame) {
@@ -153,9 +153,9 @@ type saved struct {
 	state
 	Values     []json.RawMessage `json:"values"`
 	Definition json.RawMessage   `json:"definition"`
-	// Kinds holds the result of kindsOf for the values that need it, keyed by index in Values.
+	// Kinds records the Go types of scalars where JSON would lose them (see kindsOf). It is keyed by index in Values.
 	Kinds map[int]string `json:"kinds,omitempty"`
-	// Repeats are the shared parts of the Values: see sharing.go.
+	// Repeats records which parts of Values shared memory, so that Restore can share them again. See sharing.go.
 	Repeats []byte `json:"repeats,omitempty"`
 }
 
@@ -187,7 +187,7 @@ func (r *Run) Save() []byte {
 	r.meter.needs(writingCopies * max(r.valueMemory(), r.entered))
 	var values []any
 	r.eachValue(func(v *value) { v.number, values = len(values), append(values, v.data) })
-	if size := r.Size(); size > MaxData/16 { // preserving shared parts is not worthwhile for a small run
+	if size := r.Size(); size > MaxData/16 { // record which parts are shared, but only in a large run, where it pays off
 		f := folding{omits: size > MaxData, first: map[identity]int{}}
 		eachPart(values, f.fold, true)
 		if s.Repeats = f.repeats; f.omits && f.repeats != nil {
@@ -217,8 +217,8 @@ func (r *Run) Save() []byte {
 	}
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
-	encoder.SetEscapeHTML(false) // the definition must stay equal to Program.Text
-	_ = encoder.Encode(s)        // all parts are valid JSON
+	encoder.SetEscapeHTML(false) // escaping would make the saved definition differ from Program.Text
+	_ = encoder.Encode(s)        // cannot fail, because all parts are valid JSON
 	return text.Bytes()
 }
 

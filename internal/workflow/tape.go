@@ -30,7 +30,7 @@ type tape struct {
 	ticks     int
 	readings  []clockReading
 	replaying bool
-	// unseen holds the signals that arrived after the tape was recorded.
+	// unseen holds the late answers and events that arrived after the tape was recorded.
 	unseen []*bufferedMail
 }
 
@@ -71,10 +71,10 @@ func (r *Run) Note(kind byte, text []byte) {
 // Now returns the time that the run's tasks see. During a replay it is the recorded time.
 func (r *Run) Now() time.Time { return r.now }
 
-// Bookmark returns the string last passed to SetBookmark. It is "" if the run was saved by a release without tapes.
+// Bookmark returns the string last passed to SetBookmark. It is "" if the run was saved by a release that had no bookmarks.
 func (r *Run) Bookmark() string { return r.state.Bookmark }
 
-// SetBookmark sets a string that is saved with the run and tells the caller where the run's tape continues.
+// SetBookmark saves text with the run. The caller uses it to remember where the recording of the run's inputs continues.
 func (r *Run) SetBookmark(text string) { r.state.Bookmark = text }
 
 func (t *tape) numbers(all ...int64) {
@@ -127,7 +127,7 @@ func (r *Run) tick() {
 	}
 }
 
-// tapeAdvance writes what has changed since the last Advance.
+// tapeAdvance records the inputs of an Advance: the time, the timers that have changed, and new late answers and events.
 func (r *Run) tapeAdvance() {
 	t := &r.tape
 	t.numbers(opAdvance, r.now.UnixMilli())
@@ -170,7 +170,7 @@ func (r *Run) tapeEffect(op int64, e *Effect) bool {
 // checksumOf hashes e's key, so that Replay can detect when a run diverges from its tape.
 func checksumOf(e *Effect) int64 { return int64(crc32.ChecksumIEEE([]byte(e.Key))) }
 
-// tapeOutcome records o. It omits the headers unless the task reads them, because they are large and may contain a session.
+// tapeOutcome records a call's outcome. Headers are omitted unless needed, because they are large and may hold session cookies.
 func (r *Run) tapeOutcome(e *Effect, o *Outcome) {
 	t := &r.tape
 	t.numbers(int64(o.Status), int64(o.RetryAfter))

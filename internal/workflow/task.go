@@ -14,7 +14,7 @@ import (
 // task has the fields that all tasks share. The workflow as a whole is a task too.
 type task struct {
 	name, pointer string
-	path          string // see outline.go; "" within a function
+	path          string // such as "deliver/both/ship" (see outline.go); "" for a task inside a function
 	definition    any
 
 	when                  *expression // the field "if"
@@ -50,7 +50,6 @@ const (
 	thenEnd      directive = "end"
 )
 
-// list is a sequence of tasks.
 type list []*task
 
 // Keys in the metadata of a task.
@@ -75,7 +74,8 @@ func (c *compiler) listWith(n node, directives ...string) (tasks list) {
 	return tasks
 }
 
-// kindFields lists the fields of each kind of task; the first identifies the kind. "for" precedes "do" because a loop has both.
+// kindFields lists the fields of each kind of task. The first field identifies the kind, and the first matching row wins. So the
+// "for" row must precede the "do" row, because a loop has a "do" field too.
 var kindFields = [][]string{
 	{"call", "with"},
 	{"for", "while", "do"},
@@ -263,7 +263,7 @@ func (c *compiler) variable(n node, usual string) string {
 	return name
 }
 
-// declare makes variables known to expressions, until the function that it returns is called.
+// declare brings variables into scope for the expressions compiled next. Calling forget takes them out of scope again.
 func (c *compiler) declare(names ...string) (forget func()) {
 	before := c.variables
 	c.variables = slices.Concat(before, names)

@@ -12,7 +12,7 @@ import (
 type tryTask struct {
 	tasks list
 
-	filter   Error  // its empty fields match all errors
+	filter   Error  // selects the errors to catch; an empty field matches anything
 	as       string // the name of the error's variable
 	catches  condition
 	retry    *retryPolicy
@@ -123,7 +123,7 @@ func (t tryTask) attempt(at *activation) (*value, error) {
 	guarded.try = at
 	output, err := at.runList(t.tasks, f.only(f.Input), guarded)
 	if !errors.Is(err, errWaiting) {
-		at.step = before // the attempt's deadline is no longer a reason to wake
+		at.step = before // the attempt is over, so cancel the wake-up for its deadline
 	}
 	return output, err
 }

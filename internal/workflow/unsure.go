@@ -2,10 +2,10 @@ package workflow
 
 import "time"
 
-// A server may still be processing a call whose outcome is unknown. It then answers a retry with the same idempotency key with
-// 409, which is not the call's real result. So a run marks such calls as unsure for as long as they keep their key.
+// A call is "unsure" if the server may still be processing an earlier attempt at it. Such a server answers a retry with 409,
+// which must not be taken as the call's result. A call stays unsure for as long as it keeps its idempotency key.
 
-// Patience is how long a call that the server may still be processing is retried after its first 409.
+// Patience is how long to keep retrying after the first 409, if the server may still be processing an earlier attempt.
 const Patience = time.Minute
 
 // Doubt records that the outcome of an attempt at e is unknown.
@@ -15,8 +15,8 @@ func (r *Run) Doubt(e *Effect) {
 	}
 }
 
-// DoubtAll records that another process may have advanced the run until the given time. Its calls are unknown and may still be in
-// progress, so every call that the run starts until Patience after that time is marked as unsure.
+// DoubtAll records that another process may have been executing the run up to the given time, so servers may still be processing
+// its calls. Every call that starts earlier than before + Patience is then marked Unsure, so that a 409 response is retried.
 func (r *Run) DoubtAll(before time.Time) {
 	r.state.UnsureUntil = max(r.state.UnsureUntil, momentOf(before.Add(Patience)))
 }

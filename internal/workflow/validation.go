@@ -16,15 +16,15 @@ import (
 )
 
 // We use the jsonschema library to compile schemas and format errors, but not to validate. Its validator cannot be interrupted,
-// keeps an error for each invalid item, and can take quadratic time on a list. This file walks the compiled schema under the
-// meter instead, and stops at the first mismatch. A test checks that both validators agree.
+// keeps an error for each invalid item, and can take quadratic time on a list. This file walks the compiled schema within the
+// run's CPU limit instead, and stops at the first mismatch. A test checks that both validators agree.
 
 // validate checks v against s, which may be nil. what names the value in errors.
 func (at *activation) validate(s *jsonschema.Schema, v *value, what string) error {
 	if s == nil {
 		return nil
 	}
-	if err := v.checkWhole(4*MaxData, "the "+what); err != nil { // comparing two items cannot be interrupted, so limit their size
+	if err := v.checkWhole(4*MaxData, "the "+what); err != nil { // limit the size, because comparing two list items cannot be interrupted
 		return err
 	}
 	at.meter.begin("the check of a schema", briefSteps)
@@ -78,8 +78,8 @@ type validation struct {
 	depth int
 }
 
-// evaluated marks the list items, or the object members in name order, that some keyword has evaluated. It is nil unless
-// unevaluatedItems or unevaluatedProperties needs it.
+// evaluated has one flag per list item or object member (sorted by name), which is set once a schema keyword has checked it. It
+// is nil unless the schema uses unevaluatedItems or unevaluatedProperties.
 type evaluated []bool
 
 func (e evaluated) add(i int) {
@@ -88,9 +88,9 @@ func (e evaluated) add(i int) {
 	}
 }
 
-// apply checks data against s. If it matches, the parts that s has evaluated are added to outer.
+// apply checks data against s. On a match, it flags in outer the items or members of data that s has checked.
 func (v *validation) apply(s *jsonschema.Schema, data any, outer evaluated) *mismatch {
-	// The load-time check misses a circular reference that sits under a name that is also a keyword.
+	// Stop circular references here too, because the check at load time misses those under a name that is also a schema keyword.
 	if v.depth > 4*maxDepth || s.DynamicRef != nil || s.RecursiveRef != nil {
 		v.exceeded = cmp.Or(v.exceeded, LimitError("the schema refers to itself"))
 	}
@@ -106,7 +106,7 @@ func (v *validation) apply(s *jsonschema.Schema, data any, outer evaluated) *mis
 	var seen evaluated
 	if outer != nil || s.UnevaluatedItems != nil || s.UnevaluatedProperties != nil {
 		seen = make(evaluated, len(items(data))+len(object(data)))
-		_ = v.spend(len(seen)/4, 0) // the next subschema checks for an exceeded limit
+		_ = v.spend(len(seen)/4, 0) // ignore the error: the next call of apply notices an exceeded limit
 	}
 	v.depth++
 	wrong := v.keywords(s, asJSON(data), seen)
@@ -163,7 +163,7 @@ func (v *validation) anyType(s *jsonschema.Schema, data any) *mismatch {
 		return nil
 	}
 	check, price := s.Format.Validate, cost{steps: len(text) / 16}
-	if s.Format.Name == "regex" { // only parse the pattern; the library would also compile it
+	if s.Format.Name == "regex" { // replace the library's check, which compiles the pattern, with one that only parses it
 		check, price = func(any) error { _, err := parsePattern(text); return err }, parsingPattern(text)
 	}
 	if price.bytes > patternBytes {
@@ -195,7 +195,7 @@ func (v *validation) isAmong(data any, values ...any) bool {
 			return true
 		}
 	}
-	_ = v.spend(work.steps(), 0) // charging afterwards is safe, because the schema's size bounds the work
+	_ = v.spend(work.steps(), 0) // it is safe to count the work after doing it, because the schema's size bounds it
 	return false
 }
 

@@ -10,18 +10,19 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// value is JSON data in jq's representation, with its size. Frames share values by pointer, so each is counted and saved once.
+// value is JSON data in gojq's representation, with its size. Tasks share values by pointer, so each is counted and saved once.
 type value struct {
 	data    any
-	size    int  // size with shared parts counted at every occurrence
-	memory  int  // memory with shared parts counted at every occurrence
-	counted bool // already counted in the run's ledger
+	size    int  // estimated bytes as JSON; a shared part counts each time it occurs
+	memory  int  // estimated bytes in memory; a shared part counts each time it occurs
+	counted bool // already included in the run's total size
 
 	number int // index in saved.Values
 	visit  int // number of the last eachValue call that visited this value
 }
 
-// extent measures data. The walk stops at a limit, because [., .] doubles the size of shared data at almost no cost.
+// extent adds up the size and memory of JSON data, in bytes. It stops at a limit, because jq can cheaply build data that is too
+// large to walk: each [., .] doubles the size.
 type extent struct {
 	nodes, bytes int
 	memory       int
@@ -35,7 +36,7 @@ const nodeSize = 8
 
 func (e *extent) size() int { return e.nodes*nodeSize + e.bytes }
 
-// measure returns the extent of data. The size exceeds limit if data is too large, is nested too deeply or has an overlong number.
+// measure returns the size and memory of data. For excessive nesting or an overlong number, it reports a size above limit.
 func measure(data any, limit int) extent {
 	e := extent{limit: limit}
 	if e.add(data, 0); e.unfit {
@@ -73,7 +74,7 @@ func (e *extent) addOwn(data any) {
 	switch v := data.(type) {
 	case string:
 		e.bytes, e.memory = e.bytes+len(v), e.memory+textBytes(len(v))
-	case json.Number: // exact arithmetic can take minutes on a long number or a large exponent
+	case json.Number: // reject long numbers and large exponents, because exact arithmetic on them can take minutes
 		exponent := strings.IndexAny(string(v), "eE")
 		e.unfit = len(v) > maxDigits || exponent >= 0 && len(v)-exponent > len("e+308")
 		e.memory, e.digits = e.memory+textBytes(len(v)), e.digits+max(len(v)-nodeSize, 0)

@@ -13,7 +13,7 @@ import (
 
 // Wait is a promised answer or an event that a run waits for.
 type Wait struct {
-	// Name is the name passed to Promise or, for an event, one of the names that Filter.Names returns.
+	// Name identifies what is awaited. For an answer, it is the name passed to Run.Promise. For an event, it is from Filter.Names.
 	Name string
 	// Task is the path of the task that waits.
 	Task string
@@ -38,13 +38,13 @@ type Mail struct {
 
 // EventName returns the value for Mail.Event. Distinct pairs of source and id get distinct names.
 func EventName(source, id string) string {
-	if strings.ContainsAny(source, ` "`) { // these characters are invalid in a URI, but nothing rejects them earlier
+	if strings.ContainsAny(source, ` "`) { // quote the source to keep the name unambiguous; nothing rejects such an invalid URI earlier
 		source = strconv.Quote(source)
 	}
 	return source + " " + id
 }
 
-// bufferedMail is a signal that no task has consumed yet.
+// bufferedMail is a signal (a late answer or an event) that no task has consumed yet.
 type bufferedMail struct {
 	Mail
 	// Opened is when the signal became visible to tasks, or 0 if it is not visible yet.
@@ -54,10 +54,10 @@ type bufferedMail struct {
 const (
 	// EarlyEvent is how long an event is buffered for a listen task that has not started yet.
 	EarlyEvent = 10 * time.Minute
-	// earlyAnswer is how long an answer is buffered before its call returns a promise. The call may need retries to get that far.
+	// earlyAnswer is how long to buffer an answer that arrives before its call has returned. It is long, to allow for retries.
 	earlyAnswer = 24 * time.Hour
 	maxWaits    = 2 * MaxCalls
-	maxMail     = 256 // limits both the buffered signals and the consumed events that a run remembers
+	maxMail     = 256 // maximum number of buffered signals, and also of event hashes kept to detect duplicates
 )
 
 // promise records that a call's answer will arrive later, as a signal.
@@ -68,7 +68,7 @@ type promise struct {
 	Keeps   bool     `json:"keeps,omitempty"`
 }
 
-// Promise ends e's call and makes its task wait for a signal with the given name. If choices is set, the answer must be one of them.
+// Promise ends the call e and makes its task wait for the late answer called name. choices, if set, lists the valid answers.
 func (r *Run) Promise(e *Effect, name string, until time.Time, choices []string) {
 	if f := e.frame; f.effect == e {
 		if f.effect, f.Promise = nil, (&promise{Name: name, Choices: choices, Keeps: e.Keeps}); !until.IsZero() {
@@ -80,7 +80,7 @@ func (r *Run) Promise(e *Effect, name string, until time.Time, choices []string)
 	}
 }
 
-// Extend calls later for each promise that has expired by now, and extends the promise to the returned time.
+// Extend postpones the deadlines of late answers that are overdue at now. The function later returns each new deadline.
 func (r *Run) Extend(now time.Time, later func(Wait) time.Time) {
 	r.state.Root.walk(func(f *frame) {
 		if p := f.Promise; p != nil && f.Result == nil && p.Until != 0 && !now.Before(p.Until.time()) {
@@ -89,7 +89,7 @@ func (r *Run) Extend(now time.Time, later func(Wait) time.Time) {
 	})
 }
 
-// Post delivers a signal to the run. Advance processes signals one at a time, in the order in which they were sent.
+// Post delivers a late answer or an event to the run. Advance processes them one at a time, in the order they were sent.
 func (r *Run) Post(l Mail) {
 	if l.Event != "" {
 		if l.Event = shortHash(l.Event); slices.Contains(r.state.Heard, l.Event) {
@@ -98,7 +98,8 @@ func (r *Run) Post(l Mail) {
 	}
 	if !slices.ContainsFunc(r.state.Mail, func(kept *bufferedMail) bool { return kept.For == l.For && kept.Event == l.Event }) {
 		if l.File != nil {
-			_ = r.addFile(&l.Message, l.For) // add the file now so that its claim is renewed; the consuming task gets any error
+			// Register the file now, so that it does not expire in the store. The task that consumes l reports any error.
+			_ = r.addFile(&l.Message, l.For)
 		}
 		r.state.Mail = append(r.state.Mail, &bufferedMail{Mail: l})
 		r.sortMail()
@@ -121,7 +122,8 @@ func (r *Run) openMail() bool {
 	return false
 }
 
-// hasCome reports whether m has passed. It returns false while the run is processing a signal that was sent before m.
+// hasCome reports whether the deadline m has passed. While the run processes an answer or event that was sent before m, it
+// returns false, so that the answer or event counts as on time.
 func (r *Run) hasCome(m moment) bool {
 	return !r.now.Before(m.time()) && (r.opening == 0 || m <= r.opening)
 }
@@ -145,7 +147,7 @@ func (at *activation) takeMail(names ...string) *Mail {
 	return &l.Mail
 }
 
-// dropMail discards opened signals that have expired or that exceed the buffer's limits.
+// dropMail discards buffered answers and events that have expired or exceed the limits. It keeps those no task has seen yet.
 func (r *Run) dropMail() {
 	count, size := 0, 0
 	r.state.Mail = slices.DeleteFunc(r.state.Mail, func(l *bufferedMail) bool {
@@ -164,7 +166,7 @@ func (r *Run) dropMail() {
 	})
 }
 
-// await makes the task wait for a signal.
+// await makes the task wait for a late answer or an event.
 func (at *activation) await(waits ...Wait) error {
 	end := momentOf(at.state.Root.Started.time().Add(MaxLife))
 	if at.hasCome(end) {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// waitingRun drives a run, saving and restoring it at each turn. Calls that may answer late promise an answer named after their path.
+// waitingRun drives a run, saving and restoring it before each Advance. Each call awaits a late answer named by its URL path.
 type waitingRun struct {
 	t    *testing.T
 	p    *Program
@@ -171,7 +171,7 @@ func TestEqualNumbersCorrelate(t *testing.T) {
 	}
 }
 
-// During an upgrade, an earlier release may have stored the wait or may route the event, so the wait names must not change.
+// Events find their waiting run by a hashed name. It must not change, because old and new releases coexist during an upgrade.
 func TestBothSidesKeepTheNamesOfEarlierReleases(t *testing.T) {
 	t.Parallel()
 	const filter = `{\"correlate\":{\"order\":{\"from\":\".data.order\"}},\"with\":{\"type\":\"cancel\"}}`

@@ -23,7 +23,8 @@ type yamlReader struct {
 // yamlNodeBytes is the memory of a parsed yaml.Node, including its parent's pointer to it.
 const yamlNodeBytes = 192
 
-// yamlNodes returns an upper bound on the nodes that parsing text creates. Parsed, [0,0] takes a hundred times its length.
+// yamlNodes returns an upper bound on the number of YAML nodes in text, without parsing it. Parsing a text like [0,0] takes a
+// hundred times its length in memory.
 func yamlNodes(text []byte) int {
 	nodes := 2
 	for i, c := range text {
@@ -49,7 +50,7 @@ func CheckLength(text []byte) error {
 	return nil
 }
 
-// DataOf converts YAML to JSON data by the rules for definitions, and returns each field's line. The error is of type Problems.
+// DataOf converts YAML to JSON data in the same way as Parse, and returns each field's line. The error is of type Problems.
 func DataOf(document *yaml.Node, maxBytes int) (data any, lines map[string]int, _ error) {
 	y := yamlReader{lines: map[string]int{"": document.Line}, remaining: maxBytes}
 	if data = y.read(document, "", 0); len(y.problems) > 0 {
@@ -140,7 +141,7 @@ func (y *yamlReader) mapping(n *yaml.Node, field string, depth int) map[string]a
 	for _, from := range merged {
 		defaults, _ := y.read(from, field, depth+1).(map[string]any)
 		for key, member := range defaults {
-			if y.anchored != nil { // without the cache, y.read has already charged for these members
+			if y.anchored != nil { // count merged members against the size limit here, because y.read does not count a cached anchor again
 				y.remaining -= nodeSize + len(key)
 			}
 			if _, given := members[key]; !given {
@@ -162,7 +163,7 @@ func (y *yamlReader) scalar(n *yaml.Node, field string) any {
 		if data, err := decode([]byte(n.Value)); err == nil {
 			return data
 		}
-		if whole, err := strconv.ParseInt(n.Value, 10, 64); err == nil { // in YAML 1.2, 010 is ten
+		if whole, err := strconv.ParseInt(n.Value, 10, 64); err == nil { // force base 10, because 010 is ten in YAML 1.2, not octal
 			return json.Number(strconv.FormatInt(whole, 10))
 		}
 		var data any

@@ -2,8 +2,8 @@ package clusterbackends
 
 import corev1 "k8s.io/api/core/v1"
 
-// stepsBeginEarly is an annotation on the ConfigMap sidestep-state. It means that every dispatcher can handle the record of an
-// event that another dispatcher has already started processing. An older release would run the event's steps again.
+// stepsBeginEarly is an annotation on the ConfigMap sidestep-state that lets steps begin before their event is stored. It is set
+// only if all dispatchers support that, because an older release would run the steps again when it reads the stored event.
 const stepsBeginEarly = "sidestep.dev/steps-begin-early"
 
 // StepsBeginEarly reports whether steps may begin before their event is stored.

@@ -14,7 +14,7 @@ const (
 	// olderReleaseUntil holds the time until which an older release may run alongside this one. It is a deadline and not a flag,
 	// because the older release would never remove the annotation.
 	olderReleaseUntil = "sidestep.dev/older-release-until"
-	// rollbackRevision is the revision that the dispatchers' Deployment had when the older release was announced.
+	// rollbackRevision holds the revision that the dispatchers' Deployment had when a rollback was announced.
 	rollbackRevision = "sidestep.dev/rollback-revision"
 )
 

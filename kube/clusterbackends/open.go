@@ -80,9 +80,9 @@ func (s *Servers) storeConfig(logger *slog.Logger) (natsbackend.Config, error) {
 		URL: s.Store.URL, User: User, PasswordFile: s.Store.PasswordFile, Replicas: s.Store.Replicas, Logger: logger,
 		AccountLimits: true,
 		OwnStore:      true,
-		OnlyURL:       true, // always use the Service, because a recreated pod has a new address
+		OnlyURL:       true, // connect only through the Service, because pod addresses change when pods are recreated
 	}
-	if !strings.HasPrefix(s.Store.URL, "tls:") { // a tls: URL is the user's own server, with its own certificate
+	if !strings.HasPrefix(s.Store.URL, "tls:") { // trust the built-in store's CA, except for a tls: URL, which is the user's own server
 		c.CAFile, c.Plain = s.Store.beside(store.TrustFile), s.Store.mayBePlain
 	}
 	return c, nil
@@ -105,8 +105,7 @@ func (s *Servers) Dial() (*nats.Conn, error) {
 	return natsbackend.Dial(c, "sidestep claims")
 }
 
-// Renew switches an open backend to the Secrets that spec now names. The file paths stay the same, and each new connection
-// rereads the files.
+// Renew rewrites an open backend's credential files from the Secrets that spec now names. Each new connection rereads them.
 func (s *Servers) Renew(ctx context.Context, spec backends.Spec) error {
 	var err error
 	switch spec.Kind {
@@ -177,7 +176,7 @@ func (s *Servers) nats(ctx context.Context, id string, n manifest.NATS) (manifes
 	return n, nil
 }
 
-// kafkaLogin finds a mechanism's credentials among a Secret's files.
+// kafkaLogin points s at the credential files that its SASL mechanism needs. files maps a Secret's keys to file paths.
 func kafkaLogin(s *manifest.KafkaSASL, files map[string]string) error {
 	switch {
 	case s.Mechanism == "AWS_MSK_IAM":

@@ -68,7 +68,7 @@ func TestTheStoreKeepsLogsOnceItIsThere(t *testing.T) {
 	if err := b.Publish(ctx, "n/c", &backend.Record{Data: []byte("x")}); err != nil {
 		t.Error(err)
 	}
-	// Payloads are in the same store.
+	// Dial, which opens the connection for payloads, must reach the built-in store too.
 	c, err := s.Dial()
 	if err != nil {
 		t.Fatal(err)

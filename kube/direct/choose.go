@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// table holds the paths to the steps that may be called directly, keyed by host.
+// table maps the host of each step that may be called directly to its routes.
 type table map[string][]path
 
 // path is a KIngress route whose revisions have been resolved to servers.
@@ -20,7 +20,7 @@ type path struct {
 	total  int
 }
 
-// share is a revision's share of the traffic. It is chosen if a random number lies between the previous upTo and its own.
+// share is one revision's share of the traffic. upTo is the sum of the percentages of this share and all earlier ones.
 type share struct {
 	upTo       int
 	servers    []*server
@@ -94,9 +94,9 @@ func (p *path) fits(e *event.Event) bool {
 	return true
 }
 
-// choose picks a random revision, weighted by traffic share, and returns one of its servers. It returns nil if any revision has
-// no usable server, so that all events are sent to the URL. If only that revision's events were, the ingress would split them
-// again and the revision would get too few.
+// choose picks a random revision, weighted by traffic share, and returns one of its servers. If any revision has no usable
+// server, it returns nil, so that all events go through the ingress. Sending only that revision's events there would skew the
+// shares, because the ingress splits them among all revisions again.
 func (p *path) choose() *server {
 	if !p.callable() {
 		return nil

@@ -30,8 +30,7 @@ func shared(servers int, percent ...int) (table, [][]*server) {
 	return table{greetHost: {p}}, all
 }
 
-// near reports whether got is within five standard deviations of the expected share of draws. Chance exceeds that once in two
-// million runs.
+// near reports whether got is within five standard deviations of draws*share. It fails by chance once in two million runs.
 func near(got, draws int, share float64) bool {
 	return math.Abs(float64(got)-float64(draws)*share) <= 5*math.Sqrt(float64(draws)*share*(1-share))
 }
@@ -97,7 +96,8 @@ func TestServersGetEventsEvenlyAndSlowOnesFewer(t *testing.T) {
 	}
 }
 
-// If only the unreachable revision's events went to the URL, the ingress would split them again and it would get too few.
+// If one revision is unreachable, all events must go through the ingress. Sending only that revision's events there would skew
+// the shares, because the ingress splits them among all revisions again.
 func TestARevisionThatCannotBeCalledLeavesAllToTheURL(t *testing.T) {
 	t.Parallel()
 	table, all := shared(3, 50, 50)

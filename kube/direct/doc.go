@@ -29,8 +29,8 @@
 //
 //   - The activator is skipped only if the revision has no concurrency limit and the autoscaler scrapes its pods. With
 //     target-burst-capacity -1 the autoscaler sees only the activators' traffic, and would scale down busy pods.
-//   - If one revision has no usable server, all events are sent to the URL. If only that revision's events were, the ingress
-//     would split them among all revisions again.
+//   - If one revision has no usable server, all events go through the ingress. Sending only that revision's events there would
+//     skew the shares, because the ingress splits them among all revisions again.
 //   - A server that refuses the connection has not seen the event, so the attempt tries up to three servers and then the URL.
 //   - Steps that must not run twice are called by their URLs, because pods terminate more often than a gateway.
 //   - Dispatchers watch the servers themselves. Listing them in the channels' status would cost a write per scaling event.

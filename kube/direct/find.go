@@ -62,8 +62,8 @@ func endpointsOf(s *discoveryv1.EndpointSlice) *endpoints {
 	return out
 }
 
-// hostsOf returns the hosts of the steps in t that use plain HTTP. It omits steps that must not run twice, because an event is
-// resent when a reused connection turns out to be closed, and pods terminate more often than a gateway.
+// hostsOf returns the hosts of the steps in t that use plain HTTP. It omits steps that must not run twice, because direct calls
+// are resent more often: a closed connection causes a resend, and pods terminate more often than a gateway.
 func hostsOf(t *channel.Table) map[string]bool {
 	hosts := make(map[string]bool)
 	if t == nil {
@@ -97,7 +97,7 @@ func find(ingresses map[string]*ingress, hosts map[string]bool, domain string) (
 	routes, barred = make(map[string][]route), make(map[string]error)
 	for _, in := range ingresses {
 		if in.barred != nil {
-			// The rules were not parsed, so derive the host from the name, which a KIngress shares with its Knative Service.
+			// A barred KIngress has no parsed rules. Derive its host from its name, which is that of its Knative Service.
 			if host := in.name + "." + in.namespace + ".svc." + domain; hosts[host] {
 				barred[host] = in.barred
 			}
@@ -121,8 +121,7 @@ func find(ingresses map[string]*ingress, hosts map[string]bool, domain string) (
 	return routes, barred
 }
 
-// within reports whether a host is a Service of the namespace. A KIngress's rules for other
-// namespaces' hosts do not count.
+// within reports whether host names a Service in namespace. It keeps a KIngress from claiming another namespace's hosts.
 func within(host, namespace, domain string) bool {
 	name, rest, _ := strings.Cut(host, ".")
 	return name != "" && (rest == namespace || rest == namespace+".svc" || rest == namespace+".svc."+domain)

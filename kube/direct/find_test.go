@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// found returns a host's routes, or the reason why it must be called by URL.
+// found returns the routes for host, or the reason why its pods cannot be called directly.
 func found(ingresses []*unstructured.Unstructured, host string) ([]route, error) {
 	all := newObjects(func() {})
 	for _, u := range ingresses {

@@ -14,7 +14,7 @@ import (
 // greetHost is the host of the Knative Service that testdata/greet.yaml is about.
 const greetHost = "greet.default.svc.cluster.local"
 
-// recorded returns the objects in testdata/greet.yaml, after the cache transforms of ByObject.
+// recorded returns the objects in testdata/greet.yaml, reduced to the fields that the Router's cache keeps.
 func recorded(t testing.TB) (*unstructured.Unstructured, []*discoveryv1.EndpointSlice) {
 	t.Helper()
 	text, err := os.ReadFile("testdata/greet.yaml")

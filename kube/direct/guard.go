@@ -87,7 +87,7 @@ func setsAuthorizer(d *appsv1.Deployment) bool {
 			}
 		}
 		if len(c.EnvFrom) > 0 {
-			return true // envFrom could set the variable
+			return true // assume that it does, because envFrom could set the authorizer variable
 		}
 	}
 	return false
@@ -126,8 +126,8 @@ var errMeshOnTheWay = errors.New("the way to its ingress passes a mesh, whose ru
 // kourierGateways are the addresses of Kourier's gateway within a cluster, with Knative and with OpenShift.
 var kourierGateways = []string{"http://kourier-internal.kourier-system", "http://kourier-internal.knative-serving-ingress"}
 
-// AndMesh extends g to forbid direct calls if the gateway or this process is in a mesh, as reported by behindProxy. Probes cannot
-// detect that case, because they only notice a proxy in front of the server itself.
+// AndMesh extends g to forbid direct calls if the way to the gateway passes a service mesh, as reported by behindProxy. Probing
+// the step's pods cannot detect that, because a probe only notices a proxy in front of the probed pod.
 func (g Guard) AndMesh(behindProxy func(url string) bool) Guard {
 	return func(class string) error {
 		why := g(class)

@@ -101,8 +101,7 @@ var (
 	errMesh     = errors.New("it is reached through a mesh")
 )
 
-// read returns the rules of a KIngress for hosts within the cluster. An error says why its hosts
-// have to be called by their URLs.
+// read returns a KIngress's rules for cluster-local hosts, or the reason why those hosts cannot be called directly.
 func read(u *unstructured.Unstructured) ([]rule, error) {
 	switch v := u.GetAnnotations()[Annotation]; v {
 	case "", "true":
@@ -224,7 +223,7 @@ func (p *specPath) split(s *specSplit, namespace string) (split, error) {
 	case s.Percent < 0 || s.Percent > 100:
 		return split{}, fmt.Errorf("its revision %s gets %d percent", s.ServiceName, s.Percent)
 	}
-	// An ingress overwrites these headers, despite the name AppendHeaders.
+	// Merge the headers of the split and the path into one value per name: an ingress sets them, despite the name AppendHeaders.
 	all := maps.Clone(s.AppendHeaders)
 	if all == nil {
 		all = make(map[string]string, len(p.AppendHeaders))
@@ -248,7 +247,7 @@ func (p *specPath) split(s *specSplit, namespace string) (split, error) {
 
 func byName(a, b event.Attribute) int { return strings.Compare(a.Name, b.Name) }
 
-// word reports whether s is safe to use in a header. Serving's values are only object names, tag names and "true".
+// word reports whether s is safe to use in a header. It can be strict, because Knative Serving only sends names and "true".
 func word(s string) bool {
 	return s != "" && !strings.ContainsFunc(s, func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '-' && r != '.' && r != '_'

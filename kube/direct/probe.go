@@ -20,7 +20,7 @@ const (
 	probePause    = 100 * time.Millisecond
 	probePauseMax = 30 * time.Second
 	probesAtOnce  = 32
-	// steady is how long a server must stay usable to reset the backoff between losing it and probing it again.
+	// A server that fails is probed again after a growing backoff. steady is how long it must stay usable to reset that backoff.
 	steady = time.Minute
 )
 
@@ -118,7 +118,7 @@ func (p *prober) ask(ctx context.Context, address string) error {
 	return nil
 }
 
-// bare strips the address from an error, so that the error is the same for many servers.
+// bare strips the address from an error, so that the same failure on many servers is logged only once.
 func bare(err error) error {
 	if u := (*url.Error)(nil); errors.As(err, &u) {
 		err = u.Err

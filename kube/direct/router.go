@@ -91,8 +91,9 @@ func (r *Router) markDirty() {
 	}
 }
 
-// Run keeps the routes up to date until ctx ends, and then clears them. The caller must start c; see ByObject. Set autoscalers if
-// the process may watch the revisions' autoscalers; otherwise activators are never bypassed. Run must not be called concurrently.
+// Run keeps the routes up to date until ctx ends, and then clears them. It must not be called concurrently. The caller must
+// create c with the options from ByObject, and start it. Set autoscalers if the process is allowed to watch PodAutoscalers and
+// Metrics. Without them, activators are never bypassed.
 func (r *Router) Run(ctx context.Context, c cache.Cache, autoscalers bool) error {
 	all := newObjects(r.markDirty)
 	type watched struct {
@@ -121,7 +122,7 @@ func (r *Router) Run(ctx context.Context, c cache.Cache, autoscalers bool) error
 	return nil
 }
 
-// contained wraps set so that an object that causes a panic is treated as deleted. A panic in an informer would be fatal.
+// contained wraps set to recover from panics, which would be fatal in an informer. The offending object is treated as deleted.
 func (r *Router) contained(set func(key string, object any) bool) func(key string, object any) bool {
 	return func(key string, object any) (news bool) {
 		if panics.Contain(r.logger, func() error { news = set(key, object); return nil }, "object", key) != nil {

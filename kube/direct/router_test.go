@@ -156,7 +156,7 @@ func (w *fixture) at(s *discoveryv1.EndpointSlice, p *pod) {
 	s.Endpoints[0].Addresses, *s.Ports[1].Port = []string{to.Addr().String()}, int32(to.Port())
 }
 
-// direct waits until events bypass the gateway, or until they use it if want is false.
+// direct waits until events bypass the gateway (want is true) or go through it (want is false).
 func (w *fixture) direct(want bool) {
 	w.t.Helper()
 	for end := time.Now().Add(waitTimeout); time.Now().Before(end); time.Sleep(time.Millisecond) {
@@ -234,7 +234,7 @@ func TestEventsPassByTheGateway(t *testing.T) {
 	}
 }
 
-// When a revision scales to zero, its pods stop listening before the API server reports that they are gone.
+// This simulates a revision that scales to zero: its pods stop listening before the API server reports that they are gone.
 func TestNoEventIsLostToAPodThatEnds(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -263,7 +263,7 @@ func TestNoEventIsLostToAPodThatEnds(t *testing.T) {
 	}
 }
 
-// The revision is behind an activator, but its pods may also be called directly.
+// Events go straight to the revision's pod. Once the pod is gone, they must go to the activator rather than to the gateway.
 func TestAnActivatorStepsInForPodsThatCannotBeCalled(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t)
@@ -386,7 +386,7 @@ func TestAServiceOptsOutWhileEventsFlow(t *testing.T) {
 	w.send(1)
 	w.traffic(100, 0)
 	w.direct(true)
-	w.router.Follow(new(channel.Table)) // the Service is no longer a step
+	w.router.Follow(new(channel.Table)) // with an empty table, the Service must no longer be called directly
 	w.direct(false)
 	if n := w.gateway.Load(); n != 1 {
 		t.Errorf("%d events by the gateway, want 1", n)

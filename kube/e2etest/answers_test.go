@@ -44,7 +44,7 @@ func TestACallerFindsItsAnswerAtEachDispatcherAndAfterAllAreKilled(t *testing.T)
 	for _, p := range all {
 		at := "http://" + net.JoinHostPort(p.Status.PodIP, "8080")
 		if s.meshed {
-			at = f.address // STRICT mTLS rejects calls to a pod IP, but the mesh balances over the pods
+			at = f.address // use the Service instead, because STRICT mTLS rejects pod IPs; the mesh still spreads the calls
 		}
 		if err := answers(at, first); err != nil {
 			t.Error(err)

@@ -33,7 +33,7 @@ func newCascade(t *testing.T) *flow {
 	s.part("end", "collect")
 	s.part("a", "answer", "--name", "a", "--type", "a")
 	s.part("b", "answer", "--name", "b", "--type", "b")
-	// Triggers may be created before their Broker.
+	// Create the Triggers before their Broker, which must work.
 	s.apply(triggerOf("first", "[{exact: {type: test}}]", "a") + triggerOf("second", "[{exact: {type: a}}]", "b") +
 		triggerOf("last", "[{cesql: \"type = 'b'\"}]", "end") + `
 apiVersion: eventing.knative.dev/v1
@@ -79,7 +79,7 @@ func TestNothingAcceptedIsLostInACascadeOfTriggers(t *testing.T) {
 	}
 }
 
-// A Trigger is a step of its Broker's flow, and is paused like one.
+// A Trigger can be paused like a step of a Sequence. Its events wait, while the Trigger before it keeps running.
 func TestAPausedTriggerHoldsWhatComes(t *testing.T) {
 	f := newCascade(t)
 	o := f.operator()

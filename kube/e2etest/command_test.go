@@ -125,7 +125,7 @@ spec:
 	f.stop()
 }
 
-// The page that the command serves acts with its user's rights.
+// The web page served by "kubectl sidestep ui" acts with the permissions of the user who ran that command.
 func TestThePageOfAUserPausesTheirFlow(t *testing.T) {
 	f := newFlow(t, "Always", "a")
 	o := f.operator()

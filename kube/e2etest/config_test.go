@@ -188,15 +188,15 @@ func TestPayloadsGoByReferenceToWhoAsksForThat(t *testing.T) {
 	}
 }
 
-// Inside a pod, a reference is a file, and a step's reply is an ordinary event. The step whose reply leaves Sidestep is called by
-// its address, because its dead letter may need the event.
+// Step b shares a pod with step a, so it must get its payload as a file. Step c exists so that b is not last: the last step is
+// called through its Service, not inside the pod, because a dead letter may need its event.
 func TestPayloadsGoByReferenceWithinAPod(t *testing.T) {
 	s := newScene(t)
 	s.part("end", "collect")
 	s.part("c", "answer", "--name", "c")
 	s.together(1)
 	s.references("b")
-	// Avoid checkpoints on a slow machine. After a checkpoint, the next step would be called by its address.
+	// Postpone checkpoints. On a slow machine, one could occur after step a, and b would then be called from outside the pod.
 	s.configure(map[string]any{"dispatch": "checkpointAfter: 1m\n"})
 	f := s.flow("Colocated", "a", "b", "c")
 	f.post("--every", "500ms", "--data", "3000000")

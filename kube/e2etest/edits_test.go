@@ -26,8 +26,8 @@ func withSink(shortCircuit, steps string) string {
 	return sequenceTo(shortCircuit, delivery, to)
 }
 
-// Steps are added and removed around a and b under load, at first while events wait for b. Every event must visit a and then b
-// exactly once, and none may become a dead letter.
+// Other steps are added and removed around steps a and b under load. The first change comes while events are waiting for b. Every
+// event must visit a and then b exactly once, and none may become a dead letter.
 func TestEventsGoToTheirStepWhateverIsApplied(t *testing.T) {
 	for _, mode := range []string{"Never", "Always"} {
 		t.Run(mode, func(t *testing.T) {
@@ -105,7 +105,7 @@ func (s *scene) takeDown(step string) {
 	await.For(s.t, "the pod of "+step+" to end", func() bool { return len(s.pods(s.ns, "app="+step)) == 0 })
 }
 
-// stopWithSink stops the client, and waits until each accepted event is at the end. A dead letter fails the test.
+// stopWithSink stops the client, and waits until each accepted event has reached the collector. A dead letter fails the test.
 func (f *flow) stopWithSink() collected {
 	f.t.Helper()
 	var came, dead collected
@@ -179,7 +179,8 @@ spec:
 	return text
 }
 
-// This checks what docs/guarantees.md says about editing Parallels. It will fail once Knative can update their Subscriptions.
+// Knative cannot change an existing branch of a Parallel, so users must edit the branch's Subscription (see docs/guarantees.md).
+// This test will fail once Knative fixes that.
 func TestABranchOfAParallelIsChangedByItsSubscription(t *testing.T) {
 	const flows = "flows.knative.dev/v1"
 	s := newScene(t)

@@ -208,7 +208,7 @@ func readyError(u *unstructured.Unstructured) error {
 	return errors.New("no condition Ready")
 }
 
-// part starts an actor with a Service in front of it.
+// part deploys the test program ./actor in the given role, such as "collect", with a Service in front of it.
 func (s *scene) part(name, part string, args ...string) {
 	s.t.Helper()
 	quoted, err := json.Marshal(append([]string{part}, args...))
@@ -298,7 +298,7 @@ func (s *scene) kill(p *corev1.Pod) {
 	if k := os.Getenv("KILL"); k != "" {
 		args := append(strings.Fields(k), p.Namespace, p.Name)
 		if out, err := exec.CommandContext(s.ctx, args[0], args[1:]...).CombinedOutput(); err != nil {
-			s.t.Logf("kill %s: %v: %s", p.Name, err, bytes.TrimSpace(out)) // the pod may have exited already
+			s.t.Logf("kill %s: %v: %s", p.Name, err, bytes.TrimSpace(out)) // only log it: the pod may have exited already
 		}
 		return
 	}

@@ -12,12 +12,11 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// flow is a client that posts to the first channel of a Sequence, and a collector at
-// its end.
+// flow is a Sequence under test, with a client that posts events to it and a collector that receives its replies.
 type flow struct {
 	*scene
 	address string
-	refused map[string]int // refusals already checked by untroubled
+	refused map[string]int // counts of refused requests as of the last call of f.untroubled
 }
 
 type posted struct {
@@ -103,7 +102,7 @@ func (s *scene) made() *flow {
 	return &flow{scene: s, address: text(u, "status", "address", "url")}
 }
 
-// post starts a client.
+// post starts a client pod that posts events to the flow.
 func (f *flow) post(args ...string) {
 	f.t.Helper()
 	f.part("client", "post", append([]string{"--to", f.address}, args...)...)
@@ -124,13 +123,13 @@ func (f *flow) collected() collected {
 	return c
 }
 
-// These markers in an event's recorded path show how a step received a payload reference.
+// A step appends one of these words to the event's Ce-Way header if it got the payload by reference, as a URL or as a file.
 const (
 	byLink = "link"
 	byFile = "file"
 )
 
-// came returns an error unless some event reached the collector by the given path.
+// came checks that some event reached the collector through the given steps, such as "abc".
 func (f *flow) came(way string) error {
 	seen := map[string]int{}
 	for _, a := range f.collected().Came {

@@ -24,7 +24,7 @@ func (s *scene) findMesh() {
 }
 
 func (s *scene) namespaceLabels() map[string]string {
-	if s.meshed { // without its CNI plugin Istio's init container needs NET_ADMIN
+	if s.meshed { // allow privileged pods, because Istio's init container needs NET_ADMIN without the CNI plugin
 		return map[string]string{"pod-security.kubernetes.io/enforce": "privileged", "istio-injection": "enabled"}
 	}
 	return map[string]string{"pod-security.kubernetes.io/enforce": "restricted"}
@@ -116,12 +116,12 @@ func (s *scene) callService(verb, service, path string, body []byte) ([]byte, er
 	return nil, fmt.Errorf("no pod of %s is ready", service)
 }
 
-// awaitSidecarInMesh waits for Istio to discover a new pod's sidecar, and for each dispatcher to retry its handshake.
+// awaitSidecarInMesh waits until Istio has discovered a new pod's Sidestep sidecar, and each dispatcher has connected to it.
 func (s *scene) awaitSidecarInMesh() {
 	s.t.Helper()
 	if s.meshed {
 		s.served("sidestep-sidecars")
-		time.Sleep(15 * time.Second) // there is nothing to poll; handshakes are at most 5 s apart
+		time.Sleep(15 * time.Second) // sleep, since there is nothing to poll; dispatchers try to connect at least every 5 s
 	}
 }
 

@@ -115,7 +115,7 @@ func TestLimitsOfAStepHoldForAllWhoCallIt(t *testing.T) {
 	f.stop()
 }
 
-// A dispatcher is killed while dead letters are sent again: each of them arrives.
+// A dispatcher is killed while dead letters are being redriven. All of them must still arrive.
 func TestDeadLettersAreSentAgainWhateverDies(t *testing.T) {
 	s := newScene(t)
 	s.part("end", "collect")
@@ -157,7 +157,7 @@ spec:
 	pods := f.pods(system, dispatchers)
 	f.kill(&pods[0])
 	if err := <-over; err != nil {
-		t.Log(err) // the command may have reached the killed dispatcher
+		t.Log(err) // not a failure: the command may have been talking to the killed dispatcher
 	}
 	await.For(f.t, "all to be sent again", func() error {
 		step, err := o.step("flow a")

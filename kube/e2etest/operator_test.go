@@ -77,7 +77,7 @@ func (o *operator) command(line string) *exec.Cmd {
 	return c
 }
 
-// types runs a command, and returns what it prints.
+// types runs "kubectl sidestep" with the arguments in line, and returns its standard output.
 func (o *operator) types(line string) (string, error) {
 	c := o.command(line)
 	var notes strings.Builder // stderr, which includes warnings about unreachable dispatchers

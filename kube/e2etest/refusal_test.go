@@ -23,7 +23,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// attempt is a request for the actor "try" to send, and outcome is its result.
+// attempt describes a request that a test pod ("actor try") sends on the test's behalf. outcome is its result.
 type attempt struct {
 	Method   string            `json:"method,omitempty"`
 	URL      string            `json:"url"`
@@ -60,7 +60,7 @@ func (s *scene) try(t *testing.T, a attempt) (o outcome) {
 	return o
 }
 
-// account makes a ServiceAccount, with a ClusterRole in the namespace if one is named.
+// account creates a ServiceAccount. If role is not "", it grants the account that ClusterRole within the namespace.
 func (s *scene) account(name, role string) {
 	s.t.Helper()
 	s.apply(fmt.Sprintf("apiVersion: v1\nkind: ServiceAccount\nmetadata: {name: %s}\n", name))
@@ -277,7 +277,7 @@ func TestALinkLeadsToNoOtherNamespacesPayload(t *testing.T) {
 	}
 }
 
-// A sidecar runs nothing without a routing slip signed by a dispatcher.
+// A sidecar must refuse to run steps unless the request has a routing slip (the list of steps) signed by a dispatcher.
 func TestASidecarRunsNothingForStrangers(t *testing.T) {
 	s := newScene(t)
 	s.part("stranger", "try")

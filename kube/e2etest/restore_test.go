@@ -29,8 +29,8 @@ done`
 	installFile = `"$REPO"/hack/release registry.local/sidestep dev | kubectl apply -f -` + "\n" + awaitRollout
 )
 
-// At backup time, a tenth of the orders are waiting to retry a charge that the bank has seen. Half are being decided, and are in
-// nested flows, timers, mailboxes and calls. The rest are waiting for an approval or a cancellation.
+// Orders must complete after a backup is restored on a new cluster. At backup time, a tenth are waiting to retry a charge that
+// the bank has already seen. Half are busy in nested flows, timers and calls. The rest await an approval or a cancellation.
 func TestOrdersOutliveTheirCluster(t *testing.T) {
 	c := newSite(t)
 	orders := c.shop.Orders
@@ -84,7 +84,7 @@ func TestOrdersOutliveTheirCluster(t *testing.T) {
 	others.apply(s)
 	c.say("restored")
 	c.prints(c.documented("backup.md", "/unowned"), "^$")
-	// Nothing is dropped, since the restored flow owns its events.
+	// Run the manual's command for dropping ownerless events. It must drop nothing, since the restored flow owns its events.
 	c.sh(c.documented("backup.md", "drop-unowned"))
 	c.prints(inSystem+`get configmap sidestep-state -o 'jsonpath={.metadata.annotations.sidestep\.dev/drop-unowned}'`, "^$")
 
@@ -100,8 +100,8 @@ func TestOrdersOutliveTheirCluster(t *testing.T) {
 	o.findsEachEndedOnce("order", orders)
 }
 
-// stopsForVeleroAndStartsAgain follows the manual's steps for backing up a cluster and resuming it. It skips Velero's own
-// commands, and substitutes a local image for the sleeping pod, because hack/cluster cannot pull images.
+// stopsForVeleroAndStartsAgain follows the manual's steps for backing up a cluster and resuming it, except for Velero's own
+// commands. It replaces the manual's busybox image with a local one, because hack/cluster cannot pull images.
 func (c *site) stopsForVeleroAndStartsAgain() {
 	c.t.Helper()
 	const sleeper = "image: busybox:1.37\n    command: [sleep, infinity]"
@@ -127,11 +127,12 @@ func (c *site) isStillStopped() {
 	}
 }
 
-// otherWaits covers the states that orders never reach: a pause with a payload, a cancelled run, a dead letter, a limit and a join.
+// otherWaits tests the restore of states that the order workflow never reaches: a paused step with a large payload, a cancelled
+// run, a dead letter, rate-limited calls and an incomplete join.
 type otherWaits struct {
 	*site
 	branches, joined, redriven atomic.Int32
-	limited                    sync.Map // the limited calls, indexed by their keys
+	limited                    sync.Map // idempotency keys of the rate-limited calls received so far
 }
 
 const largePayload, limitedCalls = 3 << 20, 3

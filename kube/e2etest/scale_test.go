@@ -40,7 +40,7 @@ func TestManySequencesBecomeReadyAndDeliver(t *testing.T) {
 	} {
 		t.Run(kind.name, func(t *testing.T) {
 			var s *scene
-			t.Cleanup(func() { // runs after the scene's own cleanup
+			t.Cleanup(func() { // registered first, so that it runs after the cleanup that deletes the namespace
 				if s != nil {
 					s.awaitRemoval(guard + time.Duration(n)*5*time.Second)
 				}
@@ -55,7 +55,7 @@ func TestManySequencesBecomeReadyAndDeliver(t *testing.T) {
 			for i := range n {
 				s.apply(many(fmt.Sprintf("m%d", i), kind.apiVersion, kind.name, steps))
 			}
-			// On a busy machine, each Sequence on InMemoryChannel takes seconds to become ready.
+			// Allow 5 s per Sequence, because InMemoryChannel takes seconds for each on a busy machine.
 			await.Within(s.t, guard+time.Duration(n)*5*time.Second, "all Sequences to be ready", func() error {
 				if got := sequences.count(); got < n || channels.count() < n*steps {
 					return fmt.Errorf("%d of %d are, and %d channels", got, n, channels.count())
@@ -113,7 +113,7 @@ spec:
 	return y
 }
 
-// deliverTo posts one event to each address, and waits until all are at the end.
+// deliverTo posts one event to each URL, and waits until all have reached the collector.
 func (s *scene) deliverTo(urls []string, steps int) {
 	s.t.Helper()
 	args := []string{}
@@ -160,7 +160,7 @@ func (s *scene) watch(kind *unstructured.Unstructured) *watched {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		// The API server may close a watch at any time. Resource version "0" restarts it with all cached objects.
+		// Watch in a loop, because the API server may close a watch at any time. Resource version "0" resends all objects.
 		for pause := time.Duration(0); sleep.For(ctx, pause); pause = time.Second {
 			w, err := c.Watch(ctx, l, &client.ListOptions{Namespace: s.ns, Raw: &metav1.ListOptions{ResourceVersion: "0"}})
 			if err != nil {

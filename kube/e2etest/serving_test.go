@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// longChain returns the duration of a three-step chain: $SIDESTEP_CHAIN, or 3.5 minutes. Serving allows ten minutes, of which the
-// test keeps one as a margin. In an ordinary pod, a chain is abandoned after 30 s without a heartbeat.
+// longChain returns how long the test's three steps take in total: $SIDESTEP_CHAIN, or 3.5 minutes, far beyond the 30 s heartbeat
+// timeout of ordinary pods. The maximum is nine minutes, one less than Knative Serving allows for a request.
 func longChain(t *testing.T) time.Duration {
 	t.Helper()
 	d, err := time.ParseDuration(envOr("SIDESTEP_CHAIN", "3m30s"))
@@ -82,13 +82,14 @@ spec:
 	s.ready("serving.knative.dev/v1", "Service", name)
 }
 
-// Knative's queue-proxy forwards at most one heartbeat per chain. A chain must still be able to run for the Service's full
-// timeout without any step being repeated.
+// A sidecar sends heartbeats while it runs a chain of steps, but Knative's queue-proxy forwards at most one. The chain must still
+// be able to run for the Service's full timeout without any step being repeated.
 func TestALongChainInAKnativeServiceRunsEachStepOnce(t *testing.T) {
 	s := newScene(t)
 	s.needsServing()
 	takes := longChain(t)
-	s.configure(map[string]any{"dispatch": "checkpointAfter: 10m\n"}) // a checkpoint would end the chain after its first step
+	// Postpone checkpoints, because one would end the chain after its first step.
+	s.configure(map[string]any{"dispatch": "checkpointAfter: 10m\n"})
 	s.part("end", "collect")
 	steps := []string{"a", "b", "c"}
 	slow := takes / time.Duration(len(steps))
@@ -99,8 +100,8 @@ func TestALongChainInAKnativeServiceRunsEachStepOnce(t *testing.T) {
 	}
 	delivery := fmt.Sprintf("{retry: 3, backoffPolicy: linear, backoffDelay: PT0.5S, timeout: PT%dS}", int((slow + time.Minute).Seconds()))
 	f := s.flowOf(sequenceTo("Colocated", delivery, to))
-	// A dispatcher's first event triggers its handshake with the sidecar, and is itself delivered step by step. Send more events
-	// than there are dispatchers, so that some run as a chain.
+	// Send more events than there are dispatchers, so that some run as a chain inside the pod. Each dispatcher's first event does
+	// not, because the dispatcher has yet to connect to the sidecar.
 	const events = 8
 	f.post("--every", "5s", "--events", fmt.Sprint(events))
 	await.Within(f.t, 2*takes+guard, "all events at the end", func() error {

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/ordershop"
 )
 
-// shop is a namespace with the order workflow, and a pod that posts and decides its orders.
+// shop is a namespace with the order workflow, and a pod that posts orders and then approves, refuses or cancels them.
 type shop struct{ *scene }
 
 // openShop applies the workflows and their Broker, and starts to post orders. The flags go to "actor shop".
@@ -53,7 +53,7 @@ func (p *shop) awaitEnded(n int) {
 	p.await(fmt.Sprint(n, " orders to end"), func(r ordershop.Report) bool { return r.Ended >= n })
 }
 
-// await waits until reached accepts the shop's report. It fails the test if an order has an unexpected outcome.
+// await polls the shop's report until reached returns true. It fails the test if an order has an unexpected outcome.
 func (p *shop) await(what string, reached func(ordershop.Report) bool) {
 	p.t.Helper()
 	var r ordershop.Report

@@ -102,7 +102,8 @@ spec:
 		})
 	}
 	colocated()
-	if envOr("KILL", "") != "" { // without $KILL the pod is deleted, and its replacement has no certificate
+	// Kill the pod only if $KILL can do it in place. Otherwise it would be deleted, and its replacement would have no certificate.
+	if envOr("KILL", "") != "" {
 		f.kill(&f.pods(f.ns, "app=together")[0])
 		f.flowing()
 		colocated()

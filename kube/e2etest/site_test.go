@@ -26,13 +26,13 @@ const (
 	awaitRollout = inSystem + "rollout status statefulset/sidestep-{store,history} deployment/sidestep-{controller,dispatcher} --timeout=5m"
 )
 
-// site is a dedicated cluster for one test, plus a shop that runs in the test process so that it outlives the cluster.
+// site is a dedicated cluster for one test, plus a simulated shop. The shop runs in the test process, to outlive the cluster.
 type site struct {
 	t   *testing.T
 	dir string // working directory for commands
 
 	shop      *ordershop.Shop
-	decisions chan struct{} // each value lets one order be decided
+	decisions chan struct{} // each value lets the shop approve, refuse or cancel one order
 	mux       *http.ServeMux
 	url       string
 	ended     sync.Map // sizes of the events received at /end, keyed by event ID

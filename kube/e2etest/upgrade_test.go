@@ -23,11 +23,11 @@ var (
 const (
 	storeOnly   = "app.kubernetes.io/component=store"
 	allButStore = "app.kubernetes.io/component!=store"
-	// neitherStoreNorDispatcher selects the objects for a partial upgrade in which the controller is ready first.
+	// neitherStoreNorDispatcher is a label selector for upgrading the controller ahead of the store and the dispatchers.
 	neitherStoreNorDispatcher = "app.kubernetes.io/component notin (store,dispatcher)"
 )
 
-// upgradeOrders is the number of runs that wait when the upgrade begins, and of the runs that start during it.
+// upgradeOrders is how many orders are already waiting when the upgrade begins. As many again are posted during the upgrade.
 const upgradeOrders = 1500
 
 // kubectl runs kubectl, and returns its standard output and standard error.
@@ -123,7 +123,7 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 		waiting.awaitAsked(upgradeOrders)
 	}
 
-	// New features can be used before all dispatchers are upgraded.
+	// Upgrade the controller first. A new feature (partitions) must be usable while the dispatchers are still old.
 	s.install(newerFile, neitherStoreNorDispatcher)
 	s.part("wide", "collect")
 	s.apply(wide)
@@ -133,7 +133,7 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	finishRollout := s.runBothBuilds()
 	f.untroubled("with dispatchers of both releases")
 	if waiting != nil {
-		// Either build may start, wake or finish a run. The rollout continues while most of the new orders are in flight.
+		// Start, wake and finish runs while both releases are serving. Leave most new orders in flight for the rest of the rollout.
 		waiting.decide(upgradeOrders / 3)
 		waiting.awaitEnded(upgradeOrders / 3)
 		fresh = newScene(t).openShop(upgradeOrders)
@@ -142,7 +142,7 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	}
 	finishRollout()
 
-	// The store restarts while the upgraded dispatchers run, and they wait for it.
+	// Check the upgraded dispatchers, then upgrade the store. While it restarts, they must wait rather than refuse events.
 	f.untroubled("with newer dispatchers")
 	parted = append(parted, s.feed("by-newer", "wide", 200)...)
 	await.For(s.t, "what went to partitions", func() error { return s.got("wide", parted) })
@@ -160,7 +160,7 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	letters, said := s.kubectl("-n", system, "exec", "deployment/sidestep-controller", "--", "/app", "rollback")
 	t.Logf("rollback: %s", said)
 	s.areDeadLetters(letters, ids)
-	// The count is not exact, because events that are in flight or waiting in memory stay in the channel's own log.
+	// Only require a count above 0. The command does not count events that are in flight or waiting in memory.
 	if !strings.Contains(said, " events that waited") || strings.Contains(said, "\n0 events that waited") {
 		t.Errorf("rollback says %q: nothing waited, so that this shows little", said)
 	}
@@ -170,7 +170,7 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	s.install(olderFile)
 	f.untroubled("with the older release")
 
-	// The first release cannot pause steps. Pausing is not visible in the manifest, so check for partitions, which shipped with it.
+	// Check the pause only if the older release supports pausing. That shipped with partitions, which are visible in the manifest.
 	if releaseHas(t, olderFile, "partitions:") {
 		if s.got("paused", ids[:1]) == nil {
 			t.Error("the older release has called a paused step")
@@ -187,7 +187,7 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 		}
 	}
 
-	// Runs stall during the one-hour rollback window, so upgrading again must close that window.
+	// Upgrade again, and check that runs complete. The rollback command stalls runs for an hour, and the upgrade must end that.
 	s.install(newerFile)
 	newScene(t).openShop(10).awaitEnded(10)
 }
@@ -219,7 +219,7 @@ func (s *scene) runBothBuilds() (finish func()) {
 	}
 	patch(`{"paused": true}`)
 	s.kubectl("apply", "-f", newerFile, "-l", allButStore)
-	// The new pod serves as soon as it is ready, but replaces no old pod for an hour.
+	// With this minReadySeconds, the new pod serves as soon as it is ready, but replaces no old pod for an hour.
 	patch(`{"paused": false, "minReadySeconds": 3600, "progressDeadlineSeconds": 7200}`)
 	await.For(s.t, "dispatchers of both releases", func() bool { return builds() == 2 })
 	return func() {
@@ -232,7 +232,7 @@ func (s *scene) runBothBuilds() (finish func()) {
 	}
 }
 
-// untroubled waits until events flow, and checks that no request was refused since the last time.
+// untroubled waits until events flow, and checks that no request was refused since its previous call.
 func (f *flow) untroubled(when string) {
 	f.t.Helper()
 	f.flowing()

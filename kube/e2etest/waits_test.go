@@ -39,7 +39,7 @@ spec:
 	s.ready("flows.knative.dev/v1", "Parallel", "both")
 	f.post("--every", "50ms")
 	f.flowing()
-	// One of the two dispatchers leads the join.
+	// Kill every pod of each kind, so that the dispatcher in charge of the join is sure to be among them.
 	for _, victims := range []struct{ ns, label string }{{system, dispatchers}, {f.ns, "app=b"}, {system, stores}} {
 		for _, p := range f.pods(victims.ns, victims.label) {
 			t.Logf("kill %s", p.Name)

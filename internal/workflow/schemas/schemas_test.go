@@ -48,7 +48,7 @@ func load(document any) (problems manifest.Problems) {
 	return problems
 }
 
-// eachObject calls visit for each object in data, with each schema that lists its fields.
+// eachObject walks data along the schema s. It calls visit for each pair of an object and a subschema that lists its fields.
 func eachObject(s *jsonschema.Schema, data any, visit func(*jsonschema.Schema, map[string]any)) {
 	if s == nil {
 		return
@@ -138,7 +138,7 @@ func TestTheSchemaOfWorkflowsAgreesWithTheLoader(t *testing.T) {
 					}
 				})
 			}
-			isTask := strings.HasSuffix(s.Location, "/task") // the fields that the loader accepts depend on the kind of task
+			isTask := strings.HasSuffix(s.Location, "/task") // check every task, not just the first, because each kind has different fields
 			if closed := s.AdditionalProperties == false || s.PropertyNames != nil; closed && (used[s] == nil || isTask) {
 				agree(noField, 1)
 				for _, field := range fieldsOfLoader(document, object) {
@@ -177,7 +177,7 @@ func TestTheSchemaOfWorkflowsAgreesWithTheLoader(t *testing.T) {
 	}
 }
 
-// The loader of test files accepts exactly the fields of the structs in package testfile.
+// The schema is compared with the structs of package testfile, because the loader accepts exactly their fields.
 func TestTheSchemaOfTestsAgreesWithTheLoader(t *testing.T) {
 	t.Parallel()
 	var compare func(schema any, of reflect.Type)

@@ -73,7 +73,7 @@ func (r *reader) read(at string, data any, into reflect.Value) {
 	}
 }
 
-// fill stores data in into and returns "". If data is invalid, it returns a description of what was expected.
+// fill sets the Go value into from data, and returns "". If data is invalid, it returns what was expected, such as "a list".
 func (r *reader) fill(at string, data any, into reflect.Value) (want string) {
 	members, isObject := data.(map[string]any)
 	items, isList := data.([]any)

@@ -29,7 +29,7 @@ type dispatcher struct {
 	admin atomic.Pointer[string]
 }
 
-// Write receives one line of the dispatcher's log.
+// Write receives one line of the dispatcher's log, and picks the admin address out of the "serving" line.
 func (d *dispatcher) Write(line []byte) (int, error) {
 	var l struct{ Msg, Admin string }
 	if json.Unmarshal(line, &l) == nil && l.Msg == "serving" {
@@ -75,7 +75,7 @@ func (d *dispatcher) awaitStatus(flow, id, statuses string) {
 	})
 }
 
-// capture writes a test into a folder, and returns its text.
+// capture runs "sidestep capture" to write a test file into dir, and returns the file's text.
 func (d *dispatcher) capture(id, workflow, dir string) string {
 	d.t.Helper()
 	file := filepath.Join(dir, id+".test.yaml")

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow/testfile"
 )
 
-// verdict has the reasons why a case fails.
+// verdict collects the reasons why a test case fails.
 type verdict struct{ failures []string }
 
 // fail records a failure, which also stops the case if it is still running.
@@ -37,7 +37,7 @@ func fits(got, want testfile.Request) bool {
 func plain(v any) (data any) {
 	d := json.NewDecoder(bytes.NewReader(testfile.JSON(v)))
 	d.UseNumber()
-	_ = d.Decode(&data) // it was just encoded
+	_ = d.Decode(&data) // cannot fail, because the JSON was just encoded
 	return data
 }
 
@@ -49,7 +49,7 @@ const (
 	named fields = false // compare only the expected fields; an expected null also matches a missing field
 )
 
-// compare fails the case for each difference.
+// compare records a failure for each difference between got and want.
 func (v *verdict) compare(at string, got, want any, which fields) {
 	switch want := want.(type) {
 	case map[string]any:

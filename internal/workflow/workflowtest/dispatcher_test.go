@@ -120,7 +120,8 @@ func (d *drawing) call(name string, at position) string {
 	if strings.Contains(metadata, "repeatable") && at.depth > 2 {
 		metadata = ""
 	}
-	if strings.Contains(metadata, "retry: 3") && d.IntN(2) == 0 { // send 409 only here, since a just-started dispatcher retries any 409
+	// Send a 409 only where it must be retried. A newly started dispatcher retries any 409, so elsewhere results would vary.
+	if strings.Contains(metadata, "retry: 3") && d.IntN(2) == 0 {
 		answers.List[0], answers.List[1] = pick(d, testfile.Answer{Status: 502}, testfile.Answer{NoAnswer: testfile.Closed}), testfile.Answer{Status: 409}
 	}
 	if late {
@@ -201,7 +202,7 @@ func (d *drawing) runAt(ctx context.Context, urls map[string]string) error {
 		d.Expect.Output = answer
 	case status == http.StatusBadGateway && json.Unmarshal(answer, &failure) == nil && failure.Error != nil:
 		if d.Expect.Error = failure.Error; failure.Error.Title == "No answer" || failure.Error.Title == "Timed out" {
-			failure.Error.Detail = "" // the detail may contain a network error message or a timestamp
+			failure.Error.Detail = "" // do not compare the detail, which may contain a network error or a timestamp
 		}
 	default:
 		return fmt.Errorf("%s answers %d %s:\n%s", d.name, status, answer, &d.file)
@@ -209,8 +210,8 @@ func (d *drawing) runAt(ctx context.Context, urls map[string]string) error {
 	return nil
 }
 
-// Each run is also captured from its history, and that case has to pass too.
-// SIDESTEP_SEED is the first seed, and SIDESTEP_SEEDS their number.
+// The test also runs "sidestep capture" on each real run, and checks that the captured case passes. SIDESTEP_SEED sets the first
+// random seed, and SIDESTEP_SEEDS how many seeds to try.
 func TestRandomCasesGiveWhatARealDispatcherGives(t *testing.T) {
 	if testing.Short() {
 		t.Skip("makes the logs of some dozen workflows")
@@ -219,7 +220,7 @@ func TestRandomCasesGiveWhatARealDispatcherGives(t *testing.T) {
 	first, count := must(strconv.Atoi(cmp.Or(os.Getenv("SIDESTEP_SEED"), "1"))), must(strconv.Atoi(cmp.Or(os.Getenv("SIDESTEP_SEEDS"), "20")))
 	mux, flows, objects := http.NewServeMux(), t.TempDir(), 1
 	server := httptest.NewServer(mux)
-	server.Config.SetKeepAlivesEnabled(false) // the client retries immediately if a reused connection closes
+	server.Config.SetKeepAlivesEnabled(false) // avoid extra requests: the client retries at once if a reused connection closes
 	t.Cleanup(server.Close)
 	save(t, flows, "news.yaml", "{apiVersion: eventing.knative.dev/v1, kind: Broker, metadata: {name: news, namespace: t}}")
 	var all []*drawing

@@ -6,5 +6,5 @@
 //	expect.go  checks the results against the expectations; compare.go describes the differences
 //	report.go  prints the results as text or as JUnit XML
 //
-// A test generates random cases and compares their results with those of a real dispatcher.
+// To keep the simulation faithful, dispatcher_test.go runs random cases both here and on a real dispatcher.
 package workflowtest

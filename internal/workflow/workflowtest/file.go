@@ -53,7 +53,7 @@ func Find(path string) (files []string, _ error) {
 	return files, err
 }
 
-// Run runs the cases in files whose case names match names. It returns an error only if ctx is done.
+// Run runs the test cases in files, skipping those whose name does not match names. It returns an error only if ctx is done.
 func Run(ctx context.Context, files []string, names *regexp.Regexp) (*Report, error) {
 	report := new(Report)
 	for _, path := range files {
@@ -193,7 +193,7 @@ func (s *suite) choose(channels []*channel.Channel) (string, error) {
 	switch {
 	case len(all) == 0:
 		return "", fmt.Errorf("%s: workflow: %s has no workflow", s.path, s.Workflow)
-	case len(all) == 1: // ignore the name, which may differ on the cluster where the case was captured
+	case len(all) == 1: // use the only workflow even if s.Name differs, as it may if the test was captured on a cluster
 		return all[0], nil
 	case len(meant) != 1:
 		return "", fmt.Errorf("%s: name: want one of the workflows in %s: %s", s.path, s.Workflow, strings.Join(all, ", "))
@@ -201,7 +201,8 @@ func (s *suite) choose(channels []*channel.Channel) (string, error) {
 	return meant[0], nil
 }
 
-// calls reports whether d's task at path makes calls. A nested workflow's tasks are prefixed with the path of the task that runs it.
+// calls reports whether the task at path in workflow d makes calls. The path may continue into a nested workflow: "a/b" can be
+// task b of the workflow that task a runs.
 func (s *suite) calls(d *definition, path string) bool {
 	return slices.ContainsFunc(d.tasks.calling(), func(task string) bool {
 		rest, within := strings.CutPrefix(path, task+"/")

@@ -51,7 +51,7 @@ const timelineHead, timelineTail = 40, 40
 
 func (w *timeline) add(l timelineEntry) {
 	for i := len(w.lines) - 1; l.text != "" && i >= 0 && w.lines[i].at == l.at; i-- {
-		if w.lines[i].task == l.task && w.lines[i].text == "" { // the new line replaces one that only marks the task's start
+		if w.lines[i].task == l.task && w.lines[i].text == "" { // remove the task's empty "started" line, which l makes redundant
 			w.lines = slices.Delete(w.lines, i, i+1)
 			break
 		}

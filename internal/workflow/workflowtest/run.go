@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow/testfile"
 )
 
-// flowCallTimeout is how long a call to a flow stays in flight. After that, the flow's answer arrives as a signal.
+// flowCallTimeout is how long a call to another flow stays in flight. After that, the task waits for a late answer instead.
 const flowCallTimeout = time.Second
 
 // run is the run under test, or a nested run that it started.
@@ -31,7 +31,8 @@ type run struct {
 	due      bool // the run needs to be advanced
 	wakes    map[int64]bool
 	inFlight map[*workflow.Effect]bool
-	// As in a dispatcher, a run starts listening and receives its signals only while it has no calls in flight.
+	// listens is what the run waits for, and mail holds the answers and events that have arrived. As in a real dispatcher, both
+	// are processed only while the run has no calls in flight.
 	listens []workflow.Wait
 	mail    []workflow.Mail
 }
@@ -72,7 +73,7 @@ func (r *run) end() {
 	r.done(r.step)
 }
 
-// advance advances the run and starts the effects that are due.
+// advance runs tasks until all are waiting, and then starts the calls that are due.
 func (r *run) advance(ctx context.Context) {
 	w, before := r.world, r.step
 	r.step, r.due = r.Advance(w.clock), false
@@ -301,7 +302,7 @@ func (r *run) flowHasEnded(e *workflow.Effect, end workflow.Step) {
 	}
 }
 
-// faultOf converts a flow's mock error, which may be nil. Unset fields default to what a failed Sequence returns.
+// faultOf converts the mock error of a called flow, or returns nil for nil. It defaults to a 502, as from a failed Sequence.
 func faultOf(e *testfile.Error) *workflow.Error {
 	if e == nil {
 		return nil

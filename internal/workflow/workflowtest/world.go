@@ -49,7 +49,7 @@ type world struct {
 
 type appointment struct {
 	at time.Time
-	// outside marks external input. It is ordered last within its instant, so that a task starting at that instant receives it.
+	// outside marks an event or late answer. It runs after other appointments for the same time, so a task starting then gets it.
 	outside bool
 	do      func()
 }
@@ -85,7 +85,7 @@ func (w *world) plan(a appointment) {
 	}), a)
 }
 
-// play runs the case, and checks it.
+// play runs the test case and checks its expectations.
 func (w *world) play(ctx context.Context) {
 	if w.checkTasks(); w.failures != nil {
 		return
@@ -106,7 +106,7 @@ func (w *world) play(ctx context.Context) {
 			w.runs[due].advance(ctx)
 		case w.StopAfter != nil && w.agenda[0].at.Sub(w.Start) > time.Duration(*w.StopAfter):
 			w.now, w.runs = w.Start.Add(time.Duration(*w.StopAfter)), nil
-		default: // the agenda is never empty: a waiting run always has a wake-up time, at the latest after MaxLife
+		default: // skip to the next appointment; there always is one, because every waiting run has a wake-up time
 			next := w.agenda[0]
 			w.now, w.agenda = next.at, w.agenda[1:]
 			next.do()
@@ -207,7 +207,8 @@ func (w *world) answer(task string) testfile.Answer {
 	case answers.Always:
 		return answers.List[0]
 	default:
-		w.Calls[task] = testfile.Answers{List: slices.Concat(answers.List[:i], answers.List[i+1:])} // other cases may share the list
+		// Remove the used answer from a copy of the list, because other cases may share the original.
+		w.Calls[task] = testfile.Answers{List: slices.Concat(answers.List[:i], answers.List[i+1:])}
 		return answers.List[i]
 	}
 	return testfile.Answer{}

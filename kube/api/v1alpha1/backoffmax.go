@@ -7,7 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/json"
 )
 
-// readBackoffMax returns SidestepChannel.BackoffMax for a channel's JSON.
+// readBackoffMax extracts the delivery.backoffMax values from a channel's JSON, keyed by subscriber UID ("" for the channel).
 func readBackoffMax(channel []byte) map[types.UID]string {
 	if !bytes.Contains(channel, []byte(`"backoffMax"`)) {
 		return nil
@@ -24,7 +24,7 @@ func readBackoffMax(channel []byte) map[types.UID]string {
 			} `json:"subscribers"`
 		} `json:"spec"`
 	}
-	_ = json.Unmarshal(channel, &c) // non-string values are ignored
+	_ = json.Unmarshal(channel, &c) // ignore the error: a value that is not a string is just left empty
 	all := make(map[types.UID]string)
 	for _, s := range c.Spec.Subscribers {
 		all[s.UID] = s.Delivery.BackoffMax

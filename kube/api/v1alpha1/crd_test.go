@@ -105,10 +105,10 @@ func walk(t *testing.T, path string, of reflect.Type, schema apiextensionsv1.JSO
 		return
 	}
 	if schema.Type != "object" {
-		return // the type is serialized as a string, like a URL or a time
+		return // no fields to check: the type is serialized as a string, like a URL or a time
 	}
 	if keeps := schema.XPreserveUnknownFields; keeps != nil && *keeps && len(schema.Properties) == 0 {
-		return // the schema preserves all fields here, which recursive types such as filters need
+		return // nothing to check: the schema preserves all fields here, as it must for recursive types such as filters
 	}
 	for i := range of.NumField() {
 		f := of.Field(i)

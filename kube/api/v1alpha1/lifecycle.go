@@ -8,7 +8,7 @@ import (
 	duckv1 "knative.dev/pkg/apis/duck/v1"
 )
 
-// The conditions of a SidestepChannel. Ready summarizes the first group. Each condition's message tells the user how to fix it.
+// The conditions of a SidestepChannel. Ready summarizes those up to EventPoliciesReady. Their messages say how to fix a problem.
 const (
 	ConditionReady = apis.ConditionReady
 	// ConditionBackendReady is True when the log exists and has a group for each subscription.
@@ -24,12 +24,12 @@ const (
 	// ConditionEventPoliciesReady is True when every EventPolicy for the channel is ready.
 	ConditionEventPoliciesReady apis.ConditionType = "EventPoliciesReady"
 
-	// ConditionDrained is present during a removal, and reports its progress. It is not part of Ready.
+	// ConditionDrained reports progress while the channel or a subscription is being removed. It is not part of Ready.
 	ConditionDrained apis.ConditionType = "Drained"
 	// ConditionMoved is present while the log moves to another backend, and says what the move waits for. It is not part of Ready.
 	ConditionMoved apis.ConditionType = "Moved"
-	// ConditionRestored is False while a restored channel waits for other flows, or its log has events that no subscription
-	// owns. It is not part of Ready.
+	// ConditionRestored is False while a channel restored from a backup waits for other flows to be restored. It is also False
+	// while the log has events that belong to no subscription. It is not part of Ready.
 	ConditionRestored apis.ConditionType = "Restored"
 	// ConditionTemplateFollowed is False while the channel differs from its current channelTemplate, or the template has unknown
 	// fields. The message says how to change the channel. It is not part of Ready.
@@ -38,8 +38,7 @@ const (
 	ConditionEventsKept apis.ConditionType = "EventsKept"
 	// ConditionKafkaSettingsUsed is False while spec.kafka is ignored because the log is not on Kafka. It is not part of Ready.
 	ConditionKafkaSettingsUsed apis.ConditionType = "KafkaSettingsUsed"
-	// ConditionJoinFollowed is False while spec.join has no effect, or not the effect that its
-	// Parallel asks for. It is not part of Ready.
+	// ConditionJoinFollowed is False while spec.join is ignored or differs from what the Parallel wants. It is not part of Ready.
 	ConditionJoinFollowed apis.ConditionType = "JoinFollowed"
 	// ConditionBranchSubscribed is False on a branch's channel if Knative reports the Parallel as ready but has not created the
 	// branch's Subscriptions. The Parallel then accepts events without that branch. It is not part of Ready.
@@ -49,8 +48,8 @@ const (
 	// ConditionRunsOnce is False while the payload store cannot ensure that only one dispatcher starts each run. It applies to
 	// channels with deduplicate or a schedule, and to their Broker or workflow. It is not part of Ready.
 	ConditionRunsOnce apis.ConditionType = "RunsOnce"
-	// ConditionCallsDurable is False while a workflow falls back to "durability: start" because a dispatcher may be running an
-	// older release. It is not part of Ready.
+	// ConditionCallsDurable is False while a workflow does not store the result of each call ("durability: start"), because a
+	// dispatcher may be running an older release. It is not part of Ready.
 	ConditionCallsDurable apis.ConditionType = "CallsDurable"
 	// ConditionWithinQuota is False while the channel refuses new events, or only large ones, because its namespace has used up a
 	// quota. It is not part of Ready.
@@ -84,8 +83,8 @@ func (*SidestepChannel) GetGroupVersionKind() schema.GroupVersionKind {
 
 var _ duckv1.KRShaped = (*SidestepChannel)(nil)
 
-// Recipient returns the object that senders address: the channel itself, or the Broker or workflow that owns it (without labels).
-// Token audiences and EventPolicies refer to this object.
+// Recipient returns the object that token audiences and EventPolicies refer to. That is the Broker or workflow that owns the
+// channel, or else the channel itself. An owner's metadata is returned without labels.
 func (c *SidestepChannel) Recipient() (schema.GroupVersionKind, metav1.ObjectMeta) {
 	if b := c.Spec.Broker; b != nil {
 		return eventingv1.SchemeGroupVersion.WithKind("Broker"), metav1.ObjectMeta{Namespace: c.Namespace, Name: b.Name, UID: b.UID}

@@ -6,8 +6,8 @@ import (
 	duckv1 "knative.dev/pkg/apis/duck/v1"
 )
 
-// Step holds the annotations of the object that a subscriber's ref points to. Those of the Service at the subscriber's address
-// may differ: all JobSinks share one Service, and Knative Serving never removes an annotation from a Service that it created.
+// Step holds the annotations of the object that a subscriber's ref points to. Reading them from the Service at the subscriber's
+// address could be wrong: all JobSinks share one Service, and Knative Serving leaves removed annotations on its Services.
 type Step struct {
 	// Generation is the subscription's generation when its ref was read.
 	Generation int64 `json:"generation"`
@@ -29,9 +29,10 @@ type ObjectRef struct {
 	Name       string `json:"name"`
 }
 
-// StepRef returns the object to read a subscriber's annotations from. It returns nil for a nil r, for Services (which dispatchers
-// watch themselves), for channels and flows (which have no step annotations), and for objects in other namespaces (whose
-// annotations must not be copied).
+// StepRef returns the object to read a subscriber's annotations from. It returns nil if r is nil or refers to:
+//   - a Service, which dispatchers watch themselves
+//   - a channel, Broker or flow, which has no step annotations
+//   - an object in another namespace, whose annotations must not be copied
 func StepRef(r *duckv1.KReference, namespace string) *ObjectRef {
 	if r == nil || r.Namespace != "" && r.Namespace != namespace {
 		return nil

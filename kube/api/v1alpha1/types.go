@@ -65,11 +65,11 @@ type SidestepChannelSpec struct {
 	// History configures the history of runs that start in the channel. If nil, only workflow runs are recorded, for a week.
 	// +optional
 	History *History `json:"history,omitempty"`
-	// Answers says whether waiting senders, and flows with AwaitFlows, receive an event's answer. If nil, config-sidestep decides.
+	// Answers says whether a sender or an outer flow that waits for an event's answer gets it. If nil, config-sidestep decides.
 	// +optional
 	Answers *bool `json:"answers,omitempty"`
-	// Partitions is the number of log partitions, which lets that many dispatchers share even a PerKey channel. If 0, the value
-	// comes from config-sidestep. It can be raised on an Unordered channel, and never lowered.
+	// Partitions is the number of log partitions. That many dispatchers can share the work, even with PerKey ordering. If 0, the
+	// value comes from config-sidestep. It can be raised on an Unordered channel, and never lowered.
 	// +optional
 	Partitions int `json:"partitions,omitempty"`
 	// Kafka configures the channel's topics. It applies only while the log is on Kafka.
@@ -91,7 +91,7 @@ type History struct {
 	// Keep is how long a run's history is kept after the run ends. The default is a week, and "0s" disables history.
 	// +optional
 	Keep string `json:"keep,omitempty"`
-	// Data also records inputs, outputs and error details.
+	// Data makes the history include inputs, outputs and error details.
 	// +optional
 	Data *bool `json:"data,omitempty"`
 	// Labels names the attributes by which runs can be found.
@@ -145,7 +145,7 @@ type TriggerOfChannel struct {
 	// Join is the join configured by the Trigger's annotations.
 	// +optional
 	Join *TriggerJoin `json:"join,omitempty"`
-	// Ref is the Trigger's spec.subscriber.ref, if step annotations are read from that object: see Step.
+	// Ref is the Trigger's spec.subscriber.ref. It is set only if the subscriber's annotations are read from that object.
 	// +optional
 	Ref *ObjectRef `json:"ref,omitempty"`
 	// BackoffMax is the Trigger's delivery.backoffMax, or the Broker's if the Trigger inherits its delivery settings.
@@ -199,8 +199,8 @@ type SidestepChannelStatus struct {
 	// channel until then.
 	// +optional
 	Backend string `json:"backend,omitempty"`
-	// Place says which backends hold the log, using the IDs in the ConfigMap sidestep-state. It is written before each phase of a
-	// move, and all dispatchers follow it.
+	// Place says which backends hold the log, using the IDs in the ConfigMap sidestep-state. When the log moves to another
+	// backend, the controller updates Place before each phase, and all dispatchers follow it.
 	// +optional
 	Place *Place `json:"place,omitempty"`
 	// EarlyDeletion says whether dispatchers may delete a payload as soon as the channel's only subscription has acked its record.
@@ -227,7 +227,7 @@ type SidestepChannelStatus struct {
 type Place struct {
 	// Home is the backend that receives new records.
 	Home string `json:"home"`
-	// Next is the backend that takes over once Home is sealed. It is "" unless the log is about to move.
+	// Next is the backend that takes over once Home stops accepting records. It is "" unless the log is about to move.
 	// +optional
 	Next string `json:"next,omitempty"`
 	// Former lists earlier backends that still hold unacked records, oldest first.
@@ -262,13 +262,13 @@ type Position struct {
 	// dispatchers use it as the subscription's UID.
 	// +optional
 	Group string `json:"group,omitempty"`
-	// Restoring pauses the subscription until the other flows from its backup have been restored.
+	// Restoring is set after a restore from backup. It pauses the subscription until the backup's other flows exist again.
 	// +optional
 	Restoring bool `json:"restoring,omitempty"`
 	// Format is the Subscription's delivery format, which Knative does not copy to the channel. It is "" until it has been read.
 	// +optional
 	Format Format `json:"format,omitempty"`
-	// Step describes the object behind the subscriber's ref, as Knative copies only its address. It is nil until it has been read.
+	// Step holds the subscriber's annotations, which Knative does not copy to the channel. It is nil until they have been read.
 	// +optional
 	Step *Step `json:"step,omitempty"`
 	// Since is when the subscription was removed, or nil if it still exists.

@@ -23,7 +23,7 @@ type SidestepWorkflow struct {
 type SidestepWorkflowSpec struct {
 	// Definition is the workflow file. It is a string because kubectl would parse the YAML key "on" as the boolean true.
 	Definition string `json:"definition"`
-	// Env overrides the $env values that the definition declares. It is a pointer because this released struct must stay comparable.
+	// Env overrides the definition's $env values. It is a pointer because a plain map would break callers that use == on the spec.
 	// +optional
 	Env *map[string]string `json:"env,omitempty"`
 }
@@ -82,13 +82,13 @@ type Listen struct {
 	Filter string `json:"filter"`
 	// +optional
 	Attributes map[string]string `json:"attributes,omitempty"`
-	// Until is set if an edit has removed the filter. It is the time after which no run can still be using the filter.
+	// Until is set if the current definition no longer has this filter. Older runs may still use the filter until that time.
 	// +optional
 	Until *metav1.Time `json:"until,omitempty"`
 }
 
-// consumers returns the workflow's subscriber without its reply. An older dispatcher without workflow support then has no
-// destination and reads nothing. Otherwise it would forward stored runs to the reply address.
+// consumers returns the workflow's subscriber, leaving out its reply address. Given that address, an older dispatcher without
+// workflow support would forward the stored runs to it. Without one, such a dispatcher reads nothing.
 func (w *WorkflowOfChannel) consumers() []eventingduckv1.SubscriberSpec {
 	if w.Definition == "" {
 		return nil

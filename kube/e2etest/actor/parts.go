@@ -17,8 +17,7 @@ import (
 	"time"
 )
 
-// The extension attributes of an event: the steps it went through, and the SHA-256 of
-// its data as the client sent it.
+// These CloudEvents headers hold the names of the steps that an event has passed, and the SHA-256 of its original data.
 const (
 	wayHeader = "Ce-Way"
 	sumHeader = "Ce-Sum"
@@ -70,7 +69,7 @@ func (s *step) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // arrival records that an event reached the end of its flow.
 type arrival struct {
 	Times int    `json:"times"`
-	Way   string `json:"way"`            // the steps that the latest copy passed through
+	Way   string `json:"way"`            // names of the steps that the event passed, as of its latest arrival
 	Link  string `json:"link,omitempty"` // URL of the data, if it was passed by reference
 }
 
@@ -194,7 +193,7 @@ func (c *client) post(ctx context.Context, to, id string, data []byte, sum strin
 		}
 		res, err := httpClient.Do(r)
 		if err != nil {
-			// The innermost error names no port, so equal failures are counted together.
+			// Use the innermost error, which has no port number in it, so that equal failures are counted together.
 			for errors.Unwrap(err) != nil {
 				err = errors.Unwrap(err)
 			}
@@ -216,5 +215,5 @@ func (c *client) post(ctx context.Context, to, id string, data []byte, sum strin
 
 func answer(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(v) // the reader notices a truncated answer
+	_ = json.NewEncoder(w).Encode(v) // ignore the error: the client notices a truncated response
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/internal/ordershop"
 )
 
-// shop decides each order after ten seconds. If held is set, it waits for POST /decide/N instead.
+// shop approves, refuses or cancels each order after ten seconds. If held is set, it waits for POST /decide/N instead.
 type shop struct {
 	ordershop.Shop
 	held      bool

@@ -101,7 +101,7 @@ func (a *attempt) store(ctx context.Context, dial dialer) (string, error) {
 	defer c.Close()
 	end, _ := ctx.Deadline()
 	_ = c.SetDeadline(end)
-	if _, err := bufio.NewReaderSize(c, 64<<10).ReadString('\n'); err != nil { // the server's greeting
+	if _, err := bufio.NewReaderSize(c, 64<<10).ReadString('\n'); err != nil { // skip the server's greeting
 		return "", err
 	}
 	if u.Scheme == "tls" {

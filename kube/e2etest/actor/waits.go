@@ -46,14 +46,14 @@ func (a *approver) click(link string) bool {
 	return res.StatusCode < http.StatusInternalServerError
 }
 
-// unjoin answers a joined event with its first part. The answer's Ce-Way header lists the paths of all parts.
+// unjoin answers a joined event with its first part. The answer's Ce-Way header lists the steps that each part went through.
 func unjoin(w http.ResponseWriter, r *http.Request) {
 	var joined struct {
 		Parts []struct {
 			Outcome string
 			Event   struct {
 				ID, Source, Type, Sum, Way string
-				Data                       string // the client sends text
+				Data                       string // a string suffices, because the test client only sends text
 			}
 		}
 	}

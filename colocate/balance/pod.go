@@ -8,14 +8,14 @@ import (
 	"time"
 )
 
-// pod holds a pod's statistics, which all its sets share.
+// pod holds the load statistics of one pod. Every Set that contains the pod shares them.
 type pod struct {
 	id   string
 	sets int // number of sets that contain the pod; guarded by Balancer.mu
 
 	// Pick reads these without a lock.
-	own    atomic.Int64  // this process's chains currently in the pod
-	others atomic.Uint64 // float64 bits: other processes' chains, according to the last report
+	own    atomic.Int64  // number of chains that this process is running in the pod
+	others atomic.Uint64 // float64 bits: number of chains that other processes had in the pod at its last report
 	fades  atomic.Int64  // time.Duration: time constant with which a report's weight decays
 	seen   atomic.Int64  // when the last report arrived, as a Balancer.now value
 
@@ -42,7 +42,7 @@ func (p *pod) learn(now, elapsed time.Duration, o *Outcome) {
 	}
 	p.ownThen = p.own.Load()
 	for i := range p.steps {
-		p.steps[i].InFlight, p.steps[i].Queue = 0, 0 // a step that is not reported is idle
+		p.steps[i].InFlight, p.steps[i].Queue = 0, 0 // reset first, so that a step missing from the report counts as idle
 	}
 	total := 0
 	for i := range o.Report.Steps {
@@ -54,7 +54,7 @@ func (p *pod) learn(now, elapsed time.Duration, o *Outcome) {
 	p.seen.Store(int64(now))
 }
 
-// store saves a copy of a step's load. It ignores new names beyond MaxSteps, since a pod has no reason to rename its steps.
+// store saves a copy of a step's load. Once MaxSteps steps are known, it ignores new names: a pod's steps do not change.
 func (p *pod) store(s *Load) {
 	if old := p.step(s.Step); old != nil {
 		name := old.Step

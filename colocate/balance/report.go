@@ -27,12 +27,11 @@ type Report struct {
 	// Elapsed is the time that the chain spent in the pod, from the last byte of the request to the first byte of the answer; 0
 	// if not reported. The rest of the request's duration is network time.
 	Elapsed time.Duration
-	// Steps holds the load of each step in the pod, excluding the chain being answered.
+	// Steps holds the load of each step in the pod. The chain whose answer carries this report is not counted.
 	Steps []Load
 }
 
-// Load is the reported load of one step. A pod has limits for each of its steps, so one number for
-// the pod would say little.
+// Load is the reported load of one step. Load is reported per step, not per pod, because each step has its own concurrency limit.
 type Load struct {
 	// Step is the step's name within the pod: ASCII letters, digits, "-", "_" and ".".
 	Step string
@@ -42,7 +41,8 @@ type Load struct {
 	ServiceTime time.Duration
 }
 
-// ORCA has no standard fields for our metrics, so they are named metrics: sidestep.elapsed and sidestep.<step>.<field>.
+// Parts of our metric names, sidestep.elapsed and sidestep.<step>.<field>. ORCA, the load report format, has no standard fields
+// for these metrics, so they go into its "named_metrics".
 const (
 	namedMetrics = "named_metrics."
 	ours         = "sidestep."
@@ -119,8 +119,7 @@ func appendName(dst []byte, step, name string) []byte {
 	return append(dst, name...)
 }
 
-// metrics calls f with every metric of a report: first ORCA's own, then the
-// named ones.
+// metrics calls f with every metric of a report: first the standard utilization metric, then Sidestep's custom ("named") ones.
 func (r *Report) metrics(f func(named bool, step, name string, v float64)) {
 	f(false, "", "application_utilization", r.utilization())
 	if r.Elapsed > 0 {
@@ -142,7 +141,7 @@ func (r *Report) metrics(f func(named bool, step, name string, v float64)) {
 	}
 }
 
-// utilization returns the busiest step's running and waiting calls, divided by its slots. Only other ORCA readers use it.
+// utilization returns (running + waiting calls) / slots for the busiest step. It is reported only for other load balancers.
 func (r *Report) utilization() (most float64) {
 	for i := range r.Steps {
 		if s := &r.Steps[i]; s.Limit > 0 {

@@ -40,7 +40,7 @@ type member struct {
 	*pod
 	names     atomic.Pointer[map[string]string] // see Replica.Steps
 	health    health
-	saturated atomic.Int64 // the member is skipped as busy until this Balancer.now value
+	saturated atomic.Int64 // Pick skips this replica as busy until this time, on the clock of Balancer.now
 }
 
 // NewSet returns a set of replicas.
@@ -123,7 +123,7 @@ func (s *Set) NextFree() time.Duration {
 	return soonest
 }
 
-// Resume ends the pause of a saturated replica. Call it when the replica is known to have a free slot.
+// Resume lets Pick choose a replica again that it was skipping as busy. Call it when the replica is known to have a free slot.
 func (s *Set) Resume(replica string) {
 	if m := s.state.Load().all.find(replica); m != nil {
 		m.saturated.Store(0)
@@ -135,7 +135,7 @@ type query struct {
 	set     *Set
 	now     time.Duration
 	exclude []string
-	panics  bool // whether to ignore ejections; see Set.panics
+	panics  bool // whether replicas that were ejected for failing may be picked anyway; see Set.panics
 }
 
 // allows reports whether a member may be picked.
@@ -163,7 +163,7 @@ type Choice struct {
 // Replica returns the ID of the pod.
 func (c Choice) Replica() string { return c.member.id }
 
-// Result classifies the end of a chain by its meaning for the pod's health.
+// Result says how a request to run a chain ended. It is used to track the pod's health.
 type Result uint8
 
 const (
@@ -182,7 +182,7 @@ type Outcome struct {
 	Result Result
 	// RetryAfter is the pause that a saturated pod asked for. If Report predicts a free slot sooner, the pause is shortened.
 	RetryAfter time.Duration
-	// Report is the answer's load report, or nil. It is not kept.
+	// Report is the load report that came with the answer, or nil. Done does not retain the pointer.
 	Report *Report
 	// Bytes is the combined size of the request and the answer.
 	Bytes int64

@@ -113,7 +113,7 @@ func TestLeastRequestAvoidsTheBusyOne(t *testing.T) {
 	s := b.NewSet(replicas(4)...)
 	defer s.Close()
 	var held []Choice
-	for range 400 { // none of these chains ends
+	for range 400 { // Done is never called, so the load on the replicas adds up
 		c, ok := s.Pick("")
 		if !ok {
 			t.Fatal("nobody")
@@ -318,11 +318,11 @@ func TestAnEventIsHandedToWhoHasTheStepSoonest(t *testing.T) {
 	if d := s.SpillAfter("b", "resize", 1000, limit); d != limit {
 		t.Errorf("in the least busy pod an event is given back after %v", d)
 	}
-	// At 100 MB/s, moving 2 MB out and in takes 40 ms, and saves 1 s of waiting.
+	// A 2 MB event should move to another pod at once: at 100 MB/s the move takes 40 ms, and it saves 1 s of waiting.
 	if d := s.SpillAfter("a", "resize", 2e6, limit); d != 0 {
 		t.Errorf("an event of 2 MB waits for %v", d)
 	}
-	// Moving 20 MB takes 0.4 s. The net saving of 0.6 s is less than the required margin.
+	// A 20 MB event should stay in its pod: moving it takes 0.4 s to save 1 s of waiting, which is too small a gain.
 	if d := s.SpillAfter("a", "resize", 20e6, limit); d != limit {
 		t.Errorf("an event of 20 MB is given back after %v", d)
 	}

@@ -85,7 +85,7 @@ func TestChainsAreNeverWorseOffThanWithTheBetterOfStayingAndLeaving(t *testing.T
 	}
 }
 
-// Each dispatcher learns about the others' chains only from the pods' occasional load reports.
+// Balancing must work although a dispatcher sees the load from other dispatchers only in the pods' occasional reports.
 func TestSeveralDispatchersServeManyPodsNearlyAsWellAsOneQueueWould(t *testing.T) {
 	if raceEnabled {
 		t.Skip("as above")
@@ -93,7 +93,7 @@ func TestSeveralDispatchersServeManyPodsNearlyAsWellAsOneQueueWould(t *testing.T
 	const load = .9
 	for _, tt := range []struct {
 		pods, dispatchers int
-		ofIdeal           float64 // maximum ratio to a single shared queue, for mean and p99
+		ofIdeal           float64 // mean and p99 latency may be at most this multiple of those with one shared queue
 	}{
 		{5, 1, 1.12},
 		{5, 3, 1.17},

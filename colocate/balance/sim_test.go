@@ -20,7 +20,7 @@ type chain struct {
 type experiment struct {
 	load       float64 // fraction of the total capacity of all pods
 	background float64 // fraction of the load that the dispatcher does not route
-	slots      int     // per pod and step
+	slots      int     // concurrent calls that each step of a pod accepts
 	cost       time.Duration
 	oneWay     time.Duration
 	payload    int64

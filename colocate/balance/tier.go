@@ -82,7 +82,7 @@ func (t *tier) leastOfTwo(q *query) *member {
 	i := (r >> 32) * n >> 32
 	j := i + 1 + (r&0xffffffff)*(n-1)>>32
 	a, b := t.from(i, n, nil, q), t.from(j, n, nil, q)
-	if a == b { // skipping a disallowed member led both draws to the same candidate
+	if a == b { // both draws ended at the same candidate after skipping disallowed ones, so look for a different b
 		b = t.from(j, n, a, q)
 	}
 	switch {
@@ -112,8 +112,8 @@ func (q *query) less(a, b *candidate) bool {
 	return (a.load(q.now)+1)*float64(b.weight) < (b.load(q.now)+1)*float64(a.weight)
 }
 
-// retries is the number of pseudo-random draws for an allowed member, before falling back to a linear scan. Scanning right away
-// would double the share of a disallowed member's neighbour.
+// retries is how many pseudo-random draws are made to find a usable replica, before falling back to a linear scan. Scanning right
+// away would send all the traffic of an unusable replica to the next one in the list.
 const retries = 4
 
 // inTurn returns the next allowed member according to schedule, or in plain round-robin order if schedule is nil.

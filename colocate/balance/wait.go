@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A report's weight decays with a time constant of fadesAfter chain durations, clamped between minFade and maxFade. Chain
-// duration is the unit because it determines how fast a queue changes.
+// A load report counts less as it ages. The time constant of this decay is fadesAfter times the average duration of a chain,
+// clamped between minFade and maxFade. It depends on that duration because short chains make a pod's queue change faster.
 const (
 	fadesAfter = 10
 	minFade    = 10 * time.Millisecond
@@ -49,7 +49,7 @@ func (p *pod) expect(s *Load, now time.Duration) float64 {
 	return max(0, backlog+1-float64(s.Limit)) * service / float64(s.Limit)
 }
 
-// delay returns how much later this pod answers than an idle, nearby pod would.
+// delay estimates the seconds that a chain would lose in this pod: the wait for a slot plus the network round trip.
 func (p *pod) delay(now time.Duration) float64 {
 	wait := p.waitSeconds("", now)
 	p.mu.Lock()
@@ -57,7 +57,8 @@ func (p *pod) delay(now time.Duration) float64 {
 	return wait + p.link.roundTrip
 }
 
-// maxMarginTransfers caps the time that a hand-off must save to be worthwhile, as a multiple of the payload's transfer time.
+// An event moves to another pod only if that saves more time than a safety margin. maxMarginTransfers caps the margin, as a
+// multiple of the time to transfer the event's payload.
 const maxMarginTransfers = 4
 
 // SpillAfter returns how long a chain may wait for a slot at a replica's step before the pod returns it to the dispatcher.
@@ -66,8 +67,7 @@ const maxMarginTransfers = 4
 // in, plus the wait there. Transfers use bandwidth and waits are only estimates, so a hand-off must win by a margin that grows
 // with the payload, up to the hand-off's own cost.
 //
-// Otherwise it returns limit. In simulations, shorter waits and waits that grow with the estimate both made chains change pods
-// needlessly when all pods were equally busy.
+// Otherwise it returns limit. Shorter or variable waits made simulated chains change pods needlessly when all were equally busy.
 func (s *Set) SpillAfter(replica, step string, payload int64, limit time.Duration, exclude ...string) time.Duration {
 	st, now := s.state.Load(), s.b.now()
 	here := st.all.find(replica)
@@ -96,7 +96,7 @@ func (s *Set) HandOff(step string, payload int64, exclude ...string) (Choice, bo
 	return q.choose(m)
 }
 
-// sample bounds how many replicas are compared.
+// sample is the maximum number of replicas that soonest compares.
 const sample = 8
 
 // soonest returns the member that would start the step first, and the delay in seconds. It never returns except. If no member is
@@ -122,7 +122,7 @@ func (q *query) soonest(t *tier, except *member, step string, payload int64) (*m
 	return best, first
 }
 
-// reported returns a step's name in the reports of a member.
+// reported translates a step's name to the name that this replica uses for it in load reports.
 func (m *member) reported(step string) string {
 	if name, ok := (*m.names.Load())[step]; ok {
 		return name

@@ -18,8 +18,8 @@ import (
 	"github.com/sidestep-dev/sidestep/colocate/wire"
 )
 
-// BenchmarkChain measures the overhead of a hop, with an in-process sidecar whose steps answer immediately. For comparison, it
-// also runs the same code behind net/http's server.
+// BenchmarkChain measures the sidecar's overhead for calling steps, using an in-process sidecar and steps that answer
+// immediately. For comparison, it runs behind both fasthttp's server and net/http's.
 func BenchmarkChain(b *testing.B) {
 	for _, steps := range []int{1, 5} {
 		for _, server := range []string{"fasthttp", "nethttp"} {

@@ -21,7 +21,7 @@ type chain struct {
 	slip   *slip
 	limits wire.Limits
 	keys   wire.Keys
-	owner  string // identifies the chain's files in the spool; "" without a claims folder
+	owner  string // id under which the chain stores its payload files; "" if Config.Claims is not set
 	began  time.Time
 
 	position
@@ -29,12 +29,12 @@ type chain struct {
 	waited  time.Duration
 	reading time.Duration // time spent receiving a large event; 0 for a small one
 
-	entered []byte // the last step's encoded input, if the slip asks for it
+	entered []byte // the last step's input event, encoded; set only if slip.Entering asks to return it
 	charged int64  // bytes charged to the memory budget, excluding replies
 	replies budget.Replies
 
 	relay    relay
-	marker   *marker // nil unless the current event was streamed without being kept
+	marker   *marker // where to restart the chain; set only if the current event was streamed and no copy was kept
 	stepwise bool    // disables streaming an answer to the next step
 
 	outcome wire.Outcome
@@ -48,17 +48,17 @@ type position struct {
 	// event is the next step's input, or the final event once the chain has ended. It is kept until the step has fully answered.
 	event *event.Event
 	first bool    // whether event is still the one from the request
-	order []uint8 // slip indexes of the steps chosen so far; only used with Slip.Choose
-	scope string  // idempotency scope of the event's run; "" if an older dispatcher sent the event
+	order []uint8 // indexes in slip.calls of the steps chosen so far; only used with Slip.Choose
+	scope string  // the steps' Idempotency-Keys are derived from this; "" if an older dispatcher sent the event
 
 	tracing bool
-	trace   event.Trace // trace context of the last hop; valid if tracing is set
+	trace   event.Trace // trace context of the latest call to a step; valid if tracing is set
 }
 
 // next returns the step to call at position p.
 func (c *chain) next(p *position) *call { return &c.slip.calls[c.index(p)] }
 
-// index returns the slip index of the step to call at position p.
+// index returns the index in c.slip.calls of the step to call at position p.
 func (c *chain) index(p *position) int {
 	if c.slip.Choose {
 		return int(p.order[p.at])
@@ -139,7 +139,7 @@ func (c *chain) run(ctx context.Context) error {
 // mayCall takes a slot at the step and returns 0, or returns the reason why the chain must stop before the step.
 func (c *chain) mayCall(ctx context.Context, call *call) wire.Reason {
 	if c.relay.early != nil {
-		return 0 // relay.Offer made these checks when it started the call
+		return 0 // relay.Offer has already made the checks below, taken a slot and started the call
 	}
 	wait := c.s.MaxWait
 	switch {
@@ -190,7 +190,7 @@ func (c *chain) away(why error) wire.Reason {
 	return wire.Overload
 }
 
-// wantsEntered reports whether the event at p is the last step's input and must be returned along with the final event.
+// wantsEntered reports whether p is at the last step, and the routing slip asks to get that step's input back with the result.
 func (c *chain) wantsEntered(p *position) bool {
 	return c.slip.Entering && p.at == len(c.slip.calls)-1
 }
@@ -226,15 +226,16 @@ func (c *chain) call(ctx context.Context, call *call) (egress.Result, wire.Timin
 		res.Reply, res.Err = c.s.spool.resolve(c.owner, res.Reply, c.event, link)
 	}
 	if c.unwanted(&c.position) && res.Status >= 200 && res.Status <= 299 {
-		res = egress.Result{Status: res.Status} // ignore the rest of the answer
+		res = egress.Result{Status: res.Status} // the reply would be discarded anyway, so any 2xx is a success
 	}
 	return res, t
 }
 
-// send sends the event to the step, or finishes the early attempt if one is in progress. If the step gets the data by reference,
-// link is the file's URL.
+// send calls the step with the current event. If the call has already begun, because the previous step's answer was streamed to
+// it, send only waits for the result. link is the URL of the payload file, if the step gets the data by reference.
 func (c *chain) send(ctx context.Context, call *call, now time.Time) (_ egress.Result, link string) {
-	e, extra := c.traced(), call.extra // advances the trace: an early attempt has advanced only a copy
+	// Advance the trace context even if the call has already begun, because relay.Offer advanced only a copy of it.
+	e, extra := c.traced(), call.extra
 	if c.relay.early != nil {
 		return c.finish(), ""
 	}
@@ -249,7 +250,7 @@ func (c *chain) send(ctx context.Context, call *call, now time.Time) (_ egress.R
 	return c.s.client.Send(ctx, r, call.Format, call.timeout), link
 }
 
-// request returns the request of the attempt that l belongs to.
+// request builds the request that sends e to the step at position l.from.
 func (c *chain) request(l *relay, e *event.Event, extra []event.Attribute) *egress.Request {
 	call := c.next(&l.from)
 	r := &egress.Request{Target: &call.target, Event: e, Namespace: call.Namespace, PreferReply: true, Extra: extra, ReplyOwner: c.owner}
@@ -269,7 +270,7 @@ func (c *chain) wantsFiles() bool { return c.s.Claims != "" && c.slip.reference 
 // unwanted reports whether the answer of the step at p will be discarded.
 func (c *chain) unwanted(p *position) bool { return c.slip.Discard && p.at == len(c.slip.calls)-1 }
 
-// traced begins a hop, and returns the event with the trace context that the step gets.
+// traced advances the trace context for the next call to a step, and returns the event with that context.
 func (p *position) traced() *event.Event {
 	if !p.tracing {
 		return p.event
@@ -280,7 +281,7 @@ func (p *position) traced() *event.Event {
 	}
 	p.trace = p.trace.Next()
 	if own, ok := p.event.Trace(); ok && own.TraceID != p.trace.TraceID {
-		return p.event // the previous step started a new trace
+		return p.event // the previous step started a new trace, so do not overwrite it
 	}
 	return p.event.WithTrace(p.trace)
 }
@@ -288,7 +289,7 @@ func (p *position) traced() *event.Event {
 // failed ends the chain at the failed step, and records the attempt's details in the outcome.
 func (c *chain) failed(ctx context.Context, st *step, res egress.Result, t wire.Timing) {
 	if errors.Is(res.Err, egress.ErrDial) {
-		// Nothing was sent: there was no attempt.
+		// The step never got the event, so report it as down instead of reporting a failed attempt.
 		st.markDown()
 		c.spill(c.away(res.Err))
 		return
@@ -300,8 +301,8 @@ func (c *chain) failed(ctx context.Context, st *step, res egress.Result, t wire.
 	case wire.Status:
 		c.outcome.Seen.Status, c.outcome.Seen.RetryAfter, c.outcome.Seen.Body = res.Status, res.RetryAfter, res.Body
 	case wire.Unreachable:
-		// A container closes its idle connections when it exits. If the event was sent at that moment, the step may or may not
-		// have read it.
+		// Check whether the connection broke because the step's container exited. If so, tell the dispatcher: the step may or may
+		// not have read the event.
 		if !st.listens(ctx, &c.s.dialer) {
 			st.markDown()
 			c.outcome.Seen.Ended = true
@@ -327,7 +328,7 @@ func reasonOf(res egress.Result) wire.Reason {
 func (c *chain) spill(reason wire.Reason) {
 	c.outcome.Kind, c.outcome.Reason, c.outcome.Step = wire.Spilled, reason, c.at
 	c.outcome.Order = c.order
-	c.outcome.Event = !c.first // the dispatcher has the request's event already
+	c.outcome.Event = !c.first // send the event back only if it is not the one that the dispatcher sent us
 	c.entered = nil
 	if c.first {
 		c.event = nil

@@ -42,7 +42,7 @@ func TestAnAnswerChoosesTheNextStep(t *testing.T) {
 		return newStepServer(t, func(w http.ResponseWriter, r *http.Request) {
 			asEvent(w)
 			w.Header().Set("Ce-Type", eventType)
-			io.Copy(w, r.Body) // the client may have hung up
+			io.Copy(w, r.Body) // ignore errors, because the client may have hung up
 		})
 	}
 	a, b, c := typed("c"), typed("a"), typed("b")
@@ -241,7 +241,7 @@ func TestTroubleGivesTheEventBackFromBeforeTheStep(t *testing.T) {
 			before, after, step := newStepServer(t, nil), newStepServer(t, nil), tt.step(t)
 			p := newPod(t, nil, before, step, after)
 			if tt.reason == wire.Timeout {
-				p.slip.Steps[1].Timeout = time.Second // the timeout includes the dial
+				p.slip.Steps[1].Timeout = time.Second // not shorter, because the dial must succeed within it
 			}
 			check := func(got *answer) {
 				t.Helper()
@@ -305,7 +305,7 @@ func TestAStepThatIsAwayIsNoFailure(t *testing.T) {
 	await.For(p.t, "chains run again", func() bool { return p.post("x", noLimits).Kind == wire.Completed })
 }
 
-// If a step exits just as an event is written to a keep-alive connection, the sidecar cannot tell whether the step saw it.
+// A call that fails because the step has exited is reported as Ended. A call that a running step hangs up on is not.
 func TestAStepThatEndsIsToldFromOneThatHangsUp(t *testing.T) {
 	t.Parallel()
 	before, step := newStepServer(t, nil), newStepServer(t, nil)
@@ -334,13 +334,13 @@ func TestTheEventThatEnteredTheLastStepComesWithItsAnswer(t *testing.T) {
 	if want := fmt.Sprintf("x>%d", a.port); got.entered == nil || string(got.entered.Data) != want || got.entered.Get("ext") != "e" {
 		t.Errorf("entered %+v, want %q", got.entered, want)
 	}
-	// The last step's input is not returned if it is the request's own event.
+	// When the chain starts at its last step, the sidecar does not return that step's input: the caller has just sent it.
 	l := noLimits
 	l.Start = 1
 	if got = p.post("x", l); got.entered != nil {
 		t.Errorf("entered %+v", got.entered)
 	}
-	// No input is returned if the chain stops before the slip's last step.
+	// When the chain ends before its last step, that step has no input to return.
 	l = noLimits
 	l.Steps = 1
 	got = p.post("x", l)

@@ -17,7 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/testlog"
 )
 
-// withClaims returns a new claims folder, and a function that configures a sidecar with that folder and little memory.
+// withClaims creates a folder for payload files. It returns the path, and an option that configures a sidecar with that folder
+// and a small memory budget.
 func withClaims(t *testing.T, further ...func(*Config)) (string, func(*Config)) {
 	t.Helper()
 	dir := t.TempDir()
@@ -57,7 +58,7 @@ func TestALargeEventPassesThroughAsAFile(t *testing.T) {
 	await.For(p.t, "no file is left", func() bool { return len(p.claims()) == 0 })
 }
 
-// The sidecar has no claims folder, as in a Knative Service.
+// The sidecar in this test has no folder for payload files, as is the case in a Knative Service.
 func TestALargeEventStaysInMemoryWhileThereIsRoom(t *testing.T) {
 	t.Parallel()
 	a, b := newStepServer(t, nil), newStepServer(t, nil)
@@ -130,7 +131,7 @@ func TestALargeEventIsNotTakenWhereThereIsNoRoom(t *testing.T) {
 				t.Fatal(err)
 			}
 			got.want(t, wire.Spilled, wire.TooLarge, 0, 0, "-")
-			// If an answer does not fit, the step's input is preserved.
+			// Here the request is small, but the step's answer does not fit. The chain is reported as stopped before that step.
 			p.post("x", noLimits).want(t, wire.Spilled, wire.TooLarge, 0, 0, "-")
 			l := noLimits
 			l.Steps = 1
@@ -281,7 +282,7 @@ func TestAStepCannotReachOutOfTheFolder(t *testing.T) {
 	ref := make(chan string, 1)
 	step := refStep(t, nil, func(referred) (string, string) { return <-ref, "" })
 	p := newPod(t, claims, step)
-	write(filepath.Join(dir, spoolPrefix+"of-another-chain"), large) // created after the startup sweep, so it stays
+	write(filepath.Join(dir, spoolPrefix+"of-another-chain"), large) // written after the sidecar's startup cleanup
 	p.slip.Steps[0].Reference = true
 	for _, bad := range []string{
 		dir + "/../" + filepath.Base(outside) + "/secret", dir + "/folder/../../x", dir + "/./mine", dir + "//mine", dir + "/", dir + "/.",
@@ -313,7 +314,8 @@ func TestAStepCannotReachOutOfTheFolder(t *testing.T) {
 	must(os.Remove(filepath.Join(dir, spoolPrefix+"of-another-chain")))
 }
 
-// Many steps copy their input's attributes into their answer, including the file's URL.
+// If a step answers with both data and the URL of a payload file, the sidecar must remove the URL. This happens because many
+// steps copy all attributes of their input into their answer.
 func TestAFileOfTheFolderIsNotNamedBesideData(t *testing.T) {
 	t.Parallel()
 	dir, claims := withClaims(t)

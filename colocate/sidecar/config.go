@@ -17,11 +17,11 @@ import (
 
 // Config configures a Sidecar. Pod and Allow are required.
 type Config struct {
-	// Pod is the id that slips must be bound to: the pod's UID, or an id that is new with each process.
+	// Pod identifies this pod: its UID, or else an id that is new with each process. Routing slips for other pods are refused.
 	Pod string
 	// Namespace is the pod's namespace. If empty, slips for any namespace are accepted.
 	Namespace string
-	// Allow lists the ports of the steps that may be called. A slip cannot extend this list.
+	// Allow lists the ports of the steps that may be called. A routing slip that names any other port is refused.
 	Allow []Port
 	// Names maps step names to ports in Allow. A named step can also be called without a slip, at a path that begins with its
 	// name. This is how the steps of a Knative Service are called.
@@ -37,7 +37,8 @@ type Config struct {
 	// Inline is the size up to which an event's data is always kept in memory; 256 KiB if zero.
 	Inline int
 	// Memory is the budget in bytes for events in memory; 64 MiB if zero. Answers of steps may exceed it briefly, and no new
-	// chain starts meanwhile. An event larger than Inline may use up to an eighth of the budget, as long as half is free.
+	// chain starts meanwhile. An event larger than Inline stays in memory only if it needs at most an eighth of the budget and
+	// half of the budget is free.
 	Memory int64
 	// Claims is the folder for payloads that do not fit in memory. The steps must see it at the same path. If empty, a chain
 	// stops when its event does not fit.

@@ -25,8 +25,8 @@ const (
 // errGone ends a chain whose client has closed the connection.
 var errGone = errors.New("the client has gone")
 
-// conn is a connection from a dispatcher. While a chain runs, fasthttp does not use the connection, so the watch can check it and
-// send heartbeats.
+// conn is a connection from a dispatcher. fasthttp does not use it while a chain runs, so during that time a background goroutine
+// (see watch) can check it for a disconnect and send heartbeats on it.
 type conn struct {
 	net.Conn
 	raw   syscall.RawConn // nil if disconnects cannot be detected
@@ -37,7 +37,7 @@ type conn struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	// linger is set if the client may still send a body that nobody will read.
+	// linger makes Close drain the connection first. It is set if the client may still be sending a body that nobody will read.
 	linger atomic.Bool
 
 	mu         sync.Mutex
@@ -47,7 +47,7 @@ type conn struct {
 	seen       time.Time // time of the last heartbeat, or of the chain's start
 }
 
-// begin makes the watch monitor the connection until end is called.
+// begin starts monitoring the connection for a disconnect, until end is called.
 func (c *conn) begin(heartbeats bool) {
 	c.mu.Lock()
 	c.busy, c.heartbeats, c.began = true, heartbeats, time.Now()
@@ -56,7 +56,7 @@ func (c *conn) begin(heartbeats bool) {
 	c.watch.wake()
 }
 
-// end stops the monitoring. Once it returns, the watch no longer touches the connection.
+// end stops the monitoring that begin started. Once it returns, the monitoring goroutine no longer touches the connection.
 func (c *conn) end() {
 	c.mu.Lock()
 	c.busy = false
@@ -68,7 +68,7 @@ func (c *conn) Close() error {
 	c.watch.remove(c)
 	c.cancel(errGone)
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok && c.linger.Swap(false) {
-		// Closing with unread data would reset the connection, and the client might lose the response (RFC 9112, 9.6).
+		// Drain the request first. Closing with unread data resets the connection, which can lose the response (RFC 9112, 9.6).
 		if half.CloseWrite() == nil && c.Conn.SetReadDeadline(time.Now().Add(lingerFor)) == nil {
 			_, _ = io.CopyN(io.Discard, c.Conn, lingerBytes)
 		}
@@ -93,7 +93,7 @@ func (c *conn) poll(now time.Time, heartbeatInterval time.Duration) (busy bool) 
 		return false
 	}
 	if now.Sub(c.began) < watchInterval {
-		return true // most chains finish before the next poll
+		return true // skip the checks for a chain this young: most finish before the next poll
 	}
 	if c.hungUp() {
 		c.cancel(errGone)
@@ -119,7 +119,7 @@ func (c *conn) hungUp() (gone bool) {
 		n, _, err := syscall.Recvfrom(int(fd), b[:], syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
 		switch {
 		case err == nil:
-			// With TLS, pending data must be the closing alert, because a client sends nothing else while a chain runs.
+			// n == 0 is EOF. With TLS, pending data also means a close: a waiting client sends nothing but the closing alert.
 			optional, _ := c.Conn.(*optionalTLS)
 			gone = n == 0 || optional != nil && optional.encrypted != nil
 		case errors.Is(err, syscall.EAGAIN), errors.Is(err, syscall.EINTR):

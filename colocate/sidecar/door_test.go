@@ -134,7 +134,7 @@ func TestAChainWaitsInTheMiddleForAsLongAsItMay(t *testing.T) {
 	}
 }
 
-// An event that another busy pod has returned may wait in this pod, in the same queue as the chains already there.
+// A request with Limits.Wait queues for its first step instead of being refused. This is for events taken from another busy pod.
 func TestAChainThatIsHandedOverWaitsAtTheDoor(t *testing.T) {
 	t.Parallel()
 	g := newGate(t)

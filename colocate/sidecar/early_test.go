@@ -28,7 +28,7 @@ func refusingEarly(length string) http.HandlerFunc {
 	}
 }
 
-// The write that fails races with the read of the answer, so each case is repeated.
+// A step refuses a large event while it is still being sent. The failing write races with the answer, so each case is repeated.
 func TestAnEarlyRefusalOfALargeEventIsPassedBack(t *testing.T) {
 	t.Parallel()
 	client := egress.New(egress.Config{})
@@ -84,7 +84,7 @@ func TestInAStepwiseChainNoStepGetsHalfAnAnswer(t *testing.T) {
 	}
 }
 
-// A step that must not run twice may be retried only if the 503 says that the request was not sent.
+// The sidecar must mark a 503 for a request that never reached the step. Only then may an at-most-once step be retried.
 func TestASidecarSaysWhenItHasNotPassedARequestOn(t *testing.T) {
 	t.Parallel()
 	busy := newStepServer(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })

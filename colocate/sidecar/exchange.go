@@ -36,7 +36,7 @@ type refusal struct {
 
 func notMine(status int, err error) *refusal { return &refusal{status, wire.NotMine, err} }
 
-// tooLarge refuses an event that does not fit. The status is 200, as for every spill.
+// tooLarge refuses an event that does not fit. The status is 200, as whenever a chain stops early; the outcome header says why.
 func tooLarge(err error) *refusal { return &refusal{http.StatusOK, wire.TooLarge, err} }
 
 func (r *refusal) Error() string { return r.err.Error() }
@@ -103,8 +103,9 @@ func (s *Server) absent(ctx context.Context, c *chain) error {
 	return nil
 }
 
-// admit reserves a chain's initial memory and a slot at its first step, and returns false if the pod is busy. The slot is taken
-// later if the request may wait for one, or if the event is so large that the slot would sit idle during the upload.
+// admit reserves a chain's initial memory and a slot at its first step. It returns false if the pod is busy. In two cases it
+// admits a chain without a slot: the request is allowed to wait for one, or the event is large, so that the slot would sit idle
+// during the upload.
 func (s *Server) admit(c *chain, length int64) bool {
 	if s.s.chains.Add(1) > int64(s.s.MaxChains) || s.s.draining.Load() {
 		s.s.chains.Add(-1)
@@ -158,7 +159,7 @@ func (s *Server) runChain(ctx *fasthttp.RequestCtx, c *chain) {
 		c.reading = time.Since(c.began)
 	}
 	conn.begin(h11(ctx))
-	defer conn.end() // fasthttp writes the answer only after the handler returns
+	defer conn.end() // heartbeats stop in time: fasthttp writes the answer only after the handler returns
 	if err := c.run(conn.ctx); err != nil {
 		s.hangUp(ctx, err)
 		return
@@ -178,7 +179,7 @@ func (s *Server) read(ctx *fasthttp.RequestCtx, c *chain, life context.Context) 
 	inline := s.s.Inline
 	if length > int64(inline) && length <= s.s.MaxEventBytes && !c.wantsFiles() && c.replies.Take(length) {
 		inline = int(length)
-		c.replies.Came(length) // account for it like the reply of a previous step
+		c.replies.Came(length) // charge the body to the memory budget as if it were a step's reply
 	}
 	head, more, err := readHead(body, length, inline)
 	if err != nil {
@@ -257,7 +258,7 @@ func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 // scratch pools buffers for header values.
 var scratch = sync.Pool{New: func() any { return new([]byte) }}
 
-// head counts the outcome, and sets the headers that every answer has: the outcome and the load report.
+// head records the outcome in the metrics, and sets the two headers that every answer has: the outcome and the load report.
 func (s *Server) head(ctx *fasthttp.RequestCtx, o *wire.Outcome, elapsed time.Duration) {
 	s.s.counts.outcome(o)
 	if o.Reason == wire.TooLarge && o.Seen.Error != "" {
@@ -273,8 +274,8 @@ func (s *Server) head(ctx *fasthttp.RequestCtx, o *wire.Outcome, elapsed time.Du
 	h.SetBytesV(reportHeader, *buf)
 }
 
-// retryAfter is a busy sidecar's Retry-After, in seconds. The sidecar cannot predict when a slot will be free, and the client is
-// better off trying another pod.
+// retryAfter is the Retry-After that a busy sidecar sends, in seconds. It is fixed, because the sidecar cannot predict when a
+// slot will be free, and the client should try another pod anyway.
 const retryAfter = 1
 
 func (s *Server) busy(ctx *fasthttp.RequestCtx) {
@@ -296,7 +297,8 @@ func (s *Server) away(ctx *fasthttp.RequestCtx, why error) {
 // fasthttpReads is the largest unread request body that fasthttp drains. For a larger body it closes the connection.
 const fasthttpReads = 256 << 10
 
-// linger is for answers sent before the request body was read. If the body is too large to drain, it arranges a lingering close.
+// linger must be called when answering before the request body was read. If the body is too large for fasthttp to drain, linger
+// marks the connection to be drained and closed after the answer.
 func linger(ctx *fasthttp.RequestCtx) {
 	if n := ctx.Request.Header.ContentLength(); n >= 0 && n <= fasthttpReads {
 		return
@@ -378,7 +380,7 @@ func (s *Server) answer(ctx *fasthttp.RequestCtx, c *chain) {
 		// Stream the data, so that it stays charged to the memory budget until it is sent.
 		stream, length = io.NopCloser(bytes.NewReader(data)), int64(len(data))
 	default:
-		// Small data is released from the memory budget when the handler returns. fasthttp holds it only as long as its own buffers.
+		// Small data is not streamed. It leaves the memory budget before it is sent, which is fine: fasthttp holds it only briefly.
 		ctx.Response.SetBodyRaw(before(c.entered, data))
 		return
 	}
@@ -411,7 +413,7 @@ func (s *sending) WriteTo(w io.Writer) (int64, error) { return copyTo(w, s.Reade
 
 // copyTo copies r to w with a buffer that is large enough for loopback. Data that is already in memory is written directly.
 func copyTo(w io.Writer, r io.Reader) (_ int64, err error) {
-	defer panics.AsError(&err) // fasthttp would swallow a panic
+	defer panics.AsError(&err) // return a panic as an error, because fasthttp would swallow it
 	buf, _ := copyBuffers.Get().(*[copyBuffer]byte)
 	defer copyBuffers.Put(buf)
 	return io.CopyBuffer(struct{ io.Writer }{w}, r, buf[:])

@@ -66,7 +66,7 @@ func newPod(t *testing.T, configure func(*Config), steps ...*stepServer) *pod {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.dialer.Timeout = testTimeout // a busy machine must not make a step look dead
+	s.dialer.Timeout = testTimeout // a long timeout, so that a busy machine does not make a step look dead
 	public, private := keyPair("dispatcher")
 	if err := s.Trust([]ed25519.PublicKey{public}); err != nil {
 		t.Fatal(err)

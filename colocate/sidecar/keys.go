@@ -115,7 +115,7 @@ func readFile(name string) ([]byte, error) {
 	return b, nil
 }
 
-// parseKeys parses PEM-encoded public keys. Any other block is an error, especially a private key, which must not be in a pod.
+// parseKeys parses PEM-encoded public keys. It rejects other PEM blocks, above all private keys, which must never be in a pod.
 func parseKeys(b []byte) ([]ed25519.PublicKey, error) {
 	var keys []ed25519.PublicKey
 	for {

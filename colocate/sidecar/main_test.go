@@ -8,7 +8,7 @@ import (
 
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m,
-		// fasthttp's worker cleaner sleeps for 10 s before it notices a shutdown, and its date updater never exits.
+		// Ignore two fasthttp goroutines: the worker cleaner takes 10 s to notice a shutdown, and the date updater never exits.
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.(*workerPool).Start.func2"),
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.updateServerDate.func1"))
 }

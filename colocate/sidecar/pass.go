@@ -36,8 +36,8 @@ func (s *Server) passNamed(ctx *fasthttp.RequestCtx, path string) {
 		path, strings.Join(slices.Sorted(maps.Keys(s.s.byName)), ", /")))
 }
 
-// passer proxies requests that have no slip. It has its own connections to the steps, because the client decides how long an
-// answer may take.
+// passer proxies plain requests, which have no routing slip, to the steps. It does not share the HTTP client that runs chains,
+// because a proxied request has no timeout: the caller decides how long to wait.
 type passer struct {
 	kept *http.Transport // reuses connections
 	once *http.Transport // opens a new connection for each request
@@ -60,8 +60,8 @@ func newPasser(s *Sidecar) *passer {
 	return &passer{kept, once}
 }
 
-// transport selects the transport for a request. Events for a step that must not run twice arrive with "Connection: close", and
-// are forwarded on a new connection too. If a reused connection broke, nobody could tell whether the step saw the event.
+// transport selects the transport for a request. A request with "Connection: close" gets a new connection, because dispatchers
+// send that header for steps that must not run twice. If a reused connection broke, nobody could tell whether the step had run.
 func (p *passer) transport(h *fasthttp.RequestHeader) *http.Transport {
 	if h.ConnectionClose() {
 		return p.once
@@ -219,7 +219,7 @@ func endToEnd(h http.Header) http.Header {
 	return h
 }
 
-// plainError strips the method and URL, which the caller knows, from an error.
+// plainError unwraps a *url.Error, to drop the method and URL from the message. The caller knows them already.
 func plainError(err error) error {
 	var u *url.Error
 	if errors.As(err, &u) {
@@ -254,7 +254,8 @@ func (p *passing) Close() (err error) {
 	return err
 }
 
-// borrowed wraps a request body so that reads fail after release. The transport's goroutine may outlive the request.
+// borrowed wraps a request body so that reads fail after release. Without it, http.Transport's goroutine could still read the
+// body after the request has ended.
 type borrowed struct {
 	mu   sync.Mutex
 	from io.Reader
@@ -291,8 +292,8 @@ func (b *borrowed) release() {
 	b.back = true
 }
 
-// stepsAnswer returns an error unless every named step accepts connections. A pod that was started for an event must not receive
-// the event before then.
+// stepsAnswer returns an error unless every named step accepts connections. The readiness probe uses it, so that a new pod gets
+// no event before its steps listen.
 func (s *Sidecar) stepsAnswer(ctx context.Context) error {
 	for name, st := range s.byName {
 		if !st.listens(ctx, &s.dialer) {

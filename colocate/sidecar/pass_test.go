@@ -92,8 +92,8 @@ func TestARequestWithoutASlipIsPassedOnAsItIs(t *testing.T) {
 	}
 }
 
-// A keep-alive connection may close just as an event is written to it. For a step that must not run twice, the event would then
-// become a dead letter although the step never saw it.
+// A request with "Connection: close" must reach the step on a new connection. A reused one may close just as the event is
+// written. For a step that must not run twice, the event would then become a dead letter although the step never saw it.
 func TestARequestOnAConnectionOfItsOwnIsPassedOnInOne(t *testing.T) {
 	t.Parallel()
 	from := make(chan string, 1)
@@ -268,7 +268,7 @@ func TestPlacesCountForWhatIsPassedOn(t *testing.T) {
 	}
 }
 
-// A pod is ready only when its steps listen, because a pod that was started for an event receives it as soon as it is ready.
+// A pod must not report ready before its steps listen, because a waiting event is sent to it as soon as it is ready.
 func TestAPodIsReadyWhenItsStepsAnswer(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -360,7 +360,7 @@ func TestALargeAnswerIsPassedOnInLargeParts(t *testing.T) {
 		if res.StatusCode != http.StatusOK || len(b) != size {
 			t.Errorf("got %d and %d bytes", res.StatusCode, len(b))
 		}
-		// Each write forwards whatever has arrived, which may be less than the buffer but averages well over 4 KiB.
+		// Require an average of 16 KiB per write, not a full buffer, because each write forwards only what has arrived so far.
 		if n := w.n.Load() - before; n > size/(16<<10) {
 			t.Errorf("length %q: %d writes, of %d bytes on average", length, n, size/n)
 		}

@@ -39,12 +39,12 @@ func byReference(e *event.Event, extra []event.Attribute) (*event.Event, string,
 	return referring, link, append(append([]event.Attribute(nil), extra...), claim)
 }
 
-// resolve replaces a reply's dataref to a file in the claims folder with that file's data, which the chain then owns. References
-// to the folder therefore never leave the pod. A dataref that points elsewhere, or was already in the sent event, is left alone.
-// The error wraps ErrReply if the step is at fault, and otherwise ErrPayloadFull.
+// resolve handles a reply whose dataref attribute points to a file in the claims folder. It replaces the attribute with the
+// file's data, so that the local URL never leaves the pod. The chain then owns the file. A dataref that points elsewhere, or was
+// already in the sent event, is left alone. The error wraps ErrReply if the step is at fault, and otherwise ErrPayloadFull.
 func (s *spool) resolve(owner string, reply, sent *event.Event, link string) (*event.Event, error) {
 	ref := reply.Get(dataref)
-	if s.root == nil || ref == "" || ref == sent.Get(dataref) { // the last case is a dataref that the client set
+	if s.root == nil || ref == "" || ref == sent.Get(dataref) { // a dataref copied from sent is the client's: keep it
 		return reply, nil
 	}
 	name, ours := s.within(ref)
@@ -123,7 +123,8 @@ func (s *spool) check(name string) error {
 	return nil
 }
 
-// adopt renames a step's file to a spool name, so that no other answer can refer to it. A small file is read and deleted.
+// adopt takes over a file that a step wrote, and renames it so that no other answer can refer to it. A small file is deleted
+// instead, and its data returned.
 func (s *spool) adopt(owner, name string) (*file, []byte, error) {
 	before, err := s.root.Lstat(name)
 	if err != nil {
@@ -145,7 +146,7 @@ func (s *spool) adopt(owner, name string) (*file, []byte, error) {
 	return f, nil, nil
 }
 
-// take opens a file that was just adopted, and checks it.
+// take checks the type and size of a file that a step wrote. It returns the data of a small file, and reserves space for a large one.
 func (s *spool) take(f *file) (data []byte, err error) {
 	info, err := s.root.Lstat(f.name)
 	if err != nil {
@@ -184,7 +185,7 @@ func (s *spool) take(f *file) (data []byte, err error) {
 	return data, nil
 }
 
-// withoutPath strips the file name from an error, because the spool's name for the file means nothing to the step.
+// withoutPath strips the file name from an error. The sidecar renames files, so the name would mean nothing to the step's author.
 func withoutPath(err error) error {
 	var p *fs.PathError
 	if errors.As(err, &p) {

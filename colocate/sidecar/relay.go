@@ -10,26 +10,26 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// As in a dispatcher, a large answer may be streamed to the next step (egress.Stream). If the answer is too large for memory, no
-// copy of it is kept. The chain therefore keeps the last complete event, and restarts from there if the answer turns out to be
-// needed:
+// A step's large answer may be streamed to the next step while it arrives (egress.Stream). If it is too large for memory, no copy
+// is kept. When a later step fails and its input is needed after all, the chain restarts from the last event that it kept in
+// full:
 //
 //	whole event --> step 1 ~~> step 2 ~~> step 3 fails
 //	     '--------> step 1 --> file --> step 2 --> file --> step 3     once more, keeping each event
 
-// relay is the egress.Relay of one attempt.
+// relay decides, for one call to a step, whether to stream the answer on to the next step. It implements egress.Relay.
 type relay struct {
 	*budget.Replies // accounts for the memory of the attempt's answer
 
 	ctx  context.Context
-	c    *chain // use only its immutable fields: an early attempt runs in its own goroutine
+	c    *chain // read only its immutable fields, because a streamed call runs in another goroutine
 	from position
 	risk time.Duration // processing time of the earlier steps; see chain.risk
 
 	early *earlyAttempt // the attempt to which this step's answer is streamed; usually nil
 }
 
-// earlyAttempt is an attempt that started before its input had fully arrived. It holds a slot at its step.
+// earlyAttempt is a call to a step that began while the previous step's answer was still arriving. It holds a slot at its step.
 type earlyAttempt struct {
 	relay // streams this attempt's answer to the next step
 
@@ -54,7 +54,8 @@ func (l *relay) Offer(answer *event.Event, stream *egress.Stream, worked time.Du
 	stream.Forward(l.ctx, c.s.client, c.request(&l.early.relay, traced, call.extra), call.timeout)
 }
 
-// finish completes the early attempt, and returns its outcome. The attempt that reads its answer becomes c.relay.early.
+// finish waits for the streamed call in c.relay.early, and returns its result. If that call's answer is being streamed to a
+// further step, the call to that step becomes the new c.relay.early.
 func (c *chain) finish() egress.Result {
 	e := c.relay.early
 	res := e.stream.Finish(nil)
@@ -64,7 +65,7 @@ func (c *chain) finish() egress.Result {
 	return res
 }
 
-// abort cancels any early attempts. They do not count as attempts at their steps.
+// abort cancels all calls that were started early to receive a streamed answer. They do not count as attempts.
 func (c *chain) abort() {
 	for e := c.relay.early; e != nil; e = e.early {
 		res := e.stream.Abort()
@@ -84,13 +85,13 @@ type marker struct {
 	ran int // number of steps that had run before this position
 }
 
-// leaveEvent frees a step's input once the step has answered with reply, unless the chain may have to restart from that input.
-// from is the position before the attempt.
+// leaveEvent frees a step's input once the step has answered with reply. from is the position before the call. If reply is the
+// first answer to be streamed on without a copy, the input is kept instead, so that the chain can restart from it.
 func (c *chain) leaveEvent(from position, reply *event.Event) {
 	switch passed := egress.Passed(reply); {
 	case passed && c.marker == nil:
 		c.marker = &marker{from, len(c.outcome.Ran)}
-		c.s.memory.Force(int64(len(from.event.Data))) // charge it here, as c.replies counts only the last two events
+		c.s.memory.Force(int64(len(from.event.Data))) // charge the retained input; c.replies covers only the last two events
 		return
 	case !passed && c.marker != nil:
 		c.s.spool.drop(c.owner, c.dropMarker().event.Payload)
@@ -108,8 +109,8 @@ func (c *chain) dropMarker() *marker {
 	return m
 }
 
-// again rewinds the chain to repeat an attempt that does not count, or whose input was not kept. It turns off streaming for the
-// rest of the chain.
+// again rewinds the chain after a streamed call has failed, and turns streaming off. The chain resumes at from. If the event at
+// from was not kept, it resumes at the last event that was.
 func (c *chain) again(from position) {
 	c.position, c.stepwise = from, true
 	if m := c.dropMarker(); m != nil {

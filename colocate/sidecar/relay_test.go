@@ -29,7 +29,7 @@ func withEachMemory(t *testing.T, test func(t *testing.T, kept bool, memory func
 	}
 }
 
-// inHalves returns a step that answers with the relayed payload, and calls between halfway through.
+// inHalves returns a handler that sends the first half of a large answer, calls between(), and then sends the second half.
 func inHalves(between func()) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if _, err := io.Copy(io.Discard, r.Body); err != nil {
@@ -113,7 +113,7 @@ func TestTheWholeEventComesBackFromAStepThatReadEarlyAndFailed(t *testing.T) {
 		failing := newReader().step(t, 0, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) })
 		p := newPod(t, someClaims(t, memory), newStepServer(t, answerer("small")), first, newReader().step(t, 0, inHalves(func() {})), failing)
 		p.post("x", noLimits).want(t, wire.Spilled, wire.Status, 3, 3, relayed)
-		// On a busy machine the reading step may fall behind immediately, in which case its input is buffered after all.
+		// The step runs once if its answer was kept, and otherwise at most twice: on a busy machine the answer may be buffered anyway.
 		if n := first.calls.Load(); n > 2 || kept && n > 1 {
 			t.Errorf("the step after the last whole event ran %d times", n)
 		}
@@ -160,7 +160,7 @@ func TestAFullFolderGivesTheEventBackFromBeforeTheAnswer(t *testing.T) {
 	}
 }
 
-// The step has a single slot, which stays taken until its first answer is complete.
+// A step with one slot is called twice in a row. The second call must wait for the first one's answer, without deadlocking.
 func TestAStepWithOnePlaceMayRunTwiceInAChain(t *testing.T) {
 	withEachMemory(t, func(t *testing.T, _ bool, memory func(*Config)) {
 		twice := newStepServer(t, inHalves(func() {}))

@@ -12,9 +12,9 @@ const (
 	maxReport    = 8 << 10
 )
 
-// appendReport appends the load of all steps. The answered chain is not included, as its slot is already released. elapsed is the
-// chain's time in the pod, or 0 without a chain. Zero values are omitted. Busy steps come first, because the report may be cut
-// off at maxReport, and readers treat missing steps as idle.
+// appendReport appends a report of the load of all steps. elapsed is the time that the current request's chain spent in the pod,
+// or 0 if there is none. That chain has released its slot, so it is not counted. Zero values are omitted. Busy steps come first,
+// because the report may be cut off at maxReport, and readers treat missing steps as idle.
 //
 //	TEXT application_utilization:0.25,named_metrics.sidestep.elapsed:0.00031,
 //	named_metrics.sidestep.9101.limit:64,named_metrics.sidestep.9101.in_flight:16,...
@@ -25,7 +25,7 @@ func (s *Sidecar) appendReport(dst []byte, elapsed time.Duration) []byte {
 	if elapsed > 0 {
 		dst = appendSeconds(append(dst, ",named_metrics.sidestep.elapsed:"...), elapsed.Seconds())
 	}
-	var reported [MaxPorts]bool // a step may become busy or idle between the two passes
+	var reported [MaxPorts]bool // steps written in the first pass; checking their load again would be racy
 	for _, busyOnly := range [...]bool{true, false} {
 		for i, st := range s.steps {
 			if len(dst)-start > maxReport-256 {

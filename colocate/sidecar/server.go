@@ -26,8 +26,8 @@ const (
 	headerTimeout = 10 * time.Second
 	bodyTimeout   = 5 * time.Minute
 	idleTimeout   = 2 * time.Minute
-	// minConns is the floor of the connection limit. The limit must exceed the number of chains, but not by so much that
-	// connections alone exhaust memory.
+	// The server accepts twice MaxChains connections, but at least minConns. The limit must exceed the number of chains, yet be
+	// low enough that connections alone cannot exhaust memory.
 	minConns = 512
 	// maxHeaderBytes fits a slip plus an event's attributes. Each connection has a buffer of this size.
 	maxHeaderBytes = event.HeaderRoom + wire.MaxSlipBytes
@@ -45,7 +45,7 @@ type Server struct {
 	s     *Sidecar
 	fast  fasthttp.Server
 	watch *watch
-	// passer calls steps for requests without a slip.
+	// passer proxies requests that have no routing slip to the steps.
 	passer *passer
 	base   context.Context // parent of the contexts of all chains
 	abort  context.CancelCauseFunc
@@ -133,10 +133,11 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	l := s.listener
 	s.mu.Unlock()
 	if l != nil {
-		l.Close() // close before aborting: a dispatcher whose chain is cut off immediately probes the pod
+		// Stop listening before aborting the chains. Their dispatchers will probe the pod at once, and must find it gone.
+		l.Close()
 	}
 	s.abort(errStopping)
-	// The remaining requests have been cancelled, and end at once.
+	// Wait for the remaining requests even if ctx has ended. They have just been cancelled, so this is quick.
 	rest, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTimeout)
 	defer cancel()
 	err = errors.Join(err, s.fast.ShutdownWithContext(rest))
@@ -166,7 +167,7 @@ func (s *Server) drained(ctx context.Context) error {
 func (s *Server) contain(ctx *fasthttp.RequestCtx) {
 	if v := recover(); v != nil {
 		err := panics.Caught(s.s.Logger, v)
-		ctx.Response.Reset() // closes any body stream, which closes its chain
+		ctx.Response.Reset() // also closes a streamed response body, which releases the chain's resources
 		linger(ctx)
 		ctx.SetConnectionClose()
 		respond(ctx, http.StatusInternalServerError, err.Error())

@@ -40,14 +40,14 @@ type Sidecar struct {
 	counts   counts
 }
 
-// slip is a verified slip, with its steps made ready to be called.
+// slip is a verified routing slip (the signed list of steps to run), with each step resolved to a local address.
 type slip struct {
 	*wire.Slip
 	calls     []call
 	reference bool // whether any step takes payloads by reference
 }
 
-// call is a step of a slip.
+// call holds everything that is needed to call one step of a routing slip.
 type call struct {
 	*wire.Step
 	step    *step

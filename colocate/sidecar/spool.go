@@ -44,7 +44,7 @@ type spool struct {
 
 var _ event.PayloadStore = (*spool)(nil)
 
-// errNoSpool means that no claims folder is configured. It wraps ErrPayloadFull, so that the step is not blamed.
+// errNoSpool means that Config.Claims is not set. It wraps ErrPayloadFull, so it counts as lack of space, not as a step's failure.
 var errNoSpool = fmt.Errorf("%w: there is no folder for claims", event.ErrPayloadFull)
 
 // openSpool opens the folder, and deletes the leftovers of a dead process.
@@ -131,8 +131,8 @@ var copyBuffers = sync.Pool{New: func() any { return new([copyBuffer]byte) }}
 // unwanted is a placeholder owner for answers that will be discarded. Store refuses to store them.
 const unwanted = "-"
 
-// Store implements event.PayloadStore. The file exists until release is called for in.Owner, the chain. Data larger than Limit
-// also fails with ErrPayloadFull, because the pod's lack of space is not the event's fault.
+// Store implements event.PayloadStore. The file exists until release(in.Owner) is called. Data larger than Limit fails with
+// ErrPayloadFull, not ErrPayloadTooLarge, because the event is valid and only this pod lacks the space.
 func (s *spool) Store(_ context.Context, in event.Incoming) (event.Payload, error) {
 	switch {
 	case in.Owner == unwanted:
@@ -278,7 +278,7 @@ func (r *spoolWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// full wraps err in ErrPayloadFull, so that the claims folder is blamed instead of the step.
+// full wraps a file error in ErrPayloadFull, so that it counts as lack of space and not as a failure of the step.
 func full(err error) error { return fmt.Errorf("%w: %w", event.ErrPayloadFull, err) }
 
 // file is a payload in the folder.
@@ -299,7 +299,7 @@ func (f *file) Open(context.Context) (io.ReadCloser, error) {
 	return &sizedReader{file: r, left: f.size}, nil
 }
 
-// sizedReader reads exactly the size that a file had when the spool took it over, because a step may still modify the file.
+// sizedReader reads exactly the recorded size of a payload file, or fails. This guards against a step that changes the file later.
 type sizedReader struct {
 	file *os.File
 	left int64

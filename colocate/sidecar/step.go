@@ -93,7 +93,7 @@ func (s *step) listens(ctx context.Context, d *net.Dialer) bool {
 // leave releases a slot.
 func (s *step) leave() { <-s.slots }
 
-// weight is a new call's weight in the average.
+// weight is the weight of the latest call in the moving average of a step's call durations.
 const weight = 1. / 16
 
 // learn adds the time of an answered call to the average.

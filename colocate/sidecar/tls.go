@@ -27,7 +27,7 @@ func MakeCertificate(ip netip.Addr) (key, certificate []byte, err error) {
 	}
 	template := &x509.Certificate{
 		NotBefore:   time.Unix(0, 0),
-		NotAfter:    time.Date(9999, time.December, 31, 23, 59, 59, 0, time.UTC), // RFC 5280, 4.1.2.5
+		NotAfter:    time.Date(9999, time.December, 31, 23, 59, 59, 0, time.UTC), // means "never expires" (RFC 5280, 4.1.2.5)
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 		IPAddresses: []net.IP{ip.AsSlice()},
@@ -56,7 +56,7 @@ func serverTLS(c *tls.Certificate) *tls.Config {
 type optionalTLS struct {
 	net.Conn
 	config *tls.Config
-	// The first Read sets these; a server reads before it does anything else.
+	// The first Read sets these fields. That is early enough, because a server reads before it writes.
 	in        io.Reader
 	encrypted *tls.Conn // nil for a plaintext connection
 }
@@ -88,7 +88,7 @@ func (c *optionalTLS) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// CloseWrite half-closes the underlying connection, which conn.Close needs for a lingering close.
+// CloseWrite closes the sending side of the underlying connection. conn.Close calls it before draining an unread request.
 func (c *optionalTLS) CloseWrite() error {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()

@@ -33,7 +33,7 @@ func newPodWithTLS(t *testing.T, steps ...*stepServer) *pod {
 	return p
 }
 
-// The kubelet's probes and older dispatchers use plain HTTP.
+// A port with TLS must still serve plain HTTP, because the kubelet's probes and older dispatchers use it.
 func TestOnePortServesWithAndWithoutTLS(t *testing.T) {
 	t.Parallel()
 	p := newPodWithTLS(t, newStepServer(t, nil))
@@ -47,7 +47,7 @@ func TestOnePortServesWithAndWithoutTLS(t *testing.T) {
 	}
 }
 
-// With TLS, the sidecar sees a closing alert before it sees EOF.
+// A client that disconnects over TLS sends a closing alert before EOF. The sidecar must recognize that as a disconnect.
 func TestARequestWithTLSThatIsCancelledCancelsItsStep(t *testing.T) {
 	t.Parallel()
 	g := newGate(t)

@@ -10,9 +10,9 @@ const (
 	// watchInterval is how often connections are checked. Chains younger than one interval are skipped, so a chain may continue
 	// for up to two intervals after its client has disconnected.
 	watchInterval = 25 * time.Millisecond
-	// sleepAfter is how many checks without a running chain put the watch to sleep.
+	// sleepAfter is how many checks in a row must find no running chain before polling pauses.
 	sleepAfter = 40
-	// idleAfter is how long the watch must sleep before it calls Config.Idle.
+	// idleAfter is how long polling must have been paused before Config.Idle is called.
 	idleAfter = 5 * time.Second
 )
 
@@ -92,7 +92,7 @@ func (w *watch) pollUntilQuiet(stop <-chan struct{}) bool {
 		}
 		if quiet == sleepAfter {
 			w.asleep.Store(true)
-			// Poll once more: a chain that has just started saw the watch awake, and sent no wake-up.
+			// Poll once more, to catch a chain that started just before asleep was set and therefore sent no wake-up.
 			if w.poll(time.Now()) && w.asleep.CompareAndSwap(true, false) {
 				quiet = 0
 			}

@@ -46,7 +46,7 @@ func TestTheCachesAreBounded(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if i%4 == 0 { // verifying is slow under the race detector
+		if i%4 == 0 { // verify only every fourth header, because it is slow under the race detector
 			if _, err := v.Verify(h); err != nil {
 				t.Fatal(err)
 			}

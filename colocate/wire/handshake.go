@@ -8,7 +8,7 @@ import (
 
 // Handshake is a sidecar's description of itself, as JSON.
 type Handshake struct {
-	// Pod is the id that slips must be bound to. It is the pod's UID if the sidecar knows it, and otherwise new in each process.
+	// Pod is the id that routing slips for this sidecar must name: the pod's UID if known, or else an id that is new in each process.
 	Pod string `json:"pod"`
 	// Namespace is the pod's namespace. If empty, the sidecar does not know it, and accepts slips for any namespace.
 	Namespace string `json:"namespace,omitempty"`

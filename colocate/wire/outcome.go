@@ -44,9 +44,9 @@ const (
 	Unreachable
 	// Checkpoint means that Limits.Budget is used up.
 	Checkpoint
-	// TooLarge means that the step's input exceeds Limits.Room, or that the sidecar has no space for the input, for the answer,
-	// or for the extra event of Slip.Entering. The step may have run, but is not at fault. The next attempt should bypass the
-	// sidecar.
+	// TooLarge means that the step's input exceeds Limits.Room, or that the sidecar has no space for an event: the step's input,
+	// its answer, or the copy that Slip.Entering asks for. The step may have run, but is not at fault. The next attempt should
+	// bypass the sidecar.
 	TooLarge
 	// NotMine means that the slip is invalid or is for another pod. No step was run.
 	NotMine
@@ -66,15 +66,14 @@ func name(names []string, i int) string {
 	return "unknown"
 }
 
-// Attempted reports whether a spill for this reason counts as an attempt at the
-// step.
+// Attempted reports whether a chain that stopped for this reason has used up one delivery attempt of the step.
 func (r Reason) Attempted() bool { return r == Status || r == Timeout || r == Unreachable }
 
 // Outcome describes how a chain ended in a pod.
 type Outcome struct {
 	Kind Kind
-	// Event is true if the answer carries an event: the final event, or the input of Step. If it is false in a Spilled outcome,
-	// the input of Step is the request's event.
+	// Event is true if the answer carries an event. For Completed that is the final event, and for Spilled the input of the step
+	// at which the chain stopped. That input is omitted if it is the event that the request carried.
 	Event bool
 	// Discarded is true if the last step that ran answered with a body that is not an event.
 	Discarded bool
@@ -90,7 +89,8 @@ type Outcome struct {
 	Ran []Timing
 	// Moved is how much of the steps' time was spent transferring large data, with microsecond precision.
 	Moved time.Duration
-	// Order lists the slip indexes of the steps that answered, followed by the next step if Spilled. It is set only with Slip.Choose.
+	// Order is set only with Slip.Choose. It lists the steps that answered, as indexes into Slip.Steps. For a Spilled chain, the
+	// last entry is the step at which it stopped.
 	Order []uint8
 }
 
@@ -119,7 +119,7 @@ type Seen struct {
 	// Ended is true if the step was found to have exited after the call failed. It may have seen the event, or the call may have
 	// used a stale keep-alive connection. The Reason is Unreachable.
 	Ended bool
-	// Busy is the attempt's egress.Result.Busy.
+	// Busy is copied from egress.Result.Busy. If set, the attempt does not count against the step's retries.
 	Busy bool
 }
 
@@ -142,10 +142,10 @@ const (
 // Away reports whether the step was not called because it is down, according to Seen.Away or an older sidecar's error text.
 func (o *Outcome) Away() bool { return o.Seen.Away || o.unreachable(oldAway) }
 
-// Ended reports Seen.Ended, or an older sidecar's equivalent.
+// Ended reports whether the step had exited when its call failed, according to Seen.Ended or an older sidecar's error text.
 func (o *Outcome) Ended() bool { return o.Seen.Ended || o.unreachable(oldEnded) }
 
-// unreachable reports whether Reason is Unreachable and Seen.Error begins "post to URL: " + text. A URL never contains ": ".
+// unreachable reports whether Reason is Unreachable and Seen.Error has the form "post to URL: <text>...".
 func (o *Outcome) unreachable(text string) bool {
 	if o.Reason != Unreachable {
 		return false

@@ -195,7 +195,7 @@ func TestTheHotPathDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// The answers come from older sidecars, which lack Seen.Away and Seen.Ended.
+// Older sidecars do not send Seen.Away and Seen.Ended, so both must be recognized from the error text.
 func TestWhatASidecarOfBeforeSaysOfAStepThatIsAway(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {

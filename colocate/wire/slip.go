@@ -18,8 +18,9 @@ type Slip struct {
 	Namespace string
 	// Expires is the expiry time, in whole seconds. If zero, the slip expires Lifetime after it is signed.
 	Expires time.Time
-	// Entering asks for the last step's input to be returned with the final event, because a dead letter sink needs it if the
-	// reply fails. If the input is too large, the chain stops before that step. The request's own event is not returned.
+	// Entering asks the sidecar to return the last step's input along with the final event. That input becomes the dead letter if
+	// delivering the final event fails. It is omitted if it is the request's own event. If it is too large to return, the chain
+	// stops before the last step.
 	Entering bool
 	// Discard means that the last step's answer is not needed, and is not sent back.
 	Discard bool
@@ -67,7 +68,7 @@ const (
 // ErrSlip means that a slip is malformed, or that a field exceeds its limit.
 var ErrSlip = errors.New("invalid slip")
 
-// Flag bits of an encoded slip. An unknown flag makes the slip invalid, because it might be a restriction.
+// Flag bits of an encoded slip. A slip with an unknown flag is rejected, because ignoring the flag might bypass a restriction.
 const (
 	flagEntering = 1 << iota
 	flagDiscard
@@ -139,7 +140,8 @@ func (s *Step) wrong() string {
 	return ""
 }
 
-// printable reports whether s has an allowed length and is printable ASCII without spaces, so that it cannot end an HTTP line or token.
+// printable reports whether s is printable ASCII without spaces, and least to most bytes long. Such a string is safe to put into
+// an HTTP request line or header.
 func printable(s string, least, most int) bool {
 	if len(s) < least || len(s) > most {
 		return false

@@ -71,8 +71,8 @@ func (v *Verifier[T]) Trust(keys []ed25519.PublicKey) error {
 	return nil
 }
 
-// Verify checks the slip in a header's value, and returns its prepared form. header may be a view of a
-// buffer. Errors: ErrSlip, ErrVersion, ErrForged, ErrExpired, ErrOtherPod, and errors of prepare.
+// Verify checks the slip in a header's value, and returns its prepared form. It does not retain header, which may therefore alias
+// a reused buffer. Errors: ErrSlip, ErrVersion, ErrForged, ErrExpired, ErrOtherPod, and errors of prepare.
 func (v *Verifier[T]) Verify(header string) (T, error) {
 	now := v.now()
 	v.mu.RLock()
@@ -100,8 +100,7 @@ func (v *Verifier[T]) Verify(header string) (T, error) {
 	return value, nil
 }
 
-// check does the cheap checks first, so that a flood of slips for other pods costs no
-// verification of signatures.
+// check parses and validates a slip. It verifies the signature last, so that a flood of slips for other pods is cheap to refuse.
 func (v *Verifier[T]) check(header string, keys []ed25519.PublicKey, now time.Time) (*Slip, error) {
 	if len(header) > MaxSlipBytes {
 		return nil, fmt.Errorf("%w: %d bytes, at most %d are taken", ErrSlip, len(header), MaxSlipBytes)
@@ -133,7 +132,7 @@ func (v *Verifier[T]) check(header string, keys []ed25519.PublicKey, now time.Ti
 	return nil, ErrForged
 }
 
-// open decodes a slip header. The returned body is prefixed with domain, as it was for signing.
+// open splits a slip header into the signed bytes and the signature. The signed bytes include the constant prefix domain.
 func open(header string) (body string, signature []byte, err error) {
 	rest, _, err := cutVersion(header, ".")
 	if err != nil {

@@ -34,7 +34,8 @@ func TestAnOrderOverAThousandWaitsForAClick(t *testing.T) {
 	}
 	s, tab := visitFlows(t, flows+"---\n"+block("yaml"))
 	l.Close()
-	steps := exec.CommandContext(tab, python, "-c", block("python")) // no need to wait: the dispatcher retries until the steps listen
+	// There is no need to wait until the steps listen, because the dispatcher retries.
+	steps := exec.CommandContext(tab, python, "-c", block("python"))
 	out, err := steps.StdoutPipe()
 	if err == nil {
 		err = steps.Start()
@@ -69,7 +70,8 @@ func TestAnOrderOverAThousandWaitsForAClick(t *testing.T) {
 	defer cancel()
 	do(t, person, chromedp.Navigate(link), says("main", "waits for your answer"))
 	order("small", "20")
-	prints("order of 20 is shipped")                                                                    // merely opening the link must not approve the large order
+	// The small order must ship first: merely opening the link must not have approved the large one.
+	prints("order of 20 is shipped")
 	if _, err := chromedp.RunResponse(person, chromedp.Click("button", chromedp.ByQuery)); err != nil { // RunResponse waits for the next page
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 //go:embed testdata/checkout.yaml
 var checkoutWorkflow string
 
-// bank declines an expired card, and fails at its first call for a debit card.
+// bank is a fake payment service. It declines expired cards. For a debit card, the first attempt fails.
 func (s *stage) bank(w http.ResponseWriter, r *http.Request, request string) {
 	key := r.Header.Get("Idempotency-Key")
 	s.mu.Lock()

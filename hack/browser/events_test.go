@@ -52,7 +52,7 @@ func TestAFirstEventIsAtHand(t *testing.T) {
 	do(t, tab, says(".event", "by-hand"), click(`nav a[href="#flows"]`), click(`[data-do="post"][data-flow="Brokermedia/studio"]`),
 		says(".post code", s.events+"/media/studio-kn-broker"), chromedp.Text(".post pre", &command, chromedp.ByQuery),
 		click(`[data-do="copy"]`), says(`[data-do="copy"]`, "Copied"))
-	run("a-picture") // this event has the type that the Triggers match
+	run("a-picture") // the command shown for the Broker must post an event that a Trigger matches
 	for end := time.Now().Add(20 * time.Second); s.calls("thumb") == 0; time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("no Trigger wants the event of\n%s", command)

@@ -84,7 +84,7 @@ func takePictures(ctx context.Context, to string, history time.Duration) (err er
 	case err := <-traded:
 		traded <- nil
 		return err
-	case <-time.After(70 * time.Second): // the page shows the last minute of traffic
+	case <-time.After(70 * time.Second): // let traffic run for over a minute, as the page shows the last minute
 	}
 	return s.takeAll(ctx, path, pictures, to)
 }

@@ -90,7 +90,7 @@ func newStage(t *testing.T, flows string, flags ...string) (*stage, context.Cont
 	tab, stop := browse(ctx, chromium, profile)
 	t.Cleanup(func() {
 		stop()
-		// The browser's child processes outlive it for a moment, and may still make files.
+		// Retry the removal, because the browser's child processes outlive it for a moment and may still create files.
 		for end := time.Now().Add(10 * time.Second); os.RemoveAll(profile) != nil && time.Now().Before(end); {
 			time.Sleep(50 * time.Millisecond)
 		}
@@ -220,11 +220,11 @@ func TestSendADeadLetterAgain(t *testing.T) {
 	do(t, tab,
 		click(".letters li:first-child input"), says(".acts", "Send 1 again"), click(`[data-do="redrive"]`),
 		says("#note", "1 sent again."), says("h1", "1 dead letter"))
-	wantCalls(t, s, "ship", 1) // only the selected dead letter
+	wantCalls(t, s, "ship", 1) // only the selected dead letter was sent again
 	do(t, tab,                 // the user can decline the confirmation
 		click(`[data-do="drop"]`), says("#question", "Drop 1 dead letter?"),
 		chromedp.Evaluate(`document.querySelector("#question").onclose = () => { window.answered = true }; 0`, nil),
-		click(`#question [value="no"]`), until(`window.answered`), // the close event fires one frame after the click
+		click(`#question [value="no"]`), until(`window.answered`), // wait, as the dialog closes one frame later
 		says("h1", "1 dead letter"),
 		click(`[data-do="drop"]`), click(`#question [value="yes"]`), says("#note", "1 dropped."), says("h1", "No dead letter"))
 	wantCalls(t, s, "ship", 1)
@@ -245,7 +245,7 @@ func TestPauseAStep(t *testing.T) {
 	}
 	do(t, tab, says(".details", "Pause all 3 steps"), click(`[data-flow="shop/orders"][data-what="pause"]`), paused(3),
 		click(`[data-flow="shop/orders"][data-what="resume"]`), paused(0))
-	wantCalls(t, s, "ship", 1) // the event that was held
+	wantCalls(t, s, "ship", 1) // the event that was posted during the pause has been delivered
 }
 
 func TestStepsThatShareAPod(t *testing.T) {
@@ -271,7 +271,7 @@ func TestStepsThatShareAPod(t *testing.T) {
 		click(`nav a[href="#events"]`), click(".event"), says(".timeline", "in the same pod"))
 }
 
-// hostile would run if any text of an event became part of the page's HTML.
+// hostile is an XSS payload. It changes the title if the page inserts an event's text as HTML.
 const hostile = `<img src=x onerror="document.title='taken over'"><script>document.title='taken over'</script>`
 
 func TestTextOfEventsStaysText(t *testing.T) {

@@ -156,7 +156,7 @@ func (s *stage) close() error {
 	return err
 }
 
-// serve starts a server for steps, which runs until the stage is closed. If only is set, all requests go to that path.
+// serve starts a server for steps, which runs until the stage is closed. A non-empty argument replaces the path of every request.
 func (s *stage) serve(only string) (net.Listener, error) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

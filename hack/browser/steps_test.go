@@ -11,7 +11,7 @@ import (
 
 func boxOf(step string) string { return `.box[data-step="` + step + `"]` }
 
-// A step's details chart its last hour. The backlog is sampled once a minute, and at each metrics scrape.
+// A step's details include charts of its last hour. The test fetches /metrics to have the backlog sampled without a minute's wait.
 func TestAStepShowsItsLastHour(t *testing.T) {
 	s, tab := visit(t)
 	s.broken.Store(true)
@@ -33,7 +33,7 @@ func TestAStepShowsItsLastHour(t *testing.T) {
 	do(t, tab, says(".hour li:nth-child(3)", "1 at most, 1 now"), chromedp.WaitVisible(".hour .lag rect", chromedp.ByQuery))
 }
 
-// shadowed declares a step with a shadow service, and Triggers that all call the same address.
+// shadowed is YAML for a step whose events are also copied to a shadow service, and for Triggers that all call the same address.
 const shadowed = `---
 apiVersion: flows.knative.dev/v1
 kind: Sequence
@@ -76,7 +76,7 @@ func TestAStepShowsWhatItWorksOn(t *testing.T) {
 	post(t, s, "order-1", "a lamp")
 	ship := boxOf("shop/orders-kn-sequence-2")
 	do(t, tab, says(ship, "at work for"), click(ship), says(".running li", "order-1 for"), says(".running li", "its timeout ends in"))
-	// The event is counted at the step that processes it, although its record is in the first step's log.
+	// The page must count the event at the step that is processing it, not at the first step, where it is stored.
 	do(t, tab, says(".details dd", "1 event, the oldest for"), click(boxOf("shop/orders-kn-sequence-0")), says(".details dd", "1/min"),
 		until(`!document.querySelector(".details").textContent.includes("1 event")`), click(ship), says(".running li", "order-1 for"))
 	do(t, tab, click(".running a"), says(".fate", "under way"), says(".fates", "at ship"), says(".timeline", "has it now"), chromedp.NavigateBack(), says(".running li", "order-1"))
@@ -84,7 +84,7 @@ func TestAStepShowsWhatItWorksOn(t *testing.T) {
 	do(t, tab, until(`!document.querySelector(".running")`))
 }
 
-// The user can retry at once the events whose next attempt is an hour away.
+// The page lets the user retry events immediately, although their next attempt is an hour away.
 func TestTryNowWhatWaitsAtAStep(t *testing.T) {
 	s, tab := visitFlows(t, strings.ReplaceAll(flows, "retry: 1, backoffDelay: PT0.1S", "retry: 6, backoffDelay: PT1H"))
 	s.unwell.Store(true)

@@ -18,7 +18,7 @@ import (
 	"github.com/chromedp/chromedp"
 )
 
-// arrive runs an action that opens a page, and waits until the tab shows a text. It ignores pages in between.
+// arrive runs an action that opens a page, and waits until the tab shows the text, possibly after redirects.
 func arrive(t *testing.T, tab context.Context, text string, by chromedp.Action) {
 	t.Helper()
 	do(t, tab, by)
@@ -41,8 +41,7 @@ func calls(t *testing.T, tab context.Context, method, path string) (answer strin
 	return answer
 }
 
-// DNS rebinding: a stranger's page has the same origin as the admin server once its host name resolves to
-// 127.0.0.1.
+// The admin server must resist DNS rebinding, where an attacker's page gains access by resolving its own host name to 127.0.0.1.
 func TestAPageWhoseNameLeadsHereReadsNothing(t *testing.T) {
 	s, tab := newStage(t, flows)
 	post(t, s, "order-1", "a lamp")

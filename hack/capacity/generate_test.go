@@ -86,8 +86,8 @@ func TestCostsAreMedians(t *testing.T) {
 	}
 }
 
-// Another benchmark also measured the CPU time per sequence, possibly on a faster machine. If the model is far from that figure,
-// one of the two is wrong.
+// The capacity model's CPU time per sequence must be near the figure from an independent benchmark. They need not be equal,
+// because that benchmark may have run on a faster machine.
 func TestTheModelIsNearToWhatWasMeasuredApart(t *testing.T) {
 	t.Parallel()
 	perf, err := os.ReadFile(filepath.Join(capacityFolder, resultsPage))

@@ -142,8 +142,8 @@ func (g generator) name(most int) string {
 	return b.String()
 }
 
-// durationText returns an ISO 8601 duration, sometimes with a typo. Its numbers stay within Knative's precision: they fit in 16
-// bits, and have tenths only in fields where Knative does not round them.
+// durationText returns a random ISO 8601 duration, sometimes with a typo. It avoids numbers that Knative cannot represent
+// exactly: those beyond 16 bits, and fractions in fields that Knative rounds.
 func (g generator) durationText() string {
 	var b strings.Builder
 	b.WriteByte('P')

@@ -17,8 +17,8 @@ type act struct {
 	title  string
 	about  string
 	scenes []scene
-	// An event is finished once a step has written its file, and the filter steps have responded successfully. filter identifies
-	// those steps, and answers is the number of responses to expect.
+	// filter is the name of the flow's filter step, if any. An event is not finished until that step has responded successfully
+	// as many times as answers says.
 	filter  string
 	answers int
 }
@@ -106,7 +106,7 @@ func (st *stage) play(ctx context.Context) error {
 	return st.playCrash(ctx, len(acts())+2, run)
 }
 
-// show posts one event, waits for all its hops, and draws its timeline.
+// show posts one event, waits until it has passed all its steps, and draws its timeline.
 func (st *stage) show(ctx context.Context, a *act, url string, l *letter, all *sums) error {
 	at, took, err := post(ctx, &st.client, url, l)
 	if err != nil {
@@ -151,8 +151,8 @@ func (st *stage) arrived(files []kept, dead bool) string {
 	return b.String()
 }
 
-// through reports whether an event is finished: its file is written, the dispatcher has reported that call, and the filters have
-// responded.
+// through reports whether an event is finished: the last step has written its file, the dispatcher has reported the call to that
+// step, and all calls to the filter step have succeeded.
 func (a *act) through(d *timeline.Drawer, hops []adminapi.Hop, files []kept) bool {
 	answers, ends := 0, 0
 	for i := range hops {
@@ -170,7 +170,7 @@ func (a *act) through(d *timeline.Drawer, hops []adminapi.Hop, files []kept) boo
 	return len(files) > 0 && ends > 0 && answers >= a.answers
 }
 
-// stay prints hops live until the user interrupts the demo.
+// stay prints each call to a step as it happens, until the user interrupts the demo.
 func (st *stage) stay(ctx context.Context) error {
 	l, err := readLetter("mine", pictureType, filepath.Join(st.pictures, "dunes.jpg"))
 	if err != nil {

@@ -56,7 +56,7 @@ func build(ctx context.Context, root, out, pkg string, t *terminal.Task) error {
 	defer counting.Wait()
 	counted, stop := context.WithCancel(ctx)
 	defer stop()
-	count := sync.OnceFunc(func() { // count the packages only once something has to be compiled
+	count := sync.OnceFunc(func() { // finds the total for the progress display; skipped if nothing needs compiling
 		counting.Go(func() {
 			if n := stale(counted, root, pkg); n > 0 {
 				t.More(n)

@@ -20,7 +20,7 @@ type child struct {
 	name    string
 	cmd     *exec.Cmd
 	said    tail
-	claimed atomic.Bool   // set by whichever reports the exit first: stop, or the handler of an unexpected exit
+	claimed atomic.Bool   // set by the first to handle the child's exit, so that it is reported only once
 	ended   chan struct{} // closed when err is set
 	err     error
 }
@@ -30,7 +30,7 @@ type child struct {
 func startChild(fail func(error), out, log func(string), path string, args ...string) (*child, error) {
 	c := &child{name: filepath.Base(path), cmd: exec.Command(path, args...), ended: make(chan struct{})}
 	c.cmd.SysProcAttr = childAttr()
-	c.cmd.WaitDelay = time.Second // for pipes that a grandchild keeps open
+	c.cmd.WaitDelay = time.Second // do not wait forever for pipes that a grandchild keeps open
 	c.cmd.Stdout = &lines{emit: out}
 	c.cmd.Stderr = &lines{emit: func(l string) {
 		c.said.add(l)
@@ -56,7 +56,7 @@ func (c *child) explain(err error) error {
 // moment is how long to wait after an error to see whether a child has died. If so, its exit is the better error to report.
 const moment = time.Second
 
-// endsSoon reports whether ctx ends within the duration moment.
+// endsSoon waits briefly for ctx to end, and reports whether it did.
 func endsSoon(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():
@@ -73,8 +73,8 @@ func (c *child) kill() {
 	<-c.ended
 }
 
-// stop asks the child to exit, and kills it if it does not. It returns nil on a second call, and for a child that exited by
-// itself, because that was already reported.
+// stop asks the child to exit, and kills it if it does not. A second call returns nil. So does a call after the child has exited
+// by itself, because that exit has already been reported as an error.
 func (c *child) stop() error {
 	if c == nil {
 		return nil

@@ -46,7 +46,7 @@ func (st *stage) playCrash(ctx context.Context, act int, run string) error {
 func (st *stage) awaitHistory(ctx context.Context, id string) (*adminapi.RecordedRun, error) {
 	api := &adminapi.Client{URL: st.admin, HTTP: &st.client}
 	for sleep.For(ctx, 100*time.Millisecond) {
-		found, err := api.Recorded(ctx, adminapi.Choice{ID: id}, false) // it may fail while the database opens
+		found, err := api.Recorded(ctx, adminapi.Choice{ID: id}, false) // retry on errors: the database may still be opening
 		if err == nil && len(found.Runs) > 0 && found.Runs[0].Status == history.Completed {
 			return &found.Runs[0], nil
 		}

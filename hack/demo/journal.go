@@ -21,7 +21,7 @@ type kept struct {
 	Bytes int    `json:"bytes"`
 }
 
-// journal collects the hops and files of each event, by event ID.
+// journal collects, for each event ID, the calls to steps (hops) and the files that the steps wrote.
 type journal struct {
 	mu      sync.Mutex
 	hops    map[string][]adminapi.Hop
@@ -38,7 +38,7 @@ func (j *journal) addHop(h *adminapi.Hop) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.live != nil {
-		j.live(h) // do not store the hop: live mode may run for days
+		j.live(h) // show h without storing it, because live mode may run for days
 		return
 	}
 	j.hops[h.ID] = append(j.hops[h.ID], *h)
@@ -59,14 +59,14 @@ func (j *journal) wake() {
 	j.changed = make(chan struct{})
 }
 
-// showLive hands every hop from now on to show.
+// showLive makes the journal pass each further call to a step (a hop) to show, instead of storing it.
 func (j *journal) showLive(show func(*adminapi.Hop)) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.live = show
 }
 
-// await waits until the function all accepts an event's hops and files as complete, and returns them.
+// await waits until all(hops, files) is true for the event's recorded step calls and files, and returns them.
 func (j *journal) await(ctx context.Context, id string, all func([]adminapi.Hop, []kept) bool) ([]adminapi.Hop, []kept, error) {
 	for {
 		j.mu.Lock()
@@ -86,8 +86,8 @@ func (j *journal) await(ctx context.Context, id string, all func([]adminapi.Hop,
 	}
 }
 
-// watchHops streams the dispatcher's hops into the journal. Every hop that begins after it returns is captured. stop ends the
-// stream, and waits for the reader to exit.
+// watchHops streams the dispatcher's reports of step calls (hops) into the journal. No call that begins after it returns is
+// missed. stop ends the stream, and waits for the reader to exit.
 func watchHops(ctx context.Context, fail func(error), j *journal, url string) (stop func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)

@@ -106,7 +106,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	return st.stay(ctx)
 }
 
-// cause returns why ctx ended, since err is then only a consequence. If ctx is still live, it returns err.
+// cause returns the error to report. That is err while ctx is live, and otherwise the reason why ctx ended, which led to err.
 func cause(ctx context.Context, err error) error {
 	switch c := context.Cause(ctx); {
 	case c == nil:

@@ -53,7 +53,7 @@ func raise(ctx context.Context, fail func(error), s *terminal.Screen, root strin
 	return st, st.raiseDispatcher(ctx)
 }
 
-// raiseDispatcher starts the dispatcher, and watches its hops.
+// raiseDispatcher starts the dispatcher, and subscribes to its reports of step calls.
 func (st *stage) raiseDispatcher(ctx context.Context) error {
 	t := st.screen.Task("start the dispatcher")
 	err := st.startDispatcher(ctx)

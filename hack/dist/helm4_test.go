@@ -95,6 +95,6 @@ func TestHelm4CanFollowTheManual(t *testing.T) {
 		sh(larger)
 		want("statefulset/sidestep-store", ".spec.volumeClaimTemplates[0].spec.resources.requests.storage", "50Gi")
 		sh("helm uninstall sidestep --namespace knative-eventing --wait")
-		sh(kubectl + "delete pvc --all") // PVCs outlive the release, and would make the chart refuse the next scale-up
+		sh(kubectl + "delete pvc --all") // delete them, as leftover PVCs would make the chart refuse the next scale-up
 	}
 }

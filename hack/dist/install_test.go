@@ -12,7 +12,7 @@ import (
 
 const path = "github.com/sidestep-dev/sidestep"
 
-// fetched returns an environment in which git redirects the repository's URL, as docs/installing.md describes, to this checkout.
+// fetched returns environment variables that make git fetch this module from the local checkout (see docs/installing.md).
 func fetched(t *testing.T) (env []string, commit string) {
 	t.Helper()
 	root, err := filepath.Abs("../..")

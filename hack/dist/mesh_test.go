@@ -34,7 +34,7 @@ func TestTheChartLetsAMeshInOnRequest(t *testing.T) {
 	}
 }
 
-// Linkerd waits ten seconds for a client to speak, and on the store's ports the server speaks first.
+// Linkerd must skip protocol detection on the store's ports. The server speaks first there, so detection would stall for 10 s.
 func TestTheStoresPortsAreOpaqueToLinkerd(t *testing.T) {
 	t.Parallel()
 	c, _, _ := charted(t)
@@ -51,7 +51,7 @@ func TestTheStoresPortsAreOpaqueToLinkerd(t *testing.T) {
 	}
 }
 
-// Selectors are immutable, so Istio's label must be added only to the pods.
+// Istio's label must be added to the pods but not to their selectors, because selectors are immutable.
 func TestOneValuePutsAllPodsIntoIstio(t *testing.T) {
 	t.Parallel()
 	const label = "sidecar.istio.io/inject"

@@ -52,7 +52,7 @@ func section(changes, version string) (string, error) {
 		if !found {
 			continue
 		}
-		_, rest, _ = strings.Cut(rest, "\n") // a date may follow the name
+		_, rest, _ = strings.Cut(rest, "\n") // skip the rest of the heading, which may have a date
 		text, _, _ := strings.Cut(rest, "\n## ")
 		if text = strings.TrimSpace(text); text != "" {
 			return text, nil

@@ -10,7 +10,7 @@ import (
 
 func TestAReleaseNeedsTheDatabaseOfVulnerabilities(t *testing.T) {
 	t.Setenv("GOVULNDB", "file://"+filepath.Join(t.TempDir(), "missing"))
-	// An unrelated file in the output directory stops a release right after the vulnerability check, so nothing is built.
+	// Put a stray file into the output directory, so that the release stops after the vulnerability check and builds nothing.
 	out := t.TempDir()
 	if err := os.WriteFile(filepath.Join(out, "mine.txt"), nil, 0o600); err != nil {
 		t.Fatal(err)

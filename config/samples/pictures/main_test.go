@@ -13,7 +13,7 @@ import (
 )
 
 // The checked-in pictures must match the generator's output. The test compares pixels rather than bytes, because encoders may
-// change between Go versions, and the last bit of a sine between processors.
+// change between Go versions, and floating-point results differ slightly between processors.
 func TestThePicturesDoNotDriftFromTheirGenerator(t *testing.T) {
 	t.Parallel()
 	for _, p := range pictures() {

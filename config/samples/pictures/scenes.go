@@ -62,7 +62,7 @@ func dunes(x, y float64) rgb {
 		top := func(x float64) float64 { return 0.44 + 0.12*n + 0.055*ridge(0.9*x+0.37*n, 1.7*n+0.6) }
 		below := y - top(x)
 		if below < 0 {
-			break // the layers in front are lower still
+			break // the point is above this dune, and so above all the lower dunes in front of it
 		}
 		slope := (top(x+0.01) - top(x-0.01)) / 0.02
 		light := 0.5 + 1.4*slope + 0.05*math.Sin(260*below+18*math.Sin(6*x))

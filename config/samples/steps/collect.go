@@ -43,7 +43,7 @@ func (c *collector) write(path string, data []byte) error {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {
-		_ = os.Remove(f.Name()) // the error that matters is the first
+		_ = os.Remove(f.Name()) // best effort: err is the failure to report
 	}
 	return err
 }
@@ -71,5 +71,5 @@ func fileName(in cloudevents.Event) string {
 	case bytes.HasPrefix(data, jpegMagic):
 		return name + ".jpg"
 	}
-	return name + ".bin" // a dead letter may contain any data
+	return name + ".bin" // not a picture; dead letters are collected too, and may contain anything
 }

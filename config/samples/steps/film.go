@@ -15,8 +15,8 @@ import (
 	cloudevents "github.com/cloudevents/sdk-go/v2"
 )
 
-// How Sidestep hands over large data by reference: the event has the attribute dataref and no data,
-// and the request has a header that no client can send.
+// When Sidestep passes large data by reference, the event has no data, but a URL in the attribute dataref. The request also has
+// claimHeader, which clients cannot set, to show that the URL comes from Sidestep.
 const (
 	claimHeader = "Sidestep-Claim"
 	dataref     = "dataref"

@@ -40,7 +40,7 @@ func filmEvent(t *testing.T, data []byte) cloudevents.Event {
 	return e
 }
 
-// serveFilm serves aFilm like a payload link, and counts the bytes that are read.
+// serveFilm serves the test film over HTTP, as Sidestep serves a large payload, and counts the bytes that are read.
 func serveFilm(t *testing.T) (url string, read *int64) {
 	t.Helper()
 	read = new(int64)
@@ -122,7 +122,7 @@ func TestWhatIsNoFilmIsRefused(t *testing.T) {
 }
 
 func asRefusal(err error, to **refusal) bool {
-	r, ok := err.(*refusal) // steps do not wrap a refusal
+	r, ok := err.(*refusal) // errors.As is not needed, because steps never wrap this error
 	*to = r
 	return ok
 }

@@ -19,7 +19,7 @@ type flaky struct {
 	tried map[string]int // failures, by event
 }
 
-// maxTried limits how many events flaky remembers, in case nobody tries them again.
+// maxTried limits the size of flaky.tried, which would otherwise grow with every event that is never retried.
 const maxTried = 10_000
 
 func (f *flaky) handle(ctx context.Context, path string, in cloudevents.Event) (outcome, error) {

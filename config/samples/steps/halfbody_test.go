@@ -44,8 +44,9 @@ func reset(c *net.TCPConn) {
 	c.Close()
 }
 
-// answerToHalf sends half a body and returns the first line of the step's answer, or "". A proxy turns the client's reset into an
-// ordinary close. The test listens between the proxy and the step, because the proxy would not read the answer.
+// answerToHalf sends half a request body to a step, aborts, and returns the first line of the step's answer, or "". It sends
+// through a proxy, which turns the TCP reset into an ordinary close. The proxy would not read the answer, so the test intercepts
+// the connection between proxy and step.
 func answerToHalf(t *testing.T, step string) string {
 	t.Helper()
 	tap, err := net.Listen("tcp", "127.0.0.1:0")
@@ -94,7 +95,7 @@ func firstLine(r io.Reader) string {
 func TestNoSampleStepActsOnHalfABody(t *testing.T) {
 	b := newBench(t)
 	for name, address := range b.urls {
-		// A status that is not retried would turn a valid event into a dead letter.
+		// A truncated body must get 408, which is retried. A permanent error would turn a valid event into a dead letter.
 		if got := answerToHalf(t, strings.TrimPrefix(address, "http://")); !strings.Contains(got, " 408 ") {
 			t.Errorf("%s answers %q, want 408", name, got)
 		}

@@ -76,13 +76,13 @@ const maxEventBytes = 32 << 20
 // to the goroutine of another request, whose context can end too early.
 func handler(name string, do step, p *printer) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// net/http returns an error if the body is shorter than its Content-Length.
+		// Read the whole body first, to detect truncation: the read fails if the body is shorter than its Content-Length.
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxEventBytes))
 		if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
 			http.Error(w, fmt.Sprintf("want at most %d bytes", tooLarge.Limit), http.StatusRequestEntityTooLarge)
 			return
 		} else if err != nil {
-			// The event itself is fine, so answer 408, which the sender retries.
+			// Only the transfer failed, not the event, so answer 408, which the sender retries.
 			http.Error(w, "the body broke off: "+err.Error(), http.StatusRequestTimeout)
 			return
 		}
@@ -108,7 +108,7 @@ func handler(name string, do step, p *printer) http.Handler {
 		case out.event == nil:
 			w.WriteHeader(http.StatusAccepted)
 		default:
-			// An error means that the client has gone.
+			// Ignore the error: it only means that the client has disconnected.
 			_ = cehttp.WriteResponseWriter(r.Context(), binding.ToMessage(out.event), http.StatusOK, w)
 		}
 	})

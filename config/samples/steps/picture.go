@@ -20,7 +20,7 @@ import (
 
 const (
 	maxPixels   = 64 << 20 // the largest picture that this small process decodes
-	thumbnail   = 480      // the longer side of a small picture
+	thumbnail   = 480      // length in pixels of a resized picture's longer side
 	jpegQuality = 88
 )
 
@@ -33,8 +33,7 @@ var (
 // edit transforms the picture src, which arrived in the given event.
 type edit func(in cloudevents.Event, src image.Image) image.Image
 
-// picture turns an edit into a step. The step answers with a copy of the incoming event that has the edited picture, and a type
-// that ends in done.
+// picture returns a step that applies do to an event's picture, and replies with the result. done is the suffix of the reply's type.
 func picture(done string, do edit) step {
 	return func(_ context.Context, _ string, in cloudevents.Event) (outcome, error) {
 		src, err := decode(in.Data())
@@ -59,8 +58,7 @@ func size(p image.Image) string {
 	return fmt.Sprintf("%dx%d", p.Bounds().Dx(), p.Bounds().Dy())
 }
 
-// decode reads a JPEG or PNG. Other data, or a picture that is too large, is the sender's fault:
-// trying again is of no use.
+// decode reads a JPEG or PNG. Other data, or a picture that is too large, gives an error with status 400, which is not retried.
 func decode(data []byte) (image.Image, error) {
 	config, full := jpeg.DecodeConfig, jpeg.Decode
 	if bytes.HasPrefix(data, pngMagic) {
@@ -80,7 +78,7 @@ func decode(data []byte) (image.Image, error) {
 	return p, nil
 }
 
-// resize makes the longer side thumbnail pixels long; it enlarges nothing.
+// resize shrinks a picture to thumbnail size. A picture that is already small enough is returned unchanged.
 func resize(_ cloudevents.Event, src image.Image) image.Image {
 	w, h := src.Bounds().Dx(), src.Bounds().Dy()
 	longer := max(w, h)
@@ -126,7 +124,7 @@ func caption(in cloudevents.Event, src image.Image) image.Image {
 	return dst
 }
 
-// fit shortens text to n letters of the font, which has ASCII only.
+// fit shortens text to n characters. It replaces non-ASCII characters with "?", because the font lacks them.
 func fit(text string, n int) string {
 	text = strings.Map(func(r rune) rune {
 		if r < ' ' || r > '~' {
@@ -184,8 +182,8 @@ func sepia(_ cloudevents.Event, src image.Image) image.Image {
 
 func tone(v float64) uint8 { return uint8(min(max(v, 0), 255)) }
 
-// sortByShape is a filter of a Parallel: it answers with the event if the picture has the shape
-// that the path asks for, and else with nothing.
+// sortByShape is a filter step for a Parallel. It echoes the event if the picture has the shape named in the URL path (/wide or
+// /tall). Otherwise it replies without an event.
 func sortByShape(_ context.Context, path string, in cloudevents.Event) (outcome, error) {
 	if path != "/wide" && path != "/tall" {
 		return outcome{}, refuse(http.StatusBadRequest, "want the path /wide or /tall, got %q", path)

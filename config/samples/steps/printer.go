@@ -28,7 +28,7 @@ func (p *printer) line(text string, object any) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	fmt.Fprintln(p.w, text) // nothing to be done about a closed terminal
+	fmt.Fprintln(p.w, text) // a write error is ignored, as there is nowhere to report it
 }
 
 // listeningLine is the line that --output json prints when a step can be called.

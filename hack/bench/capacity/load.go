@@ -80,7 +80,7 @@ func (s *steps) take(c *fasthttp.RequestCtx) {
 	s.arrived.Add(1)
 	select {
 	case <-*s.places.Load():
-	default: // a duplicate delivery has no slot to release
+	default: // do not block: a duplicate delivery may find the semaphore empty
 	}
 	c.SetStatusCode(http.StatusAccepted)
 }
@@ -157,7 +157,7 @@ func (s *steps) await(ctx context.Context, least time.Duration, events int64) er
 	return nil
 }
 
-// post sends events from several clients until ctx ends. The semaphore places limits the events in flight.
+// post sends events from several clients until ctx ends. places is a semaphore that limits the events in flight.
 func (s *steps) post(ctx context.Context, url string, size int, places chan struct{}) error {
 	client := loop.NewFastClient(url)
 	defer client.CloseIdleConnections()

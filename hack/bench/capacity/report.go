@@ -27,7 +27,7 @@ func (k kind) compare(with kind) int {
 		cmp.Compare(k.steps, with.steps), cmp.Compare(k.size, with.size))
 }
 
-// measured holds one cost per round for each combination of parameters.
+// measured maps each combination of benchmark parameters to its CPU costs, one for each round.
 type measured map[kind][]cost
 
 // report formats the results as a Markdown table. hack/capacity parses that table, and depends on its columns.

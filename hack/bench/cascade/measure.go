@@ -24,7 +24,7 @@ const (
 // results holds one value per round, keyed by Broker name.
 type results struct {
 	options
-	hop, way, worst map[string][]float64 // in µs: median hop, median end-to-end time, and p99 end-to-end time
+	hop, way, worst map[string][]float64 // in µs: median step-to-step, median end-to-end and p99 end-to-end latency
 }
 
 func measure(ctx context.Context, o *options, progress io.Writer) (_ *results, err error) {

@@ -31,7 +31,7 @@ type sample struct {
 	Way float64 `json:"way"` // from the POST to the last step
 }
 
-// steps plays the steps of both Brokers, and also the client.
+// steps is the HTTP server that implements all steps for both Brokers. It also sends the events.
 type steps struct {
 	mu   sync.Mutex
 	came map[string]*[length]time.Time // arrival time at each step, by ID of the event in flight
@@ -78,7 +78,7 @@ func (s *steps) step(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
 		select {
 		case s.last <- id:
-		default: // the client has stopped waiting for this event
+		default: // do not block if the sender has stopped waiting for this event
 		}
 		return
 	}
@@ -117,7 +117,7 @@ func (s *steps) round(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(all) // the caller notices a truncated response
+	_ = json.NewEncoder(w).Encode(all) // ignore the error: the caller notices a truncated response
 }
 
 var errRefused = errors.New("the Broker refused an event")

@@ -110,7 +110,7 @@ func onBroker(ctx context.Context, o options, kind, dir string, progress io.Writ
 		if err != nil {
 			return result{}, err
 		}
-		s.Start() // never shut down, because that would take 10 ms per group
+		s.Start() // the server is never shut down, because that would take 10 ms per consumer
 		if !s.ReadyForConnections(patience) {
 			return result{}, errors.New("the NATS server does not start")
 		}

@@ -18,17 +18,17 @@ import (
 
 const (
 	patience = 5 * time.Minute
-	// rest is how long the members get to release unused resources before they are measured.
+	// rest is how long the subscriber processes get to release unused resources before they are measured.
 	rest = 15 * time.Second
-	// idle is how long the members' CPU time is measured.
+	// idle is how long the CPU use of the idle subscriber processes is measured.
 	idle = 20 * time.Second
 )
 
 // result is what was measured on one broker.
 type result struct {
 	logs     int
-	ready    time.Duration // time to start all members, one after another
-	failover time.Duration // time from the kill until every log's record has arrived
+	ready    time.Duration // time to start all subscriber processes, one after another
+	failover time.Duration // time from killing one process until a new record was delivered from every log
 	half     time.Duration // median arrival time of the delayed records
 	late     int           // number of logs whose record was delayed
 	members  []cost
@@ -94,7 +94,7 @@ func measure(ctx context.Context, o options, kind, target string, progress io.Wr
 	return r, nil
 }
 
-// fleet is the set of member processes.
+// fleet is the set of child processes that subscribe to the logs.
 type fleet struct {
 	members []*process.Child
 	reading sync.WaitGroup
@@ -140,7 +140,7 @@ func (f *fleet) stop() {
 	close(f.came)
 }
 
-// round publishes one record to each log, and calls came for each record that arrives.
+// round publishes one record to each of n logs. The callback came runs once for each record that is delivered.
 func (f *fleet) round(ctx context.Context, b backend.Backend, name string, n int, came func()) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, patience, errors.New("in vain"))
 	defer cancel()
@@ -167,7 +167,7 @@ func (f *fleet) round(ctx context.Context, b backend.Backend, name string, n int
 	return <-published
 }
 
-// costs measures the idle resource use of each member.
+// costs measures the resource use of each subscriber process while it is idle.
 func (f *fleet) costs(ctx context.Context) ([]cost, error) {
 	if err := pause(ctx, rest); err != nil {
 		return nil, err

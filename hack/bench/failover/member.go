@@ -41,7 +41,7 @@ func each(n int, do func(i int) error) error {
 	return errors.Join(failed...)
 }
 
-// member is the main function of a member process. It subscribes to all logs, announces that it is ready, and prints the records
+// member is the main function of a child process. It subscribes to all logs, announces that it is ready, and prints the records
 // that it receives until ctx ends.
 func member(ctx context.Context, o options, stdout io.Writer) error {
 	ctx, end := process.WithParent(ctx)

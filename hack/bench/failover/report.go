@@ -39,7 +39,7 @@ func report(o options, results map[string]result, on string) string {
 
 func seconds(d time.Duration) string { return fmt.Sprintf("%.1f", d.Seconds()) }
 
-// worst returns the maximum of each figure over all members.
+// worst returns the highest memory use, connection count and CPU use that any of the processes had.
 func (r result) worst() (w cost) {
 	for _, c := range r.members {
 		w.memory, w.connections, w.cpu = max(w.memory, c.memory), max(w.connections, c.connections), max(w.cpu, c.cpu)

@@ -56,10 +56,11 @@ var (
 	errNotLocal  = errors.New("the hops were not made within the pod")
 )
 
-// leastLocal is the minimum fraction of hops that must stay within the pod. A few happen before the sidecar is discovered.
+// leastLocal is the minimum fraction of step-to-step calls that must stay within the pod. It is below 1 because the dispatcher
+// makes a few calls itself before it discovers the sidecar.
 const leastLocal = 0.99
 
-// wasLocal returns an error unless the metrics show that the hops stayed within the pod.
+// wasLocal returns an error unless the metrics show that events went from step to step without leaving the pod.
 func (i *instance) wasLocal(ctx context.Context) error {
 	body, err := fetch(ctx, "http://"+i.admin+"/metrics")
 	if err != nil {
@@ -80,7 +81,7 @@ func (i *instance) wasLocal(ctx context.Context) error {
 			local += n
 		}
 	}
-	// The call of the first step comes from outside the pod, so it cannot be local.
+	// Expect one local call fewer than there are steps, because the first step is called from outside the pod.
 	if want := all * (workload.Steps - 1) / workload.Steps; local < leastLocal*want {
 		return fmt.Errorf("%w: %.0f of %.0f", errNotLocal, local, want)
 	}

@@ -26,7 +26,7 @@ const (
 	storeIngress    = "store-ingress"
 	sidestepIngress = "sidestep-ingress"
 
-	// Brokers, and a channel to compare their fan-out with.
+	// Contenders that use a Broker. The last one is a plain channel, as a baseline for the Broker's fan-out.
 	brokerAlways  = "broker-always"
 	brokerNever   = "broker-never"
 	brokerIngress = "broker-ingress"
@@ -58,9 +58,9 @@ type measure string
 const (
 	hopP50    measure = "hop p50"       // microseconds
 	hopP99    measure = "hop p99"       // microseconds
-	perSecond measure = "per second"    // sequences, or events at ingress
-	answerP50 measure = "answer p50"    // microseconds, at ingress
-	answerP99 measure = "answer p99"    // microseconds, at ingress
+	perSecond measure = "per second"    // completed sequences; in the ingress benchmark, accepted events
+	answerP50 measure = "answer p50"    // microseconds until a POST is answered
+	answerP99 measure = "answer p99"    // microseconds until a POST is answered
 	cpu       measure = "cpu"           // the contender's CPU time per sequence or event, in microseconds
 	cpuAll    measure = "cpu and steps" // like cpu, but including the steps' process
 	peakRSS   measure = "peak rss"      // MiB
@@ -89,11 +89,11 @@ type contender struct {
 	// binary is the program to build, or "" for this one. If sidecar is set, the sidecar is built too.
 	binary  binary
 	sidecar bool
-	// apart excludes the contender unless it is requested explicitly.
+	// apart leaves the contender out of the default run; it must be selected explicitly.
 	apart bool
-	// class groups the contenders that are measured in alternation with -against and -broker.
+	// class groups comparable contenders. With -against or -broker, those of one class run together and get the load in turns.
 	class string
-	// arrivals means that there are no hops to time: events go to a single step, or to several in parallel.
+	// arrivals disables timing from step to step, for flows whose events go to a single step, or to several in parallel.
 	arrivals bool
 	// start starts the contender. steps is the base URL of the steps, and dir is an empty directory for its files.
 	start func(ctx context.Context, b *bench, steps, dir string) (*instance, error)

@@ -35,9 +35,9 @@ type disk int
 const (
 	unsynced disk = iota
 	realDisk
-	countedDisk // the real disk, under strace
+	countedDisk // the real disk, with strace counting the syncs
 	slowDisk
-	storeProcess // the real disk, in a process of sidestep-store
+	storeProcess // the real disk, written by a separate sidestep-store process
 )
 
 const (
@@ -96,7 +96,7 @@ func diskColumns() []column {
 	}
 }
 
-// timeAlone measures the time to the 202 without concurrent events, if p.alone is set. Each call sends 1/n of those events.
+// timeAlone measures how long a POST takes to get its 202 when no other event is in flight. It sends l.alone/n events.
 func (p *pair) timeAlone(ctx context.Context, l loads, n int) error {
 	if !p.alone {
 		return nil
@@ -106,7 +106,7 @@ func (p *pair) timeAlone(ctx context.Context, l loads, n int) error {
 	return err
 }
 
-// flowName returns the name of a contender's flow i. Flow 0 has the plain sequenceName, which startup waits for.
+// flowName returns the name of flow i. Flow 0 gets no numeric suffix, because the startup code waits for sequenceName.
 func flowName(i int) string { return sequenceName + strings.TrimPrefix(fmt.Sprint(i), "0") }
 
 func (d diskCase) start(ctx context.Context, b *bench, base, dir string) (*instance, error) {
@@ -181,9 +181,10 @@ func startStore(ctx context.Context, b *bench, dir string) (*process.Child, stri
 	return child, fmt.Sprintf(`backend: nats, nats: "{url: 'nats://%s', user: sidestep, passwordFile: '%s'}"`, addresses[0], password), nil
 }
 
-// countSyncs counts the syncs in strace's output. A directory sync counts twice, because it implies a write with O_SYNC.
+// countSyncs counts the disk syncs in strace's output. A directory sync counts as two, because the server does one after each
+// O_SYNC write, and the trace does not show those writes.
 func countSyncs(trace string) (n int) {
-	text, _ := os.ReadFile(trace) // the file does not exist without strace
+	text, _ := os.ReadFile(trace) // without strace there is no file, and the count is 0
 	for line := range bytes.Lines(text) {
 		switch {
 		case !bytes.Contains(line, []byte("sync(")):

@@ -58,7 +58,7 @@ func main() {
 	exit(o.run(ctx))
 }
 
-// exit ends the process; children and temporary files are gone already.
+// exit prints err, if any, and ends the process. The caller must already have cleaned up child processes and temporary files.
 func exit(err error) {
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "hop:", err)
@@ -112,7 +112,7 @@ func parse(args []string, help io.Writer) (options, error) {
 
 // run builds, measures and reports.
 func (o options) run(ctx context.Context) (err error) {
-	// Children inherit the environment, and Go runtime settings could favor one contender.
+	// Unset the Go runtime settings, because child processes would inherit them, and they could favor one contender.
 	for _, name := range []string{"GOMAXPROCS", "GOGC", "GOMEMLIMIT", "GODEBUG"} {
 		if err := os.Unsetenv(name); err != nil {
 			return fmt.Errorf("clear %s: %w", name, err)
@@ -134,7 +134,7 @@ func (o options) run(ctx context.Context) (err error) {
 	if o.quick {
 		b.loads, o.rounds = quickLoads(), 1
 	}
-	if o.disk { // few turns, because a store keeps syncing briefly into the next contender's turn
+	if o.disk { // switch contenders rarely, because a store's last syncs slow down whichever runs next
 		b.loads.flow, b.loads.turns = b.loads.brief, 5
 	}
 	if err := b.build(ctx, wanted); err != nil {
@@ -210,11 +210,12 @@ func (o options) report(r results, dir string) error {
 type loads struct {
 	warm, hops, flow        generate.Load
 	ingressWarm, ingressFor generate.Load
-	// turns is the number of slices into which each load is split when contenders alternate.
+	// turns is the number of parts into which a load is split, so that several contenders can take turns running it.
 	turns int
 	// brief is the short closed-loop load for -disk and -tails.
 	brief generate.Load
-	// The numbers of events sent one at a time, at a fixed rate, and per burst; and the number of bursts.
+	// alone, scheduled and burst are the numbers of events sent one at a time, at a fixed rate, and in one burst. bursts is the
+	// number of bursts.
 	alone, scheduled, burst, bursts int
 }
 

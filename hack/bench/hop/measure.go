@@ -30,7 +30,7 @@ type bench struct {
 	takeTurns bool
 	loads     loads
 	progress  io.Writer
-	// inOrder disables shuffling, because a later contender uses the inMemoryRate that an earlier one measured.
+	// inOrder runs the contenders in the listed order, not shuffled, so that later ones can use the measured inMemoryRate.
 	inOrder      bool
 	inMemoryRate float64
 }
@@ -80,7 +80,7 @@ type pair struct {
 	steps     *process.Child
 	gen       *generate.Generator
 
-	hops          int             // number of events whose hops were timed
+	hops          int             // number of events whose step-to-step latency was measured
 	load          generate.Result // summed over all turns
 	before, after used            // resource counters at the start and end of the load
 }
@@ -248,7 +248,7 @@ func fetch(ctx context.Context, url string) ([]byte, error) {
 	return body, nil
 }
 
-// measurePublish publishes in the store's own process.
+// measurePublish benchmarks publishing to JetStream, with the client and the server in the same child process.
 func measurePublish(ctx context.Context, b *bench, dir string) (sample, error) {
 	warm, load := b.loads.ingressWarm, b.loads.ingressFor
 	child, err := startRole(ctx, roleStorePublish,
@@ -270,7 +270,7 @@ func measurePublish(ctx context.Context, b *bench, dir string) (sample, error) {
 	return published(p, p.CPU), nil
 }
 
-// measureRemote publishes from this process to a store in another.
+// measureRemote benchmarks publishing from this process to a JetStream server in a child process.
 func measureRemote(ctx context.Context, b *bench, dir string) (sample, error) {
 	child, err := startRole(ctx, roleStoreServe, "-dir", dir)
 	if err != nil {

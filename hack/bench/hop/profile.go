@@ -34,7 +34,7 @@ func (b *bench) profile(ctx context.Context, c contender, o options) (err error)
 	}
 	defer p.stop()
 
-	// The load outlasts the profile, so that the profile contains no idle time.
+	// Fetch the profile in the background while the load runs. The load lasts longer, so the profile has no idle time.
 	b.say("profiling %s for %v …", c.name, o.profileFor)
 	type fetched struct {
 		body []byte
@@ -69,7 +69,8 @@ func (b *bench) profile(ctx context.Context, c contender, o options) (err error)
 	return nil
 }
 
-// underLoad warms the contender up, and then runs begin during a load that lasts one second longer than the profile.
+// underLoad warms the contender up, and then puts it under load for one second longer than the profile takes. It calls begin to
+// start the profile.
 func (p *pair) underLoad(ctx context.Context, l loads, c contender, o options, begin func()) error {
 	warm, load, run := l.warm, l.flow, p.gen.Closed
 	switch {

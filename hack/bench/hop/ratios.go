@@ -73,7 +73,7 @@ func comparisons() []comparison {
 	}
 }
 
-// outcome is a comparison with its ratio over the rounds.
+// outcome is the result of comparing two contenders: the ratio of their values, summarized over all rounds.
 type outcome struct {
 	comparison
 	ratio stats.Summary

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/machine"
 )
 
-// twoRounds returns results in which a hop took 100 and 130 µs with shortCircuit Always, and 100 µs twice with net/http.
+// twoRounds returns fake results of two rounds. Sidestep's latency is 100 and 130 µs, and net/http's is 100 µs in both.
 func twoRounds(t *testing.T) results {
 	t.Helper()
 	wanted, err := choose("nethttp,sidestep-always")

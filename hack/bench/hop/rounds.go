@@ -47,8 +47,8 @@ func (r *results) add(round int, name string, s sample) {
 	}
 }
 
-// rounds measures every contender once per round, in an order shuffled by seed. If a contender fails, it and those that alternate
-// with it get no values for that round, and the benchmark continues.
+// rounds measures every contender once per round, in an order shuffled by seed. A failure does not stop the benchmark: the
+// contender gets no values for that round, and neither do any that were measured together with it.
 func (b *bench) rounds(ctx context.Context, wanted []contender, rounds int, seed uint64) (results, error) {
 	r := newResults(wanted, rounds)
 	order := groups(wanted, b.takeTurns)

@@ -31,7 +31,7 @@ type instance struct {
 	admin string
 	// trace is the strace output file that records the contender's syncs, if any.
 	trace string
-	// alone enables measuring the time to the 202 without concurrent events.
+	// alone adds a measurement of how long a POST takes to get its 202 when no other event is in flight.
 	alone   bool
 	variety generate.Variety
 }
@@ -179,7 +179,7 @@ func startCommand(ctx context.Context, command []string, dir, yaml string, more 
 
 var errNoAdmin = errors.New("the dispatcher did not log its admin address")
 
-// awaitLog waits until the function has returns true for the child's log. On timeout it returns the error missing.
+// awaitLog polls the child's log until has(log) is true. missing is the error to return on timeout.
 func awaitLog(ctx context.Context, child *process.Child, missing error, has func(log string) bool) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, 10*time.Second, missing)
 	defer cancel()

@@ -30,7 +30,7 @@ const (
 	tailsInMemory = "tails-inmemory"
 	// A burst counts as stalled if no event arrives for this many milliseconds.
 	stalled = 300
-	// openClients exceeds the number of concurrent requests that any contender has at half its capacity.
+	// The numbers of clients for the fixed-rate load and for bursts. openClients is high enough that no event waits for a client.
 	openClients, burstClients = 256, 64
 )
 
@@ -38,7 +38,7 @@ const (
 type tailCase struct {
 	contender
 	variety generate.Variety
-	// moreBursts runs extra bursts to catch rare stalls. atInMemory uses the in-memory channel's event rate.
+	// moreBursts runs extra bursts to catch rare stalls. atInMemory sends events at the same rate as for Knative's in-memory channel.
 	moreBursts, atInMemory bool
 }
 

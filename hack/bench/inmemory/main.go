@@ -129,7 +129,7 @@ func newChannels(ctx context.Context, base, steps string) (http.Handler, error) 
 	return all, nil
 }
 
-// subscription subscribes step i+1 to channel i. Replies go to channel i+1, except those of the last step.
+// subscription subscribes step i+1 to channel i, and sends its replies to channel i+1. The last step has no reply channel.
 func subscription(i int, base, steps string) (*fanout.Subscription, error) {
 	step, err := apis.ParseURL(workload.StepURL(steps, i+1))
 	if err != nil {

@@ -19,7 +19,7 @@ const (
 	mib = 1 << 20
 )
 
-// sizes returns the payload sizes: 1 KiB, which fits in the log, and then 500 KiB to 512 MiB.
+// sizes returns the payload sizes to measure: 1 KiB, which is small enough to be stored inline, and then 500 KiB to 512 MiB.
 func sizes() []int64 {
 	all := []int64{kib, 500 * kib}
 	for s := int64(mib); s <= 512*mib; s *= 2 {
@@ -46,11 +46,11 @@ func chooseSizes(only string) ([]int64, error) {
 // contender is one of the compared methods of transferring payloads.
 type contender struct {
 	name string
-	// reference passes the payload by reference, and measures the hops between steps.
+	// reference passes the payload by reference, and measures the latency from one step to the next.
 	reference bool
 	// s3 stores payloads on an S3 server instead of in files.
 	s3 bool
-	// made means that the first step produces the payload in reply to a small event. The hop to the second step is measured.
+	// made means that the first step produces the payload, in reply to a small event. Its transfer to the second step is timed.
 	made bool
 	// pod runs a sidecar next to the steps.
 	pod bool
@@ -126,7 +126,7 @@ func (r *running) explain(err error) error {
 	return r.Explain(err)
 }
 
-// measured returns the process whose memory is reported. In a pod that is the sidecar, which stores the steps' payloads.
+// measured returns the process whose memory use is reported. If there is a sidecar, it is that, as it holds the payloads.
 func (r *running) measured() *process.Child {
 	if r.pod != nil {
 		return r.pod.Child
@@ -245,7 +245,7 @@ func memoryVolume(otherwise string) string {
 // claimBytes is enough space for all concurrent payloads twice: as a step's input and as its output.
 const claimBytes = 2 * atOnce * 512 * mib
 
-// podConfig keeps slow transfers from triggering a checkpoint to the log, so that only the pod is measured.
+// podConfig raises checkpointAfter, so that a slow transfer does not make the event leave the pod to be stored.
 const podConfig = `apiVersion: v1
 kind: ConfigMap
 metadata: {name: config-sidestep}

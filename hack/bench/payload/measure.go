@@ -20,10 +20,10 @@ const (
 	memoryOnly  = 3         // number of rounds that measure memory
 	perSize     = 128 * mib // approximate total bytes to send for each payload size
 	mostPerSize = 20
-	leastMade   = 5 // minimum number of step-produced payloads, since the first hits cold caches
+	leastMade   = 5 // minimum samples when a step produces the payload, as the first hits cold caches
 	warmUp      = 20
-	leastPairs  = 4                      // minimum pairs of one payload by reference and one smallest event
-	rest        = 100 * time.Millisecond // pause before each event, and again before its first hop
+	leastPairs  = 4                      // minimum samples per size by reference; each is paired with a baseline event
+	rest        = 100 * time.Millisecond // pause before sending an event, and again in its first step
 	patience    = 2 * time.Minute        // timeout for one payload
 )
 
@@ -42,8 +42,8 @@ type results struct {
 	rounds  int
 	wanted  []contender
 	sizes   []int64
-	times   map[key][]float64 // per round, the microseconds for a transfer, or for a hop by reference
-	beside  map[key][]float64 // baseline hop times with the smallest size, measured in alternation
+	times   map[key][]float64 // per round, in µs: the transfer time, or the step-to-step time if by reference
+	beside  map[key][]float64 // baseline for times: the same for the smallest payload, sent just before
 	memory  map[key][]float64 // peak MiB of a process that transferred four payloads at once
 	foreign []float64
 }
@@ -114,8 +114,8 @@ func (b *bench) times(ctx context.Context, c contender, r *results) error {
 	return nil
 }
 
-// hopTimes measures hops by reference, alternating with the smallest size as a baseline. Each event and its first hop (see
-// steps.pass) start after the same pause, because hop latency depends on how busy the process has just been.
+// hopTimes measures the step-to-step latency of payloads passed by reference. Before each payload it sends one of the smallest
+// size, as a baseline. It pauses equally before every event, because latency depends on how busy the process has just been.
 func (b *bench) hopTimes(ctx context.Context, p *running, c contender, r *results) error {
 	least := b.sizes[0]
 	var all []float64
@@ -186,7 +186,8 @@ func (b *bench) id() string {
 	return strconv.Itoa(b.ids)
 }
 
-// send posts one payload and waits for its arrival. It returns the transfer time or, by reference, the hop times, in microseconds.
+// send posts one payload, waits for its arrival, and returns the transfer time in microseconds. For a payload passed by
+// reference, it returns the time from each step to the next instead.
 func (b *bench) send(ctx context.Context, p *running, c contender, size int64) ([]float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -247,7 +248,7 @@ func (b *bench) send(ctx context.Context, p *running, c contender, size int64) (
 
 func micros(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
 
-// pattern yields bytes that do not repeat within a block.
+// pattern is a reader of pseudo-random bytes, which repeat after 1 MiB.
 type pattern struct{ left int64 }
 
 var block = func() []byte {

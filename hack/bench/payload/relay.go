@@ -68,7 +68,8 @@ func keep(name string, from io.Reader) error {
 	return f.Close()
 }
 
-// relayed sends a file to the URL to. If from is set, it sends the file there first, and forwards that step's reply instead.
+// relayed posts the named file to a step at the URL "to". If the URL "from" is set, it posts the file to that step instead, and
+// then posts the reply to "to".
 func relayed(client *http.Client, from, to, name string, header http.Header) (err error) {
 	defer func() { err = errors.Join(err, os.Remove(name)) }()
 	if from == "" {
@@ -82,7 +83,7 @@ func relayed(client *http.Client, from, to, name string, header http.Header) (er
 	return pass(client, to, answer, header, nothing)
 }
 
-// nothing discards a response body.
+// nothing is a response handler that discards the body.
 func nothing(answer io.Reader) error {
 	_, err := io.Copy(io.Discard, answer)
 	return err

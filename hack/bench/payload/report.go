@@ -85,7 +85,7 @@ func (r *results) throughput(out *strings.Builder) {
 	out.WriteByte('\n')
 }
 
-// valueHops compares a contender's hops by value with direct calls.
+// valueHops writes a table that compares a contender's step-to-step transfer times with those of direct calls.
 func (r *results) valueHops(out *strings.Builder, name, title string) {
 	if !r.has(direct, name) {
 		return
@@ -129,7 +129,7 @@ func (r *results) hops(out *strings.Builder) {
 	out.WriteByte('\n')
 }
 
-// besides returns the per-round ratios of k's hop time to the baseline with the smallest size.
+// besides returns, for each round, k's step-to-step latency divided by that of the smallest payload.
 func (r *results) besides(k key) []float64 { return stats.Ratios(r.times[k], r.beside[k]) }
 
 // peakMemory writes the table of the extra memory that large payloads need.
@@ -141,7 +141,7 @@ func (r *results) peakMemory(out *strings.Builder) {
 		large, small := r.memory[key{c.name, most}], r.memory[key{c.name, least}]
 		var more []float64
 		for i := range large {
-			more = append(more, max(large[i]-small[i], 1)) // less than 1 MiB is noise
+			more = append(more, max(large[i]-small[i], 1)) // round up to 1 MiB, as smaller differences are noise
 		}
 		if len(more) > 0 {
 			row(out, c.name, stats.Summarize(more).Format(0))

@@ -111,7 +111,7 @@ func (s *steps) make(w http.ResponseWriter, r *http.Request, id string) {
 	s.last[id] = time.Now()
 	s.mu.Unlock()
 	if r.URL.Path == "/make" {
-		_, _ = io.Copy(w, newPattern(size)) // the receiver reports a truncated payload
+		_, _ = io.Copy(w, newPattern(size)) // ignore the error: the receiver reports a truncated payload
 		return
 	}
 	header := w.Header().Clone()
@@ -146,7 +146,7 @@ func (s *steps) made(id string) time.Time {
 	return at
 }
 
-// pass echoes the event, and records the duration of the hop that led to this step.
+// pass echoes the event, and records how long it took to get here from the previous step.
 func (s *steps) pass(w http.ResponseWriter, r *http.Request, step int, id string, entered time.Time) {
 	data, err := io.ReadAll(io.LimitReader(r.Body, 1<<20))
 	s.mu.Lock()
@@ -160,7 +160,7 @@ func (s *steps) pass(w http.ResponseWriter, r *http.Request, step int, id string
 		return
 	}
 	if step == 1 {
-		// The upload kept the CPUs busy, which changes the kernel's scheduling for some tens of milliseconds. Wait for that to pass.
+		// Let the machine settle before timing starts: the upload's CPU load skews scheduling for some tens of milliseconds.
 		time.Sleep(rest)
 	}
 	for name, values := range r.Header {
@@ -183,7 +183,7 @@ func referred(r *http.Request, data int) error {
 	return nil
 }
 
-// take returns the hops of an event, and forgets them.
+// take returns the step-to-step latencies recorded for an event, and deletes them.
 func (s *steps) take(id string) []time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()

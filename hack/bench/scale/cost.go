@@ -15,8 +15,8 @@ import (
 
 var errProfile = errors.New("not in the known format")
 
-// Memory counts as stable once it has changed by at most the fraction restShare for longer than 10 s, the delay after which a new
-// dispatcher releases unused memory. After restLimit, the current value is used anyway.
+// Memory use counts as stable when it changes by at most restShare (1%) for more than 10 s. A new dispatcher takes that long to
+// release unused memory. If it is not stable after restLimit, the current value is used.
 const (
 	restShare = 0.01
 	restLimit = time.Minute

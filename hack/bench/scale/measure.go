@@ -32,15 +32,15 @@ type start struct {
 	stop        time.Duration
 }
 
-// variant holds the results for one number of dispatchers, started twice on the same data.
+// variant holds the results for one replica count. The dispatchers are started twice, the second time on existing data.
 type variant struct {
 	replicas int
 	starts   [2]start
-	// Time from killing one of several dispatchers until a new event for every channel was delivered, and until it was accepted.
+	// After one dispatcher is killed, every channel gets an event. These are the times until all were delivered, and accepted.
 	failover, accepted time.Duration
 }
 
-// measureAll measures each number of dispatchers on a fresh broker.
+// measureAll runs the benchmark once for each replica count, each time on a fresh broker.
 func measureAll(ctx context.Context, o options, dir string, progress io.Writer) (*result, error) {
 	r := &result{backend: o.backend, channels: o.channels, machine: machine()}
 	if o.backend == onKafka {
@@ -63,7 +63,7 @@ func measureAll(ctx context.Context, o options, dir string, progress io.Writer) 
 	return r, nil
 }
 
-// measure measures one number of dispatchers. few is the number of broker connections in the baseline run with few channels.
+// measure runs the benchmark with replicas dispatchers. few is a baseline: the broker connections needed for only a few channels.
 func measure(ctx context.Context, o options, replicas int, dir string, say func(string, ...any)) (v variant, few int, err error) {
 	v.replicas = replicas
 	b, err := startBroker(ctx, o.backend, dir)
@@ -123,7 +123,7 @@ func connectionsOfFew(ctx context.Context, o options, b *broker, s *step, dir st
 	return n, err
 }
 
-// meter measures one start of the dispatchers.
+// meter takes the measurements of a group of dispatchers, from their start until they stop.
 type meter struct {
 	options
 	dir      string

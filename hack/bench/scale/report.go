@@ -14,17 +14,17 @@ type result struct {
 	channels int
 	machine  string
 	few      int           // connections to the broker with few channels
-	topics   time.Duration // Kafka only: time for a third-party client to create as many topics
+	topics   time.Duration // Kafka only: time for a third-party client to create one topic per channel
 	variants []variant
 }
 
-// row is a table row, with one cell for each start of each variant.
+// row is a row of the report's table. For each replica count, it has a cell for the first start and one for the restart.
 type row struct {
 	what  string
 	cells []string
 }
 
-// each builds a row by applying the given function to every start.
+// each builds a table row with one cell for each start of the dispatchers. The callback formats a cell.
 func (r *result) each(what string, of func(*start) string) row {
 	x := row{what: what}
 	for i := range r.variants {

@@ -7,7 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/cluster"
 )
 
-// autoscalersSection holds the results with config/serving/autoscalers.yaml, so that nobody mistakes them for the defaults.
+// autoscalersSection names the report section for runs with config/serving/autoscalers.yaml applied. It is separate, so that
+// nobody mistakes these results for those of a default installation.
 
 const autoscalersSection = "bench-talk-autoscalers"
 

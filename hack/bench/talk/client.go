@@ -14,7 +14,7 @@ import (
 
 // sample holds the latencies of one event, in ms.
 type sample struct {
-	Hops     []float64 `json:"hops"`     // per hop, from one step's send until the next step has read the event
+	Hops     []float64 `json:"hops"`     // for each pair of steps, from one's send until the next has read the event
 	Way      float64   `json:"way"`      // from the start of the POST until the last step has read the event
 	First    float64   `json:"first"`    // from the start of the POST until the first step has read the event
 	Accepted float64   `json:"accepted"` // from the start of the POST until its response
@@ -32,7 +32,7 @@ type order struct {
 	to           string
 	calls        bool // each step calls the next one
 	bytes        int64
-	warm, events int // numbers of warm-up and measured events; a limited number of failed events is replaced
+	warm, events int // numbers of warm-up events and of measured events; extra ones make up for failures
 	patience     time.Duration
 }
 
@@ -67,14 +67,14 @@ func (c *client) round(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			out.Failed, out.Error = out.Failed+1, err.Error()
 			if o.bytes > mib && errors.Is(err, errLate) {
-				break // stop, because further events would take just as long
+				break // a large event timed out, and further ones would too
 			}
 		} else if n >= o.warm {
 			out.Samples = append(out.Samples, s)
 		}
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(out) // the caller notices a truncated response
+	_ = json.NewEncoder(w).Encode(out) // ignore the error: the caller notices a truncated response
 }
 
 func readOrder(r *http.Request) (order, error) {

@@ -30,7 +30,7 @@ type options struct {
 	namespace, load, write string
 	keep                   bool
 	mesh                   bool // Sidestep runs in an Istio mesh
-	autoscalers            bool // dispatchers skip the activator
+	autoscalers            bool // dispatchers call the pods of Knative Services directly, not through the activator
 	most                   time.Duration
 	part                   part
 }

@@ -18,7 +18,7 @@ import (
 // size is a payload size, with how often it is measured.
 type size struct {
 	bytes        int64
-	part         int // divides the number of rounds for this size
+	part         int // this size is measured in only 1/part of the rounds
 	warm, events int // warm-up and measured events per round and setup
 }
 
@@ -101,7 +101,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (_ *results, e
 	}
 	fmt.Fprintln(progress, "make the steps, and Sequences over them")
 	ready := []string{"deployment --all --for=condition=Available", "sequence --all --for=condition=Ready"}
-	if o.mesh { // until sidestep-sidecars exists, the pod's steps would be called through their Services
+	if o.mesh { // wait for the Service sidestep-sidecars, without which calls would bypass Sidestep's sidecar
 		ready = append(ready, "service/sidestep-sidecars --for=create")
 	} else {
 		ready = append(ready, "ksvc --all --for=condition=Ready")

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/cluster"
 )
 
-// When Sidestep runs in Istio, all steps are in the mesh too, with STRICT mutual TLS. Knative Services are left out, because they
-// would need Istio as their ingress. The all-in-one setup uses a plain pod instead.
+// meshSection names the report section for runs in Istio, where all steps use STRICT mutual TLS. Those runs use plain pods only,
+// because Knative Services would need Istio as their ingress.
 
 const meshSection = "bench-talk-mesh"
 

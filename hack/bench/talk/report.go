@@ -69,7 +69,8 @@ func (r *results) tables(b *strings.Builder) {
 	r.entrances(b)
 }
 
-// entrances writes the table of times from the POST to the first step and to the 202. Steps may run before the 202 is sent.
+// entrances writes a table of two latencies: from a POST until the first step gets the event, and until the POST gets its 202.
+// Either may be the shorter one.
 func (r *results) entrances(b *strings.Builder) {
 	b.WriteString("| Sidestep, from the POST |")
 	for _, steps := range r.kinds() {

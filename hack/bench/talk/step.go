@@ -16,10 +16,10 @@ const length = 5
 
 // Headers of an event.
 const (
-	timesHeader = "Ce-Times" // each step appends when it read the event and when it sent the next
+	timesHeader = "Ce-Times" // timestamps: each step appends when it read the event and when it sent its own
 	callsHeader = "Ce-Calls" // present if each step calls the next one directly
 	bytesHeader = "Ce-Bytes" // number of bytes that the last step read
-	shortHeader = "Ce-Short" // the first bytes of an event that reached a step almost empty
+	shortHeader = "Ce-Short" // for diagnosis: the start of the body, if a step received almost no data
 )
 
 // part is the role of a pod that runs this program: a step or the client.
@@ -77,7 +77,7 @@ func (p part) take(w http.ResponseWriter, r *http.Request) {
 		}
 		w.Header().Set("Content-Length", strconv.FormatInt(n, 10))
 		w.Header().Set(timesHeader, times+noted(time.Now()))
-		_, _ = io.Copy(w, &payload{p.step, n}) // the receiver reports a truncated payload
+		_, _ = io.Copy(w, &payload{p.step, n}) // ignore the error: the receiver reports a truncated payload
 		return
 	}
 	if err != nil {

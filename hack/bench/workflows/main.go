@@ -179,7 +179,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	return nil
 }
 
-// compare measures all contenders in alternation, and returns the result tables.
+// compare measures the contenders, which take turns in each round, and returns the result tables.
 func compare(ctx context.Context, o options, dir, step string, stderr io.Writer) (string, error) {
 	if o.history {
 		return compareHistory(ctx, o, dir, step)

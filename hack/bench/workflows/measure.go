@@ -123,7 +123,7 @@ func (c *contender) takeTurn(ctx context.Context, length time.Duration, counts b
 	if slices.Sort(took); counts {
 		c.took, c.rates = append(c.took, stats.Quantile(took, 0.5)), append(c.rates, float64(c.runs.Load()-runs)/time.Since(began).Seconds())
 	}
-	time.Sleep(length / 10) // a record is acked only after the caller has its response
+	time.Sleep(length / 10) // wait for the last acks before counting them; they come after the responses
 	after, err := c.on.settled(ctx)
 	c.records += after - before
 	return err

@@ -82,7 +82,7 @@ func newBroker(t *testing.T, ordered bool) *broker {
 	return b
 }
 
-// events returns a variety of valid events. Their attributes need percent-encoding only if encoded is true.
+// events returns a variety of valid events. If encoded is true, they include attribute values that need percent-encoding.
 func events(t *testing.T, encoded bool) map[string]ceevent.Event {
 	t.Helper()
 	all := make([]byte, 256)
@@ -189,7 +189,7 @@ func TestTheSDKReadsWhatWeStore(t *testing.T) {
 			return
 		}
 		if got.ID() == "odd" {
-			// The binding requires percent-encoding, but the SDK does not decode it.
+			// Unescape the subject here. The NATS binding requires percent-encoding, but the SDK does not decode it.
 			subject, err := url.PathUnescape(got.Subject())
 			if err != nil {
 				t.Errorf("subject %q: %v", got.Subject(), err)

@@ -97,7 +97,7 @@ func TestParameters(t *testing.T) {
 		}
 		kinds["in: query, style: spaceDelimited"+explode], kinds["in: query, style: pipeDelimited"+explode] = "list", "list"
 	}
-	kinds["in: cookie, explode: false"] = "object" // the validator does not unescape cookies
+	kinds["in: cookie, explode: false"] = "object" // only this value needs no escaping; the validator does not unescape cookies
 	for _, version := range versions3 {
 		for fields, names := range kinds {
 			for kind := range strings.FieldsSeq(names) {

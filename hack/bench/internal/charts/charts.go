@@ -52,7 +52,7 @@ func Draw(document string, sections ...string) error {
 	return nil
 }
 
-// payloads charts the transfer time by value and the hop time by reference against the payload size.
+// payloads charts latency against payload size, both for payloads sent by value and for payloads passed by reference.
 func payloads(text string) (*lines, error) {
 	value, err := tableOf(text, "relay")
 	if err != nil {
@@ -94,7 +94,7 @@ func ways(title, what string) func(string) (*lines, error) {
 			if err != nil {
 				return nil, err
 			}
-			for _, by := range t.header[1 : len(t.header)-2] { // the last two columns are ratios
+			for _, by := range t.header[1 : len(t.header)-2] { // skip the last two columns, which hold ratios
 				if err := l.add(steps+", "+by, t, by, func(_, ms float64) float64 { return ms }); err != nil {
 					return nil, err
 				}
@@ -104,7 +104,7 @@ func ways(title, what string) func(string) (*lines, error) {
 	}
 }
 
-// add plots a table column as a line, unless it is empty. The function of computes y from the row's x and the cell's value.
+// add plots a table column as a line. Each point's y is of(x, value of the cell). An empty column is skipped.
 func (l *lines) add(name string, t *table, column string, of func(x, value float64) float64) error {
 	i := slices.Index(t.header, column)
 	if i < 0 {

@@ -59,7 +59,7 @@ func (n Namespace) Ask(ctx context.Context, service, path string, into any) erro
 	return nil
 }
 
-// Load loads the running binary into the cluster as an image. It runs the command load with the argument NAME=PROGRAM.
+// Load makes the running binary available in the cluster as an image. load is the command to do that; it gets NAME=PROGRAM.
 func Load(ctx context.Context, load, image string) error {
 	program, err := os.Executable()
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
 )
 
-// Errors of a load.
+// Errors that a Generator returns.
 var (
 	// ErrStuck means that an event did not arrive in time.
 	ErrStuck = errors.New("an event did not arrive")

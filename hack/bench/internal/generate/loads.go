@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Load describes a load. It ends after the duration For or after Most events, whichever comes first.
+// Load describes the traffic to generate. It ends after the duration For or after Most events, whichever comes first.
 type Load struct {
 	// Clients is how many events are in flight.
 	Clients int
@@ -98,7 +98,8 @@ func (g *Generator) Closed(ctx context.Context, l Load) (Result, error) {
 	return g.count(ctx, l, tokens)
 }
 
-// count issues one new token per arrival until the load ends, and then waits for the events in flight. It closes tokens.
+// count counts the events that reach the last step. For each, it sends a token that lets a worker post another event. When the
+// load ends, it closes tokens and waits for the events in flight.
 func (g *Generator) count(ctx context.Context, l Load, tokens chan<- struct{}) (Result, error) {
 	var r Result
 	began := time.Now()

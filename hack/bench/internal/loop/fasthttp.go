@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
 )
 
-// FastHTTP serves the fasthttp loop on l until ctx ends; the steps are at base.
+// FastHTTP serves on l until ctx ends, and forwards each event through the steps at the URL base, using fasthttp.
 func FastHTTP(ctx context.Context, l net.Listener, base string) error {
 	f := &fastForwarder{client: NewFastClient(base)}
 	for step := 1; step <= workload.Steps; step++ {
@@ -40,7 +40,7 @@ func NewFastClient(base string) *fasthttp.HostClient {
 func hostOf(base string) string {
 	var u fasthttp.URI
 	if err := u.Parse(nil, []byte(base)); err != nil {
-		return base // dialing this address will report the error
+		return base // not a valid URL; the error will show up when it is dialed
 	}
 	return string(u.Host())
 }

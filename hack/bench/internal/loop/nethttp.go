@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
 )
 
-// NetHTTP serves the net/http loop on l until ctx ends; the steps are at base.
+// NetHTTP serves on l until ctx ends, and forwards each event through the steps at the URL base, using net/http.
 func NetHTTP(ctx context.Context, l net.Listener, base string) error {
 	steps, err := workload.StepTargets(base)
 	if err != nil {

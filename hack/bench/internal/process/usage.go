@@ -108,8 +108,8 @@ func socketsOf(pid int) (map[string]bool, error) {
 	return sockets, nil
 }
 
-// countConnections reads the fields rem_address, st and inode of proc_net_tcp(5). Addresses there are in host byte order, which
-// it assumes to be little-endian.
+// countConnections counts the given sockets that are connected to the address to. table is in the format of proc_net_tcp(5),
+// whose addresses are in host byte order; little-endian is assumed.
 func countConnections(table []byte, to netip.AddrPort, sockets map[string]bool) (n int) {
 	ip := to.Addr().As4()
 	remote := fmt.Sprintf("%02X%02X%02X%02X:%04X", ip[3], ip[2], ip[1], ip[0], to.Port())

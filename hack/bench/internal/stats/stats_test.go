@@ -68,7 +68,7 @@ func TestRatiosPairWhatWasMeasuredInTheSameRound(t *testing.T) {
 }
 
 func TestConfidenceIsThatOfStudentsT(t *testing.T) {
-	// With 3 values t is 4.303 for 95%: the half-width is that times 0.1/sqrt(3).
+	// The logarithms have a standard deviation of 0.1, and Student's t is 4.303 for three values at 95% confidence.
 	low, high := Confidence([]float64{math.Exp(-0.1), 1, math.Exp(0.1)}, 0.95)
 	if want := 4.303 * 0.1 / math.Sqrt(3); math.Abs(math.Log(high)-want) > 1e-3 || math.Abs(math.Log(low)+want) > 1e-3 {
 		t.Errorf("between %v and %v, want exp(±%v)", low, high, want)

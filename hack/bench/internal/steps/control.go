@@ -17,7 +17,7 @@ type Faults struct {
 	Repeated int64 `json:"repeated"`
 }
 
-// FetchHops fetches the hop times of events 0 … n-1, in microseconds, from the steps server at base.
+// FetchHops fetches the step-to-step latencies of events 0 … n-1, in microseconds, from the steps server at base.
 func FetchHops(ctx context.Context, base string, n int) ([]float64, error) {
 	body, err := get(ctx, base+"/hops?n="+strconv.Itoa(n))
 	if err != nil {

@@ -28,7 +28,7 @@ type server struct {
 	next   [workload.Steps + 1]workload.Target // where each step of the direct chain posts to
 }
 
-// Values of response headers that never vary; net/http does not change them.
+// Constant values of response headers. All responses can share these slices, because net/http does not modify them.
 var (
 	specVersion   = []string{workload.SpecVersion}
 	source        = []string{workload.Source}
@@ -131,7 +131,7 @@ func (s *server) serveStep(w http.ResponseWriter, r *http.Request, step int, arr
 	_, _ = w.Write(s.data[step])
 }
 
-// serveEach accepts an unmodified event from the generator. The event counts as arrived at its nth delivery.
+// serveEach is the subscriber in a fan-out to n subscribers. It reports an event as arrived once it has received it n times.
 func (s *server) serveEach(w http.ResponseWriter, r *http.Request, n int) {
 	id, err := s.read(r, 1)
 	if err != nil {
@@ -144,7 +144,7 @@ func (s *server) serveEach(w http.ResponseWriter, r *http.Request, n int) {
 	w.WriteHeader(http.StatusAccepted)
 }
 
-// serveJoined accepts the output of a join, whose subject is the ID of the original event.
+// serveJoined accepts the event that combines the results of a Parallel's branches. Its subject is the original event's ID.
 func (s *server) serveJoined(w http.ResponseWriter, r *http.Request) {
 	id, err := strconv.ParseUint(r.Header.Get("Ce-Subject"), 10, 32)
 	if err != nil || id >= MaxEvents {
@@ -157,7 +157,7 @@ func (s *server) serveJoined(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusAccepted)
 }
 
-// serveDirect calls the next step, and responds only after that step has. Hand-written code must do the same to lose no event.
+// serveDirect calls the next step itself, and waits for its response before responding. Responding earlier could lose the event.
 func (s *server) serveDirect(w http.ResponseWriter, r *http.Request, step int, arrived int64) {
 	id, err := s.take(r, step, arrived)
 	if err != nil {

@@ -35,8 +35,8 @@ func makeUnread(ctx context.Context, js jetstream.JetStream) error {
 	return nil
 }
 
-// Ingress serves on l until ctx ends: every event is published, and answered
-// 202 when it is stored. Nothing reads them.
+// Ingress serves on l until ctx ends. It publishes each event to JetStream, and answers 202 once it is stored. The events are
+// never consumed.
 func Ingress(ctx context.Context, l net.Listener, dir string, t Transport) error {
 	js, closeAll, err := open(dir, t)
 	if err != nil {

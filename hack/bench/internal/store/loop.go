@@ -73,7 +73,7 @@ func (s *storeLoop) consume(ctx context.Context, stream jetstream.Stream, step i
 	if err != nil {
 		return nil, err
 	}
-	// The limit on unacked records also limits the number of goroutines.
+	// Start a goroutine for each record. Their number is bounded by the consumer's limit on unacked records.
 	return consumer.Consume(func(m jetstream.Msg) {
 		go func() {
 			if err := s.deliver(ctx, m, step); err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
 )
 
-// Load describes a load in which each client has one event in flight. It ends after For or Most events, whichever comes first.
+// Load describes the traffic to publish: one event at a time per client, until For has elapsed or Most events are sent.
 type Load struct {
 	Clients int
 	For     time.Duration

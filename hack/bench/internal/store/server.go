@@ -82,8 +82,7 @@ func connect(url string, options ...nats.Option) (*nats.Conn, jetstream.JetStrea
 	return nc, js, nil
 }
 
-// Serve runs a server alone, on loopback TCP, until ctx ends. Its URL is given
-// to ready.
+// Serve runs a JetStream server on loopback TCP until ctx ends. It calls ready with the server's URL.
 func Serve(ctx context.Context, dir string, ready func(url string) error) error {
 	s, err := start(dir, true)
 	if err != nil {

@@ -55,7 +55,7 @@ func Carried(header string) bool {
 	return strings.HasPrefix(header, "Ce-") || header == "Content-Type"
 }
 
-// Event is an event in binary mode as the hand-written loops pass it on.
+// Event is a CloudEvent in binary mode: its HTTP headers and its body.
 type Event struct {
 	Header http.Header // only headers for which Carried is true
 	Data   []byte

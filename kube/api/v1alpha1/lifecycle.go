@@ -24,7 +24,7 @@ const (
 	// ConditionEventPoliciesReady is True when every EventPolicy for the channel is ready.
 	ConditionEventPoliciesReady apis.ConditionType = "EventPoliciesReady"
 
-	// ConditionDrained reports progress while the channel or a subscription is being removed. It is not part of Ready.
+	// ConditionDrained reports on the events left over from a deleted channel or subscription. It is not part of Ready.
 	ConditionDrained apis.ConditionType = "Drained"
 	// ConditionMoved is present while the log moves to another backend, and says what the move waits for. It is not part of Ready.
 	ConditionMoved apis.ConditionType = "Moved"

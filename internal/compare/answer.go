@@ -40,7 +40,7 @@ type difference struct {
 // maxDifferences limits how many differences are listed for one pair of answers.
 const maxDifferences = 8
 
-// differences returns nil if the answers are the same, apart from fields that differ each time.
+// differences lists where two answers differ. It ignores the fields that change on every call, such as id and time.
 func differences(step, shadow *Answer) []difference {
 	if step.Status/100 != shadow.Status/100 {
 		return []difference{{at: "status", step: strconv.Itoa(step.Status), shadow: strconv.Itoa(shadow.Status)}}

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// inData lists where the data of two events differs: JSON by value, all else byte by byte.
+// inData lists the differences between the data of two events. It compares JSON by value, and other data byte by byte.
 func inData(a, b *event.Event) []difference {
 	if sameBytes(a, b) {
 		return nil
@@ -109,7 +109,7 @@ func (w *walk) compare(at string, a, b any) {
 
 func (w *walk) add(at, a, b string) {
 	if at == "data" {
-		at = "value of data" // the path "data" is reserved for counting any difference in the data
+		at = "value of data" // rename the root, because inData already reports a summary entry under the path "data"
 	}
 	if !slices.ContainsFunc(w.found, func(d difference) bool { return d.at == at }) {
 		w.found = append(w.found, difference{at, a, b, private})

@@ -1,4 +1,4 @@
-// Package compare reports how the answers of a step and its shadow to the same events differ.
+// Package compare reports the differences between the answers of a step and of its shadow, a service that gets the same events.
 //
 //	Answer, Answer --> Report: how many differ and where, an example for each place, how long they took
 //

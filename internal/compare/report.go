@@ -11,7 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// Report accumulates the comparison of a shadow with its step. Create one with NewReport. It is safe for concurrent use.
+// Report accumulates how a step's answers compare with those of its shadow, a service that gets copies of the step's events.
+// Create one with NewReport. It is safe for concurrent use.
 type Report struct {
 	mu           sync.Mutex
 	counts       Counts
@@ -53,7 +54,7 @@ type Summary struct {
 	Counts
 	// Problem is the reason for the shadow's most recent failure.
 	Problem string
-	// Step and Shadow are latency histograms for the events that both answered, shortest first.
+	// Step and Shadow are latency histograms, shortest first. They cover only the events that both services answered.
 	Step, Shadow []Calls
 	// Differences are sorted, the most frequent first.
 	Differences []Difference

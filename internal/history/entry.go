@@ -66,13 +66,13 @@ type Entry struct {
 	ID     string `json:"id,omitempty"`
 	Source string `json:"source,omitempty"`
 	Type   string `json:"type,omitempty"`
-	// Caller is the key of the answer stored for the sender, and must not be shown to users. WorkflowID is $workflow.id. Like
-	// Type, both are set in the run's first activation.
+	// Caller is the key under which the run's answer is stored for the sender. It must not be shown to users. WorkflowID is
+	// $workflow.id. Caller, WorkflowID and Type are set in the run's first entry.
 	Caller     string `json:"caller,omitempty"`
 	WorkflowID string `json:"workflowId,omitempty"`
 	// Kind is the kind of flow, such as "Workflow" or "Sequence".
 	Kind string `json:"kind,omitempty"`
-	// Definition is the digest of the definition that the activation followed. Version is the author's name for that version.
+	// Definition is the digest of the flow definition that was executed. Version is the version name that its author gave it.
 	Definition string `json:"definition,omitempty"`
 	Version    string `json:"version,omitempty"`
 	// Labels need to be in only one entry of the run.
@@ -90,7 +90,7 @@ type Entry struct {
 	// Status is the branch's status after the activation. Empty means unchanged.
 	Status Status `json:"status,omitempty"`
 	Error  *Error `json:"error,omitempty"`
-	// Input is set in the run's first activation, and Output in its last.
+	// Input is set in the run's first entry, and Output in its last.
 	Input  *Data `json:"input,omitempty"`
 	Output *Data `json:"output,omitempty"`
 	// Files describes a workflow run's files at the end of the activation, or is nil. It must not be shown to users.
@@ -118,7 +118,7 @@ const (
 	Wait       StepKind = "wait"        // the run has begun to wait
 	Answer     StepKind = "answer"      // a late answer arrived
 	Heard      StepKind = "heard"       // an event that the run was listening for arrived
-	Failed     StepKind = "failed"      // an expression failed in a competing branch; the other branches continue
+	Failed     StepKind = "failed"      // an expression failed in one of several racing branches; the others continue
 	Recovered  StepKind = "recovered"   // the run resumed after a crash, which may have interrupted the task's call
 	Redriven   StepKind = "redriven"    // the run was resumed from its dead letter
 	Reply      StepKind = "reply"       // one attempt to post the flow's answer to its reply destination
@@ -146,13 +146,13 @@ type Step struct {
 	Took time.Duration `json:"tookNs,omitempty"`
 	// Subscription is the name of the step's subscription; "" in a workflow.
 	Subscription string `json:"subscription,omitempty"`
-	// Times counts how often the task began since the last step of another kind. Zero means once.
+	// Times merges repeated Task steps, as in a loop: it counts the task's starts since the last non-Task step. Zero means once.
 	Times int `json:"times,omitempty"`
 	// Method is the HTTP method of a workflow's call.
 	Method string `json:"method,omitempty"`
 	// Target is what was called, without credentials or query.
 	Target string `json:"target,omitempty"`
-	// Caller is the key of the answer that the called flow stores for this call. It must not be shown to users.
+	// Caller is set for a call to another flow. It is the key of that flow's stored answer, and must not be shown to users.
 	Caller string `json:"caller,omitempty"`
 	// Attempt counts from 1. Status is the HTTP status, or 0 if there was no response.
 	Attempt int    `json:"attempt,omitempty"`

@@ -55,7 +55,7 @@ const hungUp = "it closed the connection without an answer"
 // clusterService matches the address of a Kubernetes Service, where a mesh proxy may reset connections that lack mTLS.
 var clusterService = regexp.MustCompile(`://[^/]+\.svc([.:/]|$)`)
 
-// envoyLostStep matches the body that Envoy makes up for a step that cannot be reached or has hung up.
+// envoyLostStep matches the error body that an Envoy proxy sends when the step behind it is unreachable or has hung up.
 var envoyLostStep = regexp.MustCompile(`^upstream connect error or disconnect/reset before headers\..*?reset reason: ([a-z ]{1,40})`)
 
 // NotHTTP is the reason for an answer whose header cannot be read.

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// This test uses the error messages of the real HTTP client.
+// Malformed responses must get a readable reason. The test uses the real HTTP client, because Reason matches its error texts.
 func TestNonsenseIsSaidInWords(t *testing.T) {
 	t.Parallel()
 	for answer, want := range map[string]string{

@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// A proxy that wants mutual TLS looks at the first byte, and closes the connection with the rest unread.
+// If a Kubernetes Service resets the connection, the reason must hint at mTLS. The server imitates a mesh proxy that requires it.
 func TestAResetByAServiceNamesTheMesh(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -17,8 +17,8 @@ type Run struct {
 	Definitions map[string]string `json:"definitions,omitempty"`
 }
 
-// NumberAttempts gives each attempt of a step a distinct number. The engine counts only attempts that use up a retry, so attempts
-// refused by a busy server would share a number. Workflows already count both kinds.
+// NumberAttempts renumbers the attempts of each step so that no two share a number. The engine repeats a number when a busy
+// server refuses a call, because that uses up no retry. Workflow calls already have distinct numbers, and are left alone.
 func (r *Run) NumberAttempts() {
 	type leg struct {
 		branch, subscription string
@@ -67,7 +67,8 @@ type Summary struct {
 
 // Took returns the time from the run's start to its end, if history has both.
 func (s *Summary) Took() (_ time.Duration, known bool) {
-	hasStart := s.Type != "" || s.Kind != "Workflow" && s.Calls > 0 // Type is unknown if the event entered the flow inside a pod
+	// Type is set by the run's first entry. A run that began inside a pod has no Type, so outside workflows any call counts too.
+	hasStart := s.Type != "" || s.Kind != "Workflow" && s.Calls > 0
 	return s.Ended.Sub(s.Started), hasStart && s.Status != Unfinished && s.Status != Unknown
 }
 
@@ -76,13 +77,14 @@ type Progress struct {
 	Branches map[string]Standing `json:"b,omitempty"`
 }
 
-// Standing is the state of a branch after its latest activation.
+// Standing is the latest known state of one branch of a run.
 type Standing struct {
 	Seq    int64  `json:"n,omitempty"`
 	At     int64  `json:"t"` // Unix microseconds
 	Status Status `json:"s"`
 	Error  *Error `json:"e,omitempty"`
-	// Death is set for a dropped dead letter. It is the Seq of the Dead entry that At and Error were copied from.
+	// Death is set if the branch became a dead letter and was then dropped. It is the Seq of the entry that recorded the dead
+	// letter. At and Error are kept from that entry.
 	Death int64 `json:"d,omitempty"`
 }
 
@@ -156,7 +158,7 @@ func (p *Progress) merge(branch string, next Standing) {
 
 func (s Standing) replaces(old Standing) bool {
 	if s.Seq == old.Seq && s.Status == old.Status && (s.Status == Completed || s.Status == Faulted || s.Status == Cancelled) {
-		return s.At < old.At // keep the first end: it may be reported again after a crash, or when a cancelled record falls due
+		return s.At < old.At // the same end was reported twice, for example after a crash, so keep the earlier time
 	}
 	if order := cmp.Or(cmp.Compare(s.Seq, old.Seq), cmp.Compare(s.At, old.At)); order != 0 {
 		return order > 0

@@ -8,8 +8,8 @@ import (
 
 // Store is the database of runs. It is safe for concurrent use.
 type Store interface {
-	// Write stores a batch without modifying it. It is idempotent, so retry after an error; no batch content causes a permanent
-	// failure. Batches of a few hundred entries are the most efficient.
+	// Write stores b, and does not modify it. Callers should retry after any error: Write is idempotent, and never rejects a
+	// batch for its content. Batches of a few hundred entries are the most efficient.
 	Write(ctx context.Context, b *Batch) error
 	// List returns the runs that q chooses, the latest start first.
 	List(ctx context.Context, q Query) ([]Summary, error)
@@ -19,7 +19,8 @@ type Store interface {
 	RunPage(ctx context.Context, key Key, skip int) (*Run, error)
 	// Count counts the runs matching q, grouped by status and by the Grouping, earliest first. It ignores q.Limit and q.After.
 	Count(ctx context.Context, q Query, by Grouping) ([]Count, error)
-	// Forget erases a run and ignores its future entries, except those of a later redrive. It may return ErrNotFound or ErrUnfinished.
+	// Forget erases a run. Entries that arrive for it later are ignored, unless the run has been redriven since. It may return
+	// ErrNotFound or ErrUnfinished.
 	Forget(ctx context.Context, key Key) error
 	// Extent reports how complete the history is for q.Namespaces and q.Flow.
 	Extent(ctx context.Context, q Query) (Extent, error)
@@ -53,7 +54,7 @@ type Query struct {
 	ID       string   `json:"id,omitempty"`
 	Source   string   `json:"source,omitempty"`
 	Statuses []Status `json:"statuses,omitempty"`
-	// Definition is a digest.
+	// Definition is the digest of a flow definition; see Entry.Definition.
 	Definition string `json:"definition,omitempty"`
 	// Since (inclusive) and Until (exclusive) bound the run's start time.
 	Since time.Time `json:"since,omitzero"`
@@ -99,7 +100,7 @@ type Extent struct {
 	Gaps []Gap `json:"gaps,omitempty"`
 	// Damaged is set while a damaged database file remains on disk. Forget cannot erase runs from that file.
 	Damaged bool `json:"damaged,omitempty"`
-	// ErasedInFiles is set while SQLite's files still contain a forgotten run, because a reader has blocked the checkpoint.
+	// ErasedInFiles is set while the bytes of an erased run remain in SQLite's files, because a reader blocks the WAL checkpoint.
 	ErasedInFiles bool `json:"erasedInFiles,omitempty"`
 	// Bytes is the size of the whole history, and MaxBytes its cap.
 	Bytes    int64 `json:"bytes"`

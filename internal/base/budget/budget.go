@@ -12,8 +12,8 @@ type Budget struct {
 	mu    sync.Mutex
 	total int64
 	used  int64
-	// turns lists the queues with waiters, in round-robin order. queues holds Acquire's queues, keyed by namespace. Uploads have
-	// separate queues.
+	// turns lists the queues that have waiters, in round-robin order. queues holds the callers blocked in Acquire, by namespace.
+	// Blocked uploads are queued in the uploads field instead.
 	turns  []*queue
 	queues map[string]*queue
 	// nextWaits is set while the first waiter is blocked for lack of memory. New requests must not overtake it.
@@ -100,7 +100,7 @@ func (b *Budget) TryAcquire(n int64) bool {
 	return true
 }
 
-// TrySpare takes n bytes if half of the budget is free afterwards. It is for data that need not be in memory.
+// TrySpare takes n bytes only if half of the budget stays free. It is for data that could be stored outside memory instead.
 func (b *Budget) TrySpare(n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -137,7 +137,7 @@ func (b *Budget) queueUp(ctx context.Context, q *queue, w *waiter) error {
 		b.turns = append(b.turns, q)
 	}
 	q.waiters = append(q.waiters, w)
-	b.grant() // w may be able to proceed if the others are blocked only by their namespace's share
+	b.grant() // try to serve w at once: the earlier waiters may be blocked only by their own namespace's upload limit
 	b.makeRoom(w)
 	b.mu.Unlock()
 	if b.granted(ctx, w) {
@@ -148,14 +148,14 @@ func (b *Budget) queueUp(ctx context.Context, q *queue, w *waiter) error {
 	if w.done {
 		return nil // granted just as ctx ended, so the caller owns the bytes
 	}
-	// Remove w entirely: callers that keep trying while the budget is used up must not fill the
-	// memory with abandoned waiters.
+	// ctx has ended, so remove w from the queue now. Otherwise callers that time out and retry would pile up abandoned waiters
+	// for as long as the budget is used up.
 	q.waiters = slices.DeleteFunc(q.waiters, func(o *waiter) bool { return o == w })
-	b.grant() // the other waiters may have been waiting behind w
+	b.grant() // serve the waiters that w was blocking
 	return context.Cause(ctx)
 }
 
-// granted returns false if ctx ends before w is granted.
+// granted blocks until w gets its bytes, and returns false if ctx ends first. While it waits, it evicts stalled uploads.
 func (b *Budget) granted(ctx context.Context, w *waiter) bool {
 	look := time.NewTicker(stallPollInterval)
 	defer look.Stop()
@@ -189,8 +189,8 @@ func (b *Budget) Release(n int64) {
 	b.grant()
 }
 
-// grant serves the namespaces round-robin. It stops at the first request that does not fit, so that small requests cannot starve
-// a large one. It skips uploads whose namespace has used up its share, so that they do not block others.
+// grant gives free bytes to the waiters, taking the namespaces in turn. It stops at the first request that does not fit, so that
+// small requests cannot starve a large one. An upload whose namespace has used up its share is skipped, and blocks nobody.
 func (b *Budget) grant() {
 	b.grantGrowers()
 	b.nextWaits = false

@@ -105,7 +105,7 @@ func TestLargeRequestIsNotStarvedBySmallOnes(t *testing.T) {
 		l.join(t.Context(), t, "a", "large", 10)
 		l.join(t.Context(), t, "b", "small", 1)
 		l.b.Release(9)
-		l.want(t) // small would fit, but is queued behind large
+		l.want(t) // nobody is served yet: "small" would fit, but is queued behind "large"
 		l.b.Release(1)
 		l.want(t, "large")
 		l.b.Release(10)
@@ -116,7 +116,7 @@ func TestLargeRequestIsNotStarvedBySmallOnes(t *testing.T) {
 func TestOneNamespaceDoesNotHoldUpAnother(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		// Each waiter requests one quantum, so the namespaces alternate regardless of their queue lengths.
+		// Each waiter requests exactly one turn's bytes (quantum), so the namespaces must alternate, however long their queues are.
 		l := waitQueue{b: New(quantum)}
 		l.b.Force(quantum)
 		for i := range 20 {
@@ -201,7 +201,7 @@ func TestCancelWhileWaiting(t *testing.T) {
 		if err := <-result; !errors.Is(err, why) {
 			t.Errorf("got %v, want the cause", err)
 		}
-		// Nothing is released, but the next waiter can proceed once the first has given up.
+		// Cancelling the first waiter must wake one of those behind it, although no bytes were released.
 		synctest.Wait()
 		if used := l.b.Used(); used != 10 && used != 6 {
 			t.Errorf("used %d: those behind were not woken", used)

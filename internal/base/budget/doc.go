@@ -7,11 +7,11 @@
 //	    namespace a: w1 w2 w3   \   granted in turn, one namespace
 //	    namespace b: w4         /   after the other, in order within each
 //
-// Package ingress acquires budget before it reads a client's request, and the engine before it takes a record from a log. A
-// step's answer is already in memory, so it is added with Force. The parts of a join are added with Grow, because the task that
-// reads them already holds budget. Workflow runs have separate shares; see channel/internal/engine.
+// Package ingress acquires budget before it reads a client's request. The engine does so before it takes a record from a log. A
+// step's answer is already in memory, so it is added with Force. The results of parallel branches are added with Grow, because
+// the task that joins them already holds budget. Workflow runs have separate shares; see channel/internal/engine.
 //
-// The data that a client is still sending is an Upload, for which stricter rules hold.
+// A request body that is still arriving is accounted for as an Upload, which has stricter limits.
 //
 // There are no goroutines: a Release grants the freed bytes to the waiters.
 package budget

@@ -35,7 +35,7 @@ func TestGrowTakesNothingOnceItsContextHasEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(100)
 		b.Force(200)
-		for range 3 { // a caller that timed out must no longer count as waiting
+		for range 3 { // repeat: if Grow still counted the earlier, timed-out calls as waiting, a later call would succeed
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			if err := b.Grow(ctx, 60, 5); !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("Grow returned %v", err)

@@ -17,7 +17,7 @@ func TestRandomUseNeverExceedsTheTotalNorLosesAWakeup(t *testing.T) {
 			t.Parallel()
 			const total, workers, rounds = 1 << 20, 16, 200
 			b := New(total)
-			var held atomic.Int64 // a lower bound on Budget.Used
+			var held atomic.Int64 // bytes that the workers have acquired and not yet released
 			var wg sync.WaitGroup
 			for i := range uint64(workers) {
 				wg.Go(func() {
@@ -54,7 +54,7 @@ func acquire(r *rand.Rand, b *Budget, namespace string, n int64) bool {
 		ctx, cancel := context.WithCancel(context.Background())
 		var wg sync.WaitGroup
 		defer wg.Wait()
-		wg.Go(cancel) // the cancellation races with the grant
+		wg.Go(cancel) // cancel concurrently, to race with Acquire getting its bytes
 		return b.Acquire(ctx, namespace, n) == nil
 	default:
 		return b.Acquire(context.Background(), namespace, n) == nil

@@ -1,14 +1,14 @@
 package budget
 
-// Replies accounts for the memory of the replies in one chain of steps. Two are live at a time: the current step's input and its
-// output. It is not safe for concurrent use.
+// Replies charges a Budget for the replies that one event gets as it passes through a sequence of steps. Two replies are in
+// memory at a time: the current step's input and its output. It is not safe for concurrent use.
 type Replies struct {
 	Budget *Budget
 
 	coming, entered, last int64
 }
 
-// Take grants one reply at most 1/replyShare of the budget.
+// replyShare limits a single reply to 1/replyShare of the budget.
 const replyShare = 8
 
 // Take tries to reserve n more bytes for the reply being read. If it returns false, the reply must be stored elsewhere.
@@ -39,7 +39,8 @@ func (r *Replies) Adopt(other *Replies) {
 	other.coming = 0
 }
 
-// Came accounts for a complete reply of n bytes, whether or not Take reserved them, and releases the oldest reply.
+// Came charges the budget n bytes in total for a reply that has been read completely, counting what Take reserved for it. Only
+// the last two replies stay charged, so Came releases the one before them.
 func (r *Replies) Came(n int64) {
 	if more := n - r.coming - r.entered; more > 0 {
 		r.Budget.Force(more)
@@ -57,5 +58,5 @@ func (r *Replies) Failed() {
 	}
 }
 
-// Held returns the bytes to release at the end of the chain.
+// Held returns the bytes that r still has from the budget. The caller must release them after the last step.
 func (r *Replies) Held() int64 { return r.coming + r.entered + r.last }

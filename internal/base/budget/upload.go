@@ -15,7 +15,7 @@ import (
 //
 // Call Begin first and End last. The Upload must not be copied in between.
 type Upload struct {
-	// Holder reads the data.
+	// Holder reads the request body, and is interrupted if the upload is evicted.
 	Holder Holder
 	// Patience is how long the client may stall while others are waiting for memory.
 	Patience time.Duration
@@ -37,8 +37,8 @@ type Holder interface {
 
 const gaveWay = -1
 
-// share limits the uploads of one namespace to this many times the free bytes. So one namespace
-// gets three quarters of the budget, and each further namespace three quarters of the rest.
+// share limits the bytes that one namespace's uploads hold to this multiple of the bytes left free. So the first namespace can
+// get three quarters of the budget, and each further namespace three quarters of the rest.
 const share = 3
 
 // stallPollInterval is how often a waiter checks for stalled uploads.
@@ -92,7 +92,7 @@ func (u *Upload) WaitForRoom(ctx context.Context, n int64) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	u.WaitsForClient(time.Time{}) // waiting for memory does not count as a stall
+	u.WaitsForClient(time.Time{}) // stop the stall timer: the client is not to blame while u waits for memory
 	u.budget.mu.Lock()
 	err := u.budget.queueUp(ctx, &u.of.queue, &waiter{n: n, upload: u, granted: make(chan struct{})})
 	u.WaitsForClient(time.Now())
@@ -154,7 +154,7 @@ func (s *uploads) leave(u *Upload) {
 	u.prev, u.next = nil, nil
 }
 
-// clock returns a monotonic time, which changes of the system's clock do not affect.
+// clock converts t to nanoseconds since the Budget was created, at least 1. Changes of the system's clock do not affect it.
 func (b *Budget) clock(t time.Time) int64 { return max(1, int64(t.Sub(b.made))) }
 
 // uploadsOf returns the uploads of a namespace. It caches the last result, as consecutive calls usually name the same one.
@@ -210,7 +210,7 @@ func (b *Budget) makeRoom(w *waiter) {
 	}
 }
 
-// giveWay evicts stalled uploads, oldest first, until they add up to n bytes or none are left.
+// giveWay evicts stalled uploads, oldest first, until that frees n bytes or no stalled upload is left.
 func (s *uploads) giveWay(n, now int64) {
 	if now < s.nextCheck {
 		return

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// sender is a client whose data is being read.
+// sender is a fake client with an Upload in progress. told counts its evictions.
 type sender struct {
 	Upload
 	told atomic.Int32
@@ -75,7 +75,7 @@ func TestUploadThatIsAloneMayHaveAllThatIsFree(t *testing.T) {
 	wantUsed(t, b, 0)
 }
 
-// Uploads that wait for their namespace's share block neither deliveries nor other namespaces.
+// An upload that waits because its namespace is at its limit must not block Acquire or other namespaces' uploads.
 func TestWhoWaitsForItsShareHoldsUpNobody(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -125,7 +125,7 @@ func TestOnlyUploadsThatStandStillGiveWayAndOnlyToThoseWhoWait(t *testing.T) {
 		if told() != 0 {
 			t.Error("uploads gave way, and nobody waits")
 		}
-		// Neither is stalled: the first upload sent data recently enough, and the second is being stored.
+		// Protect two uploads from eviction: the first got data within its 10 s limit, and the second is not waiting for its client.
 		all[0].WaitsForClient(time.Now().Add(-9 * time.Second))
 		all[1].WaitsForClient(time.Time{})
 		late, _ := send(b, "a", 100)
@@ -154,7 +154,7 @@ func TestOnlyUploadsThatStandStillGiveWayAndOnlyToThoseWhoWait(t *testing.T) {
 	})
 }
 
-// A delivery waits for memory without a timeout. Uploads that stall during the wait are evicted for it.
+// If uploads stall while a caller is already blocked in Acquire, they are evicted to free memory for that caller.
 func TestUploadsGiveWayToADeliveryThatWaitsAlready(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

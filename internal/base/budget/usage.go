@@ -2,11 +2,11 @@ package budget
 
 import "sync"
 
-// This file shares a limited resource among namespaces in cases where it cannot be reclaimed once granted.
+// This file divides a limited resource among namespaces, without ever having to take back what it has granted.
 //
-// Below the limit every request is admitted, so a lone namespace can use all of it. Above the limit is a reserve of another 50%,
-// which a namespace may draw on while it holds less than what remains free. The namespace that used up the limit is thus refused,
-// a second one still gets a quarter of the limit, a third an eighth, and so on.
+// While total usage is below the limit, every request is admitted. Beyond the limit there is a reserve of another 50%. A
+// namespace may draw on it only while its own usage is less than what is left of the reserve. So a namespace that used up the
+// limit is refused, but a second one still gets a quarter of the limit, a third an eighth, and so on.
 
 // Usage tracks how much of a resource each namespace holds. The zero value is empty. It is safe for concurrent use.
 type Usage struct {
@@ -36,7 +36,7 @@ func (u *Usage) Of(namespace string) int64 {
 	return u.byNamespace[namespace]
 }
 
-// Largest returns the namespace with the highest usage, which is the one to evict from if the resource can be reclaimed.
+// Largest returns the namespace with the highest usage. Callers use it to choose where to evict.
 func (u *Usage) Largest() (largest string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -82,7 +82,7 @@ func (u *Usage) admits(namespace string, limit int64) bool {
 	}
 	free := limit + limit/2
 	for _, n := range u.byNamespace {
-		free -= min(n, limit) // A namespace that has overshot the limit must not use up the reserve of the others.
+		free -= min(n, limit) // count at most limit, so that one namespace's overshoot cannot use up the others' reserve
 	}
 	return u.byNamespace[namespace] < free
 }

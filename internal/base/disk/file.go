@@ -34,7 +34,7 @@ type SpoolFile struct {
 	users   int       // reference count: the owner plus each open SpoolReader
 }
 
-// reserve reports whether the file may grow to size bytes.
+// reserve claims spool space for the file to grow to size bytes. It returns false if there is not enough.
 func (f *SpoolFile) reserve(size int64) bool {
 	more := size - f.reserved
 	if more <= 0 {
@@ -51,7 +51,7 @@ func (f *SpoolFile) reserve(size int64) bool {
 	return true
 }
 
-// PartSize is the memory that Fill needs.
+// PartSize is the size of Fill's copy buffer, in bytes.
 const PartSize = 256 << 10
 
 var parts = sync.Pool{New: func() any { return new([PartSize]byte) }}
@@ -82,7 +82,8 @@ func (f *SpoolFile) Fill(src io.Reader) error {
 	}
 }
 
-// readPart fills p, because large, aligned writes are cheapest. With io.ReadFull, a clean EOF would look like a truncated source.
+// readPart reads until p is full or src returns an error, because the file is cheapest to write in large, aligned blocks. It
+// avoids io.ReadFull, which would turn a clean EOF into io.ErrUnexpectedEOF.
 func readPart(src io.Reader, p []byte) (n int, err error) {
 	for k := 0; n < len(p) && err == nil; n += k {
 		k, err = src.Read(p[n:])
@@ -116,7 +117,7 @@ func (e ending) Read([]byte) (int, error) { return 0, e.err }
 // Size returns the bytes in the file, once Fill has returned.
 func (f *SpoolFile) Size() int64 { return f.size }
 
-// Unreadable reports whether Open fails.
+// Unreadable reports whether the file has been released or has had a read error. If so, Open fails.
 func (f *SpoolFile) Unreadable() bool { return f.broken.Load() || f.released.Load() }
 
 // Release frees the file once its readers are closed. It may be called more than once, but not during Fill.
@@ -131,7 +132,7 @@ func (f *SpoolFile) leave() {
 	defer f.mu.Unlock()
 	if f.users--; f.users == 0 {
 		f.spool.used.Add(-f.reserved)
-		go f.file.Close() // freeing the pages is slow, and should not delay the next step
+		go f.file.Close() // close in the background, because freeing the file's cached pages is slow
 	}
 }
 

@@ -26,7 +26,7 @@ type Spool struct {
 
 // NewSpool returns a Spool with zero capacity; see SetRoom. If dir is "", the capacity always stays zero.
 func NewSpool(dir string) *Spool {
-	entries, _ := os.ReadDir(dir) // a missing directory shows up later in Misses
+	entries, _ := os.ReadDir(dir) // ignore the error: without the directory, Create fails and counts that in Misses
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), prefix) {
 			_ = os.Remove(dir + "/" + e.Name()) // best effort: leftover files are empty
@@ -54,8 +54,8 @@ func (s *Spool) Used() int64 { return s.used.Load() }
 // Misses returns how often spooling failed for lack of space or because of a disk error.
 func (s *Spool) Misses() uint64 { return s.misses.Load() }
 
-// Create returns a file for length bytes (negative if unknown), or nil if there is no space. The file can grow only while total
-// usage stays within 1/share of the capacity. It must be released.
+// Create returns a new file with length bytes reserved, or nil if there is no space. A negative length means unknown. The file
+// can grow only while the whole spool uses at most 1/share of its capacity. The caller must release the file.
 func (s *Spool) Create(length, share int64) *SpoolFile {
 	if s.capacity.Load() == 0 {
 		return nil

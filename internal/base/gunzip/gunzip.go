@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// Errors of Bytes.
+// These errors are returned by the function Bytes.
 var (
 	ErrTooLarge = errors.New("the inflated data is too large")
 	ErrInvalid  = errors.New("the data is not in gzip, as its Content-Encoding says")
@@ -21,7 +21,8 @@ func Is(coding string) bool {
 	return strings.EqualFold(coding, "gzip") || strings.EqualFold(coding, "x-gzip")
 }
 
-// Bytes decompresses data to at most limit bytes. A first pass measures the size, so that reserve can refuse the allocation.
+// Bytes decompresses data, and fails if the result exceeds limit bytes. Before it allocates the result, it passes the size to
+// reserve, which can refuse by returning an error.
 func Bytes(data []byte, limit int, reserve func(bytes int) error) ([]byte, error) {
 	if len(data) == 0 {
 		return data, nil

@@ -8,11 +8,11 @@ import (
 	"unicode/utf8"
 )
 
-// This file parses the choices that a late-answer link accepts.
+// This file parses choices: the options, such as "approve" or "reject", that a person can pick to answer a waiting step.
 
 const (
 	maxChoiceLength = 64
-	// maxChoicesBytes limits the comma-separated list, which must fit in one string field of a join part.
+	// maxChoicesBytes limits the whole comma-separated list of choices, because it is stored in one size-limited field.
 	maxChoicesBytes = 256
 
 	// ChoiceRule describes valid choices in error messages.

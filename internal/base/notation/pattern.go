@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// In a workflow's event filter, a string is either a literal or an anchored regular expression, with no syntax to say which.
-// "com.example.paid" is a literal, since its only special characters are dots. "a+b" matches both "aab" and itself.
+// This file matches the strings in a workflow's event filter. No syntax says whether such a string is a literal or a regexp, so
+// it is tried as both: "a+b" matches "a+b" and "aab". If dots are its only special characters, it is only a literal.
 
-// These limits keep a match, which cannot be interrupted, to some milliseconds.
+// A regexp match cannot be interrupted, so these limits on the pattern and the value keep it to a few milliseconds.
 const (
 	maxText  = 1 << 10
 	maxSize  = 1 << 10 // in regexp instructions
@@ -29,7 +29,8 @@ type Pattern struct {
 // IsLiteral reports whether a text has no special characters but dots, and so matches only itself.
 func IsLiteral(text string) bool { return !strings.ContainsAny(text, `\+*?()|[]{}^$`) }
 
-// CompilePattern compiles text. It returns nil if text matches only itself, with an error explaining why unless IsLiteral(text).
+// CompilePattern compiles text as a regular expression. It returns nil, nil if IsLiteral(text). It returns an error if the
+// expression is invalid or too large. In both cases, text matches only itself.
 func CompilePattern(text string) (*Pattern, error) {
 	if IsLiteral(text) {
 		return nil, nil
@@ -45,7 +46,8 @@ func CompilePattern(text string) (*Pattern, error) {
 	if p.Size > maxSize {
 		return nil, fmt.Errorf("a regular expression has %d letters at most here, with its repetitions written out", maxSize)
 	}
-	if p.re, err = regexp.Compile("(?:)" + text); err != nil { // a leading ^ would make Go build megabytes of tables
+	// Prepend an empty group, because for a pattern that starts with ^ package regexp can build megabytes of tables.
+	if p.re, err = regexp.Compile("(?:)" + text); err != nil {
 		return nil, err
 	}
 	p.re.Longest()
@@ -63,7 +65,8 @@ func sizeOf(r *syntax.Regexp) int {
 	return 1 + size*max(r.Min, r.Max, 1)
 }
 
-// Matches reports whether value equals the pattern's text or fully matches its regexp. The regexp never matches "" or over 2 KiB.
+// Matches reports whether value equals the pattern's text or fully matches its regexp. The regexp is not tried on a value that is
+// empty or longer than 2 KiB.
 func (p *Pattern) Matches(value string) bool {
 	return value == p.text || value != "" && len(value) <= maxValue && len(p.re.FindString(value)) == len(value)
 }

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// This file parses the rates and keys of limits, for both steps and workflow tasks.
+// This file parses the settings of rate and concurrency limits, for both steps and workflow tasks.
 
 // MaxInFlight is the highest concurrency that a limit can be set to.
 const MaxInFlight = 1024

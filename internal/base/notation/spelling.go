@@ -5,11 +5,9 @@ import (
 	"strings"
 )
 
-// This file suggests corrections for misspelt words.
-
 // Nearest returns the known word closest to word, or "" if none is within two edits.
 func Nearest(word string, known iter.Seq[string]) (best string) {
-	nearest := 3 // edit distance to beat; at 3 edits it is a different word
+	nearest := 3 // edit distance to beat; words 3 or more edits away are not suggested
 	singular, plural := strings.CutSuffix(word, "ies")
 	singular += "y"
 	for k := range known {

@@ -15,7 +15,7 @@ func TestAHandlerThatPanicsAnswers500OrBreaksOff(t *testing.T) {
 	s := httptest.NewServer(Handler(log.Logger(), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/secret":
-			w.Header().Set("Content-Encoding", "gzip") // must be cleared, as the 500's body is not gzipped
+			w.Header().Set("Content-Encoding", "gzip") // Handler must drop this header after the panic: its 500 is not gzipped
 		case "/begun":
 			io.WriteString(w, "half")
 			http.NewResponseController(w).Flush()

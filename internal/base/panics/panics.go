@@ -1,7 +1,7 @@
 // Package panics keeps a panic in the handling of one record, request or object from crashing the process.
 //
-// Code that recovers from a panic must release its memory budget and locks in deferred calls, and reports ErrInternal. In a test
-// binary only Injected is recovered, so any other panic still fails the test.
+// Code whose panics are recovered must use defer to release its locks and memory budget. A recovered panic becomes ErrInternal.
+// In a test binary only the panic value Injected is recovered, so that a real panic still fails the test.
 package panics
 
 import (
@@ -15,7 +15,7 @@ import (
 	"testing"
 )
 
-// ErrInternal is all that senders and dead letters learn about a panic, because the panic value may contain other users' data.
+// ErrInternal stands in for a panic in responses and dead letters. It omits the panic value, which may hold other users' data.
 var ErrInternal = errors.New("internal error")
 
 // Injected is the value with which a test panics on purpose.

@@ -19,7 +19,7 @@ func (l *Deadline) Move(want time.Time) (at time.Time, set bool) {
 	}
 	l.at = want
 	if !want.IsZero() {
-		// Short deadlines get proportionally less slack.
+		// Add slack, so that later calls can reuse this deadline. Cap it at 1/16 of the time left, to keep short timeouts accurate.
 		l.at = want.Add(min(DeadlineSlack, max(0, time.Until(want)/16)))
 	}
 	return l.at, true

@@ -43,11 +43,11 @@ func (c *EarlyAnswerConn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// writeEnds is how long Read waits for a concurrent Write to report a reset. A Write that blocks longer has not hit one.
+// writeEnds is how long Read waits at EOF for a concurrent Write to return, in case that Write has hit a connection reset.
 const writeEnds = 250 * time.Millisecond
 
-// Read implements net.Conn. It repeats a reset that Write has seen, because the OS reports it only once. Otherwise Read would
-// return a clean EOF, and a truncated response without a length would look complete.
+// Read implements net.Conn. If Write has hit a connection reset, Read returns that error in place of io.EOF. The OS reports a
+// reset only once, so without this a truncated response with no Content-Length would look complete.
 func (c *EarlyAnswerConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if !errors.Is(err, io.EOF) {

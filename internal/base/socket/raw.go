@@ -28,7 +28,7 @@ type transfer struct {
 	bytes []byte
 	done  int
 	errno syscall.Errno
-	try   func(fd uintptr) (over bool) // made once, so that a transfer allocates nothing
+	try   func(fd uintptr) (over bool) // the RawConn callback, stored here to avoid allocating a closure per call
 }
 
 // Of returns c as a TCP.

@@ -16,7 +16,7 @@ import (
 
 // This file makes Dial and Accept wait, rather than fail, when the process runs out of file descriptors or socket memory.
 
-// pause is the time between two attempts.
+// pause is how long Dial and Accept wait before they retry during a shortage.
 const pause = 50 * time.Millisecond
 
 // IsShortage reports whether err means that the process or system is out of file descriptors or socket memory.
@@ -78,7 +78,7 @@ type clients struct {
 	closed     atomic.Bool
 }
 
-// taken counts the connections of all clients.
+// taken counts the open client connections of the whole process.
 var taken atomic.Int64
 
 // maxSpare caps the number of descriptors reserved for uses other than client connections.
@@ -137,7 +137,7 @@ var lastShortage struct {
 	at time.Time
 }
 
-// logShortage logs the beginning of a shortage.
+// logShortage logs an error once per shortage: it logs nothing if it was last called within shortageGap.
 func logShortage(log *slog.Logger, text string, args ...any) {
 	lastShortage.mu.Lock()
 	now := time.Now()

@@ -30,10 +30,10 @@ func (s *short) Accept() (net.Conn, error) {
 
 func (s *short) Addr() net.Addr { return &net.TCPAddr{} }
 
-// Accept returns a different errno for each kind of shortage. None of them may stop the server.
+// Accept must retry after each errno that signals a resource shortage, because returning it would stop the server.
 func TestAListenerWaitsForWhateverThereIsNoneOf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		lastShortage.at = time.Time{} // each synctest bubble restarts the clock
+		lastShortage.at = time.Time{} // forget earlier tests' shortages, which would suppress the log message
 		var said testlog.Buffer
 		s := &short{errs: []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOBUFS}}
 		if _, err := Clients(s, said.Logger()).Accept(); !errors.Is(err, net.ErrClosed) || len(s.errs) > 0 {

@@ -53,7 +53,7 @@ func TestWritesThatTheSystemTakesInPartsArriveWhole(t *testing.T) {
 	}
 }
 
-// Callers use these errors to distinguish resets, timeouts and EOF, and users see their text.
+// TCP must return the same errors as net.TCPConn: callers use them to tell resets, timeouts and EOF apart, and users read them.
 func TestErrorsAreThoseOfTheStandardLibrary(t *testing.T) {
 	read := func(c net.Conn) error { _, err := c.Read(make([]byte, 1)); return err }
 	write := func(c net.Conn) (err error) {

@@ -26,7 +26,7 @@ const noLog = "-/-"
 type outage struct {
 	since time.Time // when the first unanswered probe began
 	err   error
-	// down is set by a probe rather than computed from the clock, so that Watch sees every change in the result of Away.
+	// down is set once probes have failed for downAfter. Only a probe changes it, so that Watch notices every change.
 	down bool
 }
 

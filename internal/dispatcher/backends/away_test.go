@@ -26,7 +26,7 @@ func poolOf(t *testing.T, b backend.Backend, logger *slog.Logger) *Pool {
 	return p
 }
 
-// hanging is a backend that blocks all probes until its channel back is closed.
+// hanging is a backend whose health probes block until the test closes back.
 type hanging struct {
 	backend.Backend
 	back chan struct{}
@@ -41,7 +41,7 @@ func (h hanging) Lag(ctx context.Context, log, group string) (backend.Lag, error
 	}
 }
 
-// A caller that got an error from Away relies on Watch to report the recovery.
+// Whenever Away has reported a backend as down, however briefly, Watch must report the recovery, because callers wait for it.
 func TestWatchReportsEachAbsenceThatAwayHasShown(t *testing.T) {
 	for outage := time.Second; outage <= 30*time.Second; outage += time.Second {
 		synctest.Test(t, func(t *testing.T) {

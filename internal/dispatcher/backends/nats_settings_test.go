@@ -88,7 +88,7 @@ func TestNATSSettingsAreThoseOfTheConnection(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// Publish last: it creates the anchor consumer, and nats-server has a data race if that coincides with a stream update.
+	// Publish only after all stream updates. Publishing creates a consumer, which in nats-server races with a stream update.
 	for _, log := range logs {
 		if err := b.Publish(ctx, log, &backend.Record{Data: []byte("1")}); err != nil {
 			t.Fatal(err)

@@ -22,8 +22,8 @@ const (
 	closeTimeout = 5 * time.Second
 )
 
-// Pool opens and closes the members of a swapbackend.Backend, which are keyed by Spec ID. Only Dial, Watch, Away and AnyAway are
-// safe for concurrent use.
+// Pool opens backends and adds them to a swapbackend.Backend under their Spec IDs. It also closes the unused ones. Only Dial,
+// Watch, Away and AnyAway are safe for concurrent use.
 type Pool struct {
 	Swap   *swapbackend.Backend
 	open   Open
@@ -105,7 +105,7 @@ func (p *Pool) Dial(id, name string) (*nats.Conn, bool, error) {
 	return c, true, err
 }
 
-// errSmall means that a backend's record size limit is too low for the claim check threshold.
+// errSmall means that a backend's maximum record size is too small for an event with claim-check.threshold bytes of data.
 var errSmall = errors.New("it does not take records that are large enough")
 
 // fits returns an error if b cannot store an event with threshold bytes of data.
@@ -115,7 +115,7 @@ func fits(b backend.Backend, threshold int64) error {
 	if threshold <= maxData {
 		return nil
 	}
-	advice := "raise kafka.maxRequestBytes if it is set" // Kafka is the only other backend with a limit
+	advice := "raise kafka.maxRequestBytes if it is set" // assume Kafka: only it and NATS limit the record size
 	if n, ok := b.(*natsbackend.Backend); ok {
 		advice = fmt.Sprintf("raise max_payload of the NATS server to %d", n.MaxPayload()+threshold-maxData)
 	}

@@ -28,7 +28,7 @@ func SpecOf(c *manifest.Config, kind string) Spec {
 	case manifest.BackendKafka:
 		s.Kafka = c.Kafka
 	default:
-		s.NATS = c.NATS // the embedded server uses the storage settings
+		s.NATS = c.NATS // also for the embedded backend, which uses the storage settings in c.NATS
 	}
 	return s
 }
@@ -80,7 +80,7 @@ func (h *Homes) OfLog(log string) string {
 	return h.Of(namespace)
 }
 
-// IDs returns the IDs of all backends that logs belong on.
+// IDs returns the distinct backend IDs in h.
 func (h *Homes) IDs() []string {
 	ids := []string{h.Default}
 	for _, id := range h.Namespaces {
@@ -99,7 +99,7 @@ func (s Spec) ID() string {
 		for url := range strings.SplitSeq(s.NATS.URL, ",") {
 			location = append(location, strings.TrimSpace(url))
 		}
-		// The same servers can give access to several JetStream domains or accounts.
+		// Include the domain and API prefix in the ID, because the same servers can lead to several separate JetStreams.
 		if api := s.NATS.Domain + s.NATS.APIPrefix; api != "" {
 			location = append(location, api)
 		}

@@ -16,7 +16,7 @@ import (
 const (
 	// trialTimeout limits how long an unavailable store can delay startup.
 	trialTimeout = 3 * time.Second
-	// trialPrefix names the test object like a note, so that the periodic sweep deletes it if trial fails to.
+	// trialPrefix starts the test object's name. The periodic sweep covers "global-note/", so it deletes any leftover.
 	trialPrefix = "global-note/trial-"
 
 	condition = "the condition that an object is new (If-None-Match on S3, hard links in a folder)"
@@ -53,8 +53,8 @@ func (s *Stores) tryNames(ctx context.Context) {
 	}
 }
 
-// trial creates the same object twice and describes the store's flaw, or returns "" if it finds none. A non-nil error means that
-// the result is inconclusive.
+// trial tests the store's create-if-absent operation by creating the same object twice. flaw describes what is wrong, or is "". A
+// non-nil error means that the result is inconclusive.
 func trial(ctx context.Context, store claimcheck.Store) (flaw string, _ error) {
 	creator, ok := store.(claimcheck.Creator)
 	if !ok {
@@ -65,7 +65,7 @@ func trial(ctx context.Context, store claimcheck.Store) (flaw string, _ error) {
 	name := trialPrefix + strings.ToLower(rand.Text())
 	defer func() { _ = store.Delete(ctx, name) }()
 	err := creator.Create(ctx, name, []byte("1"))
-	if err == nil || errors.Is(err, claimcheck.ErrExists) { // the client may have retried the request
+	if err == nil || errors.Is(err, claimcheck.ErrExists) { // ErrExists is a success too: the store's client may have retried
 		err = creator.Create(ctx, name, []byte("2"))
 	}
 	switch {

@@ -41,7 +41,7 @@ func (b bucket) Create(ctx context.Context, name string, data []byte) error {
 	return claimcheck.Create(ctx, b.Store, name, data)
 }
 
-// openBucket opens Stores on a fake bucket. It also returns a pointer to the last flaw reported.
+// openBucket opens Stores on a fake bucket. The returned string is updated with each message passed to Stores.NamesFlawed.
 func openBucket(t *testing.T, logger *slog.Logger, habit func() string) (*Stores, *string) {
 	t.Helper()
 	keys, err := claimcheck.NewKeys(bytes.Repeat([]byte("k"), 32))

@@ -153,7 +153,7 @@ func parseURL(rawURL string) (*url.URL, scheme, error) {
 	return u, s, nil
 }
 
-// buildTags maps optional schemes to the build tags that enable them. These schemes pull in many more modules.
+// buildTags maps optional URL schemes to the build tags that enable them. They are optional because they add many dependencies.
 var buildTags = map[string]string{"gs": "gcs", "azblob": "azure"}
 
 func (s scheme) checkQuery(raw string) error {

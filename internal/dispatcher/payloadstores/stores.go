@@ -45,12 +45,13 @@ type Config struct {
 	// TTL and Observer are passed on to claimcheck.Config.
 	TTL      time.Duration
 	Observer claimcheck.Observer
-	// Sync makes payloads in folder stores survive a power loss. That makes them as durable as the records in a log that syncs
-	// each write or is stored on other machines.
+	// Sync makes folder stores fsync each payload, so that it survives a power loss. Set it if the records that refer to the
+	// payloads survive one too.
 	Sync bool
 	// MayBeAway lets Open succeed while the server of the last used store is down. Run opens the store once the server is back.
 	MayBeAway bool
-	// MayLackLedger extends MayBeAway to any store if the Ledger is empty. Set it if the process may have lost its data folder.
+	// MayLackLedger makes MayBeAway apply also if the Ledger is empty, so that the last used store is unknown. Set it if the
+	// process may have lost its data folder.
 	MayLackLedger bool
 	// Buckets is passed on to URLOptions.
 	Buckets func(ctx context.Context, url string) (claimcheck.Store, error)
@@ -78,11 +79,11 @@ type Stores struct {
 
 	mu         sync.Mutex // held while the stores change
 	open       map[string]claimcheck.Store
-	tried      string               // ID of the last store that tryNames tested conclusively
+	tried      string               // ID of the last store whose create-if-absent test had a clear result
 	flaw       string               // last message for NamesFlawed
 	complained map[string]time.Time // when each former store was last logged as unavailable, keyed by URL
 	current    string               // ID of the store that receives new payloads
-	unproven   string               // the current store's URL, if it has never been opened and so is not in the Ledger
+	unproven   string               // URL of the current store while it has never been opened; otherwise ""
 	nats       *nats.Conn           // result of Dial; nil until a store needs it
 }
 
@@ -154,8 +155,8 @@ func (s *Stores) reopen(ctx context.Context) error {
 	return s.room.Use(s.withUnopened(s.open), s.current)
 }
 
-// add opens the store at url unless it is already open, and returns its ID. A missing former store is never recreated, because it
-// would be empty and its payloads would be treated as lost.
+// add opens the store at url unless it is already open, and returns its ID. If a store in the Ledger is missing, add fails rather
+// than create it, because an empty store would make its payloads look lost.
 func (s *Stores) add(ctx context.Context, url string) (string, error) {
 	id, err := ID(url)
 	if err != nil || s.open[id] != nil {
@@ -188,8 +189,8 @@ func (s *Stores) add(ctx context.Context, url string) (string, error) {
 	return id, nil
 }
 
-// remember adds a URL to the Ledger before anything is written to its store. A new store must have been opened first, because add
-// never creates a store that the Ledger already lists.
+// remember puts url first in the Ledger, which must happen before anything is written to its store. If the store is not open yet,
+// url waits in s.unproven instead, because add would never create a store that the Ledger lists.
 func (s *Stores) remember(url string) error {
 	known := s.Ledger.Stores()
 	if len(known) > 0 && known[0] == url {
@@ -299,7 +300,7 @@ func (s *Stores) forgetIfEmpty(ctx context.Context, url string) error {
 	if err != nil || s.open[id] == nil {
 		return err
 	}
-	if id != s.current { // an old URL may point to the current store, which must stay open
+	if id != s.current { // never close the current store, which an old URL may also point to
 		empty, err := s.empty(ctx, id)
 		if err != nil || !empty {
 			return err

@@ -155,7 +155,7 @@ func TestStoreThatIsReturnedToIsNotForgotten(t *testing.T) {
 	v.wantPayload(v.put(strings.NewReader("text")), "text")
 }
 
-// A slow upload to the former store is still in flight when that store is found empty.
+// A former store that looks empty must stay open while a slow upload to it is still in flight.
 func TestUploadThatIsOnItsWayKeepsTheFormerStore(t *testing.T) {
 	t.Parallel()
 	b, folders := new(book), t.TempDir()
@@ -177,8 +177,8 @@ func TestUploadThatIsOnItsWayKeepsTheFormerStore(t *testing.T) {
 	openFolderStores(t, b, folders, "b").wantPayload(c, "first half, second half")
 }
 
-// The former store's volume is missing at startup. Its payloads must count as unavailable. Recreating the folder would make them
-// look lost.
+// If a former store's folder is missing at startup, its payloads must count as unavailable until it is back. The folder must not
+// be recreated, which would make them look lost.
 func TestFormerStoreThatIsAwayIsOpenedWhenItIsBack(t *testing.T) {
 	t.Parallel()
 	b, folders := new(book), t.TempDir()
@@ -206,7 +206,7 @@ func TestFormerStoreThatIsAwayIsOpenedWhenItIsBack(t *testing.T) {
 	next.wantPayload(c, "text")
 }
 
-// Another process may not have switched to the new store yet.
+// An empty former store must stay open while another process, which has not switched stores yet, may still write to it.
 func TestAStoreThatOthersMayWriteToIsNotForgotten(t *testing.T) {
 	t.Parallel()
 	v := openFolderStores(t, new(book), t.TempDir(), "a")
@@ -227,7 +227,8 @@ func TestAStoreThatOthersMayWriteToIsNotForgotten(t *testing.T) {
 	v.wantStores("b")
 }
 
-// A note in the unavailable store may be the only record that a link is open, a name is reserved, or a run is cancelled.
+// While a former store cannot be opened, lookups must fail rather than report "not found". That store may hold the only record of
+// state such as a run's cancellation.
 func TestNothingIsMissingWhileAFormerStoreCannotBeOpened(t *testing.T) {
 	t.Parallel()
 	v := openFolderStores(t, &book{urls: []string{"nats://claims"}}, t.TempDir(), "b")
@@ -242,7 +243,8 @@ func TestNothingIsMissingWhileAFormerStoreCannotBeOpened(t *testing.T) {
 	v.wantPayload(v.put(strings.NewReader("text")), "text")
 }
 
-// A former folder disappears, for example, when the data folder that contains the default store is moved.
+// If a former store's folder no longer exists, lookups report "not found" rather than an outage, so that users can move the data
+// folder that contains the default store.
 func TestAFormerFolderThatIsGoneHasNoNotes(t *testing.T) {
 	t.Parallel()
 	folders := t.TempDir()

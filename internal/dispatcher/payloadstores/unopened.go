@@ -16,9 +16,9 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// addCurrent opens the store that will receive new payloads. With MayBeAway, a server that is down is not an error, and the store
-// stays unopened. It still fails for a new URL, which may be a typo, and for a missing folder or bucket, which will not reappear
-// by itself.
+// addCurrent opens the store that will receive new payloads. With MayBeAway, it succeeds even if the store's server is down, and
+// leaves the store unopened. MayBeAway does not cover a new URL, which may be a typo. Nor does it cover a missing folder or
+// bucket, which will not reappear by itself.
 func (s *Stores) addCurrent(ctx context.Context, url string) (string, error) {
 	id, err := s.add(ctx, url)
 	away := errors.Is(err, claimcheck.ErrUnavailable) && !errors.Is(err, jetstream.ErrBucketNotFound) && !strings.HasPrefix(url, "file:")
@@ -47,11 +47,10 @@ func (s *Stores) reopenAfter() time.Duration {
 	return reopenInterval
 }
 
-// withUnopened returns a copy of open, plus an always-failing placeholder for each known store that could not be opened.
-// Otherwise the notes (small state objects) in such a store would seem deleted: links would count as expired, reserved names as
-// free, and cancelled runs would continue.
+// withUnopened returns a copy of open, plus an always-failing placeholder for each known store that could not be opened. Without
+// it, state kept in that store would look deleted rather than unavailable. A cancelled run, for example, would continue.
 //
-// A missing folder gets no placeholder, because the default folder and its notes move along with the data folder.
+// A missing file:// store gets no placeholder, because it may just have moved, with its contents, along with the data folder.
 func (s *Stores) withUnopened(open map[string]claimcheck.Store) map[string]claimcheck.Store {
 	all := maps.Clone(open)
 	for _, url := range s.urls() {

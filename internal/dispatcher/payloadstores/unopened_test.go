@@ -32,7 +32,7 @@ func startNATS(t *testing.T, dir string, port int) *server.Server {
 
 func TestAProcessStartsWhileTheServerOfItsStoreIsAway(t *testing.T) {
 	dir, v := t.TempDir(), &folderStores{t: t}
-	address, err := freeport.Address() // stays reserved while the server is down
+	address, err := freeport.Address() // reserve a port, so that the server can be restarted on it
 	v.must(err)
 	port := int(netip.MustParseAddrPort(address).Port())
 	first := startNATS(t, dir, port)

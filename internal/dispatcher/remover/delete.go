@@ -9,13 +9,13 @@ import (
 // Log is the log of a removed channel.
 type Log struct {
 	Name string
-	// Left counts the events that must not be deleted. groups lists the log's consumer groups, as far as the backend reports them.
+	// Left counts the log's events that are still needed. Any such event prevents deletion. groups are the log's known consumer groups.
 	Left func(groups []string) (int64, error)
 	// Drop, if set, forces deletion even if events remain. It is called first, to notify anyone who waits for those events.
 	Drop func()
 }
 
-// Delete deletes a log and its side logs, and reports whether it did. A log that was not deleted keeps accepting records.
+// Delete deletes a log and its side logs if no events are left or l.Drop is set. Otherwise the log stays and accepts records.
 func Delete(ctx context.Context, b backend.Admin, l Log) (gone bool, err error) {
 	if l.Drop != nil {
 		l.Drop()

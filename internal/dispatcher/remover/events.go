@@ -34,8 +34,8 @@ func (e Events) AddStored(ctx context.Context, b backend.Backend, groups []recor
 	})
 }
 
-// AddInInnerFlows adds the events that the removed channel c has sent into nested flows that are still in t. These events have no
-// record in c, but will return to it. If there are too many records to read, it assumes that one such event exists.
+// AddInInnerFlows adds the events that the removed channel c has sent to nested flows in t, and that will return to c. If there
+// are too many records to search, it adds a placeholder to an empty e, so that c does not look finished.
 func (e Events) AddInInnerFlows(ctx context.Context, b backend.Backend, t *channel.Table, c *channel.Channel) error {
 	returning := func(rec *backend.Delivery) (eventID, bool) {
 		for returns := returnsOf(&rec.Record); returns != ""; {
@@ -60,14 +60,15 @@ func (e Events) AddInInnerFlows(ctx context.Context, b backend.Backend, t *chann
 	return err
 }
 
-// IsReturnTo reports whether an event returns to a step of c, or to another step of the same flow.
+// IsReturnTo reports whether the return address to names a step of c, or another step of the flow that c belongs to.
 func IsReturnTo(to flow.Return, c *channel.Channel) bool {
 	return slices.ContainsFunc(c.Subscriptions, func(s *channel.Subscription) bool {
 		return to.UID == s.UID || to.Flow != "" && to.Flow == s.Part.Flow && to.Namespace == s.Namespace
 	})
 }
 
-// returnsOf reads a record's return stack. It skips the signature check, since a forged header can only block a flow's deletion.
+// returnsOf reads from a record's header the steps that its event returns to after nested flows. It does not verify the header's
+// signature, because a forged header could only keep a flow from being deleted.
 func returnsOf(r *backend.Record) flow.Returns {
 	text, _, _ := strings.Cut(flow.HeaderValue(r, flow.ContextHeader), ";")
 	fields, _ := url.ParseQuery(text)
@@ -112,7 +113,7 @@ func (e Events) add(ctx context.Context, b backend.Backend, groups []records.Gro
 		if in.Purpose == "" {
 			all = records.OfGroup(ctx, b, in.Name, in.Group.UID, backend.Position{})
 		}
-		var journal join.Survey // which join parts still wait is only known after reading the entire journal
+		var journal join.Survey // tracks which parts still wait for their join; conclusive only after the loop
 		parts := make(map[*join.Part]eventID)
 		for rec, err := range all {
 			if err != nil {

@@ -49,7 +49,7 @@ func FlowsOf(t *channel.Table) *Flows {
 					f.needs[log] = append(f.needs[log], to.Channel)
 				}
 			}
-			if c.Draining && removed[s.Calls] { // the inner flow's answer returns to the outer one
+			if c.Draining && removed[s.Calls] { // keep both channels together, as the called flow answers back to c
 				f.join(log, s.Calls)
 			}
 		}
@@ -61,8 +61,8 @@ func (f *Flows) join(a, b string) {
 	f.needs[a], f.needs[b] = append(f.needs[a], b), append(f.needs[b], a)
 }
 
-// Lives reports whether a channel is part of a Sequence or Parallel that still exists. Such a channel is removed when its flow is
-// shortened. Its events may be for the remaining steps, so it drains until it is empty and never becomes Held.
+// Lives reports whether the channel with this log name belongs to a Sequence or Parallel that still exists. Shortening the flow
+// can remove such a channel. Delivery from it must then go on until it is empty, as its events may be for the remaining steps.
 func (f *Flows) Lives(log string) bool { return f.living[FlowOf(log)] }
 
 // Needed returns the given channels, plus all removed channels that their events need in order to finish: the channels

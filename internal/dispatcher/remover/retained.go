@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// Retained counts the events that a group keeps for replay. When a flow is shortened, the group of a removed position must stay
-// until dispatchers have moved these events to the flow's first position.
+// Retained counts the delivered events that the consumer group g keeps for replay. A group that was removed from a flow must not
+// be deleted until the dispatchers have moved these events to the flow's first step.
 func Retained(ctx context.Context, b backend.Backend, g channel.Group) (int64, error) {
 	var names []string
 	var err error

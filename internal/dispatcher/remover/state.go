@@ -24,7 +24,7 @@ const (
 	Draining
 	// Held means that delivery has stopped, and the events stay where they are stored.
 	Held
-	// Moving means that delivery has stopped, and the events are being moved to a separate log, which is Held.
+	// Moving means that delivery has stopped, and the events are being moved to a separate log to be kept there.
 	Moving
 	// Leaving means that the channel or subscription is being deleted with all its stored events.
 	Leaving
@@ -52,7 +52,7 @@ type Facts struct {
 func (s State) Next(f Facts) State {
 	switch {
 	case s == Leaving:
-		return Leaving // finish the deletion first; a recreated object then starts from scratch
+		return Leaving // a deletion always completes, even if the object has been declared again
 	case f.Named && s == Pending:
 		return Pending
 	case f.Named:

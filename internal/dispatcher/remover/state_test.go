@@ -28,7 +28,7 @@ func TestWhatIsNamedIsServedUnlessItIsBeingMadeOrDeleted(t *testing.T) {
 	})
 }
 
-// Draining needs a time limit, because a removed flow's step may be down either briefly or forever.
+// A removed channel keeps delivering its events, but only until the drain timeout, because its step may be down forever.
 func TestEventsAreDeliveredUntilTheirTimeIsOver(t *testing.T) {
 	each(func(s State, f Facts) {
 		if s != Active && s != Draining || f.Named {
@@ -58,7 +58,7 @@ func TestAllThatIsRemovedIsDeletedOnceNothingIsLeft(t *testing.T) {
 	})
 }
 
-// Held events move only if they cannot stay in their log. The test also checks that every state is reachable.
+// Next returns Moving only if the events cannot stay in their log. The test also checks that every state is reachable.
 func TestWhatIsHeldMovesOnlyIfItsLogCannotHoldIt(t *testing.T) {
 	seen := make(map[State]bool)
 	each(func(s State, f Facts) {

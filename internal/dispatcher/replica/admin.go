@@ -34,7 +34,7 @@ func (r *readiness) check(further func() error) error {
 	return nil
 }
 
-// metricsHandler serves /metrics. Concurrent scrapes share one gathered result, which takes far more memory than its text form.
+// metricsHandler serves /metrics. Gathering the metrics takes a lot of memory, so concurrent scrapes share one result.
 func (r *Replica) metricsHandler() http.Handler {
 	return adminapi.LimitedHandler(promhttp.HandlerFor(r.Registry, promhttp.HandlerOpts{CoalesceGather: true}))
 }

@@ -60,7 +60,7 @@ type Engine struct {
 	// payloads are rejected.
 	Claims *channel.Claims
 	Links  http.Handler
-	// SlipKey signs the routing slips that sidecars execute. If it is nil, no chain runs in a sidecar.
+	// SlipKey signs routing slips, which tell a sidecar which steps to call. If it is nil, the dispatcher calls all steps itself.
 	SlipKey ed25519.PrivateKey
 	// Egress configures the client that calls steps. Its MaxReplyBytes and Payloads are derived from the other fields.
 	Egress egress.Config
@@ -76,7 +76,7 @@ type Engine struct {
 	Entered func(*channel.Channel, *event.Event)
 	// HeadStart is passed on to channel.Config.
 	HeadStart func(log string) bool
-	// Tracer, if set, creates a span for each hop.
+	// Tracer, if set, creates trace spans for the deliveries of events.
 	Tracer channel.Tracer
 	// Admit and AdmitTLS set ingress.Handler.Admit for the HTTP and the HTTPS server, respectively.
 	Admit, AdmitTLS Admission
@@ -132,11 +132,12 @@ type Life struct {
 	// Guard controls access to events at /debug/hops, /debug/dead-letters and /api/v1/. nil admits
 	// every caller of the admin server.
 	Guard Guard
-	// Actors authorizes actions on a namespace. If it is nil, all actions are denied, unless Guard is nil too, which allows all.
+	// Actors authorizes admin requests that change something. If it is nil, they are denied. Without a Guard, all are allowed.
 	Actors Guard
 	// Pause pauses or resumes subscriptions ("namespace/name") in the table. If it is nil, this replica cannot pause anything.
 	Pause func(ctx context.Context, subscriptions []string, paused bool) error
-	// Released, if set, is called after an operator has released the flows that contain the chosen subscriptions.
+	// Released, if set, is called after "sidestep release" has unblocked events that waited for a newer version of their flow.
+	// chosen selects the affected subscriptions.
 	Released func(ctx context.Context, chosen func(*channel.Channel, *channel.Subscription) bool) error
 	// Handlers are added to the admin server.
 	Handlers map[string]http.Handler

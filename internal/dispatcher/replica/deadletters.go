@@ -62,7 +62,7 @@ func (o *operator) DeadLetters(ctx context.Context, c adminapi.Choice, data bool
 	var all []adminapi.DeadLetter
 	choice := letterChoice(&c)
 	fits := choice.Fits
-	// Convert each dead letter as it is read and release its event, since a page of events can take hundreds of megabytes.
+	// Use the filter callback to convert each dead letter and drop its event at once. A page of events can take hundreds of MB.
 	choice.Fits = func(l *channel.Letter) bool {
 		if fits != nil && !fits(l) {
 			return false
@@ -87,8 +87,8 @@ func (o *operator) DeadLetters(ctx context.Context, c adminapi.Choice, data bool
 // lettersRecounted is the maximum number of dead letters that one call of countMovedLetters reads.
 const lettersRecounted = 2000
 
-// countMovedLetters corrects the per-step dead letter counts. After a flow is edited, a step's dead letters may still be stored
-// under its former subscription. Dead letters that cannot be read stay counted under that subscription.
+// countMovedLetters corrects the dead letter counts in statuses. After a flow's steps change, a step's dead letters may be stored
+// under another step's subscription, so it reads them and counts each for its own step. It is best effort.
 func (o *operator) countMovedLetters(ctx context.Context, statuses []channel.Status) {
 	v := o.Dispatcher.Hold()
 	byName, edited, remaining := make(map[string]*channel.Status), make(map[string]bool), int64(lettersRecounted)
@@ -160,7 +160,8 @@ func (n stepNames) of(l *channel.Letter) string {
 		if s.Workflow != nil { // the destination belongs to one of the workflow's tasks
 			return s.StepName()
 		}
-		return cmp.Or(n.byAddress[[2]string{s.Namespace, l.Destination}], s.StepName()) // records at a flow's first step list no steps
+		// Look the step up by address. Records at a flow's first step store no step list, so l.Replaced can miss a replacement.
+		return cmp.Or(n.byAddress[[2]string{s.Namespace, l.Destination}], s.StepName())
 	}
 	return cmp.Or(n.byAddress[[2]string{s.Namespace, l.Destination}], address.Short(l.Destination))
 }
@@ -170,7 +171,7 @@ func show(ctx context.Context, l *adminapi.DeadLetter, e *event.Event, maxBytes 
 	l.ContentType, l.Bytes = e.DataContentType, e.Size()
 	l.Attributes = make(map[string]string, len(e.Attributes))
 	for _, a := range e.Attributes {
-		if l.Attributes[a.Name] = a.Value; a.Name == "knativeerrordest" { // only the dead letter sink may see the full URL
+		if l.Attributes[a.Name] = a.Value; a.Name == "knativeerrordest" { // mask this URL, which only the dead letter sink may see in full
 			l.Attributes[a.Name] = address.Display(a.Value)
 		}
 	}

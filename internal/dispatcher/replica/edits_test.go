@@ -22,8 +22,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// editedOrder is a replica with a Sequence that tests edit. The step "approve" answers late, "ship" responds with 400, and "prep"
-// is a nested flow.
+// editedOrder is a replica with a Sequence whose steps the tests change. The step "approve" answers later through a link, "ship"
+// responds with 400, and "prep" is a nested flow.
 type editedOrder struct {
 	*Replica
 	t       *testing.T
@@ -105,7 +105,7 @@ func (o *editedOrder) post() {
 	o.must(o.Dispatcher.Publish(o.t.Context(), v.ByLog("n/order-kn-sequence-1"), &event.Event{SpecVersion: "1.0", ID: "o1", Source: "/shop", Type: "t"}))
 }
 
-// says waits until a command prints a text.
+// says repeats the CLI command in line until its output contains want.
 func (o *editedOrder) says(line, want string) {
 	o.t.Helper()
 	_, _, admin := o.Addresses()

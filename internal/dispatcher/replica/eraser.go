@@ -22,7 +22,8 @@ import (
 // erasedAtOnce limits the eraser's concurrent requests to the payload store. A workflow loop may have left thousands of answers.
 const erasedAtOnce = 16
 
-// The eraser stops paging through a long run after this much time or this many answers, so that it has time left to erase them.
+// The eraser stops reading a long run's history after pagingTimeout, or once it has found maxAnswers stored answers. That leaves
+// it time to erase what it has found.
 const (
 	pagingTimeout = 20 * time.Second
 	maxAnswers    = 20_000
@@ -33,7 +34,7 @@ type eraser struct {
 	archive
 	store     history.Store
 	flows     map[string]bool // flows that the runs belonged to or called, keyed by namespace/name
-	hasEvents bool            // a stored event may still need the files
+	hasEvents bool            // events of the run may still be stored, so its files must not be deleted
 
 	mu  sync.Mutex // guards out during concurrent requests to the payload store
 	out *adminapi.Forgotten
@@ -106,8 +107,8 @@ func (e *eraser) eraseRun(ctx context.Context, key history.Key) error {
 	return e.store.Forget(ctx, key)
 }
 
-// eachEntry calls visit for a run's entries until visit returns false, and reports whether it visited them all. An older history
-// server does not support paging, so the result is then false.
+// eachEntry calls visit for each history entry of a run, until visit returns false. It reports whether it visited them all. With
+// an older history server, which does not support paging, it always returns false.
 func (e *eraser) eachEntry(ctx context.Context, key history.Key, visit func(*history.Entry) bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, pagingTimeout)
 	defer cancel()
@@ -195,7 +196,8 @@ func (e *eraser) findStoredEvents(ctx context.Context, c adminapi.Choice) {
 	}
 }
 
-// findLifecycleEvents reports the workflows with undelivered lifecycle events. Single records cannot be erased from a log.
+// findLifecycleEvents warns in e.out.Remains about undelivered lifecycle events, which may contain the run's output. They cannot
+// be erased, because a log does not support deleting single records.
 func (e *eraser) findLifecycleEvents(ctx context.Context) {
 	keeper, hasSideLogs := e.engine.Backend.(backend.SideKeeper)
 	if !hasSideLogs {

@@ -30,7 +30,8 @@ func (a archive) Forget(ctx context.Context, c adminapi.Choice) (adminapi.Forgot
 		if err := adminapi.MayForget(c.ID, out.Runs, extent.Damaged); err != nil {
 			return out, err
 		}
-		c.Namespace, c.Source, c.ID = out.Runs[0].Namespace, out.Runs[0].Source, out.Runs[0].ID // the caller may have passed a $workflow.id
+		// Continue with the run's recorded ID and source, because the caller may have named the run by its $workflow.id instead.
+		c.Namespace, c.Source, c.ID = out.Runs[0].Namespace, out.Runs[0].Source, out.Runs[0].ID
 		if err := awaited(ctx, s, c.OfID()); err != nil {
 			return out, err
 		}
@@ -42,7 +43,8 @@ func (a archive) Forget(ctx context.Context, c adminapi.Choice) (adminapi.Forgot
 	})
 }
 
-// awaited returns an error if any flow has an unfinished run with this ID, since an outer run may still need an inner run's answer.
+// awaited returns an error if any flow has an unfinished run with the ID in c. Erasing must then wait, because nested runs share
+// their ID, and the outer run may still need the inner run's answer.
 func awaited(ctx context.Context, s history.Store, c adminapi.Choice) error {
 	open, err := s.List(ctx, c.HistoryQuery(adminapi.RunFilter{Statuses: []history.Status{history.Unfinished}}))
 	if len(open) == 0 {

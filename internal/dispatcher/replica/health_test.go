@@ -20,7 +20,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
-// No known input makes a computation hang. Instead, the payload store hangs while a run posted before startup has its turn to compute.
+// /healthz must fail once a workflow computation is stuck and another run has waited a minute behind it. No known input causes
+// such a hang, so the test blocks a payload store write that the first run makes while it computes.
 func TestHealthzFailsWhileComputingHangsAndOtherRunsWait(t *testing.T) {
 	must := func(_ any, err error) {
 		t.Helper()

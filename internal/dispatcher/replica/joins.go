@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
-// chosenJoins returns the joins that c selects, and the filter to apply to their waits.
+// chosenJoins returns the joins that c selects, and a filter for the events that are waiting in them.
 func (o *operator) chosenJoins(c *adminapi.WaitChoice) ([]channel.JoinStatus, channel.WaitChoice, error) {
 	waits := channel.WaitChoice{ID: c.ID, OlderThan: c.OlderThan, Limit: c.Limit}
 	for _, text := range c.Keys {
@@ -29,10 +29,10 @@ func (o *operator) chosenJoins(c *adminapi.WaitChoice) ([]channel.JoinStatus, ch
 	return o.Dispatcher.Joins(func(ch *channel.Channel, s *channel.Subscription) bool { return chosen(&c.Choice, ch, s) }), waits, nil
 }
 
-// refreshesAtOnce limits how many journals one request reads at a time.
+// refreshesAtOnce limits how many joins one request refreshes concurrently.
 const refreshesAtOnce = 64
 
-// refresh refreshes the joins concurrently, because a join led by another process may take seconds.
+// refresh reloads the state of the joins. It does so concurrently, because each join that another process runs may take seconds.
 func refresh(ctx context.Context, joins []channel.JoinStatus) {
 	var all errgroup.Group
 	all.SetLimit(refreshesAtOnce)
@@ -43,7 +43,7 @@ func refresh(ctx context.Context, joins []channel.JoinStatus) {
 			return nil
 		})
 	}
-	_ = all.Wait() // a panic has already been logged and counted, and leaves its join unrefreshed
+	_ = all.Wait() // the only possible error is a panic, which AsError has already logged
 }
 
 // Joins implements adminapi.Joiner.
@@ -64,7 +64,9 @@ func (o *operator) Joins(ctx context.Context, c adminapi.WaitChoice) ([]adminapi
 			name := adminapi.RemovedStep
 			if step := joins[i].StepOf(w); step != nil {
 				name = step.StepName()
-				if w.IsLateAnswer() && all[i].AnswersWithin == 0 && all[i].Within == 0 { // the subscription now serves a different step
+				// Name the entry after the step that owes the answer. The flow has changed, and this subscription now serves another
+				// step.
+				if w.IsLateAnswer() && all[i].AnswersWithin == 0 && all[i].Within == 0 {
 					all[i].Name, all[i].AnswersWithin = name, step.AnswersWithin
 				}
 			}

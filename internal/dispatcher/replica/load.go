@@ -8,15 +8,15 @@ type Load struct {
 	Ended float64
 	// InFlight is the number of records being processed.
 	InFlight int
-	// Places is the share of call slots in use at the replica's busiest step, from 0 to 1. Steps that could not handle more calls
-	// are ignored.
+	// Places is how much of its concurrency limit the replica's busiest step uses, from 0 to 1. It ignores steps whose service
+	// could not handle more calls anyway.
 	Places float64
 	// Waiting is the number of unacked events that are ready for delivery, across all subscriptions. It is negative if the number
 	// is unknown or was not requested.
 	Waiting int64
 }
 
-// Load ignores steps that use less than minSlotShare of their call slots.
+// minSlotShare is the fraction of its concurrency limit that a step must use to count towards Load.Places.
 const minSlotShare = 0.5
 
 // waitingFresh is the maximum age of the cached count of waiting events.

@@ -64,7 +64,7 @@ func (o *operator) oneWorkflow(c *adminapi.Choice) (found *flow.Step, _ error) {
 	return found, nil
 }
 
-// groupWith counts r in the group with the same version, tasks and reason. It adds a new group unless the limit is reached.
+// groupWith counts r in the group with the same version, tasks and reason. If there is none, it adds one, up to MostGroups.
 func groupWith(groups []adminapi.MigratedRuns, r *channel.MigratedRun, why string) []adminapi.MigratedRuns {
 	for i := range groups {
 		if g := &groups[i]; g.Version == r.Version && g.Stay == why && slices.Equal(g.Tasks, r.Tasks) {

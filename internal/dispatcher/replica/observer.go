@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 )
 
-// observer observes both the engine and the ingress. The embedded Metrics forwards hops and final outcomes to the history.
+// observer receives the callbacks of the engine and the ingress, and passes them on to the metrics and the event history.
 type observer struct {
 	*telemetry.Metrics
 	history *telemetry.History

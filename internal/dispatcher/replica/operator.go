@@ -188,7 +188,7 @@ func stepOf(s *channel.Status) adminapi.Step {
 	if err := cmp.Or(s.State.Err, s.Unknown); err != nil {
 		step.Problem = err.Error()
 	}
-	if s.Channel.Moved { // the steps are stopped, but resuming them would not help
+	if s.Channel.Moved { // report the moved log instead of a pause, because resuming the step would not help
 		step.Paused, step.Problem = false, flows.ErrLogMoved.Error()
 	}
 	return step

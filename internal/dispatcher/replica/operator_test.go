@@ -50,7 +50,7 @@ func TestWhoRunsAReplicaSeesItsFlowsAndSendsDeadLettersAgain(t *testing.T) {
 		}
 	}
 	s := flow(func(s *adminapi.Step) bool { return s.DeadLetters == 3 && s.Lag == 0 && s.InFlight == 0 })
-	s.RoundTrip = 0 // varies between runs
+	s.RoundTrip = 0 // ignore the measured latency, which varies
 	part := strings.TrimPrefix(step.URL, "http://127.0.0.1") + "/pay"
 	if want := (adminapi.Step{Channel: "n/c", Subscription: "n/s", Name: "pay", PartName: part, Destination: step.URL + "/pay", DeadLetters: 3}); s != want {
 		t.Errorf("got  %+v\nwant %+v", s, want)

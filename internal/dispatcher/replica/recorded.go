@@ -74,7 +74,8 @@ func (a archive) Counts(ctx context.Context, c adminapi.Choice, f adminapi.RunFi
 	})
 }
 
-// Limits on the runs shown for one ID. Nested runs share that ID, so without a per-flow limit a loop could crowd out the outer run.
+// Limits on the runs shown for one ID, in total and per flow. Nested runs have the ID of their outer run. Without the per-flow
+// limit, a flow that is called in a loop could push the outer run off the list.
 const (
 	maxShown        = 20
 	maxShownPerFlow = 5
@@ -134,14 +135,14 @@ func (a archive) read(ctx context.Context, s history.Store, c adminapi.Choice, d
 			for k := range shown.Entries {
 				size.addJSON(&shown.Entries[k])
 			}
-		case !errors.Is(err, history.ErrNotFound): // a run that is not found has just expired
+		case !errors.Is(err, history.ErrNotFound): // ignore ErrNotFound: the run has expired since it was listed
 			return found, err
 		}
 	}
 	return found, nil
 }
 
-// entriesSeparator separates a run's cursor from the number of entries that earlier pages returned.
+// entriesSeparator joins the two parts of a cursor that points inside a run: the run's cursor, and how many entries to skip.
 const entriesSeparator = "~"
 
 // readEntries returns one run with a page of its entries.
@@ -222,7 +223,7 @@ func (a archive) shown(run *history.Run, data bool) adminapi.RecordedRun {
 	return out
 }
 
-// shownTarget masks the path of a URL on read, because dispatchers of stored format 5 recorded it unmasked.
+// shownTarget masks the path of a recorded URL for display. Older dispatchers (stored format 5) recorded paths unmasked.
 func shownTarget(target string) string {
 	if u, err := url.Parse(target); err == nil && u.Host != "" && u.User == nil && u.RawQuery == "" {
 		return workflow.ShownURL(u)
@@ -230,7 +231,7 @@ func shownTarget(target string) string {
 	return target
 }
 
-// tasksOf returns the task outline of a definition, or nil if none can be built. The recorded calls are still useful without it.
+// tasksOf lists the tasks in the definition of a workflow or Sequence. If it cannot, it returns nil and the run is shown without.
 func (a archive) tasksOf(kind, definition string) (tasks []adminapi.Task) {
 	var list struct{ Steps []string }
 	switch {
@@ -242,7 +243,7 @@ func (a archive) tasksOf(kind, definition string) (tasks []adminapi.Task) {
 	case kind == "Sequence" && json.Unmarshal([]byte(definition), &list) == nil:
 		for i, name := range list.Steps {
 			if slices.Contains(list.Steps[:i], name) {
-				return nil // calls cannot be matched to steps that share a name
+				return nil // give up: recorded calls are matched to steps by name, and this name is ambiguous
 			}
 			tasks = append(tasks, adminapi.Task{Path: name, Name: name, List: "steps", Kind: "step"})
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// release serves adminapi.ReleasePath.
+// release serves "sidestep release": events that wait for a newer version of their flow continue with this process's version.
 func (o *operator) release(ctx context.Context, c adminapi.Choice) error {
 	name := cmp.Or(c.Flow, c.Channel)
 	want := func(ch *channel.Channel, s *channel.Subscription) bool { return chosen(&c, ch, s) }

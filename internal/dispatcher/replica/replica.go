@@ -94,7 +94,7 @@ func (r *Replica) Open(e Engine) (err error) {
 		client.Payloads = e.Claims
 	}
 	r.sender, r.toShadows = egress.New(client), shadowClient(&r.engine)
-	var pods channel.Pods // a nil interface, not a nil *colocate.Pods
+	var pods channel.Pods // declared as the interface type, so that it is really nil without a SlipKey
 	if e.SlipKey != nil {
 		r.pods, err = colocate.New(colocate.Config{
 			Key: e.SlipKey, Sender: r.sender, Balance: balance.Config{Policy: set.Routing}, Logger: r.Logger,
@@ -167,7 +167,7 @@ func (r *Replica) Close() error {
 	return errors.Join(errs...)
 }
 
-// SetPods changes the pods that chains run in. It does nothing if Engine.SlipKey was not set.
+// SetPods updates the map of pods whose sidecars can run steps. It does nothing if Engine.SlipKey was not set.
 func (r *Replica) SetPods(m *colocate.Map) error {
 	if r.pods == nil {
 		return nil

@@ -31,7 +31,7 @@ import (
 
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m,
-		// fasthttp's worker pool takes up to 10 s to notice that its server has stopped, and its date updater never exits.
+		// Ignore two fasthttp goroutines: the worker pool outlives its server by up to 10 s, and the date updater never exits.
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.(*workerPool).Start.func2"),
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.updateServerDate.func1"))
 }
@@ -58,8 +58,7 @@ func open(c Config, e Engine) (*Replica, error) {
 	return r, nil
 }
 
-// serve runs a replica with channel n/c, whose events go to a subscriber, until stop
-// is called.
+// serve runs a replica until stop is called. Its channel n/c delivers to the URL subscriber.
 func serve(t *testing.T, c Config, e Engine, subscriber string) (r *Replica, stop context.CancelFunc, done <-chan error) {
 	t.Helper()
 	r, err := open(c, e)
@@ -229,7 +228,7 @@ func TestAReplicaThatStopsSaysWhatItWaitsFor(t *testing.T) {
 	})
 }
 
-// Shutdown closes any connection that is still open, which could break a request that has just been sent.
+// A stopping replica asks senders to close their connections. Closing them itself could break a request that was just sent.
 func TestAReplicaThatIsToldToStopHasSendersCloseTheirConnections(t *testing.T) {
 	certified := httptest.NewTLSServer(nil)
 	defer certified.Close()
@@ -270,7 +269,7 @@ func (f roundTripper) RoundTrip(q *http.Request) (*http.Response, error) { retur
 
 func TestTheTwoDoorsHaveAGateEach(t *testing.T) {
 	sub := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
-	defer sub.Close() // the replica reuses this server's certificate
+	defer sub.Close() // sub only supplies a test certificate, and a client that trusts it
 	plain := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer plain.Close()
 	c, e := config(t)

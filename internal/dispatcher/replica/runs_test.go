@@ -31,7 +31,7 @@ func admitting(tokens ...string) Guard {
 	}
 }
 
-// pausedFleet serves two replicas that share their stores, and have a paused step at n/c.
+// pausedFleet starts two replicas that share their stores. The step on their channel n/c is paused.
 func pausedFleet(t *testing.T, changes ...func(*Engine)) (all []*Replica) {
 	t.Helper()
 	c, e := config(t)
@@ -134,6 +134,6 @@ func TestAllDispatchersKnowOfACancellationWhenItReturns(t *testing.T) {
 		t.Fatal(err)
 	}
 	for len(replicas[0].Dispatcher.Cancellations()) < 2 {
-		says("viewer", "flows", 0, "charge") // keep waiting on a slow machine
+		says("viewer", "flows", 0, "charge") // only passes time until replica 0 has seen the cancellation
 	}
 }

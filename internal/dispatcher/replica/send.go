@@ -5,7 +5,7 @@ import (
 	"net/url"
 )
 
-// send implements adminapi.Door. It skips EventPolicy checks, because the user has already been authorized to update the channel.
+// send posts an event to a channel for an admin API user. It skips EventPolicy checks, as that user may update the channel anyway.
 func (r *Replica) send(w http.ResponseWriter, req *http.Request, channel string) error {
 	if err := r.ready.check(nil); err != nil {
 		return err

@@ -30,7 +30,7 @@ const (
 	maxHeaderBytes    = 64 << 10
 	// shutdownGrace limits the last steps of a shutdown, once draining is over.
 	shutdownGrace = 5 * time.Second
-	// lastAnswers is how long requests keep waiting for a flow's answer during shutdown. They then get a Location to poll.
+	// lastAnswers is how long a request may still wait for its flow's result during shutdown. It then gets a URL to poll instead.
 	lastAnswers = 2 * time.Second
 )
 
@@ -159,7 +159,7 @@ func (s *serving) drain() {
 	}
 	closing.Wait()
 	if err := s.Dispatcher.Close(ctx); err != nil {
-		// No event is lost: the broker redelivers it to another replica, or after the restart.
+		// Only warn: the broker redelivers the unfinished events, to another replica or after the restart.
 		s.Logger.Warn("not all that was in flight could be finished", "error", err)
 	}
 }

@@ -27,7 +27,7 @@ func (h historian) Events(c adminapi.Choice) adminapi.Seen {
 	asked := time.Now()
 	seen := h.located(ctx, c, asked)
 	switch {
-	case !h.alone(): // in a cluster, the CLI queries the store once for all dispatchers
+	case !h.alone(): // skip the store lookup: in a cluster, the CLI does it once for all dispatchers
 	case c.ID == "":
 		timeline.WithCancelled(&seen, h.cancelled(&adminapi.Choice{Namespace: c.Namespace, Limit: adminapi.MaxListed}), asked)
 	default:
@@ -40,7 +40,7 @@ func (h historian) Events(c adminapi.Choice) adminapi.Seen {
 	return seen
 }
 
-// located returns the recent events, each with its current location as inferred from its hops.
+// located returns the recent events. It infers where each one is now from its recorded deliveries.
 func (h historian) located(ctx context.Context, c adminapi.Choice, asked time.Time) adminapi.Seen {
 	seen := h.history.Events(c)
 	if seen.Events = h.erased.hide(seen.Events); len(seen.Events) == 0 {

@@ -38,11 +38,11 @@ import (
 // At the end, each reported location is checked against the step calls before and after the query, and against the dead letters
 // stored at that time. It must be either correct or "not known".
 //
-// SIDESTEP_SEED=N runs one history alone, and SIDESTEP_SEEDS=N the first N.
+// SIDESTEP_SEED=N runs only seed N, and SIDESTEP_SEEDS=N runs the first N seeds.
 func TestWhereAnEventIsIsTrueInAnySimulatedHistory(t *testing.T) {
 	first, end := 0, 24
-	// Regression seeds: a reply ends its flow after steps were swapped; a Trigger waits in memory; a reply with a new ID skips a
-	// step; a restart splits an event's timeline.
+	// These seeds always run, because each hits a rare case: a reply ends its flow after steps were swapped; a Trigger's event
+	// waits in memory; a reply with a new ID skips a step; a restart splits an event's timeline.
 	seeds := []int{81, 1034, 1041, 1202}
 	if n, err := strconv.Atoi(os.Getenv("SIDESTEP_SEEDS")); err == nil {
 		end = n
@@ -91,10 +91,10 @@ type simulation struct {
 	kind    string
 	mode    channel.ShortCircuit
 	steps   []string // step names, which are also their host names
-	longest []string // step names by position, including positions that edits have removed
+	longest []string // step names by position, including the positions that the flow no longer has
 	removed []string
 	paused  map[int]bool
-	// edits, restarts and forgets enable disruptions. If all are false, no location may be "not known".
+	// Each of these flags enables one kind of disruption. If all are false, the location of every event must be known.
 	edits, restarts, forgets bool
 
 	events  []string
@@ -168,7 +168,7 @@ func (h *simulation) start() {
 		Config:  Config{Logger: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry()},
 		history: telemetry.NewHistory(telemetry.HistoryLimits{}),
 	}
-	// Make publishing take time, as in reality, because hops are ordered by their start time.
+	// Delay each publish by 1 ms of simulated time, so that an event's deliveries get distinct start times to be sorted by.
 	slow := faultbackend.New(h.store.Connect(), faultbackend.Random(1, faultbackend.Chance{
 		Op: faultbackend.Publish, Probability: 1, Fault: faultbackend.Fault{Delay: time.Millisecond},
 	}))
@@ -181,7 +181,7 @@ func (h *simulation) start() {
 }
 
 func (h *simulation) stop() {
-	_ = h.Replica.Close() // may fail because it aborts attempts in flight
+	_ = h.Replica.Close() // ignore the error that Close returns when it aborts calls in flight
 	h.must(h.engine.Backend.Close(context.Background()))
 }
 
@@ -330,7 +330,7 @@ func (h *simulation) post() {
 	h.note("post %s", e.ID)
 }
 
-// posted returns the id that an event had before steps renamed it.
+// posted returns an event's original ID, without the suffixes that steps have appended.
 func posted(id string) string {
 	id, _, _ = strings.Cut(id, ".")
 	return id
@@ -342,7 +342,7 @@ func (h *simulation) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	id, source := r.Header.Get("Ce-Id"), r.Header.Get("Ce-Source")
 	c := &call{step: r.Host, begin: time.Now()}
 	h.mu.Lock()
-	// What a step does depends on the event and on the time, not on the order in which calls come.
+	// Seed the step's behaviour from the event and the time, so that it does not depend on the order of concurrent calls.
 	dice := rand.New(rand.NewPCG(uint64(c.begin.UnixNano()), uint64(len(id))<<16|uint64(id[len(id)-1])<<8|uint64(c.step[0])))
 	c.did = []string{"fails", "fails", "fails", "refuses", "hangs", "nonsense", "late", "ends", "renames", "renames", "", "", "", "", ""}[dice.IntN(15)]
 	if h.healthy {
@@ -436,14 +436,15 @@ func (h *simulation) judge(a *answer) string {
 		case n.State == adminapi.Gone && !a.dropped:
 			return "it was not dropped"
 		case n.State != adminapi.Waiting:
-		case n.Paused && at(next, n.Step) < 0 && at(h.calls[a.id], n.Step) >= 0 && h.diesLater(a): // the last attempt ended during the pause
+		case n.Paused && at(next, n.Step) < 0 && at(h.calls[a.id], n.Step) >= 0 && h.diesLater(a): // accept: the event's last attempt ended while the step was paused
 		case len(next) == 0 && !h.leavesOutLater(a):
 			return "it waits for nothing"
-		case h.edited.After(a.at), len(next) == 0: // the next step could not be known at the time of the query
+		case h.edited.After(a.at), len(next) == 0: // accept: the next step could not be known at the time of the query
 		case n.Step == "", n.Step == adminapi.RemovedStep, strings.HasPrefix(n.Step, "straight to"):
 		case at(next, n.Step) < 0:
 			return "it never comes to " + n.Step
-		case n.Next != nil && next[at(next, n.Step)].begin.Before(n.Next.Add(-time.Millisecond)) && !h.restarts: // a restart skips short retry delays
+		// The call must not come before the reported time. Skip this check with restarts, which cut short retry delays.
+		case n.Next != nil && next[at(next, n.Step)].begin.Before(n.Next.Add(-time.Millisecond)) && !h.restarts:
 			return "it comes before its time"
 		}
 	}
@@ -470,12 +471,13 @@ func (h *simulation) judge(a *answer) string {
 	return ""
 }
 
-// wasRemoved reports whether an edit may have removed the step. A step with a new address is still reported under its old name.
+// wasRemoved reports whether step may have been removed from the flow: some step was removed, and step is no longer listed.
 func (h *simulation) wasRemoved(step string) bool {
 	return len(h.removed) > 0 && !slices.Contains(h.steps, step)
 }
 
-// leavesOutLater reports whether the event later skipped a removed step, or became a dead letter in a history with edits.
+// leavesOutLater reports whether the event skipped a removed step after the query a. If the simulation changes the flow, becoming
+// a dead letter counts too.
 func (h *simulation) leavesOutLater(a *answer) bool {
 	return h.edits && h.diesLater(a) || slices.ContainsFunc(h.answers, func(b answer) bool {
 		return b.id == a.id && b.at.After(a.at) && slices.ContainsFunc(b.now, func(n adminapi.Now) bool { return len(n.LeftOut) > 0 })
@@ -499,7 +501,7 @@ func (h *simulation) report(a *answer) string {
 	return b.String() + strings.Join(h.did, "\n")
 }
 
-// pipes is a listener for in-memory connections, which let simulated time advance.
+// pipes is a listener for in-memory connections. Real sockets would keep synctest's clock from advancing.
 type pipes struct {
 	conns  chan net.Conn
 	closed chan struct{}

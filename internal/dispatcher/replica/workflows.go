@@ -28,7 +28,7 @@ func (o *operator) workflows(ctx context.Context, c adminapi.Choice) (all []admi
 	for _, s := range steps {
 		outline, err := o.Dispatcher.Outline(s.Workflow)
 		if err != nil {
-			return nil, fmt.Errorf("the definition of %s cannot be compiled by this release", s.FullName()) // err may leak the definition
+			return nil, fmt.Errorf("the definition of %s cannot be compiled by this release", s.FullName()) // omit err, which may quote the definition
 		}
 		w := adminapi.Workflow{Channel: s.Channel.LogName(), Subscription: s.FullName()}
 		for _, task := range outline {
@@ -59,13 +59,13 @@ func (o *operator) countInFlight(w *adminapi.Workflow) (entries map[string]bool)
 	return entries
 }
 
-// countStored counts the stored runs at each task. It skips runs that are due, as they may have moved past the recorded task.
+// countStored counts the stored runs at each task. It skips runs that are ready or running, whose stored task may be out of date.
 func (o *operator) countStored(ctx context.Context, w *adminapi.Workflow, s *flow.Step, inFlight map[string]bool) {
 	runs, err := o.Dispatcher.Runs(ctx, channel.RunChoice{
 		Namespace: s.Channel.Namespace, Limit: adminapi.MostCounted,
 		Of: func(_ *channel.Channel, sub *channel.Subscription) bool { return sub.UID == s.UID },
 		Fits: func(r *channel.StoredRun) bool {
-			r.Key = "" // avoids a payload store lookup for the deadline of each late answer
+			r.Key = "" // with a Key, Runs would look up the run's deadline in the payload store, which counting does not need
 			return true
 		},
 	})

@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
-// followEnds implements schedule.after. It polls the logs to detect the end of each run, because a run can end in many ways and
-// on any dispatcher. The first dispatcher to see the end sets the next start time for all.
+// followEnds implements schedule.after, which starts each run a fixed time after the previous one ends. It polls the logs for
+// that end, as a run can end in many ways and on any dispatcher. The first dispatcher to see it sets the next start for all.
 func (f *follower) followEnds(ctx context.Context) {
 	var due time.Time
 	for delay := time.Duration(0); ctx.Err() == nil; delay = f.schedule.After {
@@ -26,7 +26,9 @@ func (f *follower) followEnds(ctx context.Context) {
 			sleep.For(ctx, min(time.Until(due), time.Minute)) // recheck in case the clock jumps or the machine suspends
 		}
 		f.retry(ctx, func() error {
-			if lasts, err := f.lasts(ctx, due.Add(time.Nanosecond)); lasts || err != nil { // a run from before a restart or an edit may be active
+			// Start no new run while an earlier one is unfinished. One may be left from before a restart or a change to the
+			// workflow.
+			if lasts, err := f.lasts(ctx, due.Add(time.Nanosecond)); lasts || err != nil {
 				return err
 			}
 			return f.engine.StartScheduled(context.WithoutCancel(ctx), f.log(), due, due.Add(claimcheck.NoteTTL))
@@ -35,7 +37,8 @@ func (f *follower) followEnds(ctx context.Context) {
 	}
 }
 
-// agree returns the start time of the next run. That is proposed, unless a dispatcher has already stored a time later than last.
+// agree makes all dispatchers use the same start time for the next run. If one of them has already stored a time later than last,
+// agree returns that time. Otherwise it stores and returns proposed.
 func (f *follower) agree(ctx context.Context, last, proposed time.Time) (time.Time, error) {
 	if f.notes == nil {
 		return proposed, nil

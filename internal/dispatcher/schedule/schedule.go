@@ -72,8 +72,8 @@ type follower struct {
 	notes    *claimcheck.Checkroom // nil if there is no payload store
 	logger   *slog.Logger
 	stop     context.CancelCauseFunc
-	// On exit, the follower sends the time up to which it has started runs. Its successor resumes there, so an edit neither skips
-	// nor repeats a run.
+	// handled receives, when the goroutine exits, the time up to which it has started runs. The follower of the workflow's next
+	// version resumes from that time, so that no run is skipped or repeated.
 	handled chan time.Time
 }
 
@@ -118,8 +118,8 @@ func (s *Scheduler) run(ctx context.Context, e engine, notes *claimcheck.Checkro
 	}
 }
 
-// takeOver runs the schedule from where former, if not nil, stopped. For cron and every schedules it returns the time up to which
-// it has started runs. Otherwise it returns the zero time.
+// takeOver runs the schedule until ctx ends. It resumes where former, the follower of the previous version, stopped; former may
+// be nil. It returns the time up to which it has started runs. That is zero except for schedule.cron and schedule.every.
 func (f *follower) takeOver(ctx context.Context, former *follower) (handled time.Time) {
 	var since time.Time
 	if former != nil {

@@ -63,7 +63,7 @@ func (s starter) StartScheduled(_ context.Context, _ string, due, _ time.Time) e
 	return nil
 }
 
-// In a cluster, any object change produces a new table, possibly just when a run is due.
+// Applying a new table just when a run is due must not skip or repeat the run. In a cluster, that can happen at any time.
 func TestEditsSkipNoRunAndRepeatNone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())

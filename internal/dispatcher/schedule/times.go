@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// makeUpWithin is the maximum age of a missed run that is still started. The engine deduplicates scheduled runs for that
-	// long, so stale saved progress cannot repeat a run.
+	// makeUpWithin is how late a missed run may still be started. The engine deduplicates scheduled runs for that long, so a run
+	// that only seems to have been missed does not run twice.
 	makeUpWithin = time.Hour
 	// maxDowntime is how long saved progress is kept after the next run was due.
 	maxDowntime = 30 * 24 * time.Hour
@@ -25,11 +25,11 @@ const (
 type progress struct {
 	UID     string    `json:"uid"`
 	Handled time.Time `json:"handled"`
-	// Next is the first due time after Handled. If the current schedule yields a different time, it has been edited.
+	// Next is the first due time after Handled. It is saved to detect on restart whether the schedule has changed.
 	Next time.Time `json:"next"`
 }
 
-// followTimes runs a schedule.cron or schedule.every from since on. If since is zero, it resumes from the saved progress.
+// followTimes starts the runs of a schedule.cron or schedule.every that are due after since. A zero since means the saved progress.
 func (f *follower) followTimes(ctx context.Context, since time.Time) (handled time.Time) {
 	if since.IsZero() {
 		if since = f.resume(ctx); since.IsZero() {
@@ -102,7 +102,7 @@ func follow(ctx context.Context, logger *slog.Logger, since time.Time, next func
 func (f *follower) resume(ctx context.Context) time.Time {
 	now := time.Now()
 	handled, err := f.handledUntil(ctx, now)
-	for ; err != nil; handled, err = f.handledUntil(ctx, now) { // retry, as an upgrade also restarts the payload store
+	for ; err != nil; handled, err = f.handledUntil(ctx, now) { // retry: the payload store may be restarting too, as in an upgrade
 		left := min(time.Until(f.schedule.Next(now)), makeUpWithin-time.Since(now))
 		if left <= 0 {
 			f.logger.Warn("the payload store cannot say whether a scheduled run was missed, so none is made up", "error", err)
@@ -126,7 +126,8 @@ func (f *follower) resume(ctx context.Context) time.Time {
 
 // lastTimes returns up to n due times between now-within and now, newest first.
 func (f *follower) lastTimes(now time.Time, within time.Duration, n int) (times []time.Time) {
-	for back := time.Duration(0); len(times) < n && back < within; { // widen the window, as a schedule only iterates forward
+	// Schedule.Next cannot go backwards, so scan forwards from ever earlier starting points until n times are found.
+	for back := time.Duration(0); len(times) < n && back < within; {
 		back, times = min(2*back+time.Second, within), nil
 		for t := f.schedule.Next(now.Add(-back)); !t.IsZero() && !t.After(now); t = f.schedule.Next(t) {
 			times = append(times, t)
@@ -145,7 +146,7 @@ func (f *follower) saveProgress(ctx context.Context, p progress) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteTimeout)
 	defer cancel()
 	text, _ := json.Marshal(p) // progress always marshals
-	// The store retries a failed write by itself.
+	// Ignore the error, because the store retries a failed write by itself.
 	_ = f.notes.PutLastingNote(ctx, f.namespace, f.progressName(), text, p.Next.Sub(p.Handled)+maxDowntime)
 }
 
@@ -167,8 +168,9 @@ func (f *follower) handledUntil(ctx context.Context, now time.Time) (time.Time, 
 	return now, err
 }
 
-// handledByOlderBuild is the fallback after an upgrade from a build that saved no progress. It finds the latest due time whose
-// deduplication name is reserved. Those reservations last about a day at most.
+// handledByOlderBuild returns the due time of the last run that was started by an older release, which saved no progress. It
+// looks for the deduplication object that each start leaves in the payload store for up to about a day. Without one it returns
+// now.
 func (f *follower) handledByOlderBuild(ctx context.Context, now time.Time) (time.Time, error) {
 	const maxLookups = 16
 	for _, due := range f.lastTimes(now, claimcheck.NoteTTL+makeUpWithin, maxLookups) {

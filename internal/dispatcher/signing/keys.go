@@ -111,8 +111,8 @@ func Format(keys []Key) []byte {
 	return b.Bytes()
 }
 
-// Replace promotes the Next key to the signing key. Old signatures stay valid. If leaked is true, they stay valid only in
-// records, and not in links.
+// Replace promotes the Next key to the signing key. Signatures by the old keys stay valid. If leaked is true, the old keys still
+// verify stored records, but no longer verify payload links.
 func Replace(keys []Key, leaked bool, now time.Time) []Key {
 	next := slices.IndexFunc(keys, func(k Key) bool { return k.Role == Next })
 	signs := keys[next]
@@ -120,7 +120,7 @@ func Replace(keys []Key, leaked bool, now time.Time) []Key {
 	was := append(slices.Clone(keys[:next]), keys[next+1:]...)
 	was[0].Role, was[0].Until = Former, now
 	for i := range was {
-		if leaked && was[i].Role != Names { // the keys are stored together, so all of them have leaked
+		if leaked && was[i].Role != Names { // mark the older keys too: they were stored with the leaked one
 			was[i].Role = Leaked
 		}
 	}
@@ -152,7 +152,7 @@ func ReadFile(file string) ([]Key, error) {
 // Headers signs and verifies the internal headers of records. *channel.Dispatcher implements it.
 type Headers interface{ SetKeys(keys ...[]byte) error }
 
-// Use installs keys in claims and in headers, which may be nil. The first key signs, and all but the Names keys verify.
+// Use installs keys in claims and, unless it is nil, in headers. The first key signs. Keys with the role Names are left out.
 func Use(keys []Key, claims *claimcheck.Keys, headers Headers) error {
 	var secrets []claimcheck.Secret
 	var all [][]byte

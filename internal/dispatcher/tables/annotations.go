@@ -24,8 +24,8 @@ type Annotations struct {
 	// Knative Service or a service mesh.
 	ReadEarly   string
 	BehindProxy bool
-	// LimitKey and IDPerLink are set by the caller, and copied to egress.Target. LimitKey is needed for an object that shares its
-	// server with other objects.
+	// LimitKey and IDPerLink are not annotations: the caller sets them, and Apply copies them to egress.Target. LimitKey gives a
+	// step its own limits when it shares a server with other steps.
 	LimitKey  string
 	IDPerLink bool
 	// Unrepeatable and AnswersWithin are copied to channel.Subscription.
@@ -73,7 +73,7 @@ func (a *Annotations) limit(t *egress.Target) {
 // Annotation parses one annotation of a step.
 type Annotation struct {
 	Read func(text string) error
-	// Careful is the conservative value that a cluster uses in place of an invalid one, since the user meant to set something.
+	// Careful is the conservative value that a cluster falls back to if the annotation's text is invalid.
 	Careful string
 }
 
@@ -83,7 +83,7 @@ func (a *Annotations) Fields() map[string]Annotation {
 		"sidestep.dev/payload":         field(&a.Reference, Choice("reference", "value"), "value"),
 		"sidestep.dev/max-in-flight":   field(&a.MaxInFlight, sequence.ParsePlaces, "1"),
 		"sidestep.dev/rate":            field(&a.Rate, sequence.ParseRate, "1/s"),
-		"sidestep.dev/limit-by":        field(&a.LimitBy, attributeName, "specversion"), // the fallback gives all events the same key
+		"sidestep.dev/limit-by":        field(&a.LimitBy, attributeName, "specversion"), // all events have the same specversion, so this fallback is one shared limit
 		"sidestep.dev/read-early":      field(&a.ReadEarly, trueOrFalse, "false"),
 		"sidestep.dev/repeatable":      field(&a.Unrepeatable, Choice("false", "true"), "false"),
 		"sidestep.dev/idempotency-key": field(&a.NoKey, Choice("false", "true"), "true"),
@@ -112,7 +112,7 @@ func trueOrFalse(text string) (string, error) {
 	return text, err
 }
 
-// Choice returns the parser of an annotation with two values.
+// Choice returns a parser that maps the text yes to true and the text no to false, and rejects anything else.
 func Choice(yes, no string) func(string) (bool, error) {
 	return func(text string) (bool, error) {
 		if text != yes && text != no {

@@ -24,7 +24,7 @@ type Builder struct {
 	NoAnswers     bool
 }
 
-// ShortCircuit returns the mode with this name, or Unsaid.
+// ShortCircuit returns the short-circuit mode with this name, or channel.Unsaid if the name is empty or unknown.
 func ShortCircuit[S ~string](name S) channel.ShortCircuit {
 	switch name {
 	case sequence.ShortCircuitColocated:
@@ -116,7 +116,7 @@ func (b Builder) Subscription(c *sequence.Channel, s *Subscription) *channel.Sub
 	case c.Spec.AwaitFlows && !(out.Part.Filter && s.Reply == nil):
 		out.Calls, out.Step = to.Channel, sequence.FlowName(to.Channel)
 	default:
-		// A subscriber that is a channel accepts the event and never replies, so deliver to it in-process, like a reply.
+		// The subscriber is itself a channel, which never replies. Make it the reply destination, so that delivery stays in-process.
 		out.Reply = to
 	}
 	return out

@@ -8,8 +8,8 @@
 //	                                              +--> History --> /api/v1/events, /api/v1/activity
 //	                                              +--> trouble --> the log: failures, and their end
 //
-// Label cardinality is bounded by the table. Labels hold namespace, channel, subscription and task names, and never event IDs,
-// URLs or error texts.
+// Labels hold namespace, channel, subscription and task names, so the configuration bounds their cardinality. They never hold
+// event IDs, URLs or error texts.
 //
 // # Decisions
 //

@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A hanging step reports no hop until its call times out, which may take minutes. The in-flight attempts are therefore checked
-// every hangCheckInterval, and a step is logged once it has not responded for hangThreshold.
+// A call to a hanging step is not reported as failed until it times out, which may take minutes. To warn earlier, TellHangs
+// checks the calls in flight every hangCheckInterval, and logs those older than hangThreshold.
 const (
 	hangThreshold     = 10 * time.Second
 	hangCheckInterval = 2 * time.Second
@@ -76,7 +76,7 @@ func Awaited(d Attempts) string {
 type hanging struct {
 	*busyTarget
 	logAt time.Time // when the next log line is due
-	pause int       // index into pauses
+	pause int       // index into pauses, the growing delays between repeated log lines
 }
 
 // TellHangs logs the steps that do not answer, until ctx ends. It must be called after Tell and Remember.
@@ -88,7 +88,7 @@ func (m *Metrics) TellHangs(ctx context.Context, d Attempts) {
 			h := logged[b.target]
 			if h == nil {
 				if b.leg == channel.ToStep && now.Sub(b.since) < slowTimes*m.history.meters.usual(b.uid) {
-					continue // this step's calls are always slow
+					continue // do not warn: this duration is still normal for this step
 				}
 				h = new(hanging)
 			}
@@ -99,7 +99,8 @@ func (m *Metrics) TellHangs(ctx context.Context, d Attempts) {
 			m.trouble.logger.Warn(b.hangs(ctx, d, now), b.attrs...)
 		}
 		for at, h := range logged {
-			if still[at] == nil && !h.logAt.IsZero() && !m.trouble.fails(at) { // failures are logged by m.trouble
+			// Log that the hang is over, unless the call ended in a failure, which m.trouble logs.
+			if still[at] == nil && !h.logAt.IsZero() && !m.trouble.fails(at) {
 				m.trouble.logger.Info(fmt.Sprintf("%s has answered after %s", h.what, brief(now.Sub(h.since))), h.attrs...)
 			}
 		}

@@ -55,7 +55,7 @@ func TestAStepThatHangsIsLoggedLikeOneThatFails(t *testing.T) {
 		if got, want := Awaited(d), "step charge of default/order, which has 2 events"; got != want {
 			t.Errorf("awaited is %q, want %q", got, want)
 		}
-		time.Sleep(time.Hour) // after its first response, the step is known to be slow
+		time.Sleep(time.Hour) // warnings must stop after the first response, which shows that the step is just slow
 		r.want(t,
 			"at=10s msg=step charge of default/order has not answered for 10s; 7 events wait; its timeout ends in 9m50s",
 			"at=20s msg=step charge of default/order has not answered for 20s; 7 events wait; its timeout ends in 9m40s",

@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// History keeps the latest hops in memory, so that an event's path can be looked up. It also tracks each subscription's recent
-// activity.
+// History keeps the latest hops (attempts to deliver or store an event) in memory, so that an event's path can be looked up. It
+// also tracks each subscription's recent activity.
 //
 //	each hop --> recent: all of the last ones, half of the memory
 //	               '-- forgotten there --> troubled: of events that failed, were tried again or slow
@@ -35,7 +35,7 @@ type History struct {
 const shards = 8
 
 type historySetting struct {
-	HistoryLimits           // normalized
+	HistoryLimits           // with the defaults filled in
 	since         time.Time // when recording was last turned on or off
 }
 
@@ -43,7 +43,7 @@ type historySetting struct {
 type HistoryLimits struct {
 	// MaxBytes is the memory limit. Memory is allocated as hops arrive. A negative value turns the event history off.
 	MaxBytes int64
-	// Sample is the fraction of ordinary events that is kept for longer, at most 1. A negative value turns sampling off.
+	// Sample is the fraction of trouble-free events whose history is kept longer, at most 1. A negative value means none.
 	Sample float64
 }
 
@@ -84,7 +84,7 @@ func (s *History) SetLimits(l HistoryLimits) {
 	}
 }
 
-// hop records h. known caches the step's meter, and is shared by all hops with the same metric labels.
+// hop records the delivery attempt h. known is where the step's meter is cached between calls.
 func (s *History) hop(h *channel.Hop, known *atomic.Pointer[meter]) {
 	slow := h.Leg == channel.ToStep && h.Halt == "" && !egress.FoundNoPlace(h.Result) && s.meters.of(h, known).add(h)
 	if s.set.Load().MaxBytes == 0 {
@@ -116,7 +116,7 @@ func (s *History) Repeated(c *channel.Channel, e *event.Event, start time.Time) 
 	}
 }
 
-// storedHop returns the hop that represents storing e in channel c, lasting from start until now.
+// storedHop returns the history entry for storing e in channel c, lasting from start until now.
 func storedHop(c *channel.Channel, e *event.Event, start time.Time) adminapi.Hop {
 	return adminapi.Hop{
 		Start: start, Took: time.Since(start), ID: e.ID, Source: e.Source, Type: e.Type, Trace: traceID(e), Bytes: e.Size(),
@@ -154,12 +154,12 @@ func (s *History) ended(e *channel.End) {
 	}
 	start := time.Now()
 	if ending == adminapi.Redriven {
-		start = start.Add(-e.Took) // backdate the hop: the step may receive the event before the redrive is reported
+		start = start.Add(-e.Took) // backdate the redrive, so that it sorts before the delivery that it caused
 	}
 	h := storedHop(e.Channel, e.Event, start)
 	h.Leg, h.Subscription, h.Step, h.Ending = adminapi.ToDeadLetter, e.Subscription.Name, e.Subscription.StepName(), ending
 	h.Dest, h.Due = e.Channel.Log().Name+"//"+e.UID, nil
-	if e.Ending == channel.Replayed { // a replay does not involve a dead letter
+	if e.Ending == channel.Replayed { // a replay resends a delivered event, so do not label it as a dead letter
 		h.Leg, h.Dest = adminapi.ToSpill, e.Channel.Log().Name
 	}
 	if e.For != nil {
@@ -209,8 +209,8 @@ func (s *History) add(h *adminapi.Hop, troubled bool) {
 	s.shards[key%shards].add(key, troubled, encodeHop(buf[:0], h))
 }
 
-// keyOf returns a hash that is the same for all hops of an event, in all processes. It prefers the trace ID, because steps may
-// reply with a new event ID.
+// keyOf returns a hash of h's event that is the same in all processes. It hashes the trace ID if there is one, because the event
+// ID may change from step to step.
 func keyOf(h *adminapi.Hop) uint64 {
 	if h.Trace != "" {
 		return xxhash.Sum64String(h.Trace)

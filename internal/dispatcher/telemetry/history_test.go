@@ -54,7 +54,7 @@ func TestAHopIsRememberedWhole(t *testing.T) {
 	}
 	h.Began = slices.Repeat([]adminapi.Begun{{Task: strings.Repeat("x", 120), Times: 100_000}}, 256)
 	h.Leg, h.Travel, h.Spilled, h.Ending = "step", "stored", "", ""
-	h.WorkflowID = h.WorkflowID[:36] // a UUID
+	h.WorkflowID = h.WorkflowID[:36] // a real workflow ID is a UUID, and so never longer
 	if n := len(encodeHop(nil, &h)); n > chunkBytes-16 {
 		t.Errorf("a hop with long texts takes %d bytes, more than there is room for", n)
 	}
@@ -103,7 +103,7 @@ func TestAnEventIsFoundByAnyOfItsNames(t *testing.T) {
 	}
 }
 
-// A page must be full even if each event has several IDs because steps reply with new ones.
+// Listing events must fill each page, even if steps reply with new IDs so that each event has several.
 func TestAListGoesOnWithOlderEvents(t *testing.T) {
 	t.Parallel()
 	m, history := remembering()
@@ -142,7 +142,7 @@ func TestAListGoesOnWithOlderEvents(t *testing.T) {
 	}
 }
 
-// busy records hops for the given number of events.
+// busy floods the history with the given number of successful deliveries.
 func busy(m *Metrics, events int) {
 	hop := sampleHop(0)
 	for i := range events {
@@ -157,7 +157,7 @@ func TestWhatFailedOutlivesABusyHour(t *testing.T) {
 	m, history := remembering()
 	began := time.Now()
 	bad := sampleHop(0)
-	m.Hop(bad) // the hop before the failure must be kept too
+	m.Hop(bad) // first a successful call, which must be kept because the same event then fails
 	bad.Result = &egress.Result{Status: 503, Attempts: 1, Err: errors.New("not today"), Body: []byte("we are closed")}
 	m.Hop(bad)
 	busy(m, 200_000)
@@ -243,7 +243,7 @@ func TestAHistoryTakesNoMoreMemoryThanItMay(t *testing.T) {
 					t.Fatalf("it never fills: %d bytes", history.size())
 				}
 			}
-			const beside = 32 << 10 // allowance for the test and the runtime
+			const beside = 32 << 10 // bytes of heap allowed for the test and the runtime
 			took := heap() - before
 			t.Logf("it takes %d bytes of %d, and says %d", took, tt.most, history.size())
 			if took > tt.most+beside || took < tt.most*9/10 {
@@ -299,7 +299,7 @@ func TestActivityIsOfTheLastMinute(t *testing.T) {
 	want := adminapi.Activity{
 		Channel: "ns/ch", Subscription: got[0].Subscription, Seconds: got[0].Seconds, Calls: 3, Failed: 1, InPod: 2,
 		Took: 3 * time.Second, Pod: "pod-1", Problem: "refused",
-		Recent: got[0].Recent, // see TestRecentCallsAreInParts
+		Recent: got[0].Recent, // not checked here, but in TestRecentCallsAreInParts
 	}
 	if got[0] != want {
 		t.Errorf("got  %+v\nwant %+v", got[0], want)
@@ -309,7 +309,7 @@ func TestActivityIsOfTheLastMinute(t *testing.T) {
 	}
 }
 
-// A step may receive and answer a redriven event before the redrive is reported.
+// The history must list a redrive before the delivery that it causes, even if that delivery is reported first.
 func TestARedriveComesBeforeItsAttempt(t *testing.T) {
 	t.Parallel()
 	m, history := remembering()
@@ -336,7 +336,7 @@ func TestAllRatesAreOfTheSameTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, history := remembering()
-		for i, want := range []float64{32, 59, 56} { // first the time since the start, then the last minute in 5 s buckets
+		for i, want := range []float64{32, 59, 56} { // seconds covered: the uptime at first, then just under a minute
 			time.Sleep(30 * time.Second)
 			h := sampleHop(i)
 			h.Subscription, h.Start = &channel.Subscription{UID: fmt.Sprint(i), Name: fmt.Sprint(i)}, time.Now()
@@ -415,7 +415,7 @@ func TestHistory_KeepsTheHopsOfAQuietNamespace(t *testing.T) {
 			history.add(&adminapi.Hop{Namespace: namespace, ID: fmt.Sprint(i), Start: at}, true)
 		}
 	}
-	for n := range 100 { // these namespaces occupy all lanes, and then go idle
+	for n := range 100 { // take up all per-namespace lists (lanes) with namespaces that then go idle
 		add(fmt.Sprint(n), 100)
 	}
 	at = at.Add(2 * time.Hour)

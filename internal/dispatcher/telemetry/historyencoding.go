@@ -37,8 +37,7 @@ func wholeNames(names string) string {
 	return names[:max(0, strings.LastIndexByte(names, ','))] + more
 }
 
-// texts returns the strings of a hop in the order in which they are written: first the fields that
-// identify the event and its namespace.
+// texts returns h's string fields in encoding order. Namespace, Source and ID must come first, as decoder.head reads only those.
 func texts(h *adminapi.Hop) [23]*string {
 	return [...]*string{
 		&h.Namespace, &h.Source, &h.ID, &h.Type, &h.Leg, &h.Travel, &h.Channel, &h.Subscription, &h.Dest,
@@ -47,15 +46,15 @@ func texts(h *adminapi.Hop) [23]*string {
 	}
 }
 
-// Flags of a hop.
+// The bits that encode the boolean properties of an adminapi.Hop.
 const (
 	byReference = 1 << iota
 	answered
-	renamed // the reply has a different ID or source
+	renamed // the reply has a new ID or source; must be among the first 7 flags, for decoder.renamed
 	slow
 	final
 	lateAnswer
-	onward // last flag that fits in the varint's first byte; see decoder.renamed
+	onward
 	abandoned
 )
 

@@ -7,22 +7,22 @@ import (
 	"time"
 )
 
-// ring stores the latest hops as bytes, which the garbage collector need not scan. Each namespace has its own lane of chunks.
-// When the ring is full, the longest lane loses its oldest chunk. All times are Unix nanoseconds.
+// ring stores the latest hops (delivery attempts) as bytes, which the garbage collector need not scan. Each namespace has a lane,
+// which is a list of chunks. A full ring evicts the oldest chunk of its longest lane. All times are Unix nanoseconds.
 type ring struct {
 	limit, chunks int
-	lanes         map[string]*lane // keyed by namespace; once the ring is crowded, new namespaces share the lane ""
-	since         int64            // namespaces without their own lane have lost no hops since this time
+	lanes         map[string]*lane // keyed by namespace; if there are too many, further namespaces share the key ""
+	since         int64            // like lane.since, for the namespaces that have no lane of their own
 }
 
 type lane struct {
 	namespace   string
 	chunks      []chunk
-	began, last int64 // end times of the lane's first and latest hop
-	since       int64 // the lane is complete since this time; 0 if nothing was evicted
+	began, last int64 // end times of the first and the latest entry
+	since       int64 // only entries before this time have been evicted; 0 if none have
 }
 
-// In a crowded ring, a lane that has had no new hops for idleLane is evicted first.
+// idleLane is how long a namespace must be inactive for its entries to be evicted first, when the ring has too many namespaces.
 const idleLane = int64(time.Hour)
 
 // chunk is a sequence of encoded hops. It is append-only, so it can be read while hops are added.
@@ -58,7 +58,7 @@ func (r *ring) add(key uint64, troubled bool, hop []byte) (gone chunk) {
 	return nil
 }
 
-// isCrowded reports whether a further lane would leave too many chunks half empty.
+// isCrowded reports whether the ring has too many lanes to add another. Each lane wastes the unfilled part of its last chunk.
 func (r *ring) isCrowded() bool { return len(r.lanes) > r.limit/2 }
 
 func (r *ring) laneOf(namespace []byte, now int64) *lane {

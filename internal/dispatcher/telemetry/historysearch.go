@@ -16,9 +16,9 @@ type eventName struct{ source, id string }
 // search is one query of the history. The web UI polls often, so a search decodes as little as possible.
 type search struct {
 	namespace string    // the namespace that the caller may see; "" for all
-	rings     [][]chunk // each sorted newest chunk first
+	rings     [][]chunk // the lists of chunks to search, each newest first
 	names     map[eventName]int64
-	keys      map[uint64]bool // prefilter on hop keys (see keyOf); nil matches all
+	keys      map[uint64]bool // hashes (keyOf) of the wanted events, to skip others without decoding; nil skips none
 	attempts  []adminapi.Hop  // attempts in flight
 }
 
@@ -29,7 +29,7 @@ func (s *History) Events(c adminapi.Choice) adminapi.Seen {
 	if set.MaxBytes == 0 {
 		return seen
 	}
-	attempts := s.attempts(c.Namespace) // read first, so that an attempt that ends meanwhile shows up as a hop
+	attempts := s.attempts(c.Namespace) // read before the history, so that a call that ends in between is not missed by both
 	var rings [][]chunk
 	for i := range s.shards {
 		some, since := s.shards[i].all(c.Namespace)
@@ -40,7 +40,8 @@ func (s *History) Events(c adminapi.Choice) adminapi.Seen {
 	}
 	c.ID, c.Source, c.Type = cut(c.ID), cut(c.Source), cut(c.Type)
 	limit := cmp.Or(c.Limit, adminapi.DefaultLimit)
-	for names := 2 * limit; ; names *= 4 { // widen the search: one event has several names if steps reply with new IDs
+	// Search again with more event IDs until the page is full. One event has several IDs if steps reply with new ones.
+	for names := 2 * limit; ; names *= 4 {
 		q := search{namespace: c.Namespace, rings: rings, attempts: attempts}
 		all := q.findNames(&c, names)
 		q.addRelatives()
@@ -56,8 +57,8 @@ func (q *search) visible(h *head) bool {
 	return q.namespace == "" || string(h.namespace) == q.namespace
 }
 
-// findNames collects the names of the newest events that match c, at least minNames of them if that many exist. It reports
-// whether it collected all matches.
+// findNames fills q.names with the source and ID of the newest events that match c. It may omit older matches once it has
+// minNames. It reports whether it omitted none.
 func (q *search) findNames(c *adminapi.Choice, minNames int) (complete bool) {
 	if names := c.Events.EventNames(); names != nil {
 		q.names = make(map[eventName]int64, len(names))
@@ -133,7 +134,7 @@ func (q *search) addRelatives() {
 			}
 		}
 	}
-	const limit = 8 // replies are rarely out of order, so a few passes are enough
+	const limit = 8 // maximum number of passes; a chain of replies needs several only if it is listed out of order
 	for range limit {
 		known := len(q.names)
 		for _, a := range answers {
@@ -180,11 +181,11 @@ func (q *search) attemptsNamed() (found []adminapi.Hop) {
 	return found
 }
 
-// newest keeps the most recently seen event names. When it grows beyond twice its limit, it trims itself back to the limit.
+// newest is the set of the most recently seen events. When it grows beyond twice its limit, it trims itself back to the limit.
 type newest struct {
 	limit int
 	at    map[eventName]int64 // when each name was last seen
-	first int64               // anything seen before this is too old
+	first int64               // cutoff time of the last trim; 0 if there was none
 }
 
 func (l *newest) add(h *head) {

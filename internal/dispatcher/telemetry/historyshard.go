@@ -16,7 +16,7 @@ type shard struct {
 	trouble [512]uint64
 }
 
-// The memory in bytes that each chunk and each shard counts against the limit, including overhead.
+// chunkCost and shardCost are the bytes charged to HistoryLimits.MaxBytes per chunk and per shard, including overhead.
 const (
 	chunkCost = chunkBytes + 64
 	shardCost = 5 << 10
@@ -51,7 +51,8 @@ func (s *shard) add(key uint64, troubled bool, hop []byte) {
 
 func (s *shard) slot(key uint64) uint64 { return key / shards % uint64(len(s.trouble)) }
 
-// keep takes a chunk that was evicted from the recent ring, and copies its troubled and sampled hops to the other two rings.
+// keep saves entries from a chunk that s.recent has evicted. Those of failed, retried or slow events go to s.troubled, and a
+// sample of the others goes to s.sampled.
 func (s *shard) keep(old chunk) {
 	for e := range old.entries() {
 		switch {
@@ -63,8 +64,8 @@ func (s *shard) keep(old chunk) {
 	}
 }
 
-// all returns the shard's chunks in rows, each sorted newest first. since is the Unix time in nanoseconds from which the
-// namespace's hops are complete, or 0 if nothing has been evicted.
+// all returns the shard's chunks as several lists, each sorted newest first. None of the namespace's entries after since (Unix
+// nanoseconds) have been evicted. since is 0 if nothing has been evicted.
 func (s *shard) all(namespace string) (rows [][]chunk, since int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -73,7 +74,7 @@ func (s *shard) all(namespace string) (rows [][]chunk, since int64) {
 			row := slices.Clone(l.chunks)
 			if slices.Reverse(row); r == &s.recent {
 				rows = append(rows, row)
-			} else { // these chunks mix hops from several lanes and may be out of order, so each gets its own row
+			} else { // the other rings' chunks may be out of time order, so return each as a list of its own
 				rows = slices.AppendSeq(rows, slices.Chunk(row, 1))
 			}
 		}

@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// Hops streams live hops to HTTP clients as JSON lines. Without watchers, a hop costs one atomic load. A watcher that cannot keep
-// up misses hops, and the stream reports how many.
+// Hops streams each hop (delivery attempt) to watching HTTP clients as a JSON line. Without watchers, a hop costs one atomic
+// load. A watcher that cannot keep up misses hops, and the stream reports how many.
 type Hops struct {
 	watching atomic.Int32
 	slots    budget.Usage
@@ -51,7 +51,8 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 		Pod: h.Pod, Spilled: h.Spilled.String(), Final: h.Final, For: wholeNames(h.For), Ending: string(h.Halt),
 	}
 	nameRun(&l, h.Subscription, h.Event)
-	switch h.Halt { // these are not failures; avoid the subscription's step name, which may have changed
+	// No step was called in these cases, so report success under a fixed label. The subscription may now serve another step.
+	switch h.Halt {
 	case flow.StepLeftOut:
 		l.Step, l.Status = adminapi.RemovedStep, http.StatusOK
 		return l
@@ -82,7 +83,7 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 	return l
 }
 
-// nameRun sets the hop's $workflow.id. It also sets the ID and source of the run's original event, if they differ from e's.
+// nameRun sets h.WorkflowID. If e is not the event that started the run, it also sets h.RunID and h.RunSource to that event's.
 func nameRun(h *adminapi.Hop, s *channel.Subscription, e *event.Event) {
 	run := &flow.ContextIn(e).Run
 	if h.WorkflowID = s.WorkflowID(*run); run.ID != e.ID || run.Source != e.Source {
@@ -168,7 +169,7 @@ func (s *Hops) Serve(rw http.ResponseWriter, r *http.Request, namespace string) 
 			return
 		case l := <-w.lines:
 			l.Missed = w.missed.Swap(0)
-			// A stalled watcher must not occupy its slot forever.
+			// Set a deadline, so that a client that stops reading does not count against maxWatchers forever.
 			if out.SetWriteDeadline(time.Now().Add(writeTimeout)) != nil {
 				return
 			}

@@ -139,7 +139,7 @@ func TestSlowWatcherDoesNotBlockTheHotPath(t *testing.T) {
 	for i := range 2 * hopBacklog {
 		m.Hop(sampleHop(i))
 	}
-	// The first line may have been made before any hop was lost.
+	// Check two lines, because the first may have been encoded before the buffer overflowed.
 	if lines := bufio.NewReader(from); next(t, lines).Missed+next(t, lines).Missed == 0 {
 		t.Error("the watcher is not told that it has lost hops")
 	}

@@ -14,8 +14,8 @@ import (
 //	each call of a step --> meter.add -----------------> hour --> /api/v1/hours
 //	once a minute, or when somebody scrapes --> lags --'
 //
-// maxHours limits how many steps have these statistics, which then take 4 MiB plus the reserve that budget.Usage allows. Further
-// steps get statistics once other steps have been idle for an hour.
+// maxHours limits how many steps have per-minute statistics, to about 4 MiB in total. budget.Usage may admit 50% more, to be fair
+// to other namespaces. A step that has been idle for an hour gives up its statistics to make space.
 const maxHours = 4096
 
 // hour is a ring buffer with one slot per minute, plus one for the current minute.
@@ -60,7 +60,7 @@ func (h *hour) read(now time.Time) (calls, failed, lag [adminapi.HourMinutes]int
 // hours allocates hour buffers, up to maxHours.
 type hours struct{ taken budget.Usage }
 
-// take returns an empty hour, or nil if there are too many.
+// take allocates a buffer for one step's statistics, or returns nil if the limit maxHours does not allow another.
 func (s *hours) take(namespace string) *hour {
 	if !s.taken.Take(namespace, 1, maxHours) {
 		return nil
@@ -80,7 +80,7 @@ func (s *History) lags(known []channel.Status, now time.Time) {
 		}
 		key := s.meters.keyOf(st.Subscription.UID)
 		if step := steps[key]; step != nil && step.UID != st.Subscription.UID {
-			continue // the subscription is draining, and its step has moved to another position
+			continue // skip a step's old, draining subscription, whose backlog would overwrite that of the new one
 		}
 		waiting := st.Unsettled.Records + st.Unanswered + st.Unjoined + st.Limited
 		m, ok := s.meters.all.Load(key)

@@ -43,7 +43,7 @@ func TestAnHourHasWhatEachMinuteSaw(t *testing.T) {
 	if sum(h.Calls) != 6 || sum(h.Failed) != 3 || max(h.Calls[9], h.Calls[10]) != 4 {
 		t.Errorf("calls %v, failed %v", h.Calls, h.Failed)
 	}
-	// The minute may just have ended.
+	// Check the last two minutes, because a new minute may have begun since the lag was recorded.
 	if got := max(h.Lag[adminapi.HourMinutes-1], h.Lag[adminapi.HourMinutes-2]); got != 7 || h.Lag[30] != -1 {
 		t.Errorf("lag %v", h.Lag)
 	}

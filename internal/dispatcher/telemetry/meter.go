@@ -11,19 +11,19 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// meters holds the meters of all steps, keyed by meterKey.
+// meters holds the call statistics of all steps: one meter per step, keyed by meterKey.
 type meters struct {
 	all    sync.Map     // string -> *meter
 	many   atomic.Int64 // meters added since the last tidy
 	forget sync.Mutex
 	hours  hours
-	began  time.Time // when counting began; shortens the first minute for all steps
+	began  time.Time // when counting began; needed for rates during the first minute
 	// dispatcher is used to look up each step's current subscription. If it is nil, a meter keeps its original subscription.
 	dispatcher atomic.Pointer[channel.Dispatcher]
 }
 
-// meterKey returns the key of a step's meter. Steps of a flow are keyed by identity, so that their statistics follow them when an
-// edit moves them to other subscriptions.
+// meterKey returns the key of a step's statistics. Within a flow it is the step's identity rather than the subscription's UID,
+// because a change to the flow can move the step to another subscription.
 func meterKey(s *channel.Subscription, identity string) string {
 	if s.Part.Flow == "" || identity == "" {
 		return s.UID
@@ -41,7 +41,7 @@ func (s *meters) steps() map[string]*flow.Step {
 	defer v.Release()
 	all := make(map[string]*flow.Step)
 	for step := range v.Steps() {
-		// Prefer the live step: a removed position keeps its last address while it drains, and so may have the same key.
+		// If two steps have the same key, prefer the one that is not removed. A removed step stays in the table while it drains.
 		if key := meterKey(step.Subscription, step.Identity()); all[key] == nil || all[key].Removed() {
 			all[key] = step
 		}
@@ -93,7 +93,7 @@ type meter struct {
 	last  time.Time
 	usual time.Duration // moving average of the call duration
 	parts [meterParts]part
-	hour  *hour // nil if maxHours was reached
+	hour  *hour // per-minute statistics; nil if too many steps have them (maxHours)
 }
 
 // A meter has enough buckets for one minute, plus the bucket that is being filled.

@@ -44,7 +44,7 @@ type Metrics struct {
 
 var _ channel.RouteObserver = (*Metrics)(nil)
 
-// buckets range from 100 µs, for a hop within one machine, to 100 s, for a slow step.
+// buckets are the bounds of the latency histograms, from 100 µs (a local call) to 100 s (a slow step).
 var buckets = prometheus.ExponentialBucketsRange(0.0001, 100, 19)
 
 // New registers the metrics with r. hops may be nil.
@@ -71,7 +71,7 @@ func New(r prometheus.Registerer, hops *Hops) *Metrics {
 			Name:    "kn_eventing_dispatch_duration_seconds",
 			Help:    "Duration of attempts to hand an event to a step, a reply address, a dead letter sink or a channel.",
 			Buckets: buckets,
-			// The constant labels, and those from kn_channel_name on, match Knative's own channels, because dashboards query them.
+			// These labels, and those from kn_channel_name on below, copy Knative's own, so that existing dashboards work.
 			ConstLabels: prometheus.Labels{"messaging_operation_name": "send", "messaging_system": "knative"},
 		}, []string{
 			"namespace", "channel", "leg",
@@ -169,8 +169,7 @@ func knativeDestination(s *channel.Subscription) string {
 	return "subscription:" + s.Name + "." + s.Namespace
 }
 
-// scheme returns the scheme of the address that was called. Knative's own channels use the scheme
-// of the request that brought the event.
+// scheme returns the url_scheme label: the scheme of the called address. (Knative reports that of the incoming request.)
 func scheme(address string) string {
 	if strings.HasPrefix(address, "https:") {
 		return "https"
@@ -230,14 +229,14 @@ func (m *Metrics) remember(h *channel.Hop, known *atomic.Pointer[meter]) {
 	}
 }
 
-// spill counts an event that left its chain early, once the event has been stored or sent to a pod.
+// spill counts an event that could not be passed directly to its next step, and was stored or sent to another pod instead.
 func (m *Metrics) spill(h *channel.Hop) {
 	to := "store"
 	switch {
 	case h.Leg == channel.ToStep:
 		to = "pod"
 	case h.Result.Err != nil:
-		return // the event is sent again, and is counted then
+		return // do not count a failed attempt, because its retry will be counted
 	}
 	m.spills.WithLabelValues(h.Channel.Namespace, h.Channel.Name, h.Spilled.String(), to).Inc()
 }
@@ -266,7 +265,7 @@ func (m *Metrics) End(e *channel.End) {
 		m.history.ended(e)
 	}
 	if e.Ending == channel.Redriven || e.Ending == channel.Replayed || e.Ending == channel.Discarded || e.Ending == channel.Unretained {
-		return // these endings do not result from processing a received record
+		return // skip the metrics below, which apply only to the delivery of a record
 	}
 	m.steps.Observe(float64(e.Steps))
 	m.settle.Observe(e.Took.Seconds())
@@ -299,7 +298,7 @@ func (m *Metrics) Ended() (n float64) {
 	return n
 }
 
-// ackedEndings are the endings after which a received record is not redelivered.
+// ackedEndings are the outcomes in which a record is acked, and so is not redelivered.
 var ackedEndings = []string{
 	channel.Completed.String(), channel.Replied.String(), channel.DeadLettered.String(), channel.Dropped.String(),
 	channel.Spilled.String(), channel.SetAside.String(), channel.Kept.String(), channel.Cancelled.String(), channel.Repeated.String(),

@@ -88,13 +88,13 @@ func TestNamesAndLabelsOfAllMetrics(t *testing.T) {
 	stored := sampleHop(4)
 	stored.Leg, stored.Travel, stored.Spilled, stored.Result = channel.ToSpill, channel.InPod, channel.Failed, &egress.Result{Status: 202}
 	m.Hop(stored)
-	stored.Result = &egress.Result{Err: errors.New("store down")} // a spill is counted only once it succeeds
+	stored.Result = &egress.Result{Err: errors.New("store down")} // a failure must not count in sidestep_spills_total
 	m.Hop(stored)
 	m.End(&channel.End{Ending: channel.Replied, Steps: 3, Took: time.Second, Risk: time.Millisecond, Again: 2})
 	m.End(&channel.End{Ending: channel.SetAside, Log: "ns/ch"})
 	m.End(&channel.End{Ending: channel.Kept, Log: "ns/ch", Cause: channel.Late, Channel: failed.Channel, Subscription: failed.Subscription})
 	m.End(&channel.End{Ending: channel.Redriven, Log: "ns/ch", Cause: channel.Late, Channel: failed.Channel, Subscription: failed.Subscription})
-	m.End(&channel.End{Ending: channel.Discarded, Log: "ns/ch", Cause: channel.Late}) // the subscription no longer exists
+	m.End(&channel.End{Ending: channel.Discarded, Log: "ns/ch", Cause: channel.Late}) // no Subscription, as if it was deleted
 	wantSeries(t, gather(t, r), map[string]float64{
 		`sidestep_ingress_events_total{channel="ch",code="202",namespace="ns"}`: 2,
 		`sidestep_ingress_events_total{channel="",code="404",namespace=""}`:     1,
@@ -139,7 +139,7 @@ func TestSeriesDoNotGrowWithEvents(t *testing.T) {
 	t.Parallel()
 	r := prometheus.NewPedanticRegistry()
 	m := New(r, nil)
-	for i := range maxTypes + 1 { // one more type than can get its own label
+	for i := range maxTypes + 1 { // exceed the limit on distinct event type labels
 		m.Hop(sampleHop(i))
 		odd := sampleHop(i)
 		odd.Result = &egress.Result{Status: 999}

@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 )
 
-// hopSeries are the metric series that a hop updates. They are cached, because looking them up by label costs more than all other
-// bookkeeping for a hop.
+// hopSeries are the metric series that one delivery attempt updates. They are cached, because looking them up by label costs more
+// than all the other bookkeeping for the attempt.
 type hopSeries struct {
 	took     prometheus.Observer
 	attempts prometheus.Counter
@@ -20,8 +20,8 @@ type hopSeries struct {
 	kind     hopKind
 }
 
-// hopKind is the cache key for a hop's labels. It has neither strings nor padding: a struct with
-// either is hashed field by field, which takes several times as long.
+// hopKind is the cache key for a set of metric labels. Keep it free of strings and padding: Go hashes a struct with either field
+// by field, which takes several times as long.
 type hopKind struct {
 	channel      *channel.Channel
 	subscription *channel.Subscription
@@ -31,13 +31,14 @@ type hopKind struct {
 	https        int // 1 for HTTPS, otherwise 0
 }
 
-// The cache is cleared when it exceeds maxHopSeries entries. That also releases its pointers into old tables.
+// maxHopSeries is the size at which hopSeriesCache is cleared. Clearing also frees the outdated channels that its keys point to.
 const maxHopSeries = 1 << 14
 
 type hopSeriesCache struct {
 	known sync.Map // hopKind -> *hopSeries
 	n     atomic.Int64
-	// last caches the most recent series by hash of subscription and leg, since consecutive hops usually have the same labels.
+	// last is a faster cache in front of known. It holds the latest series per hash of subscription and kind of destination,
+	// because consecutive deliveries usually have the same labels.
 	last [256]atomic.Pointer[hopSeries]
 }
 

@@ -21,7 +21,7 @@ import (
 // system is the value of the span attribute messaging.system.
 const system = "knative"
 
-// operation names a hop's operation in one word.
+// operation returns the verb for h's span name.
 func operation(h *channel.Hop) string {
 	switch {
 	case h.Leg == channel.ToSpill:
@@ -36,8 +36,7 @@ func operation(h *channel.Hop) string {
 	return "deliver"
 }
 
-// destination returns where a hop leads: the channel that stores the event, or the subscription
-// whose step, reply or dead letter sink gets it.
+// destination returns the target for h's span name: the channel if h stores the event, and otherwise the subscription.
 func destination(h *channel.Hop) string {
 	if h.Stores {
 		return h.Dest

@@ -8,7 +8,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// ids generates random trace and span IDs. If a sidecar has already passed a span ID to the step, that ID is used instead.
+// ids generates random trace and span IDs. A span ID in the context (chosenID) overrides the random one, so that a span can get
+// the ID that a sidecar has already sent to the step.
 type ids struct{}
 
 // chosenID is the context key for a predetermined span ID.

@@ -32,13 +32,13 @@ type SubscriptionMetrics struct {
 const (
 	// standingsFresh is how long scrapes reuse a cached result.
 	standingsFresh = 3 * time.Second
-	// standingsWait is how long a scrape waits for the backend. With thousands of subscriptions it
-	// reports the values from the previous scrape.
+	// standingsWait is how long a scrape waits for fresh values from the backend. If they take longer, as with thousands of
+	// subscriptions, the scrape reports the cached values.
 	standingsWait = 3 * time.Second
 	// standingsTimeout limits one refresh.
 	standingsTimeout = time.Minute
-	// These pauses are multiples of the last refresh's duration. standingsRest follows every refresh. historyRest, but at least a
-	// minute, precedes a refresh that only the History needs.
+	// To limit the backend's load, Run pauses after each refresh for standingsRest times as long as the refresh took. If no
+	// scrape comes, the next refresh waits historyRest times as long, and at least a minute.
 	standingsRest = 4
 	historyRest   = 50
 )
@@ -172,8 +172,8 @@ func (s *SubscriptionMetrics) latest() []channel.Status {
 	return s.known
 }
 
-// Waiting returns the number of unacked events of all unpaused subscriptions, excluding those that wait in side logs. It requests
-// a refresh without waiting for it, and returns the cached count, or -1 if that is older than maxAge.
+// Waiting returns the cached number of unacked events of all unpaused subscriptions, not counting those that wait for a retry. It
+// returns -1 if the cache is older than maxAge. It also starts a refresh in the background.
 func (s *SubscriptionMetrics) Waiting(maxAge time.Duration) (events int64) {
 	select {
 	case s.ask <- struct{}{}:
@@ -194,7 +194,7 @@ func (s *SubscriptionMetrics) Waiting(maxAge time.Duration) (events int64) {
 		}
 	}
 	if 2*unknown > len(s.known) {
-		return -1 // most counts are missing, so a broker is down
+		return -1 // report "unknown": most counts are missing, as when a broker is down
 	}
 	return events
 }

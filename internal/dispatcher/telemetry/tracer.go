@@ -17,15 +17,15 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/version"
 )
 
-// This file creates an OpenTelemetry span for each hop of an event.
+// This file creates an OpenTelemetry span for each hop, which is one attempt to deliver or store an event.
 //
 //	channel.Dispatcher -- Begin --> Tracer --> span, and the event with it as traceparent
 //	                   -- Then ---> a step that a sidecar called: its ID follows from the one before
 //	                   -- End ----> attributes --> batches --> OTLP
 //
-// Each hop's span is the parent of the next, because the event carries its trace context from step to step, also in stored
-// records. The context is sent to the step too, so the step's own spans are children of its hop. A sidecar creates no spans. It
-// passes each step the context that the dispatcher's span will have, and reports how long each call took.
+// An event carries its trace context from step to step, even through storage, so each of its spans is the parent of the next.
+// Steps receive the context too, so their own spans join the trace. A sidecar creates no spans. It reports how long each call
+// took, and the dispatcher creates the span afterwards, with the ID that the sidecar sent to the step.
 //
 // Attributes follow OpenTelemetry's conventions for messaging, HTTP and CloudEvents. Sidestep adds these:
 //
@@ -172,7 +172,7 @@ func (t *Tracer) Begin(h *channel.Hop) (*event.Event, channel.Span) {
 	case known && !parent.Sampled():
 		return h.Event, nil // the event is already marked as not sampled
 	}
-	return h.Event.WithTrace(own), nil // mark the event as not sampled, so that later hops start no trace
+	return h.Event.WithTrace(own), nil // pass on the "not sampled" flag, so that later deliveries start no trace
 }
 
 func (t *Tracer) start(ctx context.Context, h *channel.Hop) trace.Span {

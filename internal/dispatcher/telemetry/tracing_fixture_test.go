@@ -33,7 +33,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// fasthttp's idle worker cleanup keeps sleeping after its server has stopped.
+	// Ignore fasthttp's background goroutines, which outlive their server.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.(*workerPool).Start.func2"),
 		goleak.IgnoreAnyFunction("github.com/valyala/fasthttp.updateServerDate.func1"))
 }
@@ -53,7 +53,7 @@ type tracedFlow struct {
 	fail map[string]int
 }
 
-// newFlow creates one step per short-circuit mode. A Colocated step shares a pod with the step before it.
+// newFlow creates a flow with one step for each element of modes. A Colocated step shares a pod with the step before it.
 func newFlow(t *testing.T, sampler sdk.Sampler, modes ...channel.ShortCircuit) *tracedFlow {
 	f := &tracedFlow{
 		t: t, backend: membackend.NewStore(membackend.Options{}).Connect(), exporter: tracetest.NewInMemoryExporter(),
@@ -68,7 +68,7 @@ func newFlow(t *testing.T, sampler sdk.Sampler, modes ...channel.ShortCircuit) *
 	}
 	f.d, err = channel.New(channel.Config{
 		Backend: f.backend, Sender: sender, Key: make([]byte, 32), Tracer: tracer.Engine(), Pods: pods,
-		Tuning: channel.Tuning{CheckpointAfter: waitTimeout}, // otherwise a busy machine would cut chains short
+		Tuning: channel.Tuning{CheckpointAfter: waitTimeout}, // a checkpoint on a slow machine would change the spans
 	})
 	if err != nil {
 		t.Fatal(err)

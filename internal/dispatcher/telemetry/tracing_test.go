@@ -86,8 +86,8 @@ func TestASpanSaysWhatWasSentWhere(t *testing.T) {
 	}
 }
 
-// A failed call in a pod gets a span too. The spans of the durable fallback are children of the hop that produced the event,
-// because the failed hop produced none.
+// A failed call in a pod gets a span too. The event is then stored and retried. Those spans are children of the call that
+// produced the event, not of the failed call.
 func TestAFailureInAPodIsASpan(t *testing.T) {
 	t.Parallel()
 	f := newFlow(t, sdk.AlwaysSample(), channel.Colocated, channel.Colocated)

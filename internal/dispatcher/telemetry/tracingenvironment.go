@@ -24,7 +24,7 @@ var (
 	}
 )
 
-// httpJSON is treated like HTTP here. The SDK reads the variable itself and switches to JSON.
+// httpJSON is the OTLP protocol for JSON over HTTP. It uses the HTTP exporter, which picks the encoding from the environment.
 const httpJSON = "http/json"
 
 // environment reads environment variables, and collects the invalid ones.
@@ -100,10 +100,10 @@ func (c TracingConfig) with(e *environment) TracingConfig {
 		if c.Protocol == httpJSON {
 			c.Protocol = HTTP
 		}
-		c.endpoint = true // if no variable sets an endpoint, the SDK uses its default
+		c.endpoint = true // leave the endpoint to the SDK, which has a default if no variable sets one
 	default:
 		return c
 	}
-	c.SamplingRate = 1 // the specification's default
+	c.SamplingRate = 1 // OpenTelemetry's default is to sample every trace
 	return c
 }

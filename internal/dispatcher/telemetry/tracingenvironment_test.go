@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/with/otlp"
 )
 
-// OTEL_* variables are often set cluster-wide, with values that only other programs support.
+// An unsupported OTEL_* value must only cause a warning, because these variables are often set cluster-wide for other programs.
 func TestAValueThatIsNotKnownWarnsAndSpansAreSentAllTheSame(t *testing.T) {
 	for _, tt := range []struct{ name, value, warning string }{
 		{"OTEL_TRACES_EXPORTER", "jaeger", "variable=OTEL_TRACES_EXPORTER value=jaeger"},
@@ -22,7 +22,7 @@ func TestAValueThatIsNotKnownWarnsAndSpansAreSentAllTheSame(t *testing.T) {
 		{"OTEL_TRACES_SAMPLER_ARG", "half", "OTEL_"},
 		{"OTEL_SDK_DISABLED", "no", "variable=OTEL_SDK_DISABLED value=no"},
 		{"OTEL_RESOURCE_ATTRIBUTES", "team", "OTEL_RESOURCE_ATTRIBUTES"},
-		{"OTEL_PROPAGATORS", "xray", ""}, // channels always propagate the W3C format
+		{"OTEL_PROPAGATORS", "xray", ""}, // no warning: the variable is ignored, as the W3C format is always used
 	} {
 		t.Run(tt.name+"="+tt.value, func(t *testing.T) {
 			encoding := "application/x-protobuf"

@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// trouble tracks failing steps, and the events that wait or were lost because of them. The methods hop and end only count. logDue
-// writes the log lines, and runs once a second while any target is tracked.
+// trouble logs failing steps, and how many events wait or were lost because of them. Its methods hop and end only update
+// counters. logDue writes the log lines, once a second while any failure is tracked.
 //
 //	failed hop, or event that failed for good --> failingTarget --> logDue --> "step caption of default/pics answers 500; ..."
 //	successful hop                            --> failingTarget --> logDue --> "... is well again after 6m2s; ..."
@@ -26,7 +26,7 @@ type trouble struct {
 	// lost, if set, is called whenever failed events without a dead letter sink are logged.
 	lost func(Lost)
 	seed maphash.Seed
-	// open mirrors len(targets). While it is 0, a successful hop costs only one atomic load.
+	// open mirrors len(targets), so that a successful delivery can skip the lock while nothing is failing.
 	open atomic.Int64
 
 	mu      sync.Mutex
@@ -38,7 +38,7 @@ type trouble struct {
 	closed  bool
 }
 
-// Limits on failure tracking. budget.Usage allows a reserve on top of the two counts.
+// Limits on failure tracking. To be fair to all namespaces, budget.Usage may exceed maxWaiting and maxFailingTargets by 50%.
 const (
 	// maxWaiting limits how many waiting events are tracked. Further events are not counted.
 	maxWaiting = 100_000
@@ -59,7 +59,7 @@ type Lost struct {
 	Kept   bool
 }
 
-// target is one destination of a subscription.
+// target identifies a subscription's step, reply address or dead letter sink.
 type target struct {
 	uid string
 	leg channel.Leg
@@ -85,7 +85,7 @@ type failingTarget struct {
 	logged   bool      // the current failure has been logged
 	loggedAt time.Time // when the last line was written
 	logAt    time.Time // when the next line is due; a new failure that persists is logged sooner
-	pause    int       // index into pauses, for the next line
+	pause    int       // index into pauses, the growing delays between repeated log lines
 
 	final finalFailures
 }
@@ -120,7 +120,8 @@ func newTrouble(l *slog.Logger) *trouble {
 
 func (t *trouble) hop(h *channel.Hop) {
 	err := h.Result.Err
-	if h.IsTaskCall() && h.Pause <= 0 { // the workflow either catches the error or reports it in a separate hop
+	// Ignore the failure of a workflow call that is not retried. If the workflow does not catch it, it is reported separately.
+	if h.IsTaskCall() && h.Pause <= 0 {
 		err = nil
 	}
 	if err == nil && t.open.Load() == 0 {
@@ -145,7 +146,7 @@ func (t *trouble) hop(h *channel.Hop) {
 			return
 		}
 	}
-	if s.dest != h.Dest { // the target is new, or an edit has changed its address
+	if s.dest != h.Dest { // refresh the log texts if the target is new or its address has changed
 		s.dest, s.what, s.attrs = h.Dest, subject(h), attrs(h)
 		s.lost.Channel, s.lost.Subscription = h.Channel.Namespace+"/"+h.Channel.Name, h.Subscription.Namespace+"/"+h.Subscription.Name
 	}
@@ -194,7 +195,7 @@ func (t *trouble) forget(s *failingTarget, id uint64) bool {
 	return true
 }
 
-// id returns a hash that identifies the hop's event.
+// id hashes the source and ID of h's event.
 func (t *trouble) id(h *channel.Hop) uint64 {
 	return maphash.Comparable(t.seed, [2]string{h.Event.Source, h.Event.ID})
 }
@@ -220,7 +221,8 @@ func (t *trouble) end(e *channel.End) {
 	}
 }
 
-// removedStep returns a pseudo-target that counts events whose step was removed, since they have no failed attempt.
+// removedStep returns a placeholder target for counting the events that failed because their step was removed from the flow. No
+// call was made for these events, so they have no real target.
 func (t *trouble) removedStep(e *channel.End) *failingTarget {
 	at := target{e.UID, channel.FromOutside}
 	s := t.targets[at]

@@ -216,7 +216,7 @@ func TestAStepThatFailsWithItsSinkDownIsTold(t *testing.T) {
 	})
 }
 
-// All steps of a cluster can fail at once.
+// The number of log lines must stay limited even if all steps fail at once.
 func TestTroubleEverywhereIsNoFlood(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -277,7 +277,7 @@ func TestNoTroubleCostsNothing(t *testing.T) {
 	}
 }
 
-// The log gives the same reasons as the CLI and the web UI, and names the step that a subscription currently calls.
+// The log must word failures as the CLI and the web UI do. If a subscription's step changes, it must name the new step.
 func TestTheLogGivesWholeReasons(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

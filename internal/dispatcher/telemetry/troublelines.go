@@ -25,7 +25,7 @@ const (
 	lasting = 10 * time.Second
 	// remembered is how long after a recovery a new failure counts as a recurrence.
 	remembered = 10 * time.Minute
-	// forgotten is how long a target that was logged as failing stays tracked if it gets no more calls.
+	// forgotten is how long to keep tracking a target that was logged as failing, counted from its last failure.
 	forgotten = 24 * time.Hour
 )
 
@@ -94,7 +94,7 @@ func (t *trouble) logState(s *failingTarget, now time.Time) {
 		if t.allowLine() {
 			t.logger.Info(fmt.Sprintf("%s is well again after %s: %s", s.what, brief(now.Sub(s.since)), s.outcome()), s.attrs...)
 		}
-		// If the target fails again soon, log that only if the failure persists.
+		// Push back logAt, so that a brief relapse is not logged. A failure that persists still is.
 		s.pause, s.logAt = 0, now.Add(remembered)
 		s.reset()
 	case over:
@@ -102,7 +102,7 @@ func (t *trouble) logState(s *failingTarget, now time.Time) {
 	case s.logged && !now.Before(s.logAt) && s.last.After(s.loggedAt):
 		t.logFailing(s, now)
 	case s.logged, len(s.waiting) == 0 && s.final.all != [3]int{}:
-		// Nothing has changed, or logFinal has already logged the failure.
+		// Log nothing: the failure has already been logged, by logFailing or by logFinal.
 	case now.Sub(s.since) >= lasting, now.Sub(s.since) >= logInterval/2 && !now.Before(s.logAt):
 		t.logFailing(s, now)
 	}
@@ -264,7 +264,7 @@ func timedOut(r *egress.Result) string {
 	return ""
 }
 
-// subject names the target of a hop as users know it, such as "step pay of shop/orders".
+// subject names h's destination for a log line, such as "step pay of shop/orders".
 func subject(h *channel.Hop) string {
 	flow, _ := adminapi.FlowOfStep(h.Channel.Name, replyChannel(h.Subscription))
 	flow = h.Channel.Namespace + "/" + cmp.Or(flow, h.Channel.Name)

@@ -41,7 +41,7 @@ func (t *types) label(of string) *string {
 		t.known = make(map[string]*string)
 		fallthrough
 	default:
-		kept := of // copy here, so that looking up a known type does not allocate
+		kept := of // point to a copy: &of would move the parameter to the heap on every call
 		t.known[of] = &kept
 	}
 	return t.known[of]

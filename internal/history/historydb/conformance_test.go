@@ -105,7 +105,8 @@ func findsByEitherID(f fixture) {
 		e.ID = later.ID
 		f.write(e)
 		f.write(later)
-		f.must(f.db.writer.script(f.Context(), "UPDATE sidestep_schema SET last_run = last_run + 500000")) // jump to another block of the workflow id index
+		// Skip many run numbers, so that the runs land in different blocks of the index on workflow IDs.
+		f.must(f.db.writer.script(f.Context(), "UPDATE sidestep_schema SET last_run = last_run + 500000"))
 		all = append(all, later)
 	}
 	for _, e := range all {
@@ -159,7 +160,7 @@ func forgets(f fixture) {
 		f.Errorf("forgetting an unfinished run: %v", err)
 	}
 	f.must(f.db.Forget(f.Context(), done.Key))
-	f.write(done) // written again, as after a crash
+	f.write(done) // a repeated write, as after a crash, must not bring the erased run back
 	if err := f.db.Forget(f.Context(), done.Key); !errors.Is(err, history.ErrNotFound) {
 		f.Errorf("forgetting it again: %v", err)
 	}

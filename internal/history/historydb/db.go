@@ -48,7 +48,7 @@ type DB struct {
 
 	writeLock chan struct{} // the write lock; guards the fields below
 	writer    *writer
-	lost      *history.Gap // gap left by a damaged file, until it is written to the new file
+	lost      *history.Gap // the period lost with a damaged file; nil once recorded in the new file
 	closed    bool
 }
 

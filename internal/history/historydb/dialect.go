@@ -8,7 +8,7 @@ import (
 
 // dialect holds the differences between SQLite and PostgreSQL.
 type dialect struct {
-	// types expands the placeholders in the schema. SQLite needs no {, n}, because its indexes implicitly end in the rowid n.
+	// types expands the {...} placeholders in the schema. "{, n}" adds the column n to an index, which SQLite does implicitly.
 	types *strings.Replacer
 	// begin starts a write transaction. lockSchema blocks other migrations until the transaction ends.
 	begin, lockSchema string
@@ -16,9 +16,9 @@ type dialect struct {
 	forUpdate string
 	// snapshot lets several queries see the same state.
 	snapshot sql.IsolationLevel
-	// rows is the maximum number of rows per statement, a power of four. Batching saves round trips, which SQLite does not have.
+	// rows is the most rows per statement, a power of four. It is 1 for SQLite, as batching only saves network round trips.
 	rows int
-	// insert begins a plain INSERT. SQLite can skip statement rollback (OR FAIL), because any error aborts the transaction.
+	// insert is the INSERT keyword. SQLite adds OR FAIL to save its per-statement undo work, as any error aborts the transaction.
 	insert string
 	// numbered is set if parameters are written $1, $2 and so on.
 	numbered bool
@@ -65,8 +65,8 @@ func (d *dialect) runsBy(index string) string {
 	return "sidestep_runs r"
 }
 
-// unindexed wraps a column so that the planner cannot use an index on it. PostgreSQL assumes that a flow missing from its
-// statistics is small, and would scan all the flow's runs to find one.
+// unindexed wraps a column in an expression, so that the planner cannot use an index on it. Without this, PostgreSQL may scan all
+// of a new flow's runs to find one, because it assumes that a flow missing from its statistics is small.
 func unindexed(column string) string { return "(" + column + " || '')" }
 
 // placeholders returns a parenthesised list of n parameters, such as "(?,?,?)".

@@ -48,7 +48,7 @@ func TestADamagedFileIsSetAsideAndLeavesAGap(t *testing.T) {
 func TestAFullDatabaseTakesNothingOfABatchAndAllOfItLater(t *testing.T) {
 	f := onSQLite(t)
 	f.write(order(0))
-	f.must(f.db.writer.script(t.Context(), "PRAGMA max_page_count = 40")) // the limit applies only to this connection
+	f.must(f.db.writer.script(t.Context(), "PRAGMA max_page_count = 40")) // simulate a full disk, for this connection only
 	batch := orders(1, 21, 8000)
 	if err := f.db.Write(t.Context(), &history.Batch{Entries: batch}); err == nil || !strings.Contains(err.Error(), "full") {
 		t.Fatalf("got %v, want a full database", err)

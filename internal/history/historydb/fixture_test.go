@@ -113,7 +113,7 @@ func (f fixture) wantRows(want int, tables ...string) {
 	}
 }
 
-// order returns the only activation of a completed run that starts i seconds after noon.
+// order returns the single entry of a completed run that starts i seconds after noon.
 func order(i int) history.Entry {
 	at := noon.Add(time.Duration(i) * time.Second)
 	return history.Entry{
@@ -135,7 +135,7 @@ func orders(from, to, bytes int) (all []history.Entry) {
 	return all
 }
 
-// next returns the activation that follows e.
+// next returns the entry that follows e in the same run.
 func next(e history.Entry, status history.Status) history.Entry {
 	e.Activation, e.Seq, e.Status, e.Error = fmt.Sprint("s", e.Seq+1), e.Seq+1, status, nil
 	e.Accepted, e.Labels, e.Input = time.Time{}, nil, nil

@@ -16,7 +16,7 @@ import (
 const (
 	// maxMerged is the maximum number of flows to query separately and merge. With more flows, the flow index is not used.
 	maxMerged = 200
-	// To pick an index, count the matches in each up to fewRuns. If every index has more, count again up to manyRuns.
+	// plan picks the index with the fewest matches. It stops counting at fewRuns, or at manyRuns if every index reaches fewRuns.
 	fewRuns  = 4000
 	manyRuns = 200_000
 )
@@ -35,7 +35,7 @@ func (s *selection) and(term string, args ...any) {
 	s.terms, s.args = append(s.terms, term), append(s.args, args...)
 }
 
-// oneOf adds a term unless there are no values.
+// oneOf adds the condition "column IN (values)", unless there are no values.
 func oneOf[T ~string](s *selection, column string, values ...T) {
 	if len(values) > 0 {
 		s.and(column + " IN " + placeholders(len(values)))
@@ -45,7 +45,7 @@ func oneOf[T ~string](s *selection, column string, values ...T) {
 	}
 }
 
-// equal adds a term unless the value is "".
+// equal adds the condition "column = value", unless value is "".
 func (s *selection) equal(column, value string) {
 	if value != "" {
 		s.and(column+" = ?", fit(value))
@@ -84,7 +84,7 @@ func (s *selection) inTime(q *history.Query) *selection {
 	return s
 }
 
-// ofGroups adds the other terms that both sidestep_runs and sidestep_counts have columns for.
+// ofGroups adds q's conditions on status, definition and time. It works on both sidestep_runs and sidestep_counts.
 func (s *selection) ofGroups(q *history.Query) *selection {
 	oneOf(s, "r.status", q.Statuses...)
 	s.equal("r.definition", q.Definition)
@@ -116,7 +116,7 @@ func (d *dialect) inSpan(p span, q *history.Query) *selection {
 // choose selects the runs in a span that match q.
 func (d *dialect) choose(p span, q history.Query) *selection {
 	s := d.inSpan(p, &q)
-	switch p.index { // drop filters that the span implies, as they could stop the planner from using the index order
+	switch p.index { // drop the filter that the index range p already applies; repeating it could force a sort
 	case "flow":
 		q.Namespaces, q.Flow = nil, ""
 	case "status":
@@ -146,8 +146,8 @@ func (s *selection) withLabels(p span, q *history.Query) *selection {
 	return s
 }
 
-// plan returns spans of one index that cover all runs matching q, and as few other runs as possible. It counts rows to decide,
-// because SQLite has no statistics, and one label value may match three runs while another matches a million.
+// plan chooses an index for q, and returns the ranges of it to scan. It picks the most selective index by counting rows, because
+// SQLite has no statistics, and one label value may match three runs while another matches a million.
 func (r *reader) plan(q *history.Query) ([]span, error) {
 	if q.ID != "" {
 		return r.spansOfID(q.ID)
@@ -161,7 +161,8 @@ func (r *reader) plan(q *history.Query) ([]span, error) {
 		return []span{{index: "started", term: "TRUE"}}, nil
 	}
 	all := plans
-	if narrows { // the flow index pays off only for a small flow, as the other indexes also include the flow
+	// Try the flow index in the first round only. It helps just for a small flow, as the other indexes can filter by flow too.
+	if narrows {
 		all = append(all, flows)
 	}
 	best, found, err := r.shortest(all, q, fewRuns)
@@ -182,7 +183,9 @@ func plansOf(q *history.Query) (plans [][]span) {
 	}
 	if least := paceOf(q.SlowerThan.Truncate(time.Microsecond) + 1); least > 0 {
 		var spans []span
-		for pace := len(paces); pace >= least; pace-- { // slowest first: the last bucket may hold non-matching runs, and a full page skips most of it
+		// Add one index range per duration bucket, slowest first. The fastest bucket may hold runs that are not slow enough, so it
+		// goes last, when the page is probably full and most of it can be skipped.
+		for pace := len(paces); pace >= least; pace-- {
 			spans = append(spans, span{"pace", "r.pace = ?", []any{pace}})
 		}
 		plans = append(plans, spans)
@@ -229,9 +232,9 @@ func (r *reader) spansOfFlows(q *history.Query) (spans []span, narrows bool, _ e
 	return spans, len(spans) <= maxMerged, err
 }
 
-// spansOfID finds runs by sender's id, falling back to $workflow.id. Workflow ids are random, so a plain index would cost one
-// page write per run. They are therefore indexed in blocks of consecutive runs. The query probes each block, and skips ahead over
-// empty blocks at every 64th.
+// spansOfID returns the index ranges of the runs with this event ID or, if there are none, with this $workflow.id. Workflow IDs
+// are random, so a plain index on them would cost one page write per run. Their index is instead split into blocks of 12000
+// consecutive runs, and the query looks in each block. At every 64th block it jumps to the next block that has runs.
 func (r *reader) spansOfID(id string) (spans []span, err error) {
 	sent := uuid.Validate(id) != nil
 	if !sent {

@@ -15,7 +15,7 @@ import (
 const (
 	// maxMessage limits requests and responses. It is several times the size of the largest batch or run.
 	maxMessage = 128 << 20
-	// podTimeout is longer than the database's own timeout.
+	// podTimeout limits a request to the history pod. It exceeds operationTimeout, so that the database times out first.
 	podTimeout = 40 * time.Second
 )
 

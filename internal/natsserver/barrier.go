@@ -30,7 +30,7 @@ import (
 const (
 	// monitorStarts is the server's debug message just before a replica applies its first entry.
 	monitorStarts = "Starting stream monitor for '%s > %s' [%s]"
-	// A marker's subject contains markToken. Its payload is markPrefix followed by the fields in markFormat.
+	// A marker is a message that announces a new consumer. Its subject contains markToken, and its payload is markPrefix + markFormat.
 	markToken  = ".anchor."
 	markPrefix = "new consumer "
 	markFormat = "%s %d\n"
@@ -46,7 +46,8 @@ func Mark(consumer string, created time.Time) []byte {
 // ConsumerNames asks the cluster's leader for the consumers of a stream.
 type ConsumerNames func(ctx context.Context, stream string) ([]string, error)
 
-// Barriers installs a barrier on each stream replica of a server. Set it as the server's logger, with debug enabled, before the start.
+// Barriers pauses each stream replica on a server until the server knows the stream's consumers. It hooks into debug logging, so
+// set it as the server's logger, with debug enabled, before the server starts.
 type Barriers struct {
 	server.Logger
 	server *server.Server
@@ -93,8 +94,8 @@ func (all *Barriers) Debugf(format string, v ...any) {
 	}
 }
 
-// barrier hides the entries in a replica's apply queue by moving the read position past them. The entries stay in the queue so
-// that the server can still discard them when it reverts to a snapshot.
+// barrier pauses one stream replica. It hides the entries in the Raft apply queue by moving the read position past them. The
+// entries stay in the queue so that the server can still discard them when it reverts to a snapshot.
 type barrier struct {
 	*Barriers
 	stream string
@@ -127,13 +128,14 @@ func (all *Barriers) install(stream, group string) {
 	size := pointer[func(*server.CommittedEntry) uint64](queue, "calc")
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if *size == nil { // otherwise the queue already has a barrier
+	if *size == nil { // Install only once: a non-nil size callback means that the queue already has a barrier.
 		*size, *b.position = b.inspect, len(*b.entries)
 		b.await(marker{})
 	}
 }
 
-// inspect checks an entry for markers. The queue calls it as its size callback before each append, with b.mu held.
+// inspect pauses the queue if an entry announces a new consumer. It is the queue's size callback, called before each append with
+// b.mu held.
 func (b *barrier) inspect(committed *server.CommittedEntry) uint64 {
 	if committed != nil {
 		for _, e := range committed.Entries {
@@ -149,7 +151,7 @@ func (b *barrier) inspect(committed *server.CommittedEntry) uint64 {
 }
 
 func markerIn(e *server.Entry) (m marker, ok bool) {
-	const subjectAt = 19 // after the operation, the sequence, the time, and the subject's length
+	const subjectAt = 19 // byte offset of the subject, which follows the operation, sequence, time and subject length
 	if e.Type != server.EntryNormal || len(e.Data) < subjectAt {
 		return m, e.Type == server.EntrySnapshot
 	}
@@ -193,7 +195,7 @@ func (b *barrier) run() {
 	wake(b.signal)
 }
 
-// waitFor blocks until this member has the marked consumers. It returns false if the replica is stopped first.
+// waitFor blocks until this server has the consumers that markers name. It returns false if the replica is stopped first.
 func (b *barrier) waitFor(markers []marker) bool {
 	backoff, since := sleep.Backoff{First: 2 * time.Millisecond, Max: 250 * time.Millisecond}, time.Now()
 	var cluster *clusterView
@@ -203,7 +205,7 @@ func (b *barrier) waitFor(markers []marker) bool {
 		if !drops || !slices.ContainsFunc(markers, lacks) {
 			return true
 		}
-		// Ask the cluster's leader too, because a marked consumer may have been deleted and would then never arrive.
+		// Also stop waiting once we have all consumers that the cluster's leader lists, as an awaited one may have been deleted.
 		if cluster = b.askLeader(cluster); cluster != nil && cluster.reached(b.server, own) {
 			return true
 		}
@@ -219,15 +221,16 @@ func (b *barrier) waitFor(markers []marker) bool {
 	return false
 }
 
-// clusterView is a snapshot of a stream's consumers from the cluster leader's first response. Later consumers have their own markers.
+// clusterView lists the consumers that a stream had when the cluster's leader was first asked. Consumers created later are not added.
 type clusterView struct {
 	consumers []string
 	index     uint64 // last index of the cluster's Raft log at that time
 }
 
-// askLeader fetches the stream's consumers. It returns a new view if known is nil, and otherwise removes deleted consumers from known.
+// askLeader asks the cluster's leader for the stream's consumers. If known is nil, it returns them as a new view. Otherwise it
+// returns known without the consumers that have been deleted since.
 func (b *barrier) askLeader(known *clusterView) *clusterView {
-	ctx, cancel := context.WithTimeout(b.ctx, 2*time.Second) // without a leader there is no answer
+	ctx, cancel := context.WithTimeout(b.ctx, 2*time.Second) // Time out early, as a cluster without a leader never answers.
 	defer cancel()
 	names, err := b.names(ctx, b.stream)
 	switch {
@@ -242,8 +245,8 @@ func (b *barrier) askLeader(known *clusterView) *clusterView {
 	return known
 }
 
-// reached reports whether this member has caught up with the view. It also compares Raft indexes, because names alone would miss
-// a recreated consumer, or a stale list if this member is itself a lagging leader.
+// reached reports whether server s has all of v's consumers and has applied the cluster's Raft log up to v.index. Names alone are
+// not enough: a consumer may have been recreated, or the list may have come from s itself while it lagged.
 func (v *clusterView) reached(s *server.Server, own map[string]int64) bool {
 	last, applied, ok := clusterProgress(s)
 	return ok && applied >= min(v.index, last) &&

@@ -84,12 +84,12 @@ func (b *blocks) mayShareLocked() bool {
 // maxUnsynced is an upper bound on the number of 8 MB blocks that a stream fills during one sync.
 const maxUnsynced = 32
 
-// takeOver prepares the first sync. It checks msgBlock's fields up front and panics on a mismatch, so that later calls cannot.
+// takeOver makes b responsible for syncing the stream. If msgBlock has unexpected fields, it panics now rather than during a sync.
 func (b *blocks) takeOver() {
 	blockOf(reflect.New(b.list.Type().Elem().Elem()).Elem())
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	// A killed process may have left unsynced messages in the last blocks.
+	// Mark the last blocks for syncing, because a killed process may have left unsynced messages in them.
 	for i := max(0, b.list.Len()-maxUnsynced); i < b.list.Len(); i++ {
 		block := blockOf(b.list.Index(i).Elem())
 		block.mu.Lock()
@@ -101,7 +101,7 @@ func (b *blocks) takeOver() {
 		// Sync the new message before a rollup removes the subject's previous one, such as an object's metadata.
 		*b.stored = func(messages, bytes int64, sequence uint64, subject string) {
 			if messages > 0 && b.store.SubjectsTotals(subject)[subject] > 1 {
-				_, _ = b.sync(false) // after an error the stream removes nothing
+				_, _ = b.sync(false) // Ignoring the error is safe: after a failed sync, the stream removes nothing.
 			}
 			notify(messages, bytes, sequence, subject)
 		}
@@ -161,7 +161,8 @@ func (b *blocks) sync(tidy bool) (last uint64, err error) {
 func (b *blocks) unsynced(tidy bool) (files []blockFile, last uint64, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.syncAlways.Load() && b.gated.Load() && b.mayShareLocked() { // every stream update turns syncAlways back on
+	// Turn off the server's own sync per write. This is checked each time, because every stream update turns it back on.
+	if b.syncAlways.Load() && b.gated.Load() && b.mayShareLocked() {
 		b.syncOnFlush.Store(true)
 		b.syncAlways.Store(false)
 		b.shared = true

@@ -20,8 +20,8 @@ func raftNode(s *server.Server, group string) server.RaftNode {
 	return (*pointer[map[string]server.RaftNode](v, "raftNodes"))[group]
 }
 
-// clusterProgress returns the last index and the applied index of the cluster's Raft log. ok is false without a leader, and
-// during recovery or catch-up, when the member counts entries as applied before it has acted on them.
+// clusterProgress returns the last index and the applied index of the cluster's Raft log. ok is false if there is no leader. It
+// is also false during recovery or catch-up, because the server then counts entries as applied too early.
 func clusterProgress(s *server.Server) (last, applied uint64, ok bool) {
 	node := raftNode(s, "_meta_")
 	if node == nil {
@@ -32,7 +32,7 @@ func clusterProgress(s *server.Server) (last, applied uint64, ok bool) {
 	readLocked(js, func(js reflect.Value) { ok = !*pointer[bool](js, "metaRecovering") })
 	ok = ok && !node.Leaderless() && !catchesUp(node)
 	if applied > 0 && applies(node) {
-		applied-- // the member may still be processing a catch-up that ended with this entry
+		applied-- // Do not count the last entry yet: it may end a catch-up that the server is still processing.
 	}
 	return last, applied, ok
 }
@@ -54,7 +54,8 @@ func applies(node server.RaftNode) bool {
 	return field(queue, "elts").Len() > 0 || atomic.LoadInt64(pointer[int64](queue, "inprogress")) > 0
 }
 
-// consumersOf returns the creation times of a stream's consumers on this member, and whether the stream may drop unmatched messages.
+// consumersOf returns when each of a stream's consumers on s was created. drops is true if messages without a consumer may be
+// discarded.
 func consumersOf(s *server.Server, name string) (created map[string]int64, drops bool) {
 	var stream reflect.Value
 	readLocked(accountStreams(s), func(js reflect.Value) {

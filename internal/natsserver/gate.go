@@ -28,14 +28,14 @@ type gate struct {
 	tidy        bool      // the next sync must also cover removals, which no client waits for
 }
 
-// The outbox's size limit is set to outboxLimit. To hold an entry back, the gate reports the larger size refused.
+// The outbox rejects entries larger than outboxLimit. To keep an entry out of the outbox, the gate reports its size as refused.
 const (
 	outboxLimit = 1
 	refused     = 2
 )
 
-// A message that follows a pause is synced immediately. The required pause is the duration of the last sync times the number of
-// messages that shared it, because a large batch suggests that more will follow. longestPause caps that multiplier.
+// A message is synced at once, without batching, if the stream was idle for n times the duration of the last sync. n is the
+// number of messages in that sync, because a large batch suggests that more will follow. longestPause is the maximum n.
 const longestPause = 16
 
 func installGate(outbox reflect.Value, b *blocks) *gate {
@@ -88,7 +88,8 @@ func (g *gate) stored(sequence uint64) {
 	}
 }
 
-// tend syncs the removals of an idle stream, and reports whether the stream was busy. A busy one syncs them with its next message.
+// tend starts a sync if the stream is idle and has unsynced deletions. It reports whether the stream was busy since the last
+// call. A busy stream needs no extra sync, because its next message causes one.
 func (g *gate) tend() (busy bool) {
 	unsynced := g.blocks.wantTending()
 	g.mu.Lock()
@@ -127,7 +128,7 @@ func (g *gate) syncOnce() {
 	began := time.Now()
 	synced, err := g.blocks.sync(tidy)
 	g.mu.Lock()
-	if err == nil { // on error, drop the responses, as the server does after its own write errors
+	if err == nil { // Send the responses only if the sync succeeded. The server, too, sends none after a write error.
 		if synced > g.synced {
 			g.aloneFrom = time.Now().Add(time.Since(began) * time.Duration(min(synced-g.synced, longestPause)))
 		}
@@ -139,8 +140,8 @@ func (g *gate) syncOnce() {
 	g.spare = entries[:0]
 }
 
-// takeCovered appends to entries the waiting deliveries whose messages are already synced. A delivery is queued just after its
-// confirmation, and would otherwise wait for another sync. Deliveries may overtake confirmations, but no other entries.
+// takeCovered moves the deliveries of already synced messages from g.held to entries, so that they need not wait for another
+// sync. A delivery may overtake publish confirmations in g.held, but no other kind of entry.
 func (g *gate) takeCovered(entries []unsafe.Pointer) []unsafe.Pointer {
 	overtaking := true
 	g.held = slices.DeleteFunc(g.held, func(entry unsafe.Pointer) bool {

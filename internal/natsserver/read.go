@@ -8,8 +8,8 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// Reading the store directly is faster than any client API. Even a direct get copies each message's headers six times to add six
-// of its own, which dominates the time to read a long log.
+// This file reads messages straight from the server's store, which is faster than any client API. Even JetStream's "direct get"
+// spends most of its time on a long log copying headers, six times per message.
 
 // Message is a stored message. If Headed is true, Bytes starts with the header block.
 type Message struct {

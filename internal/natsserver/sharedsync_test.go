@@ -104,7 +104,7 @@ func TestOnlyStreamsThatKeepTheirMessagesShareSyncs(t *testing.T) {
 	}
 }
 
-// A rollup can trigger a sync between takeOver and installGate.
+// A rollup can call sync between takeOver and installGate. That call must not yet turn off the server's own sync per write.
 func TestAStreamSyncsEachWriteUntilItHasAGate(t *testing.T) {
 	t.Parallel()
 	s, js := startUntended(t, jetstream.StreamConfig{Discard: jetstream.DiscardNew, AllowRollup: true})
@@ -120,7 +120,7 @@ func TestAStreamSyncsEachWriteUntilItHasAGate(t *testing.T) {
 	}
 }
 
-// After a kill, a retried publish is confirmed as a duplicate. The original must then be on disk, whichever block it is in.
+// The first sync must cover older blocks too. After a kill, a retry is confirmed as a duplicate, so the original must be on disk.
 func TestTheFirstSyncCoversTheBlocksThatAKilledProcessHasFilledAtOnce(t *testing.T) {
 	t.Parallel()
 	const blocks = 6
@@ -163,7 +163,7 @@ func TestAMessageThatCannotBeSyncedIsNotConfirmed(t *testing.T) {
 	defer logged()
 	log := slog.New(slog.NewTextHandler(writerFunc(func(p []byte) (int, error) { logged(); return len(p), nil }), nil))
 	s, js := startStream(t, jetstream.StreamConfig{Discard: jetstream.DiscardNew}, log)
-	// Writing to the null device succeeds, but syncing it fails.
+	// Use the null device to simulate a failing sync: writing to it succeeds, but syncing it fails.
 	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -188,7 +188,7 @@ func TestAMessageThatCannotBeSyncedIsNotConfirmed(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	for {
-		_ = js.Conn().Publish("s", nil) // the stream learns of the error with its next message
+		_ = js.Conn().Publish("s", nil) // Keep publishing, because the stream notices the error only when it stores a message.
 		if errs := s.Healthz(&server.HealthzOptions{Details: true}).Errors; len(errs) > 0 && strings.Contains(errs[0].Error, "write error") {
 			break
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// act calls an admin route for the channel at a path.
+// act sends a POST to the admin endpoint route, for the channel whose ingress path is path.
 func (r *running) act(route, path string) {
 	r.t.Helper()
 	res, err := client.Post(r.admin+route+"?channel="+path[1:], "", nil)
@@ -66,7 +66,7 @@ func TestBehind_AnEventOfANewerVersionWaitsForTheEditOrARelease(t *testing.T) {
 	}
 }
 
-// approvalYAML returns a Sequence whose first step answers late, and sends its link to links.
+// approvalYAML returns a builder for a Sequence whose first step answers 202, and sends the callback URL that it got to links.
 func approvalYAML(t *testing.T, links chan<- string) func(urls ...string) string {
 	approve := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		links <- r.Header.Get("Sidestep-Answer-Link") + r.Header.Get("Ce-Answerlink")

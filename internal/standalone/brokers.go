@@ -59,8 +59,8 @@ type brokers struct {
 	homes          atomic.Pointer[backends.Homes]
 	opening        sync.Mutex    // held while backends are opened or closed, and while active changes
 	wake           chan struct{} // capacity 1; wakes run
-	// specs maps the ID of every backend that may store a log to its backends.Spec. Old entries stay, because a step of a move
-	// can finish after its backend was removed from the files.
+	// specs maps the ID of every backend that may store a log to its backends.Spec. Entries are never deleted, because a log that
+	// is being moved may still need a backend that is no longer configured.
 	specs sync.Map
 	// absent lists the IDs of former backends that could not be opened at startup. Only open and run use it.
 	absent                  []string
@@ -69,7 +69,7 @@ type brokers struct {
 	pinned atomic.Pointer[string]
 	// held counts the logs that are not moved because their channels were removed and nothing reads them.
 	held atomic.Int64
-	// behind is the size of state.behind, for the metrics.
+	// behind mirrors len(state.behind) for the metrics: the number of namespaces that other processes have moved to another backend.
 	behind  atomic.Int64
 	leaving singleflight.Group // deduplicates concurrent calls of leaveTombstone
 }
@@ -104,7 +104,8 @@ func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 			if b.swap.Member(id) == nil && failed[id] == nil {
 				failed[id] = b.openEarlier(ctx, id, c)
 			}
-			// Startup can do without a former backend, unless new events must not overtake the events stored there.
+			// Fail if the log cannot do without this backend. An unordered log can start while a backend that it has left is
+			// down, because its new events may overtake the ones stored there.
 			if err := failed[id]; err != nil && (p.Ordered || !slices.Contains(p.Former, id) || errors.Is(err, errNoAddress)) {
 				return fmt.Errorf("channel %s may still have events on an earlier backend: %w", log, err)
 			}
@@ -125,8 +126,8 @@ func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 
 var errNoAddress = errors.New("the state file lacks its address")
 
-// openEarlier opens a backend on which the state file lists logs. Earlier releases could lose the backend's Spec, so it falls
-// back on a matching, unused section of the configuration.
+// openEarlier opens a backend on which the state file lists logs. A state file from an earlier release may lack the backend's
+// settings. They are then taken from c, if c has a section that describes the same backend.
 func (b *brokers) openEarlier(ctx context.Context, id string, c *manifest.Config) error {
 	spec := b.state.Brokers[id]
 	if spec.Kind == "" {
@@ -215,7 +216,7 @@ func (b *brokers) place(t *channel.Table) error {
 		case !known:
 			p = swapbackend.Place{Home: b.homes.Load().Of(c.Namespace), Ordered: c.Ordered, Partitions: c.Partitions}
 		case c.Partitions > max(p.Partitions, 1):
-			p.Growing = c.Partitions // grown activates the new partitions once they exist
+			p.Growing = c.Partitions // Only note the new count here. b.grown applies it once the partitions exist.
 		default:
 			continue
 		}
@@ -297,7 +298,6 @@ func (b *brokers) run(ctx context.Context) {
 	}
 }
 
-// reopen tries again to open the backends that could not be opened.
 func (b *brokers) reopen(ctx context.Context) {
 	if b.wanted.Load() != b.active.Load() {
 		if err := b.openWanted(ctx); err != nil {
@@ -319,7 +319,7 @@ type move struct {
 	err    error
 
 	namespace string
-	// waitsToReturn is set if the namespace is moving back to a backend that some of its logs are still leaving.
+	// waitsToReturn is set if the move must wait, because other logs of the namespace are still moving off the target backend.
 	waitsToReturn bool
 }
 
@@ -359,10 +359,10 @@ func (b *brokers) moves() []*move {
 			continue
 		}
 		if b.state.isHeld(l.Name) {
-			held++ // nothing drains a held log, so it moves only once its channel is back in the files
+			held++ // Skip the log of a removed channel that nothing reads. It moves once the channel is declared again.
 			continue
 		}
-		l.Groups = b.state.groupsToCreate(c) // another process may publish to the new log as soon as it exists
+		l.Groups = b.state.groupsToCreate(c) // Create the groups with the log, as another process may publish to it at once.
 		m := &move{log: l, to: to, namespace: c.Namespace}
 		for _, s := range c.Subscriptions {
 			m.groups = append(m.groups, s.UID)
@@ -393,7 +393,8 @@ func (b *brokers) savePlaces(ctx context.Context, moves []*move) error {
 			// The channel was removed in the meantime. Delete any log that the move has just created.
 			errs = append(errs, b.swap.Forget(ctx, m.log.Name, m.to))
 		case !old.Equal(m.next):
-			m.next.Partitions, m.next.Growing = old.Partitions, old.Growing // an edit may have changed the partitions
+			// Keep the state's partition counts, because the files may have changed them since m.next was computed.
+			m.next.Partitions, m.next.Growing = old.Partitions, old.Growing
 			b.state.Places[m.log.Name] = m.next
 			b.notePayloadServer(old, m.next)
 			changed = append(changed, m)

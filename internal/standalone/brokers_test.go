@@ -78,7 +78,7 @@ func TestAStartGoesOnAfterTheBackendWasChangedBack(t *testing.T) {
 	changeBackDuringAStep(t, startServer(t, server.Options{}).ClientURL()).wantBackOnEmbedded()
 }
 
-// Earlier releases could write a state file that lacks a backend's address.
+// If the state file lacks a backend's address, as earlier releases could leave it, startup takes the address from the YAML files.
 func TestAStartTakesALostAddressOfABackendFromTheFiles(t *testing.T) {
 	t.Parallel()
 	url := startServer(t, server.Options{}).ClientURL()
@@ -139,7 +139,7 @@ func TestLogsCountAsMovingWhileTheirNewBackendIsAway(t *testing.T) {
 	await.For(t, "the change to be taken back", r.settled)
 }
 
-// This is a race: a round finds no log to move, and then waits to close unused backends while the new backend is opened.
+// closeUnused can race with the opening of a new backend. It must not close that backend just because no log is on it yet.
 func TestABackendIsNotClosedBeforeItsLogsHaveBegunToMove(t *testing.T) {
 	t.Parallel()
 	var warnings strings.Builder
@@ -160,7 +160,7 @@ func TestABackendIsNotClosedBeforeItsLogsHaveBegunToMove(t *testing.T) {
 	}
 }
 
-// An embedded server may still be closing its files after Close has timed out.
+// A second embedded server must wait for the first, which may still be closing its files after Close has timed out.
 func TestAFolderHasOneEmbeddedServerAtATime(t *testing.T) {
 	t.Parallel()
 	logger, spec := slog.New(slog.DiscardHandler), backends.Spec{Kind: manifest.BackendEmbedded}
@@ -176,7 +176,7 @@ func TestAFolderHasOneEmbeddedServerAtATime(t *testing.T) {
 	} else if !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
-	_ = first.Close(over) // may return a timeout
+	_ = first.Close(over) // Ignore the error, as Close is expected to run out of time.
 	next, err := open(t.Context(), spec, logger)
 	if err != nil {
 		t.Fatal(err)

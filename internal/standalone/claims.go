@@ -25,7 +25,7 @@ const claimFolder = "claims"
 type claimLedger struct {
 	state *state
 	lock  sync.Locker // guards state
-	// stores caches state.ClaimStores. Each edit reads the list, and must not wait while a removal holds the lock.
+	// stores caches state.ClaimStores, so that a reload can read it without the lock, which is held while channels are deleted.
 	stores atomic.Pointer[[]string]
 }
 
@@ -93,7 +93,7 @@ func onExternalBackend(c *manifest.Config) bool {
 	return slices.ContainsFunc(c.Backends(), func(kind string) bool { return kind != manifest.BackendEmbedded })
 }
 
-// claimURL returns the URL of the store that the files name, or of the default.
+// claimURL returns the configured URL of the payload store, or the default store's URL if none is configured.
 func (p *process) claimURL(configured string) string { return cmp.Or(configured, p.state.OwnClaims) }
 
 // ownClaims returns the current URL of the default payload store. On first use it also records the URL in the state.
@@ -105,6 +105,6 @@ func (p *process) ownClaims() (string, error) {
 	here := payloadstores.FolderURL(dir)
 	p.reconciler.mu.Lock()
 	defer p.reconciler.mu.Unlock()
-	p.state.OwnClaims = cmp.Or(p.state.OwnClaims, here) // saved along with the first table
+	p.state.OwnClaims = cmp.Or(p.state.OwnClaims, here) // No save here: applying the first table saves the state.
 	return here, nil
 }

@@ -63,7 +63,6 @@ func TestTheDataFolderMayHaveAnyName(t *testing.T) {
 	}
 }
 
-// postData sends an event with the given data and extra headers.
 func (r *running) postData(path, id string, data []byte, header ...string) int {
 	r.t.Helper()
 	req, err := http.NewRequest(http.MethodPost, r.base+path, bytes.NewReader(data))
@@ -255,7 +254,7 @@ func TestClientCannotForgeAReference(t *testing.T) {
 			t.Errorf("the dataref %s arrived as %s", header[j+1], h.Get("Ce-Dataref"))
 		}
 	}
-	// Hyphens are invalid in CloudEvents attribute names.
+	// This header must be rejected, because "sidestep-claim" has a hyphen and so is no valid CloudEvents attribute name.
 	if got := r.postData(path, "x", nil, "ce-sidestep-claim", forged); got != http.StatusBadRequest {
 		t.Errorf("ce-sidestep-claim: status %d, want 400", got)
 	}

@@ -23,7 +23,7 @@ import (
 type Config struct {
 	// Paths lists YAML files, or folders of them. At least one is required unless Flow is set.
 	Paths []string
-	// Flow is run in place of the files.
+	// Flow, if set, is run instead of the files in Paths.
 	Flow *Flow
 	// Listen and Admin are the addresses of ingress and of the admin server.
 	Listen, Admin string
@@ -78,7 +78,6 @@ type Flow struct {
 	Began func(events, admin string)
 }
 
-// Validate checks c, and reports all its faults.
 func (c *Config) Validate() error {
 	var errs []error
 	if len(c.Paths) == 0 && c.Flow == nil {

@@ -6,13 +6,14 @@ import (
 	"time"
 )
 
-// The events of removed channels are counted under the reconciler's lock, which takes seconds on a busy backend. Edits interrupt
-// the count. A delayed edit would merge with the next edit, and stored events could then not be matched to their steps.
+// Counting the events of removed channels holds the reconciler's lock, for seconds on a busy backend. So a change to the YAML
+// files interrupts the count. If it waited, it could merge with the next change, and stored events could then not be matched to
+// their steps.
 
-// fullCountInterval is how often a count is allowed to finish, however many edits arrive.
+// fullCountInterval is how long file changes may keep interrupting the counting of events. After that, one count runs to its end.
 const fullCountInterval = time.Minute
 
-// counting lets edits interrupt a count. The zero value is ready for use.
+// counting lets a change to the files interrupt the slow counting of removed channels' events. The zero value is ready for use.
 type counting struct {
 	mu     sync.Mutex
 	edits  int // number of edits waiting for the reconciler's lock
@@ -45,7 +46,7 @@ func (c *counting) begin(ctx context.Context) (_ context.Context, end func() (co
 	}
 }
 
-// lockForEdit acquires the reconciler's lock, interrupting any count that holds it.
+// lockForEdit acquires the reconciler's lock. If the lock's holder is counting events, it cancels that count first.
 func (c *counting) lockForEdit(lock *sync.Mutex) {
 	c.mu.Lock()
 	if c.edits++; c.cancel != nil {

@@ -28,7 +28,7 @@ func lockFile(name string) (unlock func(), err error) {
 	if err != nil {
 		return nil, err
 	}
-	// The kernel lets go of the lock when the process dies, however it dies.
+	// This lock cannot go stale, because the kernel releases it when the process dies.
 	if err := lock(f); err != nil {
 		f.Close()
 		return nil, err

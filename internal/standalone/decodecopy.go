@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 )
 
-// Other clients of the broker can write to a state log. An adopted copy is saved in the state file, where a bad entry would break
-// every later startup. Decoding therefore keeps only the entries that Sidestep itself could have written.
+// This file decodes the copy of the state that is kept on the broker. Other clients can write there, and a bad entry that reached
+// the state file would break every later startup. So only entries that Sidestep itself could have written are kept.
 
 // Limits on a decompressed state copy, enough for 100,000 channels. A decoded object takes far more memory than its JSON.
 const (
@@ -26,7 +26,7 @@ const (
 	maxCopyPartitions = 256
 )
 
-// errNoCopy means that a record in a state log is not a valid state copy for any release.
+// errNoCopy means that a record is not a valid copy of the state, as opposed to a copy in a newer format.
 var errNoCopy = errors.New("it is no copy of a state")
 
 // groupName matches the names that backend.Group allows.
@@ -68,7 +68,7 @@ func unpack(data []byte) ([]byte, error) {
 // dropDamaged removes and counts the invalid entries. If two entries contradict each other, the first one wins.
 func (c *stateCopy) dropDamaged() {
 	before := c.entries()
-	type owner struct{ log, name string } // for leftovers, log is the channel that they came from
+	type owner struct{ log, name string } // the subscription that uses a UID: its original channel and its full name
 	owners, logs := make(map[string]owner), make(map[string]bool)
 	var sound []*channel.Channel
 	for _, ch := range c.Table.Channels {
@@ -119,7 +119,6 @@ func isSound(c *channel.Channel) bool {
 
 func isName(s string) bool { return s != "" && !strings.Contains(s, "/") }
 
-// entries counts the channels, subscriptions and UIDs.
 func (c *stateCopy) entries() int {
 	n := len(c.UIDs) + len(c.Table.Channels)
 	for _, ch := range c.Table.Channels {

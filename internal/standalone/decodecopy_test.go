@@ -35,8 +35,8 @@ spec:
 ---
 `
 
-// everyKind returns a builder for a table with a flow of every kind, and a matching state copy that also contains the leftovers
-// of a removed subscription.
+// everyKind returns a builder for a table with a flow of every kind, and a matching state copy. The copy also has a channel for
+// the undelivered events of a removed subscription.
 func everyKind(t testing.TB) (build func(uid func(kind, namespace, name string) string) (*channel.Table, error), c *stateCopy) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "flows.yaml")
@@ -117,7 +117,7 @@ func FuzzAStartFromACopy(f *testing.F) {
 				}
 				after(time.Second)
 			}
-			want, _ := build(uidKey) // build has already succeeded once
+			want, _ := build(uidKey) // cannot fail, as everyKind has already called build successfully
 			v := w.d.Hold()
 			defer v.Release()
 			for _, c := range want.Channels {

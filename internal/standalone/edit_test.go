@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// applied waits until n edits have been applied.
+// applied waits until the process has successfully reloaded its files n times.
 func (r *running) applied(n int) {
 	r.t.Helper()
 	await.For(r.t, "the edit to be applied", func() bool {
@@ -78,7 +78,7 @@ func TestRemovedSequenceLosesNoStoredEvent(t *testing.T) {
 			s.write("other.yaml", channelYAML)
 			release := s.stall("a")
 			r := s.start()
-			const n = 300 // more than are in flight at a time
+			const n = 300 // above the in-flight limit, so that some events wait in the log
 			var ids []string
 			for i := range n {
 				ids = append(ids, strconv.Itoa(i))
@@ -107,7 +107,6 @@ func TestRemovedSequenceLosesNoStoredEvent(t *testing.T) {
 	}
 }
 
-// The file is removed while no process is running.
 func TestSequenceRemovedBetweenTwoRunsIsDrainedByTheSecond(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -158,7 +157,7 @@ func TestBrokenEditKeepsTheTableAndSaysWhatIsWrong(t *testing.T) {
 	s.wantDelivered("b", "2")
 }
 
-// An edit must be detected even if it is made just as the first address is printed, or earlier.
+// A file change must be detected even if it happens during startup, just as the process prints its first address.
 func TestEditMadeAtTheStartIsSeen(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -267,7 +266,7 @@ data:
 	}
 }
 
-// kustomize build . > flow.yaml: the shell empties the file, and the command takes a while.
+// With "kustomize build . > flow.yaml", the file is empty until the command finishes. That must not remove the file's flows.
 func TestAFileThatIsEmptyForAMomentChangesNothing(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

@@ -86,7 +86,7 @@ func connectEmbedded(life context.Context, server *natsbackend.Server, s *backen
 	for {
 		b, err := natsbackend.Connect(life, natsbackend.Config{
 			Server: server, Replicas: 1, Memory: s.NATS.Memory, AckWait: embeddedAckWait, Logger: logger,
-			// With SyncAlways, groups are created up front, so they are on disk long before their first record.
+			// Create groups lazily, except with SyncAlways: there they should be on disk well before their first record.
 			LateGroups: !s.NATS.SyncAlways,
 		})
 		if err == nil || life.Err() != nil || !errors.Is(err, context.DeadlineExceeded) {
@@ -96,9 +96,9 @@ func connectEmbedded(life context.Context, server *natsbackend.Server, s *backen
 	}
 }
 
-// headStart returns channel.Config.HeadStart, which lets a chain start while its record is still being written. That is safe on
-// the embedded store, which only this process reads, and pays off if the store syncs each write. c is the configuration at
-// startup, because changing the sync mode needs a restart.
+// headStart returns the function for channel.Config.HeadStart, which lets delivery begin while the event is still being written.
+// It allows that only on the embedded store, which no other process reads, and only if the store syncs each write. c is the
+// configuration at startup, because changing the sync mode needs a restart.
 func (b *brokers) headStart(c *manifest.Config) func(log string) bool {
 	embedded := backends.SpecOf(c, manifest.BackendEmbedded).ID()
 	if !c.NATS.SyncAlways {
@@ -121,7 +121,6 @@ type embedded struct {
 	logger *slog.Logger
 }
 
-// Close implements backend.Backend.
 func (e *embedded) Close(ctx context.Context) error {
 	err := e.Backend.Close(ctx)
 	if late := e.closeServer(ctx); late != nil {

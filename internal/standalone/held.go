@@ -25,18 +25,19 @@ import (
 // An older release takes forever for an ordinary drain deadline, so it delivers the events rather than losing them.
 var forever = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// heldPoll is how often the events of held channels are recounted. Only other processes on the same broker, or the broker's
-// retention, can change their number.
+// heldPoll is how often the undelivered events of removed, stopped channels are recounted. It can be long, because only other
+// processes or the broker's retention change their number.
 const heldPoll = time.Minute
 
-// recountTimeout limits how long Removed counts events, because counting blocks edits.
+// recountTimeout limits how long reconciler.Removed counts events, because no file change can be applied meanwhile.
 const recountTimeout = 2 * time.Second
 
-// isHeld reports whether a channel ("namespace/name") or subscription (by UID) is held.
+// isHeld reports whether a removed channel or subscription has stopped delivering but keeps its events. key is a channel's
+// "namespace/name" or a subscription's UID.
 func (s *state) isHeld(key string) bool { return s.Deadlines[key].Equal(forever) }
 
-// served returns the table for the engine: a copy of t in which held channels and subscriptions are moved to Table.Held. The
-// engine does not run those, because even an idle subscription costs memory.
+// served returns the copy of t that the dispatcher runs. Removed channels and subscriptions that only keep their events go into
+// Table.Held. The dispatcher does not start those, because even an idle subscription costs memory.
 func (s *state) served(t *channel.Table) *channel.Table {
 	leftovers := make(map[string][]*channel.Channel) // keyed by the original channel
 	for _, c := range t.Channels {
@@ -77,8 +78,8 @@ func heldOf(c, served *channel.Channel) *channel.Channel {
 	return &held
 }
 
-// servedOf returns c without its held subscriptions. On an ordered channel it also omits a subscription that has older events in
-// a leftovers log, because those must be delivered first.
+// servedOf returns c without the subscriptions that must not run: those that were removed and only keep their events. On an
+// ordered channel, a re-added subscription is also left out until its older events in leftovers have been delivered.
 func (s *state) servedOf(c *channel.Channel, leftovers []*channel.Channel) *channel.Channel {
 	waits := func(sub *channel.Subscription) bool {
 		return s.isHeld(sub.UID) || c.Ordered && slices.ContainsFunc(leftovers, func(a *channel.Channel) bool {
@@ -90,7 +91,7 @@ func (s *state) servedOf(c *channel.Channel, leftovers []*channel.Channel) *chan
 		return c
 	}
 	c = clone(c)
-	c.Shared = true // leftovers share their payloads with the channel's own events
+	c.Shared = true // Events moved out for a removed subscription may refer to the same payloads as c's own events.
 	c.Subscriptions = slices.DeleteFunc(c.Subscriptions, waits)
 	return c
 }
@@ -109,12 +110,12 @@ type tally struct {
 
 type counted struct {
 	events int64
-	state  remover.State // the removal's state when the events were counted
+	state  remover.State // whether the object was draining or stopped when its events were counted
 	next   time.Time     // when to count again
 	logged bool
-	// foreign lists other processes' groups in the log, whose events count too. They are found when they block a deletion.
+	// foreign lists consumer groups that other processes have created in the log. Their events are counted too.
 	foreign []string
-	// inner is the number of additional events that the last search found in inner flows.
+	// inner counts the events that are currently in flows that this channel's steps have called, as of the time in searched.
 	inner    int64
 	searched time.Time
 }
@@ -128,7 +129,7 @@ func newTally() *tally {
 	return t
 }
 
-// due reports whether the events of a held removal are to be counted now.
+// due reports whether the cached count of r's events is missing or out of date.
 func (t *tally) due(r removal) bool {
 	known := t.of[r.key()]
 	return known == nil || known.state != r.state() || !time.Now().Before(known.next)
@@ -143,7 +144,7 @@ func (t *tally) count(r removal, events int64) {
 	known.events, known.next = events, time.Now().Add(heldPoll)
 }
 
-// recount makes the next poll count r's events again, including the events of the given foreign groups.
+// recount makes the next poll count r's events again. foreign names consumer groups of other processes to include from now on.
 func (t *tally) recount(r removal, foreign []string) {
 	if known := t.of[r.key()]; known != nil {
 		known.next, known.foreign = time.Time{}, append(known.foreign, slices.DeleteFunc(foreign, func(uid string) bool {
@@ -166,7 +167,7 @@ func (t *tally) events(r removal) int64 {
 	return 0
 }
 
-// report sets the gauge, and logs once for each removed flow how many events remain. It forgets finished removals.
+// report sets the gauge, and logs once for each removed flow how many events remain. It drops the counts of anything not in removals.
 func (t *tally) report(removals []removal, logger *slog.Logger) {
 	type line struct {
 		flow string
@@ -266,7 +267,7 @@ func (l *reconciler) Removed(ctx context.Context) (all []adminapi.Removed, _ err
 // maxRead is the maximum number of records that eventsOf reads to count a flow's distinct events.
 const maxRead = 1000
 
-// eventsOf counts the distinct events of one held flow. If it cannot read the records, it returns the number of records.
+// eventsOf counts the distinct events left in one removed flow. If it cannot read the records, it returns the number of records.
 func (l *reconciler) eventsOf(ctx context.Context, held []removal) int64 {
 	var stored, inner int64
 	var groups []records.Group
@@ -287,7 +288,7 @@ func (l *reconciler) eventsOf(ctx context.Context, held []removal) int64 {
 			return stored + inner
 		}
 	}
-	return cmp.Or(int64(len(events)), stored) // a flow with any stored record must be listed, so avoid 0
+	return cmp.Or(int64(len(events)), stored) // Fall back on the record count, as 0 would hide a flow that still has records.
 }
 
 // Decide implements adminapi.Holder.
@@ -299,7 +300,7 @@ func (l *reconciler) Decide(ctx context.Context, flow string, deliver bool) erro
 	return l.redriveReturned(ctx, delivered)
 }
 
-// decide drops the events of a held flow, or resumes their delivery. It returns the removals that were resumed.
+// decide drops the remaining events of a removed flow, or resumes their delivery. It returns the channels that deliver again.
 func (l *reconciler) decide(ctx context.Context, flow string, deliver bool) ([]removal, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -340,7 +341,7 @@ func (l *reconciler) decide(ctx context.Context, flow string, deliver bool) ([]r
 	return held, err
 }
 
-// drop deletes the held channels and subscriptions of a flow, along with their events.
+// drop deletes what remains of a removed flow: the channels and subscriptions in held, and their events.
 func (l *reconciler) drop(ctx context.Context, flow string, held []removal) error {
 	stay, err := l.remove(ctx, held, func(removal) bool { return true })
 	if err != nil {

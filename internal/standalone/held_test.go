@@ -84,7 +84,7 @@ func TestWhatCannotBeDeliveredToARemovedFlowIsKeptUntilItIsNamedAgain(t *testing
 				}
 				asked, called := w.backend.Calls(faultbackend.Lag), w.called("http://s0")
 				after(10 * time.Minute)
-				if n := w.backend.Calls(faultbackend.Lag) - asked; n > 100 { // 10 polls of a few logs each
+				if n := w.backend.Calls(faultbackend.Lag) - asked; n > 100 { // Allow for one poll per minute, with a few Lag calls each.
 					t.Errorf("what is kept was asked for %d times in 10 minutes", n)
 				}
 				if w.called("http://s0") != called {
@@ -135,7 +135,6 @@ func TestWhatIsKeptIsDiscardedWhenThatIsAskedFor(t *testing.T) {
 	})
 }
 
-// branches returns a channel with a subscription for each name.
 func branches(ordered bool, names ...string) *channel.Channel {
 	c := &channel.Channel{Namespace: "ns", Name: "fan", Ordered: ordered}
 	for _, n := range names {
@@ -158,7 +157,7 @@ func (w *world) ids(url string) *[]string {
 	return ids
 }
 
-// The channel stays in use, so its log must not retain every new event for the removed subscription.
+// A removed subscription's events move to a separate log. Otherwise the live channel's log would retain every new event for it.
 func TestARemovedSubscriptionOfAChannelThatStaysHasItsEventsSetAside(t *testing.T) {
 	t.Parallel()
 	for _, ordered := range []bool{false, true} {
@@ -215,7 +214,7 @@ func TestARemovedSubscriptionOfAChannelThatStaysHasItsEventsSetAside(t *testing.
 	}
 }
 
-// The subscription is added again while its events are being moved to the leftovers log.
+// A removed subscription is added again while its undelivered events are still being moved to a separate log.
 func TestASubscriptionThatIsBackEarlyLosesNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -78,7 +78,7 @@ func TestAHeldRunIsFoundAndStaysCancelledWhenItsStepReturns(t *testing.T) {
 	}
 }
 
-// A join's journal also contains markers and parts that were already joined. Neither counts as an event.
+// A join's journal also has bookkeeping records and parts that were already joined. Those must not count as undelivered events.
 func TestOnlyWaitingPartsCountAsEventsOfARemovedFlow(t *testing.T) {
 	t.Parallel()
 	for name, waiting := range map[string]int64{"one waits": 1, "none waits": 0} {
@@ -102,7 +102,7 @@ func TestOnlyWaitingPartsCountAsEventsOfARemovedFlow(t *testing.T) {
 					t.Fatalf("%d waits have ended: %v", n, err)
 				}
 				after(time.Second)
-				w.mustApply(flow(true)) // keeps the journal from being trimmed
+				w.mustApply(flow(true)) // Pause the flow, so that the join's journal is not trimmed.
 				w.mustApply()
 				after(drainTime + 10*time.Second)
 				if n := w.keptNow(channelRemoved); n != float64(waiting) || w.exists("ns/c0", "u0") != (waiting > 0) {

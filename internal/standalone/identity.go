@@ -13,8 +13,8 @@ import (
 )
 
 // identify assigns each subscription in want its UID, which names its consumer group. A removed subscription keeps its UID for as
-// long as it has events. A subscription of the same name on another channel gets a different UID. So does a subscription that is
-// added again after its remaining events were moved to a leftovers log.
+// long as it has events. A subscription of the same name on another channel gets a different UID. A re-added subscription also
+// gets a new UID if its undelivered events have already been moved to a separate log.
 //
 //	a.yaml: subscription s of channel c   UID 1, and 3 events
 //	b.yaml: subscription s of channel d   UID 2
@@ -22,7 +22,7 @@ import (
 func (s *state) identify(want *channel.Table) *channel.Table {
 	known, wanted := byLog(&s.Table), byLog(want)
 	taken := make(map[string]string) // subscription UID -> its channel, for channels that are not in want
-	held := make(map[string]string)  // UID of a held subscription -> its channel, for channels in want
+	held := make(map[string]string)  // UID of a removed, stopped subscription -> its channel, for channels in want
 	for _, c := range s.Table.Channels {
 		log := c.Log().Name
 		for _, sub := range c.Subscriptions {
@@ -69,7 +69,7 @@ func (s *state) position(was, c *channel.Channel, sub *channel.Subscription, tak
 	return uid
 }
 
-// kindIn returns the kind of the objects behind a channel's subscriptions.
+// kindIn returns the kind of object that declares c's subscriptions: Broker, Trigger or Subscription.
 func kindIn(c *channel.Channel) string {
 	switch {
 	case c.Broker:

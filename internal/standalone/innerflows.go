@@ -11,18 +11,19 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
-// Events that a deleted flow has handed to inner flows also keep it draining, and later held. An event that returns while the
-// flow is held becomes a dead letter of the inner flow, and still counts as an event of the deleted flow.
+// A step can call another flow, the inner flow. A removed flow is not deleted while any of its events are in inner flows. If an
+// event returns after the removed flow has stopped delivering, it becomes a dead letter of the inner flow, but still counts for
+// the removed flow.
 
-// innerPoll is how often inner flows are searched again for the outstanding events of a draining flow.
+// innerPoll is how often a draining flow is checked for events that are still in the flows that it has called.
 const innerPoll = 2 * time.Second
 
-// callsFlows reports whether r is a whole channel with a step that awaits an inner flow.
+// callsFlows reports whether r is a removed channel with a step that calls another flow.
 func (r removal) callsFlows() bool {
 	return r.sub == nil && slices.ContainsFunc(r.channel.Subscriptions, func(s *channel.Subscription) bool { return s.Calls != "" })
 }
 
-// awaitsInnerFlows reports whether r has events in inner flows. r must already be in the tally.
+// awaitsInnerFlows reports whether any of r's events are still in flows that its steps have called. l.tally must have an entry for r.
 func (l *reconciler) awaitsInnerFlows(ctx context.Context, r removal) (bool, error) {
 	known, pause := l.tally.of[r.key()], innerPoll
 	if r.state() == remover.Held {
@@ -38,7 +39,7 @@ func (l *reconciler) awaitsInnerFlows(ctx context.Context, r removal) (bool, err
 	return known.inner > 0, nil
 }
 
-// redriveReturned redrives the events that could not return from inner flows because the given removals were held.
+// redriveReturned redrives the dead letters that arose when called flows could not return an event to one of the removed channels.
 func (l *reconciler) redriveReturned(ctx context.Context, removals []removal) error {
 	if removals = slices.DeleteFunc(removals, func(r removal) bool { return !r.callsFlows() }); len(removals) == 0 {
 		return nil

@@ -66,7 +66,7 @@ func TestADeletedFlowIsHeldForItsEventInAnInnerFlow(t *testing.T) {
 	}
 }
 
-// An event is stored for its next step before its old record is acked. If its flow is held in between, both records remain.
+// An event is stored for its next step before its old record is acked. If the flow stops in between, both records count as one event.
 func TestAHeldEventWithTwoRecordsCountsOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -43,7 +43,7 @@ func eachLag(ctx context.Context, b backend.Backend, groups []channel.Group, sid
 	return nil
 }
 
-// withoutRetained filters out the side logs of delivered events, whose records need no ack.
+// withoutRetained filters out the side logs that keep already delivered events for replay. Their records are no backlog.
 func withoutRetained(sides []string) []string {
 	return slices.DeleteFunc(slices.Clone(sides), backend.IsRetained)
 }

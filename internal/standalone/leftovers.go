@@ -22,8 +22,8 @@ import (
 //
 // In the table, a leftovers log is a channel with a slash in its name. Users cannot declare such a name.
 
-// untilEmpty is the deadline that means "drain until empty". It applies to the leftovers of a subscription that was added again,
-// and to a channel that was removed from a live flow.
+// untilEmpty is a special deadline that means "drain until empty". It is used for the old events of a subscription that was
+// removed and added again, and for a channel that was removed from a flow that still exists.
 var untilEmpty = forever.AddDate(-1, 0, 0)
 
 // leftoversOf returns the channel that stores the remaining events of sub after its removal from c. The subscription keeps its
@@ -31,12 +31,12 @@ var untilEmpty = forever.AddDate(-1, 0, 0)
 func leftoversOf(c *channel.Channel, sub *channel.Subscription) *channel.Channel {
 	return &channel.Channel{
 		Namespace: c.Namespace, Name: c.Name + "/" + sub.UID, URL: c.URL, Ordered: c.Ordered, Draining: true,
-		// The moved events may share their payloads with other subscriptions' events.
+		// Set Shared, because other subscriptions' events may refer to the same payloads as the moved events.
 		Shared: true, Subscriptions: []*channel.Subscription{sub}, Replicas: c.Replicas, Retention: c.Retention,
 	}
 }
 
-// getsLeftovers reports whether, according to t, events are still being moved into the channel leftovers.
+// getsLeftovers reports whether a removed subscription's events are still being moved into the given channel of t.
 func (s *state) getsLeftovers(t *channel.Table, leftovers *channel.Channel) bool {
 	from, is := leftoversFrom(leftovers)
 	return is && slices.ContainsFunc(t.Channels, func(c *channel.Channel) bool {
@@ -45,14 +45,14 @@ func (s *state) getsLeftovers(t *channel.Table, leftovers *channel.Channel) bool
 	})
 }
 
-// leftoversFrom returns the name of the channel that c's events came from, and whether c is a leftovers channel.
+// leftoversFrom reports whether c stores the undelivered events of a removed subscription, and returns their original channel.
 func leftoversFrom(c *channel.Channel) (string, bool) {
 	name, _, ok := strings.Cut(c.Name, "/")
 	return c.Namespace + "/" + name, ok
 }
 
-// revivedLeftovers returns a copy of the leftovers channel c with its subscription's new settings, if that subscription is back
-// in want. Otherwise it returns nil.
+// revivedLeftovers checks whether c stores the events of a removed subscription that want declares again. If so, it returns a
+// copy of c with the subscription's new settings. Otherwise it returns nil.
 func revivedLeftovers(c *channel.Channel, want *channel.Table) *channel.Channel {
 	from, leftovers := leftoversFrom(c)
 	if !leftovers {
@@ -76,7 +76,7 @@ func revivedLeftovers(c *channel.Channel, want *channel.Table) *channel.Channel 
 	return nil
 }
 
-// createLeftovers creates the log for the remaining records of a removed subscription. The method moved fills it.
+// createLeftovers creates an empty log for the remaining records of a removed subscription. reconciler.moved fills it later.
 func (l *reconciler) createLeftovers(ctx context.Context, r removal) error {
 	to := leftoversOf(r.channel, r.sub)
 	if l.state.channel(to.Log().Name) != nil {
@@ -93,8 +93,8 @@ func (l *reconciler) createLeftovers(ctx context.Context, r removal) error {
 	return l.add(ctx, to, forever)
 }
 
-// moved reports whether all records of a held subscription have reached its leftovers log. The first call starts the move in the
-// background, and later calls poll it.
+// moved reports whether all records of a removed subscription have been moved to their separate log. The first call starts the
+// move in the background, and later calls poll it.
 func (l *reconciler) moved(ctx context.Context, r removal) (all bool) {
 	done := l.moves[r.key()]
 	if done == nil {
@@ -112,7 +112,7 @@ func (l *reconciler) moved(ctx context.Context, r removal) (all bool) {
 
 func (l *reconciler) move(ctx context.Context, r removal) (all bool) {
 	from, to := r.channel.Log(), leftoversOf(r.channel, r.sub)
-	// A group that never received a record may not have survived a restart, so make sure that the target exists.
+	// Create the target log and group if they are missing. A group that never received a record can be lost in a restart.
 	err := l.ensureChannel(ctx, to)
 	if err == nil {
 		err = (&records.Move{

@@ -25,7 +25,7 @@ func TestLargeEventsOfARemovedSubscriptionKeepTheirPayloads(t *testing.T) {
 	s.write("fan.yaml", settings+"---\n"+fanYAML)
 	await.For(t, "the event to be kept", func() bool {
 		const kept = `sidestep_removed_records_kept{reason="subscription-removed"} `
-		return r.metric(kept+"1") || r.metric(kept+"2") // 2 if the drain ends while the event is being stored for a retry
+		return r.metric(kept+"1") || r.metric(kept+"2") // The event counts twice if it was just being stored for a retry.
 	})
 	w.ill.Store(false)
 	s.write("fan.yaml", with)

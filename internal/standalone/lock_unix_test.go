@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// A program that embeds Sidestep may fork at any moment. Until it calls exec, the child shares all open files.
+// Unlocking must work even while a forked child shares the lock's descriptor. A program that embeds Sidestep may fork at any time.
 func TestADataFolderIsFreeAlthoughAChildHasACopyOfItsLock(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

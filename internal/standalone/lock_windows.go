@@ -15,5 +15,4 @@ func lock(f *os.File) error {
 	return windows.LockFileEx(windows.Handle(f.Fd()), how, 0, 1, 0, new(windows.Overlapped))
 }
 
-// closeLocked gives up the lock and closes f.
 func closeLocked(f *os.File) { f.Close() }

@@ -16,14 +16,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
-// A process with a shared key keeps no copy of its state on the broker. If it starts with a new data folder and a shortened
-// Sequence, only the backend knows of the positions after the last step. These lost positions may still contain events.
+// This file finds "lost positions": channels after a flow's last step that exist only on the backend, and may still have events.
+// They arise when a process with a shared key starts with a new data folder and a shortened Sequence, because such a process
+// keeps no copy of its state on the broker.
 
-// forgottenStep is the placeholder URL of a removed step that only the backend knows of. Events normally move on without calling
-// it. An event whose record does not list its steps fails at this URL, and is stored as a dead letter.
+// forgottenStep is an unreachable URL that stands in for a removed step whose address is unknown. Most events skip that step. An
+// event whose record has no list of steps cannot skip it, so it fails at this URL and becomes a dead letter.
 const forgottenStep = "http://127.0.0.1:0/removed-step"
 
-// findLostPositions adds to an empty state the flow positions that exist only on the backend, so that they drain as usual.
+// findLostPositions looks on the backend for the channels of removed steps, and adds them to an empty state so that they drain.
 func (l *reconciler) findLostPositions(ctx context.Context, want *channel.Table) error {
 	if l.state.shared == nil || len(l.state.Table.Channels) > 0 {
 		return nil
@@ -33,7 +34,7 @@ func (l *reconciler) findLostPositions(ctx context.Context, want *channel.Table)
 	g.SetLimit(quietLimit)
 	for i, c := range want.Channels {
 		if slices.ContainsFunc(c.Subscriptions, (*channel.Subscription).IsBranch) {
-			continue // a lost branch also needs its filter, and an empty state has no channel to put the filter in
+			continue // Skip Parallels: draining a branch needs a filter on the entry channel, which an empty state lacks.
 		}
 		g.Go(func() (err error) {
 			lost[i], err = l.positionsAfter(ctx, c, wanted)
@@ -61,8 +62,8 @@ func (l *reconciler) positionsAfter(ctx context.Context, c *channel.Channel, kno
 	return lost, nil
 }
 
-// drainAbandoned drains the positions that existed only in an abandoned version of the flows that released selects. Otherwise no
-// process would read the events at those positions, and joins would wait for them.
+// drainAbandoned drains the channels that only an abandoned version of a flow had. released selects the flows. Without this, no
+// process would read the events in those channels, and joins would keep waiting for them.
 func (l *reconciler) drainAbandoned(ctx context.Context, released func(*channel.Channel, *channel.Subscription) bool) error {
 	l.counting.lockForEdit(&l.mu)
 	defer l.mu.Unlock()

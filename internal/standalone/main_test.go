@@ -30,11 +30,11 @@ func TestMain(m *testing.M) {
 	if brokertest.IsBroker() {
 		os.Exit(brokertest.Serve())
 	}
-	http.DefaultClient.Transport = new(http.Transport) // httptest.Server.Close closes http.DefaultTransport's idle connections
+	http.DefaultClient.Transport = new(http.Transport) // Avoid DefaultTransport: httptest.Server.Close closes its idle connections.
 	os.Exit(kafkabroker.RunTests(m))
 }
 
-// logbook is a slog.Handler that keeps lines.
+// logbook is a slog.Handler that collects log lines in memory.
 type logbook struct {
 	mu    sync.Mutex
 	lines []string
@@ -57,7 +57,6 @@ func (b *logbook) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// find returns the first line that holds s, or "".
 func (b *logbook) find(s string) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()

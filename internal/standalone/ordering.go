@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// keepOrdering resets each channel in want to the ordering that its log was created with, at startup. A running process rejects
-// an edit of spec.ordering, but a process that refused to start would deliver nothing. A mismatch that was tolerated at startup
-// is also tolerated in later edits.
+// keepOrdering overrides a changed spec.ordering in want with the ordering that the channel's log was created with. It does so at
+// startup, because refusing to start would stop all delivery. On later reloads it overrides only those same channels, and any new
+// change of ordering is rejected.
 func (l *reconciler) keepOrdering(ctx context.Context, want *channel.Table) error {
 	known := byLog(&l.state.Table)
 	if l.dispatcher.Epoch() > 0 {

@@ -25,7 +25,6 @@ func emptied(filled map[string]bool, files *manifest.Snapshot) error {
 	return nil
 }
 
-// withContent returns, by file name, whether each file has content.
 func withContent(files *manifest.Snapshot) map[string]bool {
 	filled := make(map[string]bool, len(files.Files))
 	for _, f := range files.Files {

@@ -51,9 +51,9 @@ func (s *state) partition(want *channel.Table, otherwise int) error {
 	return nil
 }
 
-// fillPartitions starts routing records to newly created partitions. It first waits for older tables to go out of use: under such
-// a table, a chain may have started before its record was stored, and expects the record in the first partition. The caller holds
-// l.mu.
+// fillPartitions starts routing records to newly created partitions. It first waits for older routing tables to go out of use. A
+// delivery under such a table may have begun before its record was stored, and expects that record in the first partition. The
+// caller holds l.mu.
 func (l *reconciler) fillPartitions(ctx context.Context, t *channel.Table, epoch uint64) {
 	for i := 0; i < observeTries && l.dispatcher.Observed() < epoch; i++ {
 		if !sleep.For(ctx, observePoll) {

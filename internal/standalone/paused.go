@@ -10,9 +10,9 @@ import (
 	flows "github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// Pauses are stored by subscription name, not by UID or in the table. A pause therefore survives edits, and also covers the
-// leftovers of a subscription that was removed and added again. In a Sequence or Parallel the name identifies a position, so an
-// edit that moves a step must move its pause too: see followPauses.
+// Pauses are stored by subscription name, so they survive changes to the files, and also cover the old events of a subscription
+// that was removed and added again. In a Sequence or Parallel, subscriptions are named by step number. So when steps are
+// reordered, followPauses must move each pause to its step's new subscription.
 
 // pause pauses or resumes subscriptions. The change survives a restart.
 func (l *reconciler) pause(_ context.Context, subscriptions []string, paused bool) error {
@@ -29,7 +29,7 @@ func (l *reconciler) pause(_ context.Context, subscriptions []string, paused boo
 			l.state.Paused[name] = time.Now()
 		}
 	}
-	l.state.followPauses(&l.state.Table) // resumes the positions that were removed from a flow
+	l.state.followPauses(&l.state.Table) // Unpause the subscriptions that their flow no longer has.
 	err := l.state.save()
 	if err == nil {
 		_, err = l.dispatcher.Apply(l.state.served(&l.state.Table))
@@ -46,7 +46,7 @@ func (l *reconciler) pause(_ context.Context, subscriptions []string, paused boo
 	return nil
 }
 
-// followPauses moves each pause to its step's position in the table next. It replaces s.Paused without modifying the old map.
+// followPauses keeps each paused step paused if next moves it to another subscription. It leaves the old s.Paused map unmodified.
 func (s *state) followPauses(next *channel.Table) {
 	if len(s.Paused) == 0 {
 		return
@@ -62,7 +62,7 @@ func (s *state) followPauses(next *channel.Table) {
 	s.Paused = now
 }
 
-// endPauses resumes the subscriptions of the given removals. It replaces s.Paused without modifying the old map.
+// endPauses unpauses the subscriptions in removals. It replaces s.Paused without modifying the old map.
 func (s *state) endPauses(removals []removal) {
 	s.Paused = maps.Clone(s.Paused)
 	for _, r := range removals {

@@ -77,7 +77,7 @@ spec:
 `, address, limit, value)
 }
 
-// After a pause, a step with max-in-flight gets none of the events that are queued for it.
+// Pausing a step also stops the events that are already queued behind its max-in-flight limit.
 func TestAPauseEndsTheQueueAtASlowStep(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -105,7 +105,6 @@ func TestAPauseEndsTheQueueAtASlowStep(t *testing.T) {
 	s.wantDelivered("slow", ids...)
 }
 
-// A step receives no more concurrent calls than its Service's annotation allows.
 func TestAStepGetsNoMoreAtATimeThanItsServiceSays(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

@@ -23,7 +23,7 @@ func (b *brokers) dial(ctx context.Context, name string) (*nats.Conn, error) {
 	var ids []string
 	if id := b.pinned.Load(); id != nil {
 		b.opening.Lock()
-		err := b.pool.Add(ctx, b.spec(*id), b.active.Load().ClaimCheck.Threshold) // the server may have been down at startup
+		err := b.pool.Add(ctx, b.spec(*id), b.active.Load().ClaimCheck.Threshold) // Open it now, in case it was down at startup.
 		b.opening.Unlock()
 		if err != nil {
 			return nil, err
@@ -42,12 +42,12 @@ func (b *brokers) dial(ctx context.Context, name string) (*nats.Conn, error) {
 	return nil, fmt.Errorf("%w: a nats:// store needs the parameter url, as the backend is no JetStream", payloadstores.ErrURL)
 }
 
-// notePayloadServer records which server stores the payloads when a log moves off that server. It is called after each step of a
-// move, with the reconciler's lock held, and before the state is saved.
+// notePayloadServer records in the state which server has the payloads, once a log moves off that server. Call it whenever a
+// log's placement changes, with the reconciler's lock held and before saving the state.
 func (b *brokers) notePayloadServer(from, to swapbackend.Place) {
 	switch id := b.pinned.Load(); {
 	case id == nil || from.Home != *id || from.Moving():
-	case !to.Moving(): // the same server has a new address
+	case !to.Moving(): // The log did not really move: its server only has a new address, so follow that.
 		b.pinned.Store(&to.Home)
 		if spec := b.spec(to.Home); b.state.PayloadServer != nil {
 			b.state.PayloadServer = &spec

@@ -10,8 +10,8 @@ import (
 )
 
 // plan merges want, the table from the files, with the previous table. A removed channel or subscription stays in the result and
-// drains until its deadline; after that it is held if events remain. A channel that was removed from a live flow drains until it
-// is empty. plan updates s.Deadlines, but modifies neither table.
+// drains until its deadline. After that, its remaining events are kept undelivered. If only part of a flow was removed, that part
+// drains until it is empty. plan updates s.Deadlines, but modifies neither table.
 func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*channel.Table, error) {
 	if err := s.checkMoves(want); err != nil {
 		return nil, err
@@ -55,15 +55,15 @@ func (s *state) plan(want *channel.Table, now time.Time, drain time.Duration) (*
 	return next, nil
 }
 
-// lacksAddresses reports whether c is held and has a subscription that came from a state copy, which omits step addresses.
+// lacksAddresses reports whether c is a stopped channel restored from the broker's copy of the state, which has no step addresses.
 func (s *state) lacksAddresses(c *channel.Channel) bool {
 	return s.isHeld(c.Log().Name) && slices.ContainsFunc(c.Subscriptions, func(sub *channel.Subscription) bool {
 		return s.isHeld(sub.UID) && s.isAdopted(c, sub)
 	})
 }
 
-// sharing returns a copy of the current table, last, with Shared set on each channel that gains a subscription in next. It
-// returns nil if no channel does. See channel.Channel.Shared.
+// sharing returns a copy of last in which Channel.Shared is set on each channel that gains a subscription in next. It returns nil
+// if no channel gains one.
 func sharing(last, next *channel.Table) *channel.Table {
 	wanted := byLog(next)
 	out, any := &channel.Table{Held: last.Held}, false
@@ -130,7 +130,6 @@ func (s *state) setDeadline(key string, now time.Time, drain time.Duration) {
 	}
 }
 
-// byLog returns the channels of a table by the names of their logs.
 func byLog(t *channel.Table) map[string]*channel.Channel {
 	channels := make(map[string]*channel.Channel, len(t.Channels))
 	for _, c := range t.Channels {
@@ -148,14 +147,13 @@ func (s *state) channel(log string) *channel.Channel {
 	return nil
 }
 
-// removal is a whole channel that was removed, or one subscription of a channel that stays.
+// removal is a channel, or a single subscription, that is no longer in the files but has not been deleted from the backend yet.
 type removal struct {
 	channel *channel.Channel
 	sub     *channel.Subscription // nil if the whole channel was removed
 	until   time.Time
 }
 
-// state derives r's state from its deadline.
 func (r removal) state() remover.State {
 	if r.until.Equal(forever) {
 		return remover.Held
@@ -232,14 +230,14 @@ func (s *state) without(removals ...removal) *channel.Table {
 	return next
 }
 
-// done deletes finished removals from the state.
+// done erases from the state the channels and subscriptions that have been deleted from the backend.
 func (s *state) done(removals ...removal) {
 	s.Table = *s.without(removals...)
 	uids := make(map[string]bool)
 	for _, r := range removals {
 		delete(s.Deadlines, r.key())
 		for _, sub := range r.groups() {
-			// A subscription of a draining channel may have a deadline of its own.
+			// Also delete each subscription's deadline, which it may have in addition to its channel's.
 			delete(s.Deadlines, sub.UID)
 			uids[sub.UID] = true
 		}
@@ -252,8 +250,7 @@ func (s *state) done(removals ...removal) {
 	s.forgetPauses()
 }
 
-// clone copies c and its list of subscriptions: a table that was applied is
-// never changed.
+// clone copies c and its list of subscriptions. Use it before changing a channel, because an applied table must not be modified.
 func clone(c *channel.Channel) *channel.Channel {
 	d := *c
 	d.Subscriptions = slices.Clone(c.Subscriptions)

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 )
 
-// picture draws a table: "c0[u0] -c1[u1]" where "-" is draining.
+// picture formats a table as "c0[u0] -c1[u1]": each channel with its subscriptions' UIDs. A leading "-" means draining.
 func picture(s *state, t *channel.Table) string {
 	var parts []string
 	for _, c := range t.Channels {
@@ -35,7 +35,6 @@ func picture(s *state, t *channel.Table) string {
 	return strings.Join(parts, " ")
 }
 
-// ch returns a channel whose subscriptions have the given UIDs.
 func ch(name string, uids ...string) *channel.Channel {
 	c := &channel.Channel{Namespace: "ns", Name: name}
 	for _, u := range uids {

@@ -18,7 +18,7 @@ func (p *process) readSlipKey() (err error) {
 	return p.checkPods(p.set)
 }
 
-// checkPods returns an error if the pods of a set cannot be used.
+// checkPods returns an error if set declares LocalPods but there is no key to sign the requests to their sidecars.
 func (p *process) checkPods(set *manifest.Set) error {
 	if pods := set.LocalPods(); len(pods) > 0 && p.SlipKey == "" {
 		return fmt.Errorf("LocalPod %s/%s: its sidecar runs nothing that is not signed: give a key with --slip-key FILE, which is made if it is absent",
@@ -41,7 +41,7 @@ func podMap(set *manifest.Set, zone string) *colocate.Map {
 				pod.Ports[name] = s.Port
 			}
 		}
-		if len(pod.Ports) > 0 { // skip a pod whose Services have all opted out
+		if len(pod.Ports) > 0 { // Skip a pod if all its Services have opted out of colocation.
 			m.Pods = append(m.Pods, pod)
 		}
 	}

@@ -22,7 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// sidecarOf starts a sidecar that may call steps, and trusts the key in a file.
+// sidecarOf starts a sidecar that may call the given steps, and trusts the public key in the file pub.
 func (s *site) sidecarOf(pub string, steps ...string) (url string) {
 	s.t.Helper()
 	c := sidecar.Config{Pod: "pod", Claims: s.t.TempDir()}
@@ -169,7 +169,6 @@ func TestZonesAreThoseOfTheFlagAndOfTheFiles(t *testing.T) {
 	}
 }
 
-// seriesOf returns the line of text that begins with prefix.
 func seriesOf(text, prefix string) string {
 	for l := range strings.Lines(text) {
 		if strings.HasPrefix(l, prefix) {
@@ -179,7 +178,7 @@ func seriesOf(text, prefix string) string {
 	return ""
 }
 
-// A stored payload is sent to a pod by value, just as to a single step. It is stored again only when it leaves the pod.
+// A pod's sidecar receives a large payload itself, not a link to it. The payload is stored again only when it leaves the pod.
 func TestALargePayloadGoesThroughAPod(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

@@ -93,7 +93,7 @@ func TestAProcessThatNeverLearnsOfARemovalGoesOn(t *testing.T) {
 	})
 }
 
-// To other processes, a process that hangs after fencing a log looks as if it had died at that point.
+// A process blocks writes to a log (fences it) in order to delete it, and then hangs as if dead. Another process must unblock the log.
 func TestTheFenceOfADeadProcessIsLifted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -111,7 +111,7 @@ func TestTheFenceOfADeadProcessIsLifted(t *testing.T) {
 	})
 }
 
-// The other process has newer files, in which the removed channel is back with a different subscription.
+// One process removes a channel that another process, with newer files, still uses with a different subscription.
 func TestEventsOfAGroupThatOnlyAnotherProcessKnowsAreNotDeleted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -160,7 +160,7 @@ func TestAPositionThatALivingFlowHasLostIsNeverHeld(t *testing.T) {
 		if all, _ := w.l.Removed(t.Context()); len(all) > 0 {
 			t.Errorf("it is listed as removed: %+v", all)
 		}
-		got := w.ids("http://s1") // these subscriptions have no Part, so the event stays with its position
+		got := w.ids("http://s1") // Expect the event at s1: without Subscription.Part, it is not moved to another step.
 		if after(10 * time.Minute); len(*got) != 1 || len(w.deadlines()) > 0 {
 			t.Errorf("the step has got %q, and these removals are left: %v", *got, w.deadlines())
 		}

@@ -45,7 +45,7 @@ func (p *progress) report(format string, v ...any) {
 	}
 }
 
-// end stops the progress messages, which later edits would otherwise trigger when they create channels.
+// end turns off the "still starting" messages. Without this, creating channels in a later reload would log them again.
 func (p *progress) end() { p.next.Store(math.MaxInt64) }
 
 // reading records how many bytes of its log the embedded server has read.

@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// Reading a full log can take longer than the timeout for opening other backends.
+// Opening the embedded server must ignore the usual timeout for backends, because reading a full log can take longer.
 func TestTheEmbeddedServerOpensHoweverLongItTakes(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithDeadline(t.Context(), time.Now())

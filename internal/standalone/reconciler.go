@@ -24,7 +24,8 @@ import (
 // a backend may batch them: JetStream spends most of its time on each change of a stream's subjects.
 const ensureLimit = 1 << 15
 
-// quietLimit replaces ensureLimit for quiet logs (see isQuiet), whose creation waits for no change of subjects.
+// quietLimit is the lower concurrency limit for creating logs that events normally bypass. Those gain nothing from batching,
+// because their creation does not wait for JetStream to change a stream's subjects.
 const quietLimit = 1 << 8
 
 // reconciler creates the logs and groups that a table needs before the table is applied, and removes obsolete logs and groups
@@ -40,7 +41,7 @@ type reconciler struct {
 	ensured  atomic.Int64
 	ensuring func(done, of int64)
 
-	// discard says to drop the events that remain at a removal's drain deadline. discarded counts the dropped events.
+	// discard drops the events that a removed channel or subscription still has at its drain deadline. discarded counts them.
 	discard   bool
 	discarded prometheus.Counter
 
@@ -48,10 +49,11 @@ type reconciler struct {
 	state      *state
 	tally      *tally
 	misordered map[string]bool      // logs whose changed spec.ordering was ignored at startup
-	moves      map[string]chan bool // results of the running moves of leftovers, keyed by subscription UID
-	running    sync.WaitGroup       // the goroutines that move leftovers
+	moves      map[string]chan bool // results of running calls of reconciler.move, keyed by subscription UID
+	running    sync.WaitGroup       // the goroutines that run reconciler.move
 
-	// sharesVersions stays set after a move to the embedded backend, because the dispatcher still orders flow versions.
+	// sharesVersions is set once Dispatcher.ShareVersions has been called. From then on it is called for every table, even after
+	// a move to the embedded backend, because the dispatcher goes on ordering flow versions.
 	sharesVersions bool
 	drainTime      time.Duration // dispatch.drainOnDelete, as last applied
 
@@ -85,7 +87,7 @@ func (l *reconciler) apply(
 	next, err := l.state.plan(want, time.Now(), drain)
 	if err == nil {
 		if shared := sharing(&table, next); shared != nil {
-			table = *shared // keep Shared even if apply fails, as groups may have been created
+			table = *shared // Set Shared in the rollback table too, because a failed apply may leave new groups behind.
 		}
 		l.state.followPauses(next)
 		if l.state.shared != nil && (l.brokers == nil || onExternalBackend(l.brokers.wanted.Load())) || l.sharesVersions {
@@ -95,7 +97,7 @@ func (l *reconciler) apply(
 		err = l.carryOut(ctx, sharing(served, next), next)
 	}
 	if err != nil {
-		// The state file may already contain the new table. A restart then creates its logs and groups, or drains them.
+		// Roll back in memory only. If the state file already has the new table, a restart creates or drains its logs and groups.
 		l.state.Table, l.state.Deadlines, l.state.Paused = table, deadlines, paused
 		return err
 	}
@@ -131,8 +133,8 @@ func (l *reconciler) carryOut(ctx context.Context, shared, next *channel.Table) 
 	return err
 }
 
-// ensure creates the missing logs and groups. A subscription may be served only once its group exists, so that it receives every
-// event published from then on. Held logs and groups are skipped: they either exist or were lost. progress may be nil.
+// ensure creates the missing logs and groups. Call it before serving a subscription, which only receives events published after
+// its group exists. It skips removed objects that merely keep their events. progress may be nil.
 func (l *reconciler) ensure(ctx context.Context, channels []*channel.Channel, progress func(done, of int64)) error {
 	if l.brokers == nil || l.state.shared == nil {
 		return l.ensureAll(ctx, channels, progress)
@@ -176,7 +178,7 @@ func isQuiet(c *channel.Channel) bool {
 	return c.ShortCircuit == channel.Always && !c.Ordered && sequence.IsInner(c.Name)
 }
 
-// ensureTries limits the attempts to create a log that other processes are deleting. Each process deletes it only once.
+// ensureTries limits the attempts to create a log that other processes are deleting. A few suffice, as each deletes it only once.
 const ensureTries = 10
 
 // groupsToCreate returns the groups that must exist on c's log before it accepts a record.
@@ -223,7 +225,7 @@ func (l *reconciler) oldest(ctx context.Context, namespace string) (time.Time, e
 	return l.oldestOf(ctx, groups, since)
 }
 
-// oldestOf is like oldest, for the given groups. since has the original times for logs whose records were moved there.
+// oldestOf is like oldest, for the given groups. Moving records resets their times, so since gives the original time for such logs.
 func (l *reconciler) oldestOf(ctx context.Context, groups []channel.Group, since map[string]time.Time) (oldest time.Time, err error) {
 	sides, err := sideLogs(ctx, l.backend)
 	if err != nil {

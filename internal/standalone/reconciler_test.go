@@ -55,7 +55,7 @@ func TestRemovedFlowIsDrainedFromItsBeginningToItsEnd(t *testing.T) {
 	}
 }
 
-// Records that are queued behind the in-flight limit start only after the edit, under the table in which their flow drains.
+// A flow is removed while records are queued behind its in-flight limit. They start after the removal, and must still pass all steps.
 func TestRecordsThatBeginAfterTheRemovalRunToTheEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -108,7 +108,7 @@ func TestRemovalEndsAtItsDeadlineAndSaysWhatItDiscardsIfThatIsWanted(t *testing.
 	})
 }
 
-// Neither a later edit nor a restart postpones a removal's deadline.
+// The drain deadline of a removed channel is not postponed by a later reload or by a restart.
 func TestDeadlineIsSetOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -361,7 +361,7 @@ func TestOldestRecordOfANamespaceIsKnown(t *testing.T) {
 		w.publish("c0", "2")
 		want("ns", first)
 		want("other", time.Time{})
-		w.mustApply() // the records of removed channels count too
+		w.mustApply() // Remove all channels. Their records must still count.
 		want("ns", first)
 		w.mustApply(channels...)
 		answers[1].Store(true)
@@ -382,7 +382,7 @@ func TestOldestRecordOfANamespaceIsKnown(t *testing.T) {
 	})
 }
 
-// Changing a table of thousands of channels is slow, so removals must be batched.
+// Removed flows must be deleted in one batch, because each change to a table of thousands of channels is slow.
 func TestFlowsAreRemovedTogether(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -36,9 +36,9 @@ func (e transientError) Unwrap() error { return e.error }
 // maxUnparsed limits the file snapshots that are queued for parsing. When the queue is full, several edits merge into one.
 const maxUnparsed = 64
 
-// readEdits starts goroutines that read the files after each edit, until undo stops them. Reading waits neither for startup nor
-// for an earlier edit to be parsed or applied. Waiting could miss edits, and stored events need every version of a flow to find
-// their steps.
+// readEdits starts goroutines that read the files after each change, until undo stops them. Files are read at once, even during
+// startup or while an earlier change is being applied. Otherwise a version of a flow could be missed, and every version is needed
+// to match stored events to their steps.
 func (p *process) readEdits(ctx context.Context, undo *closers) {
 	if p.files == nil {
 		return
@@ -105,11 +105,11 @@ func sendNewest[T any](c chan T, v T) {
 	c <- v
 }
 
-// noteVersions records the flow versions in set, in case a later edit supersedes set before it is applied.
+// noteVersions records the flow versions in set, so that they are known even if newer files arrive before set is applied.
 func (p *process) noteVersions(set *manifest.Set) {
 	table, _, err := set.Table(manifest.TableOptions{BaseURL: p.base(), UID: uidKey})
 	if err != nil {
-		return // the same error is reported when the set is applied
+		return // Do not log the error here, because applying the set reports it.
 	}
 	if err := p.state.unapplied.add(table); err != nil {
 		p.Logger.Warn("cannot write down an edit: after a crash it would count as part of the next one", "error", err)
@@ -223,7 +223,7 @@ func (p *process) reload(ctx context.Context, set *manifest.Set) error {
 	return p.replica.SetPods(podMap(set, p.Zone))
 }
 
-// announce prints the addresses that are new.
+// announce prints the flow addresses that have not been printed yet, or passes them to p.Announce if that is set.
 func (p *process) announce() error {
 	fresh := slices.DeleteFunc(slices.Clone(p.addresses), func(a manifest.Address) bool {
 		return slices.Contains(p.printed, a)

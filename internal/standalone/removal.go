@@ -22,17 +22,17 @@ import (
 // drainPoll is how often removed channels and subscriptions are checked.
 const drainPoll = 250 * time.Millisecond
 
-// How long a removal waits for older tables to go out of use.
+// The poll interval and the maximum number of polls when waiting for the dispatcher to stop using older routing tables.
 const (
 	observePoll  = 20 * time.Millisecond
 	observeTries = 100
 )
 
-// run advances pending removals periodically, until ctx ends.
+// run periodically checks removed channels and subscriptions, and deletes the drained ones, until ctx ends.
 func (l *reconciler) run(ctx context.Context) {
 	defer l.running.Wait()
 	ctx, stop := context.WithCancel(ctx)
-	defer stop() // stops the background moves, even after a panic
+	defer stop() // Cancel the goroutines in l.running, so that the deferred Wait returns even after a panic.
 	tick := time.NewTicker(drainPoll)
 	defer tick.Stop()
 	for {
@@ -47,7 +47,7 @@ func (l *reconciler) run(ctx context.Context) {
 	}
 }
 
-// poll advances each removal once, and recreates the logs and groups that other processes have deleted.
+// poll checks each removed channel and subscription once. It also recreates logs and groups that other processes have deleted.
 func (l *reconciler) poll(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,9 +59,9 @@ func (l *reconciler) poll(ctx context.Context) error {
 	return errors.Join(err, l.repair(ctx))
 }
 
-// removalsThatCanEnd returns the removals, except for the removed branches of a live Parallel that other processes may share. A
-// process that has not read the edit still accepts events for those branches, and unlike a log, a group cannot be fenced. The
-// branches are deleted along with their Parallel.
+// removalsThatCanEnd returns the removed channels and subscriptions that may be deleted once drained. With a shared key, it
+// leaves out the removed branches of a Parallel that still exists. A process with older files may still accept events for them,
+// and writes cannot be blocked for a single consumer group. Such branches are deleted along with their Parallel.
 func (s *state) removalsThatCanEnd() []removal {
 	removals := s.removals()
 	if s.shared == nil || len(removals) == 0 {
@@ -74,13 +74,14 @@ func (s *state) removalsThatCanEnd() []removal {
 	})
 }
 
-// advance moves each removal to its next state. Drained removals are deleted in one batch, because a deleted file may have
-// declared thousands, and each table change takes time proportional to the table's size. A failure blocks no other flow.
+// advance decides for each removed channel or subscription whether it keeps draining, stops, or is deleted. Deletions are
+// batched, because there may be thousands and each change to a large table is slow. An error in one flow does not block the
+// others.
 func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 	counting, endCount := l.counting.begin(ctx)
 	// Side logs are listed at most once per round.
 	sides := sync.OnceValues(func() ([]string, error) { return sideLogs(counting, l.backend) })
-	// Read the epochs before counting. Otherwise a sender on an old table could store an event and finish between the two.
+	// Check for senders on old tables before counting events. In the other order, one could store an event and finish unnoticed.
 	observed, epoch := l.dispatcher.ObservedOf(logsOf(removals)...), l.dispatcher.Epoch()
 	flows := remover.FlowsOf(&l.state.Table)
 	facts, errs := make([]remover.Facts, len(removals)), make([]error, len(removals))
@@ -94,7 +95,7 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 		f, log := &facts[i], r.channel.LogName()
 		*f = remover.Facts{Growing: observed[log] < epoch, Late: !time.Now().Before(r.until), Shared: r.sub != nil, Dropped: l.discard}
 		if r.sub != nil && r.sub.Part.Parallel && flows.Lives(log) {
-			f.Late = false // ignore the deadline: the subscription's events may be for a branch that remains
+			f.Late = false // Keep draining past the deadline, because these events may be for a branch that the Parallel still has.
 		}
 		var err error
 		if r.state() == remover.Held && r.sub != nil {
@@ -110,7 +111,7 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 		}
 	}
 	needed := flows.Needed(busy...)
-	for i, r := range removals { // inner flows are checked last, because that reads records
+	for i, r := range removals { // Also keep channels with events in flows that they called. This reads records, so do it last.
 		log := r.channel.LogName()
 		if needed[log] || !r.callsFlows() || flows.Lives(log) || r.isDropped(facts[i]) {
 			continue
@@ -121,7 +122,7 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 		}
 	}
 	if !endCount() {
-		return nil // an edit interrupted the count; the next poll uses the new table
+		return nil // A file change interrupted the counting. Leave the decisions to the next poll.
 	}
 	next := make(map[remover.State][]removal)
 	for i, r := range removals {
@@ -149,25 +150,25 @@ func logsOf(removals []removal) []string {
 	return logs
 }
 
-// moveLeftovers moves a held subscription's events to its leftovers log, and sets f.Left until the move is done.
+// moveLeftovers moves a removed subscription's events to a separate log. It sets f.Left while the move is unfinished.
 func (l *reconciler) moveLeftovers(ctx context.Context, r removal, f *remover.Facts) error {
-	if err := l.createLeftovers(ctx, r); err != nil { // a subscription adopted from a state copy has no leftovers log yet
+	if err := l.createLeftovers(ctx, r); err != nil { // The log is missing if the state was restored from the broker.
 		return err
 	}
 	f.Left = !l.moved(ctx, r)
 	return nil
 }
 
-// count sets f.Left if r still has events, and f.Growing if more may arrive from a Broker or from a move of leftovers.
+// count sets f.Left if r still has events. It sets f.Growing if a Broker or a background move may still add events to r's log.
 func (l *reconciler) count(ctx context.Context, r removal, sides func() ([]string, error), f *remover.Facts) (err error) {
 	held := r.state() == remover.Held
 	switch {
 	case r.sub == nil && l.state.getsLeftovers(&l.state.Table, r.channel):
 		if f.Growing = true; held {
-			return nil // count the leftovers only once all have arrived
+			return nil // Events are still being moved into this log, so do not count them yet.
 		}
 	case !f.Late && !held && !f.Growing && r.channel.Trigger != nil:
-		// Check the Broker before counting, because an event may move from the Broker's log to the Trigger's.
+		// Check the Broker's log before the Trigger's. In the other order, an event passing between them could be missed.
 		if f.Growing, err = l.handsOut(ctx, r.channel.Trigger.Broker); err != nil {
 			return err
 		}
@@ -183,7 +184,7 @@ func (l *reconciler) count(ctx context.Context, r removal, sides func() ([]strin
 	return nil
 }
 
-// handsOut reports whether a Broker has records that may be for a Trigger which was removed.
+// handsOut reports whether a Broker still has events to distribute, any of which might go to a removed Trigger.
 func (l *reconciler) handsOut(ctx context.Context, broker string) (bool, error) {
 	c := l.state.channel(broker)
 	if c == nil || l.state.isHeld(broker) {
@@ -194,7 +195,7 @@ func (l *reconciler) handsOut(ctx context.Context, broker string) (bool, error) 
 	return left > 0, err
 }
 
-// hold stops delivery for the given removals, and keeps their events.
+// hold stops delivery for the given removed channels and subscriptions, and keeps their events.
 func (l *reconciler) hold(ctx context.Context, removals []removal) error {
 	var errs []error
 	removals = slices.DeleteFunc(removals, func(r removal) bool {
@@ -213,7 +214,7 @@ func (l *reconciler) hold(ctx context.Context, removals []removal) error {
 
 // setDeadlines sets the drain deadline of the removals, applies the resulting table, and saves the state.
 func (l *reconciler) setDeadlines(ctx context.Context, removals []removal, until time.Time) error {
-	var revived []*channel.Channel // a held channel that never had a record may lack its groups
+	var revived []*channel.Channel // stopped channels that resume; restore recreates their groups in case they were lost
 	for _, r := range removals {
 		if l.state.Deadlines[r.key()] = until; r.state() == remover.Held {
 			revived = append(revived, r.channel)
@@ -243,9 +244,9 @@ func (r removal) groupsWith(foreign []string) []channel.Group {
 	return groups
 }
 
-// left counts the unacked records of r and of the foreign groups in its log, including side logs. The side logs from list may be
-// out of date, so they can only prove that records remain. A count of zero is confirmed with the engine, which knows how events
-// move between side logs. The journal of a held join is never trimmed, so only its waiting parts are counted.
+// left counts the unacked records of r's consumer groups and of the groups in foreign, including those in side logs. list returns
+// the side logs and may be out of date, so a count of zero is double-checked with channel.BacklogOf. For a stopped join, only the
+// parts that still wait are counted, because nothing trims its journal.
 func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list func() ([]string, error)) (left int64, err error) {
 	groups := r.groupsWith(foreign)
 	sides, err := list()
@@ -276,7 +277,7 @@ func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list
 	}
 	all, err := channel.BacklogOf(ctx, l.backend, groups...)
 	if errors.Is(err, backend.ErrNotFound) {
-		return 0, nil // an interrupted removal has already deleted the log or group
+		return 0, nil // Nothing is left: an earlier, interrupted attempt has already deleted the log or group.
 	}
 	left = all.Unsettled.Records - min(all.Journaled, journaled) + all.Kept.Records
 	if err != nil || left > 0 || all.Retained.Records == 0 || r.channel.Retain <= 0 || r.state() == remover.Held {
@@ -290,8 +291,8 @@ func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list
 	return 0, nil
 }
 
-// remove takes the removals out of the table and deletes them. If drop returns true for a removal, its events are deleted too. A
-// flow that cannot be deleted completely is put back. remove returns the number of removals that remain.
+// remove deletes the given channels and subscriptions from the table and the backend. drop says which to delete even if they have
+// events. A flow that cannot be deleted completely is put back. stay is the number that were not deleted.
 func (l *reconciler) remove(ctx context.Context, removals []removal, drop func(removal) bool) (stay int, _ error) {
 	if len(removals) == 0 {
 		return 0, nil
@@ -300,7 +301,8 @@ func (l *reconciler) remove(ctx context.Context, removals []removal, drop func(r
 	if err != nil {
 		return len(removals), err
 	}
-	// Waiting is only an optimization: an event that hits a fenced log restarts from where it was last stored.
+	// Wait briefly for deliveries that still use an older table. This only saves work: an event that reaches a log during its
+	// deletion is redelivered from where it was last stored.
 	reached, err := l.awaitObserved(ctx, removals, epoch)
 	if err != nil {
 		return len(removals), err
@@ -350,13 +352,14 @@ func (l *reconciler) remove(ctx context.Context, removals []removal, drop func(r
 	return stay, errors.Join(append(errs, err, l.state.save())...)
 }
 
-// noteDeleted logs and counts a removal that is gone from the backend.
+// noteDeleted logs that r was deleted from the backend, and adds any dropped events to the metric.
 func (l *reconciler) noteDeleted(r removal, dropped bool) {
 	switch n := l.tally.events(r); {
 	case dropped && n > 0:
 		l.discarded.Add(float64(n))
 		l.logger.Warn("removed before it was drained; the rest is dropped", "what", r.String(), "records", n)
-	case r.sub == nil || r.state() != remover.Held: // a held subscription's events were only moved, so log nothing for it
+	// Log the deletion, except for a stopped subscription, whose events still exist in a separate log.
+	case r.sub == nil || r.state() != remover.Held:
 		l.logger.Info("removed", "what", r.String())
 	}
 }
@@ -377,8 +380,8 @@ func (l *reconciler) awaitObserved(ctx context.Context, removals []removal, epoc
 	}
 }
 
-// delete deletes r from the backend, unless r is a channel that has received events in the meantime. foreign lists the groups in
-// r's log that belong only to other processes.
+// delete deletes r from the backend. A channel that has received events in the meantime is left in place, and gone is false.
+// foreign lists the consumer groups in r's log that only other processes know.
 func (l *reconciler) delete(ctx context.Context, r removal, drop bool) (gone bool, foreign []string, err error) {
 	if r.sub != nil {
 		err := l.backend.DeleteGroup(ctx, r.channel.LogName(), r.sub.UID)
@@ -388,7 +391,7 @@ func (l *reconciler) delete(ctx context.Context, r removal, drop bool) (gone boo
 		foreign = slices.DeleteFunc(groups, func(uid string) bool { return has(r.channel, uid) })
 		return l.left(ctx, r, foreign, func() ([]string, error) {
 			if r.state() != remover.Held {
-				return nil, nil // channel.BacklogOf lists the side logs itself
+				return nil, nil // No list is needed: l.left falls back on channel.BacklogOf, which finds the side logs.
 			}
 			return sideLogs(ctx, l.backend)
 		})
@@ -400,8 +403,8 @@ func (l *reconciler) delete(ctx context.Context, r removal, drop bool) (gone boo
 	return gone, foreign, err
 }
 
-// notifyDropped notifies the waiting callers and late-answer links that r's events are dropped. A failure does not block the
-// removal, because dropping events may be the only way to free a full payload store.
+// notifyDropped tells the callers and callback links that wait for r's events that those are dropped. A failure is only logged,
+// because dropping events may be the only way to free a full payload store.
 func (l *reconciler) notifyDropped(ctx context.Context, r removal) {
 	if l.tally.events(r) == 0 {
 		return

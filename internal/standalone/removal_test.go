@@ -9,8 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 )
 
-// An event that could not be stored for its step waits in memory, where the drain does not count it. It then continues under the
-// table in which the step's channel drains.
+// An event is still being stored when its channel is removed, so the channel looks empty. The event must be delivered anyway.
 func TestAnEventThatIsStoredWhileItsChannelLeavesIsDelivered(t *testing.T) {
 	t.Parallel()
 	const testTimeout = observeTries * observePoll

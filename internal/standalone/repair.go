@@ -10,9 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Processes that share a backend read an edit at different times, or never. So another process may have deleted a log or group
-// that this process still uses, or may have crashed after fencing it. This process then recreates the log or group, and deletes
-// it only once it is removed from its own files.
+// Processes that share a backend may have different versions of the YAML files. So another process may delete a log or group that
+// this process still uses, or block writes to it and then crash. This file recreates such logs and groups.
 
 // refusals collects the logs that have rejected a record since the last repair because they were missing or sealed.
 type refusals struct {
@@ -39,7 +38,7 @@ func (r *refusals) take() (logs map[string]bool) {
 // repair recreates the logs and groups that the engine has found missing. The caller holds l.mu.
 func (l *reconciler) repair(ctx context.Context) error {
 	refused := l.refused.take()
-	// Checking every subscription has a cost, so skip it on an embedded server, where no other process deletes anything.
+	// Look for missing groups only on an external backend. The check is costly, and no other process can use an embedded server.
 	shared := l.brokers == nil || onExternalBackend(l.brokers.active.Load())
 	deaf := shared && errors.Is(l.dispatcher.Err(), backend.ErrNotFound)
 	if len(refused) == 0 && !deaf {
@@ -62,10 +61,11 @@ func (l *reconciler) repair(ctx context.Context) error {
 	return l.restore(ctx, channels)
 }
 
-// restore recreates the logs and groups of the given channels, which may have been deleted or fenced.
+// restore recreates the logs and groups of the given channels, which may have been deleted or closed to writes.
 func (l *reconciler) restore(ctx context.Context, channels []*channel.Channel) error {
 	for _, c := range channels {
-		if p, placed := l.state.Places[c.LogName()]; placed && l.brokers != nil { // deleting a log also erased its placement
+		// Tell the swap backend again where the log belongs, because it forgets that when a log is deleted.
+		if p, placed := l.state.Places[c.LogName()]; placed && l.brokers != nil {
 			if err := l.brokers.swap.Set(c.LogName(), p); err != nil {
 				return err
 			}

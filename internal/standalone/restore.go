@@ -17,7 +17,6 @@ import (
 //	DATA/jetstream/state.json    the copy
 //	DATA/jetstream/jetstream/    the server's files
 
-// copyPath returns the path of the state's copy.
 func (s *state) copyPath() string { return filepath.Join(filepath.Dir(s.path), storeFolder, stateFile) }
 
 // saveCopy writes the backup copy of the state file.
@@ -61,7 +60,7 @@ func (s *state) missing() error {
 		s.path, filepath.Dir(s.copyPath()))
 }
 
-// damaged adds a hint to err that the backup copy, if there is one, can replace the damaged state file.
+// damaged wraps err with advice to use the backup copy of the state file. Without a usable backup it returns err unchanged.
 func (s *state) damaged(err error) error {
 	if _, missing := os.Stat(s.copyPath()); missing != nil || s.restored {
 		return err

@@ -8,7 +8,6 @@ import (
 	"testing"
 )
 
-// The state file may have been deleted by hand, or left out of a backup.
 func TestAStateFileThatIsMissingIsRestoredWithItsKeyAndPositions(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -73,7 +72,7 @@ func TestALogWithoutAnyStateIsRefusedWithWhatToDo(t *testing.T) {
 			if _, err := os.Stat(st.path); !os.IsNotExist(err) {
 				t.Errorf("a file was made: %v", err)
 			}
-			// Follow the advice in the error message.
+			// Delete the folder with the logs, as the startup error advises. The process must then start.
 			if err := os.RemoveAll(filepath.Dir(st.copyPath())); err != nil {
 				t.Fatal(err)
 			}

@@ -78,7 +78,7 @@ type plainLogs struct {
 	made       map[string]*channel.Channel
 }
 
-// log implements channel.Rollback.
+// log implements channel.Rollback.Log. It returns the channel that takes the waiting events of subscription uid, creating it once.
 func (p *plainLogs) log(ctx context.Context, log, uid string, answers bool) (*channel.Channel, error) {
 	key := fmt.Sprint(log, " ", uid, " ", answers)
 	if c := p.made[key]; c != nil {
@@ -89,7 +89,7 @@ func (p *plainLogs) log(ctx context.Context, log, uid string, answers bool) (*ch
 	defer l.mu.Unlock()
 	from := l.state.channel(log)
 	if from == nil {
-		return nil, nil // unknown channel: see channel.Rollback
+		return nil, nil // A nil channel tells the caller that this log is unknown.
 	}
 	for _, sub := range from.Subscriptions {
 		if sub.UID != uid {
@@ -102,11 +102,11 @@ func (p *plainLogs) log(ctx context.Context, log, uid string, answers bool) (*ch
 		p.made[key] = c
 		return c, nil
 	}
-	return nil, nil // unknown subscription: see channel.Rollback
+	return nil, nil // A nil channel tells the caller that this subscription is unknown.
 }
 
-// plainLog returns a draining channel for the waiting events of sub, a subscription of from. It uses a new subscription UID,
-// because deleting the drained channel also deletes its UID from the state.
+// plainLog returns a draining channel for the waiting events of sub. The channel's subscription gets a new UID. If it reused
+// sub's UID, deleting the drained channel would erase that UID from the state.
 func plainLog(from *channel.Channel, sub *channel.Subscription, answers bool) *channel.Channel {
 	to := *sub
 	to.UID, to.Shadow = uuid.NewString(), nil

@@ -24,7 +24,7 @@ import (
 // client has a timeout, so that a hanging request fails one test instead of the whole run.
 var client = &http.Client{
 	Timeout:   2 * testTimeout,
-	Transport: new(http.Transport), // httptest.Server.Close closes http.DefaultTransport's idle connections
+	Transport: new(http.Transport), // Avoid DefaultTransport: httptest.Server.Close closes its idle connections.
 }
 
 // site is the environment of a standalone process under test: files, a data folder, and HTTP servers as steps.
@@ -139,7 +139,7 @@ func (s *site) waitFor(want string) {
 	}
 }
 
-// write saves a file the way an editor does.
+// write saves a file atomically, by writing a temporary file and renaming it.
 func (s *site) write(name, content string) {
 	s.t.Helper()
 	file := filepath.Join(s.dir, name)
@@ -177,7 +177,7 @@ type running struct {
 	ended       bool
 }
 
-// start runs the site and waits until it serves.
+// start calls Run on the site's files in the background, and waits until it serves requests.
 func (s *site) start(edit ...func(*Config)) *running {
 	s.t.Helper()
 	r := s.begin(edit...)
@@ -239,7 +239,6 @@ func (r *running) end() error {
 	}
 }
 
-// post sends an event and returns the status.
 func (r *running) post(path, id string) int {
 	r.t.Helper()
 	status, err := r.send(path, id)
@@ -279,7 +278,6 @@ func (r *running) accept(path string, ids ...string) {
 	}
 }
 
-// get sends a GET request to the admin server, and returns the status and body.
 func (r *running) get(path string) (int, string) {
 	r.t.Helper()
 	res, err := client.Get(r.admin + path)

@@ -252,7 +252,7 @@ func TestDrainThatTakesTooLongEndsAndLosesNothing(t *testing.T) {
 	r.accept("/default/seq-kn-sequence-0", "1", "2")
 	s.waitFor("b 1")
 	r.stop()
-	if err := r.end(); err != nil { // end also fails the test if Run never returns
+	if err := r.end(); err != nil {
 		t.Errorf("Run returned %v, want nil", err)
 	}
 	if r.logs.find("not all that was in flight could be finished") == "" {

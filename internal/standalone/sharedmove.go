@@ -20,7 +20,8 @@ import (
 // namespace on that backend. A process whose files still name the backend is "behind": it neither accepts nor delivers the
 // namespace's events. Only a move back deletes the tombstone.
 
-// tombstoneLog is the parent log of all tombstones. Each is an empty side log, so that one request lists them all.
+// tombstoneLog is the parent of all tombstones. A tombstone is an empty side log that says that a namespace has moved off this
+// backend. Side logs are used because one request lists them all.
 const tombstoneLog = stateLogs + "moved"
 
 // tombstones says which namespaces have left which backends.
@@ -30,7 +31,7 @@ type tombstones struct {
 	errs  map[string]error    // errors from listing the tombstones, keyed by backend ID
 }
 
-// tombstoneOf returns the name of a namespace's tombstone. It depends on the key, so processes with another key ignore it.
+// tombstoneOf names the empty log that marks a namespace as moved away. Only processes with the same signing key derive this name.
 func (s *state) tombstoneOf(namespace string) string {
 	return backend.SideLog(tombstoneLog, s.newUID("moved/"+namespace), backend.FlagPrefix+"moved")
 }
@@ -68,9 +69,9 @@ func (b *brokers) listTombstones(ctx context.Context, ids []string) *tombstones 
 	return t
 }
 
-// hasLeft implements swapbackend.Config.Left.
+// hasLeft reports whether the log's namespace has been moved off backend id. It implements swapbackend.Config.Left.
 func (b *brokers) hasLeft(ctx context.Context, log, id string) (bool, error) {
-	// Most backends have no tombstones, and looking up one log is cheaper than listing side logs.
+	// Fast path: if tombstoneLog does not exist, nothing has moved. IsOrdered serves only as a cheap check for existence.
 	if m, ok := b.swap.Member(id).(backend.OrderTeller); ok && b.isShared(id) {
 		if _, err := m.IsOrdered(ctx, tombstoneLog); err != nil {
 			return false, backend.IgnoreNotFound(err)
@@ -90,13 +91,13 @@ func (b *brokers) step(ctx context.Context, m *move, t *tombstones) (swapbackend
 	left := t.has(p.Home, m.namespace)
 	switch {
 	case len(p.Former) > 0 && left && !t.has(p.Former[0], m.namespace):
-		// Other processes have finished this move and then moved back, so the live log is on the former backend.
+		// Make the former backend the home again, because other processes have finished this move and then moved the log back.
 		p.Home, p.Former = p.Former[0], append(slices.Clone(p.Former[1:]), p.Home)
 		return p, nil
-	case t.has(p.Next, m.namespace): // other processes have finished this move and begun another
+	case t.has(p.Next, m.namespace): // Cancel the move, because other processes have already moved the log off its target again.
 		p.Next = ""
 		return p, nil
-	case p.Next != "" && left: // skip the Joined check: the log may already be deleted on p.Home
+	case p.Next != "" && left: // Go on without waiting for swap.Joined, as the log may already be deleted on p.Home.
 		return b.swap.Step(ctx, m.log, m.groups, m.to)
 	case !p.Moving() && t.err(m.to) != nil:
 		return p, t.err(m.to)
@@ -105,7 +106,7 @@ func (b *brokers) step(ctx context.Context, m *move, t *tombstones) (swapbackend
 			return p, nil
 		}
 		return p, b.swap.Forget(ctx, b.state.tombstoneOf(m.namespace), m.to)
-	case !p.Moving() && left: // Step would recreate the log on the backend that it has left
+	case !p.Moving() && left: // Start the move by hand, because swap.Step would recreate the log on the backend that it has left.
 		p.Next = m.to
 		return p, b.swap.Prepare(ctx, m.log, m.groups, m.to)
 	case !b.swap.Joined(m.log.Name):
@@ -187,8 +188,8 @@ func (b *brokers) setBehind(behind map[string]bool) error {
 	return nil
 }
 
-// markBehind makes the channels of the namespaces in s.behind refuse events, in a table that is about to be served. It also
-// pauses their subscriptions, so that they nack the records that the move is waiting for.
+// markBehind disables the channels in t whose namespace other processes have moved to another backend. The channels refuse new
+// events. Their subscriptions are paused, so that they nack their records and the move can finish.
 func (s *state) markBehind(t *channel.Table) {
 	for i, c := range t.Channels {
 		if !s.behind[c.Namespace] {
@@ -200,13 +201,14 @@ func (s *state) markBehind(t *channel.Table) {
 			paused := *sub
 			paused.Paused, c.Subscriptions[k] = true, &paused
 		}
-		if t.Channels[i] = c; !sequence.IsInner(c.Name) { // Refuses on an inner channel would make its flow look half edited
+		// Set Refuses only on a flow's entry channel. On a later channel it would make the flow look partly updated.
+		if t.Channels[i] = c; !sequence.IsInner(c.Name) {
 			c.Refuses = flows.ErrLogMoved.Error()
 		}
 	}
 }
 
-// ensureUnmoved calls ensure with the channels whose backends have no tombstone for their namespace. For the other channels it
+// ensureUnmoved calls ensure with the channels whose namespace has not been moved off their backend. For the other channels it
 // only adds groups to the logs that still exist. The caller holds the reconciler's lock.
 func (b *brokers) ensureUnmoved(ctx context.Context, channels []*channel.Channel, ensure func([]*channel.Channel) error) error {
 	channels = slices.DeleteFunc(slices.Clone(channels), func(c *channel.Channel) bool { return b.state.isHeld(c.LogName()) })
@@ -227,7 +229,7 @@ func (b *brokers) ensureUnmoved(ctx context.Context, channels []*channel.Channel
 			return err
 		}
 	}
-	return ensure(unmoved) // hasLeft detects any move that happened after the tombstones were listed
+	return ensure(unmoved) // Safe even if a namespace has moved since the check above, because b.hasLeft detects that.
 }
 
 func (b *brokers) ensureGroups(ctx context.Context, c *channel.Channel, p swapbackend.Place, t *tombstones) error {

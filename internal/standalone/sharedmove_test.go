@@ -20,7 +20,8 @@ import (
 
 const movingLog, movingGroup = "ns/greet-kn-sequence-0", "u0"
 
-// twoMovers returns two processes that share a key and must move the same log to another NATS server. The test calls round.
+// twoMovers returns two processes that share a key and must move one log to another NATS server. Each advances only when round is
+// called.
 func twoMovers(t *testing.T) (first, late *brokers) {
 	t.Helper()
 	newServer := func() *manifest.Config {
@@ -175,7 +176,7 @@ func (r *running) awaitMetric(line string) {
 	await.For(r.t, line, func() bool { return r.metric(line) })
 }
 
-// editAll makes the nth edit, and waits until it is applied and all logs have moved.
+// editAll rewrites all.yaml, and waits until the process has applied n reloads in total and all logs have moved.
 func (r *running) editAll(n int, files string) {
 	r.t.Helper()
 	r.write("all.yaml", files)

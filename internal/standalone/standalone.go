@@ -126,7 +126,7 @@ func (p *process) read() (err error) {
 	if p.set, err = files.Parse(); err != nil {
 		return err
 	}
-	if err := p.set.CheckEnv("--env", p.Env); err != nil { // only at startup: an edit may remove the last use of a variable
+	if err := p.set.CheckEnv("--env", p.Env); err != nil { // Check only at startup, as a reload may leave a variable unused.
 		return err
 	}
 	p.notice(p.set)
@@ -183,7 +183,7 @@ func (p *process) open(ctx context.Context, undo *closers) (err error) {
 		return r.Close()
 	})
 	p.page = page.New("", p.ShowPayloads)
-	p.page.Name, _, _ = net.SplitHostPort(p.Admin) // cannot fail: the replica already listens on this address
+	p.page.Name, _, _ = net.SplitHostPort(p.Admin) // cannot fail, because replica.New has already bound this address
 	early := profiles()
 	for pattern, h := range early {
 		early[pattern] = p.page.Wrap(h)
@@ -204,7 +204,7 @@ func (p *process) open(ctx context.Context, undo *closers) (err error) {
 			return err
 		}
 		p.openHistory(undo)
-		// The replica is closed before its backends and stores.
+		// Register r.Close last, so that undo closes the replica before the backends and stores that it uses.
 		opened = true
 		undo.add(r.Close)
 		if err = p.openEngine(payloads); err != nil {
@@ -242,7 +242,6 @@ func (p *process) openData(undo *closers) (err error) {
 	return err
 }
 
-// openStores opens the backends and the stores of payloads.
 func (p *process) openStores(ctx context.Context, undo *closers) (*channel.Claims, error) {
 	p.brokers = newBrokers(p.state, openEmbedded(ctx, p.Data, p.progress), p.Clients.Kafka, p.Logger)
 	undo.add(withTimeout(shutdownGrace, p.brokers.swap.Close))
@@ -296,7 +295,6 @@ func (p *process) adviseKey() {
 	}
 }
 
-// withTimeout returns a function that calls f with a timeout of d.
 func withTimeout(d time.Duration, f func(context.Context) error) func() error {
 	return func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), d)

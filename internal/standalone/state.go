@@ -39,9 +39,9 @@ type state struct {
 	// Table is the last table applied, including draining channels and subscriptions.
 	Table channel.Table `json:"table"`
 	// Deadlines has the drain deadlines of removed channels (keyed by "namespace/name") and subscriptions (keyed by UID). The
-	// special value forever marks an entry as held.
+	// special value forever means that delivery has stopped and the remaining events are kept.
 	Deadlines map[string]time.Time `json:"deadlines"`
-	// Since maps the leftovers log of a removed subscription to the time when its oldest event was first stored.
+	// Since records, for each log that a removed subscription's events were moved to, when the oldest of them was originally stored.
 	Since map[string]time.Time `json:"since,omitempty"`
 	// Paused maps the "namespace/name" of each paused subscription to the time when it was paused. Older releases ignore this
 	// field and deliver the events.
@@ -51,7 +51,8 @@ type state struct {
 	// OwnClaims is the original URL of the payload folder under --data. Stored events refer to the store by this URL, even after
 	// the folder has moved.
 	OwnClaims string `json:"ownClaims,omitempty"`
-	// PayloadServer is the backend that hosts nats:// payload stores without a url. It is nil until a log moves off it.
+	// PayloadServer is the backend that has the payloads of nats:// stores without a url parameter. It is recorded only once logs
+	// start to move to another backend, and is nil before.
 	PayloadServer *backends.Spec `json:"payloadServer,omitempty"`
 	// Places maps each channel's "namespace/name" to the backends that store its log. Brokers has the connection settings of
 	// those backends.
@@ -95,7 +96,6 @@ func openState(dir string) (*state, error) {
 	return s, nil
 }
 
-// read decodes the state file.
 func (s *state) read(b []byte) error {
 	// Check the version first, because another version may have a different structure.
 	var v struct {
@@ -181,7 +181,7 @@ func (s *state) replaceKey(key []byte, leaked bool, now time.Time) error {
 	return s.save()
 }
 
-// identity names the process to its brokers, and stays the same when its key is replaced.
+// identity returns the process's original key. It identifies the process to brokers, because it survives key rotation.
 func (s *state) identity() []byte {
 	if s.FirstKey != nil {
 		return s.FirstKey

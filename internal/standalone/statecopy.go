@@ -25,7 +25,7 @@ type stateCopy struct {
 	damaged int // number of invalid entries that decodeCopy dropped
 }
 
-// copyFor returns a copy of the state. The reconciler's lock is held.
+// copyFor returns a copy of the state, with process as its author. The caller holds the reconciler's lock.
 func (s *state) copyFor(process string) *stateCopy {
 	c := &stateCopy{Version: stateVersion, Process: process, UIDs: maps.Clone(s.UIDs), Since: maps.Clone(s.Since), Paused: maps.Clone(s.Paused)}
 	for _, from := range s.Table.Channels {
@@ -46,7 +46,6 @@ func outline(from *channel.Channel) *channel.Channel {
 	return to
 }
 
-// takeOver adopts the copy c and saves the state.
 func (s *state) takeOver(c *stateCopy, from *stateLogRef) error {
 	s.adopt(c)
 	s.StateLog = from
@@ -71,7 +70,7 @@ func (s *state) adopt(c *stateCopy) {
 
 // isAdopted reports whether sub is known only from a state copy, and therefore has no destination.
 func (s *state) isAdopted(c *channel.Channel, sub *channel.Subscription) bool {
-	if c.Broker { // a Broker's subscription never has an address
+	if c.Broker { // A Broker's subscription never has an address, so check for the deadline that adopt sets instead.
 		return s.isHeld(sub.UID)
 	}
 	return sub.Subscriber == nil && sub.Reply == nil && sub.Calls == "" && sub.Workflow == nil
@@ -87,8 +86,8 @@ func (l *reconciler) stateLog(home string) string {
 	return ""
 }
 
-// copyState returns a copy of the state for the given state log, and the state's save count. The copy is nil if the count still
-// equals last.
+// copyState returns a copy of the state to publish in the log to, and how often the state has been saved. last is that number
+// from the previous call. If nothing was saved since, the copy is nil.
 func (l *reconciler) copyState(to *stateLogRef, process string, last int64) (c *stateCopy, saved int64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -104,8 +103,8 @@ func (l *reconciler) copyState(to *stateLogRef, process string, last int64) (c *
 	return l.state.copyFor(process), l.state.saved, nil
 }
 
-// rename switches all subscriptions to the UIDs in c, the copy that was read from the given state log. If that log is nil, they
-// get new UIDs, because another process has taken over their groups.
+// rename switches all subscriptions to the UIDs in c. The parameter in names the log that c was read from. It is nil if another
+// process has taken over our consumer groups, and the subscriptions then get new UIDs.
 func (l *reconciler) rename(ctx context.Context, c *stateCopy, in *stateLogRef) error {
 	l.mu.Lock()
 	was := *l.state
@@ -145,7 +144,7 @@ func (l *reconciler) rename(ctx context.Context, c *stateCopy, in *stateLogRef) 
 	return err
 }
 
-// complete adds the UIDs that are missing from c. If they are missing because c was damaged, their groups still have events.
+// complete adds the entries of uids that c lacks. Without this, a damaged copy would orphan consumer groups that still have events.
 func (c *stateCopy) complete(uids map[string]string) {
 	all := maps.Clone(uids)
 	maps.Copy(all, c.UIDs)

@@ -35,7 +35,7 @@ func (s *Server) Serve(ctx context.Context, clients, health net.Listener) error 
 	group, ctx := errgroup.WithContext(ctx)
 	serve := func(l net.Listener, h http.Handler) {
 		server := &http.Server{Handler: h, ReadTimeout: podTimeout, WriteTimeout: podTimeout, ErrorLog: slog.NewLogLogger(s.Logger.Handler(), slog.LevelWarn)}
-		context.AfterFunc(ctx, func() { server.Close() }) // clients retry an interrupted write
+		context.AfterFunc(ctx, func() { server.Close() }) // Closing abruptly is safe, as clients retry interrupted writes.
 		group.Go(func() error {
 			if err := server.Serve(l); ctx.Err() == nil {
 				return err
@@ -76,7 +76,7 @@ func (s *Server) handler() http.HandlerFunc {
 		if err != nil {
 			out.Failure = failureOf(err)
 		}
-		_ = gob.NewEncoder(w).Encode(&out) // the client detects a truncated response
+		_ = gob.NewEncoder(w).Encode(&out) // Ignore the error: the client notices a truncated response itself.
 	}
 }
 

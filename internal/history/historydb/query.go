@@ -118,7 +118,8 @@ func (db *DB) Count(ctx context.Context, q history.Query, by history.Grouping) (
 	return counts, nil
 }
 
-// wholeMinutes splits q into the whole minutes that sidestep_counts can answer, if any, and the rest, which needs a count of rows.
+// wholeMinutes splits the time range of q. minutes can be answered from the per-minute totals in sidestep_counts, and may be nil.
+// For the queries in rest, the rows of the runs must be counted.
 func wholeMinutes(q history.Query, by history.Grouping) (minutes *history.Query, rest []history.Query) {
 	inner, before, after := q, q, q
 	inner.Since, inner.Until = q.Since.Add(time.Minute-1).Truncate(time.Minute), q.Until.Truncate(time.Minute)
@@ -156,7 +157,7 @@ func (r *reader) count(sums map[history.Count]int64, q history.Query, by history
 // countLabelled counts runs by label without reading the rows of completed runs. It first counts every match as completed, and
 // then corrects for the few runs with another status.
 func (r *reader) countLabelled(sums map[history.Count]int64, label span, q history.Query, by history.Grouping) error {
-	for rest := q; len(sums) <= maxGroups; { // one query per period, because GROUP BY would sort all label rows
+	for rest := q; len(sums) <= maxGroups; { // Query each time period separately, because GROUP BY would sort all label rows.
 		c, period := history.Count{Status: history.Completed}, rest
 		if every := by.Every.Microseconds(); every > 0 {
 			var first sql.NullInt64
@@ -192,7 +193,7 @@ func (r *reader) countLabelled(sums map[history.Count]int64, label span, q histo
 	return err
 }
 
-// sum adds the total of each group of a selection to sums.
+// sum evaluates the SQL aggregate total over the rows of s, grouped as by requests, and adds each group's result to sums.
 func (r *reader) sum(sums map[history.Count]int64, total string, s *selection, by history.Grouping) error {
 	var c history.Count
 	var runs, period int64

@@ -21,9 +21,9 @@ import (
 const (
 	// defaultKeep is the retention of a run if none of its entries sets Keep.
 	defaultKeep = 7 * 24 * time.Hour
-	// longestSilence is the extra retention of an unfinished run. It must expire eventually, because its end may have been lost.
+	// longestSilence is added to the retention of an unfinished run. It is finite because the run's final entry may have been lost.
 	longestSilence = 366 * 24 * time.Hour
-	// longestText is short enough that four text columns fit in one PostgreSQL index entry.
+	// longestText is the maximum size of a text column in bytes. Four such columns must fit in one PostgreSQL index entry.
 	longestText = 512
 )
 
@@ -94,7 +94,7 @@ func (r *row) addTo(l *load) {
 		r.progress(), r.activations, r.bytes, r.keep.Microseconds(), expires.UnixMicro(), pace, hash)
 }
 
-// progress encodes the run's Progress. For most runs only the Seq is needed, because other columns hold the rest.
+// progress encodes r.Progress as JSON. For a completed run with one branch it returns just the Seq, as other columns hold the rest.
 func (r *row) progress() string {
 	if b := r.Progress.Branches[""]; len(r.Progress.Branches) == 1 && b == r.completedWith(b.Seq) {
 		return strconv.FormatInt(b.Seq, 10)
@@ -135,7 +135,6 @@ func (r *reader) runs(query string, args ...any) (all []*row, err error) {
 	return all, err
 }
 
-// find returns a run, or history.ErrNotFound.
 func (r *reader) find(key history.Key) (*row, error) {
 	key = fitKey(key)
 	found, err := r.runs(selectRuns+r.runsBy("run")+" WHERE run = ? AND "+unindexed("namespace")+" = ? AND flow = ?",

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// Limits on the activations and bytes that Run returns from each end of a long run.
+// Run returns only the start and the end of a long run. These limit the number of entries and bytes in each of the two parts.
 const (
 	activationsAtEachEnd = 2500
 	bytesAtEachEnd       = 8 << 20
@@ -27,7 +27,7 @@ func (db *DB) RunPage(ctx context.Context, key history.Key, skip int) (*history.
 	})
 }
 
-// runWith loads a run with the activations that choose selects.
+// runWith loads a run's summary and some of its entries. choose returns the names of the entries (activations) to load.
 func (db *DB) runWith(ctx context.Context, key history.Key, choose func(*reader, *row) ([]any, error)) (run *history.Run, err error) {
 	if db.Unused() {
 		return nil, history.ErrNotFound
@@ -87,7 +87,7 @@ func (r *reader) entries(run *row, names []any) ([]history.Entry, error) {
 	})
 }
 
-// activationsAtEnd returns the names of a run's first or last activations. It omits their entries, which are too large to sort.
+// activationsAtEnd lists a run's first (ASC) or last (DESC) activations. It selects only names, as whole entries are too large to sort.
 func (r *reader) activationsAtEnd(run *row, direction string, limit int64, skip int) (names []any, err error) {
 	var sum int64
 	query := fmt.Sprintf("SELECT stint, octet_length(entry) FROM sidestep_stints WHERE n = ? ORDER BY began %[1]s, seq %[1]s, stint %[1]s LIMIT ? OFFSET ?", direction)

@@ -15,7 +15,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/postgrestest"
 )
 
-// Runs are generated in blocks. At this rate, ten million runs span about a week.
+// Test runs are generated in blocks of blockRuns, each spread over blockTime. Ten million runs thus span about a week.
 const (
 	blockRuns = 100_000
 	blockTime = 100 * time.Minute
@@ -104,7 +104,7 @@ func BenchmarkAmongMany(b *testing.B) {
 		}
 		f.fill(blockRuns, func(i int) history.Entry { return oneOfMany(runs - blockRuns + i) })
 		fmt.Println("after the last:", peakMemory(), "with", f.extent(history.Query{}).Bytes>>20, "MiB stored")
-		if f.db.dialect == postgres { // autovacuum would have done this over a real week
+		if f.db.dialect == postgres { // Vacuum now, as autovacuum would have done in a database that grew over a week.
 			f.must(f.db.writer.script(f.Context(), "VACUUM ANALYZE"))
 		}
 		f.must(f.db.Close())

@@ -69,7 +69,7 @@ func (w *writer) migrate(ctx context.Context) error {
 	read := func() error {
 		return w.conn.QueryRowContext(ctx, "SELECT version, compatible FROM sidestep_schema").Scan(&version, &compatible)
 	}
-	if read() == nil && version >= len(w.migrations) { // avoid writing, so that a database on a full disk stays readable
+	if read() == nil && version >= len(w.migrations) { // Up to date: write nothing, so that this works on a full disk.
 		return w.understands(compatible)
 	}
 	if err := w.script(ctx, w.begin, w.lockSchema, versionTable); err != nil {

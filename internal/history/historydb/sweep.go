@@ -15,14 +15,14 @@ const (
 	sweepBytes = 16 << 20
 	// sweepFor limits the duration of one Sweep.
 	sweepFor = 20 * time.Second
-	// diskReserve is the space to leave free on SQLite's disk, which may also hold events. Low space never lowers the cap below
-	// minFile.
+	// diskReserve is the space to leave free on SQLite's disk, which may also hold events. With less free space, the database's
+	// size cap is lowered, but never below minFile.
 	diskReserve = 512 << 20
 	minFile     = 16 << 20
-	// rememberFor is the minimum retention of gaps and of the keys of forgotten runs, unless there are too many.
+	// rememberFor is how long rows of sidestep_gaps and sidestep_forgotten are kept at least. A full table drops them earlier.
 	rememberFor = 30 * 24 * time.Hour
-	// The tables of gaps and forgotten runs may each have one row per bytesPerRemembered of the size cap, which uses a few
-	// percent of the cap. At least minRemembered rows are always allowed.
+	// sidestep_gaps and sidestep_forgotten are each limited to (size cap / bytesPerRemembered) rows, which take a few percent of
+	// the database's size cap. The limit is never below minRemembered rows.
 	bytesPerRemembered = 8 << 10
 	minRemembered      = 1000
 )
@@ -46,7 +46,8 @@ func (db *DB) Forget(ctx context.Context, key history.Key) error {
 			return err
 		}
 		through := int64(math.MaxInt64)
-		if r.Status == history.Dead || r.Status == history.Unknown { // the run may be redriven, so accept its later entries
+		// Such a run may still be redriven. Block only its entries up to the last update, so that a redrive is recorded.
+		if r.Status == history.Dead || r.Status == history.Unknown {
 			through = r.Updated.UnixMicro()
 		}
 		return t.exec(`INSERT INTO sidestep_forgotten (run, namespace, flow, through, expires) VALUES (?, ?, ?, ?, ?)
@@ -110,7 +111,8 @@ func (db *DB) Sweep(ctx context.Context) error {
 
 func (t *tx) tidy(now time.Time, maxRemembered int64) error {
 	grace := history.DefinitionGrace.Microseconds()
-	// A run that started after a definition's grace period cannot be using it, or the definition would have been rewritten.
+	// Delete old definitions that no run uses. Only a run that started before written+grace can be using a definition, because a
+	// later run would have caused it to be written again.
 	err := t.exec(`DELETE FROM sidestep_definitions AS d WHERE written < ? AND NOT EXISTS (SELECT 1 FROM `+t.runsBy("flow")+`
 		WHERE r.namespace = d.namespace AND r.flow = d.flow AND r.started < d.written + ?)`, now.UnixMicro()-grace, grace)
 	if err != nil {

@@ -11,7 +11,8 @@ import (
 const flowSizes = `(SELECT namespace, flow, bytes FROM sidestep_flows
 	UNION ALL SELECT namespace, flow, octet_length(text) + 200 FROM sidestep_definitions) AS sizes`
 
-// graceAtCap replaces history.DefinitionGrace for a flow that is being trimmed. A definition in use is rewritten every minute.
+// graceAtCap is a shorter history.DefinitionGrace, used when the database is over its size cap. It is still long enough, because
+// a definition that is in use is written again every minute.
 const graceAtCap = 10 * time.Minute
 
 // trim deletes runs and their definitions while history exceeds its cap, up to about budget bytes. It deletes the oldest runs of
@@ -41,7 +42,7 @@ func (db *DB) trim(t *tx, budget int64) (more bool, err error) {
 		if err != nil {
 			return false, err
 		}
-		if freed == 0 { // The flow had nothing but definitions.
+		if freed == 0 { // The flow had no runs, so count the size of its definitions as freed.
 			freed = bytes
 		}
 		budget -= freed
@@ -55,7 +56,7 @@ func (t *tx) trimRuns(f flowName, bytes int64) (freed int64, _ error) {
 	if err != nil {
 		return 0, err
 	}
-	if len(oldest) == 0 { // Somebody may have deleted the runs by hand.
+	if len(oldest) == 0 { // The flow has no runs, perhaps after a manual delete, so reset its recorded size.
 		return 0, t.exec("UPDATE sidestep_flows SET bytes = 0 WHERE namespace = ? AND flow = ?", f.namespace, f.flow)
 	}
 	oldest, freed = upTo(oldest, bytes)
@@ -77,7 +78,7 @@ func (db *DB) size(r *reader) (size, limit int64, err error) {
 	err = r.one(`SELECT page_count * page_size, (page_count - freelist_count) * page_size
 		FROM pragma_page_count, pragma_freelist_count, pragma_page_size`, nil, &file, &size)
 	if _, free, err := db.space(filepath.Dir(db.file)); err == nil && free < diskReserve {
-		limit = min(limit, max(minFile, file-file/16)) // new runs then fit into the pages of deleted ones
+		limit = min(limit, max(minFile, file-file/16)) // The disk is nearly full: lower the cap, so that the file stops growing.
 	}
 	return size, limit, err
 }

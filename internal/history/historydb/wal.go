@@ -14,9 +14,9 @@ import (
 const checkpointWait = 500 * time.Millisecond
 
 type walState struct {
-	// hasErased is set if a run was forgotten since the write-ahead log was last emptied.
+	// hasErased is set if Forget has deleted a run since the write-ahead log was last emptied.
 	hasErased atomic.Bool
-	// wasEmptied starts as false to force one checkpoint, because the previous process may have forgotten a run.
+	// wasEmptied is set by the first successful checkpoint. One is always needed, to erase runs that the previous process deleted.
 	wasEmptied atomic.Bool
 }
 

@@ -51,7 +51,7 @@ func (db *DB) Write(ctx context.Context, b *history.Batch) error {
 		for i := range b.Definitions {
 			added += int64(len(b.Definitions[i].Text))
 		}
-		// Each write frees space for itself, so writes can never outrun the cap. Sweep does the rest when the cap is lowered.
+		// If the database is over its size cap, delete up to twice as much as this write added, so that writes cannot outrun deletion.
 		_, err = db.trim(t, 2*added)
 		return err
 	})
@@ -92,7 +92,7 @@ func gather(entries []history.Entry) (runs [][]*activation) {
 // known holds what the database already stores about the runs in a batch.
 type known struct {
 	rows        map[history.Key]*row
-	forgotten   map[history.Key]int64 // activations that began up to this time (Unix µs) are erased
+	forgotten   map[history.Key]int64 // for runs erased by Forget: ignore entries that began up to this time (Unix µs)
 	activations map[activationKey]bool
 }
 
@@ -154,8 +154,8 @@ func (t *tx) lookUp(runs [][]*activation) (*known, error) {
 	return k, nil
 }
 
-// wanted returns the activations of a run that should be stored. Only new work brings back a forgotten run; dropping its dead
-// letter does not. Likewise, an Unknown status does not bring back a run that was just trimmed.
+// wanted filters a run's new entries, so that they do not recreate a deleted run. If the run was erased by Forget, or its status
+// is Unknown, its row is recreated only for real work: a step other than a drop, an expiry or a cancellation.
 func (k *known) wanted(activations []*activation) []*activation {
 	key := activations[0].Key
 	through, forgotten := k.forgotten[key]

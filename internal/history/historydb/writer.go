@@ -73,7 +73,6 @@ type reader struct {
 	query func(query string, args ...any) (*sql.Rows, error)
 }
 
-// each calls f for each row of a query.
 func (r *reader) each(query string, args []any, f func(*sql.Rows) error) error {
 	rows, err := r.query(query, args...)
 	if err != nil {
@@ -95,7 +94,7 @@ func (r *reader) one(query string, args []any, into ...any) error {
 
 // eachIn is like each, for a query that ends in "IN ". It accepts any number of values.
 func (r *reader) eachIn(query string, values []any, f func(*sql.Rows) error) error {
-	const length = 32 // fixed, so that one prepared statement is enough
+	const length = 32 // Pad each chunk of values to this length, so that one prepared statement serves all chunks.
 	query += placeholders(length)
 	for some := range slices.Chunk(values, length) {
 		if err := r.each(query, append(some, make([]any, length-len(some))...), f); err != nil {
@@ -152,10 +151,9 @@ func (t *tx) exec(statement string, args ...any) error {
 	return err
 }
 
-// bulk is a statement whose item is repeated for each row.
+// bulk is the template of a multi-row SQL statement: head, then one item per row with between as separator, then tail.
 type bulk struct{ head, item, between, tail string }
 
-// insert returns the statement that adds rows to a table.
 func insert(table, columns, tail string) bulk {
 	return bulk{"INSERT INTO " + table + " (" + columns + ") VALUES ", placeholders(strings.Count(columns, ",") + 1), ",", " " + tail}
 }
@@ -183,10 +181,10 @@ func (l *load) statements(limit int) iter.Seq2[string, []any] {
 	}
 }
 
-// insertedRows replaces dialect.rows for plain inserts, because a multi-row insert opens each index only once.
+// insertedRows is the number of rows per plain INSERT, in every dialect. Many rows are faster, as each index is opened only once.
 const insertedRows = 64
 
-// send runs the loads in their order.
+// send executes the SQL statements of the loads, in order.
 func (t *tx) send(loads ...load) error {
 	for _, l := range loads {
 		rows := t.rows

@@ -28,7 +28,7 @@ func (k *Keeper) login(settings manifest.Postgres) func(context.Context) (url, p
 	}
 }
 
-// withSecret returns p with the files of its Secret, if it has one.
+// withSecret points p's password file and TLS parameters at the files of the Kubernetes Secret that p names, if any.
 func (k *Keeper) withSecret(ctx context.Context, p manifest.Postgres) (manifest.Postgres, error) {
 	if p.Secret == "" {
 		return p, nil

@@ -23,7 +23,7 @@ import (
 // sweepInterval is the time between sweeps, which delete expired runs and refresh the metrics.
 const sweepInterval = 15 * time.Second
 
-// Database is a *historydb.DB, in this process or in another.
+// Database is a local *historydb.DB, or a client for one in another process.
 type Database interface {
 	history.Store
 	SetMaxBytes(int64)
@@ -140,7 +140,6 @@ func (k *Keeper) sweep(ctx context.Context) {
 	}
 }
 
-// Register adds the metrics of the database.
 func (k *Keeper) Register(reg prometheus.Registerer) {
 	gauge := func(name, help string, value func(*health) int64) {
 		reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 {
@@ -164,7 +163,6 @@ func (k *Keeper) Register(reg prometheus.Registerer) {
 	})
 }
 
-// Close closes the databases.
 func (k *Keeper) Close() error {
 	k.retire(k.choice.Load().db)
 	k.closing.Wait()

@@ -10,16 +10,17 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// Hops can be incomplete: an edit moves waiting events without a hop, a restarted process has not seen earlier fan-outs, and a
-// dead dispatcher's hops are lost. This file detects such cases, so that the event's position is reported as not known.
+// An event's recorded delivery attempts (hops) can be incomplete. A change to a flow moves waiting events without recording a
+// hop, and a dispatcher loses its hops when it restarts or dies. This file detects such cases, and reports the event's position
+// as not known.
 
-// Left counts the events that a whole flow has in the store.
+// Left holds the numbers of waiting events and of dead letters that are stored for a flow, over all its steps.
 type Left struct{ Waiting, DeadLetters int64 }
 
-// flowOf returns the flow of a step, or its channel if it is in none.
+// flowOf returns the name of a step's flow. For a step outside any flow, it returns the name of the step's channel.
 func flowOf(s *adminapi.Step) string { return cmp.Or(s.Flow, s.Channel) }
 
-// stepIn returns a step of the flow that a channel is or was part of, nil if there is none.
+// stepIn returns any step of the flow that channel belongs to, or used to belong to. It returns nil if there is none.
 func (w *whereabouts) stepIn(channel string) *adminapi.Step {
 	flow, kind := adminapi.FlowOf(channel)
 	at := slices.IndexFunc(w.Steps, func(s adminapi.Step) bool {
@@ -45,7 +46,7 @@ func isSequence(channel string) bool {
 
 func channelOf(h *adminapi.Hop) string { return h.Namespace + "/" + h.Channel }
 
-// channel returns the channel that holds the event during this stay.
+// channel returns the name of the channel that the event is in. at is the key of s in whereabouts.at.
 func (s *stay) channel(at string) string {
 	if channel, is := strings.CutPrefix(at, inChannel); is {
 		return channel
@@ -62,7 +63,7 @@ func (w *whereabouts) edited(channel string, since, until time.Time) bool {
 	return s != nil && s.Edited.After(since) && (until.IsZero() || !s.Edited.After(until) || s.EditedBefore.After(since))
 }
 
-// overtakes removes the event's positions at other subscriptions that hop h shows to be outdated.
+// overtakes deletes the entries of w.at that are outdated, because the newer attempt h shows the event at another subscription.
 func (w *whereabouts) overtakes(h *adminapi.Hop) {
 	here := channelOf(h)
 	if s, again := w.at[subscriptionOf(h)]; again && h.Leg == adminapi.ToStep && (h.Travel == adminapi.ShortCircuited || s.letter != nil) {
@@ -73,7 +74,7 @@ func (w *whereabouts) overtakes(h *adminapi.Hop) {
 		case !sameFlow(s.channel(at), here):
 		case s.letter != nil:
 			if at != subscriptionOf(h) && h.Ending != "" && w.edited(here, s.chain, h.Start) && (isSequence(here) || stepOf(s.letter) == stepOf(h)) {
-				delete(w.at, at) // the dead letter has moved with its step
+				delete(w.at, at) // A change to the flow has moved the dead letter to h's subscription.
 			}
 		case at == subscriptionOf(h) && s.failed != nil && s.failed.Step == h.Step:
 		case !isSequence(here):
@@ -81,9 +82,9 @@ func (w *whereabouts) overtakes(h *adminapi.Hop) {
 				w.doubt(here, s.since, wasEdited)
 			}
 		case at != subscriptionOf(h) && (!w.certain(s.since) || w.edited(here, s.chain, h.Start)):
-			delete(w.at, at) // an event has only one position in a Sequence
+			delete(w.at, at) // The event has moved on to h's step, and cannot be at two steps of a Sequence.
 		case at != subscriptionOf(h) && h.Leg == adminapi.ToStep && h.Travel == adminapi.Stored && s.onlyInMemory():
-			delete(w.at, at) // the chain of calls has restarted from the log
+			delete(w.at, at) // This position was only in memory, and the event has since been redelivered from the log.
 		}
 	}
 }
@@ -96,7 +97,7 @@ const (
 	notSeen   = "its way to other steps is not remembered"
 )
 
-// doubt records that an event may be somewhere in a channel's flow that its hops do not show.
+// doubt means that the event may also be at an unknown step of channel's flow, because its recorded attempts are incomplete.
 type doubt struct {
 	channel string
 	since   time.Time
@@ -109,7 +110,7 @@ func (w *whereabouts) doubt(channel string, since time.Time, because string) {
 	}
 }
 
-// doubtBeginning records a doubt if the event's first hops are missing and its flow fans out to several steps.
+// doubtBeginning records that the event may also be on other branches, if its flow fans out and its first attempts are missing.
 func (w *whereabouts) doubtBeginning() {
 	first := w.first()
 	if first.Leg == adminapi.FromOutside || isSequence(channelOf(first)) {
@@ -130,8 +131,8 @@ func (w *whereabouts) first() *adminapi.Hop {
 	return &w.event.Hops[0]
 }
 
-// doubtEdits discards the positions where the event was waiting while its Parallel or channel was edited. Each branch had a copy
-// of the event, and the hops do not show where each copy moved.
+// doubtEdits discards the positions where the event was waiting while its Parallel or channel was changed. The change may have
+// moved each branch's copy of the event, and nothing records where to.
 func (w *whereabouts) doubtEdits() {
 	for _, at := range slices.Sorted(maps.Keys(w.at)) {
 		s := w.at[at]
@@ -146,7 +147,7 @@ func (w *whereabouts) doubtEdits() {
 	}
 }
 
-// passesOver reports whether a step is the filter of a Parallel's branch that was removed before the event came.
+// passesOver reports whether the event skips filter, because the filter's Parallel branch was removed before the event arrived.
 func (w *whereabouts) passesOver(filter *adminapi.Step, s *stay) bool {
 	return filter.Kind == "Parallel" && !filter.Edited.After(s.chain) && slices.ContainsFunc(w.Steps, func(branch adminapi.Step) bool {
 		return branch.Removed && branch.Channel == filter.Reply && sameFlow(branch.Channel, filter.Channel)
@@ -169,8 +170,8 @@ func (w *whereabouts) isRedrivenElsewhere(at string, s *stay) bool {
 	return s.stored != nil && s.stored.Ending == adminapi.Redriven && step != nil && !step.Edited.IsZero() && step.Name != stepOf(s.stored)
 }
 
-// afterEdit locates an event that was waiting while its Sequence was edited. A failed event waits for the step where it failed,
-// wherever that step is now. For other events, the hops do not identify the step.
+// afterEdit locates an event that was waiting while its Sequence was changed. An event that had failed waits for the same step,
+// even if that step has moved. For any other event the step is unknown, so only the flow is reported.
 func (w *whereabouts) afterEdit(channel string, s *stay) adminapi.Now {
 	flow := w.stepIn(channel)
 	for i := range w.Steps {
@@ -187,8 +188,8 @@ func (w *whereabouts) afterEdit(channel string, s *stay) adminapi.Now {
 // reportingDelay is how long the store's counts and the hops may lag behind an event's real position.
 const reportingDelay = 5 * time.Second
 
-// checked verifies position n against the store. If n is waiting but its flow has no backlog, the position becomes not known: a
-// dispatcher whose hops are unavailable must have delivered the event.
+// checked returns n, or "not known" if n claims that the event waits in a flow whose backlog is empty. In that case some
+// dispatcher must have delivered the event without our seeing the attempt.
 func (w *whereabouts) checked(n adminapi.Now) adminapi.Now {
 	s := w.step(n.Subscription)
 	if n.State != adminapi.Waiting || s == nil || w.Backlog == nil || w.Left == nil || w.Now.Sub(n.Since) < reportingDelay || len(w.event.UnderWay) > 0 {
@@ -203,8 +204,8 @@ func (w *whereabouts) checked(n adminapi.Now) adminapi.Now {
 	return w.about(n.Subscription, w.lost(n.Subscription, n.Since))
 }
 
-// withDoubts adds a "not known" position for each doubt, unless the store has no events in that flow. If the event is already
-// known to be unfinished, only doubts caused by an edit are added.
+// withDoubts appends a "not known" position for each flow in w.doubts. It skips flows that have no stored events. If all already
+// shows the event as unfinished, it considers only flows that were changed while the event waited.
 func (w *whereabouts) withDoubts(all []adminapi.Now) []adminapi.Now {
 	open := slices.ContainsFunc(all, func(n adminapi.Now) bool {
 		return n.State != adminapi.Done && n.State != adminapi.Faulted && n.State != adminapi.Gone
@@ -231,7 +232,7 @@ func (w *whereabouts) withDoubts(all []adminapi.Now) []adminapi.Now {
 		}
 		all = append(all, n)
 	}
-	// An event is done only if all its branches are done.
+	// Drop the "done" positions if any other position remains, because an event is done only when all its branches are.
 	done := func(n adminapi.Now) bool { return n.State == adminapi.Done }
 	if slices.ContainsFunc(all, func(n adminapi.Now) bool { return !done(n) }) {
 		all = slices.DeleteFunc(all, done)

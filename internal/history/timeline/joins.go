@@ -9,10 +9,10 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// A join's hops are recognised by these side log suffixes in Hop.Dest. Such hops carry the join key in Hop.For.
+// A Hop belongs to a join if its Dest ends in one of these suffixes. Its For field then holds the join key.
 const (
-	toJoin   = "/join-ordered"       // a part enters the join
-	fromJoin = "/join-parts-ordered" // the joined event leaves, recorded as the answer to a part
+	toJoin   = "/join-ordered"       // an event (a part) enters the join
+	fromJoin = "/join-parts-ordered" // the combined event leaves the join
 )
 
 // isJoin reports whether a destination is a side log of a join.
@@ -20,15 +20,15 @@ func isJoin(dest string) bool {
 	return !strings.Contains(dest, "://") && (strings.HasSuffix(dest, toJoin) || strings.HasSuffix(dest, fromJoin))
 }
 
-// inMemory reports whether a join hop wrote nothing to the log, because its part was the last to arrive or is leaving the join.
+// inMemory reports whether h is a join operation that wrote no record: the last part arriving, or the combined event leaving.
 func inMemory(h *adminapi.Hop) bool { return isJoin(h.Dest) && h.Status == http.StatusOK }
 
-// sameJoining reports whether two hops record the same joined event. Each part of the join has such a hop.
+// sameJoining reports whether a and b record the same completion of a join, which is recorded once for each joined part.
 func sameJoining(a, b *adminapi.Hop) bool {
 	return strings.HasSuffix(a.Dest, fromJoin) && a.Dest == b.Dest && a.For == b.For && a.Start.Equal(b.Start)
 }
 
-// followJoin updates the event's positions for a successful join hop. It returns false for any other hop.
+// followJoin updates the event's positions if h successfully entered or left a join, and reports whether it did.
 func (w *whereabouts) followJoin(h *adminapi.Hop) bool {
 	if !isJoin(h.Dest) || h.Failed() {
 		return false
@@ -39,20 +39,23 @@ func (w *whereabouts) followJoin(h *adminapi.Hop) bool {
 	w.last = nil
 	if strings.HasSuffix(h.Dest, fromJoin) {
 		delete(w.parts, h.For)
-		if w.isAtHost(h) { // the joined event's hops use the same subscription, and hide the copy still at that step
+		// If a branch is still busy at the join's own subscription, mark its position as uncertain. The combined event uses the same
+		// subscription, so it will overwrite that branch's entry in w.at.
+		if w.isAtHost(h) {
 			w.doubt(channelOf(h), h.Start, notJoined)
 		}
 		return true
 	}
 	w.arrived(h)
-	if at := subscriptionOf(h); w.at[at] != nil && w.at[at].failed == nil { // a failed branch has yet to store its dead letter
+	// The event has left its step for the join. A failed branch keeps its position, as it has yet to store its dead letter.
+	if at := subscriptionOf(h); w.at[at] != nil && w.at[at].failed == nil {
 		delete(w.at, at)
 	}
 	w.parts[h.For] = h
 	return true
 }
 
-// isAtHost reports whether the event is still at the step that hosts the join when the joined event leaves.
+// isAtHost reports whether a copy of the event was still at the subscription that runs the join when the join completed.
 func (w *whereabouts) isAtHost(joined *adminapi.Hop) bool {
 	host := subscriptionOf(joined)
 	return w.at[host] != nil || slices.ContainsFunc(w.event.UnderWay, func(h adminapi.Hop) bool {
@@ -60,7 +63,7 @@ func (w *whereabouts) isAtHost(joined *adminapi.Hop) bool {
 	})
 }
 
-// inJoins returns the positions of the parts that, according to the hops, are still in a join.
+// inJoins returns a position for each join that the event was seen to enter, but not to leave.
 func (w *whereabouts) inJoins() (all []adminapi.Now) {
 	for _, key := range slices.Sorted(maps.Keys(w.parts)) {
 		n := w.inJoin(w.parts[key])
@@ -106,7 +109,7 @@ func (w *whereabouts) joins() ([]adminapi.Join, bool) {
 	return w.waits()
 }
 
-// joinsOnce returns a function that queries k.Joins for the waits of all events in seen, and caches the result.
+// joinsOnce returns a function that fetches the joins in which the events in seen may be waiting. It calls k.Joins only once.
 func joinsOnce(k *Known, seen *adminapi.Seen, namespace string) func() ([]adminapi.Join, bool) {
 	var joins []adminapi.Join
 	asked, known := false, false

@@ -23,7 +23,6 @@ type Journey struct {
 	Recorded bool
 }
 
-// begin returns when the journey was first seen.
 func (j *Journey) begin() time.Time {
 	if j.Channel == "" && len(j.Hops) > 0 {
 		return j.Hops[0].Start
@@ -40,13 +39,13 @@ func (j *Journey) end() time.Duration {
 	return end
 }
 
-// Tally sums up a journey's hops.
+// Tally holds the total times and counts of a Journey.
 type Tally struct {
 	Total  time.Duration
 	Steps  time.Duration // time in which at least one step was working
 	Pauses time.Duration // time spent only waiting for a retry
 	Waits  time.Duration // time spent only waiting for a person, a join or delayed delivery
-	Hidden time.Duration // time covered by omitted hops
+	Hidden time.Duration // time spent in calls that the timeline leaves out
 	Rest   time.Duration // remaining time, spent in Sidestep and the network
 
 	Writes      int // writes to the log
@@ -56,7 +55,6 @@ type Tally struct {
 	DeadLetters int // dead letters that a sink accepted
 }
 
-// Tally adds up the hops.
 func (j *Journey) Tally() Tally {
 	var t Tally
 	t.Total = j.end()
@@ -136,7 +134,7 @@ func (j *Journey) waits() (all []span) {
 	return all
 }
 
-// stores reports whether the hop was a publish to a channel of ours.
+// stores reports whether h published the event to a Sidestep channel, as opposed to calling a step or URL.
 func stores(h *adminapi.Hop) bool {
 	return !strings.Contains(h.Dest, "://") && !h.IsCall() && !h.EndsRun()
 }

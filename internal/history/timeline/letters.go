@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// deadLetter describes a dead letter that has no sink.
+// deadLetter returns the position of an event that was stored as a dead letter because its step has no dead letter sink.
 func (w *whereabouts) deadLetter(at string, s *stay) adminapi.Now {
 	step := stepAndTask(s.letter)
 	n := w.about(at, adminapi.Now{State: adminapi.Dead, Since: s.since, Text: "at " + step, Because: w.because(s, s.letter)})
@@ -20,7 +20,7 @@ func (w *whereabouts) deadLetter(at string, s *stay) adminapi.Now {
 	letters, known := w.Letters()
 	names := w.event.Names()
 	channel := channelOf(s.letter)
-	edited := w.edited(channel, s.chain, time.Time{}) // an edit may have moved the dead letter with its step
+	edited := w.edited(channel, s.chain, time.Time{}) // If the flow has changed, the dead letter may be at another subscription.
 	for i := range letters {
 		l := &letters[i]
 		same := l.Subscription == at
@@ -34,10 +34,10 @@ func (w *whereabouts) deadLetter(at string, s *stay) adminapi.Now {
 		}
 	}
 	if known && (edited || !w.certain(s.since)) {
-		return w.about(at, w.lost("", s.since)) // the dead letter may have been redriven or moved
+		return w.about(at, w.lost("", s.since)) // Report "not known": the dead letter may have been redriven or moved.
 	}
 	if known {
-		// A dispatcher whose hops are unavailable may have redriven the dead letter.
+		// The dead letter is no longer stored. Report "not known", because a dispatcher may have redriven it without our seeing that.
 		n.State, n.Text = adminapi.NotKnown, "since it was a dead letter at "+step+": it was sent again, was dropped or has expired"
 	}
 	return n

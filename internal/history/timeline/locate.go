@@ -9,7 +9,7 @@ import (
 // maxQueries limits the backlog queries to the store for one list of events.
 const maxQueries = 16
 
-// longestQuery is how many bytes of names fit into a request.
+// longestQuery is the maximum total size, in bytes, of the event names in one query for dead letters.
 const longestQuery = 32 << 10
 
 // Locate sets Event.Now for every event in seen, which is the result of query c. Where the hops are not enough, it calls letters
@@ -22,7 +22,7 @@ func Locate(
 	var inStore []adminapi.DeadLetter
 	asked, known := false, false
 	k.Letters = func() ([]adminapi.DeadLetter, bool) {
-		if !asked { // one query serves all events
+		if !asked { // Fetch the dead letters of all events on the first call, and cache them.
 			asked = true
 			var names []adminapi.EventName
 			for i := range seen.Events {

@@ -75,7 +75,7 @@ func setRealPauses(hops []adminapi.Hop) {
 	}
 }
 
-// afterLongestGap returns the index of the hop after the longest gap in time. Omitted activations are assumed to belong there.
+// afterLongestGap returns the index of the hop after the longest pause. The caller assumes that missing calls happened in that pause.
 func afterLongestGap(hops []adminapi.Hop) (at int) {
 	var longest time.Duration
 	for i := 1; i < len(hops); i++ {
@@ -100,7 +100,7 @@ func (t *hopBuilder) add(h adminapi.Hop) {
 	if n := len(t.hops); n > 0 && isWait(&h) && isWait(&t.hops[n-1]) && t.hops[n-1].Start.Equal(h.Start) {
 		for _, branch := range []*adminapi.Hop{&h, &t.hops[n-1]} {
 			if branch.Ending == adminapi.Sleeps {
-				branch.Due = nil // Due is the earliest wake-up of any branch, not necessarily this one
+				branch.Due = nil // Clear Due, because it is the earliest wake-up of all branches and may not be this branch's.
 			}
 		}
 	}
@@ -109,7 +109,7 @@ func (t *hopBuilder) add(h adminapi.Hop) {
 
 func isWait(h *adminapi.Hop) bool { return h.Ending == adminapi.Waits || h.Ending == adminapi.Sleeps }
 
-// marker returns a hop for the task or step named at. If at is empty, the hop applies to the entire run.
+// marker returns a Hop with the run's identity and the given Ending. at names a task or step, or is "" for the whole run.
 func (t *hopBuilder) marker(ending, at string, when time.Time) adminapi.Hop {
 	r := t.run
 	return adminapi.Hop{
@@ -127,7 +127,7 @@ func (t *hopBuilder) step(s *history.Step) {
 		t.began = append(t.began, adminapi.Begun{Task: s.Task, Times: max(s.Times, 1)})
 		return
 	case history.Cancel:
-		return // the method end adds the hop for a cancellation
+		return // Skip it, because hopBuilder.end records the cancellation.
 	case history.DeadLetter:
 		t.sink = s.Target
 		return
@@ -169,7 +169,7 @@ func statusOf(s *history.Step) int {
 	return s.Status
 }
 
-// end adds a hop if the activation failed or was cancelled. It ignores a completed branch, because the run may not be complete.
+// end appends a hop if e ended in a failure or cancellation. It adds none for success, as e may be only one branch of the run.
 func (t *hopBuilder) end(e *history.Entry) {
 	if e.Status == "" || e.Status == history.Unfinished || e.Status == history.Unknown || e.Status == history.Completed {
 		return
@@ -178,11 +178,11 @@ func (t *hopBuilder) end(e *history.Entry) {
 	if e.Error != nil {
 		h.Task, h.Answer = e.Error.Task, Failure(e.Error)
 		if own := t.run.Error; own != nil && own.Title == e.Error.Title && own.Task == e.Error.Task {
-			t.run.Error = e.Error // unlike the summary's error, this one includes Detail
+			t.run.Error = e.Error // Prefer the entry's copy of the same error, because only it includes Detail.
 		}
 	}
 	if e.Status == history.Cancelled {
-		h.Start = t.run.Ended // each of the run's records repeats the cancellation when it falls due
+		h.Start = t.run.Ended // Several entries may report one cancellation. A common time lets the check below drop repeats.
 	}
 	if !slices.ContainsFunc(t.hops, func(told adminapi.Hop) bool { return told.Ending == h.Ending && told.Start.Equal(h.Start) }) {
 		t.add(h)

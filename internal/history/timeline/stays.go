@@ -12,8 +12,8 @@ import (
 
 // This file builds readable descriptions of the event positions that where.go finds.
 
-// positions describes where the event is during a stay, and why. An event stored in a channel has one position for each
-// subscription that has not yet received it.
+// positions converts s into descriptions of where the event is, and why. An event stored in a channel gets one description for
+// each subscription that has not yet received it.
 func (w *whereabouts) positions(at string, s *stay) []adminapi.Now {
 	channel := s.channel(at)
 	switch {
@@ -46,7 +46,7 @@ func (w *whereabouts) now(at string, s *stay) adminapi.Now {
 	return w.about(at, w.afterFailure(at, s))
 }
 
-// atStep describes an event during an attempt.
+// atStep describes an event whose delivery attempt h is still in flight.
 func (w *whereabouts) atStep(h *adminapi.Hop) adminapi.Now {
 	step, took := stepAndTask(h), w.Now.Sub(h.Start)
 	n := adminapi.Now{State: adminapi.AtStep, Since: h.Start}
@@ -82,10 +82,10 @@ func (w *whereabouts) atStep(h *adminapi.Hop) adminapi.Now {
 	return n
 }
 
-// certain reports whether all hops since the given time are still in memory.
+// certain reports whether the dispatchers still remember every delivery attempt made since the given time.
 func (w *whereabouts) certain(since time.Time) bool { return !since.Before(w.Since) }
 
-// lost describes an event whose later hops may be forgotten.
+// lost returns a "not known" position, for an event whose attempts after since may no longer be in memory.
 func (w *whereabouts) lost(at string, since time.Time) adminapi.Now {
 	n := adminapi.Now{State: adminapi.NotKnown, Since: since, Text: "since " + Clock(since, w.Now)}
 	s := w.step(at)

@@ -11,8 +11,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// The store knows a run's position even after a restart or edit, while hops are more detailed and more current. The store's
-// position is therefore used only where the hops are inconclusive.
+// This file corrects an event's position with what the store reports. The position derived from recorded attempts (hops) is more
+// detailed and more current, so it is preferred. The store fills in where hops are inconclusive, as after a restart or a change
+// to the flow.
 
 // OfRun returns the position of a stored run.
 func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
@@ -54,7 +55,7 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 		n.State, n.Text = adminapi.Cancelled, "it was stored for "+step+", and goes on no further"
 	}
 	if broker, kind := sequence.OwnerOf(r.Channel); kind == sequence.BrokerKind && r.Reason == adminapi.ForTurn {
-		// The record stays in the Broker's log until every Trigger has finished with it, even while a Trigger waits in memory.
+		// Name no particular step: the record stays in the Broker's log until all Triggers are done, so any of them may be the cause.
 		n.Text, n.Step = "for a Trigger of "+Place(broker), ""
 	}
 	if r.LeavesStepOut() {
@@ -74,7 +75,8 @@ const clocksDiffer = time.Second
 func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	seen.Searched = true
 	owned := make([][]adminapi.Now, len(seen.Events))
-	untold := make([]bool, len(seen.Events)) // set for waits that no hop shows: a removed flow, a limit, a newer version or an inner flow
+	// untold[i] is set if only the store knows why event i waits: a removed flow, a limit, a newer version or an inner flow.
+	untold := make([]bool, len(seen.Events))
 	someCancelled := false
 	for i := range runs {
 		n := OfRun(&runs[i], now)
@@ -93,12 +95,13 @@ func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 		withStoredTasks(e.Now, stored)
 		withStoredCauses(e.Now, stored)
 		if len(stored) == 0 && len(runs) > 0 && slices.ContainsFunc(e.Now, func(n adminapi.Now) bool { return !mayBeElsewhere(n) }) {
-			e.Now = slices.DeleteFunc(e.Now, mayBeElsewhere) // the store's positions were all assigned to other parts of this event's timeline
+			// Drop the "may be elsewhere" placeholders, because the store was searched and has nothing more for this event.
+			e.Now = slices.DeleteFunc(e.Now, mayBeElsewhere)
 		}
 		switch {
 		case slices.ContainsFunc(stored, func(n adminapi.Now) bool { return n.State == adminapi.Cancelled }):
 		case untold[i]:
-		case someCancelled && slices.ContainsFunc(e.Now, isOpen): // the hops do not tell which run was cancelled
+		case someCancelled && slices.ContainsFunc(e.Now, isOpen): // Trust the store, as only it knows which run was cancelled.
 		case len(stored) > 0 && slices.ContainsFunc(e.Now, func(n adminapi.Now) bool { return inDoubt(n) || isOtherStep(n, stored) }):
 		default:
 			continue
@@ -133,8 +136,8 @@ func withStoredCauses(positions, stored []adminapi.Now) {
 // ackedWithin is how long an event's record may remain in the store after its last hop.
 const ackedWithin = 3 * time.Second
 
-// seemsDone returns the index of a workflow run that looks done from its hops but is still stored at n, or -1. This happens
-// because no hop records an inner flow that has not started, or an answer that cannot be stored for the outer flow.
+// seemsDone returns the index of a workflow run that appears finished although the store shows it waiting at n, or -1. Two kinds
+// of wait leave no recorded attempt: for an inner flow to start, and for its answer to be stored for the outer flow.
 func seemsDone(events []adminapi.Event, n *adminapi.Now, now time.Time) int {
 	told := slices.ContainsFunc(events, func(e adminapi.Event) bool {
 		return slices.ContainsFunc(e.Now, func(at adminapi.Now) bool {
@@ -164,12 +167,12 @@ func ownerOf(events []adminapi.Event, n *adminapi.Now) int {
 			}
 			return began(&e).Before(n.Since.Add(clocksDiffer)) && slices.ContainsFunc(e.Now, isUnfinished)
 		},
-		func(e adminapi.Event) bool { // the event's first hops are no longer in memory
+		func(e adminapi.Event) bool { // Second choice: an event that seems to begin too late, as its first attempts were evicted.
 			return n.State != adminapi.Cancelled && slices.ContainsFunc(e.Now, func(other adminapi.Now) bool {
 				return inDoubt(other) || isUnfinished(other) && other.Subscription == n.Subscription
 			})
 		},
-		func(e adminapi.Event) bool { // the event is done, and its record is about to be acked
+		func(e adminapi.Event) bool { // Last choice: a finished event whose record has not been acked yet.
 			return n.State != adminapi.Cancelled && spans(&e, n.Since)
 		},
 	} {
@@ -202,12 +205,12 @@ func isOpen(n adminapi.Now) bool {
 
 func isUnfinished(n adminapi.Now) bool { return isOpen(n) || n.Letter != "" }
 
-// mayBeElsewhere reports whether n is only a placeholder for positions that the event's hops do not show.
+// mayBeElsewhere reports whether n is a "not known" placeholder that names no particular subscription.
 func mayBeElsewhere(n adminapi.Now) bool { return n.State == adminapi.NotKnown && n.Subscription == "" }
 
 func inDoubt(n adminapi.Now) bool { return n.State == adminapi.NotKnown || n.Because == wasEdited }
 
-// isOtherStep reports whether the store and the hops disagree about the event's step, as can happen after an edit.
+// isOtherStep reports whether stored names a different step than n for the same subscription. A change to the flow can cause that.
 func isOtherStep(n adminapi.Now, stored []adminapi.Now) bool {
 	return n.State != adminapi.AtStep && n.Wait == "" && slices.ContainsFunc(stored, func(s adminapi.Now) bool {
 		return s.Subscription == n.Subscription && s.State == n.State && s.Wait == "" && s.Step != n.Step

@@ -30,7 +30,6 @@ type layout struct {
 	merged bool
 }
 
-// Widths of lines.
 const (
 	wide = 120 // minimum width for a separate remarks column
 	// narrow is the width of a narrow layout's lines without the bar.
@@ -84,7 +83,7 @@ type row struct {
 	short    string // optional shorter remark for narrow layouts
 }
 
-// rowOf returns the line of a hop. later are the hops that follow it, as far as they are known.
+// rowOf builds the timeline row for h. It uses later, the hops after h, only to name h's destination. later may be nil.
 func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 	r := row{took: h.Took, to: d.target(h, later), status: fmt.Sprint(h.Status), how: terminal.Text(h.Travel), paint: d.Green}
 	switch {
@@ -122,7 +121,7 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 			r.how, r.paint = "awaits its turn", d.Yellow
 		}
 	}
-	if h.Ending != "" { // an ending is not a call, so it has no status
+	if h.Ending != "" { // h records a change of state and not a call, so show no HTTP status.
 		r.status, r.how, r.remark = "   ", terminal.Text(h.Ending), ""
 	}
 	arrow := d.Sign("→ ", "-> ")
@@ -181,7 +180,7 @@ func (d *Drawer) bar(at, took, total time.Duration, width int, paint func(string
 		d.Dim(strings.Repeat(off, width-to))
 }
 
-// target returns the display name of a hop's destination. A flow's inner channel is named after its step.
+// target returns the display name of h's destination. For a channel between two steps, it uses the name of the step that reads it.
 func (d *Drawer) target(h *adminapi.Hop, later []adminapi.Hop) string {
 	switch {
 	case h.Task != "" && (h.Leg == adminapi.ToStep || h.Late):

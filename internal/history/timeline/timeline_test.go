@@ -73,7 +73,7 @@ func chained() *Journey {
 	}
 }
 
-// spilled returns the journey of an event that failed in the middle of a chain and became a dead letter.
+// spilled returns the journey of an event that failed at a step in the middle of its flow and became a dead letter.
 func spilled() *Journey {
 	return &Journey{
 		Title: "harbour.png", About: "900 B, type dev.sidestep.samples.picture.bad, id run-1",

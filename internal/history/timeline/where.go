@@ -24,12 +24,12 @@ type Known struct {
 	Backlog func(*adminapi.Step) *adminapi.Step
 	// Left counts the stored events of a step's flow. If it is nil or returns false, the counts are unknown.
 	Left func(*adminapi.Step) (Left, bool)
-	// Letters returns the event's stored dead letters, and perhaps others. If it is nil or returns false, the list is incomplete.
+	// Letters returns stored dead letters, and true if they include all dead letters of the event. It may be nil.
 	Letters func() ([]adminapi.DeadLetter, bool)
-	// Joins returns the joins with the chosen waits. It may be nil.
+	// Joins lists joins, each with its waiting events that match the WaitChoice. It may be nil.
 	Joins func(adminapi.WaitChoice) ([]adminapi.Join, error)
 
-	waits func() ([]adminapi.Join, bool) // cached join waits for all events passed to Locate
+	waits func() ([]adminapi.Join, bool) // calls Joins once for all events, and caches the result
 }
 
 // Where returns an event's current positions, as far as they are known. There are several if it was sent to several steps.
@@ -75,30 +75,30 @@ type whereabouts struct {
 	reached map[string]time.Time
 	ends    []adminapi.Now // final outcomes that are more specific than "done"
 	doubts  []doubt
-	chain   time.Time                // stay.chain for the stays that the current hop creates
+	chain   time.Time                // start of the current chain of calls; copied to each new entry of at
 	parts   map[string]*adminapi.Hop // hops that handed a part to a join, keyed by join key
 	seen    []string
 	leftOut []string
 	last    *adminapi.Hop // the last step call whose answer was not forwarded
 }
 
-// stay is an event's state at one position. The hop field that is set shows why the event is there.
+// stay is an event's state at one subscription or channel. Its non-nil Hop field tells why the event is there.
 type stay struct {
 	since time.Time
-	// chain is when the chain of calls that led here began. The chain followed the flow's version at that time.
+	// chain is when the series of direct step-to-step calls that led here began. That time determines the flow version in use.
 	chain time.Time
 
 	stored   *adminapi.Hop // the event was stored, and is waiting
 	failed   *adminapi.Hop // an attempt has failed
 	onward   *adminapi.Hop // a step has answered, and the answer is being forwarded
-	letter   *adminapi.Hop // the event is a stored dead letter; failed is its last attempt
+	letter   *adminapi.Hop // the event is a stored dead letter; the field failed has its last attempt
 	underWay *adminapi.Hop // an attempt is in flight
 	task     *adminapi.Hop // a workflow's call has ended, and the run continues
 
 	spilled bool // the event was stored after its failed attempt
 }
 
-// onlyInMemory reports whether the event has failed in the middle of a chain, and was not stored for that step.
+// onlyInMemory reports whether the event failed at a step that it reached directly, bypassing the log, and has not been stored since.
 func (s *stay) onlyInMemory() bool {
 	return s.failed != nil && s.failed.Leg == adminapi.ToStep && s.failed.Travel == adminapi.ShortCircuited && !s.spilled
 }
@@ -129,7 +129,7 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 		return
 	case h.Failed():
 		if h.Leg == adminapi.ToDeadLetter && before != nil && before.failed != nil {
-			return // keep the original failure, which is more informative
+			return // Sending the dead letter failed too. Keep the step's own failure, which is more informative.
 		}
 		w.at[at] = &stay{since: h.End(), failed: h}
 		return
@@ -146,7 +146,7 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 	case h.Ending == adminapi.Dropped:
 		delete(w.at, at)
 		now := w.about(at, adminapi.Now{State: adminapi.Gone, Since: h.End(), Text: "it was a dead letter at " + stepOf(h), Because: w.because(before, h)})
-		now.Step = cmp.Or(StepName(h.Step), now.Step) // after an edit, the subscription may serve a different step
+		now.Step = cmp.Or(StepName(h.Step), now.Step) // Prefer the recorded name, as the flow may have changed since.
 		w.ends = append(w.ends, now)
 		return
 	}
@@ -168,7 +168,7 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 		if before == nil || before.failed == nil {
 			w.at[at] = &stay{since: h.End(), stored: h}
 		} else {
-			before.spilled = true // the event waits for its next attempt
+			before.spilled = true // The event was stored for a retry, so it keeps its position at the failed step.
 		}
 		return
 	case adminapi.ToStep:
@@ -185,12 +185,13 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 	w.enter(h)
 }
 
-// meetsEdit reports whether a hop records the effect of a flow edit on the event, rather than an attempt.
+// meetsEdit reports whether h records that a change to the flow made the event skip a step or end early.
 func meetsEdit(h *adminapi.Hop) bool {
 	return h.Ending == adminapi.LeftOut || h.Ending == adminapi.WayEnded
 }
 
-// followEdit removes the positions that an edit made obsolete. A skipped step's name is known only if the event failed at that step.
+// followEdit handles a hop in which a change to the flow made the event skip a step or end early. It deletes the event's old
+// positions, and adds a skipped step to w.leftOut. That step's name is known only if the event had failed there.
 func (w *whereabouts) followEdit(h *adminapi.Hop) {
 	name := adminapi.RemovedStep
 	for at, s := range w.at {
@@ -198,7 +199,7 @@ func (w *whereabouts) followEdit(h *adminapi.Hop) {
 			continue
 		}
 		if s.stored != nil && s.stored.Leg == adminapi.ToSpill && s.stored.Start.Equal(h.Start) {
-			continue // this is the event's new position; the two hops merely share a timestamp
+			continue // Keep this position: it is where the event was stored next, and only has the same timestamp as h.
 		}
 		if s.failed != nil && s.failed.Leg == adminapi.ToStep && !w.hasStep(channelOf(h), stepOf(s.failed)) {
 			name = stepOf(s.failed)
@@ -216,7 +217,7 @@ func (w *whereabouts) hasStep(channel, name string) bool {
 	return slices.ContainsFunc(w.Steps, func(s adminapi.Step) bool { return !s.Removed && s.Name == name && sameFlow(s.Channel, channel) })
 }
 
-// enter records the steps for which a hop stored the event.
+// enter adds a position to w.at for each Trigger or channel for which h stored the event.
 func (w *whereabouts) enter(h *adminapi.Hop) {
 	switch {
 	case h.For != "":
@@ -239,12 +240,12 @@ func (w *whereabouts) enter(h *adminapi.Hop) {
 func (w *whereabouts) arrived(h *adminapi.Hop) {
 	w.reached[subscriptionOf(h)] = h.Start
 	if h.Travel != adminapi.Stored {
-		w.continueChain(h) // must come first: after an edit, overtakes would delete the stay that holds the chain's start time
+		w.continueChain(h) // Call this first: it reads the previous step's entry in w.at, which overtakes may delete.
 	}
 	w.overtakes(h)
 }
 
-// continueChain removes the position at the previous step when hop h took that step's answer directly, bypassing the log.
+// continueChain finds the previous step, whose answer h received directly, and deletes the event's position at that step.
 func (w *whereabouts) continueChain(h *adminapi.Hop) {
 	for at, s := range w.at {
 		if s.onward != nil && at != subscriptionOf(h) && !s.since.After(h.Start.Add(time.Millisecond)) && answeredWith(s.onward, h) {
@@ -263,7 +264,7 @@ func answeredWith(h, next *adminapi.Hop) bool {
 	return h.ID == next.ID && h.Source == next.Source
 }
 
-// begun records an in-flight attempt, unless its finished hop has already been seen.
+// begun places the event at the step of the in-flight attempt h. It does nothing if the attempt is already known to have finished.
 func (w *whereabouts) begun(h *adminapi.Hop) {
 	if last, ok := w.reached[subscriptionOf(h)]; ok && !last.Before(h.Start) {
 		return
@@ -277,7 +278,7 @@ func stepOf(h *adminapi.Hop) string { return cmp.Or(StepName(terminal.Text(h.Ste
 
 func (w *whereabouts) step(subscription string) *adminapi.Step {
 	for i := range w.Steps {
-		if w.Steps[i].Subscription == subscription && subscription != "" { // the Step of a channel without subscribers has an empty Subscription
+		if w.Steps[i].Subscription == subscription && subscription != "" { // "" would match a channel without subscribers
 			return &w.Steps[i]
 		}
 	}
@@ -324,7 +325,8 @@ func (w *whereabouts) unwanted(h *adminapi.Hop) string {
 // done describes an event that has nothing left to do.
 func (w *whereabouts) done() adminapi.Now {
 	now := adminapi.Now{State: adminapi.Done, Since: w.event.Last(), Text: "nothing is left to do"}
-	if first := w.first(); first.Leg != adminapi.FromOutside { // the event may still be active in the flow that it came from
+	// If the event came from another flow, it may still be active there. So name the flow in which it is done.
+	if first := w.first(); first.Leg != adminapi.FromOutside {
 		if s := w.stepIn(channelOf(first)); s != nil {
 			now.Text += " in " + Place(flowOf(s))
 		}

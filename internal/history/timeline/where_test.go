@@ -150,7 +150,7 @@ func TestAnEventIsAtTheStepThatHasIt(t *testing.T) {
 	if got := where(has); !strings.HasPrefix(got, "waiting: for its turn at charge") {
 		t.Error(got)
 	}
-	over := has // the attempt ended just after the in-flight attempts were queried
+	over := has // Report the same attempt as both in flight and finished, as happens if it ends between two queries.
 	over.UnderWay, over.Took, over.Status = false, 12*time.Second, 202
 	e.Hops = append(e.Hops, over)
 	if got := where(has); got != "done: nothing is left to do" {
@@ -158,7 +158,7 @@ func TestAnEventIsAtTheStepThatHasIt(t *testing.T) {
 	}
 }
 
-// If an event's last known hop is older than Known.Since, later hops may have been evicted.
+// Where must not guess the position of an event last seen before Known.Since, because its later attempts may have been evicted.
 func TestWhatIsForgottenIsNotGuessed(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -180,7 +180,7 @@ func TestWhatIsForgottenIsNotGuessed(t *testing.T) {
 			}
 		}
 	}
-	// The retry is due after Known.Since, so no attempt can have been missed.
+	// If the retry is due only after Known.Since, no attempt can have been missed, so the event is reported as waiting.
 	fails.Pause = 2 * time.Hour
 	if got := Where(eventWith(seen.Add(time.Second), in, fails), &Known{Steps: steps, Now: now, Since: now.Add(-time.Minute)}); got[0].State != adminapi.Waiting {
 		t.Errorf("it is %+v", got)
@@ -211,7 +211,7 @@ func TestReasonsAreWholeAndInWords(t *testing.T) {
 	}
 }
 
-// A dispatcher delivered the event and then exited, so its hops are lost.
+// An event must not be reported as waiting if its flow has no backlog. A dispatcher may have delivered it and then exited.
 func TestAnEventDoesNotWaitInAFlowThatHasNone(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -227,7 +227,7 @@ func TestAnEventDoesNotWaitInAFlowThatHasNone(t *testing.T) {
 	}
 }
 
-// For each of these events, the last hops alone would suggest the wrong position.
+// An event can be on several paths at once, so its position must not be derived from its most recent attempts alone.
 func TestAnEventWithSeveralWaysIsNotToldByTheLastOneAlone(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -272,7 +272,7 @@ func TestAnEventWithSeveralWaysIsNotToldByTheLastOneAlone(t *testing.T) {
 	}
 }
 
-// A chain of calls follows the flow version that it started with, even for the steps that it calls after an edit.
+// The flow changes while an event passes from step to step, and then a step fails. The event must be shown as waiting for that step.
 func TestAnEventWaitsForTheStepItFailedAtIfItsChainOutlastsAnEdit(t *testing.T) {
 	t.Parallel()
 	now := time.Now()

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// This file merges three sources. History has a run's past and its end, but lags by one activation. The store shows where an
-// unfinished run waits. Recent calls show what the run is doing right now.
+// This file merges three sources. History has a run's past and its end, but not the work since the run last waited. The store
+// shows where an unfinished run waits. Recent calls show what the run is doing right now.
 
 // WithRecorded replaces the events in seen with the matching runs from history. An event that also passed through a flow without
 // history is kept as well.
@@ -33,7 +33,7 @@ func WithRecorded(seen *adminapi.Seen, recorded *adminapi.Recorded) {
 	for _, r := range runs {
 		told = append(told, r.event())
 	}
-	// Sort by post, latest first. The runs of one post are sorted in the order in which they started.
+	// Sort the runs by when their event was posted, latest first. Runs of the same event are sorted by their start, earliest first.
 	posted := make(map[string]time.Time)
 	for _, r := range runs { // runs are sorted latest first, so the earliest start wins
 		posted[r.Run.Entry()] = r.Run.Started
@@ -72,7 +72,7 @@ func join(r *adminapi.RecordedRun) *joined {
 
 func (r *joined) flow() string { return r.Run.Namespace + "/" + r.Run.Flow }
 
-// isOver reports whether the run has ended for good. A dead run has not, because it may have been redriven.
+// isOver reports whether the run has ended for good. A run that became a dead letter does not count, as it may have been redriven.
 func (r *joined) isOver() bool {
 	return r.Run.Status != history.Unfinished && r.Run.Status != history.Dead && r.Run.Status != history.Unknown
 }
@@ -99,7 +99,8 @@ func (r *joined) hasCall(h *adminapi.Hop) bool {
 	return has && h.Namespace == r.Run.Namespace
 }
 
-// mayHave reports whether a hop fits the run's flow and time span. A Trigger's hop fits any Broker, as its channel does not name one.
+// mayHave reports whether h could belong to the run, judging by flow, source and time. A Trigger's channel does not name its
+// Broker, so a Trigger's hop can match the run of any Broker.
 func (r *joined) mayHave(h *adminapi.Hop) bool {
 	flow, kind := sequence.OwnerOf(channelOf(h))
 	inFlow := cmp.Or(flow, channelOf(h)) == r.flow() || kind == sequence.TriggerKind && r.Run.Kind == sequence.BrokerKind
@@ -123,14 +124,14 @@ func runsOf(hops []adminapi.Hop, runs []*joined) (own []*joined) {
 		distance := func(r *joined) time.Duration { return h.Start.Sub(r.Run.Started).Abs() }
 		nearest := slices.MinFunc(possible, func(a, b *joined) int { return cmp.Compare(distance(a), distance(b)) })
 		if h.Leg == adminapi.FromOutside && h.Start.After(nearest.Run.Updated) {
-			return own // the id was posted again, and history has not recorded the new run yet
+			return own // Stop: h starts a new run with the same id, which history has not recorded yet.
 		}
 		own = append(own, nearest)
 	}
 	return own
 }
 
-// share merges a recent event's hops and positions into its runs. It reports whether the runs now cover the entire event.
+// share copies e's hops and positions to the history runs that they belong to. It returns true if that makes e redundant.
 func share(e *adminapi.Event, runs []*joined) (whole bool) {
 	hops := slices.Concat(e.Hops, e.UnderWay)
 	own := runsOf(hops, runs)
@@ -174,7 +175,7 @@ func (r *joined) take(h *adminapi.Hop) {
 		own.Slow, own.Pod = h.Slow, h.Pod
 	case r.isOver():
 	case h.UnderWay:
-		if h.Start.After(r.Run.Updated) || r.Run.Status == history.Unfinished { // otherwise the attempt has ended in the meantime
+		if h.Start.After(r.Run.Updated) || r.Run.Status == history.Unfinished { // Skip an attempt that history shows has ended.
 			r.UnderWay = append(r.UnderWay, *h)
 		}
 	case h.Leg == adminapi.ToStep && h.End().After(r.Run.Updated):

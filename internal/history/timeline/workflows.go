@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// A workflow is a single step that makes many calls. The run stays at that step until a hop with an Ending moves it on.
+// A whole workflow counts as one step, however many calls it makes. So a call does not move the event to another position.
 
 // followWorkflow updates the event's positions for a hop inside a workflow. It returns false if the hop needs ordinary handling.
 func (w *whereabouts) followWorkflow(h *adminapi.Hop) bool {
@@ -28,7 +28,7 @@ func (w *whereabouts) followWorkflow(h *adminapi.Hop) bool {
 	case h.Ending == adminapi.Sleeps:
 		w.at[at] = &stay{since: h.End(), stored: h}
 	case h.Pause > 0:
-		return false // the run waits for its next attempt
+		return false // The call will be retried, so let follow treat it like any failed attempt.
 	case before != nil && before.failed != nil && before.failed.Task != h.Task && before.since.Add(before.failed.Pause).After(h.Start):
 		// Another branch is still waiting for a retry, so keep that position.
 	default:
@@ -94,8 +94,8 @@ func withStoredTasks(positions, stored []adminapi.Now) {
 	}
 }
 
-// inMailbox rewords the position of a workflow run that waits in its mailbox, for either an event or a late answer. It clears
-// n.Wait, because "joins release" would end neither kind of wait.
+// inMailbox rewords n for a workflow run that waits for an event or a callback. It clears n.Wait, the ID for the command "joins
+// release", because that command cannot end such a wait.
 func inMailbox(n adminapi.Now, step string) adminapi.Now {
 	n.Step, n.Text = step, forSignal+withTasks(step, n.Tasks...)
 	n.Because, n.Wait, n.Late, n.Wakes = "", "", false, n.Until != nil

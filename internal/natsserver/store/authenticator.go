@@ -18,7 +18,6 @@ type authenticator struct {
 	log    *slog.Logger
 }
 
-// Check implements server.Authentication.
 func (g *authenticator) Check(c server.ClientAuthentication) bool {
 	shown := c.GetOpts()
 	if subtle.ConstantTimeCompare([]byte(shown.Username), []byte(g.user))&

@@ -16,7 +16,7 @@ import (
 const (
 	// CertificateFile holds the certificate and key that all members of a store share.
 	CertificateFile = "tls.pem"
-	// TrustFile holds the certificates that clients and members trust: the current one and, during a renewal, the next or previous one.
+	// TrustFile holds the certificates that clients and servers trust. During a renewal it has both the old and the new one.
 	TrustFile = "ca.crt"
 	// ModeFile says whether TLS is required: see Required.
 	ModeFile = "tls"
@@ -111,7 +111,7 @@ func (c *certificates) verifyMember(s tls.ConnectionState) error {
 	}
 	o := x509.VerifyOptions{Roots: now.trusted, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
 	if names := now.pair.Leaf.DNSNames; len(names) > 0 {
-		o.DNSName = names[0] // all members share one certificate, regardless of their names
+		o.DNSName = names[0] // Expect our own DNS name, because all servers of the store share one certificate.
 	}
 	_, err := s.PeerCertificates[0].Verify(o)
 	return err

@@ -34,9 +34,10 @@ const (
 
 	growPoll    = 250 * time.Millisecond
 	growTimeout = time.Minute // timeout of one pass over the streams
-	// askTimeout is short, since a cluster without a leader gives no answer.
+	// askTimeout limits a JetStream API request. It is short, because a cluster without a leader never answers.
 	askTimeout = 2 * time.Second
-	// admitWithin is how long a login is blocked. The client times out first and retries; a rejection would look like a bad password.
+	// admitWithin is how long a login waits for replication to finish. It is long enough that the client times out first and
+	// retries. A rejected login would look like a wrong password.
 	admitWithin = 30 * time.Second
 )
 
@@ -99,7 +100,7 @@ func (g *growth) pass(ctx context.Context, s *server.Server, nc *nats.Conn) erro
 	}
 	catalog, err := js.Stream(ctx, catalogStream)
 	switch {
-	case errors.Is(err, jetstream.ErrStreamNotFound): // the store is new, or keeps only payloads
+	case errors.Is(err, jetstream.ErrStreamNotFound): // Carry on without a catalog: the store is new, or keeps only payloads.
 	case err != nil:
 		return fmt.Errorf("ask for the catalog: %w", err)
 	case g.hasGrown(catalog):
@@ -109,7 +110,8 @@ func (g *growth) pass(ctx context.Context, s *server.Server, nc *nats.Conn) erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, growTimeout)
 	defer cancel()
-	// A store with only payloads has no catalog. Any member may then act, as the leader may have finished before a bucket was created.
+	// acts reports whether this server may update streams. Normally only the leader does. In a store without a catalog any server
+	// may, because the leader may have finished before a payload bucket was created.
 	acts := func() bool { return catalog == nil || s.JetStreamIsLeader() }
 	var left []error
 	names := js.StreamNames(ctx)

@@ -23,7 +23,7 @@ func TestAStoreOfOneGrowsToThreeUnderLoad(t *testing.T) {
 	for name, grow := range map[string]func(*testing.T, []*process){
 		"the new members first": func(t *testing.T, all []*process) {
 			startAll(t, all[1:]...)
-			time.Sleep(20 * time.Second) // two election rounds, in which the new members must not form an empty store
+			time.Sleep(20 * time.Second) // Wait two election rounds, to check that the new servers form no empty store of their own.
 			startAll(t, all[0])
 		},
 		"killed halfway": func(t *testing.T, all []*process) {
@@ -51,7 +51,7 @@ func TestAStoreOfOneGrowsToThreeUnderLoad(t *testing.T) {
 			c.makeLog(t, "shop/shared", "first")
 			c.fill(t, "shop/shared")
 			c.receive(t, "shop/shared", "first")
-			holder := clientOf(t, 1, all[0]) // holds unacked records, like the reader of the journal of waiting runs
+			holder := clientOf(t, 1, all[0]) // This client leaves a record unacked, as a dispatcher does for waiting runs.
 			held, err := holder.Subscribe(t.Context(), "shop/before-0", "g", backend.Options{})
 			must(t, err)
 			_, err = held.Receive(t.Context())
@@ -62,7 +62,7 @@ func TestAStoreOfOneGrowsToThreeUnderLoad(t *testing.T) {
 			must(t, payloads.Put(t.Context(), "film", strings.NewReader(payload)))
 
 			all[0].stop(t)
-			_ = holder.Close(t.Context()) // the store is down, so the records cannot be nacked
+			_ = holder.Close(t.Context()) // Ignore the error: the store is down, so Close cannot nack the records.
 			all[0].Peers = all[1].Peers
 			grow(t, all)
 			c.fill(t, "shop/after")

@@ -68,7 +68,7 @@ func membersOf(ctx context.Context, js jetstream.JetStream) (map[string]*member,
 	var streams []*jetstream.StreamInfo
 	list := js.ListStreams(ctx)
 	for s := range list.Info() {
-		if s.Cluster != nil && s.Cluster.Leader != "" { // without a leader, no replica is known to be current
+		if s.Cluster != nil && s.Cluster.Leader != "" { // Skip leaderless streams, as none of their replicas is known to be current.
 			streams = append(streams, s)
 		}
 	}

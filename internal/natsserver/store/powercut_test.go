@@ -116,7 +116,7 @@ func recordCuts(t *testing.T, members, n int, chance *rand.Rand) (cuts []powerCu
 			t.Fatal(err)
 		}
 	}
-	// Delay every second cut to the worst moment: just after a file's removal reaches the disk, when other writes may not have.
+	// Every second simulated power failure waits for the worst moment: a file's removal is on disk, but other writes may not be.
 	waiting := 0
 	afterRemoval := func() {
 		if waiting > 0 {
@@ -156,7 +156,8 @@ func recordCuts(t *testing.T, members, n int, chance *rand.Rand) (cuts []powerCu
 	if err != nil || len(cuts) != n {
 		t.Fatalf("%d of %d cuts: %v", len(cuts), n, err)
 	}
-	// Without sharing, a record costs four syncs: two writes and two removals. An overloaded machine may save only the removals.
+	// Check that syncs are shared. Unshared, a record costs four: two writes and two removals. The limit is generous, because an
+	// overloaded machine may still sync both writes separately.
 	syncs := float64(disk.BlockSyncs-syncsBefore) / loadRecords
 	t.Logf("%.2f syncs of blocks for each record, %d notes, %d blocks compacted", syncs, now.note, disk.Replaced)
 	if members < 3 && syncs > 2.5 {
@@ -172,7 +173,8 @@ func addressesOf(t *testing.T, members int) (addresses []string) {
 	return addresses
 }
 
-// check verifies the files by starting a store. It also sends a new record through each log, in case a consumer is ahead of its stream.
+// check starts a store on the files and verifies that nothing is lost. It also sends a new record through each log, to detect a
+// consumer whose saved position is past the end of its stream.
 func (c powerCut) check(t *testing.T, members int) error {
 	ctx, cancel := context.WithTimeout(t.Context(), cutTimeout)
 	defer cancel()
@@ -236,7 +238,7 @@ func (s *loadedStore) load(ctx context.Context) error {
 		return err
 	}
 	fmt.Println("begin 0")
-	// The goroutines end with the process.
+	// The goroutines below are never stopped, because they end with this child process.
 	go s.consume(ctx, "in", func(id int) bool {
 		fmt.Println("delivered", id)
 		return s.publish(ctx, "out", id) == nil
@@ -311,7 +313,7 @@ func openStore(ctx context.Context, dir string, addresses []string) (*loadedStor
 
 func (s *loadedStore) serve(dir string, addresses []string, c *natsbackend.Config) (err error) {
 	if len(addresses) == 0 {
-		// The server compacts blocks at its SyncInterval.
+		// Use a short SyncInterval, because that is also how often the server compacts blocks.
 		c.Server, err = natsbackend.StartServer(natsbackend.ServerConfig{Dir: dir, SyncAlways: true, SyncInterval: 300 * time.Millisecond})
 		if err == nil {
 			s.closers = append(s.closers, func() { _ = c.Server.Close(context.Background()) })
@@ -334,7 +336,7 @@ func (s *loadedStore) serve(dir string, addresses []string, c *natsbackend.Confi
 				Dir: filepath.Join(dir, name), Name: name, Listen: clients[i], Cluster: peers[i], Peers: peers,
 				User: "sidestep", PasswordFile: secret, SyncAlways: true,
 			}); err != nil {
-				fmt.Fprintln(os.Stderr, err) // the failure surfaces through the store's clients
+				fmt.Fprintln(os.Stderr, err) // Printing is enough, because the store's clients will fail too.
 			}
 		})
 	}
@@ -354,7 +356,7 @@ func (s *loadedStore) publish(ctx context.Context, log string, id int) error {
 	return persist(ctx, func() error { return s.Publish(ctx, log, &backend.Record{Data: fmt.Appendf(nil, "%-200d", id)}) })
 }
 
-// consume calls handle in a new goroutine for each record of a log, and acks the record if it returns true, until ctx is done.
+// consume reads a log until ctx is done. It calls handle in a new goroutine for each record, and acks if handle returns true.
 func (s *loadedStore) consume(ctx context.Context, log string, handle func(id int) (ack bool)) error {
 	var handling sync.WaitGroup
 	defer handling.Wait()
@@ -390,7 +392,6 @@ func (s *loadedStore) readNote(ctx context.Context) (version int, err error) {
 	return version, err
 }
 
-// number parses a number written by the child process.
 func number(text string) (n int) {
 	if _, err := fmt.Sscan(text, &n); err != nil {
 		panic(err)

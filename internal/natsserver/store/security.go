@@ -13,7 +13,7 @@ import (
 const (
 	// certificatesPoll is how often the certificate files are reread. A kubelet takes a minute or two to update a mounted Secret.
 	certificatesPoll = 5 * time.Second
-	// membersGrace is how long the other members get to see that TLS is now required. After that, members without TLS are disconnected.
+	// membersGrace is how long peer servers may stay connected without TLS once it is required, so that they can see the change too.
 	membersGrace = 10 * time.Minute
 	// handshakeTimeout is the TLS handshake timeout in seconds. It is generous because the CPUs may be busy.
 	handshakeTimeout = 10
@@ -44,7 +44,7 @@ func (c *Config) secure(o *server.Options, admits func() bool) (*security, error
 	clients := &authenticator{user: o.Username, password: o.Password, secured: func() bool { return false }, admits: admits, log: c.Logger}
 	o.CustomClientAuthentication = clients
 	if c.Certificates == "" {
-		return nil, nil // no certificates, no TLS
+		return nil, nil
 	}
 	s := &security{
 		certificates: &certificates{folder: c.Certificates}, members: len(c.Peers), log: c.Logger,
@@ -115,13 +115,13 @@ func (s *security) apply(of *server.Server, required, settled bool) error {
 	if wasRequired == required && wasSettled == s.membersSecured.Load() {
 		return nil // new certificates take effect without a reload
 	}
-	next := s.options.Clone() // the reload disconnects clients, which reconnect immediately
+	next := s.options.Clone() // Reload the options. That disconnects the clients, but they reconnect immediately.
 	if s.members > 1 {
 		next.Cluster.TLSConfig = s.certificates.forMembers()
 	}
 	if s.membersSecured.Load() {
 		for _, u := range next.Routes {
-			u.Path = "/" // a changed URL makes the server reconnect to that member
+			u.Path = "/" // Change the URL, which forces the server to reconnect to that peer, now with TLS.
 		}
 	}
 	if err := of.ReloadOptions(next); err != nil {

@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// keepFree is the percentage of the disk that records may not use. On a full disk, the server loses more than just the new records.
+	// keepFree is the percentage of the disk that records may not use, because a full disk can cost the server more than new records.
 	keepFree = 10
-	// lastFree is how many bytes stay free even if other files fill the disk. On a small disk it is capped at half the keepFree share.
+	// lastFree is how many bytes to leave free even if other files fill the disk. Small disks leave keepFree/2 percent instead.
 	lastFree  = 256 << 20
 	spacePoll = 500 * time.Millisecond
 )
@@ -34,7 +34,7 @@ func diskSpace(dir string) (maxBytes, left int64, _ error) {
 func setAccountLimit(s *server.Server, members int) error {
 	config := s.JetStreamConfig()
 	if config == nil {
-		return nil // the server has disabled JetStream, which the health probe reports
+		return nil // JetStream is disabled, so there is no limit to set. The health probe reports the failure.
 	}
 	_, left, err := diskSpace(config.StoreDir)
 	if err != nil {

@@ -56,7 +56,6 @@ const (
 	anywhere          = "0.0.0.0"
 )
 
-// Validate checks c, and reports all its faults.
 func (c *Config) Validate() error {
 	var errs []error
 	for _, f := range []struct{ name, value string }{
@@ -286,7 +285,7 @@ func (l *logger) Fatalf(format string, v ...any) {
 	l.log.Error(text)
 }
 
-// Warnf logs a warning, except the one about unverified routes, because certificates.verifyMember does verify them.
+// Warnf logs a warning. It drops the false warning that routes are not verified: certificates.verifyMember verifies them.
 func (l *logger) Warnf(format string, v ...any) {
 	if text := fmt.Sprintf(format, v...); !strings.Contains(text, "solicited routes will not be verified") {
 		l.log.Warn(text)

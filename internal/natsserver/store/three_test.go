@@ -22,15 +22,15 @@ func (c *client) load(t *testing.T) (end func()) {
 		c.fill(t, log)
 		sending.Go(func() {
 			for n := 100; sleep.For(ctx, 50*time.Millisecond); n++ {
-				_ = c.send(ctx, log, n) // a rejected record is not expected to be delivered
+				_ = c.send(ctx, log, n) // Ignore the error: only accepted records are checked later.
 			}
 		})
 	}
 	return func() { cancel(); sending.Wait() }
 }
 
-// Groups are created, deleted and recreated while a member is down. On its return it receives the groups and their records
-// concurrently.
+// Consumer groups are created, deleted and recreated while one server is down. When it returns, it learns of the groups and their
+// records in no fixed order, and must not drop any record.
 func TestAMemberThatComesBackHasEveryRecord(t *testing.T) {
 	long(t)
 	kill := func(_ *testing.T, p *process) { p.kill() }
@@ -78,7 +78,8 @@ func TestAMemberThatComesBackHasEveryRecord(t *testing.T) {
 	}
 }
 
-// A stopping member compacts its Raft logs into snapshots, so new volumes are filled without markers. No original volume survives.
+// All three volumes are replaced in turn, and no record may be lost. New volumes are filled from Raft snapshots, which lack the
+// messages that announce new consumers.
 func TestEveryVolumeCanBeReplacedUnderLoad(t *testing.T) {
 	long(t)
 	all := processes(t, 3)

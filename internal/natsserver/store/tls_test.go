@@ -87,7 +87,7 @@ func TestAStoreLearnsTLSWhileItRuns(t *testing.T) {
 		User: "sidestep", PasswordFile: passwordFile(t, password), Certificates: folder, pace: 20 * time.Millisecond,
 	}
 	start(t, c)
-	old, err := connect(t, c.Listen, password) // there are no certificates yet
+	old, err := connect(t, c.Listen, password) // Connect without TLS, as the store has no certificates yet.
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -155,7 +155,6 @@ func wantAccountLimit(t *testing.T, nc *nats.Conn, c *Config) {
 	})
 }
 
-// trio is a store with three members.
 type trio struct {
 	t       *testing.T
 	config  [3]Config
@@ -417,8 +416,8 @@ func TestThreeMembersLearnTLSOneAfterTheOther(t *testing.T) {
 	more.end(ctx)
 	wantAccountLimit(t, client, &s.config[0])
 
-	// With interest retention, replicas block until each member has queried the cluster over its in-process connection, which has
-	// no TLS.
+	// Check that each server's in-process connection, which has no TLS, still works. A stream with interest retention needs it:
+	// its replicas apply nothing until they have queried the cluster over that connection.
 	makeStream(ctx, t, js, jetstream.StreamConfig{Name: "y", Replicas: 3, Retention: jetstream.InterestPolicy})
 	await.For(t, "a record to be taken", func() error { _, err := js.Publish(t.Context(), "y", nil); return err })
 	for i := range s.servers {

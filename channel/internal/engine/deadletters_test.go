@@ -456,7 +456,7 @@ func TestDeadLetters_AreListedInPages(t *testing.T) {
 func TestDeadLetters_AreLimitedByAgeAndSize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t, func(c *channel.Config) {
-			c.DeadLetters = channel.DeadLetterLimits{Keep: 10 * time.Hour, Bytes: 50_000}
+			c.Tuning.DeadLetters = channel.DeadLetterLimits{Keep: 10 * time.Hour, Bytes: 50_000}
 		})
 		defer w.Stop()
 		w.Step("http://s0", Status(400, ""))
@@ -495,7 +495,7 @@ func TestDeadLetters_AreLimitedByAgeAndSize(t *testing.T) {
 
 func TestDeadLetters_AreDroppedIfStoringIsOffOrUnsupported(t *testing.T) {
 	for name, edit := range map[string]func(*channel.Config){
-		"by the settings":              func(c *channel.Config) { c.DeadLetters.Keep = -1 },
+		"by the settings":              func(c *channel.Config) { c.Tuning.DeadLetters.Keep = -1 },
 		"the backend has no side logs": func(c *channel.Config) { c.Backend = plain{c.Backend} },
 	} {
 		Bubble(t, name, func(t *testing.T) {
@@ -524,7 +524,7 @@ func TestDeadLetters_AChannelOverridesTheirRetention(t *testing.T) {
 		{0, 12 * time.Hour, "[kept]", 0},
 	} {
 		Bubble(t, fmt.Sprint(tt.settings, tt.says), func(t *testing.T) {
-			w := NewWorld(t, func(c *channel.Config) { c.DeadLetters.Keep = tt.settings })
+			w := NewWorld(t, func(c *channel.Config) { c.Tuning.DeadLetters.Keep = tt.settings })
 			defer w.Stop()
 			w.Step("http://s0", Status(400, ""))
 			channels := Sequence(1, channel.Never, nil)

@@ -59,7 +59,7 @@ var rules = []rule{
 	{
 		name:    "the engine knows the workflow language and history's entries, but not the process around it",
 		instead: "declare an interface in channel, and implement it in internal/dispatcher",
-		of:      []string{"channel/...", "colocate/..."}, except: []string{"channel/backend/backendtest/...", "channel/internal/enginetest"}, deep: true,
+		of:      []string{"channel/...", "colocate/..."}, except: []string{"channel/backend/backendtest/...", "channel/internal/channeltest", "channel/internal/enginetest"}, deep: true,
 		never: []string{"internal/..."}, unless: []string{
 			"internal/base/...", "internal/compare", "internal/history", "internal/natsserver", "internal/scope", "internal/trap",
 			"internal/webhook", "internal/workflow",
@@ -166,7 +166,7 @@ var rules = []rule{
 		name:    "the parts of the Dispatcher do not know it",
 		instead: "ask the engine through a small interface, as letters.Engine does",
 		of:      []string{"channel/payload", "channel/letters", "channel/sidelog", "channel/shadow", "channel/internal/..."}, deep: true,
-		except: []string{"channel/internal/enginetest"},
+		except: []string{"channel/internal/channeltest", "channel/internal/enginetest"},
 		never:  slices.Concat(backends, []string{"channel", "channel/ingress/...", "colocate/..."}),
 	},
 	subsystemRule(0), subsystemRule(1), subsystemRule(2), subsystemRule(3), subsystemRule(4),
@@ -183,7 +183,7 @@ var rules = []rule{
 	{
 		name:    "only package channel and the subsystems import the engine or a subsystem",
 		instead: "use the released names of package channel",
-		of:      []string{"channel/..."}, except: append([]string{"channel", "channel/internal/enginetest"}, subsystems...), never: subsystems,
+		of:      []string{"channel/..."}, except: append([]string{"channel", "channel/internal/channeltest", "channel/internal/enginetest"}, subsystems...), never: subsystems,
 	},
 	{
 		name:    "event and egress do not know the engine",
@@ -341,13 +341,13 @@ var rules = []rule{
 		of:      []string{"..."}, except: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
 			"internal/testing/historytest", "internal/testing/postgrestest",
-			"channel/internal/enginetest", "claimcheck/storetest/...", "internal/testing/kafkabroker", "internal/testing/await", "internal/testing/envoy", "internal/base/panics", // package panics checks whether it runs in a test binary
+			"channel/internal/channeltest", "channel/internal/enginetest", "claimcheck/storetest/...", "internal/testing/kafkabroker", "internal/testing/await", "internal/testing/envoy", "internal/base/panics", // package panics checks whether it runs in a test binary
 		},
 		never: []string{
 			"channel/backend/backendtest/...", "channel/backend/faultbackend/...", "internal/testing/brokertest/...",
 			"claimcheck/storetest/...", "internal/testing/flowmodel", "internal/testing/await", "internal/testing/envoy",
 			"internal/testing/historytest", "internal/testing/postgrestest",
-			"channel/internal/enginetest", "testing", "net/http/httptest", "go.uber.org/goleak",
+			"channel/internal/channeltest", "channel/internal/enginetest", "testing", "net/http/httptest", "go.uber.org/goleak",
 		},
 	},
 }

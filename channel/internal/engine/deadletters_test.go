@@ -524,7 +524,8 @@ func TestDeadLetters_AChannelOverridesTheirRetention(t *testing.T) {
 		{0, 12 * time.Hour, "[kept]", 0},
 	} {
 		Bubble(t, fmt.Sprint(tt.settings, tt.says), func(t *testing.T) {
-			w := NewWorld(t, func(c *channel.Config) { c.Tuning.DeadLetters.Keep = tt.settings })
+			//lint:ignore SA1019 The deprecated field is released, and must keep working.
+			w := NewWorld(t, func(c *channel.Config) { c.DeadLetters.Keep = tt.settings })
 			defer w.Stop()
 			w.Step("http://s0", Status(400, ""))
 			channels := Sequence(1, channel.Never, nil)

@@ -28,7 +28,7 @@ type cache struct {
 	taken  int              // total size of all buffers, in bytes
 }
 
-// maxCachedPayload is the size of the largest cached payload. Larger ones gain little, as opening them is a small part of the cost.
+// maxCachedPayload is the size limit for cached payloads. Caching a larger one gains little, as opening it is a small part of its cost.
 const maxCachedPayload = 2 << 20
 
 // minCacheBuffer is the smallest buffer size. Buffer sizes double from there.
@@ -44,7 +44,7 @@ type cachedPayload struct {
 	users   int           // reference count; the cache itself holds one reference
 }
 
-// newCache returns a cache of at most bound bytes. If bound is 0 it returns a nil cache, which caches nothing.
+// newCache returns a cache with the given size limit in bytes. For 0 it returns a nil cache, which caches nothing.
 func newCache(bound int) *cache {
 	if bound <= 0 {
 		return nil
@@ -73,7 +73,7 @@ func (k *cache) begin(length int64) *cachedPayload {
 	return &cachedPayload{cache: k, data: buf[:length], users: 1}
 }
 
-// take returns a free buffer, or reserves capacity for a new buffer and returns nil. ok is false if the cache is full.
+// take returns a free buffer. If there is none, it reserves capacity for a new one and returns nil. ok is false if the cache is full.
 func (k *cache) take(size int) (buf []byte, ok bool) {
 	for {
 		if free := k.free[size]; len(free) > 0 {
@@ -114,7 +114,7 @@ func (k *cache) evict() bool {
 	return false
 }
 
-// remove drops p from the cache. Callers of remove and done must hold k.mu.
+// remove drops p from the cache. The caller must hold k.mu, as must callers of done().
 func (k *cache) remove(p *cachedPayload) {
 	delete(k.byName, p.name)
 	k.used.Remove(p.element)
@@ -143,7 +143,7 @@ func (k *cache) add(c *Claim, p *cachedPayload) {
 	k.byName[p.name] = p
 }
 
-// get returns the payload of a claim, or nil if it is not cached. It must be released.
+// get returns the payload of a claim, or nil if it is not cached. The caller must release the payload.
 func (k *cache) get(c *Claim) *cachedPayload {
 	if k == nil {
 		return nil
@@ -187,7 +187,7 @@ func storedName(store, object string) string { return store + " " + object }
 type cacheReader struct {
 	notify Observer
 
-	mu      sync.Mutex // guards against a concurrent Read and Close, which net/http may do
+	mu      sync.Mutex // serializes Read and Close, which net/http may call concurrently
 	payload *cachedPayload
 	rest    []byte
 	closed  bool

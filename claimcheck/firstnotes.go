@@ -56,9 +56,9 @@ const (
 	createTimeout = 10 * time.Second
 )
 
-// FirstNote stores text as a note for ttl, and returns text. If the name already has a note and holds reports it as still valid,
-// FirstNote returns that note's text instead. All callers in one process get the same text, and so do all processes if the store
-// supports Create.
+// FirstNote stores text as a note for ttl, and returns text. If the name already has a note, and the callback says that it is
+// still valid, FirstNote returns that note's text instead. All callers in one process get the same text, and so do all processes
+// if the store supports Create.
 //
 // A store can create an object atomically, but cannot replace one conditionally. To replace an obsolete note, FirstNote therefore
 // creates a successor under a name derived from the old note's hash, and then copies it over the old note.

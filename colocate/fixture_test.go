@@ -208,7 +208,7 @@ func newFixture(t *testing.T, names ...string) *fixture {
 	return w
 }
 
-// force makes the dispatcher use pods instead of the fixture's own Pods. Call it before apply.
+// force makes the dispatcher use the given Pods instead of the fixture's own. Call it before apply.
 func (w *fixture) force(pods channel.Pods) {
 	w.t.Helper()
 	if w.d != nil {

@@ -23,8 +23,8 @@ type Trigger struct {
 	Delivery   *Delivery
 }
 
-// Expand returns the channel that receives the Broker's events, and its only Subscription, which fans out the events that match
-// several Triggers.
+// Expand returns the channel that receives the Broker's events, and that channel's only Subscription. The Subscription fans out
+// the events that match several Triggers.
 func (b *Broker) Expand() (Channel, Subscription) {
 	c := Channel{
 		APIVersion: SidestepVersion, Kind: SidestepKind, Namespace: b.Namespace, Name: b.ChannelName(),
@@ -33,8 +33,8 @@ func (b *Broker) Expand() (Channel, Subscription) {
 	return c, Subscription{Namespace: b.Namespace, Name: b.Name, Channel: c.localRef()}
 }
 
-// Expand returns the channel that receives the events of b that match the Trigger, and its only Subscription, which calls the
-// subscriber and sends the replies back to b.
+// Expand returns the Trigger's channel and that channel's only Subscription. The channel receives b's matching events. The
+// Subscription calls the subscriber and sends the replies back to b.
 func (t *Trigger) Expand(b *Broker) (Channel, Subscription) {
 	c := Channel{
 		APIVersion: SidestepVersion, Kind: SidestepKind, Namespace: t.Namespace, Name: t.ChannelName(),

@@ -18,10 +18,10 @@ type Graph struct {
 	next map[string]string
 }
 
-// NewGraph links each Subscription in hops to its successor: the only Subscription of the channel that it replies to. There is no
-// successor if that channel has none or several.
+// NewGraph links each given Subscription to its successor, which is the only Subscription of its reply channel. There is no
+// successor if that channel has no Subscription, or several.
 //
-// If through is not nil, it is called once for each channel with exactly one Subscription, and returns false to prevent the link.
+// The callback, if not nil, is called once for each channel with exactly one Subscription, and returns false to prevent the link.
 func NewGraph(hops []Hop, through func(channel string) bool) *Graph {
 	only := make(map[string]string, len(hops)) // channel -> its only subscription, or "" if it has several
 	for _, h := range hops {
@@ -45,11 +45,11 @@ func NewGraph(hops []Hop, through func(channel string) bool) *Graph {
 	return g
 }
 
-// Next returns the step that follows subscription, or "" unless there is exactly one.
+// Next returns the step that follows the given subscription. It returns "" if there is none, or more than one.
 func (g *Graph) Next(subscription string) string { return g.next[subscription] }
 
-// Chain returns first and its successors, in order. It lists each Subscription once, even if the channels form a cycle, and stops
-// at MaxChain steps. The caller owns the slice.
+// Chain returns the given Subscription and its successors, in order. It lists each Subscription once, even if the channels form a
+// cycle, and stops at MaxChain steps. The caller owns the slice.
 func (g *Graph) Chain(first string) []string {
 	chain := []string{first}
 	seen := map[string]bool{first: true}

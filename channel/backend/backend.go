@@ -207,8 +207,9 @@ type Subscription interface {
 // saves a goroutine and its stack for each of possibly thousands of idle subscriptions. The interface is optional.
 type Rester interface {
 	Subscription
-	// Rest asks for wake to be called once, when a record or an error may be ready. It returns true only if Receive would block
-	// now. If it returns false, wake is never called, although Receive may still block. A later Rest replaces wake.
+	// Rest asks for wake to be called once, when a record or an error may be ready. A true result means that Receive would block
+	// now. A false result means that wake will never be called; it does not promise that a record is ready. A later Rest replaces
+	// the callback.
 	//
 	// wake may be called from any goroutine, spuriously, or before Rest returns. It must not block or call the subscription.
 	Rest(wake func()) bool
@@ -227,9 +228,9 @@ type Leader interface {
 	Term() (term uint64, known bool)
 }
 
-// Giver is a Subscription that can hand a record to another consumer in its group. This lets a process start on an event before
-// it is stored: whoever then receives the record hands it to that process. Without this optional interface, events are stored
-// first.
+// Giver is a Subscription that can hand a record to another consumer in its group. This lets a process begin work on an event
+// that is not stored yet: whoever later receives the record hands it to that process. Without this optional interface, events are
+// stored first.
 type Giver interface {
 	Subscription
 	// Address returns the address that other members pass to Give, or "" if this member cannot be reached now. The address is

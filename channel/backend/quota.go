@@ -18,7 +18,7 @@ type Quoter interface {
 // StoreSizer is a Backend that knows the size of its store. It is optional.
 type StoreSizer interface {
 	Backend
-	// StoreSize returns the total capacity in bytes, used and free, for all logs in the namespace of log. 0 means unknown.
+	// StoreSize returns the total capacity in bytes, used and free, for all logs in the given log's namespace. 0 means unknown.
 	StoreSize(ctx context.Context, log string) (int64, error)
 }
 

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// putTimeout is how long Put retries. It may give up because it serves admin commands, which report the failure.
+	// putTimeout is how long Put retries. Giving up is acceptable, because Put serves admin commands, which report the failure.
 	putTimeout  = time.Minute
 	answerPause = 500 * time.Millisecond
 	// acceptedSuffix is the name suffix of the marker that records that a caller's event was accepted.
@@ -59,7 +59,7 @@ type Owed struct {
 func (s *Notes) Lost() uint64 { return s.lost.Load() }
 
 // Put stores an answer, retrying while the store is unavailable or full. Unless ctx has ended, an error means that the answer is
-// lost. first is true for the first loss in an outage.
+// lost. The boolean is true for the first loss in an outage.
 func (s *Notes) Put(ctx context.Context, o *Owed) (first bool, _ error) {
 	limited, cancel := context.WithTimeout(ctx, putTimeout)
 	defer cancel()
@@ -79,7 +79,7 @@ func (s *Notes) Put(ctx context.Context, o *Owed) (first bool, _ error) {
 	return first, err
 }
 
-// failing reports whether the last answer was lost so recently that the outage may still be going on.
+// failing reports whether an answer was lost so recently that the outage may still be going on.
 func (s *Notes) failing() bool { return isRecent(s.lostAt.Load()) }
 
 func isRecent(t *time.Time) bool { return t != nil && time.Since(*t) < putTimeout }
@@ -206,7 +206,7 @@ func (s *Notes) Reopen(ctx context.Context, c flow.Caller) *Failure {
 	}
 	room := s.Codec.Claims.Room()
 	if room.PutLastingNote(ctx, c.Namespace, c.ID+acceptedSuffix, nil, acceptedTTL) != nil {
-		return nil // cannot mark the event as pending; keep the failure, or the client would get a 404
+		return nil // cannot mark the event as pending, so keep the failure; otherwise the client would get a 404
 	}
 	_ = room.DeleteNote(ctx, c.Namespace, c.ID) // on error, the failure remains visible until the new answer replaces it
 	return note.Failure

@@ -42,8 +42,8 @@ type Request struct {
 	Ticket Ticket
 	// ReplyOwner is the channel ("namespace/name") that owns the stored payload if the reply is too large for memory.
 	ReplyOwner string
-	// ReplyMemory grants memory for a large reply. That saves storing data that is needed at once and perhaps never again. If it
-	// is nil, large replies go to the payload store.
+	// ReplyMemory grants memory for a large reply, whose data is needed at once and perhaps never again, and so is not worth
+	// storing. If ReplyMemory is nil, large replies go to the payload store.
 	ReplyMemory ReplyMemory
 	// Relay, if set, may stream a large reply to the next step while it is still arriving. It requires ReplyMemory.
 	Relay Relay
@@ -70,8 +70,8 @@ type ReplyMemory interface {
 
 // Spooler is a ReplyMemory that may offer faster storage than Config.Payloads for replies that do not fit in memory.
 type Spooler interface {
-	// Spool is like event.PayloadStore.Store, but may decline by returning nil, nil without reading. worked is how long the step
-	// took before it began to answer.
+	// Spool is like event.PayloadStore.Store, but may decline by returning nil, nil without reading. The duration is how long the
+	// step took before it began to answer.
 	Spool(ctx context.Context, reply *event.Event, in event.Incoming, worked time.Duration) (event.Payload, error)
 }
 

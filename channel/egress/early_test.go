@@ -26,7 +26,7 @@ func (tr transport) answeringEarly(t *testing.T, text string) *Target {
 	})
 }
 
-// The client's write fails on the reset while it is reading the response. Either may come first, so each case runs repeatedly.
+// The reset makes the client's write fail. That failure races with reading the response, so each case runs repeatedly.
 func TestARefusalCountsAlthoughTheStepResetsTheConnection(t *testing.T) {
 	t.Parallel()
 	const refusal = "HTTP/1.1 413 Content Too Large\r\nConnection: close\r\n"

@@ -172,9 +172,9 @@ func withTimeout(ctx context.Context, e *event.Event, t clock) (context.Context,
 // that refuses the request on every new connection.
 const maxSends = 8
 
-// whileUnanswered returns a context whose httptrace hooks update the arguments. kept is true while the request is on a reused
-// connection and no response byte has arrived. sent counts how often net/http sends the request, and end cancels it before that
-// exceeds limit. body records the progress of the latest upload.
+// whileUnanswered returns a context whose httptrace hooks update the arguments. The kept flag is true while the request is on a
+// reused connection and no response byte has arrived. The sent counter says how often net/http has sent the request; before it
+// exceeds limit, end() cancels the request. body records the progress of the latest upload.
 func whileUnanswered(ctx context.Context, kept *atomic.Bool, sent *atomic.Int64, body *upload, limit int, end context.CancelCauseFunc) context.Context {
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) {
@@ -195,7 +195,7 @@ func brokeOff(err error) bool {
 	return errors.Is(err, net.ErrClosed) || errors.As(err, &op) && op.Op == "write"
 }
 
-// fullResult interprets a response. read reports whether its body was read to the end.
+// fullResult interprets a response. The boolean reports whether the body was read to the end.
 func (c *Client) fullResult(ctx context.Context, e *endpoint, r *Request, times clock, resp *http.Response) (_ Result, read bool) {
 	a := answer{
 		status:     resp.StatusCode,
@@ -234,8 +234,8 @@ func (c *Client) fullResult(ctx context.Context, e *endpoint, r *Request, times 
 // errQuiet fails an attempt whose server has been silent for Request.Quiet.
 var errQuiet = errors.New("no sign of life")
 
-// withQuietTimeout returns a context that is cancelled if no 1xx response arrives for the duration quiet; 0 disables the timeout.
-// stop stops the timer, and may be called more than once.
+// withQuietTimeout returns a context that is cancelled if no 1xx response arrives for the given duration; 0 disables the timeout.
+// The returned function stops the timer, and may be called more than once.
 func withQuietTimeout(ctx context.Context, quiet time.Duration) (_ context.Context, stop func()) {
 	if quiet <= 0 {
 		return ctx, func() {}

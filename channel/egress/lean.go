@@ -37,7 +37,7 @@ func (x *exchange) runOrRepeat() error {
 	err := x.run(x.request.Once)
 	if x.resent = errors.Is(err, errStale); x.resent {
 		if err = x.run(true); errors.Is(err, ErrDial) {
-			// Hide ErrDial with %v. It would mean that nothing was sent, but the first connection may have delivered the event.
+			// Use %v to hide ErrDial, which would claim that nothing was sent. The first connection may have delivered the event.
 			err = fmt.Errorf("%w, then: %v", errStale, err)
 		}
 	}
@@ -114,8 +114,8 @@ func (x *exchange) roundTrip(cn *conn) (reusable bool, err error) {
 	}
 	br := x.in.reader
 	if socket.IsReset(unsent) {
-		// The OS reports a reset only once, and the write got it. Make the read end in that error too, or a truncated response
-		// without a length would look complete.
+		// The OS reports a reset only once, and it did so to the write. Make the read end in that error too. Otherwise a
+		// truncated response without a length would look complete.
 		br.Reset(io.MultiReader(cn, failing{unsent}))
 	} else {
 		br.Reset(cn)

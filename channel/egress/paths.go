@@ -8,17 +8,18 @@ import (
 )
 
 // A lane is a share of a server's concurrency limit. Among Calls with the same Call.Lane, each URL path in use gets its own lane,
-// so that it cannot block the others. That holds for only a few paths, and the rest share one lane. Otherwise a task with an ID
-// in its URL would get a separate share of the server for each call.
+// so that one path cannot block the others. The number of such lanes is capped, and further paths share one lane. Without the
+// cap, a task with an ID in its URL would get a separate share of the server for each call.
 const (
-	// movingPaths is how many responsive URL paths may have their own lane at a time. maxPaths also counts paths that hang.
+	// movingPaths is how many responsive URL paths may have their own lane at a time. maxPaths is the limit including paths that hang.
 	movingPaths = 8
 	maxPaths    = 64
 )
 
 var pathSeed = maphash.MakeSeed()
 
-// acquireAt is like acquire, but uses and returns the child lane of shared for a URL path. Events pass "", and use shared itself.
+// acquireAt is like acquire, but uses and returns the given lane's child for a URL path. If path is "", as it is for events, it
+// uses the given lane itself.
 func (g *limiter) acquireAt(ctx context.Context, shared *lane, path string, free bool) (l *lane, waited time.Duration, err error) {
 	if path == "" {
 		waited, err = g.acquire(ctx, shared, free)

@@ -52,7 +52,7 @@ func (v *View) nextInFlow(s *Step) *Step {
 	return nil
 }
 
-// reaches reports whether wanted is true of s or, if s calls a flow, of any step in that flow. seen guards against cycles.
+// reaches reports whether the predicate is true of s, or of any step in a flow that s calls. The seen map guards against cycles.
 func (v *View) reaches(s *Step, seen map[*Step]bool, wanted func(*Step) bool) bool {
 	if s.Kind != CallsFlow || v.ByLog(s.Calls) == nil {
 		return wanted(s)

@@ -32,7 +32,7 @@ func (f fate) then(edit []fate) (next fate) {
 	return next
 }
 
-// fatesInSequence returns the fate of each step of s, assuming that a single edit turned s into now.
+// fatesInSequence returns the fate of each step of s, assuming that a single edit turned s into the given steps.
 func (s Steps) fatesInSequence(now Steps) []fate {
 	to, taken := s.match(now), make([]bool, now.Len())
 	all := make([]fate, len(to))
@@ -89,8 +89,8 @@ func (s Steps) fatesInParallel(now Steps) []fate {
 	return all
 }
 
-// Find returns the index that step n of s has in a later step list, now. If its address is gone and a new one took its position,
-// that counts as the same step. ok is false if the step was removed.
+// Find returns the index of s's step n in the given later version of the steps. If the step's address is gone and a new address
+// took its position, that counts as the same step. ok is false if the step was removed.
 func (s Steps) Find(n int, now Steps) (number int, ok bool) {
 	if to := s.fatesInParallel(now)[n]; to.isOne() {
 		return to.now[0], true
@@ -110,7 +110,7 @@ func (s span) numbers() (all []int) {
 	return all
 }
 
-// runsOf returns the maximal spans within [0, limit) for which holds is true.
+// runsOf returns the maximal spans within [0, limit) for which the given predicate is true.
 func runsOf(limit int, holds func(int) bool) (all []span) {
 	for n := range limit {
 		switch last := len(all) - 1; {
@@ -124,7 +124,7 @@ func runsOf(limit int, holds func(int) bool) (all []span) {
 	return all
 }
 
-// match maps each step of s to its number in the version now, or to -1 if its address is gone. Because two steps may share an
+// match maps each step of s to its number in the given version, or to -1 if its address is gone. Because two steps may share an
 // address, the common prefix and suffix are matched first, as in a diff. The remaining steps are matched by address.
 func (s Steps) match(now Steps) []int {
 	to := make([]int, s.Len())

@@ -27,15 +27,16 @@ type Run struct {
 	// Round counts how often the event has waited in vain for a callback from its current step.
 	Round int
 	// LastWait is the key of the last join or callback that the event waited for, if any. It is mixed into the next WaitKey, so
-	// that passing a step twice after a change to the flow does not look like a duplicate. It does not affect Key.
+	// that passing a step twice after a change to the flow does not look like a duplicate. LastWait does not affect Run.Key.
 	LastWait string
 	// Way records which version of its current flow the event follows. Run.Within resets it.
 	Way Way
-	// Redrives counts how often the event was resent as a dead letter. Each time, an at-most-once call may run again. Key ignores it.
+	// Redrives counts how often the event was resent after becoming a dead letter. Each time, an at-most-once call may run again.
+	// The count does not affect Run.Key.
 	Redrives int
 	// UnsignedLifecycle is set if the original event had the source of a lifecycle event, but not our signature.
 	UnsignedLifecycle bool
-	// SenderReplay is set if the sender put the replay attribute on the original event, so the run is not really a replay.
+	// SenderReplay is set if the original event's replay attribute came from its sender. Such a run only looks like a replay.
 	SenderReplay bool
 	// SenderAnswer is set if the sender put the "answer" attribute on the original event. Only an approval may set it.
 	SenderAnswer bool
@@ -115,8 +116,8 @@ func (r Run) After(s *Step) Run {
 //
 //	sidestep-run: <entry>;<scope>;<round>;<source>;<id>[;<last wait>[;<way>[;<flags>[;<redrives>]]]]
 //
-// It is not signed, so that it survives the loss of the signing key. That is safe because links have their own signatures. Older
-// releases drop the header, so a run gets a new identity whenever one of them stores its event.
+// The header is unsigned, so that it survives the loss of the signing key. That is safe because links have their own signatures.
+// Older releases drop the header, so a run gets a new identity whenever such a release stores the run's event.
 const runHeader = "sidestep-run"
 
 func (r Run) encode() string {

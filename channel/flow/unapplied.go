@@ -19,7 +19,8 @@ func (u Unapplied) Add(t *Table) {
 	}
 }
 
-// Remember sets Channel.Versions for each changed flow in next. It includes the versions in u that were skipped since former.
+// Remember sets Channel.Versions for each changed flow in the next table. It includes the versions in u that were skipped since
+// the former table.
 func (u Unapplied) Remember(former, next *Table) {
 	past, first := newRows(former, nil), firstChannels(next)
 	for key, versions := range u.upTo(next) {
@@ -62,7 +63,7 @@ func (u Unapplied) upTo(t *Table) map[rowKey][]Version {
 	return found
 }
 
-// continued concatenates past and more, removing any overlap between the end of past and the start of more.
+// continued concatenates two lists of versions, removing any overlap between the end of the first and the start of the second.
 func continued(past, more []Version) []Version {
 	both := min(len(past), len(more))
 	for !slices.EqualFunc(past[len(past)-both:], more[:both], sameSteps) {

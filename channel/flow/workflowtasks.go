@@ -31,7 +31,7 @@ func AtTasks(e *event.Event, tasks ...string) *event.Event {
 	return e.With(event.Attribute{Name: TaskAttribute, Value: value})
 }
 
-// TasksOf returns the tasks set by AtTasks on a stored run or a dead letter. On other events the attribute is not trusted.
+// TasksOf returns the tasks that AtTasks put on a stored run or a dead letter. Do not trust the result for any other event.
 func TasksOf(e *event.Event) (tasks []string) {
 	value := e.Get(TaskAttribute)
 	if value == "" || len(value) > 2*maxTaskBytes || e.Type != StoredRunType && e.Get("knativeerrorcode") == "" {

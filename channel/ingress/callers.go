@@ -68,8 +68,8 @@ func preferredWait(header string) time.Duration {
 	return -1
 }
 
-// wishForAnswer checks whether the client wants the flow's answer and can get it. If it cannot, "Prefer: wait" is ignored and the
-// 202 explains why. A request with a token is refused instead, because the client would poll for the answer in vain.
+// wishForAnswer checks whether the client wants the flow's answer and can get it. If the client cannot, "Prefer: wait" is ignored
+// and the 202 explains why. But if it sent a token, the request is refused, because the client would poll for the answer in vain.
 func (x *exchange) wishForAnswer() (w wish, err error) {
 	if w, err = wishOf(x.request); err != nil || !w.any() {
 		return w, err

@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 )
 
-// inflates reports whether ingress must decompress the body, which it does only for gzipped workflow input. Events from another
-// dispatcher are exempt, as they must stay as signed. So are workflows with KeepsInput and no webhook, whose runs decompress the
+// inflates reports whether ingress must decompress the body. It must for gzipped workflow input, with two exceptions. Events from
+// another dispatcher have to stay as they were signed. And if a workflow has KeepsInput and no webhook, its runs decompress the
 // input themselves.
 func (x *exchange) inflates() bool {
 	return x.channel.IsWorkflow() && gunzip.Is(x.request.Field("Content-Encoding")) && x.request.Field(flow.ContextHeader) == "" &&

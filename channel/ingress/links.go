@@ -41,7 +41,8 @@ func (s *Server) HandleLinks(prefix string, h http.Handler) {
 	}
 }
 
-// WithLinks returns a net/http handler that routes GET and HEAD requests under prefix to links, and everything else to events.
+// WithLinks returns a net/http handler that routes GET and HEAD requests under prefix to the links handler, and everything else
+// to the events handler.
 func WithLinks(events http.Handler, prefix string, links http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if asksForLink(r.Method, r.URL.Path, prefix) {

@@ -60,7 +60,7 @@ func quotaSpent(whose, but string) refusal {
 // refuse returns the response for err.
 func (x *exchange) refuse(err error) answer {
 	r := classify(err, x.MaxEventBytes)
-	// A cancelled context means that the client is gone. The exception is r.cut: aborting the read ourselves also cancels it.
+	// A cancelled context means that the client is gone, unless r.cut is set: then we aborted the read, which also cancels the context.
 	if x.request.Context().Err() != nil && !r.cut {
 		return answer{status: statusClientGone}
 	}

@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// EventPart returns the part for an event that waits, under the key name, until a run listens for it. A filter may file one event
-// under several keys. Pass the first of them as usual: deliveries are recorded under that key, so that the event is delivered
-// once.
+// EventPart returns the part for an event that waits until a run listens for it. The name parameter is the key that it waits
+// under. A filter may file one event under several keys; pass the first of them in the parameter "usual". Deliveries are recorded
+// under that key, so that the event is delivered once.
 func EventPart(name, usual Key, source, id string, sent, until time.Time) Part {
 	p := PartFor(name, EventRole, name, source, id, sent, until)
 	p.Keys = p.Keys.With(usual)
 	return p
 }
 
-// Names returns the name and usual keys that were passed to EventPart. It also works for an event in a mailbox.
+// Names returns the two keys that were passed to EventPart. It also works for an event in a mailbox.
 func (p *Part) Names() (name, usual Key) {
 	all := slices.Collect(p.Keys.All())
 	if len(all) == 0 {
@@ -24,8 +24,8 @@ func (p *Part) Names() (name, usual Key) {
 	return all[0], all[len(all)-1]
 }
 
-// delivery returns the key and ID under which the journal records that event p reached a run's mailbox. p.ID cannot be used for
-// this, because it is also recorded when the event expires undelivered, and the sender may then retry.
+// delivery returns the key and ID under which the journal records that event p reached a run's mailbox. p.ID cannot serve as that
+// ID, because the journal also records p.ID when the event expires undelivered, and the sender may then retry.
 func (p *Piece) delivery() ref {
 	_, usual := p.Names()
 	return ref{usual, newID(1, 2, "delivered", p.Event.Source, p.Event.ID)}
@@ -60,7 +60,7 @@ func (j *Journal) NoteDelivered(ctx context.Context, events []Piece) error {
 // Overdue returns the key under which k's events are kept after their deadline. Only redriven runs listen to that key.
 func (k Key) Overdue() Key { return KeyOf("overdue", k.String()) }
 
-// AsOverdue returns a copy of an expired event's part, with Late set and the new deadline until. p may have EventRole or LetterRole.
+// AsOverdue returns a copy of an expired event's part, with Late set and the given new deadline. p may have EventRole or LetterRole.
 func (p Part) AsOverdue(until time.Time) Part {
 	if p.Role == EventRole {
 		p.Key = p.Key.Overdue()

@@ -65,7 +65,7 @@ func (p part) compare(o part) int {
 	return cmp.Or(p.begin.Compare(o.begin), cmp.Compare(p.number, o.number), strings.Compare(p.purpose(), o.purpose()))
 }
 
-// partNow returns the first side log of the current time span, for the retention period keep. Times are truncated to seconds, as
+// partNow returns the first side log of the current time span, for the given retention period. Times are truncated to seconds, as
 // in the log's name.
 func partNow(keep time.Duration, large bool) part {
 	length := max(time.Second, (keep / retainParts).Truncate(time.Second))

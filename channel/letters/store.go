@@ -16,7 +16,7 @@ import (
 
 // Engine is the part of the engine that a Store needs.
 type Engine interface {
-	// PauseFull pauses a subscription whose dead letter storage is full. A nil why resumes it.
+	// PauseFull pauses a subscription whose dead letter storage is full. Passing a nil error resumes the subscription.
 	PauseFull(uid string, why *DeadLettersError) error
 	// Post makes one attempt at a request that replays an event of s to another address.
 	Post(ctx context.Context, s *flow.Step, req *egress.Request) egress.Result

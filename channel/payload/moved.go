@@ -10,9 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// RenewRecord extends the lifetime of a record's payloads before the record is copied. Without this, the sweeper could delete
-// them, because only records stored before a payload's expiry protect it. It returns the claim for the event's data, if any. room
-// may be nil if the payload store is not open yet.
+// RenewRecord extends the lifetime of a record's payloads before the record is copied. Otherwise the sweeper could delete them,
+// because a record protects a payload only if the record was stored before the payload expired. RenewRecord returns the claim for
+// the event's data, if any. The Checkroom may be nil if the payload store is not open yet.
 func RenewRecord(ctx context.Context, room *claimcheck.Checkroom, log string, rec *backend.Record) (*claimcheck.Claim, error) {
 	if entered, answer, answered := flow.Disclose(rec); answered {
 		if _, err := renewClaim(ctx, room, flow.HeaderValue(&answer, claimHeader), ownerOf(log)); err != nil {
@@ -39,7 +39,7 @@ func Reassign(ctx context.Context, room *claimcheck.Checkroom, from, to string, 
 	return err
 }
 
-// renewClaim extends the lifetime of the payload in a claim header. It returns only errors that are worth a retry.
+// renewClaim extends the lifetime of the payload that a claim header refers to. It returns only errors that are worth a retry.
 func renewClaim(ctx context.Context, room *claimcheck.Checkroom, header, owner string) (*claimcheck.Claim, error) {
 	switch {
 	case header == "":

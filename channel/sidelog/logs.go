@@ -30,7 +30,7 @@ const (
 type Logs struct {
 	backend backend.Backend
 	keeper  backend.SideKeeper // nil if the backend does not implement side logs
-	working context.Context    // context for creating side logs, since one creation may serve many callers
+	working context.Context    // used to create side logs; not a caller's context, as many callers may share one creation
 	made    func(name string)
 
 	asked atomic.Bool   // the backend has been asked whether it supports side logs
@@ -45,7 +45,7 @@ type Logs struct {
 	carrying map[string]chan struct{} // a lock per side log name; closed when the Carry ends
 }
 
-// New returns the Logs for b. made is called for each side log that is created.
+// New returns the Logs for b. The callback receives the name of each side log that is created.
 func New(working context.Context, b backend.Backend, made func(name string)) *Logs {
 	s := &Logs{backend: b, working: working, made: made, wake: make(chan struct{}, 1), carrying: make(map[string]chan struct{})}
 	s.keeper, _ = b.(backend.SideKeeper)
@@ -63,7 +63,7 @@ func (s *Logs) Find() {
 	}
 }
 
-// Run polls for side logs until ctx ends, and passes their names to found. all is false if a broker did not respond.
+// Run polls for side logs until ctx ends, and passes their names to the callback. The flag is false if a broker did not respond.
 func (s *Logs) Run(ctx context.Context, logger *slog.Logger, found func(names []string, all bool)) {
 	for failed := false; ; {
 		names, err := s.List(ctx)

@@ -41,7 +41,7 @@ func witnessedFiles(server, durability string) string {
 	call := func(task string) string { return task + ": {" + at("call", task) + "}" }
 	const patiently = "{retry: 100, backoffPolicy: linear, backoffDelay: PT0.01S}"
 	once := "{}"
-	if durability == "calls" { // give non-repeatable calls retries, or a kill during one would end the run
+	if durability == "calls" { // give retries to non-repeatable calls; otherwise a kill during such a call would end the run
 		once = `{sidestep.dev/repeatable: "false", sidestep.dev/retry: ` + patiently + "}"
 	}
 	inner, retries := "sidestep.dev/channel: {durability: "+durability+"}", "{sidestep.dev/retry: "+patiently+"}"
@@ -169,7 +169,7 @@ func (o *ordeal) awaitCalls(limit int) {
 	o.await("more calls", func() bool { return len(o.answered) >= enough })
 }
 
-// await waits until holds returns true. On timeout it logs where the unfinished runs are stuck.
+// await waits until the given condition is true. On timeout it logs where the unfinished runs are stuck.
 func (o *ordeal) await(what string, holds func() bool) {
 	o.t.Helper()
 	held := false
@@ -203,7 +203,8 @@ func (o *ordeal) kill() {
 	i.start(o.t)
 }
 
-// freeze suspends a process until another has finished its runs. Without untilTheyEnd, one repeated call also ends the wait.
+// freeze suspends process i until another process has finished i's runs. If untilTheyEnd is false, the first repeated call also
+// ends the wait.
 func (o *ordeal) freeze(i *installation, untilTheyEnd bool) {
 	o.awaitCalls(400)
 	unfinished := look(o.witness, func() []string {
@@ -218,7 +219,8 @@ func (o *ordeal) freeze(i *installation, untilTheyEnd bool) {
 		return !untilTheyEnd && o.repeats > repeats || !slices.ContainsFunc(unfinished, func(name string) bool { return o.open[name] })
 	})
 	o.mu.Lock()
-	for _, name := range append(unfinished, o.posted[posted:]...) { // include the runs posted during the freeze, which it may also hold
+	// Include the runs posted during the freeze, because the frozen process may hold those too.
+	for _, name := range append(unfinished, o.posted[posted:]...) {
 		o.run(name).woken = map[*witnessedTask]bool{}
 	}
 	o.mu.Unlock()
@@ -246,7 +248,8 @@ func (o *ordeal) judge() {
 	if dead, err := (&adminapi.Client{URL: "http://" + i.admin}).DeadLetters(o.ctx, adminapi.Choice{Limit: 3}, false); err != nil || len(dead) > 0 {
 		o.t.Errorf("dead letters: %+v %v", dead, err)
 	}
-	if o.report(); len(o.processes) == 1 && !o.t.Failed() { // several processes share a history only with PostgreSQL, so skip them
+	// Check the history only if there is a single process, because several would need PostgreSQL to share a history.
+	if o.report(); len(o.processes) == 1 && !o.t.Failed() {
 		await.For(o.t, "history to tell the outcome of each run", o.compareHistory)
 	}
 }

@@ -24,7 +24,7 @@ type plainServer struct {
 	keys map[string][]string
 }
 
-// startPlainServer starts a plainServer. special, if set, may handle a request first. nth counts the requests per path from 1.
+// startPlainServer starts a plainServer. The callback, if set, may handle a request first; nth counts the requests per path from 1.
 func startPlainServer(t *testing.T, special func(w http.ResponseWriter, r *http.Request, nth int) (answered bool)) *plainServer {
 	s := &plainServer{keys: map[string][]string{}}
 	s.endpoint = startEndpoint(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -108,7 +108,8 @@ func TestARunOutlivesKillsWithItsKeysAndItsDefinition(t *testing.T) {
 	for _, path := range []string{"/ship", "/bill"} {
 		await.For(t, "the call of "+path, func() bool { return len(s.keysOf(path)) > 0 })
 		i.kill()
-		// Change the definition only after the second kill. After the first, the run may start over and would use the new one.
+		// Change the definition only after the second kill. After the first kill, the run may start over and would use the new
+		// definition.
 		if path == "/bill" {
 			i.configure(t, definition("new"))
 		}

@@ -314,8 +314,8 @@ func TestAStepCannotReachOutOfTheFolder(t *testing.T) {
 	must(os.Remove(filepath.Join(dir, spoolPrefix+"of-another-chain")))
 }
 
-// If a step answers with both data and the URL of a payload file, the sidecar must remove the URL. This happens because many
-// steps copy all attributes of their input into their answer.
+// If a step answers with both data and the URL of a payload file, the sidecar must remove the URL. Such answers occur because
+// many steps copy all attributes of their input into their answer.
 func TestAFileOfTheFolderIsNotNamedBesideData(t *testing.T) {
 	t.Parallel()
 	dir, claims := withClaims(t)

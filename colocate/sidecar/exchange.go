@@ -159,7 +159,7 @@ func (s *Server) runChain(ctx *fasthttp.RequestCtx, c *chain) {
 		c.reading = time.Since(c.began)
 	}
 	conn.begin(h11(ctx))
-	defer conn.end() // heartbeats stop in time: fasthttp writes the answer only after the handler returns
+	defer conn.end() // stops heartbeats early enough: fasthttp writes the answer only after the handler returns
 	if err := c.run(conn.ctx); err != nil {
 		s.hangUp(ctx, err)
 		return
@@ -380,7 +380,7 @@ func (s *Server) answer(ctx *fasthttp.RequestCtx, c *chain) {
 		// Stream the data, so that it stays charged to the memory budget until it is sent.
 		stream, length = io.NopCloser(bytes.NewReader(data)), int64(len(data))
 	default:
-		// Small data is not streamed. It leaves the memory budget before it is sent, which is fine: fasthttp holds it only briefly.
+		// Small data is not streamed, so its memory budget is released before it is sent. That is fine: fasthttp holds it only briefly.
 		ctx.Response.SetBodyRaw(before(c.entered, data))
 		return
 	}

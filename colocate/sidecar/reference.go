@@ -25,8 +25,8 @@ func (f *file) link() string {
 	return (&url.URL{Scheme: "file", Path: filepath.Join(f.spool.dir, f.name)}).String()
 }
 
-// byReference returns e with a link in place of its payload, and the link. It returns e itself and
-// "" if the payload has to be handed over by value.
+// byReference returns a copy of e in which a link replaces the payload, and also returns the link. If the payload has to be
+// handed over by value, it returns e itself and "".
 func byReference(e *event.Event, extra []event.Attribute) (*event.Event, string, []event.Attribute) {
 	f, ok := e.Payload.(*file)
 	if !ok || e.Get(dataref) != "" { // never replace a dataref that the client set

@@ -44,8 +44,8 @@ type verified[T any] struct {
 // maxVerified bounds a Verifier's cache, in bytes of header.
 const maxVerified = 2 << 20
 
-// NewVerifier returns a Verifier that trusts no key yet. An empty namespace matches any slip. prepare is called for validly
-// signed slips, in the goroutine that calls Verify, and may still refuse them.
+// NewVerifier returns a Verifier that trusts no key yet. An empty namespace matches any slip. The prepare callback receives each
+// validly signed slip, in the goroutine that calls Verify, and may still refuse it.
 func NewVerifier[T any](pod, namespace string, prepare func(*Slip) (T, error)) *Verifier[T] {
 	return &Verifier[T]{
 		pod: pod, namespace: namespace, prepare: prepare, now: time.Now,
@@ -132,7 +132,7 @@ func (v *Verifier[T]) check(header string, keys []ed25519.PublicKey, now time.Ti
 	return nil, ErrForged
 }
 
-// open splits a slip header into the signed bytes and the signature. The signed bytes include the constant prefix domain.
+// open splits a slip header into the signed bytes and the signature. The signed bytes start with a fixed prefix (const domain).
 func open(header string) (body string, signature []byte, err error) {
 	rest, _, err := cutVersion(header, ".")
 	if err != nil {
@@ -153,7 +153,7 @@ func open(header string) (body string, signature []byte, err error) {
 	return string(b), signature, nil
 }
 
-// keep caches a slip that was verified with keys, unless the trusted keys have changed since.
+// keep caches a slip that was verified with the given keys, unless the trusted keys have changed since.
 func (v *Verifier[T]) keep(header string, e verified[T], keys []ed25519.PublicKey, now time.Time) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -115,7 +115,7 @@ var (
 	pageAt   = regexp.MustCompile(` page=(\S+)`)
 )
 
-// follow reads the dispatcher's log to its end. It closes ready when the log shows the page's URL, or ends without it.
+// follow reads the dispatcher's log to its end. It closes the channel when the page's URL appears, or at the end if the URL never does.
 func (s *stage) follow(log io.Reader, ready chan struct{}) {
 	said := false
 	for lines := bufio.NewScanner(log); lines.Scan(); {

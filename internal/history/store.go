@@ -15,12 +15,13 @@ type Store interface {
 	List(ctx context.Context, q Query) ([]Summary, error)
 	// Run returns one run with its data, or ErrNotFound.
 	Run(ctx context.Context, key Key) (*Run, error)
-	// RunPage is like Run, but returns one page of consecutive entries, starting at offset skip. Omitted counts all other entries.
+	// RunPage is like Run, but returns one page of consecutive entries, starting at the given offset. Run.Omitted counts all
+	// other entries.
 	RunPage(ctx context.Context, key Key, skip int) (*Run, error)
 	// Count counts the runs matching q, grouped by status and by the Grouping, earliest first. It ignores q.Limit and q.After.
 	Count(ctx context.Context, q Query, by Grouping) ([]Count, error)
-	// Forget erases a run. Entries that arrive for it later are ignored, unless the run has been redriven since. It may return
-	// ErrNotFound or ErrUnfinished.
+	// Forget erases a run. Entries that arrive for the run later are ignored, unless it has been redriven since. Forget may
+	// return ErrNotFound or ErrUnfinished.
 	Forget(ctx context.Context, key Key) error
 	// Extent reports how complete the history is for q.Namespaces and q.Flow.
 	Extent(ctx context.Context, q Query) (Extent, error)
@@ -36,8 +37,8 @@ var (
 	ErrOff = errors.New("history is off")
 )
 
-// Source returns the current Store for a namespace, or for all namespaces if it is empty. If there is no Store, the error wraps
-// ErrOff and nothing should be recorded. A Source is cheap and never blocks.
+// Source returns the current Store for a namespace; "" stands for all namespaces. If there is no Store, the error wraps ErrOff
+// and nothing should be recorded. A Source is cheap and never blocks.
 type Source func(namespace string) (Store, error)
 
 // The default and the largest Query.Limit.

@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// keepOrdering overrides a changed spec.ordering in want with the ordering that the channel's log was created with. It does so at
-// startup, because refusing to start would stop all delivery. On later reloads it overrides only those same channels, and any new
-// change of ordering is rejected.
+// keepOrdering undoes a change of spec.ordering in the given table, restoring the ordering that the channel's log was created
+// with. It does so at startup, because refusing to start would stop all delivery. On later reloads it corrects only the channels
+// that it corrected at startup, and any new change of ordering is rejected.
 func (l *reconciler) keepOrdering(ctx context.Context, want *channel.Table) error {
 	known := byLog(&l.state.Table)
 	if l.dispatcher.Epoch() > 0 {

@@ -69,7 +69,7 @@ func (b *brokers) listTombstones(ctx context.Context, ids []string) *tombstones 
 	return t
 }
 
-// hasLeft reports whether the log's namespace has been moved off backend id. It implements swapbackend.Config.Left.
+// hasLeft reports whether the log's namespace has been moved off the given backend. It implements swapbackend.Config.Left.
 func (b *brokers) hasLeft(ctx context.Context, log, id string) (bool, error) {
 	// Fast path: if tombstoneLog does not exist, nothing has moved. IsOrdered serves only as a cheap check for existence.
 	if m, ok := b.swap.Member(id).(backend.OrderTeller); ok && b.isShared(id) {
@@ -208,8 +208,8 @@ func (s *state) markBehind(t *channel.Table) {
 	}
 }
 
-// ensureUnmoved calls ensure with the channels whose namespace has not been moved off their backend. For the other channels it
-// only adds groups to the logs that still exist. The caller holds the reconciler's lock.
+// ensureUnmoved passes the callback only those channels whose namespace is still on the channel's backend. For the other channels
+// it only adds groups to the logs that still exist. The caller holds the reconciler's lock.
 func (b *brokers) ensureUnmoved(ctx context.Context, channels []*channel.Channel, ensure func([]*channel.Channel) error) error {
 	channels = slices.DeleteFunc(slices.Clone(channels), func(c *channel.Channel) bool { return b.state.isHeld(c.LogName()) })
 	var ids []string

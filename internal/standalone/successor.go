@@ -72,7 +72,7 @@ func (s *successor) place() (home string, b backend.Backend) {
 // process returns the name that identifies this process in the state copies that it writes.
 func (s *successor) process() string { return s.brokers.instance("state") }
 
-// find adopts the state that an exited process left on the broker. It picks the first copy that shares a channel with wanted.
+// find adopts the state that an exited process left on the broker. It picks the first copy that shares a channel with the given table.
 func (s *successor) find(ctx context.Context, wanted *channel.Table, report func(format string, v ...any)) error {
 	home, b := s.place()
 	if b == nil {
@@ -192,7 +192,7 @@ func (s *successor) poll(ctx context.Context) error {
 	return s.write(ctx)
 }
 
-// join subscribes to this process's state log. If it has none, join creates one under the first free name.
+// join subscribes to this process's state log. If the process has none yet, join creates one under the first free name.
 func (s *successor) join(ctx context.Context, home string, b backend.Backend) (err error) {
 	name := s.reconciler.stateLog(home)
 	for n := 0; name == ""; n++ {
@@ -223,8 +223,8 @@ func (s *successor) leave() {
 }
 
 // isTaken reports whether another process leads the state log. A wrong "yes" would orphan this process's events, and after a
-// broker restart the log may just have no leader yet. So isTaken returns true only if another process wrote the newest copy, or
-// if this one has waited for twinWait. A broker outage restarts the wait.
+// broker restart the log may just have no leader yet. So isTaken returns true only if another process wrote the newest copy of
+// the state, or if this process has waited for twinWait. A broker outage restarts the wait.
 func (s *successor) isTaken(ctx context.Context) (bool, error) {
 	if err := s.log.probe(ctx); err != nil {
 		s.since = time.Now()

@@ -18,13 +18,14 @@ import (
 // debounce is how long files must be unchanged before they are read, because editors write in several steps.
 const debounce = 200 * time.Millisecond
 
-// watcher detects edits to files from the moment it is opened. It follows symlinks, both in the paths and inside the folders that
-// the paths name.
+// watcher detects edits to files, starting when the watcher is opened. It follows symlinks, both in its paths and inside the
+// folders that those paths lead to.
 //
 //	-f flow.yaml --> /config/flow.yaml --> /config/..data/flow.yaml --> /config/..2026/flow.yaml
 //	                 (a mounted ConfigMap: ..data is replaced when it changes)
 //
-// It watches folders rather than files, because editors replace a file, and Kubernetes a symlink, with a new one of the same name.
+// It watches folders rather than files, because editors replace a file with a new one of the same name. Kubernetes does the same
+// with a symlink.
 type watcher struct {
 	notify  *fsnotify.Watcher
 	paths   []string        // the configured paths, with symlinks unresolved
@@ -138,7 +139,7 @@ func (w *watcher) close() {
 	}
 }
 
-// run calls changed after the files have changed, until ctx ends.
+// run invokes the callback whenever the files have changed, until ctx ends.
 func (w *watcher) run(ctx context.Context, logger *slog.Logger, changed func()) {
 	quiet := time.NewTimer(0)
 	<-quiet.C
@@ -163,7 +164,7 @@ func (w *watcher) run(ctx context.Context, logger *slog.Logger, changed func()) 
 	}
 }
 
-// concerns reports whether a change to the file name affects the manifests. Unrelated files must be ignored, because one that
+// concerns reports whether a change to the named file affects the manifests. Unrelated files must be ignored, because one that
 // changes constantly, such as a log file, would keep resetting the debounce timer.
 func (w *watcher) concerns(name string) bool {
 	name = filepath.Clean(name)

@@ -75,7 +75,7 @@ func NoRetriesText(step string) string {
 		"add retry: 20, or retry: 0 if that is meant", step)
 }
 
-// StepsNeverRunText returns the message for StepsNeverRun. answers is true if the nested flow can return a result to its caller.
+// StepsNeverRunText returns the message for StepsNeverRun. The flag says whether the nested flow can return a result to its caller.
 func StepsNeverRunText(next string, answers bool) string {
 	remedy := "add awaitFlows: true to the spec of the channelTemplate"
 	if !answers {

@@ -23,8 +23,8 @@ type patterns map[[2]any]*jqPattern
 // jqPattern is a regular expression that is compiled on first use.
 type jqPattern struct {
 	pattern
-	// first returns the regexp for the first match, and next the one for later matches. next consumes one byte before the match,
-	// so that ^ and \b see their context, and captures the real match as group 1.
+	// first() returns the regexp for the first match, and next() the regexp for later matches. The latter consumes one byte
+	// before the match, so that ^ and \b see their context, and captures the real match as group 1.
 	first, next func() (*regexp.Regexp, error)
 }
 

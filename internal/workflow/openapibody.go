@@ -36,8 +36,8 @@ func (c *operationCall) setBody(r *Request, declared []parameter, undeclared map
 	return r.setBody(body)
 }
 
-// chooseType picks and returns one of the offered content types, and sets it on r. If r already has a content type, it keeps that
-// one and returns the offered type that matches it, or "".
+// chooseType picks one of the offered content types, sets it on r, and returns it. If r already has a content type, r is left
+// alone, and the result is the matching offered type, or "" if none matches.
 func (c *operationCall) chooseType(r *Request, offered []string, body any) (string, error) {
 	if len(offered) > maxParameters || slices.ContainsFunc(offered, func(t string) bool { return len(t) > maxName }) {
 		return "", LimitError("the operation %s has more than %d media types, or one of more than %d bytes", c.id, maxParameters, maxName)

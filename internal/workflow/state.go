@@ -67,11 +67,12 @@ type frame struct {
 	Result    *value `json:"result,omitempty"`
 	Failure   *Error `json:"failure,omitempty"`
 	effect    *Effect
-	// Promise is set if the call will answer later, through a callback link. Asked counts how often such an answer has failed. It
-	// is part of the call's key, so that a repeated call gets a fresh link.
+	// Promise is set if the call will answer later, through a callback link. Asked counts how often such an answer has failed.
+	// The count is part of the call's key, so that a repeated call gets a fresh link.
 	Promise *promise `json:"promise,omitempty"`
 	Asked   int      `json:"asked,omitempty"`
-	// Unsure is set if the server may still be processing an earlier attempt at the call. Conflict is when it first returned 409.
+	// Unsure is set if the server may still be processing an earlier attempt at the call. Conflict is the time of the server's
+	// first 409.
 	Unsure   bool   `json:"unsure,omitempty"`
 	Conflict moment `json:"conflict,omitempty"`
 	// LimitKey is the key under which the call counts against the task's Limit. It is evaluated together with Arguments.
@@ -126,7 +127,7 @@ func (s *state) eachReference(visit func(**value)) {
 	})
 }
 
-// eachValue calls visit once for each distinct value in the run and in others, skipping nil.
+// eachValue calls visit once for each distinct non-nil value among the run's values and the given extra ones.
 func (r *Run) eachValue(visit func(*value), others ...*value) {
 	r.visits++
 	once := func(v *value) {
@@ -222,8 +223,8 @@ func (r *Run) Save() []byte {
 	return text.Bytes()
 }
 
-// Restore loads a run from the output of Save. It does not validate text, so text must come from a trusted source. program is
-// Compile or a caching wrapper around it.
+// Restore loads a run from the output of Save. It does not validate the text, which must therefore come from a trusted source.
+// The callback is Compile or a caching wrapper around it.
 func Restore(text []byte, program func(text string) (*Program, error)) (*Run, error) {
 	var s saved
 	if err := json.Unmarshal(text, &s); err != nil {

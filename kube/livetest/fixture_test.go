@@ -209,7 +209,7 @@ func begin(t *testing.T) *world {
 	return beginWith(t, nil)
 }
 
-// beginWith is like begin, but gets its servers from open. If open is nil, they are in memory.
+// beginWith is like begin, but calls the given function to get its servers. If that is nil, it uses in-memory servers.
 func beginWith(t *testing.T, open func(w *world) reconcile.Servers) *world {
 	t.Helper()
 	conf, c := api(t)

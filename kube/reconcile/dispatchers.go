@@ -35,7 +35,7 @@ const learnTime = 3 * time.Second
 // want is the state of a channel that dispatchers are expected to reach.
 type want struct {
 	uid types.UID
-	// subscriptions maps each subscription UID to the generation that every dispatcher must deliver to.
+	// subscriptions maps each subscription's UID to the generation of that subscription that every dispatcher must be using.
 	subscriptions map[types.UID]int64
 	// without lists the subscriptions that every dispatcher must have dropped.
 	without []types.UID
@@ -281,7 +281,7 @@ func (r *Dispatchers) round(ctx context.Context) (news bool) {
 	return news
 }
 
-// record stores the poll result f in w and enqueues the channel. If f is unchanged or w is outdated, it only returns false.
+// record stores the poll result f in w and enqueues the channel. If f is unchanged or w is outdated, it does nothing and returns false.
 func (r *Dispatchers) record(ctx context.Context, key types.NamespacedName, w *waiting, f *finding) bool {
 	r.mu.Lock()
 	same := r.waiting[key] != w || w.found != nil && reflect.DeepEqual(w.found, f)

@@ -8,7 +8,7 @@ import (
 )
 
 // recreateGroup recreates a consumer group that the backend has lost, and the log too if needed. Dispatchers keep publishing
-// meanwhile. So that no group misses records, it creates the log with all its groups at once, and leaves the status unchanged.
+// meanwhile, so it creates the log with all its groups at once and leaves the status unchanged. That way no group misses records.
 func (w *work) recreateGroup(ctx context.Context, lost *v1alpha1.Position) error {
 	if err := w.confirm(ctx); err != nil {
 		return err

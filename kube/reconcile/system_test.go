@@ -293,7 +293,7 @@ func TestChangesOfTheStateAreOneAfterTheOther(t *testing.T) {
 	}
 }
 
-// A backend without logs is closed. One with a log stays open, even in a new controller that knows it only from sidestep-state.
+// A backend without logs is closed. A backend with a log stays open, even if a new controller knows of it only from sidestep-state.
 func TestABackendIsLetGoOnceNoLogIsOnIt(t *testing.T) {
 	o := newOffice(t)
 	look := func(later time.Duration) {

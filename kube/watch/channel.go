@@ -221,7 +221,7 @@ func (b *builder) channel(c *v1alpha1.SidestepChannel) (*channel.Channel, dispat
 	for i := range c.Status.Positions {
 		p := &c.Status.Positions[i]
 		if !p.Delivered() {
-			out.ShortCircuit = channel.Never // store every event, or this group, which gets no deliveries now, would miss some
+			out.ShortCircuit = channel.Never // store every event; otherwise this group, which gets no deliveries now, would miss some
 			continue
 		}
 		spec := Current(c, p)
@@ -261,8 +261,8 @@ func (b *builder) build(c *v1alpha1.SidestepChannel) tables.Builder {
 	}
 }
 
-// Current returns the current spec of a position's subscription: from spec.subscribers, or else the
-// last that was known.
+// Current returns the spec of p's subscription from spec.subscribers. If it is no longer listed there, Current returns the last
+// known spec.
 func Current(c *v1alpha1.SidestepChannel, p *v1alpha1.Position) *eventingduckv1.SubscriberSpec {
 	consumers := c.Spec.Consumers()
 	for i := range consumers {
@@ -446,7 +446,7 @@ func (b *builder) ours(u *url.URL) *v1alpha1.SidestepChannel {
 	return b.byKey[u.Path[1:]]
 }
 
-// format returns the format in which a position's subscription wants events.
+// format returns the format in which p's subscription wants events.
 func format(c *v1alpha1.SidestepChannel, p *v1alpha1.Position, s *eventingduckv1.SubscriberSpec) egress.Format {
 	asked := p.Format
 	if d := c.Spec.Delivery; asked == v1alpha1.FormatOfChannel && d != nil && d.Format != nil {

@@ -140,7 +140,7 @@ func TestNoMutantPasses(t *testing.T) {
 // consumers, the faulty one may receive no record at all.
 const mutantTries = 5
 
-// notice runs the test p against a backend that spoil has broken, and returns the test's failure messages.
+// notice runs the test p against a backend broken by the spoil function, and returns the test's failure messages.
 func notice(t *testing.T, p property, spoil func(backend.Backend) backend.Backend) []string {
 	t.Helper()
 	for range mutantTries {

@@ -60,8 +60,7 @@ func (f *fixture) restUntil(s backend.Rester) {
 	}
 }
 
-// restingReceives checks that a caller that receives only after being woken gets every record, no
-// matter when it is published.
+// restingReceives calls Receive only after being woken, and checks that it still gets every record, no matter when that is published.
 func restingReceives(f *fixture) {
 	const n = 100
 	b := f.connect()

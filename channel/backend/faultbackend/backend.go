@@ -104,7 +104,7 @@ func (b *Backend) next(op Op, log, group string) (Call, Fault) {
 	return c, f
 }
 
-// call runs the operation do, with the delay and the fault that the plan chooses. If again is set, a Duplicate runs it after do.
+// call runs do(), with the delay and the fault that the plan chooses. For a Duplicate fault it then runs again(), if that is set.
 func (b *Backend) call(ctx context.Context, op Op, log, group string, do, again func() error) error {
 	c, f := b.next(op, log, group)
 	if !f.wait(ctx.Done()) {
@@ -113,7 +113,7 @@ func (b *Backend) call(ctx context.Context, op Op, log, group string, do, again 
 	return f.apply(c, do, again)
 }
 
-// apply runs do zero, one or two times, depending on the fault. If again is not nil, it replaces do in the second run.
+// apply calls do() zero, one or two times, depending on the fault. The second call goes to again() instead, unless that is nil.
 func (f Fault) apply(c Call, do, again func() error) error {
 	switch f.Do {
 	case Fail:

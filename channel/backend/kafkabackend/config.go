@@ -50,8 +50,8 @@ type Config struct {
 	// Retention is how long a record is kept, acked or not. 0 means forever. Backend.Expired counts records that expire unacked.
 	Retention time.Duration
 	// Settled says whether fully acked records are deleted (SettledRemove) or kept (SettledKeep). A record is fully acked once
-	// all consumer groups of its topic have acked it, including other programs'. "" deletes them only in logs created from now
-	// on.
+	// all consumer groups of its topic have acked it, including those of other programs. If Settled is "", such records are
+	// deleted only in logs created from now on.
 	Settled string
 	// MaxRecordBytes is the maximum size of a record (see backend.Limits). 0 means 1 MiB.
 	MaxRecordBytes int

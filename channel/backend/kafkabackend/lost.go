@@ -63,7 +63,7 @@ func (k *catalog) forgetAll() (logs int, groups []string) {
 }
 
 // forgetDeletions forgets the offsets at which logs and groups were deleted. It is called when the catalog topic has lost its
-// last records, and so reuses offsets. Without it, a new entry could seem older than a deletion, and be ignored.
+// last records. The topic then reuses their offsets, so a new entry could seem older than a remembered deletion, and be ignored.
 func (k *catalog) forgetDeletions() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -104,7 +104,8 @@ func (k *catalog) isLost(name string) bool {
 	return k.lost[name]
 }
 
-// unlessLost calls do and returns its error. It returns ErrLost instead if the log is marked as lost before or after the call.
+// unlessLost calls the given function and returns its error. It returns ErrLost instead if the log is marked as lost before or
+// after the call.
 func (k *catalog) unlessLost(name string, do func() error) error {
 	if k.isLost(name) {
 		return lostLog(name)

@@ -45,9 +45,9 @@ type otherGroup struct {
 	kind        string // its protocol type
 }
 
-// limitByOtherGroups lowers the deletion offsets in upto, so that records which other programs have not read are kept. If a
-// group's position in a partition is unknown, that partition is removed from upto. unsure holds the topics where an unknown
-// position or an abandoned share group blocks deletion, and why is the first such reason.
+// limitByOtherGroups lowers the deletion offsets in the given map, so that records which other programs have not read are kept.
+// If a group's position in a partition is unknown, that partition is removed from the map. It returns the topics where an unknown
+// position or an abandoned share group blocks deletion, and the first such reason as an error.
 func (b *Backend) limitByOtherGroups(ctx context.Context, upto map[transport.Partition]int64) (unsure map[string]bool, why error) {
 	unsure = make(map[string]bool)
 	others, err := b.otherGroups(ctx)
@@ -241,7 +241,9 @@ func (g *otherGroup) describeNewer(ctx context.Context) ([]byte, error) {
 	description, err := g.coordinator.DescribeGroup(ctx, describeRequests[g.kind], g.id)
 	switch {
 	case errors.Is(err, transport.ErrNoSuchRequest), errors.Is(err, kafka.GroupIdNotFound):
-		return nil, nil // the group was just deleted; on a broker too old for this request, it cannot be of a newer kind
+		// The group was just deleted. That also holds if the broker is too old for this request, as it then has no newer kinds of
+		// group.
+		return nil, nil
 	case errors.Is(err, kafka.TopicAuthorizationFailed):
 		return nil, errTopicsHidden
 	}

@@ -334,7 +334,7 @@ func (p *simulated) finish(g string) bool {
 	return true
 }
 
-// act performs the actions in do for group g. It is the simulated version of localGroup.act.
+// act performs the given duties for group g. It is the simulated version of localGroup.act.
 func (p *simulated) act(g string, do duties) {
 	s := p.parts[g]
 	if do&doRetire != 0 {
@@ -364,8 +364,8 @@ func (p *simulated) act(g string, do duties) {
 	}
 }
 
-// alone checks that no other process works on the group. It ignores expelled processes: real ones stop when their lease expires,
-// which is not simulated.
+// alone checks that no other process works on the group. It ignores expelled processes, because in reality they stop when their
+// lease expires, and the simulation leaves that out.
 func (p *simulated) alone(g string) {
 	if p.w.judge.peers[p.r.me] == nil {
 		return

@@ -18,8 +18,8 @@ import (
 // fence, and its ID is stored in their catalog entries. It also covers side logs created later, because the catalog is read in
 // order.
 //
-// Lifting a fence first changes its ID, so that the DeleteIf that set it no longer deletes the log. The main log's entry is
-// unsealed last, so that the next EnsureLog repeats an interrupted lift.
+// Lifting a fence first changes the fence's ID, which stops the DeleteIf that set the fence from deleting the log. The main log's
+// entry is unsealed last, so that the next EnsureLog repeats an interrupted lift.
 
 var _ backend.Remover = (*Backend)(nil)
 
@@ -63,8 +63,8 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 	return false, failure(what, err)
 }
 
-// deleteIf seals a log temporarily, under the ID fence. If the log is drained and nobody has lifted that seal meanwhile, it marks
-// the log as deleted in the catalog.
+// deleteIf puts a temporary seal (a fence) with the given ID on a log. If the log is drained and nobody has lifted that seal
+// meanwhile, deleteIf marks the log as deleted in the catalog.
 func (b *Backend) deleteIf(ctx context.Context, e *logEntry, fence string, drained backend.Drained) (bool, error) {
 	if err := b.setFence(ctx, e, fence); err != nil {
 		return false, err
@@ -209,7 +209,7 @@ func (b *Backend) lift(ctx context.Context, e *logEntry) error {
 }
 
 // stillRefuses reports whether a "too large" error comes from the tiny size limit that sealed the topic earlier, and not from the
-// record's size. If that limit is still set although the log is open again, it restores the normal one.
+// record's size. If that limit is still set although the log is open again, stillRefuses restores the normal limit.
 func (b *Backend) stillRefuses(ctx context.Context, e *logEntry) bool {
 	if e.Reopened.IsZero() {
 		return false

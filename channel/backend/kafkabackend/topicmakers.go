@@ -53,8 +53,8 @@ func (k *catalog) wakeWaiters() {
 	k.makers.changed = nil
 }
 
-// watch returns a log's catalog entry, or nil if there is none. heard is when the process that wrote the entry was last active.
-// changed is closed after the log's next change.
+// watch returns a log's catalog entry, or nil if there is none. It also returns when the entry's writer was last active, and a
+// channel that is closed after the log's next change.
 func (k *catalog) watch(log string) (e *logEntry, heard time.Time, changed <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

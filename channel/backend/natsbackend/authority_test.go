@@ -71,7 +71,7 @@ func (a *authority) client(t *testing.T) (certFile, keyFile string) {
 	return file(t, inPEM("CERTIFICATE", der)), file(t, inPEM("EC PRIVATE KEY", private))
 }
 
-// newCertificate creates a key and its certificate. If by is nil, the certificate is self-signed.
+// newCertificate creates a key and its certificate. If no signing key is given, the certificate is self-signed.
 func newCertificate(t *testing.T, c, parent *x509.Certificate, by *ecdsa.PrivateKey) (*ecdsa.PrivateKey, []byte) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

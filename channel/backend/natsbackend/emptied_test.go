@@ -112,7 +112,7 @@ func TestAServerEmptiedDuringSubscribeHasLostTheLog(t *testing.T) {
 	wantError(t, "subscribe", err, backend.ErrLost)
 }
 
-// afterRead wraps the catalog's stream to call run after a read, before the result is returned.
+// afterRead wraps the catalog's stream to call a hook after a read, before the result is returned.
 type afterRead struct {
 	jetstream.Stream
 	run func(ctx context.Context)

@@ -61,7 +61,7 @@ func TestALateRenewalDoesNotLeaveReceiveWaiting(t *testing.T) {
 }
 
 // Subscriber A receives r0 and loses the lease. B takes over, acks r0, and is cut off with later records unacked. When A gets the
-// lease back, it must wait until all those are redelivered, and not count its old copy of r0 as one of them.
+// lease back, it must wait until all of B's unacked records are redelivered, and not count its old copy of r0 as one of them.
 func TestARecordOfALostLeaseDoesNotStandForOneThatIsMissing(t *testing.T) {
 	t.Parallel()
 	c := brokertest.Start(t)

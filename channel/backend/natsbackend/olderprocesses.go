@@ -18,7 +18,8 @@ import (
 //   - Its connection is named olderConnection. This reveals even an idle process, if we may list the account's connections.
 //   - It creates the anchor consumer in each stream that it uses, and recreates that consumer after we delete it.
 //
-// On detecting one, a process stores a deadline in the catalog. Until then, all processes assume that older ones are running.
+// A process that detects an older one stores a deadline in the catalog. Until that deadline, all processes assume that older ones
+// are running.
 
 const (
 	olderConnection    = "sidestep"
@@ -62,8 +63,8 @@ func (b *Backend) expectOlder(ctx context.Context, within time.Duration) error {
 	return adminError("write catalog", err)
 }
 
-// ensureOlderNote creates the catalog entry that says until when an older release may be running, if that entry is missing. If
-// streams already exist, an older release created them, so it is assumed to run for another olderHold.
+// ensureOlderNote creates, if it is missing, the catalog entry that says until when an older release may be running. If there are
+// streams but no entry, an older release created them. That release is then assumed to run for another olderHold.
 func (b *Backend) ensureOlderNote(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, b.config.RequestTimeout)
 	defer cancel()
@@ -85,8 +86,9 @@ func (b *Backend) ensureOlderNote(ctx context.Context) error {
 	return err
 }
 
-// findOlder detects processes of an older release and records them in the catalog. Set pending if a stream's retention is about
-// to be changed. Only then does findOlder also search the server's connections for idle processes, which are otherwise harmless.
+// findOlder detects processes of an older release and records them in the catalog. The pending flag says that a stream's
+// retention is about to change. Idle processes matter only then, so only then does findOlder also look for them among the
+// server's connections.
 func (b *Backend) findOlder(ctx context.Context, streams map[*shard]*jetstream.StreamInfo, pending bool) error {
 	if pending && b.olderIsConnected(ctx) {
 		return b.expectOlder(ctx, b.olderHold())

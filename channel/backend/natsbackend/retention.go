@@ -18,7 +18,8 @@ import (
 // limits retention, and the clients remove acked records (trim.go, deletions.go).
 //
 // Older releases (stored format 5 and before) need interest retention: they never remove acked records, and treat every record in
-// a side log as unacked. Streams use it while such a release may be running (olderprocesses.go). This file converts both ways.
+// a side log as unacked. Streams use interest retention while such a release may be running (olderprocesses.go). This file
+// converts streams in both directions.
 
 const (
 	// downgradeHold is how long streams keep interest retention after Downgrade, to give the older release time to start.
@@ -157,8 +158,8 @@ func (b *Backend) convertAll(ctx context.Context, streams map[*shard]*jetstream.
 }
 
 // Downgrade prepares a rollback to a release with stored format 5 or earlier, by converting replicated streams to interest
-// retention. They keep it for an hour, and then for as long as such a release runs. If Downgrade returns ErrUnavailable, as when
-// a node is down, call it again.
+// retention. The streams keep that retention for an hour, and then for as long as such a release runs. If Downgrade returns
+// ErrUnavailable, as when a node is down, call it again.
 func (b *Backend) Downgrade(ctx context.Context) error {
 	if !b.config.trims() {
 		return nil

@@ -125,8 +125,8 @@ func TestASideLogIsNotTheNextLogs(t *testing.T) {
 	wantSideLogs(t, b, side)
 }
 
-// Only the broker's capacity limits the length of a log. A stream from an earlier release has a per-log limit, which is removed
-// when a log first reaches it.
+// Only the broker's capacity limits the length of a log. Earlier releases set a per-log limit on their streams, so that limit
+// must be removed when a log first reaches it.
 func TestALogHasNoMostRecords(t *testing.T) {
 	t.Parallel()
 	const most, more = 10, 30

@@ -11,9 +11,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Servers before 2.11 silently ignore message TTLs, so a dead process's leases and our filler messages would never expire. We
-// recognize such a server by its dropping AllowMsgTTL from a stream's configuration. In a cluster of mixed versions, the result
-// can differ from one request to the next.
+// Servers before 2.11 silently ignore message TTLs, so a dead process's leases and our filler messages would never expire. Such a
+// server drops AllowMsgTTL from a stream's configuration, which is how we recognize it. In a cluster of mixed versions, the
+// result can differ from one request to the next.
 
 // errNoTTL means that the server ignores message TTLs.
 var errNoTTL = errors.New("logs that keep the order of keys (PerKey) need nats-server 2.11 or later, on each server of a cluster: " +
@@ -70,7 +70,8 @@ type overdue struct {
 	until    time.Time
 }
 
-// check returns the lease's revision if it has gone unrenewed for a full TTL, and otherwise 0. It queries the broker once per TTL.
+// check returns the lease's revision if the lease has not been renewed for a full TTL, and otherwise 0. It queries the broker
+// once per TTL.
 func (o *overdue) check(ctx context.Context, c *catalog, subject string) uint64 {
 	if time.Now().Before(o.until) {
 		return 0
@@ -84,7 +85,7 @@ func (o *overdue) check(ctx context.Context, c *catalog, subject string) uint64 
 	if m.Sequence == o.revision {
 		return m.Sequence
 	}
-	// Count the TTL from now on the local clock. That is safe, because the holder started counting earlier.
+	// Count the TTL on the local clock, starting now. That is safe, because the lease's holder started counting earlier.
 	ttl, err := time.ParseDuration(m.Header.Get(ttlHeader))
 	if err != nil {
 		return 0
@@ -94,8 +95,8 @@ func (o *overdue) check(ctx context.Context, c *catalog, subject string) uint64 
 }
 
 // watchedLeases remembers when other processes' leases are due to expire. Detecting an expiry takes a full TTL of watching, but a
-// subscription that trims or moves a log closes sooner. It stores what it saw here, and the next subscription continues from
-// that.
+// subscription that trims or moves a log does not live that long. So each subscription stores its observations here, and the next
+// one continues from them.
 type watchedLeases struct{ bySubject sync.Map }
 
 // watchedFor is how long a lease is remembered if nobody asks for it again.

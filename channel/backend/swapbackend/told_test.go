@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/swapbackend"
 )
 
-// notFoundError matches backend.ErrNotFound. It runs the callback meanwhile() when errors.Is inspects it.
+// notFoundError matches backend.ErrNotFound. Its callback runs whenever errors.Is inspects the error.
 type notFoundError struct{ meanwhile func() }
 
 func (*notFoundError) Error() string { return "not found" }

@@ -34,11 +34,12 @@ type answerer struct {
 	wakes *callers.Owed // the answer to pass to Hooks.WakeCaller once owed is stored
 }
 
-// answerCaller gives the caller the flow's final answer, reply, which may be nil. It returns the event to forward.
+// answerCaller gives the caller the flow's final answer, which may be nil. It returns the event to forward.
 func (an *answerer) answerCaller(s *flow.Step, reply *event.Event) *event.Event {
 	var a callers.Answer
 	if reply != nil {
-		// The answer's data is only on local disk if a change to the flow made this step the last one. Move it to the payload store.
+		// If a change to the flow made this step the last one, the answer's data may exist only on local disk. Move it to the
+		// payload store.
 		if reply = flow.WithoutCaller(reply); payload.Spooled(reply) {
 			reply, _ = an.out.rehome(s.Channel, reply) // ignore the error: storeAnswer tries again
 		}
@@ -90,8 +91,8 @@ func (an *answerer) notifyCaller(s *flow.Step, a callers.Answer) {
 	if caller.Workflow { // always wake a calling workflow run: Hand may have given the answer to a stale copy of that run
 		an.wakes = &callers.Owed{Caller: caller, Answer: a}
 	}
-	// Store the answer if no waiting request took it, or if the caller may fetch it again (Named). Also store it if it has a
-	// payload, because a request that fails to read the payload refers the caller to the stored answer.
+	// Store the answer if no waiting request took it, or if the caller may fetch it again (Named). Also store an answer with a
+	// payload: if the waiting request fails to read the payload, it refers the caller to the stored answer.
 	if !handed || caller.Named || a.Event != nil && a.Event.Payload != nil {
 		if a.Event != nil && a.Event.Payload == nil && !an.hasCapacity() {
 			a = callers.Answer{Failure: callers.NoRoom(s.StepName())}

@@ -48,7 +48,8 @@ func (r *runner) startPartitions(s *flow.Step) {
 	}
 }
 
-// orderOf returns the partition's order whose side log is named purpose, or nil. r must read partition 0. eng.mu must be held.
+// orderOf searches the partitions for the order whose side log has the given purpose, and returns nil if there is none. r must be
+// the runner of partition 0. eng.mu must be held.
 func (r *runner) orderOf(purpose string) *order {
 	for _, p := range append([]*runner{r}, r.partitions...) {
 		if p.order != nil && p.order.purpose == purpose {
@@ -58,7 +59,7 @@ func (r *runner) orderOf(purpose string) *order {
 	return nil
 }
 
-// foundSides handles a listing of the existing side logs. all is false if a broker did not respond.
+// foundSides handles a listing of the existing side logs. The flag is false if a broker did not respond.
 func (eng *Engine) foundSides(names []string, all bool) {
 	eng.ReadSides(names...)
 	eng.hooks.Recorder.Found(names)
@@ -73,7 +74,8 @@ func (eng *Engine) foundSides(names []string, all bool) {
 	}
 }
 
-// ReadSides starts runners for the named side logs. It skips those of unknown subscriptions, and those not for waiting events.
+// ReadSides starts runners for the named side logs. It skips a log if its subscription is unknown, or if it is not a log of
+// waiting events.
 func (eng *Engine) ReadSides(names ...string) {
 	eng.mu.Lock()
 	defer eng.mu.Unlock()
@@ -129,8 +131,8 @@ func (r *runner) leave() {
 	r.stop()
 }
 
-// TryNow immediately retries the events that are backing off at the subscriptions selected by want, and returns their number. It
-// does not affect events in the key queues of an Ordered channel, or events scheduled for later delivery.
+// TryNow immediately retries the events that are backing off at the subscriptions that the callback selects, and returns the
+// number of events. It does not affect events in the key queues of an Ordered channel, or events scheduled for later delivery.
 func (eng *Engine) TryNow(ctx context.Context, want func(*flow.Channel, *flow.Subscription) bool) (events int64, err error) {
 	var sides []*runner
 	chosen := eng.wanted(want)
@@ -161,7 +163,7 @@ func (eng *Engine) TryNow(ctx context.Context, want func(*flow.Channel, *flow.Su
 }
 
 // SetBesideOlderRelease sets whether an older release reads the same logs, or soon will. While that is true, events wait only in
-// memory and the retry side logs are not read; RollBack recovers the events in them. Dead letters are stored as usual.
+// memory and the retry side logs are not read. RollBack recovers the events in those side logs. Dead letters are stored as usual.
 func (eng *Engine) SetBesideOlderRelease(is bool) {
 	if !eng.Sides.Shut(is) {
 		return

@@ -180,7 +180,7 @@ func TestShadow_IsCalledOnceForAnEvent(t *testing.T) {
 	})
 }
 
-// The dispatcher cannot see a step's input inside a pod, so it calls a step with a shadow directly.
+// The dispatcher cannot see a step's input inside a pod. So if a step has a shadow, the dispatcher calls that step directly.
 func TestShadow_AStepWithAShadowIsNotCalledWithinAPod(t *testing.T) {
 	for mode, travels := range map[channel.ShortCircuit]string{
 		channel.Always:    "stored short-circuited short-circuited colocated",

@@ -22,7 +22,7 @@ const (
 	producerMemory = time.Hour
 )
 
-// NoteProducer records that the step uid turned a small event into a large payload.
+// NoteProducer records that the given step turned a small event into a large payload.
 func (eng *Engine) NoteProducer(uid string) {
 	if _, known := eng.producers.Swap(uid, time.Now()); !known {
 		for other, noted := range eng.producers.Range { // prune old entries, so that removed steps do not pile up
@@ -33,7 +33,7 @@ func (eng *Engine) NoteProducer(uid string) {
 	}
 }
 
-// CapacityForAnswers returns an error if the step uid produces large answers and c's namespace is far over its payload quota.
+// CapacityForAnswers returns an error if the given step produces large answers and c's namespace is far over its payload quota.
 func (eng *Engine) CapacityForAnswers(c *flow.Channel, uid string) error {
 	if noted, known := eng.producers.Load(uid); !known || time.Since(noted.(time.Time)) > producerMemory {
 		return nil

@@ -52,7 +52,7 @@ type Queue struct {
 	Paused time.Time `json:"paused,omitzero"`
 }
 
-// OfTarget returns the limit of a Service. The Name is zero if it has none, or t is nil.
+// OfTarget returns the limit of the Service t. The Name is zero if t is nil or has no limit.
 func OfTarget(t *egress.Target) (Name, Rule) {
 	if t == nil || !t.Limited() {
 		return Name{}, Rule{}

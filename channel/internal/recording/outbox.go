@@ -20,8 +20,8 @@ import (
 
 const (
 	// MaxBacklog limits the bytes of history entries buffered in the backend. Lifecycle events have their own limit of the same
-	// size. A small store lowers each limit to 1/storeShare of its size. Namespaces that use little may exceed it: see
-	// budget.Usage.
+	// size. In a small store, each limit is lowered to 1/storeShare of the store's size. Namespaces that use little may still
+	// write when the limit is reached: see budget.Usage.
 	MaxBacklog = 256 << 20
 	storeShare = 8
 	// guaranteedBytes is how much an outbox may hold even when its namespace is over the limit. Otherwise one unavailable sink
@@ -54,8 +54,8 @@ type outbox struct {
 	name, namespace, uid, purpose string
 	usage                         *usage
 	reading                       atomic.Bool
-	// stuckSince is when the current batch was stored. It is zero unless the database rejected the batch. Only read's goroutine
-	// uses it.
+	// stuckSince is when the current batch was stored in the outbox. It is zero unless the database rejected the batch. Only the
+	// goroutine that runs read() uses it.
 	stuckSince time.Time
 	// refused is set if the last write failed. Tasks do not wait for this log until a write succeeds again.
 	refused atomic.Bool
@@ -199,7 +199,8 @@ func (o *outbox) measure(ctx context.Context) (bytes int64) {
 
 func (o *outbox) startReading() {
 	if !o.reading.Swap(true) {
-		// Scale the limits to the store's size now, or a burst could fill a small store before the first periodic measurement.
+		// Scale the limits to the store's size right away. Otherwise a burst could fill a small store before the first periodic
+		// measurement.
 		o.recorder.firstFit.Do(func() {
 			o.recorder.spawn("size of the store", func(ctx context.Context) { o.recorder.fitLimits(ctx, o.name) })
 		})

@@ -72,8 +72,8 @@ func noticeName(namespace, entry string) string {
 
 func (c *Cancellation) name() string { return noticeName(c.Namespace, c.Entry) }
 
-// holdsFor reports whether c applies to an event at step s. It does if c's namespace is "", the step's, or that of a calling
-// flow. This keeps an operator of one namespace from stopping another's flows.
+// holdsFor reports whether c applies to an event at step s. It does if c's namespace is empty, or is the namespace of the step or
+// of a calling flow. This keeps an operator of one namespace from stopping flows in another.
 func (c *Cancellation) holdsFor(s *flow.Step, run flow.Context) bool {
 	for namespace := s.Channel.Namespace; c.Namespace != "" && c.Namespace != namespace; {
 		if run.Returns == "" {
@@ -278,8 +278,8 @@ func (cn *Canceller) WatchCancellations(ctx context.Context) {
 	}
 }
 
-// prune returns the IDs of long-cancelled runs that have no records left. It deletes a run's cancellation only if the ID is also
-// in before, the previous call's result, because a single search can miss a record that is moving between logs.
+// prune returns the IDs of long-cancelled runs that have no records left. Pass it the previous call's result: it deletes a run's
+// cancellation only if both calls found the ID, because a single search can miss a record that is moving between logs.
 func (reg *Registry) prune(ctx context.Context, before map[string]bool) (unused map[string]bool) {
 	unused = make(map[string]bool)
 	for _, c := range reg.known.byName() {

@@ -221,7 +221,7 @@ func TestLateAnswer_TheBranchesOfAJoinMayAnswerLate(t *testing.T) {
 	})
 }
 
-// promising returns a step that answers 202, with fields as the values of Sidestep-Answer-Within, -Choices and -Text.
+// promising returns a step that answers 202. The arguments are its Sidestep-Answer-Within, -Choices and -Text headers.
 func promising(fields ...string) func(*egress.Request) egress.Result {
 	return func(*egress.Request) egress.Result { return egress.Result{Status: 202, Fields: fields} }
 }
@@ -482,8 +482,8 @@ func TestLateAnswer_AnEarlyAnswerFindsItsEventWhenTheFlowIsShortened(t *testing.
 	}
 }
 
-// A change to the flow moves a waiting event to another step. Its answer, accepted while no process led the step, is read before
-// the slow payload store has recorded where the event went. The answer must still reach the event.
+// A change to the flow moves a waiting event to another step. The event's answer was accepted while no process led the step. It
+// is read before the slow payload store has recorded where the event went, and must still reach the event.
 func TestLateAnswer_FindsAWaitThatIsBeingMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)

@@ -77,8 +77,8 @@ type Links struct {
 // LinkKey returns the key under which a workflow's run waits for the answer to one of its calls.
 func LinkKey(c flow.Caller) join.Key { return join.KeyOf(c.Namespace, c.ID) }
 
-// LinksOfRun returns the keys of the answers that the stored run e waits for. First verify that e really is a stored run, because
-// any sender can forge the attribute that holds them.
+// LinksOfRun returns the keys of the answers that the stored run e waits for. The caller must first verify that e really is a
+// stored run, because any sender can forge the attribute that holds the keys.
 func LinksOfRun(e *event.Event) join.Keys { return join.Keys(e.Get(RunLinksAttribute)) }
 
 // LinkURL is the link that is sent to a step with a request. It implements engine.Link.
@@ -139,7 +139,7 @@ type LinkOffer struct {
 	Settled bool
 }
 
-// Offer opens the link l.Key before step s is called. If a duplicate of the event already used the link, it sets l.Settled instead.
+// Offer opens the link l.Key before step s is called. If a duplicate of the event already used the link, Offer sets l.Settled instead.
 func (links *Links) Offer(ctx context.Context, view *flow.View, s *flow.Step, l *LinkOffer, within time.Duration) error {
 	earlier, err := links.Wait(ctx, l.Key)
 	if err != nil {

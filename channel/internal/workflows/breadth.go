@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// This file stops the exponential growth of a workflow whose runs each start it more than once.
+// This file stops the exponential growth that results when each run of a workflow starts that same workflow more than once.
 //
 // An event carries its depth, which limits a linear chain of runs. It cannot carry the total number of runs, because a run knows
 // neither its siblings nor whether an emitted event leads back to its own workflow. So for each accepted event and workflow, each
@@ -19,13 +19,16 @@ import (
 const (
 	// MaxBreadth limits the events sent by the runs of a workflow that starts itself, counted per originally accepted event.
 	MaxBreadth = 10_000
-	// breadthRow is how many such recursive runs are exempt from MaxBreadth. It is the longest possible linear chain of runs.
+	// breadthRow is how many recursive runs are exempt from MaxBreadth. It equals the length of the longest possible linear chain
+	// of runs.
 	breadthRow = 255
 
-	// Runs at the smallest recursion depth seen are exempt from MaxBreadth, but only below alwaysCountedDepth. Otherwise runs
-	// that sleep before they start others could multiply again whenever a restart or an eviction resets the counts.
+	// Runs at the smallest recursion depth seen are exempt from MaxBreadth, but only if that depth is less than
+	// alwaysCountedDepth. Otherwise runs that sleep before they start others could multiply again whenever a restart or an
+	// eviction resets the counts.
 	alwaysCountedDepth = 16
-	// At most 2*breadthGeneration run families are tracked. Beyond that, the namespace with the most forgets its older half.
+	// At most 2*breadthGeneration run families are tracked. Beyond that, the namespace with the most families loses the older
+	// half of them.
 	breadthGeneration = 4096
 )
 

@@ -15,9 +15,9 @@ import (
 //	              '-- workflow 2: w4          workflow that has had the least, and there to the run that came first.
 //	namespace b ----- workflow 3: w5
 //
-// The algorithm is start-time fair queueing (Goyal, Vin and Cheng, 1996), so being idle earns no credit. Long computations yield
-// periodically, but some cannot. Two spare slots keep those from blocking small workflows: one is reserved for a workflow with no
-// running turn, and one for a namespace with no running turn.
+// The algorithm is start-time fair queueing (Goyal, Vin and Cheng, 1996), so being idle earns no credit. Most long computations
+// yield periodically. So that the others cannot block small workflows, there are two spare slots: one is reserved for a workflow
+// with no running turn, and one for a namespace with no running turn.
 //
 // The queue has no goroutine of its own: ending a turn starts the next ones.
 
@@ -27,7 +27,7 @@ type cpuOwner struct{ Namespace, Workflow string }
 // cpuQueue grants turns on the CPU to workflow runs. It is safe for concurrent use.
 type cpuQueue struct {
 	usual int
-	made  time.Time // all times here are durations since made, because time.Since is cheaper than time.Now
+	made  time.Time // the origin of all times here, which are durations because time.Since is cheaper than time.Now
 
 	mu      sync.Mutex
 	slots   []cpuSlot
@@ -51,8 +51,9 @@ type cpuAccount struct {
 	waiters  []*cpuWaiter // oldest first; only in a workflow's account
 	children map[string]*cpuAccount
 	waiting  []*cpuAccount // the children with waiters
-	floor    time.Duration // an idle child's used is raised to this, the highest used of any child at the start of a turn
-	crowd    int           // number of children at which the idle ones are pruned
+	// floor is the highest CPU usage that any child had at the start of a turn. An idle child's usage is raised to this value.
+	floor time.Duration
+	crowd int // number of children at which the idle ones are pruned
 }
 
 type cpuWaiter struct {
@@ -67,7 +68,7 @@ const (
 	minCrowd   = 64
 )
 
-// newCPUQueue returns a cpuQueue that lets one workflow run at most slots turns concurrently.
+// newCPUQueue returns a cpuQueue that lets one workflow run at most the given number of turns concurrently.
 func newCPUQueue(slots int) *cpuQueue {
 	return &cpuQueue{usual: slots, made: time.Now(), slots: make([]cpuSlot, slots+spareSlots)}
 }
@@ -78,7 +79,7 @@ func (q *cpuQueue) do(o cpuOwner, f func()) {
 	f()
 }
 
-// leaveCPU yields the current turn, calls meanwhile (which may block), and then waits for a new turn.
+// leaveCPU yields the current turn, calls the given function (which may block), and then waits for a new turn.
 type leaveCPU func(meanwhile func())
 
 // doLong is like do, but f may yield its turn.
@@ -234,8 +235,8 @@ func (q *cpuQueue) waiting() (n int, longest time.Duration) {
 	return n, longest
 }
 
-// stalled returns an error if one turn has run for limit and some waiter has waited just as long. Both conditions are needed: a
-// long queue may still be advancing, and a hung turn that blocks nobody does less harm than a restart.
+// stalled returns an error if one turn has run for the given time and some waiter has waited just as long. Both conditions are
+// needed: a long queue may still be advancing, and a hung turn that blocks nobody does less harm than a restart.
 func (q *cpuQueue) stalled(limit time.Duration) error {
 	n, longest := q.waiting()
 	now := time.Since(q.made)

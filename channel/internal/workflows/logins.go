@@ -105,8 +105,9 @@ type tokenFetch struct {
 	err     error // if both err and token are empty, the fetching call was cancelled
 }
 
-// fetch returns the token request for name. It reuses one that is in flight, or whose token is still fresh and is not the refused
-// one. Otherwise it creates one and sets isNew, and the caller must then send the request.
+// fetch returns the request for the named token. It reuses a request that is in flight, and a finished request whose token is
+// still fresh and differs from the refused token. Otherwise it creates a request and sets isNew, and the caller must then send
+// it.
 func (t *tokens) fetch(name tokenName, refused string) (f *tokenFetch, isNew, isDone bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

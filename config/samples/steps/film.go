@@ -94,7 +94,7 @@ func (f *film) String() string {
 	return fmt.Sprintf("%dx%d, %d frames at %s per second", f.width, f.height, f.frames, f.rate)
 }
 
-// part reads n bytes of the film at offset from. For a film sent by reference, it downloads only that range.
+// part reads n bytes of the film at the given offset. For a film sent by reference, it downloads only that range.
 func (f *film) part(ctx context.Context, from, n int64) ([]byte, error) {
 	if f.url == "" {
 		if from >= f.size {

@@ -86,7 +86,7 @@ type contender struct {
 	title string
 	// ingress limits the measurement to accepting events, up to the 202 response.
 	ingress bool
-	// binary is the program to build, or "" for this one. If sidecar is set, the sidecar is built too.
+	// binary is the program to build; "" means the running program itself. If sidecar is set, the sidecar is built too.
 	binary  binary
 	sidecar bool
 	// apart leaves the contender out of the default run; it must be selected explicitly.

@@ -103,7 +103,7 @@ func (r *replaying) parse(now time.Time) (err error) {
 		}
 	}
 	if r.to.Until.IsZero() {
-		r.to.Until = now // fix the end now, so that events delivered after the preview are not replayed
+		r.to.Until = now // pin the end time, so that events delivered after the preview are not replayed
 	}
 	if r.to.Until.Before(r.to.Since) {
 		return usagef("--until is before --since: nothing was delivered between them")
@@ -173,7 +173,7 @@ func (a *app) printDelivered(f *Fleet, kept []adminapi.Delivered) {
 	}
 }
 
-// sendDelivered replays the events. If the dispatcher stops midway, it does not try another one, which would start over.
+// sendDelivered replays the events. If the dispatcher stops midway, no other is tried, because the replay would start over.
 func (a *app) sendDelivered(ctx context.Context, f *Fleet, r *replaying, rate float64, events int64) error {
 	b := a.notes.Bar()
 	last, err := one(f, func(d Dispatcher) (adminapi.Progress, error) {
@@ -203,7 +203,8 @@ func (a *app) sendDelivered(ctx context.Context, f *Fleet, r *replaying, rate fl
 	return cmp.Or(err, notDone(last, "sent again"))
 }
 
-// nothingRetained returns the error for a flow that retains no events. It says how to turn retention on, and the disk space needed.
+// nothingRetained returns the error for a flow that retains no events. The error says how to turn retention on, and how much disk
+// space that takes.
 func (a *app) nothingRetained(ctx context.Context, f *Fleet, flow string, r *replaying) error {
 	const day = 24 * time.Hour
 	steps, err := a.steps(ctx, f, r.choice)

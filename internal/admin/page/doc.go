@@ -4,9 +4,9 @@
 //	        --GET /api/v1/...------> the routes of internal/admin/adminapi behind it
 //	        --POST /api/v1/...-----> Page lets its own script through --> the same
 //
-// The API routes reject all POSTs from browsers. Page makes one exception: a same-origin request with the token that only its own
-// script can read. To prevent DNS rebinding, browsers must use an IP address, localhost or the server's own name. Probes and
-// metrics are exempt.
+// The API routes reject all POSTs from browsers. Page makes one exception: a same-origin request with the token that only the
+// page's own script can read. To prevent DNS rebinding, browsers must address the server by IP address, as localhost or by its
+// own name. That rule does not apply to probes and metrics.
 //
 // static/ needs no build step. Its type annotations are in comments, and are checked with static/tsconfig.json.
 package page

@@ -11,9 +11,10 @@ type grower struct {
 	granted chan struct{}
 }
 
-// Grow waits for n more bytes for a caller that already has held bytes. If ctx ends first, it takes nothing and returns the
-// context's error. With Acquire, such callers could deadlock waiting for each other's bytes. So Grow may exceed the budget: it
-// serves its first waiter as soon as the usage is within the budget, not counting the bytes of the callers blocked in Grow.
+// Grow waits for n more bytes on behalf of a caller that already holds some; held says how many. If ctx ends first, Grow takes
+// nothing and returns the context's error. With Acquire, such callers could deadlock waiting for each other's bytes. So Grow may
+// exceed the budget: it serves its first waiter as soon as the usage is within the budget, not counting the bytes of the callers
+// blocked in Grow.
 func (b *Budget) Grow(ctx context.Context, held, n int64) error {
 	b.mu.Lock()
 	if len(b.growers) == 0 && b.used-held <= b.total {

@@ -136,7 +136,7 @@ func (f *SpoolFile) leave() {
 	}
 }
 
-// Open returns a reader, which must be closed, or ErrUnreadable.
+// Open returns a reader, which the caller must close. It may fail with ErrUnreadable.
 func (f *SpoolFile) Open() (*SpoolReader, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

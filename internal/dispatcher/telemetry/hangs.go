@@ -30,7 +30,7 @@ type busyTarget struct {
 	what   string // for example "step charge of default/order"
 	attrs  []any
 	events int
-	// since is when the oldest call began, and until is when that call times out (zero if it has no timeout).
+	// The time when the oldest call began, and the time when it times out (zero if it has no timeout).
 	since, until time.Time
 }
 

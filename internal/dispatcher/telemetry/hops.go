@@ -51,7 +51,7 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 		Pod: h.Pod, Spilled: h.Spilled.String(), Final: h.Final, For: wholeNames(h.For), Ending: string(h.Halt),
 	}
 	nameRun(&l, h.Subscription, h.Event)
-	// No step was called in these cases, so report success under a fixed label. The subscription may now serve another step.
+	// No step was called in these cases, so report success. Use a fixed label, because the subscription may now serve another step.
 	switch h.Halt {
 	case flow.StepLeftOut:
 		l.Step, l.Status = adminapi.RemovedStep, http.StatusOK
@@ -83,7 +83,8 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 	return l
 }
 
-// nameRun sets h.WorkflowID. If e is not the event that started the run, it also sets h.RunID and h.RunSource to that event's.
+// nameRun sets h.WorkflowID. If an event other than e started the run, it also sets h.RunID and h.RunSource to that event's id
+// and source.
 func nameRun(h *adminapi.Hop, s *channel.Subscription, e *event.Event) {
 	run := &flow.ContextIn(e).Run
 	if h.WorkflowID = s.WorkflowID(*run); run.ID != e.ID || run.Source != e.Source {

@@ -43,7 +43,7 @@ func (e *environment) first(names ...string) (name, value string) {
 	return "", ""
 }
 
-// choice returns the lowercased value of the first variable that is set. It returns "" if that value is not in known.
+// choice returns the lowercased value of the first variable that is set. It returns "" if that is not one of the known values.
 func (e *environment) choice(known []string, names ...string) string {
 	name, value := e.first(names...)
 	if v := strings.ToLower(value); value == "" || slices.Contains(known, v) {
@@ -71,7 +71,7 @@ func (e *environment) exporter() string {
 	return found
 }
 
-// WithEnvironment returns c with OpenTelemetry's environment variables applied, which it reads with getenv. They choose the
+// WithEnvironment returns c with OpenTelemetry's environment variables applied, as read by getenv. The variables choose the
 // exporter if c has none, and the SDK uses them for endpoints, headers, certificates, sampling and the resource. OpenTracer logs
 // and ignores variables with unsupported values.
 func (c TracingConfig) WithEnvironment(getenv func(string) string) TracingConfig {

@@ -21,7 +21,8 @@ import (
 const (
 	// defaultKeep is the retention of a run if none of its entries sets Keep.
 	defaultKeep = 7 * 24 * time.Hour
-	// longestSilence is added to the retention of an unfinished run. It is finite because the run's final entry may have been lost.
+	// longestSilence is added to the retention of an unfinished run. Such a run must still expire, as its final entry may have
+	// been lost.
 	longestSilence = 366 * 24 * time.Hour
 	// longestText is the maximum size of a text column in bytes. Four such columns must fit in one PostgreSQL index entry.
 	longestText = 512

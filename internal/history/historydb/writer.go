@@ -41,7 +41,8 @@ func (w *writer) close() {
 	for _, s := range w.prepared { // open statements would keep the SQLite connection and its locks alive
 		s.Close()
 	}
-	// ErrBadConn is the only way to discard the connection. Otherwise it would return to the pool, possibly in mid-transaction.
+	// Returning ErrBadConn is the only way to discard the connection, which would otherwise go back to the pool, possibly in
+	// mid-transaction.
 	_ = w.conn.Raw(func(any) error { return driver.ErrBadConn })
 }
 
@@ -151,7 +152,7 @@ func (t *tx) exec(statement string, args ...any) error {
 	return err
 }
 
-// bulk is the template of a multi-row SQL statement: head, then one item per row with between as separator, then tail.
+// bulk is the template of a multi-row SQL statement: head + item + between + item + ... + tail, with one item per row.
 type bulk struct{ head, item, between, tail string }
 
 func insert(table, columns, tail string) bulk {

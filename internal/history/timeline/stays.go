@@ -85,7 +85,7 @@ func (w *whereabouts) atStep(h *adminapi.Hop) adminapi.Now {
 // certain reports whether the dispatchers still remember every delivery attempt made since the given time.
 func (w *whereabouts) certain(since time.Time) bool { return !since.Before(w.Since) }
 
-// lost returns a "not known" position, for an event whose attempts after since may no longer be in memory.
+// lost describes an event's whereabouts as "not known", because its attempts after the given time may no longer be in memory.
 func (w *whereabouts) lost(at string, since time.Time) adminapi.Now {
 	n := adminapi.Now{State: adminapi.NotKnown, Since: since, Text: "since " + Clock(since, w.Now)}
 	s := w.step(at)

@@ -13,8 +13,8 @@ import (
 // This file merges three sources. History has a run's past and its end, but not the work since the run last waited. The store
 // shows where an unfinished run waits. Recent calls show what the run is doing right now.
 
-// WithRecorded replaces the events in seen with the matching runs from history. An event that also passed through a flow without
-// history is kept as well.
+// WithRecorded replaces the recently seen events with the matching runs from history. An event that also passed through a flow
+// without history is kept next to its runs.
 func WithRecorded(seen *adminapi.Seen, recorded *adminapi.Recorded) {
 	seen.Reach, seen.More, seen.Next = &recorded.Reach, recorded.More, recorded.Next
 	runs := make([]*joined, len(recorded.Runs))
@@ -131,7 +131,7 @@ func runsOf(hops []adminapi.Hop, runs []*joined) (own []*joined) {
 	return own
 }
 
-// share copies e's hops and positions to the history runs that they belong to. It returns true if that makes e redundant.
+// share copies e's hops and current whereabouts to the runs from history that they belong to. It returns true if e is then redundant.
 func share(e *adminapi.Event, runs []*joined) (whole bool) {
 	hops := slices.Concat(e.Hops, e.UnderWay)
 	own := runsOf(hops, runs)

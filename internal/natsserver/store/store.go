@@ -198,7 +198,7 @@ func (c *Config) options() (*server.Options, error) {
 	}
 	peers := c.Peers
 	if len(peers) <= 1 {
-		// A clustered server needs a route, so give it one to itself. No other host needs to reach that port.
+		// A clustered server needs a route, so give the server a route to itself. No other host needs to reach that port.
 		if o.Cluster.Host == anywhere {
 			o.Cluster.Host = "127.0.0.1"
 		}
@@ -247,7 +247,7 @@ type logger struct {
 	last  atomic.Pointer[string] // the most recent notice
 }
 
-// logProgress periodically logs the server's latest notice, which names the stream being read, until started is called.
+// logProgress periodically logs the server's latest notice, which names the stream being read. Call the returned function to stop it.
 func (l *logger) logProgress(every time.Duration) (started func()) {
 	done := make(chan struct{})
 	var saying sync.WaitGroup

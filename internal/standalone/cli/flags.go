@@ -84,7 +84,7 @@ func (d *Duration) Set(s string) error {
 	return err
 }
 
-// newLogger returns a logger that writes to w from level up, as text or as JSON.
+// newLogger returns a logger that writes messages of at least the given level to w, as text or as JSON.
 func newLogger(w io.Writer, level, format string) (*slog.Logger, error) {
 	o := new(slog.HandlerOptions)
 	var l slog.Level

@@ -14,7 +14,7 @@ import (
 const (
 	// Linger is the minimum time that an activation's end marker is kept, so that slow readers and redelivered runs still find it.
 	Linger = time.Minute
-	// gap is how long a process may go without reading the log and still see every marker. It is half of Linger, to allow for
+	// gap is how long a process may go without reading the log and still see every end marker. It is half of Linger, to allow for
 	// clock skew.
 	gap = Linger / 2
 	// recordBytes bounds a record, so that a large result holds up other runs only briefly.
@@ -60,7 +60,8 @@ func New(c Config) *Log {
 	return l
 }
 
-// request is a queued operation: write entry, read the log to its end, then call inspect on the index. entry and inspect may be nil.
+// request is a queued operation: write the entry, read the log to its end, then call inspect on the index. The fields entry and
+// inspect may be nil.
 type request struct {
 	entry   *entry
 	inspect func(*index) error
@@ -160,8 +161,8 @@ func (l *Log) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// isInStep sets lastRead, and reports whether the index is still reliable. If the log went unread for the duration gap, it clears
-// the index and returns false.
+// isInStep sets lastRead, and reports whether the index is still reliable. If the log went unread for too long (const gap),
+// isInStep clears the index and returns false.
 func (l *Log) isInStep() bool {
 	was := l.lastRead
 	l.lastRead = time.Now()
@@ -175,7 +176,8 @@ func (l *Log) isInStep() bool {
 }
 
 // MayHaveMissed reports whether another process may have finished a run without this process noticing. That can happen if this
-// process was frozen or disconnected until the run's end marker expired. since is the earliest time the work could have started.
+// process was frozen or disconnected until the run's end marker expired. The argument is the earliest time the work could have
+// started.
 func (l *Log) MayHaveMissed(since time.Time) bool {
 	ended := l.gapEnded.Load()
 	return ended != nil && time.Since(*ended) < Linger && ended.Sub(since) > gap

@@ -74,8 +74,8 @@ type Data struct {
 	Partial bool
 }
 
-// Put stores d as a file, and decompresses gzip. Other compressions yield a *workflow.Error, because files have no encoding. Put
-// returns a nil file if d has neither data nor a content type.
+// Put stores d as a file, decompressing it if it is gzipped. Any other compression yields a *workflow.Error, because files have
+// no encoding. Put returns a nil file if d has neither data nor a content type.
 func (s Store) Put(ctx context.Context, d Data) (*workflow.File, error) {
 	const gzipMagic = "\x1f\x8b"
 	from := bufio.NewReader(d)

@@ -24,8 +24,8 @@ type Pod struct {
 	Documents string
 }
 
-// Start starts the sidecar binary for the steps at the URL base, and writes its keys to dir. annotations is appended to the
-// Service's annotations, and args to the sidecar's arguments.
+// Start starts the sidecar binary for the steps at the given base URL, and writes its keys to dir. The given annotations are
+// appended to the Service's, and args to the sidecar's arguments.
 func Start(ctx context.Context, binary, dir, base, annotations string, args ...string) (*Pod, error) {
 	u, err := url.Parse(base)
 	if err != nil {

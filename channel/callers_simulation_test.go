@@ -43,7 +43,7 @@ type simulatedCallers struct {
 	asking map[string]flow.Caller // callers that look up their answer at the end, keyed by event id
 }
 
-// call returns e with a waiting caller attached. Publish that event, and pass the result of publishing to accepted.
+// call returns e with a waiting caller attached. Publish that event, and then call the returned function with the result.
 func (c *simulatedCallers) call(e *event.Event) (_ *event.Event, accepted func(error)) {
 	if c == nil {
 		return e, func(error) {}

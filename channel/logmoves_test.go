@@ -214,8 +214,8 @@ func (m *movingDispatchers) want(round string, rounds int) {
 	})
 }
 
-// After a log has moved to another backend, the first dispatcher that needs one of its side logs recreates it there. The other
-// dispatcher's events must reach the new side log too, although that dispatcher may still remember the old one.
+// After a log has moved to another backend, each of its side logs is recreated there by the first dispatcher to need it. The
+// second dispatcher may still remember the old side log, but its events must reach the new one too.
 func TestLogMove_AllDispatchersReachTheNewSideLogs(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {

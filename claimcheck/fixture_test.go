@@ -133,7 +133,7 @@ func (f *fixture) sweep(t testing.TB, live ...claimcheck.Claim) claimcheck.Swept
 	return swept
 }
 
-// refer fakes the sweeper's query for the oldest unacked record. Each live claim gets a record, ttl/2 before it expires.
+// refer fakes the sweeper's query for the oldest unacked record. Each claim gets a record dated ttl/2 before the claim expires.
 func refer(live ...claimcheck.Claim) claimcheck.Oldest {
 	return func(_ context.Context, namespace string) (oldest time.Time, _ error) {
 		for _, c := range live {

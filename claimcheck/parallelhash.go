@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// parallelHasher reads a payload into the buffer in which it will be cached, and hashes it there
-// while it is being written to the store. So nothing is copied.
+// parallelHasher reads a payload straight into its cache buffer, so nothing is copied. The buffer is hashed while the payload is
+// being written to the store.
 //
 //	src --> buffer --> next
 //	          '------> hashing
@@ -40,8 +40,8 @@ func newParallelHasher(src io.Reader, into []byte, hash func([]byte)) *parallelH
 	return b
 }
 
-// next reads more data straight into the cache buffer. Once that is full, it reads into excess, to
-// detect a payload that is too long.
+// next reads more data straight into the cache buffer. Once the buffer is full, next reads into b.excess, to detect a payload
+// that is too long.
 func (b *parallelHasher) next(maxBytes int) ([]byte, error) {
 	if b.ended {
 		b.stop()

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// Carry returns a claim to the same object for a record of the channel owner. It renews the payload if less than half of its TTL
-// remains. Call Carry before every publish of a record with a claim, even to the same channel. Do not ack the original record
-// until that publish is durable.
+// Carry returns a claim to the same object, for use in a record of the given channel. It renews the payload if less than half of
+// the payload's TTL remains. Call Carry before every publish of a record with a claim, even to the same channel. Do not ack the
+// original record until that publish is durable.
 //
 // Channels in different namespaces do not share objects. Carry then returns ErrOwner, and the payload must be stored again.
 func (r *Checkroom) Carry(ctx context.Context, c Claim, owner string) (Claim, error) {

@@ -36,7 +36,7 @@ type Pod struct {
 	Namespace string
 	// Sidecar is the sidecar's URL, without a path. The scheme is https if Certificate is set, and http otherwise.
 	Sidecar string
-	// Certificate is the sidecar's PEM-encoded certificate. Steps with an https address run only in pods that have one.
+	// Certificate is the sidecar's PEM-encoded certificate. Steps with an https address run only in pods with a Certificate.
 	Certificate string
 	// Zone is the pod's zone, or "" if unknown. Weight is its relative share of the work under policies that use weights; 1 if
 	// not positive.

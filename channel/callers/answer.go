@@ -65,7 +65,7 @@ type Store interface {
 	Answer(ctx context.Context, c flow.Caller) (Answer, error)
 	// Accept records that the caller's event was accepted.
 	Accept(ctx context.Context, c flow.Caller) error
-	// Accepted returns nil if Accept was called for c, and ErrUnknown otherwise. It may return ErrUnknown once an answer exists.
+	// Accepted returns nil if Accept was called for c, and ErrUnknown otherwise. Once an answer exists, it may return either.
 	Accepted(ctx context.Context, c flow.Caller) error
 }
 

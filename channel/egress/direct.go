@@ -15,8 +15,8 @@ import (
 type Server interface {
 	// Address returns the host and port at which the server accepts plain http.
 	Address() string
-	// Headers returns extra headers for the server, with names in lower case. They replace the
-	// event's headers of the same names. The caller does not change them.
+	// Headers returns extra headers for the server, with names in lower case. They replace the event's headers of the same names.
+	// The caller must not modify the result.
 	Headers() []event.Attribute
 	// Done releases the server. lost is true if it could not be reached, or hung up.
 	Done(lost bool)

@@ -183,8 +183,8 @@ func TestABurstIsServedAsFastAsTheServerCan(t *testing.T) {
 	}
 }
 
-// Soon after a step goes down, its refusals must count against the events' retries instead of being excused as overload. Attempts
-// that wait for a slot must still get one.
+// Soon after a step goes down, its refusals must count against the events' retries instead of being excused as overload. Queued
+// attempts must still get a concurrency slot.
 func TestAServerThatIsGoneIsNotBusy(t *testing.T) {
 	t.Parallel()
 	for _, full := range []outcome{refused, crowded} {

@@ -42,7 +42,8 @@ type Policy struct {
 	Backoff Backoff
 	// Delay is the pause before the first retry. 0 means DefaultDelay, and NoDelay disables pauses.
 	Delay time.Duration
-	// MaxDelay caps a pause, not counting jitter and Retry-After. 0 means no cap, or MaxDefaultPause if Delay is also 0.
+	// MaxDelay caps a pause, not counting jitter and Retry-After. 0 means no cap, unless Delay is also 0: then the cap is
+	// MaxDefaultPause.
 	MaxDelay time.Duration `json:",omitempty"`
 	// RetryAfterMax caps the Retry-After of a 429 or 503. If it is nil or points to 0, Retry-After is ignored.
 	RetryAfterMax *time.Duration
@@ -75,7 +76,7 @@ type Target struct {
 	LimitKey string `json:",omitempty"`
 	// PerKey sets limits for each value of an event attribute. The Client's caller enforces them; see Ticket.
 	PerKey KeyLimit `json:",omitzero"`
-	// IDPerLink appends to the event's id a suffix derived from the URL to which the step posts its late answer. A target that
+	// IDPerLink adds a suffix to the event's id, derived from the link (the URL for the step's late answer). A target that
 	// deduplicates by source and id, such as a JobSink, then ignores a retry but accepts a redrive after a failed wait.
 	IDPerLink bool `json:",omitempty"`
 	// NoKey omits the Idempotency-Key header.

@@ -54,7 +54,7 @@ func TestStalledPathsCountForALimitThatIsSet(t *testing.T) {
 	})
 }
 
-// Until its first answer, a slow server looks as if all its URL paths hang. The client must not react by flooding it.
+// Until a slow server first answers, all its URL paths seem to hang. The client must not react by flooding the server.
 //
 // Goroutine scheduling can double the number of refusals from one run to the next, so the test checks the mean.
 func TestManyPathsSpareASmallSlowServer(t *testing.T) {

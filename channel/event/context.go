@@ -23,15 +23,15 @@ func (e *Event) WithContext(context any) *Event {
 // SetContext is like WithContext, but modifies e. Use it only while the event is being decoded.
 func (e *Event) SetContext(context any) { e.uncommon().context = context }
 
-// TakeContextOf is an optimization that saves a later e.WithContextOf(other) from copying e. It sets e's Context to other's in
-// place, but does nothing if that would allocate. e must not be shared yet.
+// TakeContextOf gives e the other event's Context in place, unless that would allocate. It is only an optimization, which saves a
+// later e.WithContextOf(other) from copying e. The caller must not have shared e yet.
 func (e *Event) TakeContextOf(other *Event) {
 	if e.rare == nil && other.ContentEncoding() == "" && other.literals() == "" {
 		e.rare = other.rare
 	}
 }
 
-// WithContextOf returns a copy of e with the Context of other, or e itself if the two already share it.
+// WithContextOf returns a copy of e that has the other event's Context. If the two already share a Context, it returns e itself.
 func (e *Event) WithContextOf(other *Event) *Event {
 	switch {
 	case e.rare == other.rare:

@@ -45,7 +45,7 @@ func newDecoder() *decoder {
 	return d
 }
 
-// event finishes decoding, after all headers have been passed to take.
+// event finishes decoding, after all headers have been passed to d.take.
 func (d *decoder) event(body []byte) (*Event, error) {
 	e := &d.e
 	if len(e.Transport) > 0 {
@@ -168,7 +168,7 @@ func (e *Event) addEncoding(add func(name, value string)) {
 	}
 }
 
-// add copies s into the buffer. If the buffer is full it allocates a new one; earlier strings keep the old one alive.
+// add copies s into the buffer. A full buffer is replaced by a new one, and stays alive as long as earlier strings point into it.
 func (d *decoder) add(s string) string {
 	if len(s) == 0 {
 		return ""

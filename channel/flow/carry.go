@@ -25,7 +25,7 @@ var notCarried = []string{
 	"dataref", OriginAttribute, "deliverat", "deliverafter",
 }
 
-// CheckCarry returns an error unless name may be in Channel.Carry.
+// CheckCarry returns an error if the given name is not allowed in Channel.Carry.
 func CheckCarry(name string) error {
 	switch {
 	case name == CarryData:

@@ -132,7 +132,7 @@ type Hop struct {
 	Channel      *Channel
 	Subscription *Subscription
 	Event        *event.Event
-	// Identity is the Step.Identity of the event's step. If the flow has changed, that step may not be Subscription.
+	// Identity is the Step.Identity of the event's step. If the flow has changed, the Subscription field may refer to another step.
 	Identity string
 	// Reference is true if a link to the event's data was sent instead of the data.
 	Reference bool
@@ -158,8 +158,7 @@ type Hop struct {
 	Pod string
 	// Spilled is why direct step-to-step delivery was interrupted just before this attempt, if it was.
 	Spilled SpillReason
-	// Pause is how long the event waits after a failed attempt before the next one; 0 if
-	// there is none.
+	// Pause is how long the event waits between this failed attempt and the next, or 0 if it does not wait.
 	Pause time.Duration
 	// Final is true if the attempt failed and the policy allows no more retries.
 	Final bool
@@ -253,8 +252,8 @@ type End struct {
 	// Steps is the number of steps run. Took is the time since the record was received, or the duration of a redrive.
 	Steps int
 	Took  time.Duration
-	// Risk is how long the event was processed without being stored, which is the work that a crash would have repeated. Again
-	// counts the steps that may already have been run by a process that crashed.
+	// Risk is how long the event was processed without being stored, which is the work that a crash would have repeated. The
+	// Again field counts the steps that a crashed process may already have run.
 	Risk  time.Duration
 	Again int
 }

@@ -25,8 +25,8 @@ import (
 //
 //	;<uncounted since, unix ms, or 0>;<leg>;<pauses>
 //
-// It is written only if one of them is set, so that older releases can read all other records. For the same reason, Tried.Final
-// is encoded as a <retry after> of -1 instead of a new field.
+// Version 2 is written only if one of these fields is set, so that older releases can read all other records. For the same
+// reason, Tried.Final is encoded as a <retry after> of -1 instead of a new field.
 //
 // The header is signed because other programs may write to the broker's logs. A forged "already failed with 400" would
 // dead-letter any event without an attempt. The signature covers the event's id and source, so it cannot be moved to another
@@ -98,9 +98,9 @@ func (s *Signer) Header(e *event.Event, uid string, p *Progress) backend.Header 
 	return backend.Header{Name: triedHeader, Value: payload + ";" + b64(s.sign(e, payload))}
 }
 
-// Progress reads e's retry state at the subscription uid from r. It returns nil if there is none, or if it belongs to another
-// subscription. The UID is not checked for a pending reply: its record is for one subscription only, so a different UID just
-// means that the flow was deleted and recreated.
+// Progress reads from r the retry state of e at the given subscription. It returns nil if r has no such state, or has that of
+// another subscription. The exception is a pending reply, whose UID is not checked: its record serves only one subscription, so a
+// different UID just means that the flow was deleted and recreated.
 func (s *Signer) Progress(r *backend.Record, e *event.Event, uid string) (*Progress, error) {
 	value := HeaderValue(r, triedHeader)
 	if value == "" {

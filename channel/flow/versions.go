@@ -50,9 +50,9 @@ func (r *row) remember(addresses []string, replies Steps) {
 	r.setVersions(append(slices.Clip(past), own))
 }
 
-// Remember sets Channel.Versions on the first channel of each flow in next that has been edited. former is the previous table. A
-// Dispatcher tracks versions in memory by itself. A program that persists its table calls Remember so that they survive a
-// restart.
+// Remember compares the next table with the former one. For each edited flow, it sets Channel.Versions on the flow's first
+// channel in the next table. A Dispatcher tracks versions only in memory, so a program that persists its table calls Remember to
+// make the versions survive a restart.
 func Remember(former, next *Table) { Unapplied(nil).Remember(former, next) }
 
 // between returns the range of versions [from, to], or nil if the flow does not remember both in that order.
@@ -69,7 +69,7 @@ func (r *row) between(from, to Steps) []Version {
 	return nil
 }
 
-// fates traces each step of the version from through all known edits up to the version to.
+// fates traces what became of each step through all known edits between the two given versions.
 func (r *row) fates(from, to Steps) []fate {
 	edit := Steps.fatesInSequence
 	if r.parallel {
@@ -101,8 +101,9 @@ func (r *row) fates(from, to Steps) []fate {
 	return all
 }
 
-// Heir finds a branch to forward the answer of a removed branch: one with the same reply address, or nil. wanted is false if the
-// removed branch had no reply address. were and way come from the event's record, as for StepFor.
+// Heir finds a branch with the same reply address as a removed branch, to forward the removed branch's answer. heir is nil if
+// there is none. wanted is false if the removed branch had no reply address. Both arguments come from the event's record, as for
+// StepFor.
 func (s *Step) Heir(were Steps, way Way) (heir *Step, wanted bool) {
 	order, i, _ := s.row.locate(s, were, way)
 	all := s.row.versions()
@@ -123,8 +124,8 @@ func (s *Step) Heir(were Steps, way Way) (heir *Step, wanted bool) {
 	return nil, reply != StepsAt("")
 }
 
-// Knows reports whether this process remembers steps as a version of s's flow. If not, the version may come from an edit that has
-// not reached this process yet.
+// Knows reports whether this process remembers the given Steps as a version of s's flow. If not, the version may come from an
+// edit that has not reached this process yet.
 func (v *View) Knows(s *Step, steps Steps) bool {
 	r := v.rows[s.rowKey()]
 	return r == nil || steps == "" || steps == r.sums || lastIndex(r.versions(), steps) >= 0
@@ -139,10 +140,10 @@ func lastIndex(all []Version, steps Steps) int {
 	return -1
 }
 
-// Versions returns the versions of the flow of s, the newest last.
+// Versions returns the versions of the flow that contains s, oldest first.
 func (v *View) Versions(s *Step) []Version { return v.rows[s.rowKey()].versions() }
 
-// EditedSince yields one step of each flow whose version changed between former and v.
+// EditedSince yields one step of each flow whose version in v differs from its version in the given earlier View.
 func (v *View) EditedSince(former *View) iter.Seq[*Step] {
 	return func(yield func(*Step) bool) {
 		for key, r := range v.rows {
@@ -154,7 +155,7 @@ func (v *View) EditedSince(former *View) iter.Seq[*Step] {
 	}
 }
 
-// GoneSince returns one step of each flow that is in former but not in v. The steps belong to former.
+// GoneSince returns one step of each flow that is in the given earlier View but not in v. The steps belong to the earlier View.
 func (v *View) GoneSince(former *View) (all []*Step) {
 	for key, r := range former.rows {
 		if v.rows[key] != nil || len(r.versions()) == 0 {
@@ -167,7 +168,7 @@ func (v *View) GoneSince(former *View) (all []*Step) {
 	return all
 }
 
-// Recall merges the older versions that another process has seen into the history of s's flow.
+// Recall adds older versions of s's flow, which another process has seen, to this View's history of the flow.
 func (v *View) Recall(s *Step, seen []Version) {
 	r, now := v.rows[s.rowKey()], time.Now()
 	if r == nil {
@@ -185,7 +186,8 @@ func (v *View) Recall(s *Step, seen []Version) {
 			return
 		}
 	}
-	// Find the longest prefix of our history whose versions are all in seen, and replace it with seen's fuller account.
+	// Find the longest prefix of our history whose versions the other process has all seen. Replace that prefix with the other
+	// process's more complete list.
 	for n := len(own); n > 0; n-- {
 		if upTo := seen[:lastIndex(seen, own[n-1].Steps)+1]; hasInOrder(upTo, own[:n]) {
 			r.setVersions(slices.Concat(upTo, own[n:]))
@@ -195,7 +197,7 @@ func (v *View) Recall(s *Step, seen []Version) {
 	r.setVersions(slices.Concat(seen, own))
 }
 
-// hasInOrder reports whether the slice some is a subsequence of the slice all.
+// hasInOrder reports whether the second slice is a subsequence of the first.
 func hasInOrder(all, some []Version) bool {
 	for _, v := range all {
 		if len(some) > 0 && sameSteps(v, some[0]) {

@@ -153,7 +153,7 @@ func TestConcurrentPostsDoNotMix(t *testing.T) {
 	f.wantBudgetFree()
 }
 
-// net/http treats a client that half-closes as gone, and by default answers 200. We must not, as the event was not stored.
+// net/http treats a client that half-closes as gone, and by default answers 200. That would be wrong here: the event was not stored.
 func TestClientThatClosesItsHalfIsNotToldThatItsEventWasAccepted(t *testing.T) {
 	t.Parallel()
 	g := newGate()

@@ -47,7 +47,8 @@ func (s *Server) respond(ctx *fasthttp.RequestCtx, w *waiter) {
 	s.lingering.conns.Go(func() { s.respondLater(conn, ours, w, r) })
 }
 
-// respondLater sends r on a hijacked connection, first waiting for the response if r is nil. ours is closed once conn is usable.
+// respondLater sends r on a hijacked connection. If r is nil, it first waits for the response. conn is usable only once the given
+// channel is closed.
 func (s *Server) respondLater(conn net.Conn, ours <-chan struct{}, w *waiter, r *http.Response) {
 	defer conn.Close()
 	defer w.close()
@@ -69,8 +70,8 @@ func (s *Server) respondLater(conn net.Conn, ours <-chan struct{}, w *waiter, r 
 	_ = panics.Contain(log, func() error {
 		defer r.Body.Close()
 		r.Body = io.NopCloser(r.Body) // leave closing to the defer above, which also runs after a panic
-		// Buffer the output, or each header costs four system calls. The struct wrapper hides bufio's ReadFrom method, which
-		// would write a large body in small pieces.
+		// Buffer the output, because otherwise each header costs four system calls. The struct wrapper hides bufio's ReadFrom
+		// method, which would write a large body in small pieces.
 		out := bufio.NewWriter(&givenConn{Conn: conn, idle: cmp.Or(s.handler.BodyIdle, DefaultBodyIdle)})
 		return errors.Join(r.Write(struct{ io.Writer }{out}), out.Flush())
 	})

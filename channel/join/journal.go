@@ -64,7 +64,7 @@ type Journal struct {
 	dirty  bool // there may be records to trim
 }
 
-// Open reads the whole journal to build the index. Its parts count against Config.Room until Close.
+// Open reads the whole journal to build the index. The journal's parts count against Config.Room until Close.
 func Open(ctx context.Context, c Config) (*Journal, error) {
 	if c.Room == nil {
 		c.Room = new(Room)
@@ -320,8 +320,8 @@ func (j *Journal) EndByHand(k Key, r Reason) bool {
 	return j.x.endByHand(k, r)
 }
 
-// Each calls show once for each waiting key, roughly in arrival order, until show returns false. It skips a key if none of its
-// parts satisfies want.
+// Each calls show() once for each waiting key, roughly in arrival order, until show() returns false. A key is skipped if want()
+// is false for all its parts.
 func (j *Journal) Each(ctx context.Context, want func(*Part, *backend.Record) bool, show func(Key) bool) error {
 	if err := j.CatchUp(ctx); err != nil {
 		return err

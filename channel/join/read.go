@@ -63,8 +63,8 @@ func (j *Journal) PartHeadersAndRun(ctx context.Context, k Key) ([]*backend.Reco
 	})
 }
 
-// WithoutData returns a record with only r's headers. It copies them, because they may share a buffer with the data and would
-// keep it alive.
+// WithoutData returns a record with only r's headers. The headers are copied, because they may share a buffer with the data,
+// which could then not be freed.
 func WithoutData(r *backend.Record) *backend.Record {
 	headers := slices.Clone(r.Header)
 	for i, h := range headers {

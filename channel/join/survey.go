@@ -57,14 +57,14 @@ func (s *Survey) Missing(p *Part) (slots []int) {
 	return slots
 }
 
-// AwaitsAnswer reports whether p is an event that waits for the late answer of its step, or a run in its mailbox.
+// AwaitsAnswer reports whether p is either a run in its mailbox, or an event that waits for its step's late answer.
 func (p *Part) AwaitsAnswer() bool { return p.ID == acceptedID || p.Role == RunRole }
 
 // IsOfOneRun reports whether all parts of p's key belong to one run. That is true for a Parallel's branches and for a late answer.
 func (p *Part) IsOfOneRun() bool { return p.ID.once() }
 
-// Withdraw permanently removes the parts in gone, which share one key. The parts in staying keep waiting until their deadlines.
-// Any lease on the key ends.
+// Withdraw permanently removes the parts in the first slice, which share one key. The parts in the second slice keep waiting
+// until their deadlines. Any lease on the key ends.
 func (j *Journal) Withdraw(ctx context.Context, gone, staying []Part) error {
 	var ids []ID
 	if gone[0].ID.once() {
@@ -80,7 +80,7 @@ func (j *Journal) Withdraw(ctx context.Context, gone, staying []Part) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for i := range staying {
-		// Restore the first node's own deadline. It currently holds the key's earliest deadline, or 0 if the key was complete.
+		// Restore the first node's own deadline. The node currently holds the key's earliest deadline, or 0 if the key was complete.
 		if h := j.x.find(k, staying[i].ID); h != 0 && h == j.x.first(k) && j.x.find(k, gone[0].ID) != 0 {
 			j.x.at(h).due = j.x.tickAfter(staying[i].Deadline)
 		}

@@ -42,7 +42,7 @@ func (k *retained) found(names []string) {
 	})
 }
 
-// tight reports whether new events are being refused for lack of space. Retained events must then be deleted to free some.
+// tight reports whether new events are being refused for lack of space. Retained events must then be deleted to make space.
 func (k *retained) tight(all map[sidelog.Group][]part) bool {
 	for g := range all {
 		if k.full(g.Log) != nil {
@@ -52,8 +52,8 @@ func (k *retained) tight(all map[sidelog.Group][]part) bool {
 	return false
 }
 
-// full returns why a channel cannot retain more events, or nil. It ignores the namespace's log quota, because retained events do
-// not count towards it.
+// full returns an error if a channel cannot retain more events. It ignores the namespace's log quota, which does not apply to
+// retained events.
 func (k *retained) full(log string) error {
 	var quota *backend.QuotaError
 	if err := k.store.Backend.Room(log); err != nil && !errors.As(err, &quota) {
@@ -83,7 +83,8 @@ func (k *retained) prune(ctx context.Context, g sidelog.Group, parts []part) err
 		if err := k.remove(ctx, g, p); err != nil {
 			return err
 		}
-		all, full = all-sizes[i], false // delete only one side log for lack of space; the next prune checks again
+		// A lack of space justifies deleting only one side log. The next prune checks the space again.
+		all, full = all-sizes[i], false
 	}
 	return nil
 }
@@ -121,7 +122,7 @@ func (k *retained) keeps(log string) (time.Duration, bool) {
 	return cmp.Or(max(0, c.Retain), unretained), true
 }
 
-// DeleteDelivered deletes a side log of delivered events, with the payloads that only it refers to.
+// DeleteDelivered deletes a side log of delivered events, along with those of its payloads that nothing else refers to.
 func (st *Store) DeleteDelivered(ctx context.Context, name string) error {
 	log, uid, purpose, _ := backend.ParseSideLog(name)
 	p, known := parsePart(purpose)

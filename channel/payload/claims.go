@@ -28,7 +28,7 @@ type ClaimsConfig struct {
 	LinkBase string
 	// LinkAt, if set, overrides LinkBase. It is called for each link, so the base URL may change.
 	LinkAt func() string
-	// SpoolDir is an existing directory for buffering large data between steps. If it is empty, the payload store is used.
+	// SpoolDir is an existing directory for buffering large data between steps. "" means that the payload store is used instead.
 	SpoolDir string
 
 	// Threshold, MaxEventBytes and LinkTTL are fallbacks for the same settings in channel.Config.Tuning.
@@ -177,8 +177,9 @@ func (c *Claims) Delete(ctx context.Context, p event.Payload) {
 	}
 }
 
-// Rehome stores e's large data where a record of the channel "to" can refer to it. Data in memory or on local disk is uploaded,
-// and data of another namespace is copied. same is an optional stored payload, which is reused if its content is identical.
+// Rehome stores e's large data where a record of the given channel can refer to it. Data in memory or on local disk is uploaded,
+// and data of another namespace is copied. The last argument is an optional stored payload, which is reused if its content is
+// identical.
 func (c *Claims) Rehome(ctx context.Context, to *flow.Channel, e *event.Event, same event.Payload) (*event.Event, error) {
 	if e.Payload == nil && c.IsLarge(e) {
 		p, err := c.StoreAccepted(ctx, event.Incoming{

@@ -177,7 +177,7 @@ func (x *Set) get(s *flow.Step) *shadow {
 	return nil
 }
 
-// Offer queues e for the shadow of step s. h and res describe the call that sent e to s. It never blocks, and ignores retries.
+// Offer queues e for the shadow of step s. It never blocks, and ignores retries. h and res describe the call that sent e to s.
 func (x *Set) Offer(s *flow.Step, e *event.Event, h *flow.Hop, res *egress.Result, timeout time.Duration) {
 	if one := x.get(s); one != nil && res.Status != 0 && !res.Busy && h.Attempt <= 1 {
 		one.offer(s, e, h.Took, res, timeout)
@@ -243,7 +243,7 @@ func (x *Set) release(e *shadowEvent) {
 	x.Budget.Release(e.bytes)
 }
 
-// run calls the shadow with an event, and then with the waiting events.
+// run calls the shadow with e, and then with each queued event until none is left.
 func (x *shadow) run(e *shadowEvent) {
 	for e != nil {
 		if x.life.Err() == nil {

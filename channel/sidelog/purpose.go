@@ -20,8 +20,9 @@ const (
 	// JoinInbox holds events on their way to the process that runs a join. JoinJournal holds those that wait to be joined.
 	JoinInbox   = joinPrefix + backend.OrderedSuffix
 	JoinJournal = joinPrefix + "-parts" + backend.OrderedSuffix
-	// History buffers entries for the history database, and Lifecycle buffers events for a workflow's lifecycle sink. Their
-	// prefix makes every release exclude them from backlogs and quotas, and include them in a move to another backend.
+	// History buffers entries for the history database, and Lifecycle buffers events for a workflow's lifecycle sink. Because of
+	// their prefix, all Sidestep releases exclude these logs from backlogs and quotas, but include them in a move to another
+	// backend.
 	History   = backend.RetainedPrefix + "history"
 	Lifecycle = backend.RetainedPrefix + "lifecycle"
 
@@ -41,8 +42,8 @@ func IsJoin(purpose string) bool { return strings.HasPrefix(purpose, joinPrefix+
 // IsLater reports whether a purpose is for delayed events.
 func IsLater(purpose string) bool { return strings.HasPrefix(purpose, laterPrefix) }
 
-// Queues returns the purpose of the side log where keyed events of an ordered channel wait. Each partition has its own side log,
-// because different processes may read different partitions.
+// Queues returns the purpose (name suffix) of the side log where keyed events of an ordered channel wait. Each partition has its
+// own side log, because different processes may read different partitions.
 func Queues(partition int) string {
 	if partition == 0 {
 		return retryPrefix + "ordered"
@@ -74,8 +75,8 @@ var classes = []class{
 	{retryPrefix + "long", 0},
 }
 
-// Retry returns the purpose (name suffix) of the side log for a retry after pause. Each log accepts pauses slightly over its
-// maximum, so that 10% of jitter does not push an event into the next log, where events wait four times as long.
+// Retry returns the purpose (name suffix) of the side log for a retry after the given pause. Each log also takes pauses slightly
+// over its nominal maximum, so that 10% of jitter does not push an event into the next log, where events wait four times as long.
 func Retry(pause time.Duration) string {
 	for _, c := range classes {
 		if pause <= c.maxPause+c.maxPause/8 {

@@ -48,7 +48,7 @@ func downgrade(ctx context.Context, o options, stdout io.Writer) error {
 	})
 }
 
-// besideController calls use with a System that has not been started. It is for commands that run in the controller's pod.
+// besideController passes an unstarted System to the callback. It is for commands that run in the controller's pod.
 func besideController(ctx context.Context, o options, use func(*reconcile.System) error) (err error) {
 	ctrl.SetLogger(logr.FromSlogHandler(o.logger.Handler()))
 	config, err := ctrl.GetConfig()

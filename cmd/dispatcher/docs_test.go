@@ -46,7 +46,7 @@ func saved(t *testing.T, path string) string {
 	return dir
 }
 
-// block returns a page's first code block in the given language that contains text.
+// block returns a page's first code block that is in the given language and contains the given text.
 func block(t *testing.T, path, language, text string) string {
 	t.Helper()
 	for _, b := range blocks(t, path, language) {

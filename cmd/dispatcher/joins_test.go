@@ -62,7 +62,7 @@ func (j *joinedEvents) only(t *testing.T, key string) (data []byte) {
 	return data
 }
 
-// postPart posts an event until it is accepted, and returns the response body. more holds pairs of header names and values.
+// postPart posts an event until it is accepted, and returns the response body. Further arguments are header name and value pairs.
 func postPart(t testing.TB, url, id, eventType string, data []byte, more ...string) (answer []byte) {
 	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		req, err := http.NewRequest(http.MethodPost, url, bytes.NewReader(data))

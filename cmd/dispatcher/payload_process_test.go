@@ -115,7 +115,7 @@ type moment struct {
 
 func newMoment() *moment { return &moment{come: make(chan struct{})} }
 
-// now fires the signal, and reports whether this was the first call.
+// now triggers the signal. It returns true only on the first call.
 func (m *moment) now() (first bool) {
 	m.once.Do(func() {
 		first = true

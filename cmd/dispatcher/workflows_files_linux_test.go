@@ -30,7 +30,7 @@ func filmOf(stage int, size int64) io.Reader {
 	return io.LimitReader(rand.NewChaCha8([32]byte{byte(stage)}), size)
 }
 
-// filmSize reads from to its end and returns its size, or -1 if the content differs from the test file filmOf(stage).
+// filmSize drains the reader and returns the byte count, or -1 if the content differs from the test file filmOf(stage).
 func filmSize(stage int, from io.Reader) (size int64) {
 	film, got, want := filmOf(stage, 1<<40), make([]byte, 1<<16), make([]byte, 1<<16)
 	for {

@@ -220,7 +220,7 @@ func TestTheEventOrAnswerThatWasSentFirstDecides(t *testing.T) {
 		i.wantOutput(t, name, []string{"[1]", `{"answer":"yes"}`}[n%2])
 	}
 
-	// Remove a workflow while it waits for an inner one. Once restored, it must still get the inner run's result.
+	// Remove a workflow while it waits for an inner workflow. Once restored, the outer workflow must still get the inner run's result.
 	i.startRun(t, "outer", "outer", "{}")
 	await.For(t, "both runs to wait", func() bool {
 		runs, _ := api.Runs(t.Context(), adminapi.Choice{ID: "outer"}, false)

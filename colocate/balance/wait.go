@@ -63,11 +63,12 @@ const maxMarginTransfers = 4
 
 // SpillAfter returns how long a chain may wait for a slot at a replica's step before the pod returns it to the dispatcher.
 //
-// It returns 0 if a hand-off to another replica would be clearly faster. A hand-off costs the transfer of payload bytes out and
-// in, plus the wait there. Transfers use bandwidth and waits are only estimates, so a hand-off must win by a margin that grows
-// with the payload, up to the hand-off's own cost.
+// It returns 0 if a hand-off to another replica would be clearly faster. A hand-off costs the time to transfer the payload out
+// and in, plus the wait at the other replica. It must win by a margin, because transfers use bandwidth and waits are only
+// estimates. The margin grows with the payload, but never exceeds the hand-off's own cost.
 //
-// Otherwise it returns limit. Shorter or variable waits made simulated chains change pods needlessly when all were equally busy.
+// Otherwise it returns the given limit. In simulations, shorter or variable waits made chains change pods needlessly when all
+// pods were equally busy.
 func (s *Set) SpillAfter(replica, step string, payload int64, limit time.Duration, exclude ...string) time.Duration {
 	st, now := s.state.Load(), s.b.now()
 	here := st.all.find(replica)
@@ -87,8 +88,8 @@ func (s *Set) SpillAfter(replica, step string, payload int64, limit time.Duratio
 	return limit
 }
 
-// HandOff chooses the replica that is likely to run step soonest, for an event that a busy pod has returned. It returns false if
-// no replica outside exclude is available. The caller must call Choice.Done exactly once.
+// HandOff chooses the replica that is likely to run the given step soonest, for an event that a busy pod has returned. It returns
+// false if all replicas are excluded or unavailable. The caller must call Choice.Done exactly once.
 func (s *Set) HandOff(step string, payload int64, exclude ...string) (Choice, bool) {
 	st, now := s.state.Load(), s.b.now()
 	q := query{set: s, now: now, exclude: exclude, panics: s.panics(st, now)}
@@ -99,8 +100,8 @@ func (s *Set) HandOff(step string, payload int64, exclude ...string) (Choice, bo
 // sample is the maximum number of replicas that soonest compares.
 const sample = 8
 
-// soonest returns the member that would start the step first, and the delay in seconds. It never returns except. If no member is
-// available, it returns nil and infinity.
+// soonest returns the member, other than the given one, that would start the step first, and the delay in seconds. If no member
+// is available, it returns nil and infinity.
 func (q *query) soonest(t *tier, except *member, step string, payload int64) (*member, float64) {
 	n := len(t.candidates)
 	from := 0
@@ -130,7 +131,7 @@ func (m *member) reported(step string) string {
 	return step
 }
 
-// arrival estimates the seconds until a payload that is sent now would get a slot at step.
+// arrival estimates the seconds until a payload that is sent now would get a slot at the given step.
 func (m *member) arrival(step string, payload int64, now time.Duration) float64 {
 	wait := m.waitSeconds(m.reported(step), now)
 	p := m.pod

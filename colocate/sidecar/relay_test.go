@@ -18,7 +18,7 @@ import (
 // relayed is a payload that exceeds two socket buffers, so that a step that does not read blocks the writer.
 var relayed = strings.Repeat("0123456789abcde", 1<<20)
 
-// withEachMemory runs a test in a sidecar with enough memory for relayed, and in a sidecar without.
+// withEachMemory runs a test twice: in a sidecar with enough memory for the relayed payload, and in one with too little.
 func withEachMemory(t *testing.T, test func(t *testing.T, kept bool, memory func(*Config))) {
 	t.Helper()
 	t.Parallel()

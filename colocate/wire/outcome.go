@@ -72,8 +72,8 @@ func (r Reason) Attempted() bool { return r == Status || r == Timeout || r == Un
 // Outcome describes how a chain ended in a pod.
 type Outcome struct {
 	Kind Kind
-	// Event is true if the answer carries an event. For Completed that is the final event, and for Spilled the input of the step
-	// at which the chain stopped. That input is omitted if it is the event that the request carried.
+	// Event is true if the answer carries an event. A Completed chain carries the final event. A Spilled chain carries the input
+	// of the step at which it stopped, unless that input is the request's own event.
 	Event bool
 	// Discarded is true if the last step that ran answered with a body that is not an event.
 	Discarded bool

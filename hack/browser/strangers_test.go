@@ -31,8 +31,8 @@ func arrive(t *testing.T, tab context.Context, text string, by chromedp.Action) 
 	}
 }
 
-// calls sends a request from the open page, and returns the status and the beginning of the answer, or the
-// error that the browser shows the page.
+// calls sends a request from the open page, and returns the status and the start of the response. If the request fails, it
+// returns the error that the page's script sees.
 func calls(t *testing.T, tab context.Context, method, path string) (answer string) {
 	t.Helper()
 	do(t, tab, chromedp.Evaluate(fmt.Sprintf(

@@ -59,14 +59,14 @@ func (j *journal) wake() {
 	j.changed = make(chan struct{})
 }
 
-// showLive makes the journal pass each further call to a step (a hop) to show, instead of storing it.
+// showLive makes the journal stop storing hops (calls to steps), and pass them to the given function instead.
 func (j *journal) showLive(show func(*adminapi.Hop)) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.live = show
 }
 
-// await waits until all(hops, files) is true for the event's recorded step calls and files, and returns them.
+// await waits until the event's recorded step calls and files satisfy the given predicate, and returns them.
 func (j *journal) await(ctx context.Context, id string, all func([]adminapi.Hop, []kept) bool) ([]adminapi.Hop, []kept, error) {
 	for {
 		j.mu.Lock()
@@ -86,8 +86,8 @@ func (j *journal) await(ctx context.Context, id string, all func([]adminapi.Hop,
 	}
 }
 
-// watchHops streams the dispatcher's reports of step calls (hops) into the journal. No call that begins after it returns is
-// missed. stop ends the stream, and waits for the reader to exit.
+// watchHops streams the dispatcher's reports of step calls (hops) into the journal. Once watchHops has returned, no new call is
+// missed. The returned function ends the stream, and waits for the reader to exit.
 func watchHops(ctx context.Context, fail func(error), j *journal, url string) (stop func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)

@@ -8,9 +8,9 @@ import (
 	"unsafe"
 )
 
-// gate holds back a stream's confirmations and deliveries until its messages are on disk. They all pass through the stream's
-// outbox, a queue that calls a size function for each entry and rejects oversized ones. The gate installs itself as that
-// function. It saves the entry, reports it as too large, and appends it to the outbox after the sync.
+// gate holds back a stream's confirmations and deliveries until the stream's messages are on disk. Both pass through the stream's
+// outbox, a queue that calls a size function for each entry and rejects oversized entries. The gate installs itself as that
+// function: it saves each entry, reports the entry as too large, and appends it to the outbox after the sync.
 type gate struct {
 	blocks *blocks
 	layout entryLayout
@@ -28,7 +28,7 @@ type gate struct {
 	tidy        bool      // the next sync must also cover removals, which no client waits for
 }
 
-// The outbox rejects entries larger than outboxLimit. To keep an entry out of the outbox, the gate reports its size as refused.
+// The outbox rejects entries larger than outboxLimit. To keep an entry out, the gate reports the constant "refused" as its size.
 const (
 	outboxLimit = 1
 	refused     = 2
@@ -61,7 +61,7 @@ func installGate(outbox reflect.Value, b *blocks) *gate {
 	return g
 }
 
-// hold is the outbox's size callback. It holds an entry back unless its message is already synced. It runs with g.mu held.
+// hold is the outbox's size callback. It holds an entry back unless the entry's message is already synced. The caller has locked g.mu.
 func (g *gate) hold(entry unsafe.Pointer) uint64 {
 	allSynced := g.last > 0 && g.last <= g.synced
 	if !g.running && (g.layout.deliversUpTo(entry, g.synced) || allSynced && g.layout.confirms(entry)) {
@@ -140,8 +140,8 @@ func (g *gate) syncOnce() {
 	g.spare = entries[:0]
 }
 
-// takeCovered moves the deliveries of already synced messages from g.held to entries, so that they need not wait for another
-// sync. A delivery may overtake publish confirmations in g.held, but no other kind of entry.
+// takeCovered moves the deliveries of already synced messages from g.held to the given slice, so that they need not wait for
+// another sync. The only entries in g.held that a delivery may overtake are publish confirmations.
 func (g *gate) takeCovered(entries []unsafe.Pointer) []unsafe.Pointer {
 	overtaking := true
 	g.held = slices.DeleteFunc(g.held, func(entry unsafe.Pointer) bool {
@@ -180,7 +180,7 @@ func (l entryLayout) ofConsumer(entry unsafe.Pointer) bool {
 	return *(*unsafe.Pointer)(unsafe.Add(entry, l.consumer)) != nil
 }
 
-// deliversUpTo reports whether an entry delivers a message whose sequence is last or less.
+// deliversUpTo reports whether an entry delivers a message with the given sequence or a lower one.
 func (l entryLayout) deliversUpTo(entry unsafe.Pointer, last uint64) bool {
 	sequence := *(*uint64)(unsafe.Add(entry, l.sequence))
 	return l.ofConsumer(entry) && sequence > 0 && sequence <= last

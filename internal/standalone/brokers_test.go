@@ -78,7 +78,7 @@ func TestAStartGoesOnAfterTheBackendWasChangedBack(t *testing.T) {
 	changeBackDuringAStep(t, startServer(t, server.Options{}).ClientURL()).wantBackOnEmbedded()
 }
 
-// If the state file lacks a backend's address, as earlier releases could leave it, startup takes the address from the YAML files.
+// Earlier releases could leave a backend's address out of the state file. Startup then takes the address from the YAML files.
 func TestAStartTakesALostAddressOfABackendFromTheFiles(t *testing.T) {
 	t.Parallel()
 	url := startServer(t, server.Options{}).ClientURL()

@@ -29,8 +29,9 @@
 //
 // # Goroutines
 //
-// Run starts and awaits the replica's goroutines, the reconciler (which deletes drained objects, and starts a goroutine for each
-// subscription whose leftovers it moves), the loop that moves logs between backends, the payload sweeper and the file watcher.
+// Run starts and awaits the replica's goroutines, the reconciler, the loop that moves logs between backends, the payload sweeper
+// and the file watcher. The reconciler deletes drained objects. It also moves the remaining events of removed subscriptions, with
+// one goroutine per subscription.
 //
 // # Decisions
 //

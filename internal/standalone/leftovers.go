@@ -45,14 +45,14 @@ func (s *state) getsLeftovers(t *channel.Table, leftovers *channel.Channel) bool
 	})
 }
 
-// leftoversFrom reports whether c stores the undelivered events of a removed subscription, and returns their original channel.
+// leftoversFrom reports whether c stores the undelivered events of a removed subscription, and returns the channel they came from.
 func leftoversFrom(c *channel.Channel) (string, bool) {
 	name, _, ok := strings.Cut(c.Name, "/")
 	return c.Namespace + "/" + name, ok
 }
 
-// revivedLeftovers checks whether c stores the events of a removed subscription that want declares again. If so, it returns a
-// copy of c with the subscription's new settings. Otherwise it returns nil.
+// revivedLeftovers checks whether c stores the events of a removed subscription that is back in the given table. If so, it
+// returns a copy of c with the subscription's new settings. Otherwise it returns nil.
 func revivedLeftovers(c *channel.Channel, want *channel.Table) *channel.Channel {
 	from, leftovers := leftoversFrom(c)
 	if !leftovers {

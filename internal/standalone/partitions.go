@@ -18,9 +18,9 @@ func (l *reconciler) defaultPartitions() int {
 	return l.brokers.active.Load().Dispatch.Partitions
 }
 
-// partition sets the number of partitions of each channel in want. An existing channel cannot shrink, because the records in its
-// partitions must still be delivered. An ordered channel cannot grow either, because a key would leave its waiting events behind
-// in its old partition.
+// partition sets the number of partitions of each channel in the given table. An existing channel cannot shrink, because the
+// records in its partitions must still be delivered. An ordered channel cannot grow either, because a key would leave its waiting
+// events behind in its old partition.
 func (s *state) partition(want *channel.Table, otherwise int) error {
 	several := func(c *channel.Channel) bool { return c.Partitions > 0 }
 	if otherwise == 0 && !slices.ContainsFunc(want.Channels, several) && !slices.ContainsFunc(s.Table.Channels, several) {

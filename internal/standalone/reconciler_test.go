@@ -55,7 +55,8 @@ func TestRemovedFlowIsDrainedFromItsBeginningToItsEnd(t *testing.T) {
 	}
 }
 
-// A flow is removed while records are queued behind its in-flight limit. They start after the removal, and must still pass all steps.
+// A flow is removed while records are queued behind its in-flight limit. Their delivery starts after the removal, and must still
+// pass all steps.
 func TestRecordsThatBeginAfterTheRemovalRunToTheEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -25,8 +25,8 @@ import (
 // untilDelivered is the deadline of a channel that drains for as long as it takes.
 var untilDelivered = forever.AddDate(-2, 0, 0)
 
-// RollBack prepares the data under c.Data for a release before version 0.1. It returns how many
-// events waited, and how many dead letters were written to letters.
+// RollBack prepares the data under c.Data for a release before version 0.1. It returns how many events were waiting, and how many
+// dead letters it wrote to the given writer.
 func RollBack(ctx context.Context, c Config, letters io.Writer) (waited, written int, err error) {
 	// A rollback serves no requests, but the replica still needs addresses to listen on.
 	c.Listen, c.Admin = "127.0.0.1:0", "127.0.0.1:0"
@@ -78,7 +78,7 @@ type plainLogs struct {
 	made       map[string]*channel.Channel
 }
 
-// log implements channel.Rollback.Log. It returns the channel that takes the waiting events of subscription uid, creating it once.
+// log implements channel.Rollback.Log. It returns the channel for the subscription's waiting events, creating it on first use.
 func (p *plainLogs) log(ctx context.Context, log, uid string, answers bool) (*channel.Channel, error) {
 	key := fmt.Sprint(log, " ", uid, " ", answers)
 	if c := p.made[key]; c != nil {
@@ -123,7 +123,7 @@ func plainLog(from *channel.Channel, sub *channel.Subscription, answers bool) *c
 	}
 }
 
-// add adds c to the table with the drain deadline until, and creates its log. The caller holds l.mu.
+// add adds c to the table with the given drain deadline, and creates c's log. The caller holds l.mu.
 func (l *reconciler) add(ctx context.Context, c *channel.Channel, until time.Time) error {
 	next := &channel.Table{Channels: append(slices.Clone(l.state.Table.Channels), c)}
 	if l.brokers != nil {

@@ -21,8 +21,9 @@ func (r *Run) StopClock(e *Effect) {
 // IsStopped reports whether e's timeout is paused, in which case the next attempt must call StartClock.
 func (r *Run) IsStopped(e *Effect) bool { return e.frame.Left != 0 }
 
-// StartClock resumes e's timeout for an attempt and returns the new deadline, at which Advance must be called. queued reports the
-// time spent waiting for a concurrency slot, which extends the deadline. Each call of it must report only new waiting time.
+// StartClock resumes e's timeout for an attempt and returns the new deadline, at which Advance must be called. The callback
+// reports the time spent waiting for a concurrency slot, which extends the deadline. It must report only time that it has not
+// reported before.
 func (r *Run) StartClock(e *Effect, now time.Time, queued func() time.Duration) time.Time {
 	f := e.frame
 	f.clock = &callTime{f.Left, queued}

@@ -63,7 +63,7 @@ func fieldsSetBy(q *gojq.Query, names []string) []string {
 	return names
 }
 
-// addReads adds the fields that query reads. It modifies query, removing the parts in which "." is not the task's input.
+// addReads adds the fields that the query reads. It also removes from the query the parts in which "." is not the task's input.
 func (use *fieldUse) addReads(query *gojq.Query) {
 	eachNode(reflect.ValueOf(query), func(node any) {
 		switch n := node.(type) {

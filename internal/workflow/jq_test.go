@@ -85,7 +85,7 @@ func TestDearExpressionsFaultTheirRun(t *testing.T) {
 	}
 }
 
-// The jq builtins are given enormous data. One that walks it without counting its work against the limits hangs this test.
+// The jq builtins are given enormous data. This test hangs if a builtin walks the data without counting that work against the limits.
 func TestNoBuiltinWalksDataUncharged(t *testing.T) {
 	t.Parallel()
 	var doubled any = 1

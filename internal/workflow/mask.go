@@ -22,7 +22,7 @@ type Mask struct {
 // secretForm is one way to write a secret.
 type secretForm struct {
 	text string
-	// unescaped lists the strings to search for in a response after unescaping it. It is set only on the secret's original form.
+	// unescaped lists the strings to search for in the unescaped response. Only the secret's original form has this list.
 	unescaped []string
 }
 
@@ -110,7 +110,8 @@ func (m *Mask) Text(text string) string {
 	return text
 }
 
-// hideEscaped masks the parts of text that unescape to secret. It is needed because libraries differ in which bytes they escape.
+// hideEscaped masks the parts of the text that equal the secret once unescaped. It is needed because libraries differ in which
+// bytes they escape.
 func hideEscaped(text, unescaped, secret string) string {
 	read := 0 // current offset in unescaped
 	skipTo := func(end int) {
@@ -246,7 +247,7 @@ func (m *Mask) inToken(token []byte) (without string, found bool) {
 	return without, without != text
 }
 
-// InError masks the secrets in a copy of err if it is an *Error. Other errors are returned unchanged.
+// InError returns a copy of an *Error with the secrets masked. Other errors are returned unchanged.
 func (m *Mask) InError(err error) error {
 	if fault := (*Error)(nil); errors.As(err, &fault) {
 		own := *fault

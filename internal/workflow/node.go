@@ -131,7 +131,7 @@ func (n node) members() iter.Seq2[string, node] {
 	}
 }
 
-// only checks that n is an object with no fields other than the known ones, and returns n.
+// only returns n, after checking that n is an object with no fields other than the known ones.
 func (n node) only(known ...string) node {
 	for key, member := range n.members() {
 		if slices.Contains(known, key) {
@@ -145,7 +145,7 @@ func (n node) only(known ...string) node {
 	return n
 }
 
-// hint returns a suffix for an error about an unknown word: the closest match, or the list of known words.
+// hint returns a suffix for an error about an unknown word. It suggests a close match if there is one, and else lists the known words.
 func hint(word string, known []string) string {
 	if meant := notation.Nearest(word, slices.Values(known)); meant != "" {
 		return fmt.Sprintf("; did you mean %q?", meant)

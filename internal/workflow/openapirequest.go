@@ -268,7 +268,8 @@ func (c *operationCall) accept() string {
 	if all == "" || len(all) > maxName || strings.Contains(all, "*") || slices.ContainsFunc(types, func(t string) bool { return !IsJSON(t) }) {
 		return ""
 	}
-	return all + ", */*;q=0.1" // also accept any other type, because documents often omit those of files and errors
+	// Also accept any other type, because documents often omit the media types of files and errors.
+	return all + ", */*;q=0.1"
 }
 
 // server returns the base URL of the operation.

@@ -82,7 +82,7 @@ type compiler struct {
 	root     node
 	lines    map[string]int
 	problems Problems
-	misspelt map[string]bool // required fields not to report as missing, because their misspelling was reported
+	misspelt map[string]bool // required fields already reported as misspelt, which are not also reported as missing
 
 	expressions   map[[2]string]*expression // keyed by source and by the variables in scope
 	functions     map[string]*function
@@ -186,7 +186,7 @@ func (c *compiler) document(n node) {
 	c.declareEnv(n.get("metadata").get(EnvKey))
 }
 
-// use checks the entries of "use", also the ones that no task refers to.
+// use checks the entries of the "use" section, including those that no task refers to.
 func (c *compiler) use(n node) {
 	n.only("authentications", "errors", "functions", "retries", "timeouts", "secrets", "extensions", "catalogs")
 	c.declareSecrets(n.get("secrets"))

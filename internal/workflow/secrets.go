@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// A run's state never contains a secret. The parts of a call that may read one stay unevaluated until the request is sent:
+// A run's state never contains a secret. The parts of a call that may read secrets stay unevaluated until the request is sent:
 //
 //	Request.Credentials --Resolve(secrets)--> Access --Apply--> the request that is sent
 //	                                            '-----Mask----> the answer, as the run may have it
@@ -135,7 +135,7 @@ func newCredentials(l login, uri *expression, headers, query template) *credenti
 	return t
 }
 
-// remember copies the variables that t reads into a call's arguments, so that t can be evaluated at send time. t may be nil.
+// remember copies the variables used by t into a call's arguments, so that t can be evaluated at send time. A nil t copies nothing.
 func (t *credentialsTemplate) remember(at *activation, arguments map[string]any) {
 	if t == nil {
 		return
@@ -145,7 +145,7 @@ func (t *credentialsTemplate) remember(at *activation, arguments map[string]any)
 	}
 }
 
-// of returns the Credentials for the call e, using the variables that t.remember stored in arguments. t may be nil.
+// of returns the Credentials for the call e, or nil if t is nil. It uses the variables that t.remember stored in the given map.
 func (t *credentialsTemplate) of(e *Effect, arguments map[string]any) *Credentials {
 	if t == nil {
 		return nil
@@ -157,7 +157,7 @@ func (t *credentialsTemplate) of(e *Effect, arguments map[string]any) *Credentia
 	return c
 }
 
-// Credentials are the parts of a Request that are computed when it is sent. They do not change.
+// Credentials are the parts of a Request that are evaluated only at send time. A Credentials value is immutable.
 type Credentials struct {
 	template *credentialsTemplate
 	input    any
@@ -229,7 +229,7 @@ func (r *resolution) resolve(t *credentialsTemplate) error {
 	return r.resolveURL(t.uri)
 }
 
-// fill evaluates a template for headers or a query, and adds the secrets in the result to r.Mask. t may be nil.
+// fill evaluates a template for headers or a query. Any secrets in the result are added to r.Mask. A nil t yields nil.
 func (r *resolution) fill(t template, what string) (any, error) {
 	if t == nil {
 		return nil, nil
@@ -259,7 +259,7 @@ func (r *resolution) hide(t template, data any) (err error) {
 		if t.secrets == nil {
 			return nil
 		}
-		if data == nil { // reject null, or a misspelt key would send the request without the secret
+		if data == nil { // reject null; otherwise a misspelt key would send the request without the secret
 			return r.lacks(t.secrets[0], t.text+" is null")
 		}
 		if text, isScalar := scalarText(data); isScalar {
@@ -270,8 +270,8 @@ func (r *resolution) hide(t template, data any) (err error) {
 	return err
 }
 
-// hideWithin adds to r.Mask each value of the named secrets that occurs in sent, a JSON text. It cuts longer values out of sent
-// first, so that a short value such as "shop" is not masked merely because a token contains it.
+// hideWithin adds to r.Mask each value of the named secrets that occurs in the given JSON text. Longer values are cut out of the
+// text first, so that a short value such as "shop" is not masked merely because a token contains it.
 func (r *resolution) hideWithin(sent string, names []string) {
 	var values []string
 	for _, name := range names {
@@ -291,7 +291,7 @@ func (r *resolution) lacks(secret, what string) *Error {
 	return ConfigurationError("%.100s: the secret %s has the keys [%s]", what, secret, strings.Join(slices.Sorted(maps.Keys(r.secrets[secret])), ", "))
 }
 
-// Apply returns a request with the credentials in it. The error is an *Error.
+// Apply returns a copy of the given request with the credentials added. Any error is an *Error.
 func (a *Access) Apply(open *Request) (*Request, error) {
 	u, err := a.urlFor(open)
 	if err != nil {

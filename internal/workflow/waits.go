@@ -80,7 +80,7 @@ func (r *Run) Promise(e *Effect, name string, until time.Time, choices []string)
 	}
 }
 
-// Extend postpones the deadlines of late answers that are overdue at now. The function later returns each new deadline.
+// Extend postpones the deadlines of late answers that are overdue at the given time. The callback supplies each new deadline.
 func (r *Run) Extend(now time.Time, later func(Wait) time.Time) {
 	r.state.Root.walk(func(f *frame) {
 		if p := f.Promise; p != nil && f.Result == nil && p.Until != 0 && !now.Before(p.Until.time()) {
@@ -98,7 +98,8 @@ func (r *Run) Post(l Mail) {
 	}
 	if !slices.ContainsFunc(r.state.Mail, func(kept *bufferedMail) bool { return kept.For == l.For && kept.Event == l.Event }) {
 		if l.File != nil {
-			// Register the file now, so that it does not expire in the store. The task that consumes l reports any error.
+			// Register the file now, so that it does not expire in the store. Any error is reported later, by the task that
+			// consumes the signal.
 			_ = r.addFile(&l.Message, l.For)
 		}
 		r.state.Mail = append(r.state.Mail, &bufferedMail{Mail: l})
@@ -128,7 +129,7 @@ func (r *Run) hasCome(m moment) bool {
 	return !r.now.Before(m.time()) && (r.opening == 0 || m <= r.opening)
 }
 
-// takeMail removes and returns the first visible signal for any of names. It returns nil if there is none.
+// takeMail removes and returns the first visible signal for any of the given names, or nil if there is none.
 func (at *activation) takeMail(names ...string) *Mail {
 	r := at.Run
 	i := slices.IndexFunc(r.state.Mail, func(l *bufferedMail) bool { return l.Opened != 0 && slices.Contains(names, l.For) })

@@ -47,7 +47,7 @@ func LookForGuard(ctx context.Context, api kubernetes.Interface) (Guard, error) 
 	}, nil
 }
 
-// checkKourier returns the reason why Kourier's gateway must not be bypassed, or nil.
+// checkKourier returns the reason why Kourier's gateway must not be bypassed. A nil reason means that it may be.
 func checkKourier(ctx context.Context, api kubernetes.Interface) (why, err error) {
 	// Knative installs Kourier in the first namespace, OpenShift in the second.
 	for _, namespace := range []string{"knative-serving", "knative-serving-ingress"} {
@@ -87,7 +87,7 @@ func setsAuthorizer(d *appsv1.Deployment) bool {
 			}
 		}
 		if len(c.EnvFrom) > 0 {
-			return true // assume that it does, because envFrom could set the authorizer variable
+			return true // assume an authorizer, because envFrom could set its variable
 		}
 	}
 	return false
@@ -99,7 +99,7 @@ func (r *Router) Respect(g Guard) {
 	r.markDirty()
 }
 
-// guarded returns the KIngresses, with barred set on those whose gateway must not be bypassed.
+// guarded returns the KIngresses. It sets the barred field of those whose gateway must not be bypassed.
 func guarded(all map[string]*ingress, g Guard) map[string]*ingress {
 	if g == nil {
 		return all
@@ -126,8 +126,8 @@ var errMeshOnTheWay = errors.New("the way to its ingress passes a mesh, whose ru
 // kourierGateways are the addresses of Kourier's gateway within a cluster, with Knative and with OpenShift.
 var kourierGateways = []string{"http://kourier-internal.kourier-system", "http://kourier-internal.knative-serving-ingress"}
 
-// AndMesh extends g to forbid direct calls if the way to the gateway passes a service mesh, as reported by behindProxy. Probing
-// the step's pods cannot detect that, because a probe only notices a proxy in front of the probed pod.
+// AndMesh extends g to forbid direct calls if traffic to the gateway passes through a service mesh, as reported by behindProxy.
+// Probing the step's pods cannot detect such a mesh, because a probe only notices a proxy in front of the probed pod.
 func (g Guard) AndMesh(behindProxy func(url string) bool) Guard {
 	return func(class string) error {
 		why := g(class)

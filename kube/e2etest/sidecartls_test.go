@@ -102,7 +102,7 @@ spec:
 		})
 	}
 	colocated()
-	// Kill the pod only if $KILL can do it in place. Otherwise it would be deleted, and its replacement would have no certificate.
+	// Kill the pod only if $KILL can do so in place. Otherwise the pod would be deleted, and its replacement would have no certificate.
 	if envOr("KILL", "") != "" {
 		f.kill(&f.pods(f.ns, "app=together")[0])
 		f.flowing()

@@ -42,7 +42,7 @@ func (r *Brokers) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Result,
 	return r.outcome(ctx, b, errors.Join(err, r.save(ctx, stored, b)))
 }
 
-// deadLetterSink resolves the Broker's dead letter sink. Triggers without one use it.
+// deadLetterSink resolves the Broker's dead letter sink, which is the default for the Broker's Triggers.
 func (r *Brokers) deadLetterSink(ctx context.Context, b *eventingv1.Broker) error {
 	d := b.Spec.Delivery
 	if d == nil || d.DeadLetterSink == nil {
@@ -60,7 +60,7 @@ func (r *Brokers) deadLetterSink(ctx context.Context, b *eventingv1.Broker) erro
 	return nil
 }
 
-// channel creates or updates the Broker's channel, and copies its status to the Broker.
+// channel creates or updates the Broker's channel, and copies the channel's status to the Broker.
 func (r *Brokers) channel(ctx context.Context, b *eventingv1.Broker) error {
 	manage := b.GetConditionSet().Manage(&b.Status)
 	mode, badMode := shortCircuit(b)

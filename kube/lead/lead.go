@@ -26,8 +26,8 @@ const Leases = 8
 func Name(i int) string { return fmt.Sprintf("sidestep-limits-%d", i) }
 
 const (
-	// LeaseFor is how long a Lease lasts without renewal. A dispatcher stops delivering if renewal fails for renewWithin, which
-	// leaves the remaining time for in-flight attempts to finish.
+	// LeaseFor is how long a Lease lasts without renewal. A dispatcher stops delivering once renewals have failed for
+	// renewWithin. In-flight attempts then have the rest of LeaseFor to finish.
 	LeaseFor      = 30 * time.Second
 	renewWithin   = 20 * time.Second
 	retryInterval = 4 * time.Second
@@ -166,7 +166,7 @@ func (l *lease) Create(ctx context.Context, r resourcelock.LeaderElectionRecord)
 }
 
 // Update implements resourcelock.Interface. It refuses to release the Lease before shutdown. After a failed renewal the Lease
-// must expire instead, or another dispatcher would start while events are still in flight here.
+// must be left to expire. Releasing it would let another dispatcher start while events are still in flight here.
 func (l *lease) Update(ctx context.Context, r resourcelock.LeaderElectionRecord) error {
 	if r.HolderIdentity == "" && l.ctx.Err() == nil {
 		return errInUse

@@ -77,7 +77,7 @@ func (w *world) injector() *injector {
 		Client: c, TrustCache: trust, Namespace: system, Host: "127.0.0.1", Every: 50 * time.Millisecond, Logger: w.logger,
 		Now: func() time.Time { return time.Now().Add(time.Duration(in.ahead.Load())) },
 	}
-	// Start the Keeper's clock 40 days back. The test advances it, and the API server would reject a certificate from the future.
+	// Start the Keeper's clock 40 days back, so that the test can advance it: the API server rejects a certificate from the future.
 	in.ahead.Store(int64(-40 * 24 * time.Hour))
 	if err := in.keeper.Load(w.t.Context()); err != nil {
 		w.t.Fatal(err)

@@ -82,8 +82,8 @@ func TestTheStoreOfPayloadsIsChangedWhileItIsUsed(t *testing.T) {
 	w.delivered(l, []string{"last"})
 }
 
-// With one subscription, a payload is deleted right after delivery. Every dispatcher must stop doing so before a second
-// subscription gets its consumer group.
+// With one subscription, a payload is deleted right after delivery. Every dispatcher must stop this early deletion before a
+// second subscription gets its consumer group.
 func TestPayloadsOfASingleSubscriptionAreDeletedEarly(t *testing.T) {
 	w := begin(t)
 	l, second := newLedger(t), newLedger(t)

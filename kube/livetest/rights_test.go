@@ -71,7 +71,7 @@ func TestADispatcherMakesTokensForOIDCAlone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// made waits until a token request succeeds, or fails with the given reason.
+	// made waits until a token request is refused with the given reason. If the reason is "", it waits for success instead.
 	made := func(account, refused string, audiences ...string) {
 		t.Helper()
 		err := w.client.Create(t.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: w.namespace, Name: account}})
@@ -109,7 +109,7 @@ func TestADispatcherMakesTokensForOIDCAlone(t *testing.T) {
 	made(account, "for one audience", channel, "https://kubernetes.default.svc.cluster.local")
 }
 
-// Admission policies must have no parameters, because after a reinstall the API server uses the stale ones until it restarts.
+// Admission policies must have no parameters. After a reinstall, the API server would use stale parameters until it restarts.
 func TestNoAdmissionPolicyHasParameters(t *testing.T) {
 	_, c := api(t)
 	var ours admissionregistrationv1.ValidatingAdmissionPolicyList

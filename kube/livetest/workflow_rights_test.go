@@ -47,8 +47,8 @@ func (w *world) person(name string, roles ...string) client.Client {
 	return c
 }
 
-// beginWithRoles is like begin, but limits the controller to the roles in config/. It adds read access to the kinds that the
-// controller normally reads only in the system namespace.
+// beginWithRoles is like begin, but limits the controller to the roles in config/. As an exception, the controller may read
+// ConfigMaps, Pods and Secrets in every namespace, not just in the system namespace.
 func beginWithRoles(t *testing.T) *world {
 	t.Helper()
 	return beginWith(t, func(w *world) reconcile.Servers {

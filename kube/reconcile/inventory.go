@@ -99,7 +99,7 @@ type inventoryKeeper struct {
 	nextSearch map[string]time.Time // keyed by backend ID
 	written    inventory.List
 	encoded    []byte // cached encoding of the written list
-	// owned caches the consumer groups that belong to channels. versions holds the channels' resource versions at that time.
+	// owned caches the consumer groups that belong to channels. versions holds the resource versions that the cache was built from.
 	owned    inventory.List
 	versions map[types.UID]string
 }

@@ -62,11 +62,11 @@ func (w *work) remove(ctx context.Context) error {
 	return nil
 }
 
-// formerWait is how long past its drain deadline a deleted channel waits for an unreachable backend that its log was leaving.
-// Without this limit, a backend that never recovers would block the deletion of the namespace forever.
+// formerWait is how long a deleted channel waits, past its drain deadline, if a former backend of its log is unreachable. Without
+// this limit, a backend that never recovers would block the deletion of the namespace forever.
 const formerWait = 5 * time.Minute
 
-// abandon gives up on unreachable backends that the log was leaving, once formerWait has passed. It reports whether there were any.
+// abandon gives up on the log's former backends that are still unreachable after formerWait. It reports whether there were any.
 func (w *work) abandon(ctx context.Context) bool {
 	p := w.c.Status.Place
 	if p == nil || w.now.Before(w.drainsUntil().Add(formerWait)) {
@@ -171,7 +171,7 @@ func (w *work) drain(ctx context.Context) (bool, error) {
 }
 
 // deleteLog deletes a drained channel's log, and reports whether the log is gone. If events arrived after the last count,
-// draining resumes. Past the drain deadline, they are instead saved in a paused channel for an operator, or dropped.
+// draining resumes. Past the drain deadline, such events are instead dropped, or saved in a paused channel for an operator.
 func (w *work) deleteLog(ctx context.Context) (bool, error) {
 	ends, err := w.ending(ctx)
 	if err != nil {
@@ -252,8 +252,8 @@ func (w *work) leftToDeliver(ctx context.Context) (left int64, err error) {
 	return left, nil
 }
 
-// fed returns the key of a channel that still sends replies, dead letters or workflow events to this one, or "". The caller waits
-// for that channel, so that a deleted flow drains from its first channel to its last.
+// fed returns the key of another channel that still sends replies, dead letters or workflow events to this channel, or "" if none
+// does. The caller waits for that sender, so that a deleted flow drains from its first channel to its last.
 func (w *work) fed(ctx context.Context) (string, error) {
 	var all v1alpha1.SidestepChannelList
 	if err := w.Client.List(ctx, &all, client.UnsafeDisableDeepCopy); err != nil {

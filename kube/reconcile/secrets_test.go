@@ -177,7 +177,7 @@ func TestSigningKeysAreRenewedOnceAllDispatchersKnowOfSeveral(t *testing.T) {
 	}
 }
 
-// The controller recognizes an older release's pods by the Secret keys that they lack, so the pods in config/ must mount them all.
+// The pods in config/ must mount all Secret keys, because the controller takes a pod that lacks some for an older release.
 func TestTheInstalledPodsTakeAllThatTheyKnowOf(t *testing.T) {
 	for file, want := range map[string][][2]string{
 		"500-store.yaml":      {{StoreSecret, ring.Current}, {StoreSecret, TrustKey}, {StoreSecret, modeKey}},

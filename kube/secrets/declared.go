@@ -23,7 +23,7 @@ func Declared(definition string) []string {
 
 // Remedies checks whether a workflow may read the named Secrets. It maps each name to "" if so, and otherwise to instructions for
 // granting access. It omits Secrets that cannot be checked right now. It also omits Secrets that the workflow's definition does
-// not declare, because names comes from an untrusted caller.
+// not declare, because the given names come from an untrusted caller.
 func (g *Granted) Remedies(ctx context.Context, namespace, definition string, names []string) map[string]string {
 	remedies := make(map[string]string)
 	for _, name := range Declared(definition) {

@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// The controller moves the events of a deleted Sequence or Parallel to one holding channel per step. In the table, these replace
-// the deleted channels, so that the events can still finish the flow:
+// The controller moves the events of a deleted Sequence or Parallel to one holding channel per step. In the table, the holding
+// channels replace the deleted channels, so that the events can still finish the flow:
 //
 //	removed-1f (from greet-kn-sequence-0)  --reply to greet-kn-sequence-1-->  removed-a4 (from greet-kn-sequence-1)
 

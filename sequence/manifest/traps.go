@@ -55,8 +55,8 @@ func (s *Set) missedRepeats() (all Problems) {
 	return all
 }
 
-// missedAnnotations warns about steps that call an annotated Service by uri, because its annotations apply only through a ref.
-// Unrelated local steps often share a port, so there is no warning if the uri has a path that differs from those of the refs.
+// missedAnnotations warns about steps that call an annotated Service by uri, because the annotations apply only through a ref.
+// There is no warning if the uri has a path that none of the refs has, because unrelated local steps often share a port.
 func (s *Set) missedAnnotations() (all Problems) {
 	annotated := make(map[string][]objectKey) // annotated Services, keyed by server address
 	for key, svc := range s.services {

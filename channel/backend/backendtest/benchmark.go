@@ -36,7 +36,7 @@ func benchRecord() *backend.Record {
 	}}
 }
 
-// rounds calls prepare and run on fresh logs until b.N records have been processed. Only run is timed.
+// rounds calls prepare() and then run() on fresh logs until b.N records have been processed. Only run() is timed.
 func rounds(b *testing.B, f *fixture, c backend.Backend, prepare, run func(log string, n int)) {
 	b.ReportAllocs()
 	b.SetBytes(int64(benchRecord().Size()))

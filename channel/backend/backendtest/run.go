@@ -13,7 +13,7 @@ type property struct {
 	run  func(*fixture)
 }
 
-// together lists the properties that do not restart the broker, and can therefore share one.
+// together lists the properties that can share a broker, because they do not restart it.
 func together() []property {
 	return slices.Concat(
 		byteProperties, dedupProperties, publishProperties, groupProperties, settleProperties,
@@ -22,8 +22,9 @@ func together() []property {
 	)
 }
 
-// Run tests a backend against the contract. It calls newHarness several times; each broker must live as long as the test passed
-// in. Run must not run in parallel with other tests, because it checks for leaked goroutines at the end.
+// Run tests a backend against the contract. It calls newHarness several times; each call's broker must live as long as the
+// testing.TB passed to that call. Run must not run in parallel with other tests, because it checks for leaked goroutines at the
+// end.
 func Run(t *testing.T, newHarness func(t testing.TB) Harness) {
 	t.Helper()
 	before := goleak.IgnoreCurrent()

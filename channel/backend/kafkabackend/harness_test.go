@@ -45,7 +45,7 @@ func newBroker(t testing.TB) backendtest.Harness {
 	return h
 }
 
-// newHarness connects to a broker through proxies. Each test has its own topic prefix, so the broker looks empty to it.
+// newHarness connects to a broker through proxies. Each test has its own topic prefix, and so sees an empty broker.
 func newHarness(address string) backendtest.Harness {
 	var proxies sync.Map // backend.Backend -> *brokertest.Proxy
 	var prefixes sync.Map

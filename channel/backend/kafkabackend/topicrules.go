@@ -9,11 +9,11 @@ import (
 // rule is a requirement on a topic setting, so that the topic keeps its records.
 type rule struct {
 	name, want string
-	// enough reports whether a topic with this value keeps its records at least as well as one with the value want.
+	// enough reports whether the given value protects a topic's records at least as well as rule.want does.
 	enough func(value string) bool
-	// notOnCreate omits the setting when a topic is created. Some hosted services reject it, and their default is correct.
+	// notOnCreate omits the setting when a topic is created. Some hosted services reject the setting, but default to the right value.
 	notOnCreate bool
-	// exact requires the value to equal want, so that a longer retention is corrected too.
+	// exact requires the value to equal rule.want, so that a longer retention is corrected too.
 	exact bool
 }
 
@@ -22,7 +22,7 @@ func (r *rule) holds(value string) bool { return r.enough(value) && (!r.exact ||
 
 const unlimited = "-1"
 
-// atLeast returns a check that a duration or size is at least want, where -1 means unlimited.
+// atLeast returns a check that a duration or size is at least the given value. -1 means unlimited.
 func atLeast(want string) func(string) bool {
 	return func(value string) bool {
 		w, _ := strconv.ParseInt(want, 10, 64)
@@ -110,7 +110,7 @@ func lacking(topics []topicRules, has map[string]map[string]string) (wrong []top
 	return wrong
 }
 
-// lacks returns the rules that the settings in has violate. It ignores settings that the service does not report.
+// lacks returns the rules that the given settings violate. It ignores settings that the service does not report.
 func (t *topicRules) lacks(has map[string]string) (broken []rule) {
 	for _, r := range t.rules {
 		if v, ok := has[r.name]; ok && !r.holds(v) {

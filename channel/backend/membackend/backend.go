@@ -231,7 +231,7 @@ func (b *Backend) Kill() {
 	clear(b.subs)
 }
 
-// Cut breaks the connection until Mend. Publishes fail with ErrUnavailable, and its unacked records become available again.
+// Cut breaks the connection until Mend. Publishes fail with ErrUnavailable, and the connection's unacked records can be redelivered.
 func (b *Backend) Cut() {
 	b.store.mu.Lock()
 	defer b.store.mu.Unlock()

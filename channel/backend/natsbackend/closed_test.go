@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Publish adds a log's subject to the stream if it is missing. That must not reopen a log that is sealed or deleted at that moment.
+// Publish adds a log's missing subject to the stream. Doing so must not reopen a log that is concurrently sealed or deleted.
 func TestAPublisherDoesNotOpenALogThatIsClosedMeanwhile(t *testing.T) {
 	t.Parallel()
 	for state, want := range map[state]error{sealed: backend.ErrSealed, deleting: backend.ErrNotFound} {

@@ -210,7 +210,7 @@ func reloaded(t *testing.T, o *server.Options) func(*server.Server) {
 	}
 }
 
-// idle waits until the server receives no more messages. The server has a data race if it handles one while reloading its options.
+// idle waits until no more messages reach the server, which has a data race if a message arrives while it reloads its options.
 func idle(t *testing.T, s *server.Server) {
 	t.Helper()
 	before := int64(-1)

@@ -31,7 +31,7 @@ func newDisk(dir string) *disk {
 	return d
 }
 
-// measure updates d.free. If the file system does not report its free space, it is treated as unlimited.
+// measure updates d.free. Free space is treated as unlimited if the file system does not report it.
 func (d *disk) measure() {
 	_, free, err := space(d.dir)
 	if err != nil {
@@ -40,7 +40,7 @@ func (d *disk) measure() {
 	d.free.Store(free)
 }
 
-// checkSpace returns ErrFull unless more than reserve bytes are free.
+// checkSpace returns ErrFull unless the free space exceeds the given number of bytes.
 func (d *disk) checkSpace(reserve int64) error {
 	if free := d.free.Load(); free <= reserve {
 		return fmt.Errorf("%d bytes left on the disk of %s, %d are kept free: %w",

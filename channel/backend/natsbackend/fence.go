@@ -11,22 +11,22 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A node that wakes from a freeze answers reads from its old state until it learns that it is no longer the leader. It may call
-// a log missing or empty that has records by now. A fenced read rules that out: it first writes a message, which takes a quorum,
-// and accepts only an answer that includes this message.
+// A node that wakes from a freeze answers reads from its old state until it learns that it is no longer the leader. It may report
+// a log as missing or empty although the log has records by now. A fenced read prevents this: the reader first writes a message,
+// which needs a quorum, and accepts only an answer that includes this message.
 
 // stepDownPause is the delay before a possibly stale read is repeated. It lets a former leader notice that it was replaced.
 const stepDownPause = time.Second
 
-// needsFence reports whether a claim that the log is empty must be verified with a quorum. That applies to replicated, ordered
-// retry logs: if one were wrongly taken for empty, newer events would overtake those that wait in it.
+// needsFence reports whether a quorum must confirm that the log is empty. That applies to replicated, ordered retry logs: if such
+// a log were wrongly taken for empty, newer events would overtake those that wait in it.
 func (b *Backend) needsFence(log string) bool {
 	_, _, purpose, _ := backend.ParseSideLog(log)
 	return b.config.Replicas > 1 && b.catalog.supportsTTL.Load() && strings.HasPrefix(purpose, "retry") && strings.HasSuffix(purpose, backend.OrderedSuffix)
 }
 
 // isProvenEmpty reports whether a log is certainly empty or missing. To rule out a stale answer, it first writes a message to the
-// stream, and accepts only an answer that includes it.
+// stream, and accepts only an answer that includes that message.
 func (b *Backend) isProvenEmpty(ctx context.Context, log string) bool {
 	stream, fence, subject := b.names.catalogStream(), b.names.lease("fence"), b.names.logEntry(log)
 	if e, exists := b.catalog.lastSeen(log); exists {

@@ -70,8 +70,8 @@ func TestACatalogThatIsGoneIsNotMadeAgain(t *testing.T) {
 	}
 }
 
-// A process may find a stream missing, and then read in the catalog that it was created, because another process did so in
-// between. It must not conclude that the stream was lost.
+// A process may find a stream missing just before another process creates it, and then see the stream listed in the catalog. The
+// first process must not conclude that the stream was lost.
 func TestAStreamThatIsBeingMadeIsNotTakenForGone(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long: it provokes a race over a hundred times")

@@ -75,9 +75,9 @@ func (d *pulls) received(size int, now time.Time) (large bool) {
 	return large
 }
 
-// spend deducts bytes that arrived, or that the broker reported as unused, from d.credit. At zero it treats the open requests as
-// ended, because the broker sends no notice when a byte limit is used up exactly. The credit is one total for all requests,
-// because a record does not say which request it answers.
+// spend deducts from d.credit the bytes that arrived or that the broker reported as unused. When the credit reaches zero, the
+// open requests count as ended, because the broker sends no notice when a byte limit is used up exactly. The credit is one total
+// for all requests, because a record does not say which request it answers.
 func (d *pulls) spend(bytes int) {
 	if d.credit == 0 {
 		return
@@ -90,8 +90,9 @@ func (d *pulls) spend(bytes int) {
 	}
 }
 
-// ended handles the broker's notice that pull request id is over. undelivered is how many of the requested records it did not
-// send. The request stays in d.open until the others have arrived, because with replicas the notice can overtake them.
+// ended handles the broker's notice that the given pull request is over. undelivered is how many of the requested records the
+// broker did not send. The request stays in d.open until the sent records have arrived, because with replicas the notice can
+// overtake them.
 func (d *pulls) ended(id uint64, undelivered int, now time.Time) (p pull, known, ended bool) {
 	for i := range d.open {
 		if d.open[i].id != id {
@@ -122,7 +123,7 @@ func (m *member) forget() {
 	m.pulls.forgotten = m.pulls.last
 }
 
-// expire drops pull requests that have ended but still lack records. If the oldest request has gone silent, it drops them all.
+// expire drops pull requests that have ended but still lack records. If the oldest request has gone silent, all requests are dropped.
 func (m *member) expire(now time.Time) {
 	// Stop waiting for an ended request's records after pullEnding. They may have arrived and been counted against another
 	// request, because a record does not say which request it answers.
@@ -183,8 +184,8 @@ func (m *member) ask() {
 	}
 }
 
-// askLarge requests one record without a size limit. The Backend has only largeAtOnce slots for such records. So askLarge does
-// nothing unless a Receive is waiting: the record would sit in the buffer and block a slot that other subscribers need.
+// askLarge requests one record without a size limit, but only if a Receive is waiting. Otherwise the record would sit in the
+// buffer and block a slot that other subscribers need: the Backend has only largeAtOnce slots for such records.
 func (m *member) askLarge() {
 	if m.waiting == 0 || len(m.pulls.open) > 0 || m.pulls.queued {
 		return
@@ -236,7 +237,7 @@ func (m *member) returnLarge() {
 		case !h.large || !h.idle:
 			h.idle = h.large
 		case m.order != nil:
-			m.freeLarge(h) // free the slot but do not nack, or later records could overtake this one
+			m.freeLarge(h) // free the slot but do not nack: a nack could let later records overtake this one
 		default:
 			_ = m.b.nc.Publish(h.reply, nak)
 			m.readyBytes -= len(h.msg.Data)
@@ -266,7 +267,7 @@ func (m *member) pull(p pull) bool {
 		// Expire early, so that a suspended process cannot take redeliveries away from the next leader.
 		expires = min(expires, m.order.lease.ttl/2)
 		if expires < 2*heartbeat {
-			heartbeat = 0 // do without: the broker rejects a heartbeat interval above half the expiry
+			heartbeat = 0 // use no heartbeat: the broker rejects an interval above half the expiry
 		}
 	}
 	if !m.request(p.id, p.batch, p.bytes, expires, heartbeat) {
@@ -347,8 +348,8 @@ func (m *member) status(msg *nats.Msg) {
 // proveAfter is how long a subscriber waits for a response to its first pull request before it checks that its consumer exists.
 const proveAfter = 3 * time.Second
 
-// prove checks that the consumer exists if the first pull request has had no response. The consumer may have been deleted just
-// before that request arrived. m.mu must be held.
+// prove checks that the consumer still exists, but only if the first pull request has had no response. The consumer may have been
+// deleted just before that request arrived. m.mu must be held.
 func (m *member) prove(now time.Time) {
 	if !m.unproven.IsZero() && now.Sub(m.unproven) > proveAfter && !m.verifying {
 		m.unproven = time.Time{}

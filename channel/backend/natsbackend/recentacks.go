@@ -6,7 +6,8 @@ import (
 )
 
 const (
-	// fewAcks is the number of remembered acks from which we ask the server which ones it has processed. Fewer just expire by age.
+	// fewAcks is a threshold. With this many remembered acks, we ask the server which ones it has processed. With fewer, they
+	// just expire by age.
 	fewAcks = 256
 	// maxRecentAcks is the maximum number of records in one generation of recentAcks.
 	maxRecentAcks = 1 << 19
@@ -16,7 +17,8 @@ const (
 // or be delayed because the server syncs each one (sync_interval: always). If the server redelivers such a record, the member
 // acks it again instead of returning it from Receive.
 //
-// The maps go from a record's sequence to its timestamp. Both must match, because a server that has lost data reuses sequences.
+// The maps go from a record's sequence to its timestamp. The timestamp must match too, because a server that has lost data reuses
+// sequences.
 type recentAcks struct{ young, old map[uint64]int64 }
 
 func (r *recentAcks) add(m *metadata) {
@@ -75,8 +77,8 @@ func (m *member) forgetAcks(now time.Time) {
 	r.turn()
 }
 
-// askSettled forgets the acks that the server has processed, by querying its ack floor. It applies the floor from the previous
-// call and saves the new one for the next, because the server may not have written the new one to disk yet.
+// askSettled queries the server's ack floor, in order to forget the acks that the server has processed. Each floor is applied
+// only on the following call, because the server may not have written the latest floor to disk yet.
 func (m *member) askSettled() {
 	i, err := m.b.consumerInfo(m.b.ctx, m.entry.shard, m.consumer)
 	m.mu.Lock()

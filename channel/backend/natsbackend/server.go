@@ -187,8 +187,8 @@ func (s *Server) boundCache(ctx context.Context) {
 	}
 }
 
-// broken returns the reason why n can no longer store records, or nil. After one write error a stream silently ignores all
-// publishes while the server keeps running. Only the health check reveals this.
+// broken returns the reason why n can no longer store records, or nil if it still can. After one write error a stream silently
+// ignores all publishes while the server keeps running. Only the health check reveals this.
 func broken(n *server.Server) error {
 	switch {
 	case n == nil:
@@ -197,7 +197,7 @@ func broken(n *server.Server) error {
 		return errors.New("it has turned its store off")
 	}
 	for _, e := range n.Healthz(&server.HealthzOptions{Details: true}).Errors {
-		// Report only write errors. A restart would not help with the others, which are either transient or permanent.
+		// Report only write errors. Other errors either go away by themselves or would survive a restart.
 		if e.Type == server.HealthzErrorStream && strings.Contains(e.Error, "write error") {
 			return errors.New(e.Error)
 		}

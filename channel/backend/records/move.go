@@ -14,14 +14,14 @@ import (
 // MoveAtOnce is how many records of a log are moved concurrently. An ordered log is moved one record at a time.
 const MoveAtOnce = 64
 
-// Group identifies a group of a log, including the group's side logs.
+// Group identifies a consumer group of a log, together with the group's side logs.
 type Group struct {
 	Log, Name  string
 	Ordered    bool
 	Partitions int // number of partitions of the log; 0 means 1
 }
 
-// Move moves a group's unacked records to another group, and the records of its side logs to the matching side logs there.
+// Move moves a group's unacked records to another group. Records in its side logs go to the other group's matching side logs.
 // Retained copies of delivered events are not moved.
 type Move struct {
 	From, To Group
@@ -105,7 +105,7 @@ func (m *Move) one(ctx context.Context, b backend.Backend, from Group, to string
 	}
 }
 
-// sideLogsOf returns the side logs of a log. The result may also include those of other logs.
+// sideLogsOf returns the side logs of the given log. The result may also include side logs that belong to other logs.
 func sideLogsOf(ctx context.Context, b backend.Backend, log string) (names []string, err error) {
 	switch keeper := b.(type) {
 	case backend.SideFinder:

@@ -13,7 +13,7 @@ type reading struct {
 	ctx   context.Context // canceled when this reading is replaced or the subscription is closed
 	end   context.CancelFunc
 
-	// With several feeds there is a goroutine for each, which puts its deliveries into out.
+	// With several feeds, each has a goroutine that sends the feed's deliveries to the out channel.
 	running sync.WaitGroup
 	out     chan *backend.Delivery
 	failing sync.Once

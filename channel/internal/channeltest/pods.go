@@ -48,7 +48,7 @@ func (p *Pods) Run(ctx context.Context, r *channel.PodRun) channel.PodResult {
 	return p.run(ctx, r, pod, n)
 }
 
-// choose returns the pod that can run the most steps of the chain, and their number.
+// choose returns the pod that can run the most steps of the chain, and how many it can run.
 func (p *Pods) choose(r *channel.PodRun) (pod string, most int) {
 	least := 2 // running a single step in a pod gains nothing
 	if r.Spilled != "" {

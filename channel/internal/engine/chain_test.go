@@ -158,8 +158,8 @@ func TestChain_ACycleIsStoredOncePerRound(t *testing.T) {
 	})
 }
 
-// The short circuit changes nothing but the time (docs/guarantees.md): the steps and the
-// sinks see the same, whether events skip the store between steps or not.
+// The short circuit affects only timing (docs/guarantees.md). Steps and sinks receive the same, whether or not events are stored
+// between steps.
 func TestChain_AttemptsAndDeadLettersAreTheSameWithAndWithoutShortCircuit(t *testing.T) {
 	failures := map[string]func(*egress.Request) egress.Result{
 		"400 is final":         Status(400, "bad"),

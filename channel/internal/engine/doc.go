@@ -29,7 +29,7 @@
 // has no error handling of its own. If step k fails, its input is stored in k's channel together with the attempts so far, and
 // the normal code for retries, ordering and dead letters takes over.
 //
-// An event that must wait for more than a moment moves to a side log of its subscription, so that it blocks nothing, and is read
+// An event that must wait for more than a moment moves to a side log of its subscription, where it blocks nothing. It is read
 // again when it is due. Dead letters without a sink are stored in another side log.
 //
 // # Where to look
@@ -71,8 +71,9 @@
 //
 // # Subsystems
 //
-// The engine imports no subsystem, and works without them. hooks.go lists its callbacks into the subsystems. In return, they get
-// some of its stores (engine.go), narrow views of a task (taskviews.go), and a side log that they read themselves (inbox.go).
+// The engine imports no subsystem, and works without any. hooks.go lists the engine's callbacks into the subsystems. In return,
+// subsystems get some of the engine's stores (engine.go), narrow views of a task (taskviews.go), and a side log that they read
+// themselves (inbox.go).
 //
 // # Goroutines
 //

@@ -51,18 +51,18 @@ type Work func(Task, *flow.Step) Outcome
 
 // Detour is work that a subsystem must do before delivery continues, such as adding an answer to a join: see LegState.Detour.
 type Detour interface {
-	// Host returns the UID of the subscription whose stored state the work changes.
+	// Host returns the UID of the subscription that owns the stored state changed by this Detour.
 	Host() string
 }
 
-// Lease is the exclusive right to process state that a subsystem has stored, such as the parts of a join. The task settles the
-// lease just before it acks its record, so a crash before then causes both to be processed again.
+// Lease is the exclusive right to process state that a subsystem has stored, such as the parts of a join. A task settles the
+// lease just before acking its own record. If it crashes earlier, both the state and the record are processed again.
 type Lease interface {
 	Detour
 	// ID identifies the lease. It is part of the deduplication key of the records that the task stores.
 	ID() string
-	// Since returns when the leased work became due, and when this process became the leader. due is set only if the task was
-	// started for this lease.
+	// Since returns two times: when the leased work became due, and when this process became the leader. The first is set only if
+	// the task was started for this lease.
 	Since() (due, led time.Time)
 	// Settle records that the task's outcome is durable. It is retried until it succeeds.
 	Settle(flow.Ending) error
@@ -73,7 +73,7 @@ type Lease interface {
 // Permit is the right to make one attempt under a per-key limit.
 type Permit interface {
 	egress.Ticket
-	// Answered releases the permit and reports the attempt's result. End releases it without a result, and is idempotent.
+	// Answered releases the permit and reports the attempt's result. End releases the permit without a result, and is idempotent.
 	Answered(*egress.Result, *egress.Policy)
 	End()
 }
@@ -81,7 +81,7 @@ type Permit interface {
 // Link is a callback URL that is sent with an attempt, so that the target can answer later.
 type Link interface {
 	Attach(*egress.Request)
-	// Detach removes the URL from the answer or error, so that it does not leak to their readers.
+	// Detach removes the URL from the answer or error, so that whoever reads those does not learn the URL.
 	Detach(egress.Result) egress.Result
 }
 
@@ -98,7 +98,7 @@ type Branches interface {
 	AddEntry(*flow.Channel, *backend.Record)
 	// TakenBy returns the Context of an event that s hands to a nested flow.
 	TakenBy(s *flow.Step, e *event.Event) flow.Context
-	// Answered offers the answer of s, which may be nil, to a join. It returns Undecided if no join takes it.
+	// Answered offers s's answer to a join, and returns Undecided if no join takes it. The answer may be nil.
 	Answered(s *flow.Step, e, answer *event.Event) Outcome
 	// LeftOut returns the outcome of an event whose branch was removed.
 	LeftOut(ctx context.Context, s *flow.Step, e *event.Event) Outcome
@@ -121,7 +121,7 @@ type Links interface {
 // Failing is an event that is about to become a dead letter. Reply is set if the step answered but forwarding the answer failed.
 type Failing struct {
 	Event, Reply *event.Event
-	// InBranch means that the event is in a branch of a join, so the join is told of the failure instead of the caller.
+	// InBranch means that the event is in a branch of a join. The failure is then reported to the join, and not to the caller.
 	InBranch bool
 	Detour   Detour
 }

@@ -79,7 +79,8 @@ func TestLargeAnswers_AreStoredOnlyIfNeededLater(t *testing.T) {
 				WantData(t, got, append(bytes.Clone(data), 0, 1, 2))
 			}
 			wantPuts(w, tt.puts)
-			if !c[2].Subscriptions[0].Subscriber.Reference { // skip the check if a step got a link: its payload stays until the link expires
+			// Skip the check if a step got a link, because a linked payload stays until the link expires.
+			if !c[2].Subscriptions[0].Subscriber.Reference {
 				w.WantNoneLeft()
 			}
 		})

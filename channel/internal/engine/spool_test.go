@@ -185,7 +185,7 @@ func TestSpool_AnAnswerWaitsInTheSpoolForAStepBehindAProxy(t *testing.T) {
 	withSpool(t, "there is no room", func(w *relayWorld) {
 		w.Claims.Spool().SetRoom(int64(len(w.data)) - 1)
 		w.serve(w.answering(), withoutLength(w), accepting)
-		check(w, "s0 1, s1 1, s2 1", 1, 2) // both answers miss the spool, but they are equal, so only one is stored
+		check(w, "s0 1, s1 1, s2 1", 1, 2) // neither answer fits in the spool, but they are equal, so only one is stored
 	})
 	withSpool(t, "after long work it is stored at once", func(w *relayWorld) {
 		w.Claims.Spool().SetRoom(1)

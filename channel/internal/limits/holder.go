@@ -26,7 +26,7 @@ func (lim *Limiter) Holder(woken *Permit) *Holder {
 	return h
 }
 
-// Take returns a permit already granted to h for queue, or else the result of Limiter.Try.
+// Take returns a permit that the given queue has already granted to h. If there is none, it returns the result of Limiter.Try.
 func (h *Holder) Take(queue Queue) *Permit {
 	if t := h.takeSpare(queue); t != nil {
 		return t
@@ -44,7 +44,7 @@ func (h *Holder) takeSpare(queue Queue) (t *Permit) {
 	return t
 }
 
-// WaitIn makes h wait for a permit in each of queues. h leaves all other queues, and releases the unused permits it got from them.
+// WaitIn makes h wait for a permit in each given queue. h leaves all other queues, and releases any unused permits from those.
 func (h *Holder) WaitIn(queues ...Queue) {
 	unwanted, added := h.replace(queues)
 	for _, t := range unwanted {
@@ -76,7 +76,7 @@ func (h *Holder) replace(queues []Queue) (unwanted []*Permit, added map[Ref]Queu
 	return unwanted, added
 }
 
-// Granted returns a channel that is signalled when Take may succeed. h may be nil.
+// Granted returns a channel that is signalled when Take may succeed. A nil h yields a nil channel.
 func (h *Holder) Granted() <-chan struct{} {
 	if h == nil {
 		return nil
@@ -84,7 +84,7 @@ func (h *Holder) Granted() <-chan struct{} {
 	return h.granted
 }
 
-// Close leaves all queues, and releases the permits that were granted but not taken.
+// Close removes the Holder from all queues, and releases the permits that were granted but not taken.
 func (h *Holder) Close() { h.WaitIn() }
 
 // Waits implements Owner.

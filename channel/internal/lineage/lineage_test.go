@@ -34,7 +34,8 @@ func (f *fakeNotes) PutGlobalNote(_ context.Context, name string, text []byte, _
 
 func stepsOf(letters string) flow.Steps { return flow.StepsAt(strings.Split(letters, "")...) }
 
-// having returns a View that has seen the given versions of a Sequence, and its first step. "ab abc" means that step c was added.
+// having returns a View that has seen the given versions of a Sequence, and the Sequence's first step. The versions "ab abc" mean
+// that step c was added.
 func having(t *testing.T, versions string) (*flow.View, *flow.Step) {
 	t.Helper()
 	v, err := flow.NewView(0, new(flow.Table), nil)

@@ -27,7 +27,7 @@ const (
 	seqEnded
 )
 
-// seqOfDeath returns the Seq of a run that was dead-lettered at the given time. Its redrive uses that Seq plus one.
+// seqOfDeath returns the Seq of a run that was dead-lettered at the given time. A redrive of the run uses that Seq plus one.
 func seqOfDeath(at time.Time) int64 { return 2 * at.UnixMilli() }
 
 // WorkflowFaulted is the event type that a workflow answers with when it raises an error.
@@ -57,7 +57,7 @@ type Page struct {
 	raisedAt string
 	endedAt  time.Time // when the run originally ended; set only if it is replayed after a crash
 
-	// If activation is set, an entry's ID is built from it and from part, the entry's number, and not from the steps. See replay.go.
+	// If activation is set, an entry's ID is built from activation and part (the entry's number) instead of the steps. See replay.go.
 	activation string
 	part       int
 	taped      []byte
@@ -145,8 +145,8 @@ func (p *Page) SetFiles(files *history.Files) { p.entry.Files = files }
 // Raised records the task whose error ended the workflow run.
 func (p *Page) Raised(task string) { p.raisedAt = task }
 
-// now returns when the last recorded step ended, for use as the start of a wait. time.Now could be too late, because the run may
-// already have resumed by the time that its wait is recorded.
+// now returns the end time of the last recorded step, for use as the start of a wait. time.Now could be too late, because the run
+// may already have resumed by the time that its wait is recorded.
 func (p *Page) now() time.Time {
 	if n := len(p.entry.Steps); n > 0 {
 		return p.entry.Steps[n-1].At.Add(p.entry.Steps[n-1].Took)
@@ -200,7 +200,8 @@ func (p *Page) setStatus(status history.Status, seq int64) {
 // finish completes the run or branch with its latest answer. If that answer is a workflow's error, the status is Faulted.
 func (p *Page) finish() {
 	if p.setStatus(history.Completed, seqEnded); !p.endedAt.IsZero() {
-		// Do not let the run end before its last step. It could: endedAt is rounded down to milliseconds, and a reply may follow.
+		// Do not let the run end before its last step. That could happen because endedAt is rounded down to milliseconds, and
+		// because a reply may follow.
 		if p.entry.Ended = p.endedAt; p.now().After(p.endedAt) {
 			p.entry.Ended = p.now()
 		}
@@ -260,7 +261,8 @@ func (p *Page) origin() []string {
 		return nil
 	case p.activation != "":
 		return []string{p.activation}
-	case p.task.Input().Lease != nil: // a woken run: use its wait, not the record that woke it, which may differ after a crash
+	// Identify a woken run by its wait. The record that woke the run may differ after a crash.
+	case p.task.Input().Lease != nil:
 		return []string{p.task.At().Event.Get(waits.WakesAttribute), p.of.LastWait, strconv.Itoa(p.of.Round)}
 	}
 	return p.task.Input().Position()

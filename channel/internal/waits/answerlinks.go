@@ -17,13 +17,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// This file handles requests to answer links, on any dispatcher. The first answer in the inbox wins, and the leader stores that
-// verdict before it acks the record. So a dispatcher that has stored an answer can find out whether it won, even while there is
-// no leader:
+// This file handles HTTP requests to the links that accept late answers, on any dispatcher. The first answer in the inbox wins,
+// and the leader stores that verdict before acking the answer's record. So a dispatcher that has stored an answer can find out
+// whether the answer won, even while there is no leader:
 //
 //	store the answer --> wait for the verdict --none--> is an earlier answer in the inbox? --no--> a verdict by now? --no--> it counts
 
-// verdictWait is how long a request that posted an answer waits for the leading process to decide whether that answer came first.
+// verdictWait is how long a POST of an answer waits for the leader's verdict on whether the answer came first.
 const verdictWait = time.Second
 
 // Link describes the URL to which a step's late answer is posted.
@@ -79,7 +79,8 @@ func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err e
 	switch {
 	case l.host == nil && (l.wait == nil || over && l.wait.Log == ""): // an empty Log means that the event was dropped
 		return nil, ErrLinkGone
-	case l.host == nil && over: // the step is missing, perhaps only briefly, so still tell a second answer that it came too late
+	// The step is missing, perhaps only briefly. Even so, tell the sender of a second answer that it came too late.
+	case l.host == nil && over:
 		verdict, err := co.Links.verdictIn(ctx, l.wait.namespace(), l.key)
 		if err == nil && verdict.State == LinkAnswered {
 			return nil, ErrLinkAnswered
@@ -116,7 +117,7 @@ func (co *Coordinator) linkOf(ctx context.Context, token string) (l *Link, err e
 }
 
 // isUnowned reports whether the wait's subscription is gone while its consumer group still exists. An answer would then not reach
-// the wait, even through a new subscription of the same name. wait may be nil.
+// the wait, even through a new subscription of the same name. It returns false for a nil wait.
 func (co *Coordinator) isUnowned(ctx context.Context, v *flow.View, wait *LinkWait) bool {
 	if wait == nil || v.Step(wait.UID) != nil {
 		return false
@@ -149,7 +150,8 @@ func (l *Link) Choices() []string {
 	return strings.Split(l.choices, ",")
 }
 
-// Choice returns an answer that makes the flow continue with the step's input event. A non-empty choice sets its ChoiceAttribute.
+// Choice returns an answer that makes the flow continue with the step's input event. A non-empty argument becomes the value of
+// ChoiceAttribute.
 func (l *Link) Choice(choice string) *event.Event {
 	return &event.Event{SpecVersion: "1.0", ID: l.key.String(), Source: LateAnswerPath, Type: ChoiceType, Data: []byte(choice)}
 }
@@ -239,8 +241,8 @@ func (co *Coordinator) awaitVerdict(ctx context.Context, l *Link, answer string)
 	return first, notes.putVerdict(ctx, l.host, l.key, first)
 }
 
-// GiveTime extends a link's deadline to now+within and returns the deadline. within is capped at the step's AnswersWithin. A wait
-// is never shortened.
+// GiveTime extends a link's deadline to the given duration from now, and returns the deadline. The duration is capped at the
+// step's AnswersWithin. A wait is never shortened.
 func (co *Coordinator) GiveTime(ctx context.Context, l *Link, within time.Duration) (until time.Time, err error) {
 	if err := l.Err(); err != nil {
 		return until, err

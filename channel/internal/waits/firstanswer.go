@@ -81,7 +81,7 @@ func (t joinTask) followMovedWait(host *flow.Step, p *pendingPart) (moved bool, 
 	return true, co.sendToInbox(t.Context(), t.writer, to, p)
 }
 
-// verdict returns how a closed link ended: answered or over. It also stores that result, if a previous leader failed to.
+// verdict returns how a closed link ended: with or without an answer. It also stores that result, unless it is stored already.
 func (j *term) verdict(host *flow.Step, key join.Key) (linkVerdict, error) {
 	notes := j.co.Links
 	leased := j.Claimed(key)
@@ -103,7 +103,8 @@ func (j *term) verdict(host *flow.Step, key join.Key) (linkVerdict, error) {
 	}
 	if v.State == LinkOpen {
 		if !j.Closed(key) {
-			return v, errNotYet // the wait is not closed yet: another task has just started or stopped ending it
+			// The wait is not closed yet: another task has just begun to end it, or has just abandoned doing so.
+			return v, errNotYet
 		}
 		v.State = LinkOver
 	}

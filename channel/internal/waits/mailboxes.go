@@ -28,7 +28,7 @@ import (
 type Recipient interface {
 	// Sort returns one part for each event filter of workflow s that matches e.
 	Sort(s *flow.Step, e *event.Event, heard time.Time) ([]join.Part, error)
-	// EarlyEvent returns how long a correlated event is kept until a run starts listening for it.
+	// EarlyEvent returns how long a correlated event is kept if no run is listening for it yet.
 	EarlyEvent() time.Duration
 	// Wake adds the received answers and events to a stored run, and returns it in Outcome.Position. Errors yield Failed or
 	// BackendAway.
@@ -46,8 +46,8 @@ func ToMailbox(s *flow.Step, p join.Part, run *event.Event, mustStore bool) engi
 	return &pendingPart{Part: p, event: run, host: s.UID, stored: mustStore}
 }
 
-// FromMailbox returns the key of the mailbox that l is a lease on, and the run that was woken from it. run is nil if its state is
-// not fully stored, so that it could not be rebuilt after a crash.
+// FromMailbox returns the key of the leased mailbox, and the run that was woken from it. The run is nil unless its state is fully
+// stored, and so could be rebuilt after a crash.
 func FromMailbox(l engine.Lease) (mailbox join.Key, run *event.Event) {
 	if c, is := l.(*lease); is {
 		return c.Key, c.woken
@@ -55,14 +55,15 @@ func FromMailbox(l engine.Lease) (mailbox join.Key, run *event.Event) {
 	return mailbox, nil
 }
 
-// ReturnSignals puts the answers and events that woke a run back into its mailbox. l may be nil. It is safe to retry after an error.
+// ReturnSignals puts the answers and events that woke a run back into the run's mailbox. It does nothing if l is nil, and is safe
+// to retry after an error.
 func ReturnSignals(l engine.Lease, s *flow.Step) error {
 	for c, is := l.(*lease); is && len(c.signals) > 0; c.signals = c.signals[1:] {
 		p := &pendingPart{Part: c.signals[0].Part, event: c.signals[0].Event, stored: true}
 		if p.Role == join.RunRole || p.Outcome == join.Missing {
 			continue
 		}
-		p.ID = join.MovedID(1, 2, &p.Part) // needs a new ID, because settling the lease marks the old one as consumed
+		p.ID = join.MovedID(1, 2, &p.Part) // use a new ID, because settling the lease marks the old ID as consumed
 		if earliest := time.Now().Add(signalTTL); p.Deadline.Before(earliest) {
 			p.Deadline = earliest
 		}
@@ -183,7 +184,7 @@ func noAnswer(key join.Key) *event.Event {
 	return &event.Event{SpecVersion: "1.0", ID: key.String(), Source: LateAnswerPath, Type: PlainAnswerType}
 }
 
-// sendToRemoved stores an answer in the inbox of a workflow that is not in the table. The workflow receives it if it is restored.
+// sendToRemoved stores an answer in the inbox of a workflow that is not in the table. If restored, the workflow gets the answer.
 func sendToRemoved(ctx context.Context, b backend.Backend, n *LinkWait, key join.Key, a callers.Answer) error {
 	p := answerSignal(n, key, a)
 	publish := func() error {
@@ -235,7 +236,7 @@ func (co *Coordinator) WakeUp(ctx context.Context, s *flow.Step, mailbox join.Ke
 	return co.Sides.Publish(ctx, s, sidelog.JoinInbox, &rec)
 }
 
-// InterruptedWait reports whether the leased run was woken only by WakeUp, and returns when it started waiting.
+// InterruptedWait reports whether the leased run was woken only by WakeUp. It also returns the time at which the wait began.
 func InterruptedWait(l engine.Lease) (since time.Time, is bool) {
 	c, has := l.(*lease)
 	if !has {

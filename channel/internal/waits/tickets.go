@@ -35,7 +35,8 @@ func (Branches) TakenBy(s *flow.Step, e *event.Event) flow.Context {
 	return run
 }
 
-// branchesOf returns the Parallel's current branches, or "" if their number or the position of s changed since ticket was issued.
+// branchesOf returns the Parallel's current branches. It returns "" if the number of branches or the index of s's branch has
+// changed since the ticket was issued.
 func branchesOf(s *flow.Step, ticket join.Ticket) flow.Steps {
 	if now := s.Join.Host.Steps(); s.Part.Number == ticket.Branch && now.Len() == ticket.Branches {
 		return now
@@ -43,8 +44,8 @@ func branchesOf(s *flow.Step, ticket join.Ticket) flow.Steps {
 	return ""
 }
 
-// entersParallel reports whether the task's record is the one with which the event entered the Parallel of s. Such a record can
-// also be in a side log, if it was moved there.
+// entersParallel reports whether the task's record brought the event into the Parallel that contains s. Such a record may since
+// have been moved to a side log.
 func entersParallel(t Task, s *flow.Step) bool {
 	return s.Part.Filter && s.UID == t.Input().UID && (!t.Input().SideLog || flow.HeaderValue(&t.Input().Record.Record, entryHeader) != "")
 }
@@ -62,7 +63,8 @@ func newTicket(t Task, s *flow.Step) join.Ticket {
 	switch entry := flow.HeaderValue(&t.Input().Record.Record, entryHeader); {
 	case entered && entry != "":
 		ticket.Key = join.KeyOf(entry)
-	case entered: // no entryHeader, because another program wrote the record, so derive the key from its position
+	// Another program wrote the record, so it has no entryHeader. Derive the key from the record's position.
+	case entered:
 		ticket.Key = join.KeyOf(t.Input().Position()...)
 	default: // a resent event, or one passed on in memory, has no entry record, so derive the key from its ID
 		ticket.Key = join.KeyOf(e.Source, e.ID, t.Chain().Replay)
@@ -70,7 +72,7 @@ func newTicket(t Task, s *flow.Step) join.Ticket {
 	return ticket
 }
 
-// spendTicket marks the join ticket in e and in answer (which may be nil) as spent, so that the join hears of a failure only once.
+// spendTicket marks the join ticket in both events as spent, so that the join hears of a failure only once. The answer may be nil.
 func spendTicket(branch *flow.Step, e, answer *event.Event) (_, _ *event.Event) {
 	ticket, _ := ticketAt(branch, e)
 	if ticket.Spent = true; answer != nil {

@@ -47,8 +47,8 @@ func (w *activation) keepsInput() bool {
 }
 
 // reserveFiles reserves payload store space for a new run's files, assuming each is as large as the input. It returns false if
-// the run must wait for space. A run that may already have made calls skips the reservation: waiting would move it to a new
-// record, and it would lose the saved results of those calls.
+// the run must wait for space. A run that may already have made calls skips the reservation, because waiting moves a run to a new
+// record, which loses the saved results of its calls.
 func (w *activation) reserveFiles() bool {
 	e := w.At().Event
 	if w.rt.Claims == nil || e.Payload == nil || e.Type == flow.StoredRunType || !w.step.Channel.KeepsInput || w.memory.forRun != nil || w.mayHaveBegun() {
@@ -90,8 +90,8 @@ func (w *activation) takeInput(e *event.Event) (*workflow.File, error) {
 		return taken.file, nil
 	}
 	store := w.files()
-	// Wait for quota only if the run cannot have started yet. Do not wait with uncompressed input from a calling flow either,
-	// because that flow may occupy the quota until this run answers.
+	// Wait for quota, except in two cases: the run may already have started, or its input is uncompressed and comes from a
+	// calling flow. That flow may occupy the quota until this run answers.
 	store.WaitsForQuota = w.Input().MayWaitForQuota() && !w.mayHaveBegun() && (gunzip.Is(e.ContentEncoding()) || len(flow.ContextIn(e).Returns) == 0)
 	f, err := store.Take(w.Context(), e)
 	if err != nil {
@@ -166,7 +166,7 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 	}
 }
 
-// keepsAnswer reports whether the call must store its answer as a file. In a DryRun, the interpreter does that in memory instead.
+// keepsAnswer reports whether the call must store its answer as a file. In a DryRun, the interpreter keeps it in memory instead.
 func (c *call) keepsAnswer() bool { return c.effect.Keeps && !c.rt.dry }
 
 // readBuffers is the approximate memory, in bytes, needed to stream a large file.
@@ -205,7 +205,7 @@ func (c *call) stream(ctx context.Context, r *workflow.Request, options *egress.
 	}, nil
 }
 
-// discard deletes a file that will not be delivered to the run. f may be nil.
+// discard deletes a file that will not be delivered to the run. It does nothing if f is nil.
 func (c *call) discard(f *workflow.File) {
 	if f != nil {
 		p, _ := c.files().Payload(f, f.Shared)
@@ -231,7 +231,7 @@ func (c *call) takeFile(ctx context.Context, e *event.Event) (f *workflow.File, 
 	return f, notStored(err)
 }
 
-// discardReply deletes the payload of a step's answer, unless that is a file of the run.
+// discardReply deletes the payload of a step's answer, unless the payload is one of the run's files.
 func (c *call) discardReply(e *event.Event) {
 	if !c.files().Is(c.outcome.File, e.Payload) && !c.files().Is(c.effect.File, e.Payload) {
 		c.rt.Discards.Add(e.Payload, payload.Settled{})

@@ -31,7 +31,8 @@ type MigrateOptions struct {
 
 // MigratedRun is Migrate's decision for one run. If neither Moves nor Stays is set, the run already has the newest definition.
 type MigratedRun struct {
-	// ID is the id of the event that started the run. Version and Tasks give its old definition and its position there.
+	// ID is the id of the event that started the run. Version identifies the run's old definition, and Tasks says where in that
+	// definition the run is.
 	ID, Version string
 	Tasks       []string
 	Moves       bool
@@ -132,7 +133,7 @@ func (m *migrator) checkOldNames(ctx context.Context) error {
 	return err
 }
 
-// find returns up to limit stored runs after the cursor that have not been processed yet and satisfy fits.
+// find returns the stored runs after the cursor that are still unprocessed and satisfy the predicate, up to the given limit.
 func (m *migrator) find(ctx context.Context, after string, limit int, fits func(*runs.StoredRun) bool) ([]runs.StoredRun, error) {
 	return m.rt.Runs.Runs(ctx, runs.RunChoice{
 		Namespace: m.step.Channel.Namespace, ID: m.ID, Events: true, Limit: limit, After: after,

@@ -11,7 +11,7 @@ import (
 )
 
 // flaky simulates an unreliable service. It answers 400 to events whose type ends in ".bad", and 503 to the first two attempts at
-// any other event. It passes the third attempt to step.
+// any other event. The third attempt goes to the wrapped step.
 type flaky struct {
 	step step
 
@@ -36,7 +36,7 @@ func (f *flaky) handle(ctx context.Context, path string, in cloudevents.Event) (
 	return out, err
 }
 
-// attempt returns the number of this attempt for key. The count restarts once it exceeds failures.
+// attempt returns the number of this attempt for the key. The count restarts once it exceeds the given number of failures.
 func (f *flaky) attempt(key string, failures int) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()

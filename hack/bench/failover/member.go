@@ -26,7 +26,7 @@ func connect(ctx context.Context, kind, target string) (backend.Backend, error) 
 	return natsbackend.Connect(ctx, natsbackend.Config{URL: target})
 }
 
-// each calls do concurrently for all numbers below n, just as a starting dispatcher opens all its channels at once.
+// each runs do(0) to do(n-1) concurrently, just as a starting dispatcher opens all its channels at once.
 func each(n int, do func(i int) error) error {
 	var working sync.WaitGroup
 	failed := make([]error, n)

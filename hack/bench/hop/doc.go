@@ -39,7 +39,7 @@
 // limit of one process. The report shows how much CPU time other programs used. If that is high, CPU time per sequence is the
 // most reliable figure.
 //
-// Goroutines are started by the generator (see its package), signal.NotifyContext and os/exec. profile starts one to fetch the
-// profile, which ends with the child at the latest. All files are in a temporary directory that is removed at the end. Child
-// processes are killed one by one, and never outlive this process.
+// Goroutines are started by the generator (see its package), signal.NotifyContext and os/exec. The function profile also starts a
+// goroutine, which fetches the profile and never outlives the child process. All files are in a temporary directory that is
+// removed at the end. Child processes are killed one by one, and never outlive this process.
 package main

@@ -126,7 +126,7 @@ func (r *running) explain(err error) error {
 	return r.Explain(err)
 }
 
-// measured returns the process whose memory use is reported. If there is a sidecar, it is that, as it holds the payloads.
+// measured returns the process whose memory use is reported. A sidecar is preferred, because it holds the payloads.
 func (r *running) measured() *process.Child {
 	if r.pod != nil {
 		return r.pod.Child
@@ -232,7 +232,8 @@ func (r *running) startPod(ctx context.Context, b *bench, c contender) (err erro
 	return err
 }
 
-// memoryVolume returns /dev/shm, which stands in for a pod's memory volume, or the given fallback if it is missing or too small.
+// memoryVolume returns /dev/shm, which stands in for a pod's memory volume. If /dev/shm is missing or too small, it returns the
+// given fallback.
 func memoryVolume(otherwise string) string {
 	const shm = "/dev/shm"
 	var fs syscall.Statfs_t

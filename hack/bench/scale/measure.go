@@ -36,7 +36,8 @@ type start struct {
 type variant struct {
 	replicas int
 	starts   [2]start
-	// After one dispatcher is killed, every channel gets an event. These are the times until all were delivered, and accepted.
+	// After one dispatcher is killed, every channel gets an event. These are the time until all those events were delivered, and
+	// the time until all were accepted.
 	failover, accepted time.Duration
 }
 

@@ -116,11 +116,12 @@ const (
 
 // Values of a hop's Ending.
 const (
-	Unwanted = "unwanted"  // no Trigger of the Broker matched the event
-	Repeat   = "repeat"    // a duplicate of an accepted event; it started no run
-	Dropped  = "dropped"   // deleted without having been delivered
-	Redriven = "redriven"  // the dead letter, or a delivered event, was sent to its step once more
-	LeftOut  = "left-out"  // the event skipped a removed step; Hop.Subscription is where it waited, not that step
+	Unwanted = "unwanted" // no Trigger of the Broker matched the event
+	Repeat   = "repeat"   // a duplicate of an accepted event; it started no run
+	Dropped  = "dropped"  // deleted without having been delivered
+	Redriven = "redriven" // the dead letter, or a delivered event, was sent to its step once more
+	// LeftOut means that the event skipped a removed step. Hop.Subscription is where the event waited, not the removed step.
+	LeftOut  = "left-out"
 	WayEnded = "way-ended" // the flow was changed, and has neither a further step nor a reply to send the answer to
 
 	// Endings of a workflow run.
@@ -153,7 +154,7 @@ func (h *Hop) IsCall() bool {
 
 // Seen lists the recent events that a process keeps in memory, the most recently seen first.
 type Seen struct {
-	// Since is the time from which all hops are still in memory. Only some older hops remain.
+	// Since is the time after which no hop has been dropped from memory. Of the older hops, only some remain.
 	Since time.Time `json:"since"`
 	// Bytes is the memory used for hops, and MaxBytes is its limit; a limit of 0 disables recording. Sample is the fraction of
 	// ordinary events, from 0 to 1, that are retained for longer.
@@ -258,7 +259,7 @@ func (c *Client) Activity(ctx context.Context, choice Choice) ([]Activity, error
 	return list[Activity](ctx, c, http.MethodGet, ActivityPath, choice.Query())
 }
 
-// Hops streams live hops to report until ctx ends or the process exits. An empty namespace means all namespaces.
+// Hops passes live hops to the callback until ctx ends or the process exits. An empty namespace means all namespaces.
 func (c *Client) Hops(ctx context.Context, namespace string, report func(*Hop)) error {
 	q := make(url.Values)
 	if namespace != "" {

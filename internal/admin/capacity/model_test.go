@@ -24,7 +24,7 @@ func plan(t *testing.T, l Load) *Plan {
 	return p
 }
 
-// The model must reproduce each measured cost. It may give more only where noise made a smaller load look more expensive.
+// The model must reproduce each measured cost. It may predict a higher cost only where noise made a smaller load look more expensive.
 func TestTheModelSaysWhatWasMeasured(t *testing.T) {
 	t.Parallel()
 	for _, c := range Costs() {

@@ -172,7 +172,7 @@ func (f *flow) add(ctx context.Context, o map[string]any, namespace string) {
 	}
 }
 
-// all adds every object of a kind for which belongs returns true.
+// all adds every object of the given kind that satisfies the predicate.
 func (f *flow) all(ctx context.Context, kind, namespace string, belongs func(map[string]any) bool) {
 	found, err := f.ask(ctx, kind, namespace, "")
 	if err != nil {
@@ -211,7 +211,7 @@ func (f *flow) follow(value any, namespace string) {
 	}
 }
 
-// brokerOf returns the Broker that a Trigger names, and its namespace.
+// brokerOf returns the name and namespace of the Broker that a Trigger refers to.
 func brokerOf(trigger map[string]any, namespace string) (name, at string) {
 	if ref := textAt(trigger, "spec", "brokerRef", "name"); ref != "" {
 		return ref, cmp.Or(textAt(trigger, "spec", "brokerRef", "namespace"), namespace)
@@ -255,7 +255,7 @@ func Plain(o map[string]any) map[string]any {
 	return out
 }
 
-// annotations returns the annotations of an object that Sidestep reads.
+// annotations returns those of o's annotations that Sidestep reads.
 func annotations(o map[string]any) map[string]any {
 	out := make(map[string]any)
 	meta, _ := o["metadata"].(map[string]any)

@@ -73,7 +73,7 @@ func (a *app) runsCommand() *cobra.Command {
 	return c
 }
 
-// hasHeldRuns reports whether flow names a removed flow that still has stored runs. Such a flow is not in the list of steps.
+// hasHeldRuns reports whether the named flow was removed but still has stored runs. Such a flow is not in the list of steps.
 func (a *app) hasHeldRuns(ctx context.Context, f *Fleet, flow string) bool {
 	held, _ := a.runs(ctx, f, adminapi.Choice{Namespace: f.Namespace, Flow: flow, Reason: adminapi.ForFlow, Limit: 1}, false)
 	return len(held) > 0

@@ -59,7 +59,7 @@ func TestOnlyThePageItselfMayAct(t *testing.T) {
 		{"a file", here, "null", token, false},
 	} {
 		ask(h, "POST", tt.host, adminapi.PausePath, "Origin", tt.origin, tokenHeader, tt.token)
-		// A request counts as allowed if Page removed its Origin header, because the API rejects actions that have one.
+		// A request counts as allowed if Page removed its Origin header, because the API rejects actions that carry this header.
 		if may := b.got.Header.Get("Origin") == ""; may != tt.may {
 			t.Errorf("%s: let through %v, want %v", tt.what, may, tt.may)
 		}

@@ -22,7 +22,7 @@ func (c *closing) Close(ctx context.Context) error {
 	return c.Backend.Close(ctx)
 }
 
-// Keep must not pass a cancelled context to Close, or a shutdown would interrupt the closing of an unused backend.
+// Keep must not pass a cancelled context to Close. Otherwise a shutdown would interrupt the closing of an unused backend.
 func TestABackendThatIsNoLongerUsedIsClosedInPeace(t *testing.T) {
 	unused := &closing{Backend: membackend.New(membackend.Options{}), err: context.Canceled}
 	open := func(context.Context, Spec, *slog.Logger) (backend.Backend, error) { return unused, nil }

@@ -47,8 +47,9 @@ func (s *Stores) reopenAfter() time.Duration {
 	return reopenInterval
 }
 
-// withUnopened returns a copy of open, plus an always-failing placeholder for each known store that could not be opened. Without
-// it, state kept in that store would look deleted rather than unavailable. A cancelled run, for example, would continue.
+// withUnopened returns a copy of the given map, plus an always-failing placeholder for each known store that could not be opened.
+// Without the placeholder, state kept in such a store would look deleted rather than unavailable. A cancelled run, for example,
+// would continue.
 //
 // A missing file:// store gets no placeholder, because it may just have moved, with its contents, along with the data folder.
 func (s *Stores) withUnopened(open map[string]claimcheck.Store) map[string]claimcheck.Store {

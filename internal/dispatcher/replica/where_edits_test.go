@@ -12,7 +12,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// withSequence posts the event "e" to a Sequence of the steps a to d, and runs test once step a has replied. atB serves step b.
+// withSequence posts the event "e" to a Sequence of the steps "a" to "d", and runs the given test once step "a" has replied. atB
+// serves step "b".
 func withSequence(t *testing.T, atB http.HandlerFunc, test func(t *testing.T, h *simulation)) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHistory(t, 0)

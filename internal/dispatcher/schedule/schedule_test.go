@@ -63,7 +63,7 @@ func (s starter) StartScheduled(_ context.Context, _ string, due, _ time.Time) e
 	return nil
 }
 
-// Applying a new table just when a run is due must not skip or repeat the run. In a cluster, that can happen at any time.
+// Applying a new table just when a run is due must not skip or repeat the run. In a cluster, a new table can arrive at any time.
 func TestEditsSkipNoRunAndRepeatNone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())

@@ -112,7 +112,7 @@ func trueOrFalse(text string) (string, error) {
 	return text, err
 }
 
-// Choice returns a parser that maps the text yes to true and the text no to false, and rejects anything else.
+// Choice returns a parser that maps the first given text to true and the second to false, and rejects anything else.
 func Choice(yes, no string) func(string) (bool, error) {
 	return func(text string) (bool, error) {
 		if text != yes && text != no {

@@ -25,7 +25,7 @@ type hour [adminapi.HourMinutes + 1]minute
 // 0 means unknown.
 type minute struct{ at, calls, failed, lag uint32 }
 
-// of returns the slot for t's minute, and resets it if it held another minute.
+// of returns the slot for t's minute. A slot that still holds another minute is reset first.
 func (h *hour) of(t time.Time) *minute {
 	at := uint32(t.Unix() / 60)
 	m := &h[at%uint32(len(h))]

@@ -44,7 +44,7 @@ const (
 	maxWaiting = 100_000
 	// maxFailingTargets limits how many failing targets are tracked.
 	maxFailingTargets = 20_000
-	// Once a retry is late by more than overdue, another process is assumed to have taken the event.
+	// overdue is how late a retry may be before another process is assumed to have taken the event.
 	overdue = 2 * time.Minute
 )
 
@@ -164,7 +164,7 @@ func (t *trouble) hop(h *channel.Hop) {
 	}
 }
 
-// add starts tracking a target. It returns nil if there are too many.
+// add starts tracking a target. It returns nil if too many targets are tracked already.
 func (t *trouble) add(at target, namespace string) *failingTarget {
 	if t.closed || !t.failing.Take(namespace, 1, maxFailingTargets) {
 		return nil

@@ -48,7 +48,7 @@ type DB struct {
 
 	writeLock chan struct{} // the write lock; guards the fields below
 	writer    *writer
-	lost      *history.Gap // the period lost with a damaged file; nil once recorded in the new file
+	lost      *history.Gap // the period whose history was in a damaged file; nil once the new file records this gap
 	closed    bool
 }
 
@@ -225,7 +225,7 @@ func (db *DB) hasDamagedFile() bool {
 	return err == nil
 }
 
-// setAside renames a damaged file so that a new one can be created. It is not deleted, because much of it can often be recovered.
+// setAside renames a damaged file so that a new one can be created. The damaged file is kept, as much of it can often be recovered.
 func (db *DB) setAside(damage error) error {
 	_ = db.disconnect() // closing a damaged file may well fail
 	aside := db.file + damagedSuffix

@@ -20,7 +20,7 @@ type Left struct{ Waiting, DeadLetters int64 }
 // flowOf returns the name of a step's flow. For a step outside any flow, it returns the name of the step's channel.
 func flowOf(s *adminapi.Step) string { return cmp.Or(s.Flow, s.Channel) }
 
-// stepIn returns any step of the flow that channel belongs to, or used to belong to. It returns nil if there is none.
+// stepIn returns any step of the given channel's current or former flow, or nil if there is none.
 func (w *whereabouts) stepIn(channel string) *adminapi.Step {
 	flow, kind := adminapi.FlowOf(channel)
 	at := slices.IndexFunc(w.Steps, func(s adminapi.Step) bool {
@@ -46,7 +46,7 @@ func isSequence(channel string) bool {
 
 func channelOf(h *adminapi.Hop) string { return h.Namespace + "/" + h.Channel }
 
-// channel returns the name of the channel that the event is in. at is the key of s in whereabouts.at.
+// channel returns the name of the channel that the event is in. The argument is s's key in the map whereabouts.at.
 func (s *stay) channel(at string) string {
 	if channel, is := strings.CutPrefix(at, inChannel); is {
 		return channel
@@ -57,7 +57,7 @@ func (s *stay) channel(at string) string {
 	return channelOf(cmp.Or(s.stored, s.letter, s.failed, s.onward, s.underWay, s.task))
 }
 
-// edited reports whether the flow of a channel may have been edited between two times. A zero until is now.
+// edited reports whether the flow of a channel may have been edited between two times. A zero end time means now.
 func (w *whereabouts) edited(channel string, since, until time.Time) bool {
 	s := w.stepIn(channel)
 	return s != nil && s.Edited.After(since) && (until.IsZero() || !s.Edited.After(until) || s.EditedBefore.After(since))
@@ -97,7 +97,7 @@ const (
 	notSeen   = "its way to other steps is not remembered"
 )
 
-// doubt means that the event may also be at an unknown step of channel's flow, because its recorded attempts are incomplete.
+// doubt means that the event's recorded attempts are incomplete, so it may also be at an unknown step of this channel's flow.
 type doubt struct {
 	channel string
 	since   time.Time
@@ -147,7 +147,7 @@ func (w *whereabouts) doubtEdits() {
 	}
 }
 
-// passesOver reports whether the event skips filter, because the filter's Parallel branch was removed before the event arrived.
+// passesOver reports whether the event skips the given filter step because its Parallel branch was removed before the event arrived.
 func (w *whereabouts) passesOver(filter *adminapi.Step, s *stay) bool {
 	return filter.Kind == "Parallel" && !filter.Edited.After(s.chain) && slices.ContainsFunc(w.Steps, func(branch adminapi.Step) bool {
 		return branch.Removed && branch.Channel == filter.Reply && sameFlow(branch.Channel, filter.Channel)
@@ -188,8 +188,8 @@ func (w *whereabouts) afterEdit(channel string, s *stay) adminapi.Now {
 // reportingDelay is how long the store's counts and the hops may lag behind an event's real position.
 const reportingDelay = 5 * time.Second
 
-// checked returns n, or "not known" if n claims that the event waits in a flow whose backlog is empty. In that case some
-// dispatcher must have delivered the event without our seeing the attempt.
+// checked returns n, unless n claims that the event waits in a flow whose backlog is empty. Then it returns "not known", because
+// some dispatcher must have delivered the event without our seeing the attempt.
 func (w *whereabouts) checked(n adminapi.Now) adminapi.Now {
 	s := w.step(n.Subscription)
 	if n.State != adminapi.Waiting || s == nil || w.Backlog == nil || w.Left == nil || w.Now.Sub(n.Since) < reportingDelay || len(w.event.UnderWay) > 0 {
@@ -204,8 +204,8 @@ func (w *whereabouts) checked(n adminapi.Now) adminapi.Now {
 	return w.about(n.Subscription, w.lost(n.Subscription, n.Since))
 }
 
-// withDoubts appends a "not known" position for each flow in w.doubts. It skips flows that have no stored events. If all already
-// shows the event as unfinished, it considers only flows that were changed while the event waited.
+// withDoubts appends a "not known" position for each flow in w.doubts that has stored events. If the given positions already show
+// the event as unfinished, only flows that were changed while the event waited are considered.
 func (w *whereabouts) withDoubts(all []adminapi.Now) []adminapi.Now {
 	open := slices.ContainsFunc(all, func(n adminapi.Now) bool {
 		return n.State != adminapi.Done && n.State != adminapi.Faulted && n.State != adminapi.Gone

@@ -123,7 +123,7 @@ func (a *amender) enter() error {
 	return nil
 }
 
-// missing returns the addresses that the replay must not call, sorted. It covers only subscriptions for which "of" returns true.
+// missing returns the addresses that the replay must not call, sorted. It covers only the subscriptions that the predicate accepts.
 func (r *replay) missing(of func(subscription string) bool) (all []string) {
 	for subscription, address := range r.remote {
 		if of(subscription) {
@@ -134,7 +134,7 @@ func (r *replay) missing(of func(subscription string) bool) (all []string) {
 	return slices.Compact(all)
 }
 
-// remedy returns advice on how to replace address with one that the replay may call.
+// remedy returns advice on how to replace the given address with one that the replay may call.
 func remedy(address string) string {
 	if isAdmin(address) {
 		return "write the address of a step in place of " + egress.Display(address) + ", which has a dispatcher change something"

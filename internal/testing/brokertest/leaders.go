@@ -24,7 +24,7 @@ func (c Cluster) AwaitReplicas(t testing.TB) {
 	})
 }
 
-// Elect forces elections until node has led every stream and consumer. This exposes any data missing from its replicas.
+// Elect forces elections until the given node has led every stream and consumer. This exposes any data that the node is missing.
 func (c Cluster) Elect(t testing.TB, node *Broker) {
 	t.Helper()
 	c.awaitGroups(t, node.name()+" to lead", func(nc *nats.Conn, stepDown string, group *jetstream.ClusterInfo) bool {
@@ -35,7 +35,7 @@ func (c Cluster) Elect(t testing.TB, node *Broker) {
 	})
 }
 
-// awaitGroups waits until ready has returned true at least once for the Raft group of each stream and consumer.
+// awaitGroups waits until the Raft group of each stream and consumer has satisfied the given predicate at least once.
 func (c Cluster) awaitGroups(t testing.TB, what string, ready func(nc *nats.Conn, stepDown string, group *jetstream.ClusterInfo) bool) {
 	t.Helper()
 	js := c.Connect(t)

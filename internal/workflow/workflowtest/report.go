@@ -114,7 +114,7 @@ func (c *coverage) calling() []string {
 	return c.paths(func(task workflow.Outlined) bool { return task.Kind == "call" || task.Kind == "run" })
 }
 
-// Count returns the numbers of cases that have passed and failed, and of the files that cannot be used.
+// Count returns how many cases passed, how many failed, and how many files could not be used.
 func (r *Report) Count() (passed, failed, unusable int) {
 	for _, f := range r.Files {
 		if f.Err != nil {

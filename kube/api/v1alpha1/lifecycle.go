@@ -8,7 +8,8 @@ import (
 	duckv1 "knative.dev/pkg/apis/duck/v1"
 )
 
-// The conditions of a SidestepChannel. Ready summarizes those up to EventPoliciesReady. Their messages say how to fix a problem.
+// The conditions of a SidestepChannel. Ready summarizes the conditions listed up to EventPoliciesReady. A condition's message
+// says how to fix the problem.
 const (
 	ConditionReady = apis.ConditionReady
 	// ConditionBackendReady is True when the log exists and has a group for each subscription.
@@ -32,7 +33,7 @@ const (
 	// while the log has events that belong to no subscription. It is not part of Ready.
 	ConditionRestored apis.ConditionType = "Restored"
 	// ConditionTemplateFollowed is False while the channel differs from its current channelTemplate, or the template has unknown
-	// fields. The message says how to change the channel. It is not part of Ready.
+	// fields. The message says how to change the channel. This condition is not part of Ready.
 	ConditionTemplateFollowed apis.ConditionType = "TemplateFollowed"
 	// ConditionEventsKept is False if the broker could delete undelivered events, or recently did. It is not part of Ready.
 	ConditionEventsKept apis.ConditionType = "EventsKept"
@@ -41,7 +42,7 @@ const (
 	// ConditionJoinFollowed is False while spec.join is ignored or differs from what the Parallel wants. It is not part of Ready.
 	ConditionJoinFollowed apis.ConditionType = "JoinFollowed"
 	// ConditionBranchSubscribed is False on a branch's channel if Knative reports the Parallel as ready but has not created the
-	// branch's Subscriptions. The Parallel then accepts events without that branch. It is not part of Ready.
+	// branch's Subscriptions. The Parallel then accepts events without that branch. This condition is not part of Ready.
 	ConditionBranchSubscribed apis.ConditionType = "BranchSubscribed"
 	// ConditionTrapFree is False while a step's configuration is valid but probably a mistake. It is not part of Ready.
 	ConditionTrapFree apis.ConditionType = "TrapFree"
@@ -54,10 +55,10 @@ const (
 	// ConditionWithinQuota is False while the channel refuses new events, or only large ones, because its namespace has used up a
 	// quota. It is not part of Ready.
 	ConditionWithinQuota apis.ConditionType = "WithinQuota"
-	// ConditionCircleFree is False on a Broker and its channel while its Triggers form a reply loop. It is not part of Ready.
+	// ConditionCircleFree is False on a Broker and its channel while the Broker's Triggers form a reply loop. It is not part of Ready.
 	ConditionCircleFree apis.ConditionType = "CircleFree"
 	// ConditionConfigured is False while config-sidestep has an unusable setting, such as an unreachable backend. The last good
-	// configuration stays in effect. It is not part of Ready.
+	// configuration stays in effect. This condition is not part of Ready.
 	ConditionConfigured apis.ConditionType = "Configured"
 )
 

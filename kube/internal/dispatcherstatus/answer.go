@@ -32,8 +32,8 @@ type Answer struct {
 	// Epoch is the version of the replica's routing table, or 0 if it has none yet. Observed is the oldest version still in use.
 	Epoch    uint64 `json:"epoch"`
 	Observed uint64 `json:"observed"`
-	// ObservedOf is Observed for each requested channel. It counts only in-flight work that may still reach that channel. Older
-	// releases omit it.
+	// ObservedOf holds a separate Observed value for each requested channel. Each value counts only in-flight work that may still
+	// reach that channel. Older releases omit this field.
 	ObservedOf map[string]uint64 `json:"observedOf,omitempty"`
 	// Channels holds the requested channels that are in the current table.
 	Channels map[string]Channel `json:"channels"`
@@ -43,8 +43,8 @@ type Answer struct {
 	Storing []string `json:"storing,omitempty"`
 	// Partitions is true if the replica supports partitioned logs. Older releases omit it.
 	Partitions bool `json:"partitions,omitempty"`
-	// EarlySteps is true if the replica can handle an event whose steps another replica started before the event was stored.
-	// Older releases omit it.
+	// EarlySteps is true if the replica can cope with another replica starting an event's steps before the event is stored. Older
+	// releases omit this field.
 	EarlySteps bool `json:"earlySteps,omitempty"`
 	// Workflows is true if the replica can run workflows. Older releases omit it.
 	Workflows bool `json:"workflows,omitempty"`
@@ -131,9 +131,9 @@ func (a *Answer) Knows(channel, uid string) bool {
 	return ok && c.UID == uid
 }
 
-// Has returns "" if the subscription is active on the replica, and otherwise the reason why not. The replica must deliver to the
-// given generation or a later one. It must also have finished the events that could still reach the channel through a routing
-// table with different subscriptions.
+// Has returns "" if the subscription is active on the replica, and otherwise the reason why not. Active means two things. The
+// replica delivers to the given generation or a later one. And none of its events in flight can still reach the channel through
+// an older routing table with different subscriptions.
 func (a *Answer) Has(channel, uid, subscription string, generation int64) (why string) {
 	c, ok := a.Channels[channel]
 	switch s, has := c.Subscriptions[subscription]; {

@@ -26,7 +26,7 @@ type table struct{ *channel.Dispatcher }
 
 func (table) Receiving(string) error { return nil }
 
-// flow returns a channel ns/NAME whose step replies to ns/NAME-replies. others are the reply channel's subscriptions.
+// flow returns a channel ns/NAME whose step replies to ns/NAME-replies. Further arguments name the reply channel's subscriptions.
 func flow(ns, name string, others ...string) []*channel.Channel {
 	replies := &channel.Channel{Namespace: ns, Name: name + "-replies"}
 	for _, uid := range others {

@@ -19,11 +19,11 @@ const (
 	TrimInterval = 10 * time.Second
 	// idlePollInterval is how often an empty log is read, in case another process crashed and left entries in it.
 	idlePollInterval = 10 * time.Minute
-	// orphanAge is the age at which the entries of a run that was never marked as finished are dropped. Such entries remain if
-	// the run's record expired, or was acked by an older release.
+	// orphanAge is the age at which a run's entries are dropped if the run was never marked as finished. That happens if the
+	// run's record expired, or was acked by an older release.
 	orphanAge = 24 * time.Hour
-	// Remember is how long the end marker is kept for a run with several activations. The marker must outlast a process that
-	// freezes while storing the run, because that process stores a stale copy when it resumes.
+	// Remember is how long the end marker is kept for a run with several activations. A process that freezes while storing the
+	// run will store a stale copy when it resumes, so the marker must outlast such a freeze.
 	Remember = time.Hour
 	// maxMarks limits the end markers in one log. Above it, markers are dropped after Linger even if they would normally be kept
 	// longer.
@@ -143,7 +143,7 @@ type linkName struct {
 	id uint64
 }
 
-// planFor returns the plan for trimming up to front, or nil if that would free too little.
+// planFor returns the plan for trimming up to the given position, or nil if that would free too little.
 func (x *index) planFor(front backend.Position) *plan {
 	if front.Incarnation == "" || x.bytes <= 2*x.neededBytes() {
 		return nil
@@ -162,7 +162,7 @@ func (x *index) planFor(front backend.Position) *plan {
 	return p
 }
 
-// ackUpTo acks the records up to front, after copying their live entries forward.
+// ackUpTo acks the records up to the given position, after copying their live entries to the end of the log.
 func (l *Log) ackUpTo(ctx context.Context, front backend.Position) error {
 	var p *plan
 	l.locked(func(x *index) {

@@ -26,7 +26,7 @@ type sharedHost struct {
 	mu      sync.Mutex
 	calls   map[string]*hostCall // calls in flight, keyed by id
 	number  int
-	longest time.Duration // the longest time a call queued in the client; ignores the hanging step
+	longest time.Duration // longest wait of a call in the client's queue, except calls to the hanging step
 	owed    map[string]bool
 }
 

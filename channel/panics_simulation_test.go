@@ -61,8 +61,8 @@ func (b *buggy) maybe(about string) {
 
 func (b *buggy) plan(c faultbackend.Call) faultbackend.Fault {
 	switch {
-	// Let writes panic only with even seeds: such a panic names no event, which disables the check of who was affected. Spare
-	// ns/c0, because the test itself writes there.
+	// Inject panics into writes only if the seed is even. Such a panic names no event, so the test cannot check which events were
+	// affected. Spare ns/c0, because the test itself writes there.
 	case c.Op == faultbackend.Publish && c.Log != "ns/c0" && b.s.seed%2 == 0:
 		b.maybe("a write")
 	case c.Op == faultbackend.Ack, c.Op == faultbackend.Subscribe, c.Op == faultbackend.Receive:

@@ -44,7 +44,7 @@ func wantOneFirst(t *testing.T, rooms ...*claimcheck.Checkroom) {
 	}
 }
 
-// S3 and a NATS cluster report a name as taken while another request is still creating it, before the note is readable.
+// S3 and a NATS cluster report a name as taken while its object is still being created. The loser must wait until it is readable.
 func TestANameThatIsBeingTakenIsAwaited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner := blobstore.Memory()

@@ -12,7 +12,7 @@ import (
 // LinkPath is the path prefix of links on the server of Checkroom.Handler.
 const LinkPath = "/claims/"
 
-// Link writes a marker object to keep the payload alive. Its expiry is rounded up to linkGrid, so many links share a marker.
+// Link keeps a payload alive by writing a marker object. The marker's expiry is rounded up to linkGrid, so many links share one.
 const linkGrid = 15 * time.Minute
 
 // Link returns a URL path that grants read access to one payload for ttl. The caller prepends the server's address. The payload

@@ -246,7 +246,7 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-// A very slow upload would be close to expiry when it finishes, so a sweeper could delete it before its record is published.
+// A very slow upload is refused. Its payload would be close to expiry, and could be swept before the event's record is published.
 func TestAPayloadThatComesForTooLongIsRefused(t *testing.T) {
 	t.Parallel()
 	for took, want := range map[time.Duration]error{ttl/2 - time.Second: nil, ttl/2 + 2*time.Second: claimcheck.ErrSlow} {

@@ -58,7 +58,8 @@ const (
 	noAnswer = 2 * time.Second
 	// watchInterval is how often the limiter checks for a server that has stopped answering, while attempts wait for a slot.
 	watchInterval = time.Second
-	// busyNotGone is how recently a server must have answered for a refusal to mean that it is busy rather than down.
+	// busyNotGone tells a busy server from a dead one: a server that refuses a request is only busy if it has answered within
+	// this time.
 	busyNotGone = 5 * time.Second
 )
 
@@ -81,8 +82,8 @@ func (g *limiter) limitTo(maxActive int) {
 	g.admitWaiting()
 }
 
-// acquire waits until a slot is available for l or ctx ends; release returns the slot. If free is set, the attempt bypasses the
-// adaptive limit and is bound only by maxActive.
+// acquire waits until a slot is available for l or ctx ends. Call release to give the slot back. If "free" is true, the attempt
+// bypasses the adaptive limit and is bound only by maxActive.
 func (g *limiter) acquire(ctx context.Context, l *lane, free bool) (waited time.Duration, err error) {
 	g.mu.Lock()
 	return g.enter(ctx, l, free)

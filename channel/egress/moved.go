@@ -10,7 +10,7 @@ import (
 // is counted as the step's processing time.
 const perByte = 60 * time.Nanosecond
 
-// moving estimates how much of the duration took was spent transferring n bytes.
+// moving estimates how much of the given duration was spent transferring n bytes.
 func moving(took time.Duration, n int64) time.Duration {
 	return max(0, min(took, time.Duration(n)*perByte))
 }

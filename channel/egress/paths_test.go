@@ -78,7 +78,8 @@ func TestComputedPathsOfOneLaneHoldUpNoHealthyOne(t *testing.T) {
 	}
 }
 
-// A different URL path for each call must not overload a small server. Even with one path, the slow server refuses about 60 calls.
+// Using a new URL path for each call must not overload a small server. Some refusals are normal: the slow server refuses about 60
+// calls even if they all use one path.
 func TestAPathForEachCallSparesASmallServerAndOtherLanes(t *testing.T) {
 	t.Parallel()
 	for _, takes := range []time.Duration{50 * time.Millisecond, 3 * time.Second} {

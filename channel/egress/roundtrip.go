@@ -29,7 +29,7 @@ type knowledge struct {
 	// roundTrip is the shortest TCP round-trip time of the last few minutes, or 0 if unknown. The minimum is used because a
 	// server may delay its ACK until it responds, which adds its processing time to a sample.
 	roundTrip time.Duration
-	// open is false once the connection is closed by either side. It is true if that is unknown.
+	// open is false if either side is known to have closed the connection, and true otherwise.
 	open bool
 }
 

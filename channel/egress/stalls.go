@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// Stall detection keeps one hanging URL path (a lane) from using up a host's concurrency limit. A lane is stalled if it has been
-// silent for much longer than a waiting lane usually takes to answer. Other lanes then stop counting its requests against the
-// limit. The stalled lane itself still counts all requests.
+// Stall detection keeps one hanging URL path (a lane) from using up a host's concurrency limit. When a lane waits for a slot, its
+// usual response time is the yardstick: any lane that has been silent for much longer is stalled. Other lanes then stop counting
+// the stalled lane's requests against the limit. The stalled lane itself still counts all requests.
 //
 // A small, overloaded server can be mistaken for a stalled one. Detection is therefore suspended for a while when the server
 // refuses a connection or is slow to accept one.
 const (
 	stallTick = 100 * time.Millisecond
-	// A lane must be silent for at least minStall to count as stalled. firstStall caps the required silence if the waiting lane
-	// has no response time to go by yet.
+	// A lane must be silent for at least minStall to count as stalled. The required silence depends on the response time of the
+	// lane that waits for a slot. While that time is unknown, firstStall is the upper limit.
 	minStall   = 200 * time.Millisecond
 	firstStall = time.Second
 )

@@ -18,16 +18,15 @@ type Payload interface {
 
 // Held is implemented by a Payload that may also be cached in memory.
 type Held interface {
-	// Hold returns all data, or nil if it is not in memory. The data must not be changed, nor
-	// used after release was called.
+	// Hold returns all data, or nil if it is not in memory. Never modify the data, and do not use it after calling release.
 	Hold() (data []byte, release func())
 }
 
 // Chunked may be implemented by the reader that Payload.Open returns. Its bytes are in memory, and
 // can be written without a copy.
 type Chunked interface {
-	// Next returns between 1 and limit bytes, which are valid until the next call of any method. It returns the same errors as
-	// Read, but never both bytes and an error.
+	// Next returns at least one byte, and at most the given limit. The bytes are valid until the next call of any method. Next
+	// returns the same errors as Read, but never both bytes and an error.
 	Next(limit int) ([]byte, error)
 }
 
@@ -59,7 +58,8 @@ type PayloadStore interface {
 
 // Buffering is a PayloadStore that reports how much memory it needs.
 type Buffering interface {
-	// Memory returns the peak memory in bytes that Store needs for data of the given length, which is negative if unknown.
+	// Memory returns the peak bytes of memory that the Store method needs for data of the given length. A negative length means
+	// unknown.
 	Memory(length int64) int64
 }
 

@@ -80,7 +80,7 @@ func TestAnEventWithATraceIsACopy(t *testing.T) {
 	}
 }
 
-// Each step call within a pod needs its own span ID, or two calls would appear as one in the trace.
+// Each step call within a pod needs its own span ID. Otherwise two calls would appear as one in the trace.
 func TestTheHopsInAPodHaveIDsOfTheirOwn(t *testing.T) {
 	t.Parallel()
 	trace, _ := traveling("traceparent", parent).Trace()

@@ -28,7 +28,7 @@ func NewIndex(filters []*Filter) *Index {
 	return x
 }
 
-// Match calls found with the index of each filter that matches e, in no particular order.
+// Match calls the given function with the index of each filter that matches e, in no particular order.
 func (x *Index) Match(e *event.Event, found func(index int)) {
 	s := subject{Event: e}
 	for _, r := range [...]required{{e.Type, e.Source}, {e.Type, ""}, {"", e.Source}, {"", ""}} {

@@ -48,8 +48,8 @@ func (v *View) addBrokers() {
 	}
 }
 
-// addFollowers finds the Triggers to which a sidecar can route events by itself. A sidecar does not know the other Triggers'
-// filters, so a Trigger qualifies only if no other can match the same events.
+// addFollowers finds the Triggers to which a sidecar can route events by itself. A Trigger qualifies only if no other Trigger can
+// match the same events, because the sidecar does not know the other Triggers' filters.
 func (b *Broker) addFollowers() {
 	if b.Channel.ShortCircuit == Never {
 		return

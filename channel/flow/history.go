@@ -15,5 +15,6 @@ type History struct {
 	Labels string `json:",omitempty"`
 }
 
-// LifecycleTarget is the key, in Workflow.Targets and in the workflow's metadata, of the sink that is notified when runs start and end.
+// LifecycleTarget names the sink that is notified when runs start and end. It is a key in Workflow.Targets and in the workflow's
+// metadata.
 const LifecycleTarget = "sidestep.dev/lifecycle"

@@ -2,8 +2,9 @@ package flow
 
 import "slices"
 
-// FollowPauses keeps steps paused when their flow changes between the tables former and next. It returns, for each subscription
-// of a live Sequence or Parallel in next, whether to pause it. paused reports whether one was paused in former.
+// FollowPauses keeps steps paused when their flow changes from the former table to the next. The result says, for each
+// subscription of a live Sequence or Parallel in the next table, whether to pause it. The callback reports whether a subscription
+// was paused in the former table.
 //
 //	paused   edit                     paused then
 //	b        [a b c] --> [b c]        b            a pause follows its step, also to a new address
@@ -11,7 +12,8 @@ import "slices"
 //	b        [a b c] --> [a x y c]    x y          all that the step could be
 //	a b      [a b]   --> [x a b]      x a b        the flow is paused
 //
-// A position that the flow no longer has is never paused, so that its events can move on. A filter follows its branch.
+// A subscription that the flow no longer has is never paused, so that its events can move on. A Parallel's filter is paused along
+// with its branch.
 func FollowPauses(former, next *Table, paused func(*Subscription) bool) map[*Subscription]bool {
 	were, are, formerRows := membersOf(former), membersOf(next), newRows(former, nil)
 	goesOn := func(s *Subscription) bool { return s == nil || !paused(s) }

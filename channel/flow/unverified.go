@@ -18,11 +18,11 @@ var ErrOtherKey = errors.New("its place in the flow was signed with another key:
 // again unchanged, so that it becomes valid if the key is restored.
 type Unverified struct{ header, id, source string }
 
-// signedForHeader holds the id and source that an Unverified header was signed for, if they differ from the event's. This happens
-// because a joined event inherits the Context of its first part.
+// signedForHeader holds the id and source that an Unverified header was signed for, if they differ from the event's. They can
+// differ because a joined event inherits the Context of its first part.
 const signedForHeader = "sidestep-context-for"
 
-// neededFields are the Context fields without which an event would be misrouted. Losing only the caller is tolerable.
+// neededFields are the Context fields without which an event would be misrouted. The caller field is not listed: its loss is tolerable.
 var neededFields = []string{"joins", "returns", "origin", "replies"}
 
 // RecordedContext reads the Context from r, whose decoded event is e. An error explains why the Context was dropped.

@@ -46,15 +46,16 @@ type Handler struct {
 	// is read. It may return a second check, which is called with the decoded event. To reject the request, return an error made
 	// by Refuse; any other error results in a 503.
 	Admit func(ctx context.Context, c *channel.Channel, authorization string) (func(*event.Event) error, error)
-	// AdmitLink, if set, may reject requests that fetch a flow's answer or use a callback link. Otherwise their token is enough.
+	// AdmitLink, if set, may reject requests that fetch a flow's answer or use a callback link. If nil, such requests need only
+	// their token.
 	AdmitLink func() error
 	// OwnName, if set, reports whether a host name is certain to refer to this server. Browsers get answers only under such
 	// names, because an attacker could point any other name at this server (DNS rebinding).
 	OwnName func(host string) bool
-	// Entrances, if set, returns the names that the first channel of a flow may have. A sender that posts to the
-	// flow's own name is then told the right address.
+	// Entrances, if set, returns the possible names of a flow's first channel. They are used to tell a sender the right address
+	// if it mistakenly posts to the name of the flow itself.
 	Entrances func(flow string) []string
-	// Stopping, if set, reports whether the server will shut down soon. If so, each response closes its connection. Otherwise
+	// Stopping, if set, reports whether the server will shut down soon. If so, each response closes its connection. Without this,
 	// shutdown could close an idle connection just as the client sends on it, and that request would get no response.
 	Stopping func() bool
 	// BodyIdle is how long a client may stall while sending a body or downloading a payload. 0 means DefaultBodyIdle.
@@ -296,7 +297,7 @@ func (x *exchange) enter(e *event.Event, b *body, w wish, allows func(*event.Eve
 	return x.publish(entering)
 }
 
-// findChannel resolves the request's channel. It releases the table view immediately, because holding it during a slow upload
+// findChannel resolves the request's channel, and releases the table view immediately. Holding the view during a slow upload
 // would keep removed channels and steps alive.
 func (x *exchange) findChannel() error {
 	view := x.Dispatcher.Hold()
@@ -361,7 +362,7 @@ func (x *exchange) limits() (memory int, all int64) {
 	return min(memory, x.Payloads.Threshold()), x.Payloads.Limit()
 }
 
-// event decodes the event in a body, or only its header if the data has yet to be read.
+// event decodes the request's event from b. If the body has not been read in full yet, the event has no data.
 func (x *exchange) event(b *body) (*event.Event, error) {
 	data := b.bytes
 	if b.more {

@@ -27,7 +27,7 @@ func (b *bug) hit() {
 	}
 }
 
-// Read lets a bug be appended to a request body, so that reading the body panics.
+// Read implements io.Reader, so that a test can append b to a request body. Reading that body then panics.
 func (b *bug) Read([]byte) (int, error) {
 	b.hit()
 	return 0, io.EOF
@@ -115,7 +115,7 @@ func TestAPanicWhileACallerWaitsCostsOnlyItsRequest(t *testing.T) {
 			step, release := held()
 			f, before := answering(t, step), panics.Count()
 			defer release()
-			new(bug).inStore(f, faultstore.Put) // panic when the wait expires and the token is recorded in the store
+			new(bug).inStore(f, faultstore.Put) // panic while storing the token, which happens when the wait expires
 			a := f.post("it", headers("Prefer", wait))
 			release()
 			f.wantContained(a, before)

@@ -72,7 +72,7 @@ type index struct {
 
 	listeners listeners
 
-	// ended is the set of recently consumed parts. The value is true once the journal record that marks it consumed has been read.
+	// ended is the set of recently consumed parts. A part's value is true once its "consumed" record has been read from the journal.
 	ended map[ref]bool
 	order []endedAt // the entries of ended, oldest first
 	ends  uint64    // total number of parts ever added to order
@@ -150,7 +150,8 @@ func (x *index) insert(p *Part, size uint32, now time.Time) handle {
 	if h == 0 {
 		h = x.insertNew(p, size, now)
 	}
-	if p.Role == RunRole { // also for a duplicate, so that the run's latest copy decides which events it listens for
+	// Do this for a duplicate too, so that the newest copy of a run decides which events the run listens for.
+	if p.Role == RunRole {
 		x.listen(h, p)
 	}
 	return h
@@ -209,7 +210,7 @@ func (x *index) reason(k Key) Reason {
 	return TimedOut
 }
 
-// Claim is a lease on a key: the exclusive right to end its wait with the parts that have arrived. The holder must call
+// Claim is a lease on a key: the exclusive right to end the key's wait, using the parts that have arrived. The holder must call
 // Journal.Finish or Journal.Release.
 type Claim struct {
 	Key    Key
@@ -265,8 +266,8 @@ func (x *index) endByHand(k Key, r Reason) bool {
 	return true
 }
 
-// end removes the parts ids of key k, and remembers them as consumed. The key's other parts keep waiting. seen is true if the
-// caller read this fact from the journal, and false if it has just written it.
+// end removes the parts with the given ids from key k, and remembers them as consumed. The key's other parts keep waiting. seen
+// is true if the caller read the "consumed" record from the journal, and false if the caller has just written that record.
 func (x *index) end(k Key, ids []ID, seen bool, now time.Time) {
 	for _, id := range ids {
 		r := ref{k, id}

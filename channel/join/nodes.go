@@ -17,7 +17,7 @@ type node struct {
 	size     uint32 // record size in bytes
 	next     handle
 	due      tick  // first node only: the key's earliest deadline, or 0 if it is ready now
-	at       int32 // first node only: index in the dues heap, or the constant leased
+	at       int32 // first node only: index in the dues heap, or -1 (leased) while the key is leased
 	limited  bool  // see Part.IsLimited
 }
 
@@ -64,7 +64,7 @@ func (s *nodes) add(n node) handle {
 	return h
 }
 
-// remove frees an unlinked node. Freeing the last node releases the memory that was allocated during a peak.
+// remove frees an unlinked node. Once no node is in use, it also releases the memory that was allocated during a peak.
 func (s *nodes) remove(h handle) {
 	if s.at(h).limited {
 		s.limited--
@@ -79,7 +79,7 @@ func (s *nodes) remove(h handle) {
 
 func (s *nodes) home(k Key) int { return int(maphash.Comparable(s.seed, k) & uint64(len(s.table)-1)) }
 
-// slot returns where a key is in the table, or else where it would be put.
+// slot returns the index of key k in the table. If k is absent, it returns the index at which k would be inserted.
 func (s *nodes) slot(k Key) int {
 	i := s.home(k)
 	for s.table[i] != 0 && s.at(s.table[i]).key != k {

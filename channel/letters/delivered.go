@@ -175,7 +175,7 @@ func (st *Store) retainedRecords(ctx context.Context, l *deliveredLog) iter.Seq2
 // errAtLimit stops the search once every step has reached ReplayChoice.Limit.
 var errAtLimit = errors.New("enough events")
 
-// eachDelivered calls take sequentially for each selected event of a flow and its step. It does not remove the events.
+// eachDelivered passes each selected event of a flow, with its target step, to the callback, one at a time. It removes no events.
 func (st *Store) eachDelivered(ctx context.Context, c *ReplayChoice, f *deliveredFlow, take func(to *flow.Step, e *event.Event, at time.Time) error) error {
 	taken, full := make(map[*flow.Step]int), 0
 	offer := func(r retainedFor) error {
@@ -197,9 +197,9 @@ func (st *Store) eachDelivered(ctx context.Context, c *ReplayChoice, f *delivere
 		}
 		return nil
 	}
-	// A record with standsIn set is offered only if its run has no regular record for the step. Pass 1 offers the regular
-	// records, and collects the runs of the rare stand-ins. Pass 2 drops the runs that have a regular record. Pass 3 offers the
-	// rest.
+	// A stand-in (a record with standsIn set) is offered only if its run has no regular record for the step. Pass 1 offers the
+	// regular records, and collects the few runs that have stand-ins. Pass 2 removes the runs with a regular record from that
+	// set. Pass 3 offers the stand-ins of the remaining runs.
 	open := make(map[runAt]bool)
 	passes := []func(retainedFor) error{
 		func(r retainedFor) error {

@@ -38,7 +38,8 @@ func EnterFlow(c *flow.Channel, e *event.Event) (*event.Event, error) {
 	return run.On(e), nil
 }
 
-// origin returns the claim for the payload with which e entered its flow. It returns false if there is none, or its key is unknown.
+// origin returns the claim for the payload with which e entered its flow. It returns false if there is no such claim, or if the
+// claim was signed with an unknown key.
 func (c *Claims) origin(e *event.Event) (claimcheck.Claim, bool) {
 	o := flow.ContextIn(e).Origin
 	if o.Claim == "" || c == nil {

@@ -53,10 +53,10 @@ const (
 	fetchedWithin = 10 * time.Second
 )
 
-// Add records an event that first became due at since, and whose next attempt is at until.
+// Add records a waiting event. "since" is when it first became due, and "until" is the time of its next attempt.
 //
-// An entry is dropped if another is older and waits at least as long, since it can never be the oldest. The list is therefore
-// sorted by both times.
+// An entry that can never become the oldest is dropped. That is the case if an older entry's wait ends at the same time or later.
+// As a result, the list is sorted by both times.
 func (o *Overdue) Add(uid string, since, until time.Time) {
 	w := waits{since, until.Add(fetchedWithin)}
 	o.mu.Lock()

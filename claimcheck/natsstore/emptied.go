@@ -18,8 +18,8 @@ const (
 )
 
 // recreateIfEmptied recreates a missing bucket if the server has lost all its data, and returns nil if the bucket now exists. If
-// other old streams have survived, the server may only have skipped a damaged bucket at startup. It then returns an error
-// instead, so that an operator can restore the bucket.
+// other old streams have survived, the server may merely have skipped a damaged bucket at startup. In that case recreateIfEmptied
+// returns an error, so that an operator can restore the bucket.
 func (s *store) recreateIfEmptied(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()

@@ -22,7 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/brokertest"
 )
 
-// natsTrial runs two dispatchers on three NATS servers under load, while adding and removing flows. Half of them are PerKey.
+// natsTrial runs two dispatchers on three NATS servers under load, while adding and removing flows. Half of the flows are PerKey.
 type natsTrial struct {
 	*testing.T
 	cluster     brokertest.Cluster

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// A backup of the data folder must be able to finish a waiting run, even after the original has finished and cleaned it up.
+// A waiting run must be able to finish from a backup of the data folder, even after the original process has finished the run and
+// cleaned up.
 func TestACopyOfTheDataFolderGoesOnAtAnotherPath(t *testing.T) {
 	t.Parallel()
 	a := startApprover(t)

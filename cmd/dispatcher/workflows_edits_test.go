@@ -25,7 +25,8 @@ func TestAnOldRunMayCallTheHostsThatItsDefinitionNames(t *testing.T) {
 	i.startRun(t, "order", "new", `"`+old.url()+`"`)
 	wantLinkStatus(t, a.link(t, "ask"), "1", http.StatusAccepted)
 
-	// The old run loses the host that was removed from allow-hosts. The new run may not call a host only the old definition names.
+	// The old run may no longer call the host that was removed from allow-hosts. The new run may not call a host that appears
+	// only in the old definition.
 	for run, refused := range map[string]string{"old": listed.address, "new": old.address} {
 		await.For(t, "the end of "+run, func() bool { return strings.Contains(i.outputOf(run), "is not allowed") })
 		if got := i.outputOf(run); !strings.Contains(got, refused) {

@@ -80,7 +80,8 @@ func startWorkflowTrial(t *testing.T, broker outside) *workflowTrial {
 	return r
 }
 
-// answerLate responds with 202 to a call that has an answer link. It then posts the answer there until it gets a status below 500.
+// answerLate responds with 202 to a call that has an answer link. It then posts the answer to the link, retrying until the status
+// is below 500.
 func (r *workflowTrial) answerLate(w http.ResponseWriter, req *http.Request, _ int) bool {
 	_, token, late := strings.Cut(req.Header.Get("Sidestep-Answer-Link"), "/_answer/")
 	if !late {
@@ -222,7 +223,8 @@ func TestRandomWorkflowsEndAsTheyDoUndisturbed(t *testing.T) {
 			t.Parallel()
 			r := startWorkflowTrial(t, start(t))
 			want := r.outputs("calm", (*workflowTrial).begin)
-			// On an external broker restarts take seconds, so a short test runs just one random disturbance without the external flag.
+			// Restarts take seconds on an external broker. A short test there runs just one of the disturbances not marked
+			// external, picked at random.
 			chosen := r.random.IntN(slices.IndexFunc(workflowDisturbances, func(d workflowDisturbance) bool { return d.external }))
 			for n, d := range workflowDisturbances {
 				if external := r.broker.kill != nil; d.external && !external || external && !d.external && n != chosen && !long() {

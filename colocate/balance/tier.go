@@ -66,7 +66,7 @@ func (t *tier) scan(i int, q *query) *member {
 
 // leastRequest draws two members at random, and returns the one with less load for its weight. Two are enough to keep queues
 // short, whereas always taking the least loaded member would send all processes to the same replica. More members are compared
-// only if the chain would have to wait.
+// only if the chosen member would make the chain wait.
 func (t *tier) leastRequest(q *query) *member {
 	m := t.leastOfTwo(q)
 	if m == nil || m.wait("", q.now) == 0 {
@@ -97,7 +97,7 @@ func (t *tier) leastOfTwo(q *query) *member {
 	return a.member
 }
 
-// from returns the first allowed candidate starting at index i, or nil. It never returns except.
+// from returns the first allowed candidate starting at index i, or nil. It skips the candidate passed as "except".
 func (t *tier) from(i, n uint64, except *candidate, q *query) *candidate {
 	for k := range n {
 		if c := &t.candidates[(i+k)%n]; c != except && q.allows(c.member) {

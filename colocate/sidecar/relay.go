@@ -85,8 +85,9 @@ type marker struct {
 	ran int // number of steps that had run before this position
 }
 
-// leaveEvent frees a step's input once the step has answered with reply. from is the position before the call. If reply is the
-// first answer to be streamed on without a copy, the input is kept instead, so that the chain can restart from it.
+// leaveEvent frees a step's input once the step has returned the given reply. "from" is the chain's position before the call. If
+// this reply is the first to be streamed to a next step without a copy, the input is not freed: the chain may have to restart
+// there.
 func (c *chain) leaveEvent(from position, reply *event.Event) {
 	switch passed := egress.Passed(reply); {
 	case passed && c.marker == nil:
@@ -109,8 +110,8 @@ func (c *chain) dropMarker() *marker {
 	return m
 }
 
-// again rewinds the chain after a streamed call has failed, and turns streaming off. The chain resumes at from. If the event at
-// from was not kept, it resumes at the last event that was.
+// again rewinds the chain after a streamed call has failed, and turns streaming off. The chain resumes at the given position or,
+// if the event there was not kept, at the last event that was kept.
 func (c *chain) again(from position) {
 	c.position, c.stepwise = from, true
 	if m := c.dropMarker(); m != nil {

@@ -28,7 +28,7 @@ func AppendEvent(dst []byte, e *event.Event) []byte {
 	return append(dst, data...)
 }
 
-// Message calls add for each HTTP header of e, and returns the body if it is in memory. An event that requires structured mode
+// Message passes each HTTP header of e to add(), and returns the body if it is in memory. An event that requires structured mode
 // (event.StructuredOnly) is encoded entirely in the body. If such an event's data is not in memory, use event.StructuredStream.
 func Message(add func(name, value string), e *event.Event) []byte {
 	return event.AppendMessage(add, e, event.StructuredOnly(e))

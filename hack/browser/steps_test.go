@@ -11,7 +11,7 @@ import (
 
 func boxOf(step string) string { return `.box[data-step="` + step + `"]` }
 
-// A step's details include charts of its last hour. The test fetches /metrics to have the backlog sampled without a minute's wait.
+// A step's details include charts of its last hour. The test fetches /metrics, which samples the backlog and saves a minute's wait.
 func TestAStepShowsItsLastHour(t *testing.T) {
 	s, tab := visit(t)
 	s.broken.Store(true)

@@ -20,13 +20,14 @@ type child struct {
 	name    string
 	cmd     *exec.Cmd
 	said    tail
-	claimed atomic.Bool   // set by the first to handle the child's exit, so that it is reported only once
+	claimed atomic.Bool   // set by whoever handles the child's exit first, so that the exit is reported only once
 	ended   chan struct{} // closed when err is set
 	err     error
 }
 
-// startChild runs a program, and passes its stdout lines to out and its stderr lines to log. If the program exits by itself, fail
-// is called with the reason. There is no context, because the children must be stopped in a fixed order.
+// startChild runs a program, and calls out() for each line of its stdout and log() for each line of its stderr. If the program
+// exits by itself, fail() is called with the reason. startChild takes no context, because the children must be stopped in a fixed
+// order.
 func startChild(fail func(error), out, log func(string), path string, args ...string) (*child, error) {
 	c := &child{name: filepath.Base(path), cmd: exec.Command(path, args...), ended: make(chan struct{})}
 	c.cmd.SysProcAttr = childAttr()

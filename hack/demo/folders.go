@@ -17,8 +17,8 @@ type folders struct {
 	remove []string // directories to delete at the end
 }
 
-// makeFolders creates the directories. The dispatcher's data and the pictures go into the directory data. If data is "", they go
-// into a temporary directory, of which only the pictures remain after the demo.
+// makeFolders creates the directories. The dispatcher's data and the pictures go into the given directory or, if that is "", into
+// a temporary one. In the latter case, only the pictures remain after the demo.
 func makeFolders(data string) (*folders, error) {
 	work, err := os.MkdirTemp("", "sidestep-demo-")
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 // what the other files assume about the server. Shared syncs require an exact version; see powerCutVersions.
 const knownVersion = "2.15."
 
-// reach calls use, which may access the server's private fields. It returns an error if the version or the fields are unexpected.
+// reach calls the given function, which may access the server's private fields. reach returns an error if the server's version or
+// fields are unexpected.
 func reach(use func()) (err error) {
 	if !strings.HasPrefix(server.VERSION, knownVersion) {
 		return fmt.Errorf("the server has version %s, and only %sx is known", server.VERSION, knownVersion)

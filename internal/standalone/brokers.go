@@ -54,7 +54,7 @@ type brokers struct {
 	logger     *slog.Logger
 
 	// wanted is the configuration in the files. active is the last configuration whose backends could all be opened. homes
-	// assigns logs to backends according to active.
+	// assigns logs to backends according to the active configuration.
 	wanted, active atomic.Pointer[manifest.Config]
 	homes          atomic.Pointer[backends.Homes]
 	opening        sync.Mutex    // held while backends are opened or closed, and while active changes
@@ -104,8 +104,8 @@ func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 			if b.swap.Member(id) == nil && failed[id] == nil {
 				failed[id] = b.openEarlier(ctx, id, c)
 			}
-			// Fail if the log cannot do without this backend. An unordered log can start while a backend that it has left is
-			// down, because its new events may overtake the ones stored there.
+			// Fail if the log cannot do without this backend. An unordered log can start while a former backend is down, because
+			// new events are allowed to overtake the ones stored there.
 			if err := failed[id]; err != nil && (p.Ordered || !slices.Contains(p.Former, id) || errors.Is(err, errNoAddress)) {
 				return fmt.Errorf("channel %s may still have events on an earlier backend: %w", log, err)
 			}
@@ -126,8 +126,8 @@ func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 
 var errNoAddress = errors.New("the state file lacks its address")
 
-// openEarlier opens a backend on which the state file lists logs. A state file from an earlier release may lack the backend's
-// settings. They are then taken from c, if c has a section that describes the same backend.
+// openEarlier opens a backend that still has logs according to the state file. A state file from an earlier release may lack the
+// backend's settings. They are then taken from c, if c has a section that describes the same backend.
 func (b *brokers) openEarlier(ctx context.Context, id string, c *manifest.Config) error {
 	spec := b.state.Brokers[id]
 	if spec.Kind == "" {
@@ -156,7 +156,7 @@ func (b *brokers) spec(id string) backends.Spec {
 	return spec
 }
 
-// instance returns the name that identifies this process to backend id. It derives from the key in the data folder.
+// instance returns the name that identifies this process to the given backend. The name derives from the key in the data folder.
 func (b *brokers) instance(id string) string {
 	sum := sha256.Sum256(append([]byte("instance\x00"+id+"\x00"), b.state.identity()...))
 	return hex.EncodeToString(sum[:8])
@@ -165,7 +165,7 @@ func (b *brokers) instance(id string) string {
 // addressKeys names the address setting of each external backend. Errors cite the setting, as an address may contain a password.
 var addressKeys = map[string]string{manifest.BackendNATS: "nats.url", manifest.BackendKafka: "kafka.brokers"}
 
-// openWanted opens the backends of the wanted configuration that are not open yet, and makes it the active one.
+// openWanted opens any backends of the wanted configuration that are not open yet, and makes that configuration the active one.
 func (b *brokers) openWanted(ctx context.Context) (err error) {
 	b.opening.Lock()
 	defer b.opening.Unlock()
@@ -191,8 +191,8 @@ func (b *brokers) openWanted(ctx context.Context) (err error) {
 	return nil
 }
 
-// use starts to move logs to the backends that c names. If a backend cannot be opened, use returns an error, and the logs stay
-// where they are while run retries.
+// use starts to move logs to the backends that c names. It returns an error if a backend cannot be opened. The logs then stay
+// where they are, and brokers.run keeps retrying.
 func (b *brokers) use(ctx context.Context, c *manifest.Config) error {
 	b.wanted.Store(c)
 	err := b.openWanted(ctx)
@@ -359,7 +359,8 @@ func (b *brokers) moves() []*move {
 			continue
 		}
 		if b.state.isHeld(l.Name) {
-			held++ // Skip the log of a removed channel that nothing reads. It moves once the channel is declared again.
+			// Skip the log: its channel was removed, and nothing reads it. The log moves once the channel is declared again.
+			held++
 			continue
 		}
 		l.Groups = b.state.groupsToCreate(c) // Create the groups with the log, as another process may publish to it at once.

@@ -7,8 +7,7 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// A shell empties a file before the command that writes it has begun, and leaves it
-// empty if that fails:
+// A shell redirection empties the file before the command starts, and leaves the file empty if the command fails:
 //
 //	kustomize build . > flow.yaml
 //

@@ -62,8 +62,8 @@ func (s *state) lacksAddresses(c *channel.Channel) bool {
 	})
 }
 
-// sharing returns a copy of last in which Channel.Shared is set on each channel that gains a subscription in next. It returns nil
-// if no channel gains one.
+// sharing returns a copy of the last table, with Channel.Shared set on each channel that gains a subscription in the next table.
+// It returns nil if there is no such channel.
 func sharing(last, next *channel.Table) *channel.Table {
 	wanted := byLog(next)
 	out, any := &channel.Table{Held: last.Held}, false

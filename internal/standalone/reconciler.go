@@ -24,8 +24,8 @@ import (
 // a backend may batch them: JetStream spends most of its time on each change of a stream's subjects.
 const ensureLimit = 1 << 15
 
-// quietLimit is the lower concurrency limit for creating logs that events normally bypass. Those gain nothing from batching,
-// because their creation does not wait for JetStream to change a stream's subjects.
+// quietLimit is a smaller concurrency limit, for creating the logs that events normally bypass. Those logs gain nothing from
+// batching, because their creation does not wait for JetStream to change a stream's subjects.
 const quietLimit = 1 << 8
 
 // reconciler creates the logs and groups that a table needs before the table is applied, and removes obsolete logs and groups
@@ -36,12 +36,13 @@ type reconciler struct {
 	dispatcher *channel.Dispatcher
 	logger     *slog.Logger
 
-	// ensured counts the channels whose logs and groups the latest call of ensureAll has set up. ensuring, if not nil, receives
-	// that count while a new table is applied.
+	// ensured counts the channels whose logs and groups were set up by the latest call of ensureAll. The callback "ensuring", if
+	// not nil, receives that count while a new table is applied.
 	ensured  atomic.Int64
 	ensuring func(done, of int64)
 
-	// discard drops the events that a removed channel or subscription still has at its drain deadline. discarded counts them.
+	// discard, if set, drops the events that a removed channel or subscription still has at its drain deadline. The metric
+	// "discarded" counts them.
 	discard   bool
 	discarded prometheus.Counter
 
@@ -52,8 +53,8 @@ type reconciler struct {
 	moves      map[string]chan bool // results of running calls of reconciler.move, keyed by subscription UID
 	running    sync.WaitGroup       // the goroutines that run reconciler.move
 
-	// sharesVersions is set once Dispatcher.ShareVersions has been called. From then on it is called for every table, even after
-	// a move to the embedded backend, because the dispatcher goes on ordering flow versions.
+	// sharesVersions is set once Dispatcher.ShareVersions has been called. That method must then be called for every table, even
+	// after a move to the embedded backend, because the dispatcher keeps tracking the order of flow versions.
 	sharesVersions bool
 	drainTime      time.Duration // dispatch.drainOnDelete, as last applied
 
@@ -61,8 +62,8 @@ type reconciler struct {
 	counting counting
 }
 
-// apply calls build for the wanted table, and updates the logs, the groups and the dispatcher to match it. After an error the
-// table is unchanged, but logs and groups may have been added.
+// apply gets the wanted table from build(), and updates the logs, the groups and the dispatcher to match it. After an error the
+// current table is unchanged, but logs and groups may have been added.
 func (l *reconciler) apply(
 	ctx context.Context, drain time.Duration, build func(uid func(kind, namespace, name string) string) (*channel.Table, error),
 ) error {
@@ -97,7 +98,8 @@ func (l *reconciler) apply(
 		err = l.carryOut(ctx, sharing(served, next), next)
 	}
 	if err != nil {
-		// Roll back in memory only. If the state file already has the new table, a restart creates or drains its logs and groups.
+		// Roll back in memory only. The state file may already have the new table. If so, a restart creates or drains that
+		// table's logs and groups.
 		l.state.Table, l.state.Deadlines, l.state.Paused = table, deadlines, paused
 		return err
 	}
@@ -106,8 +108,8 @@ func (l *reconciler) apply(
 	return nil
 }
 
-// carryOut saves next in the state file, creates its logs and groups, and applies it. Saving comes first because groups are named
-// by UID: if a crash lost a UID, the events in its group would be lost too.
+// carryOut saves the table "next" in the state file, creates its logs and groups, and applies it. Saving comes first because
+// groups are named by UID: if a crash lost a UID, the events in that group would be lost too.
 func (l *reconciler) carryOut(ctx context.Context, shared, next *channel.Table) error {
 	l.state.Table = *next
 	if l.brokers != nil {
@@ -133,8 +135,9 @@ func (l *reconciler) carryOut(ctx context.Context, shared, next *channel.Table) 
 	return err
 }
 
-// ensure creates the missing logs and groups. Call it before serving a subscription, which only receives events published after
-// its group exists. It skips removed objects that merely keep their events. progress may be nil.
+// ensure creates the missing logs and groups. Call it before serving a subscription, because a subscription receives only the
+// events published after its group exists. ensure skips removed objects that remain only to keep their events. progress may be
+// nil.
 func (l *reconciler) ensure(ctx context.Context, channels []*channel.Channel, progress func(done, of int64)) error {
 	if l.brokers == nil || l.state.shared == nil {
 		return l.ensureAll(ctx, channels, progress)
@@ -178,7 +181,7 @@ func isQuiet(c *channel.Channel) bool {
 	return c.ShortCircuit == channel.Always && !c.Ordered && sequence.IsInner(c.Name)
 }
 
-// ensureTries limits the attempts to create a log that other processes are deleting. A few suffice, as each deletes it only once.
+// ensureTries limits the attempts to create a log that other processes are deleting. A few suffice, as each process deletes only once.
 const ensureTries = 10
 
 // groupsToCreate returns the groups that must exist on c's log before it accepts a record.
@@ -225,7 +228,8 @@ func (l *reconciler) oldest(ctx context.Context, namespace string) (time.Time, e
 	return l.oldestOf(ctx, groups, since)
 }
 
-// oldestOf is like oldest, for the given groups. Moving records resets their times, so since gives the original time for such logs.
+// oldestOf is like oldest, for the given groups. Moving a log resets its records' times, so the map "since" has the original time
+// for each such log.
 func (l *reconciler) oldestOf(ctx context.Context, groups []channel.Group, since map[string]time.Time) (oldest time.Time, err error) {
 	sides, err := sideLogs(ctx, l.backend)
 	if err != nil {

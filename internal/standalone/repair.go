@@ -11,9 +11,9 @@ import (
 )
 
 // Processes that share a backend may have different versions of the YAML files. So another process may delete a log or group that
-// this process still uses, or block writes to it and then crash. This file recreates such logs and groups.
+// this process still uses. It may also block writes to a log and then crash. This file recreates such logs and groups.
 
-// refusals collects the logs that have rejected a record since the last repair because they were missing or sealed.
+// refusals collects the missing or sealed logs that have rejected a record since the last repair.
 type refusals struct {
 	mu   sync.Mutex
 	logs map[string]bool

@@ -115,8 +115,8 @@ func TestTwoProcessesWithTheSameFilesEachGetAllEvents(t *testing.T) {
 	}
 }
 
-// A process with a new data folder must deliver the events that its predecessor was retrying. That must work although it has a
-// new key, and so cannot verify their signed headers.
+// A process with a new data folder must deliver the events that its predecessor was retrying, even though it has a new key and so
+// cannot verify the events' signed headers.
 func TestEventsThatWaitForARetryAreGoneOnWith(t *testing.T) {
 	t.Parallel()
 	nats := startServer(t, server.Options{})

@@ -113,7 +113,7 @@ func (s *shortening) reduce(t *gojq.Term) {
 }
 
 // update rewrites q, the body of a reduce, to modify objects in place. Each stage must yield exactly one result, so that jq never
-// backtracks to a modified object. *changes tracks whether an earlier stage may have modified one.
+// backtracks to a modified object. *changes tracks whether an earlier stage may have modified an object.
 func (s *shortening) update(q *gojq.Query, changes *bool) *gojq.Query {
 	if q == nil || isIdentity(q) {
 		return q
@@ -135,7 +135,7 @@ func (s *shortening) update(q *gojq.Query, changes *bool) *gojq.Query {
 	case t.Type == gojq.TermTypeQuery:
 		return parenthesized(s.update(t.Query, changes))
 	case t.Func != nil && signature(t.Func.Name, len(t.Func.Args)) == "select/1" && !s.own["select/1"] && !*changes:
-		// Allow select only before any in-place change, because an iteration that it drops must leave the object unchanged.
+		// Allow select only before the first in-place change. If select drops an iteration, the object must still be unchanged.
 		return call("select", call("_whether", o, t.Func.Args[0]))
 	case t.Func != nil && signature(t.Func.Name, len(t.Func.Args)) == "setpath/2" && len(s.own) == 0:
 		*changes = true
@@ -203,7 +203,7 @@ func sourceOf(q *gojq.Query) string {
 	return ""
 }
 
-// candidateList caches the candidates of an IN call. source is the variable's value that they were computed from.
+// candidateList caches the candidates of an IN call. They depend on one variable, whose value at the time is kept in source.
 type candidateList struct{ source, candidates any }
 
 // listed returns the cached candidates of the IN call with this number. It returns nil if none are cached for this source value.
@@ -222,7 +222,7 @@ func (m *meter) list(number, source, candidates any) any {
 	return candidates
 }
 
-// owner tracks the objects that a reduce may modify in place: those that it created, and that occur only once in its state.
+// owner tracks the objects that a jq reduce may modify in place: those that the reduce created, and that occur only once in its state.
 type owner struct {
 	meter  *meter
 	owned  map[unsafe.Pointer]bool
@@ -230,8 +230,8 @@ type owner struct {
 	visits int                    // number of nodes that release may still visit
 }
 
-// only returns the single value in results; any other count aborts the optimized code. The value may get stored anywhere, so the
-// objects in it are no longer modified in place.
+// only returns the single value in results. With more or fewer results, it aborts the optimized code. Because the value may get
+// stored anywhere, the objects in it are marked as no longer safe to modify in place.
 func (o *owner) only(results []any) any {
 	const maxVisits = 4096
 	if len(results) != 1 {
@@ -272,7 +272,7 @@ func (o *owner) release(data any) {
 	}
 }
 
-// own returns an object that is safe to modify: members itself if it is already owned, or else a copy.
+// own returns an object that is safe to modify: the given map if o already owns it, and otherwise a copy.
 func (o *owner) own(members map[string]any) map[string]any {
 	if o.owned[reflect.ValueOf(members).UnsafePointer()] {
 		return members
@@ -288,7 +288,7 @@ func (o *owner) own(members map[string]any) map[string]any {
 	return copied
 }
 
-// put implements setpath in place, for paths that cross only objects. The result is invalid if the meter has an error.
+// put implements jq's setpath in place, for paths that consist only of object keys. The result is invalid if the meter has an error.
 func (o *owner) put(data any, path []any, member any) any {
 	if len(path) == 0 {
 		return member

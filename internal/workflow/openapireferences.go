@@ -52,7 +52,7 @@ func (r *references) resolve(data any) (_ map[string]any, err error) {
 	}
 }
 
-// schemaParts is a schema, and the schemas that it refers to or is composed of.
+// schemaParts lists a schema together with the schemas that it refers to or is composed of.
 type schemaParts []map[string]any
 
 // partsOf collects schemas and their $ref, allOf, oneOf and anyOf parts. On error it still returns the parts that it found.

@@ -72,8 +72,8 @@ func (o *Outcome) MayPass() bool {
 		(f.Status == 408 || f.Status == 429 || f.Status >= 500)
 }
 
-// DealsWith reports whether the workflow itself would handle the failure o of the call e: a catch takes it, or another branch of
-// a competing fork can still win. Like Advance, it can be CPU-intensive.
+// DealsWith reports whether the workflow itself would handle the failure o of the call e: either a catch applies, or another
+// branch of a competing fork can still win. Like Advance, DealsWith can be CPU-intensive.
 func (r *Run) DealsWith(e *Effect, o Outcome, clock func() time.Time) bool {
 	shared := o.fault()
 	if e.hasRival || shared == nil {
@@ -91,8 +91,8 @@ func (r *Run) DealsWith(e *Effect, o Outcome, clock func() time.Time) bool {
 	return false
 }
 
-// wouldTake reports whether t would catch fault. If the catch's condition fails to evaluate, it returns true, so that this
-// mistake is reported at once.
+// wouldTake reports whether t would catch the given fault. The result is also true if the catch's condition fails to evaluate, so
+// that the broken condition is reported at once.
 func (t tryTask) wouldTake(at activation, fault *Error) bool {
 	if !t.filter.matches(fault) {
 		return false

@@ -69,7 +69,7 @@ func (e *extent) add(data any, depth int) (goOn bool) {
 	return !e.unfit
 }
 
-// addOwn adds the bytes and the memory of data, without its items, keys and members.
+// addOwn adds the bytes and the memory of the given node itself, not counting its items, keys and members.
 func (e *extent) addOwn(data any) {
 	switch v := data.(type) {
 	case string:
@@ -97,7 +97,7 @@ func unfitError(what string) error {
 	return LimitError("%s is nested more than %d deep, or has a number of more than %d digits", what, maxDepth, maxDigits)
 }
 
-// newValue wraps data in a value, or returns an error if data exceeds a limit. what names the data in the error.
+// newValue wraps data in a value, or returns an error if data exceeds a limit. The argument "what" names the data in that error.
 func newValue(data any, what string) (*value, error) {
 	switch e := measure(data, MaxData); {
 	case e.unfit:

@@ -25,7 +25,7 @@ func (p *peers) at(ctx context.Context, address string) *peer {
 	return s
 }
 
-// keep removes the peers whose address is not in used, and stops probing them.
+// keep stops probing and removes every peer whose address is not in the given set.
 func (p *peers) keep(used map[string]bool) {
 	maps.DeleteFunc(p.byAddress, func(address string, s *peer) bool {
 		if !used[address] {

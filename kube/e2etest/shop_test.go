@@ -33,7 +33,7 @@ metadata:
 
 func (p *shop) url() string { return "http://shop." + p.ns + ".svc" }
 
-// decide lets a shop that was started with --held approve, refuse or cancel n more orders.
+// decide lets the shop approve, refuse or cancel n more orders. The shop must have been started with --held.
 func (p *shop) decide(n int) {
 	p.t.Helper()
 	if err := p.ask("POST", "shop", "decide/"+strconv.Itoa(n), nil); err != nil {
@@ -53,7 +53,7 @@ func (p *shop) awaitEnded(n int) {
 	p.await(fmt.Sprint(n, " orders to end"), func(r ordershop.Report) bool { return r.Ended >= n })
 }
 
-// await polls the shop's report until reached returns true. It fails the test if an order has an unexpected outcome.
+// await polls the shop's report until the given condition holds. It fails the test if an order has an unexpected outcome.
 func (p *shop) await(what string, reached func(ordershop.Report) bool) {
 	p.t.Helper()
 	var r ordershop.Report

@@ -34,7 +34,7 @@ type lookup struct {
 	problems manifest.Problems
 }
 
-// resolve returns the workflow's desired channel, and its Broker if it has one. On error, the channel lacks some addresses.
+// resolve returns the workflow's desired channel, and the workflow's Broker, if any. On error, the channel lacks some addresses.
 func (w *workflow) resolve(ctx context.Context) (*v1alpha1.SidestepChannel, *brokerOfWorkflow, error) {
 	w.track(ctx)
 	l, file := &lookup{workflow: w}, w.file
@@ -217,7 +217,8 @@ func listensOf(all []flow.Listen) (out []v1alpha1.Listen) {
 // editedWorkflow merges the desired spec of a workflow's channel with the existing one, and returns the spec to store.
 func editedWorkflow(is, want *v1alpha1.SidestepChannelSpec) v1alpha1.SidestepChannelSpec {
 	if want.Workflow.Definition == "" {
-		return *is // keep the stored spec: want has no definition only because a stale cache made the channel look new
+		// Keep the stored spec. The desired spec lacks a definition only because a stale cache made the channel look new.
+		return *is
 	}
 	next := *want.DeepCopy()
 	if is.Workflow != nil {

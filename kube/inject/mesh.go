@@ -14,8 +14,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
 )
 
-// meshService is the headless Service that makes the sidecars of a namespace known to Istio. Its proxies use mutual TLS
-// only towards addresses and ports that a Service names.
+// meshService is the headless Service that makes the sidecars of a namespace known to Istio. Istio's proxies use mutual TLS only
+// for addresses and ports that belong to a Service.
 const meshService = "sidestep-sidecars"
 
 // Istio puts this label on each pod that it gives a proxy.
@@ -36,7 +36,8 @@ func (k *Keeper) keepMeshServices(ctx context.Context) error {
 		return fmt.Errorf("list dispatchers: %w", err)
 	}
 	if len(dispatchers.Items) == 0 {
-		return nil // change nothing: only dispatcher pods show whether Sidestep is in the Istio mesh
+		// Change nothing. Without a dispatcher pod, there is no way to tell whether Sidestep is in the Istio mesh.
+		return nil
 	}
 	missing := make(map[string]bool)
 	if slices.ContainsFunc(dispatchers.Items, func(p corev1.Pod) bool { return p.Labels[istioLabel] == istioValue }) {
@@ -82,7 +83,7 @@ func newMeshService(namespace string, owners []metav1.OwnerReference) *corev1.Se
 		},
 		Spec: corev1.ServiceSpec{
 			ClusterIP: corev1.ClusterIPNone,
-			// Select only pods with a proxy. A single pod without one would make Istio call all of them in plaintext.
+			// Select only pods with a proxy. If a single selected pod had none, Istio would call all the pods in plaintext.
 			Selector: map[string]string{Label: "true", istioLabel: istioValue},
 			// Include unready pods, because Istio must know a pod before its first call and until its last call has finished.
 			PublishNotReadyAddresses: true,

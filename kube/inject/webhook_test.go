@@ -41,7 +41,7 @@ func newServer(t *testing.T) *server {
 	return s
 }
 
-// review sends the JSON object raw to the webhook, and returns the response.
+// review sends the given JSON object to the webhook, and returns the response.
 func (s *server) review(raw []byte, dryRun bool) *admissionv1.AdmissionResponse {
 	s.t.Helper()
 	body, err := json.Marshal(&admissionv1.AdmissionReview{

@@ -56,7 +56,7 @@ func TestADispatcherSeesWhetherTheIngressAuthorizesRequests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// want waits until the reason for not bypassing the ingress is why. An empty why means that it may be bypassed.
+	// want waits until the given reason prevents bypassing the ingress. An empty reason means that the ingress may be bypassed.
 	want := func(ingress, why string) {
 		t.Helper()
 		await.For(t, "what is known of "+ingress, func() error {

@@ -131,7 +131,8 @@ func TestLimitsHoldForAllDispatchersTogether(t *testing.T) {
 		w.annotate(s, "sidestep.dev/rate", fmt.Sprint(rate))
 		time.Sleep(heard)
 		const span = 5
-		// Retry the measurement, because a busy machine may stay below the rate limit for a while. It must never exceed it.
+		// Retry the measurement, because on a busy machine the rate may stay below the limit for a while. It must never exceed
+		// the limit.
 		await.For(t, "the step to get its rate", func() error {
 			before, began := k.calls.Load(), time.Now()
 			time.Sleep(span * time.Second)

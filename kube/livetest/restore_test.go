@@ -132,7 +132,7 @@ func TestRestoredFlowsGoOnWithTheirRuns(t *testing.T) {
 	await.For(t, "the pause", w.condition("order", v1alpha1.ConditionRestored, corev1.ConditionFalse, "AwaitsFlows"))
 	decide()
 
-	// Creating and deleting a channel before its subscription is restored must not delete the log.
+	// The log must survive if its channel is created and deleted again before the subscription is restored.
 	w.make("c", v1alpha1.SidestepChannelSpec{})
 	await.For(t, "the warning", w.condition("c", v1alpha1.ConditionRestored, corev1.ConditionFalse, "EventsUnowned"))
 	w.awaitGone("c", true)

@@ -30,8 +30,8 @@ func (w *work) mayPartition() error {
 	return nil
 }
 
-// grow adds partitions if the spec asks for more than the log has. It ignores any other change to the count; the CRD rejects
-// those, but two successive edits can get past it. The status changes in two steps:
+// grow adds partitions if the spec asks for more than the log has, and ignores any other change to the count. The CRD rejects
+// such changes, but two successive edits can get past that check. The status changes in two steps:
 //
 //	place.growing: 12     the logs are made, with all groups that there are
 //	place.partitions: 12  records go there

@@ -66,7 +66,7 @@ func FillSecrets(ctx context.Context, c client.Client, namespace string) error {
 	return renewSecrets(ctx, c, namespace, time.Now(), nil)
 }
 
-// renewSecrets fills in the shared Secrets and rotates the keys that are due. For oldest, see ring.Signing.Oldest.
+// renewSecrets fills in the shared Secrets and rotates the keys that are due. ring.Signing.Oldest describes the callback.
 func renewSecrets(ctx context.Context, c client.Client, namespace string, now time.Time, oldest func() (time.Time, error)) error {
 	users, err := usersOfSecrets(ctx, c, namespace)
 	if err != nil {

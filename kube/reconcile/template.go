@@ -23,8 +23,8 @@ import (
 // templateTimeout limits the wait for reading a channel's owner, including the cache's initial list of that kind.
 const templateTimeout = 2 * time.Second
 
-// template warns, with a condition and an event, if a channel differs from its owner's channelTemplate. This happens because the
-// API server drops misspelt fields, and Knative applies an edited template only to new channels.
+// template warns, with a condition and an event, if a channel differs from its owner's channelTemplate. They can differ because
+// the API server drops misspelt fields, and because Knative applies an edited template only to new channels.
 func (w *work) template(ctx context.Context) {
 	owner := metav1.GetControllerOf(w.c)
 	if owner == nil {
@@ -46,8 +46,8 @@ func (w *work) template(ctx context.Context) {
 	}
 }
 
-// departs returns a condition reason and a message that describes how the channel differs from its owner's template. The message
-// is empty if they match. An owner that was never edited is read only once for all its channels.
+// departs describes how the channel differs from its owner's template, as a condition's reason and message. The message is empty
+// if there is no difference. An owner that was never edited is read only once for all its channels.
 func (w *work) departs(ctx context.Context, owner *metav1.OwnerReference) (reason, why string, err error) {
 	gv, err := schema.ParseGroupVersion(owner.APIVersion)
 	if err != nil || !strings.HasSuffix(gv.Group, "knative.dev") {

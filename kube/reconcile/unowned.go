@@ -111,8 +111,8 @@ func contentsOf(ctx context.Context, all *swapbackend.Backend, e *inventory.Entr
 	return is, nil
 }
 
-// countUnowned counts the records of each consumer group, reusing recent counts from was. It returns the counts, and the list
-// without the groups that turned out to be deleted.
+// countUnowned counts the records of each consumer group, reusing recent counts from the given map. It returns the list without
+// the groups that turned out to be deleted, and the counts.
 func (s *System) countUnowned(ctx context.Context, groups inventory.List, was map[inventory.ID]count) (inventory.List, map[inventory.ID]count) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout) // groups that are not counted in time are left for the next call
 	defer cancel()
@@ -125,8 +125,8 @@ func (s *System) countUnowned(ctx context.Context, groups inventory.List, was ma
 		if err == nil {
 			counts[e.ID] = count{is.records, s.now()}
 		}
-		// Drop a group from the list if it no longer exists. Also drop a removed group that cannot be counted while its log still
-		// lists a previous backend, because that backend may be gone for good; see work.abandon.
+		// Drop groups that no longer exist. Also drop a removed group if counting fails and its log still lists a previous
+		// backend, because that backend may be gone for good; see work.abandon.
 		return err == nil && !is.exists || err != nil && e.Removed && len(e.Place.Former) > 0
 	}), counts
 }

@@ -160,7 +160,7 @@ func TestPositionsDecideWhoIsDeliveredTo(t *testing.T) {
 		if len(got.Subscriptions) == 1 != delivered {
 			t.Errorf("%s: %d subscriptions", state, len(got.Subscriptions))
 		}
-		// Short-circuiting must be off while a group gets no deliveries, or that group would miss events.
+		// Short-circuiting must be off while a group gets no deliveries. Otherwise that group would miss events.
 		if got.ShortCircuit == channel.Always != delivered {
 			t.Errorf("%s: short circuit %v", state, got.ShortCircuit)
 		}

@@ -45,7 +45,7 @@ func TestAServiceNamesTheShadowOfItsSteps(t *testing.T) {
 		{says("pay-v2", "much"), true, "http://pay-v2.n.svc.cluster.local/now", 0.01, 0}, // an invalid share falls back to 1%
 		{says("https://pay.example/v2", ""), true, "https://pay.example/v2", 1, 0},
 		{says("slow", ""), true, "http://slow.n.svc.cluster.local/now", 1, 5},
-		{says("slow", ""), false, "", 0, 0}, // no shadow call, because another dispatcher enforces its rate limit
+		{says("slow", ""), false, "", 0, 0}, // no shadow call, because another dispatcher enforces the shadow's rate limit
 		{says("Pay V2", ""), true, "", 0, 0},
 		{says("ftp://pay.example", ""), true, "", 0, 0},
 		{says("http://a-kn-channel.n.svc.cluster.local/", ""), true, "", 0, 0}, // a channel cannot be a shadow

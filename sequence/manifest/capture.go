@@ -34,7 +34,7 @@ func LoadCapture(name string, data []byte, paths []string) (*Set, error) {
 	return l.finish()
 }
 
-// isReplaced reports whether another file has an object of the document's name.
+// isReplaced reports whether another file has an object with the same kind, namespace and name as the document.
 func (d *document) isReplaced(root value) bool {
 	if len(d.load.replaced) == 0 {
 		return false
@@ -52,7 +52,7 @@ func clusterAddress(r *sequence.Ref, namespace string) string {
 	return "http://" + r.Name + "." + cmp.Or(r.Namespace, namespace) + ".svc.cluster.local"
 }
 
-// here returns the local address for a cluster Service's URL, if the files declare one, and else u.
+// here returns the local address that the files declare for a cluster Service's URL. If they declare none, it returns u.
 func (ix *index) here(u *url.URL) *url.URL {
 	namespace, name := sequence.ServiceAt(u.Hostname())
 	at, err := url.Parse(ix.referents[objectKey{serviceKind, namespace, name}].address)

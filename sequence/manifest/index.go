@@ -140,7 +140,7 @@ func (ix *index) find(r sequence.Ref, namespace string) referent {
 		ix.near(objectKey{r.Kind, namespace, r.Name}))}
 }
 
-// near returns a hint at the declared object whose name is closest to the missing object's.
+// near returns a hint that suggests the declared object whose name is most similar to the missing name.
 func (ix *index) near(missing objectKey) string {
 	return didYouMean(missing.name, func(yield func(string) bool) {
 		for key := range ix.referents {
@@ -205,7 +205,7 @@ func (ix *index) step(r *sequence.Ref, namespace string) (s tables.Step) {
 	return s
 }
 
-// shadowAt resolves says, the value of a sidestep.dev/shadow annotation. It is a URL or the name of a Service in namespace.
+// shadowAt resolves the value of a sidestep.dev/shadow annotation: a URL, or the name of a Service in the given namespace.
 func (ix *index) shadowAt(says, namespace string) (referent, *unresolved) {
 	if !strings.Contains(says, "://") {
 		p, declared := ix.referents[objectKey{serviceKind, namespace, says}]

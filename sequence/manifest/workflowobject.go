@@ -15,7 +15,8 @@ import (
 const workflowObjectKind = "SidestepWorkflow"
 
 func (d *document) decodeWorkflowObject(root value) {
-	d.kind = WorkflowKind // use the kind of plain workflow files, so that one with the same name is reported as a duplicate
+	// Use the same kind as plain workflow files, so that a plain workflow of the same name is reported as a duplicate.
+	d.kind = WorkflowKind
 	d.decodeMeta(root, labelName())
 	var definition, env value
 	d.decodeSpec(root, fields{"definition": func(v value) { definition = v }, "env": func(v value) { env = v }}, "definition")
@@ -80,7 +81,7 @@ type Workflow struct {
 // WorkflowTrigger is a Trigger that is generated for a workflow.
 type WorkflowTrigger struct {
 	Name string
-	// Filters are alternatives: an event must have all attributes of one filter. Without any, all events match.
+	// Filters are alternatives: an event must have all attributes of at least one filter. If there are no filters, all events match.
 	Filters []map[string]string
 }
 
@@ -93,7 +94,7 @@ func ParseWorkflow(namespace, name, definition string) (*Workflow, error) {
 func (o Loader) ParseWorkflow(namespace, name, definition string) (*Workflow, error) {
 	l := newLoading()
 	l.env = o.Env
-	// Set captured to accept references to undeclared objects, because these are on the cluster and not in files.
+	// The flag "captured" allows references to undeclared objects. It is needed because the objects are on the cluster, not in files.
 	l.set.captured, l.places = true, make(map[*sequence.Destination]Problem)
 	d := &document{load: l, file: "spec.definition", kind: WorkflowKind, meta: metadata{namespace: namespace, name: name}}
 	d.decodeDefinition(value{doc: d, line: 1, node: &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Style: yaml.DoubleQuotedStyle, Value: definition}})

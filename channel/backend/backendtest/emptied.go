@@ -108,7 +108,7 @@ func (f *fixture) receiveLost(ctx context.Context, b backend.Backend, l backend.
 	}
 }
 
-// retryIfLost calls do until it succeeds, and recreates the log after each ErrLost.
+// retryIfLost calls the given function until it succeeds, and recreates the log after each ErrLost.
 func (f *fixture) retryIfLost(ctx context.Context, b backend.Backend, l backend.Log, do func() error) {
 	for ctx.Err() == nil {
 		err := do()

@@ -57,7 +57,7 @@ func restartMidStream(f *fixture) {
 		c.wait(ctx, len(want))
 		wantSet(f, what, c.unique(), want)
 	}
-	// Check the lag while the consumers still run: they may have to ack again a record whose ack the restart lost.
+	// Check the lag while the consumers still run: if the restart lost an ack, they have to ack that record again.
 	f.wantLag(b, log, "g1", 0)
 	f.wantLag(b, log, "g2", 0)
 	f.wantLag(other, ordered, "g1", 0)
@@ -167,8 +167,8 @@ func restartKeepsAcks(f *fixture) {
 	f.fence(b, log, sub)
 }
 
-// restartKeepsOldest checks that Lag.Oldest is not too recent after a broker restart, which would let payloads be deleted too
-// early. An older time is allowed, because the restart may lose acks.
+// restartKeepsOldest checks Lag.Oldest after a broker restart. Too recent a time would let payloads be deleted too early. Too old
+// a time is allowed, because the restart may lose acks.
 func restartKeepsOldest(f *fixture) {
 	f.needRestart()
 	b := f.connect()

@@ -43,8 +43,8 @@ type Backend struct {
 
 var _ backend.Backend = (*Backend)(nil)
 
-// closeWait is the longest that Close waits for acks to be committed. If the process that commits for a group has died, this is
-// long enough for another process to take over and commit them.
+// closeWait is the longest that Close waits for acks to be committed. If the process that commits for a group has died, this
+// leaves enough time for another process to take over and commit the acks.
 func (b *Backend) closeWait() time.Duration { return 2*b.config.AckWait + time.Second }
 
 // commitLanes is the maximum number of concurrent commits.
@@ -261,11 +261,12 @@ func (b *Backend) endGroups(ids []string, why error) {
 }
 
 // goneAfter is how long a topic must stay unknown before it counts as deleted, because starting or lagging brokers miss topics.
-// The wait restarts if our catalog topic cannot be found either. After it, every broker must confirm that the topic is unknown.
+// The wait restarts if our catalog topic cannot be found either. After the wait, every broker must confirm that the topic is
+// unknown.
 const goneAfter = 3 * time.Second
 
-// locate returns the broker that leads a partition, retrying indefinitely. It returns nil if over returns true, the backend is
-// closed, or the topic is deleted.
+// locate returns the broker that leads a partition, retrying indefinitely. It gives up and returns nil if over() is true, the
+// backend is closed, or the topic is deleted.
 func (b *Backend) locate(p transport.Partition, over func() bool) *transport.Broker {
 	var since time.Time
 	backoff := sleep.Backoff{First: 5 * time.Millisecond, Max: 500 * time.Millisecond}

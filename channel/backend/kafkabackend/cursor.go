@@ -199,7 +199,7 @@ func (c *cursor) outOfRange(p transport.Partition) {
 	}
 	if err == nil {
 		c.expire(start[0])
-		// We are past the end, so the broker lost records, as in an unclean election. Start over: new records may reuse their
+		// We are past the end, so the broker lost records, as in an unclean election. Start over: new records may reuse the lost
 		// offsets.
 		if c.next > end[0] {
 			g.b.config.Logger.Warn("kafka: the broker lost records; reading from the first one",

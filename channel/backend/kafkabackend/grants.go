@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// grantReader fetches records for a subscription of this process, when the group's leader in another process has assigned them.
+// grantReader fetches the records that the group's leader, in another process, has assigned to a subscription of this process.
 type grantReader struct {
 	m       *member
 	reader  *transport.PartitionReader
@@ -164,7 +164,7 @@ func (r *grantReader) outOfRange() {
 	})
 }
 
-// expire gives up on the awaited records below offset before, which the broker has deleted. It acks them and reports them as lost.
+// expire gives up on the awaited records below the given offset, which the broker has deleted. It acks them and reports them as lost.
 func (r *grantReader) expire(before int64) {
 	for len(r.waiting) > 0 && r.waiting[0] < before {
 		p := recordID{r.reader.Index, r.waiting[0]}

@@ -34,8 +34,8 @@ func TestALogIsRemovedByALoginThatMayNotChangeTopics(t *testing.T) {
 	}
 }
 
-// A DeleteIf that dies can leave a topic sealed although the catalog says that the log is open. Publish must unseal the topic: if
-// it reported ErrTooLarge, the event would become a dead letter.
+// A crash during DeleteIf can leave a topic sealed although the catalog says that the log is open. Publish must unseal the topic.
+// If Publish returned ErrTooLarge instead, the event would become a dead letter.
 func TestATopicThatAFenceHasLeftSealedTakesRecordsAgain(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Brokers: startFake(t, 1).ListenAddrs()})

@@ -75,7 +75,7 @@ func (s *subscription) Receive(ctx context.Context) (*backend.Delivery, error) {
 	}
 }
 
-// next returns a record, or else a channel to wait for before the next call.
+// next returns the next record. If there is none, it returns a channel on which to wait before calling next again.
 func (s *subscription) next() (*backend.Delivery, <-chan struct{}, error) {
 	st := s.b.store
 	st.mu.Lock()

@@ -319,7 +319,7 @@ func (b *Backend) disconnected(err error) {
 func (b *Backend) reconnected() {
 	b.publisher.connected()
 	b.config.Logger.Info("JetStream connection is back", "server", b.nc.ConnectedServerName())
-	// Reset the subscriptions, although the disconnect handler did too: pull requests sent since then may also be lost.
+	// Reset the subscriptions again. The disconnect handler already did, but pull requests sent since then may also be lost.
 	b.eachMember((*member).reconnected)
 	b.side.doubt.Store(true)
 	b.quota.again.Store(true)

@@ -77,8 +77,8 @@ const (
 	deleted  state = "deleted"  // nothing remains
 )
 
-// forgetAfter is how long a deleted log's entry stays. The entry is overwritten rather than erased,
-// since a killed server may undo its last erasure and bring back an older entry.
+// forgetAfter is how long a deleted log's entry stays in the catalog. Deleting a log overwrites its entry instead of erasing it,
+// because a killed server may undo its last erasure and bring back an older entry.
 const forgetAfter = time.Hour
 
 // errConflict means that a write lost a race with another process.
@@ -130,7 +130,7 @@ func (c *catalog) ensureStream(ctx context.Context) (jetstream.Stream, error) {
 func catalogStream(ctx context.Context, js jetstream.JetStream, n names, c jetstream.StreamConfig, keepCopies bool) (jetstream.Stream, error) {
 	s, err := js.Stream(ctx, c.Name)
 	if errors.Is(err, jetstream.ErrStreamNotFound) {
-		// Refuse to create an empty catalog if a stream with records exists, because they could not be traced to their logs.
+		// Refuse to create an empty catalog if a stream with records exists. Those records could not be traced to their logs.
 		var orphan string
 		if orphan, err = anyStream(ctx, js, n.logSubject(">")); err != nil {
 			return nil, err
@@ -184,8 +184,8 @@ func (c *catalog) lastSeen(log string) (entry, bool) {
 	return e, ok
 }
 
-// probable is a cheaper version of read. If the catalog was empty at startup, it reports an uncached log as deleted without
-// asking the broker. If that guess is wrong, writing the entry fails with errConflict.
+// probable is a cheaper version of catalog.read. If the catalog was empty at startup, an uncached log is reported as deleted
+// without asking the broker. If that guess is wrong, a later write of the entry fails with errConflict.
 func (c *catalog) probable(ctx context.Context, log string) (entry, error) {
 	if _, seen := c.lastSeen(log); c.fresh.Load() && !seen {
 		return entry{Name: log, State: deleted}, nil
@@ -355,8 +355,8 @@ type lease struct {
 	other    overdue
 }
 
-// acquire takes or renews the lease. It returns errConflict if another process has it. After that, held returns false until a
-// later acquire succeeds.
+// acquire takes or renews the lease. It returns errConflict if another process holds the lease. In that case l.held() is false
+// until a later acquire succeeds.
 func (l *lease) acquire(ctx context.Context) error {
 	began := time.Now()
 	r, err := l.c.put(ctx, l.subject, l.holder, l.revision, jetstream.WithMsgTTL(l.ttl))
@@ -377,7 +377,8 @@ func (l *lease) acquire(ctx context.Context) error {
 // held reports whether we are certain to still hold the lease.
 func (l *lease) held() bool { return l.revision != 0 && time.Now().Before(l.until) }
 
-// release gives up the lease. If we never got it, release remembers when it should expire, for this process's next attempt.
+// release gives up the lease. If we never held it, release instead remembers when the other holder's lease should expire, for
+// this process's next attempt to acquire it.
 func (l *lease) release(ctx context.Context) {
 	if l.revision == 0 {
 		l.c.watched.leave(l.subject, l.other)

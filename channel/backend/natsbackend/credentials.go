@@ -69,8 +69,8 @@ func (c *Config) secure() bool {
 	return false
 }
 
-// authentication returns the client options for the configured credentials. Files are read for each connection, and also once
-// here, where a bad file can be reported in detail.
+// authentication returns the client options for the configured credentials. Credential files are read for each connection. They
+// are also read once here, so that a bad file can be reported in detail.
 func (c *Config) authentication() ([]nats.Option, error) {
 	switch {
 	case c.CredentialsFile != "":

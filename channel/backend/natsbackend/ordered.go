@@ -238,9 +238,9 @@ func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint6
 	defer m.mu.Unlock()
 	before, held := o.counted, m.holds(last.Stream)
 	found := m.holds(before.upTo) - before.held
-	// If the number of missing records fell by more than the number that arrived, a former leader has acked some late. We may
-	// have buffered copies of those, and would count them in place of records that are still missing. So nack the whole buffer:
-	// the broker redelivers only what is really unacked.
+	// If the number of missing records fell by more than the number that arrived, a former leader has belatedly acked some
+	// records. We may have buffered copies of those, and would count them in place of records that are still missing. So nack the
+	// whole buffer: the broker redelivers only what is really unacked.
 	if before.missing > 0 && pending-held < before.missing-found && slices.ContainsFunc(m.ready, func(h *holding) bool { return h.meta.delivered > 1 }) {
 		m.returnReady()
 		held = m.holds(last.Stream)
@@ -264,8 +264,9 @@ func (o *order) complete(pending int, last jetstream.SequenceInfo, changes uint6
 	return 0
 }
 
-// holds counts this subscriber's unacked records up to sequence last. It skips those from before it lost the lease, which another
-// subscriber may have taken over. It also skips those being deleted, which the broker may no longer count. m.mu must be held.
+// holds counts this subscriber's unacked records up to the given sequence. It skips records received before the lease was lost,
+// as another subscriber may have taken them over. It also skips records that are being deleted, as the broker may no longer count
+// them. m.mu must be held.
 func (m *member) holds(last uint64) int {
 	n := 0
 	for sequence, h := range m.held {

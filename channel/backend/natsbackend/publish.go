@@ -153,8 +153,8 @@ type publisher struct {
 	err     error // set when closed
 }
 
-// pending is a publish that awaits its confirmation. Only the goroutine that removes it from publisher.waiting may send on
-// answered. That rules out a second, late send, so the struct can be pooled.
+// pending is a publish that awaits its confirmation. Only the goroutine that removes it from publisher.waiting may send on the
+// channel "answered". That rules out a second, late send, so the struct can be pooled.
 type pending struct {
 	answered chan error // capacity 1
 	timer    *time.Timer

@@ -19,7 +19,8 @@ func oneStream(c brokertest.Cluster) Config {
 	return config
 }
 
-// Groups are created while a node is down. Once it is back and leads, it must have their records. Interest retention loses them.
+// Groups are created while a node is down. When that node returns and becomes leader, it must have the groups' records. With
+// interest retention, they would be lost.
 func TestRetention_AReturningNodeKeepsTheRecordsOfNewGroups(t *testing.T) {
 	t.Parallel()
 	c := brokertest.StartCluster(t)

@@ -48,7 +48,7 @@ func NewMemoryPayloads(t testing.TB, edit ...func(*channel.ClaimsConfig)) *Memor
 	return NewCachedMemoryPayloads(t, 0, edit...)
 }
 
-// NewCachedMemoryPayloads is like NewMemoryPayloads, but adds a payload cache of keep bytes.
+// NewCachedMemoryPayloads is like NewMemoryPayloads, but adds a payload cache of the given size in bytes.
 func NewCachedMemoryPayloads(t testing.TB, keep int, edit ...func(*channel.ClaimsConfig)) *MemoryPayloads {
 	t.Helper()
 	d := &MemoryPayloads{t: t, Blobs: faultstore.New(blobstore.Memory())}
@@ -173,7 +173,7 @@ func DataOf(e *event.Event) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-// Reading returns a step that first reads all of the event's data, as an HTTP server would, and passes it to then.
+// Reading returns a step that reads all of the event's data, as an HTTP server would, and passes it to the given function.
 func Reading(then func(r *egress.Request, data []byte) egress.Result) func(*egress.Request) egress.Result {
 	return func(r *egress.Request) egress.Result {
 		data, err := DataOf(r.Event)
@@ -239,7 +239,7 @@ func (w *PayloadWorld) CancelRun(id string) channel.Cancellation {
 	return c
 }
 
-// Restart stops the dispatcher, and starts another one with a table.
+// Restart stops the dispatcher, and starts a new one with the given table.
 func (w *PayloadWorld) Restart(table []*channel.Channel) {
 	w.Stop()
 	time.Sleep(time.Second)

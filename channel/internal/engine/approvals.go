@@ -36,8 +36,8 @@ func (eng *Engine) forwardsSendersAnswer(s *flow.Step, broker *flow.Channel, e *
 	return !v.IsApproval(s) && !v.BehindApproval(v.ByLog(s.Channel.LogName()))
 }
 
-// carriedPast returns the attributes of e to restore after the nested flow that s calls has ended. If that flow asks for an
-// approval, e's earlier approval decision is left out.
+// carriedPast returns the attributes of e to restore when the nested flow called by s ends. If that flow asks for an approval,
+// e's earlier approval decision is left out.
 func carriedPast(v *flow.View, s *flow.Step, e *event.Event) []event.Attribute {
 	if hasAnswer(e) && v.IsApproval(s) {
 		e = e.Drop(notation.ChoiceAttribute)

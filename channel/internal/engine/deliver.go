@@ -104,7 +104,7 @@ func (t *task) callURL(s *flow.Step) Outcome {
 	return o
 }
 
-// beforeStep returns Undecided if the chain's first step should be called now. It then starts the clock for CheckpointAfter.
+// beforeStep returns Undecided if the chain's first step should be called now, and in that case starts the CheckpointAfter clock.
 func (t *task) beforeStep(s *flow.Step) Outcome {
 	o := t.at.BeforeAttempt(s)
 	if o.Verdict == Undecided {
@@ -130,8 +130,8 @@ func (t *task) wantsTurn(s *flow.Step) bool {
 	return paced && s.Subscriber.Rate > 0 && !t.turn
 }
 
-// call sends the event to the step. If the reply or dead letter goes to a Broker, call unpins the table for the duration of the
-// request. Otherwise a new Trigger would not become ready until the slowest request had finished.
+// call sends the event to the step. If the reply or dead letter goes to a Broker, the task releases its view of the table during
+// the request. Holding the view would keep a new Trigger from becoming ready until the slowest request had finished.
 func (t *task) call(s *flow.Step, link Link) (Outcome, *egress.Result) {
 	if s.ReplyBroker == nil && s.DeadLetterBroker == nil {
 		return t.sender.send(s, flow.ToStep, s.Subscriber, t.at.Event, link)
@@ -141,8 +141,8 @@ func (t *task) call(s *flow.Step, link Link) (Outcome, *egress.Result) {
 	return t.sender.send(s, flow.ToStep, s.Subscriber, t.at.Event, link)
 }
 
-// mayPassNow reports whether reply may go straight to the next step n without being stored. ran lists the steps that the chain
-// has run so far, and risk is how long they took.
+// mayPassNow reports whether the given reply may go straight to the next step n without being stored. "ran" lists the steps that
+// the chain has run so far, and "risk" is how long they took: the work that a crash would repeat.
 func (r *runner) mayPassNow(n *flow.Step, reply *event.Event, ran []string, risk time.Duration) bool {
 	switch {
 	case len(ran) >= flow.MaxSteps, slices.Contains(ran, n.UID), UntilDue(reply) > 0:
@@ -154,7 +154,8 @@ func (r *runner) mayPassNow(n *flow.Step, reply *event.Event, ran []string, risk
 	case r.isForeign(n):
 		return false
 	}
-	return !r.eng.Tight(reply) // store an event near the size limit now: it might not fit once a failure at n is added to it
+	// If the event is near the size limit, store it now. Should step n fail, the event plus the failure details might not fit.
+	return !r.eng.Tight(reply)
 }
 
 // toReply forwards the step's answer to its reply destination. At the end of a nested flow, it then returns to the outer flow.
@@ -223,7 +224,7 @@ type sender struct {
 	replies budget.Replies
 	relay   relay
 	local   payload.Local
-	permit  Permit    // allows the current attempt if the step has a per-key limit; usually nil
+	permit  Permit    // permission for the current attempt under the step's per-key limit; usually nil
 	intents []*Intent // one for each attempt at an unrepeatable call that may have reached its server
 }
 
@@ -408,7 +409,7 @@ func (snd *sender) complete(s *flow.Step, leg flow.Leg, req *egress.Request) (re
 //
 // A crash loses nothing, because the chain's original record is not acked until the chain ends. See relay.go for streaming.
 
-// replyMemory returns the memory in which a large answer of s may be kept, or nil if it must go to the store.
+// replyMemory returns the memory in which a large answer of s may be kept, or nil if the answer must go to the payload store.
 func replyMemory(s *flow.Step, m egress.ReplyMemory) egress.ReplyMemory {
 	switch {
 	case s.Shadow != nil:
@@ -429,7 +430,7 @@ func (snd *sender) keep(reply *event.Event) {
 	snd.out.stored.Answered(snd.at.Event.Payload, reply.Payload)
 }
 
-// Inherit copies the Context and the attributes listed in Channel.Carry from the step's input, got, to its reply.
+// Inherit copies the Context, and the attributes listed in Channel.Carry, from the step's input ("got") to its reply.
 func Inherit(s *flow.Step, got, reply *event.Event) *event.Event {
 	if s.Channel.Carry != "" {
 		reply = reply.Inherit(got, s.Channel.Carry)

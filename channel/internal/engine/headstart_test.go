@@ -138,7 +138,8 @@ func TestHeadStart_IsOffWhereItIsUnsafe(t *testing.T) {
 	}
 }
 
-// A step is called before its record is stored, and is then paused. It is called again only if the write outlasts lastRecords.
+// A step is called while the event's record is still being written, and is then paused. The call is repeated only if the write
+// takes longer than lastRecords.
 func TestHeadStart_APauseRepeatsTheStepOnlyIfTheWriteIsSlow(t *testing.T) {
 	for written, want := range map[time.Duration]int{lastRecords / 2: 1, 2 * lastRecords: 2} {
 		synctest.Test(t, func(t *testing.T) {

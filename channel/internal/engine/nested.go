@@ -41,8 +41,8 @@ func (t *task) callFlow(s *flow.Step) Outcome {
 // IsNested reports whether e is in a flow that is a step of another one.
 func IsNested(e *event.Event) bool { return flow.ContextIn(e).Returns != "" }
 
-// returnWindow is how long returns from a flow in another namespace are deduplicated. That flow's author can duplicate its
-// events, and must not be able to resume the outer flow more than once.
+// returnWindow is the deduplication window for events that return from a nested flow in another namespace. That flow's author can
+// duplicate its events, and must not be able to resume the outer flow more than once.
 const returnWindow = 7 * 24 * time.Hour
 
 // returnFrom returns from a nested flow: the answer of its last step s becomes the answer of the outer step.
@@ -81,7 +81,7 @@ func (t *task) withoutOuterStep(s *flow.Step, answer *event.Event) Outcome {
 // that would let one namespace tie up another's window and memory budget.
 func (r *runner) isForeign(s *flow.Step) bool { return s.Channel.Namespace != r.namespace }
 
-// leaveNamespace hands the event to the runner of s, so that this runner sends no HTTP reply or dead letter for another namespace.
+// leaveNamespace hands the event over to the runner of s. A runner must not send HTTP replies or dead letters for another namespace.
 func (t *task) leaveNamespace(s *flow.Step) Outcome {
 	switch {
 	case !t.r.isForeign(s):

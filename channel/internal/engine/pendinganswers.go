@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/payload"
 )
 
-// While the payload store is down, answers for callers wait in a side log. Waiting in memory would fill the window and stall the
-// flow, and a restart would call the steps again.
+// While the payload store is down, answers for callers wait in a side log. If they waited in memory, they would fill the window
+// of unacked records and stall the flow, and a restart would call the steps again.
 
 // answerPause is the time between two attempts to store pending answers.
 const answerPause = 3 * time.Second
@@ -38,7 +38,7 @@ func (w *answerWrites) due(rec *backend.Delivery) time.Time {
 	return rec.Stored.Add(answerPause)
 }
 
-// putAnswer makes one attempt to store an answer. After a failure only one attempt is made at a time, because a store that hangs
+// putAnswer makes one attempt to store an answer. After a failure, it allows no concurrent attempts, because a store that hangs
 // would otherwise delay every task.
 func (r *runner) putAnswer(o *callers.Owed) error {
 	w := &r.eng.answerWrites
@@ -82,7 +82,8 @@ func (r *runner) answerWaits(err error) bool {
 // storeAnswer writes the caller's answer to the payload store or, failing that, to a side log. It is retried on error.
 func (an *answerer) storeAnswer() error {
 	r, o := an.r, an.owed
-	if o.Answer.Event != nil { // store large data first: it does not fit in a record, and may exceed putAnswer's timeout
+	// Store large data first. It does not fit in a record, and storing it may take longer than putAnswer's timeout.
+	if o.Answer.Event != nil {
 		e, err := r.eng.Claims.Rehome(r.work, o.Channel, o.Answer.Event, nil)
 		if r.answerWaits(err) {
 			return err
@@ -101,7 +102,7 @@ func (an *answerer) storeAnswer() error {
 	return r.publishPending(rec)
 }
 
-// publishPending appends rec to the step's side log of pending answers. If the step was removed, it uses the flow's last step.
+// publishPending appends rec to the step's side log of pending answers. If the step was removed, the flow's last step takes its place.
 func (r *runner) publishPending(rec *backend.Record) error {
 	v := r.eng.Tables.Hold()
 	defer v.Release()

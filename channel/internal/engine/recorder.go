@@ -12,9 +12,9 @@ type Recorder interface {
 	// Follow is called with each new table before it is used. Found is called with the names of the existing side logs.
 	Follow(*flow.View)
 	Found(sideLogs []string)
-	// Entered is called after e is stored in c, or for c's Triggers. from is nil for an event from outside.
+	// Entered is called after e is stored in c, or stored for c's Triggers. The step is nil if the event came from outside.
 	Entered(from *flow.Step, c *flow.Channel, e *event.Event)
-	// LetterLeft is called when a dead letter is removed from the store. kept is when it was stored.
+	// LetterLeft is called when a dead letter is removed from the store. The argument "kept" is the time at which it was stored.
 	LetterLeft(s *flow.Step, e *event.Event, kept time.Time, how flow.Ending, at time.Time)
 }
 
@@ -39,7 +39,7 @@ func (t *task) notesFor(s *flow.Step, e *event.Event) Notes {
 	return t.hops.notes
 }
 
-// noteAt records in the history that e is at step s. It does nothing during a Detour, when e may be just a signal to a waiting run.
+// noteAt records in the history that e is at step s. It does nothing during a Detour, as e may then be just a signal to a waiting run.
 func (t *task) noteAt(s *flow.Step, e *event.Event) {
 	if s != nil && t.at.Detour == nil && t.notesFor(s, e) != nil {
 		t.hops.notes.At(s, e)

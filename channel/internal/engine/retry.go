@@ -24,9 +24,9 @@ import (
 //
 // egress/backoff.go computes the pauses from the delivery spec, and decides which responses are retryable.
 //
-// Refusals by a busy target do not count as attempts for up to maxUncounted. After that they do, so that an event that the target
-// never accepts still reaches the dead letter sink. A target that answers no requests at all is down rather than busy, and every
-// attempt counts (see busyNotGone in egress/limiter.go). Waiting for a slot in our own queue never counts.
+// For a period of maxUncounted, refusals by a busy target do not count as attempts. After that they do, so that an event still
+// reaches the dead letter sink if the target never accepts it. A target that answers no requests at all is down rather than busy,
+// and every attempt counts (see busyNotGone in egress/limiter.go). Waiting for a slot in our own queue never counts.
 const (
 	maxUncounted      = 10 * time.Minute
 	uncountedPause    = 100 * time.Millisecond
@@ -41,13 +41,14 @@ func (at *LegState) noMoreAttempts(s *flow.Step, tried *flow.Tried) bool {
 	return tried.Attempts > 0 && (tried.Attempts >= at.maxAttempts(s) || !egress.Retryable(tried.Last))
 }
 
-// BeforeAttempt returns Undecided if an attempt should be made now. Otherwise the outcome is a wait or a permanent failure. Dead
-// letters have no fallback, so they are retried forever.
+// BeforeAttempt returns Undecided if an attempt should be made now. Otherwise the outcome is a wait or a permanent failure.
+// Sending a dead letter is retried forever, because the event has nowhere else to go.
 func (at LegState) BeforeAttempt(s *flow.Step) Outcome {
 	tried := at.Tried
 	switch none, pause := at.noMoreAttempts(s, &tried), time.Until(tried.NotBefore); {
 	case none && at.Leg == flow.ToStep && succeededAnyway(s, tried.Last):
-		return unusableAnswer(tried.Last) // count it as a success: a pod saved the invalid answer as a failure, but nobody needs it
+		// Count the attempt as a success. A pod recorded a failure because the answer is invalid, but nobody needs that answer.
+		return unusableAnswer(tried.Last)
 	case none && at.Leg == flow.ToStep:
 		return FailedAt("", tried.Last)
 	case none && at.Leg == flow.ToReply:
@@ -107,7 +108,8 @@ const Patience = time.Minute
 var errStillAtWork = fmt.Errorf("%w: status 409, as an earlier attempt may still be at work", egress.ErrStatus)
 
 // afterConflict handles a 409 response to a request with an Idempotency-Key. After an attempt with an unknown outcome, a 409
-// means that the target is still processing that attempt. again is true if another process may have made such an attempt.
+// means that the target is still processing that attempt. The argument "again" is true if another process may have made such an
+// attempt.
 func (at *LegState) afterConflict(s *flow.Step, res egress.Result, again bool) Outcome {
 	tried := at.Tried
 	switch last := tried.Last; {
@@ -124,7 +126,8 @@ func (at *LegState) afterConflict(s *flow.Step, res egress.Result, again bool) O
 	return WhileAtWork(s, &Retry{Tried: tried, Pauses: at.Pauses}, tried.UncountedSince, time.Now())
 }
 
-// WhileAtWork schedules an uncounted retry in r. since is when the target first reported that it is still processing the request.
+// WhileAtWork schedules in r a retry that does not count against the retry limit. The argument "since" is when the target first
+// reported that it is still processing the request.
 func WhileAtWork(s *flow.Step, r *Retry, since, now time.Time) Outcome {
 	r.Pause, r.reason = min(pauseUncounted(&s.Policy, now.Sub(since), 0), Patience-now.Sub(since)), flow.Failed
 	r.Tried.NotBefore, r.Tried.UncountedSince = now.Add(r.Pause), cmp.Or(r.Tried.UncountedSince, since)
@@ -166,7 +169,8 @@ func (at *LegState) uncounted(s *flow.Step, res egress.Result) bool {
 	case !res.Busy:
 		return false
 	case s.Unrepeatable && at.Leg != flow.ToDeadLetter && unanswered(res), s.Unrepeatable && at.Leg == flow.ToStep && mayBeFromProxy(res):
-		return false // count the attempt: the target may have received the event, and a free retry could deliver it twice
+		// Count the attempt: the target may have received the event, and an uncounted retry could deliver the event twice.
+		return false
 	}
 	return true
 }

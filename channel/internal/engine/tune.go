@@ -58,7 +58,7 @@ func (eng *Engine) Tune(t Tuning) error {
 	return nil
 }
 
-// Fits returns an error if threshold bytes of data, plus attributes, would exceed the backend's record size limit.
+// Fits returns an error if data as large as the given threshold, plus attributes, would exceed the backend's record size limit.
 func Fits(threshold, record int) error {
 	if limit := record - MaxAttributeBytes; threshold > limit {
 		return fmt.Errorf("claim check: the threshold is %d bytes, but the backend takes %d at most beside an event's attributes",

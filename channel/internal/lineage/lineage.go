@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	// noteTTL is how long a flow's versions stay in the store after its last change. It matches the longest that an event may wait.
+	// noteTTL is how long a flow's versions stay in the store after the flow last changed. It matches the longest that an event
+	// may wait.
 	noteTTL = 366 * 24 * time.Hour
 	// rereadInterval is how soon a flow's stored versions are read again if they did not include the version of an event.
 	rereadInterval = time.Second
@@ -60,8 +61,8 @@ func Write(ctx context.Context, notes Notes, v *flow.View, s *flow.Step) error {
 	return nil
 }
 
-// Recall loads the saved version history of step s's flow into v. named lists the versions that an event refers to. The store is
-// normally read once per View, but is read again if v does not know a version in named. On error, v is unchanged.
+// Recall loads the saved version history of step s's flow into v. The argument "named" lists the versions that an event refers
+// to. The store is normally read once per View, but is read again if v lacks one of those versions. On error, v is unchanged.
 func Recall(ctx context.Context, notes Notes, v *flow.View, s *flow.Step, named ...flow.Steps) error {
 	unknown := slices.ContainsFunc(named, func(steps flow.Steps) bool { return !v.Knows(s, steps) })
 	if last := v.Recalled(s); !last.IsZero() && (!unknown || time.Since(last) < rereadInterval) {
@@ -73,7 +74,7 @@ func Recall(ctx context.Context, notes Notes, v *flow.View, s *flow.Step, named 
 	if err != nil && unknown {
 		return err
 	}
-	v.Recall(s, noted) // continue even if the read failed, because v already knows every version in named
+	v.Recall(s, noted) // continue even if the read failed, because v already knows all the requested versions
 	return nil
 }
 
@@ -85,7 +86,8 @@ func read(ctx context.Context, notes Notes, s *flow.Step) (all []flow.Version, _
 	case err != nil:
 		return nil, fmt.Errorf("read the versions of flow %s/%s: %w", s.Namespace, s.Part.Flow, err)
 	case json.Unmarshal(text, &all) != nil:
-		return nil, nil // ignore the text: its signature was valid, so it is in another release's format, not corrupt
+		// Ignore the text. Its signature was valid, so it is not corrupt, but written in another release's format.
+		return nil, nil
 	}
 	return all, nil
 }

@@ -93,13 +93,14 @@ func (t joinTask) deliver(s *flow.Step, j *term, parts []join.Part, e *event.Eve
 		if err := t.postToJournal(s, j, &p.Part, e); err != nil {
 			return err
 		}
-		// Remember now whether any run is a dead letter. By the time e expires, that run may be redriven but not yet listening.
+		// Check for dead-lettered runs now, and remember the result. When e expires, such a run may have been redriven without
+		// listening yet.
 		t.deadRunsSeen(s, j)
 	}
 	return nil
 }
 
-// forwardEvents sends the waiting events in whole to the runs that listen for them. If none listens, it removes the expired events.
+// forwardEvents sends the given waiting events to the runs that listen for them. If no run listens, it removes the expired events.
 func (t joinTask) forwardEvents(s *flow.Step, whole *join.Whole) engine.Outcome {
 	c := t.lease()
 	events := slices.DeleteFunc(slices.Clone(whole.Pieces), func(p join.Piece) bool { return p.Outcome == join.Missing })
@@ -132,7 +133,7 @@ func (t joinTask) sendSignals(s *flow.Step, j *term, mailboxes []join.Key, event
 	return all.Wait()
 }
 
-// postToJournal stores an event for a run. If the event is rejected, it only logs a warning. It is safe for concurrent use.
+// postToJournal stores an event for a run. A rejected event causes a warning, not an error. postToJournal is safe for concurrent use.
 func (t joinTask) postToJournal(s *flow.Step, j *term, p *join.Part, e *event.Event) error {
 	rec, err := t.co.Codec.Encode(t.Context(), s.Channel, e, p.Header())
 	taken := false
@@ -150,7 +151,7 @@ func (t joinTask) postToJournal(s *flow.Step, j *term, p *join.Part, e *event.Ev
 	return nil
 }
 
-// sortingWait is the longest that waking a run is delayed so that earlier inbox records can reach its mailbox first.
+// sortingWait limits how long a run's wake-up is delayed to let earlier inbox records reach the run's mailbox first.
 const sortingWait = 5 * time.Second
 
 // awaitEarlierSignals waits for the inbox records already in progress, and adds those for this run to the task's lease. Inbox

@@ -68,14 +68,14 @@ func (links *Links) OfferLink(t Task, s *flow.Step) (engine.StepLink, error) {
 	return l, nil
 }
 
-// CloseLink closes e's answer link, if any, and returns e without it. Call it when step s answers immediately or fails. The step
-// may already have given the link to someone, whose answer must now be refused.
+// CloseLink closes e's answer link, if any, and returns e without the link. Call CloseLink when step s answers immediately or
+// fails: the step may already have given the link to someone, whose answer must now be refused.
 func (links *Links) CloseLink(ctx context.Context, s *flow.Step, e *event.Event) *event.Event {
 	late := &flow.ContextIn(e).Late
 	if *late == (flow.LateAnswer{}) {
 		return e
 	}
-	// Drop the choice if no approval step comes before this one. Only the sender can have set it, and it must not be passed on.
+	// Drop the approval choice if no approval step comes before s. Only the sender can then have set it, so it must not be passed on.
 	if v := links.Tables.Current(); !v.BehindApproval(v.ByLog(s.Channel.LogName())) {
 		e = e.Drop(ChoiceAttribute)
 	}
@@ -128,8 +128,8 @@ func (l *stepLink) Promised(res *egress.Result) engine.Outcome {
 		l.Wait.HostAt(s)
 	}
 	part := join.AcceptedPart(l.Key, t.At().Event.ID, time.Now(), within)
-	// Copy the allowed choices into the part, so that the join can check the answer. The link cannot check one that arrives
-	// before the PutWait below, or at an older release.
+	// Copy the allowed choices into the part, so that the join can check the answer. The link's own check misses an answer that
+	// arrives before the PutWait below, or that is posted to a process of an older release.
 	part.Reason, l.Wait.Until = strings.Join(l.Wait.Choices, ","), part.Deadline
 	if !l.Settled {
 		l.Wait.Entry, l.Wait.Promised = flow.RunOf(t.At().Event).Entry, part.Since
@@ -184,7 +184,8 @@ func (t joinTask) endLateWait(s *flow.Step, w *join.Whole) engine.Outcome {
 		t.reportJoined(s, w, cmp.Or(o.Answer, e))
 	}
 	if o.Answer != nil {
-		e = e.Drop(ChoiceAttribute) // a choice on the input may be the sender's, so keep it from being carried over to the answer
+		// The input's approval choice may have been set by the sender. Drop it, so that the answer does not inherit it.
+		e = e.Drop(ChoiceAttribute)
 	}
 	// Start a new round, so that e gets a new link and key if it is later redriven. The current link cannot be used again.
 	e = flow.RunOf(e).AfterWait(accepted.Key).NextRound().On(e)

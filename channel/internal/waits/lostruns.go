@@ -17,20 +17,21 @@ import (
 //
 //	the leader has the wait? --no--> the journal is as old as the promise? --no--> a log has the run? --no--> lost
 //
-// A loss is not persisted, so the link works again if the backend is restored. When in doubt the link stays open, because a
-// rejected answer may never be sent again.
+// The verdict "lost" is not persisted, so the link works again if the backend is restored. When in doubt the link stays open,
+// because the sender of a rejected answer might not try again.
 const (
 	// promiseGrace is how long a run may take to reach the journal after the step's 202.
 	promiseGrace  = 2 * time.Second
 	journalAgeTTL = time.Second
-	// lossCheckLimit is the timeout of a search for a link's run. After a timeout, the step does no searches for searchPause.
+	// lossCheckLimit is the timeout of a search for a link's run. searchPause is how long a step's searches are suspended after a
+	// timeout.
 	lossCheckLimit = 3 * time.Second
 	searchPause    = time.Minute
 	// journalAgeIdle is how long an unused journalAge is kept.
 	journalAgeIdle = 10 * time.Minute
 )
 
-// journalAge tracks since when a step's journal is known to have lost no records.
+// journalAge tracks how far back in time a step's journal is known to have lost no records.
 type journalAge struct {
 	idle      *time.Timer
 	searching chan struct{} // one search at a time
@@ -66,7 +67,7 @@ func (all *journalAges) of(log string) *journalAge {
 	return all.byLog[log]
 }
 
-// checkRun returns errLinkLost if the run that waits on l is in no log. It returns ErrUnavailable if that is likely but not certain.
+// checkRun returns errLinkLost if no log holds the run that waits on l, and ErrUnavailable if such a loss is likely but not certain.
 func (co *Coordinator) checkRun(ctx context.Context, l *Link) error {
 	browser, can := co.Backend.(backend.Browser)
 	if !can || l.wait == nil || l.wait.Entry == "" || time.Since(l.wait.Promised) < promiseGrace {
@@ -93,7 +94,8 @@ func (co *Coordinator) checkRun(ctx context.Context, l *Link) error {
 		found, err = co.Runs.IsStored(limited, l.Channel.Namespace, l.wait.Entry)
 	case <-limited.Done():
 	}
-	if err == nil && !found { // recheck the link: the run may not be lost, but just ended by another answer
+	// Recheck the link before calling the run lost: another answer may just have ended the run.
+	if err == nil && !found {
 		if now, err := co.linkOf(ctx, l.token); err != nil || now.State != LinkOpen {
 			return err
 		}

@@ -19,7 +19,8 @@ import (
 type JoinStatus struct {
 	// Host is the step that owns the join's side logs. Host.Join is nil if the join was removed but parts remain.
 	Host *flow.Step
-	// Leads is set if this process leads the join. Unknown is set if it does not, and so cannot tell whether events are waiting.
+	// Leads is set if this process leads the join. Unknown is set if this process is not the leader and cannot tell whether
+	// events are waiting.
 	Leads, Unknown bool
 	// Keys is the number of waiting keys, and Next is their earliest deadline.
 	Keys int
@@ -44,7 +45,8 @@ func (s *JoinStatus) Refresh(ctx context.Context) {
 			s.Keys, s.Next = former.joining()
 			return
 		}
-	case !s.unread: // wait briefly if this process was just the leader: it leads again soon after a backend move
+	// Wait briefly if this process was the leader until just now. After a move to another backend, it soon leads again.
+	case !s.unread:
 		if end = s.co.terms.lastLed(s.Host.UID).Add(openWait); time.Now().After(end) {
 			return
 		}
@@ -130,7 +132,7 @@ type WaitChoice struct {
 	Limit int
 }
 
-// each calls show for each selected key, until show returns false.
+// each calls the given function for every selected key, until that function returns false.
 func (c *WaitChoice) each(ctx context.Context, host *flow.Step, j *term, show func(join.Key) bool) error {
 	keys := c.Keys
 	if keys == nil && c.ID == "" && c.OlderThan == 0 && c.Limit > 0 {
@@ -207,8 +209,8 @@ func WaitingParts(ctx context.Context, b backend.Backend, g sidelog.Group) (int6
 	return int64(j.PartCount()), nil
 }
 
-// Count returns how many waits at a step are for a late answer, for a join, and for a limit. A Parallel's first branch stores the
-// join, so if that branch also answers late, those waits are counted as unjoined too.
+// Count returns how many waits at a step are for a late answer, for a join, and for a limit. A Parallel's join is stored at its
+// first branch. At that branch, waits for a late answer are therefore also counted in unjoined.
 func (co *Coordinator) Count(uid string) (unanswered, unjoined, limited int64) {
 	j, s := co.terms.led(uid), co.Tables.Current().Step(uid)
 	if j == nil {

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// spread simulates a workflow that starts itself, and returns the total number of runs. starts is how many new runs each run
-// starts. The depth is capped, so that the test ends even if the limit does not work.
+// spread simulates a workflow that starts itself, and returns the total number of runs. Each run starts the given number of new
+// runs. The depth is capped, so that the test ends even if the limit under test does not work.
 func spread(t *testing.T, starts int, counter func() *breadthCounter) (runs int) {
 	for depth, level := 0, 1; level > 0 && depth < alwaysCountedDepth+4; depth++ {
 		c, next := counter(), 0

@@ -22,8 +22,8 @@ type runMemory struct {
 	forRun *computer // nil before the first activation
 	input  takenInput
 	data   int64 // bytes charged for the run's own data
-	// turn is a lock that is held from before a large input or answer is read until the run has consumed it. It keeps 64
-	// concurrent calls from buffering 64 large answers. It also guards reserved.
+	// turn is a lock that keeps 64 concurrent calls from buffering 64 large answers. It is taken before a large input or answer
+	// is read, and released once the run has consumed that data. It also guards the field "reserved".
 	turn     chan struct{}
 	reserved int64
 }
@@ -58,8 +58,8 @@ func (t runTask) Release() {
 
 func (m *runMemory) Release() { m.fit(0) }
 
-// expect reserves memory for decoding text, whose decoded form can be a hundred times larger. It reports whether it charged
-// anything. The next call to fit replaces the estimate with the real size.
+// expect reserves memory for decoding the given text, which can grow a hundredfold, and reports whether it reserved any. The next
+// call to m.fit replaces this estimate with the real size.
 func (m *runMemory) expect(ctx context.Context, text []byte) (charged bool, _ error) {
 	if len(text) <= shortText {
 		return false, nil
@@ -75,7 +75,7 @@ func (m *runMemory) expect(ctx context.Context, text []byte) (charged bool, _ er
 	return true, nil
 }
 
-// fit sets the memory charge to bytes. It never blocks, because the data is already in memory.
+// fit sets the memory charge to the given number of bytes. It never blocks, because the data is already in memory.
 func (m *runMemory) fit(bytes int) {
 	want := int64(bytes / unchargedData * unchargedData)
 	m.Grown(want - m.data)
@@ -125,7 +125,7 @@ func (r *memoryReservation) release() {
 	}
 }
 
-// readData returns the data of e, inflated, or egress.ErrAnswerTooLarge if it has more than maxBytes.
+// readData returns the decompressed data of e. It returns egress.ErrAnswerTooLarge if the data exceeds maxBytes.
 func readData(ctx context.Context, e *event.Event, maxBytes int, memory *memoryReservation) ([]byte, error) {
 	if e.Size() > 0 && workflow.IsOtherCompression(e.ContentEncoding()) {
 		return nil, workflow.EncodingError(e.ContentEncoding())

@@ -41,7 +41,8 @@ type Runtime struct {
 	tokens        tokens
 	shortSleepers shortSleepers
 	starts        runfiles.Starts
-	// moving is held while an operator command has a run in memory. Only one is loaded at a time, as it is not charged to the budget.
+	// moving is locked while an operator command has a run in memory. Such runs are not charged to the memory budget, so only one
+	// may be loaded at a time.
 	moving sync.Mutex
 	// definitions caches the target definitions of migrations, keyed by workflow and definitionName.
 	definitions cache[[2]string, string]
@@ -201,13 +202,13 @@ func (rt *Runtime) Outline(w *flow.Workflow) ([]workflow.Outlined, error) {
 
 var errNoWorkflow = fmt.Errorf("%w: the event is a run of a workflow, whose name another object has taken", flow.ErrStepRemoved)
 
-// Check handles a stored run whose workflow was replaced by an ordinary step s. It fails the run, because s must not see the
-// run's data. For any other event it returns Undecided. That includes another channel's run that reaches s as a dead letter.
+// Check fails a stored run whose workflow was replaced by an ordinary step s, because s must not see the run's data. It returns
+// Undecided for any other event, including another channel's run that reaches s as a dead letter.
 func (rt *Runtime) Check(at engine.LegState, s *flow.Step) engine.Outcome {
 	if at.Event.Type != flow.StoredRunType || s.Kind == flow.RunsWorkflow || at.Leg != flow.ToStep || at.Travel != flow.Stored {
 		return engine.Outcome{}
 	}
-	// Fail only this channel's own runs, and only when they would be delivered: until then, the workflow may still be restored.
+	// Fail only this channel's own runs, and not before they are due for delivery. Until then, the workflow may still be restored.
 	if s.StoppedHere() || engine.UntilDue(at.Event) > 0 || !rt.Signer.IsStoredRun(s.Channel, at.Event) {
 		return engine.Outcome{}
 	}

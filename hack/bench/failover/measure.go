@@ -140,7 +140,7 @@ func (f *fleet) stop() {
 	close(f.came)
 }
 
-// round publishes one record to each of n logs. The callback came runs once for each record that is delivered.
+// round publishes one record to each of n logs. It calls the given function once for each record that is delivered.
 func (f *fleet) round(ctx context.Context, b backend.Backend, name string, n int, came func()) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, patience, errors.New("in vain"))
 	defer cancel()

@@ -181,8 +181,8 @@ func startStore(ctx context.Context, b *bench, dir string) (*process.Child, stri
 	return child, fmt.Sprintf(`backend: nats, nats: "{url: 'nats://%s', user: sidestep, passwordFile: '%s'}"`, addresses[0], password), nil
 }
 
-// countSyncs counts the disk syncs in strace's output. A directory sync counts as two, because the server does one after each
-// O_SYNC write, and the trace does not show those writes.
+// countSyncs counts the disk syncs in strace's output. A directory sync counts twice: it follows an O_SYNC write, which is also a
+// sync but does not show in the trace.
 func countSyncs(trace string) (n int) {
 	text, _ := os.ReadFile(trace) // without strace there is no file, and the count is 0
 	for line := range bytes.Lines(text) {

@@ -89,7 +89,7 @@ func (c *contender) runOnce(ctx context.Context) error {
 	return err
 }
 
-// together calls f repeatedly from atOnce goroutines while more returns true.
+// together starts atOnce goroutines, which call f repeatedly as long as more() is true.
 func together(ctx context.Context, more func() bool, f func(context.Context) error) error {
 	group, ctx := errgroup.WithContext(ctx)
 	for range atOnce {

@@ -31,7 +31,7 @@ type Operator interface {
 // namespaces. A Guard that returns false has already written the response.
 type Guard func(w http.ResponseWriter, r *http.Request, namespace string, act bool) bool
 
-// LongestAction limits how long one action may run. The caller must then repeat the request, so its permissions are checked again.
+// LongestAction limits how long one action may run. To continue, the caller must repeat the request, which rechecks its permissions.
 const LongestAction = time.Hour
 
 const (

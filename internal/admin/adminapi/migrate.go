@@ -13,7 +13,7 @@ import (
 // The routes that migrate waiting runs to the newest definition. MigratePath returns one Migration; MigratedPath returns nothing.
 const (
 	MigratePath = "/api/v1/runs/migrate"
-	// MigratedPath notifies a process that another one has migrated runs. Without the notification it would find out later.
+	// MigratedPath tells a process that another process has migrated runs. This only makes it find out sooner.
 	MigratedPath = "/api/v1/runs/migrated"
 )
 

@@ -37,7 +37,8 @@ var (
 		`year|page|limit|offset|index|(?:^|[-_])(?:id|age|sum|n)|(?-i:[a-z]I[dD]))$`)
 	formBody  = regexp.MustCompile(`^[\w.%-]+=[\w.%+~*-]*(?:&[\w.%-]+=[\w.%+~*-]*)*$`)
 	jsonValue = regexp.MustCompile(`"(?:[^"\\]|\\.)*"\s*:?|-?\d[\d.eE+-]*|,`)
-	// dataFields are the test fields that hold run data. Only these are searched for secrets, so a task named getToken does not match.
+	// dataFields are the test fields that hold run data. Only these are searched for secrets, so a task name such as getToken is
+	// not mistaken for the name of a secret.
 	dataFields = []string{"input", "output", "body", "base64", "data", "attributes", "headers", "env", "detail", "failed"}
 )
 
@@ -110,7 +111,8 @@ func documentInBase64(text string) string {
 
 // find collects the secrets in n. "under" is the most secret-looking name among n's enclosing fields, or "" if none looks secret.
 func (s *testSecrets) find(n *yaml.Node, under string) {
-	label := "" // for a pair such as {name: password, value: ...}, the name to judge the value by
+	// In a pair such as {name: password, value: ...}, label is the name. It decides whether the value is a secret.
+	label := ""
 	for i, key := range n.Content {
 		if isKey(n, i) && (strings.EqualFold(key.Value, "name") || strings.EqualFold(key.Value, "key")) {
 			label = n.Content[i+1].Value
@@ -196,12 +198,12 @@ func (s *testSecrets) hide(n *yaml.Node) {
 	}
 }
 
-// isUnrelated reports whether a field holds a short number, such as a quantity, that stays unmasked even if it equals a secret.
+// isUnrelated reports whether a field holds a short number such as a quantity. That number stays unmasked even if it equals a secret.
 func (s *testSecrets) isUnrelated(name, value string) bool {
 	return !isDistinct(value) && isNumber(value) && !s.fields[name] && numberName.MatchString(name)
 }
 
-// key masks a secret that is used as a field name. It skips plain words, or the password "password" would rename its own field.
+// key masks a secret that is used as a field name. It skips plain words; otherwise the password "password" would rename its own field.
 func (s *testSecrets) key(name string) string {
 	if !isDistinct(name) || !strings.ContainsAny(name, "0123456789") {
 		return name

@@ -108,7 +108,8 @@ func (a *app) capture(ctx context.Context, f *Fleet, id string, o *capturing) er
 		return fmt.Errorf("%s cannot be captured: %w", id, err)
 	}
 	if letter == nil && event == nil {
-		seen.Reach = new(adminapi.Reach) // keep the error from claiming that history lacks the id; only workflows were checked
+		// The history was searched only for workflow runs, so keep the error from claiming that the id is not in the history.
+		seen.Reach = new(adminapi.Reach)
 		return a.unknown(ctx, f, id, &seen)
 	}
 	c := capture.Of(letter, event)
@@ -162,7 +163,7 @@ func (a *app) letterOf(ctx context.Context, f *Fleet, choice adminapi.Choice, ev
 }
 
 // waitingEvent returns the stored event of an unfinished run, with all its data, or nil if there is none. The result has the type
-// DeadLetter so that both can be captured by the same code.
+// DeadLetter, so that the same code can capture waiting events and dead letters.
 func (a *app) waitingEvent(ctx context.Context, f *Fleet, choice adminapi.Choice) (*adminapi.DeadLetter, error) {
 	choice.Limit, choice.DataBytes = 1, min(capture.MaxDataBytes, adminapi.MaxWholeData)
 	runs, err := one(f, func(d Dispatcher) ([]adminapi.Run, error) { return d.Runs(ctx, choice, true) })

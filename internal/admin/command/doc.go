@@ -6,6 +6,6 @@
 //
 // The caller of Run supplies the code that connects to a cluster, so that Kubernetes is linked only into programs that need it.
 //
-// Goroutines: each() starts one per dispatcher and waits for them. A prompt starts one to read the user's answer, and that
-// goroutine may live until the process exits.
+// Goroutines: the function "each" starts one per dispatcher and waits for them. A prompt reads the user's answer in a goroutine
+// that may live until the process exits.
 package command

@@ -225,7 +225,8 @@ func (u *mergedFleet) Hours(c adminapi.Choice) (all []adminapi.Hour) {
 	return all
 }
 
-// Workflows lists workflows, with task activity summed over all dispatchers. Only one counts stored runs, since they share the store.
+// Workflows lists workflows, with task activity summed over all dispatchers. Stored runs are counted by only one dispatcher,
+// since the store is shared.
 func (u *mergedFleet) Workflows(ctx context.Context, c adminapi.Choice) ([]adminapi.Workflow, error) {
 	c = u.in(c)
 	var by Dispatcher

@@ -65,8 +65,8 @@ func (p *Page) Link(admin string) string {
 	return "http://" + admin + "/"
 }
 
-// Wrap returns a handler that serves the page and passes other requests to next, the admin server. It rejects requests with a
-// foreign host name or without the Key. Probes and metrics are exempt, because they reveal nothing about events.
+// Wrap returns a handler that serves the page and passes other requests to the given handler, the admin server. It rejects
+// requests with a foreign host name or without the Key. Probes and metrics are exempt, because they reveal nothing about events.
 func (p *Page) Wrap(next http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", own(func(w http.ResponseWriter, r *http.Request) { serveFile(w, r, "index.html") }))
@@ -76,7 +76,8 @@ func (p *Page) Wrap(next http.Handler) http.Handler {
 		switch {
 		case p.mine(r):
 			r = r.Clone(r.Context())
-			r.Header.Del("Origin") // this is our own script; with an Origin header, the API would reject its actions
+			// The request comes from our own script. Remove Origin, because the API rejects actions that have this header.
+			r.Header.Del("Origin")
 			r.Header.Set(adminapi.CommandHeader, "yes")
 		case !p.Payloads && fromBrowser(r) && hasPayloads(r.URL.Path) && r.URL.Query().Has("data"):
 			refuse(w, "browsers are not shown payloads here: start the program with --show-payloads, or use the command sidestep")

@@ -35,7 +35,8 @@ func TestGrowTakesNothingOnceItsContextHasEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(100)
 		b.Force(200)
-		for range 3 { // repeat: if Grow still counted the earlier, timed-out calls as waiting, a later call would succeed
+		// Repeat, to check that Grow forgets calls that timed out. If it still counted them as waiting, a later call would succeed.
+		for range 3 {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			if err := b.Grow(ctx, 60, 5); !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("Grow returned %v", err)

@@ -29,8 +29,8 @@ type Pattern struct {
 // IsLiteral reports whether a text has no special characters but dots, and so matches only itself.
 func IsLiteral(text string) bool { return !strings.ContainsAny(text, `\+*?()|[]{}^$`) }
 
-// CompilePattern compiles text as a regular expression. It returns nil, nil if IsLiteral(text). It returns an error if the
-// expression is invalid or too large. In both cases, text matches only itself.
+// CompilePattern compiles text as a regular expression. It returns nil, nil if IsLiteral(text), and an error if the expression is
+// invalid or too large. Whenever there is no Pattern, the text is to be matched literally.
 func CompilePattern(text string) (*Pattern, error) {
 	if IsLiteral(text) {
 		return nil, nil
@@ -46,7 +46,7 @@ func CompilePattern(text string) (*Pattern, error) {
 	if p.Size > maxSize {
 		return nil, fmt.Errorf("a regular expression has %d letters at most here, with its repetitions written out", maxSize)
 	}
-	// Prepend an empty group, because for a pattern that starts with ^ package regexp can build megabytes of tables.
+	// Prepend an empty group. Otherwise package regexp can build megabytes of tables if the pattern starts with ^.
 	if p.re, err = regexp.Compile("(?:)" + text); err != nil {
 		return nil, err
 	}

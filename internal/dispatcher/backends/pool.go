@@ -61,7 +61,7 @@ func (p *Pool) Add(ctx context.Context, s Spec, threshold int64) error {
 	return nil
 }
 
-// Fits returns an error if any open backend cannot store a record with threshold bytes of data.
+// Fits returns an error if any open backend cannot store a record whose data is as large as the given threshold, in bytes.
 func (p *Pool) Fits(threshold int64) error {
 	for _, id := range p.Swap.Members() {
 		if m := p.Swap.Member(id); m != nil {
@@ -73,7 +73,7 @@ func (p *Pool) Fits(threshold int64) error {
 	return nil
 }
 
-// Keep closes each backend for which used returns false, unless it still stores a log.
+// Keep closes each backend for which used(id) is false, unless that backend still stores a log.
 func (p *Pool) Keep(ctx context.Context, used func(id string) bool) {
 	for _, id := range p.Swap.Members() {
 		if used(id) {
@@ -105,10 +105,10 @@ func (p *Pool) Dial(id, name string) (*nats.Conn, bool, error) {
 	return c, true, err
 }
 
-// errSmall means that a backend's maximum record size is too small for an event with claim-check.threshold bytes of data.
+// errSmall means that a backend's records are too small for an event whose data is as large as claim-check.threshold.
 var errSmall = errors.New("it does not take records that are large enough")
 
-// fits returns an error if b cannot store an event with threshold bytes of data.
+// fits returns an error if b cannot store an event whose data is as large as the given threshold, in bytes.
 func fits(b backend.Backend, threshold int64) error {
 	record := int64(b.Limits().MaxRecordBytes)
 	maxData := record - channel.MaxAttributeBytes

@@ -65,7 +65,8 @@ func trial(ctx context.Context, store claimcheck.Store) (flaw string, _ error) {
 	name := trialPrefix + strings.ToLower(rand.Text())
 	defer func() { _ = store.Delete(ctx, name) }()
 	err := creator.Create(ctx, name, []byte("1"))
-	if err == nil || errors.Is(err, claimcheck.ErrExists) { // ErrExists is a success too: the store's client may have retried
+	// ErrExists is a success too: the store's client may have retried a request that had already created the object.
+	if err == nil || errors.Is(err, claimcheck.ErrExists) {
 		err = creator.Create(ctx, name, []byte("2"))
 	}
 	switch {

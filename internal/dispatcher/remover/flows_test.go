@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 )
 
-// table builds one channel per line of the form "name [> reply | calls flow]". A leading '-' marks the channel as removed.
+// table builds a channel from each line, whose form is "name [> reply | calls flow]". A leading '-' marks the channel as removed.
 func table(lines ...string) *channel.Table {
 	t := new(channel.Table)
 	for _, line := range lines {

@@ -21,7 +21,7 @@ import (
 )
 
 // /healthz must fail once a workflow computation is stuck and another run has waited a minute behind it. No known input causes
-// such a hang, so the test blocks a payload store write that the first run makes while it computes.
+// such a hang. To simulate one, the test blocks the first run in mid-computation, at a write to the payload store.
 func TestHealthzFailsWhileComputingHangsAndOtherRunsWait(t *testing.T) {
 	must := func(_ any, err error) {
 		t.Helper()

@@ -37,7 +37,7 @@ func replayChoice(c *adminapi.Choice, r *adminapi.Replay) (channel.ReplayChoice,
 	return out, nil
 }
 
-// begins reports whether c is the first channel of its flow. All events in the flow's later channels came through that channel.
+// begins reports whether c is the first channel of its flow, through which all events in the flow's later channels have come.
 func begins(c *channel.Channel, s *channel.Subscription) bool {
 	_, kind := flowOf(c, s)
 	return kind != sequence.SequenceKind && kind != sequence.ParallelKind || sequence.IsEntrance(c.Name)

@@ -72,8 +72,8 @@ type follower struct {
 	notes    *claimcheck.Checkroom // nil if there is no payload store
 	logger   *slog.Logger
 	stop     context.CancelCauseFunc
-	// handled receives, when the goroutine exits, the time up to which it has started runs. The follower of the workflow's next
-	// version resumes from that time, so that no run is skipped or repeated.
+	// handled receives one value when the goroutine exits: the time up to which runs have been started. The follower of the
+	// workflow's next version resumes from that time, so that no run is skipped or repeated.
 	handled chan time.Time
 }
 
@@ -118,8 +118,8 @@ func (s *Scheduler) run(ctx context.Context, e engine, notes *claimcheck.Checkro
 	}
 }
 
-// takeOver runs the schedule until ctx ends. It resumes where former, the follower of the previous version, stopped; former may
-// be nil. It returns the time up to which it has started runs. That is zero except for schedule.cron and schedule.every.
+// takeOver runs the schedule until ctx ends. It resumes where the previous version's follower stopped, if one is given. For
+// schedule.cron and schedule.every, it returns the time up to which it has started runs. Otherwise it returns the zero time.
 func (f *follower) takeOver(ctx context.Context, former *follower) (handled time.Time) {
 	var since time.Time
 	if former != nil {

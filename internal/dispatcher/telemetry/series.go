@@ -20,7 +20,7 @@ type hopSeries struct {
 	kind     hopKind
 }
 
-// hopKind is the cache key for a set of metric labels. Keep it free of strings and padding: Go hashes a struct with either field
+// hopKind is the cache key for a set of metric labels. Keep it free of strings and padding. Otherwise Go hashes the struct field
 // by field, which takes several times as long.
 type hopKind struct {
 	channel      *channel.Channel
@@ -31,7 +31,7 @@ type hopKind struct {
 	https        int // 1 for HTTPS, otherwise 0
 }
 
-// maxHopSeries is the size at which hopSeriesCache is cleared. Clearing also frees the outdated channels that its keys point to.
+// maxHopSeries is the size at which hopSeriesCache is cleared. Clearing also frees outdated channels, to which the cache's keys point.
 const maxHopSeries = 1 << 14
 
 type hopSeriesCache struct {

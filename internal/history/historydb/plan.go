@@ -161,7 +161,7 @@ func (r *reader) plan(q *history.Query) ([]span, error) {
 		return []span{{index: "started", term: "TRUE"}}, nil
 	}
 	all := plans
-	// Try the flow index in the first round only. It helps just for a small flow, as the other indexes can filter by flow too.
+	// Try the flow index in the first round only. The other indexes can filter by flow too, so it helps only if the flow has few runs.
 	if narrows {
 		all = append(all, flows)
 	}
@@ -183,8 +183,8 @@ func plansOf(q *history.Query) (plans [][]span) {
 	}
 	if least := paceOf(q.SlowerThan.Truncate(time.Microsecond) + 1); least > 0 {
 		var spans []span
-		// Add one index range per duration bucket, slowest first. The fastest bucket may hold runs that are not slow enough, so it
-		// goes last, when the page is probably full and most of it can be skipped.
+		// Add one index range per duration bucket, slowest first. The fastest bucket goes last, because it may hold runs that are
+		// not slow enough. By then the result page is probably full, so most of that bucket can be skipped.
 		for pace := len(paces); pace >= least; pace-- {
 			spans = append(spans, span{"pace", "r.pace = ?", []any{pace}})
 		}
@@ -196,7 +196,7 @@ func plansOf(q *history.Query) (plans [][]span) {
 	return plans
 }
 
-// shortest returns the plan with the fewest index entries. If every plan has at least limit entries, it returns the first.
+// shortest returns the plan with the fewest index entries. If all plans reach the given limit, it returns the first plan.
 func (r *reader) shortest(plans [][]span, q *history.Query, limit int) (best []span, found bool, _ error) {
 	if best = plans[0]; len(plans) == 1 {
 		return best, true, nil

@@ -9,7 +9,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// Run returns only the start and the end of a long run. These limit the number of entries and bytes in each of the two parts.
+// For a long run, the method Run returns only the start and the end. These constants limit the entries and bytes in each part.
 const (
 	activationsAtEachEnd = 2500
 	bytesAtEachEnd       = 8 << 20

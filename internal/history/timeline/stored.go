@@ -11,9 +11,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// This file corrects an event's position with what the store reports. The position derived from recorded attempts (hops) is more
-// detailed and more current, so it is preferred. The store fills in where hops are inconclusive, as after a restart or a change
-// to the flow.
+// This file corrects an event's position (where it is now) with what the store reports. The position derived from recorded
+// attempts is preferred, as it is more detailed and more current. The store is used where the attempts are inconclusive, as after
+// a restart or a change to the flow.
 
 // OfRun returns the position of a stored run.
 func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
@@ -55,7 +55,8 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 		n.State, n.Text = adminapi.Cancelled, "it was stored for "+step+", and goes on no further"
 	}
 	if broker, kind := sequence.OwnerOf(r.Channel); kind == sequence.BrokerKind && r.Reason == adminapi.ForTurn {
-		// Name no particular step: the record stays in the Broker's log until all Triggers are done, so any of them may be the cause.
+		// Name no particular step. The record stays in the Broker's log until all Triggers are done, so it may be waiting for any
+		// of them.
 		n.Text, n.Step = "for a Trigger of "+Place(broker), ""
 	}
 	if r.LeavesStepOut() {
@@ -70,7 +71,7 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 // clocksDiffer is the tolerated clock skew between the broker and a dispatcher.
 const clocksDiffer = time.Second
 
-// WithStored corrects the positions of the events in seen, using the stored runs with the same id. Runs that match no event are
+// WithStored corrects where each of seen.Events is now, using the stored runs with the same id. Runs that match no event are
 // added to seen.Stored.
 func WithStored(seen *adminapi.Seen, runs []adminapi.Run, now time.Time) {
 	seen.Searched = true
@@ -136,8 +137,9 @@ func withStoredCauses(positions, stored []adminapi.Now) {
 // ackedWithin is how long an event's record may remain in the store after its last hop.
 const ackedWithin = 3 * time.Second
 
-// seemsDone returns the index of a workflow run that appears finished although the store shows it waiting at n, or -1. Two kinds
-// of wait leave no recorded attempt: for an inner flow to start, and for its answer to be stored for the outer flow.
+// seemsDone returns the index of a workflow run that appears finished although the store shows it waiting at n, or -1. A run can
+// appear finished because two kinds of wait record no attempt: waiting for an inner flow to start, and waiting for that flow's
+// answer to be stored for the outer flow.
 func seemsDone(events []adminapi.Event, n *adminapi.Now, now time.Time) int {
 	told := slices.ContainsFunc(events, func(e adminapi.Event) bool {
 		return slices.ContainsFunc(e.Now, func(at adminapi.Now) bool {
@@ -210,7 +212,8 @@ func mayBeElsewhere(n adminapi.Now) bool { return n.State == adminapi.NotKnown &
 
 func inDoubt(n adminapi.Now) bool { return n.State == adminapi.NotKnown || n.Because == wasEdited }
 
-// isOtherStep reports whether stored names a different step than n for the same subscription. A change to the flow can cause that.
+// isOtherStep reports whether the stored positions name another step than n does for the same subscription, as after an edit to
+// the flow.
 func isOtherStep(n adminapi.Now, stored []adminapi.Now) bool {
 	return n.State != adminapi.AtStep && n.Wait == "" && slices.ContainsFunc(stored, func(s adminapi.Now) bool {
 		return s.Subscription == n.Subscription && s.State == n.State && s.Wait == "" && s.Step != n.Step

@@ -7,8 +7,8 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 )
 
-// authenticator admits clients that present the password, over TLS if that is required. The server also rechecks all connected
-// clients with it when its options are reloaded.
+// authenticator admits clients that present the password, over TLS if that is required. When the server reloads its options, it
+// also uses the authenticator to recheck all connected clients.
 type authenticator struct {
 	user, password string
 	// secured reports whether TLS is required.

@@ -115,8 +115,8 @@ func TestOneServerIsAClusterAndKeepsWhatItConfirmed(t *testing.T) {
 	}
 }
 
-// A store that is killed between writing a stream's configuration and its checksum keeps the stream's records, because the
-// cluster's Raft log still lists the stream.
+// The store is killed after writing a stream's configuration, but before writing the checksum. The stream's records must survive,
+// because the cluster's Raft log still lists the stream.
 func TestAStoreKilledAsItChangedAStreamKeepsItsRecords(t *testing.T) {
 	c := Config{
 		Dir: t.TempDir(), Name: "s-0", Listen: brokertest.FreeAddress(t), Cluster: brokertest.FreeAddress(t),

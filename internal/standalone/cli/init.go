@@ -32,7 +32,7 @@ var Schema = Command{
 //go:embed starter
 var starter embed.FS
 
-// onlyArgument returns the single optional argument of a command without flags. If there is none, it returns the value of usual.
+// onlyArgument returns the single optional argument of a command that has no flags. The parameter "usual" is the default.
 func (p Program) onlyArgument(name, usage, usual string, args []string) (string, error) {
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	flags.Usage = func() { fmt.Fprintf(p.Stderr, "Usage: %s %s %s\n", p.Name, name, usage) }

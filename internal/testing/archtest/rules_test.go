@@ -15,7 +15,7 @@ type rule struct {
 	of, except []string
 	// deep extends the rule to transitive imports.
 	deep bool
-	// never is a denylist of imports. only, if set, is an allowlist that is used instead.
+	// "never" is a denylist of imports. "only", if set, is an allowlist that is used instead.
 	never, only []string
 	// unless lists exceptions to the denylist.
 	unless []string

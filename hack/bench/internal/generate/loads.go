@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Load describes the traffic to generate. It ends after the duration For or after Most events, whichever comes first.
+// Load describes the traffic to generate. It ends when the time limit (For) or the event limit (Most) is reached.
 type Load struct {
 	// Clients is how many events are in flight.
 	Clients int
@@ -26,7 +26,7 @@ type Result struct {
 	Micros []float64
 }
 
-// Part returns 1/n of the load, but allows at least two events per client.
+// Part returns 1/n of the load, but never lowers Most below two events per client.
 func (l Load) Part(n int) Load {
 	l.For /= time.Duration(n)
 	l.Most = max(2*l.Clients, l.Most/n)
@@ -99,7 +99,7 @@ func (g *Generator) Closed(ctx context.Context, l Load) (Result, error) {
 }
 
 // count counts the events that reach the last step. For each, it sends a token that lets a worker post another event. When the
-// load ends, it closes tokens and waits for the events in flight.
+// load ends, count closes the token channel and waits for the events in flight.
 func (g *Generator) count(ctx context.Context, l Load, tokens chan<- struct{}) (Result, error) {
 	var r Result
 	began := time.Now()

@@ -138,7 +138,7 @@ func (m modelRemoval) applyTo(t *channel.Table) {
 	})
 }
 
-// deleteFlows deletes flows and lets them drain briefly. Their remaining events then stay undelivered for the duration lasts.
+// deleteFlows deletes flows and lets them drain briefly. Their remaining events then stay undelivered for the given duration.
 // Finally it applies the flows again, sometimes with different steps.
 func (s *modelSystem) deleteFlows(r *rand.Rand, lasts time.Duration) {
 	removal, onCluster := modelRemoval{draining: true, outermost: r.IntN(2) == 0}, false
@@ -207,8 +207,8 @@ func (s *modelSystem) returnWithNewUIDs(former *channel.Table) {
 	}
 }
 
-// believes reports whether an HTTP status is final. If not, the request must be retried once the deleted flow is back. It fails
-// the test if a callback link accepts an answer after responding 410. wasDeleted is s.deleted at the start of the request.
+// believes reports whether an HTTP status is final. If not, the request must be retried once the deleted flow is back. The test
+// fails if a callback link accepts an answer after responding 410. wasDeleted is the value of s.deleted when the request began.
 func (s *modelSystem) believes(path string, status int, wasDeleted bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -20,7 +20,7 @@ import (
 //	                  v
 //	        list: bytes per namespace --> Room, which adds payloads stored since
 const (
-	// quotaInterval is how often free space is checked. Using up 1/quotaStep of the free space triggers an early check.
+	// quotaInterval is how often free space is checked. The check comes early once the fraction 1/quotaStep of that space is used up.
 	quotaInterval = 5 * time.Second
 	quotaStep     = 8
 	// After listing the store, Watch pauses quotaShare times as long as the listing took, but no longer than quotaPause.
@@ -131,8 +131,8 @@ func (r *Checkroom) Exceeded() (all []*QuotaError) {
 	return all
 }
 
-// Watch tracks each namespace's usage until ctx ends. If Watch is already running, it returns immediately. alone reports whether
-// there is only one namespace, which may then use all the space. alone must be safe for concurrent use.
+// Watch tracks each namespace's usage until ctx ends. If Watch is already running, it returns immediately. The callback reports
+// whether there is only one namespace, which may then use all the space. The callback must be safe for concurrent use.
 func (r *Checkroom) Watch(ctx context.Context, alone func() bool) {
 	u := &r.usage
 	u.mu.Lock()
@@ -187,7 +187,7 @@ func (r *Checkroom) refreshUsage(ctx context.Context, alone func() bool) error {
 			return err
 		}
 	}
-	alone = sync.OnceValue(alone) // call alone at most once per refresh, because it may scan every channel
+	alone = sync.OnceValue(alone) // evaluate this callback at most once per refresh, because it may scan every channel
 	u.mu.Lock()
 	if u.alone = nil; limit >= 0 && free < math.MaxInt64/2 {
 		u.alone, u.capacity = alone, free+written

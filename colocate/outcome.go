@@ -130,7 +130,7 @@ func (a *attempt) done(r balance.Result, got *egress.Result) {
 	}
 }
 
-// result returns the outcome for the engine, or false if nothing was run.
+// result returns the outcome for the engine. The second result is false if nothing was run.
 func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 	o := &a.outcome
 	res := channel.PodResult{Pod: a.pod.ID, Ran: len(o.Ran), Event: got.Reply, Discarded: o.Discarded, Moved: got.Moved + o.Moved}
@@ -182,7 +182,7 @@ func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 	return a.withRequestEvent(res), true
 }
 
-// withRequestEvent sets a missing res.Event to the event that we sent, because the sidecar does not send that one back.
+// withRequestEvent fills in a missing res.Event with the request's event, which the sidecar does not send back.
 func (a *attempt) withRequestEvent(res channel.PodResult) channel.PodResult {
 	if res.Event == nil && res.Ran > 0 {
 		res.Event = a.run.Event

@@ -19,8 +19,8 @@ const (
 	defaultQuiet = 30 * time.Second
 	// slack is added to the steps' timeouts to get the timeout of the entire chain.
 	slack = time.Minute
-	// maxTries limits how many pods Run tries in a row; a freed slot resets the count. defaultMaxWait limits its wait for a free
-	// slot. When either limit is reached, the steps are called directly.
+	// maxTries limits how many pods Run tries in a row; a freed slot resets the count. defaultMaxWait limits how long Run waits
+	// for a free slot. When either limit is reached, the steps are called directly.
 	maxTries       = 16
 	defaultMaxWait = 5 * time.Second
 )
@@ -75,7 +75,7 @@ type attempt struct {
 
 	full     *pod          // the last pod that answered "busy" since the last wait
 	given    *pod          // the pod whose free slot woke this attempt; nil once a pod is chosen
-	vacated  uint64        // pod.vacated when the pod was chosen; a change means that a slot was freed since
+	vacated  uint64        // the value of pod.vacated when the pod was chosen; it changes when a slot is freed
 	deadline time.Time     // when to stop waiting; zero until the first wait
 	woken    chan struct{} // capacity 1
 

@@ -63,8 +63,8 @@ func IsEntrance(channel string) bool {
 	return flow != "" && slices.Contains(Entrances(flow), channel)
 }
 
-// OwnerOf returns the name and kind of the Sequence, Parallel, Broker or Trigger that a channel was made for,
-// judging by the channel's name, or "" and "". A "namespace/" before the name is kept.
+// OwnerOf returns the name and kind of the Sequence, Parallel, Broker or Trigger that owns a channel, judging by the channel's
+// name. Both results are empty if there is no owner. A "namespace/" before the name is kept.
 func OwnerOf(channel string) (name, kind string) {
 	stem := strings.TrimRight(channel, "0123456789")
 	ends := [][2]string{{parallelInfix, ParallelKind}, {brokerSuffix, BrokerKind}, {triggerSuffix, TriggerKind}}
@@ -92,8 +92,7 @@ type Part struct {
 	Flow string
 	// Number is the index of the step or branch.
 	Number int
-	// Parallel is set for a Subscription in a branch of a Parallel, and Filter too if it is the
-	// branch's filter.
+	// Parallel is set for a Subscription in a branch of a Parallel. Filter is also set if the Subscription is the branch's filter.
 	Parallel, Filter bool
 }
 
@@ -121,8 +120,8 @@ func PartOf(channel, subscription string) Part {
 // ServiceName returns the name of a channel's Service.
 func ServiceName(channel string) string { return ChildName(channel, serviceSuffix) }
 
-// ChannelOfService reverses ServiceName, and reports whether the Service belongs to a channel. It cannot restore a name that
-// ServiceName has shortened.
+// ChannelOfService is the inverse of ServiceName, and reports whether the Service belongs to a channel. It cannot restore a name
+// that ServiceName has shortened.
 func ChannelOfService(service string) (channel string, ok bool) {
 	return strings.CutSuffix(service, serviceSuffix)
 }
@@ -145,8 +144,8 @@ func ServiceAt(host string) (namespace, name string) {
 	return parts[1], parts[0]
 }
 
-// ChildName joins a parent's name and a suffix to a name of at most 63 bytes, exactly as kmeta.ChildName
-// of knative.dev/pkg does: where they are too long together, a hash replaces the part that is cut off.
+// ChildName joins a parent's name and a suffix into a name of at most 63 bytes, exactly as kmeta.ChildName of knative.dev/pkg
+// does. If the result would be too long, a hash replaces the part that is cut off.
 func ChildName(parent, suffix string) string {
 	if len(parent)+len(suffix) <= maxNameLength {
 		return parent + suffix

@@ -13,7 +13,7 @@ import (
 //	default/greet-0//partition/2      partition 2
 //
 // Backends treat the extra partitions as side logs that belong to no group. Package swapbackend presents all partitions as one
-// log, except that a reader subscribes to each of them.
+// log, but a reader still subscribes to each partition separately.
 
 // partitions is the middle part of a partition's name, "LOG//partition/N". Other side logs have a group's name there.
 const partitions = "partition"

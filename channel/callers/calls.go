@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// The number of waiting requests is limited to the memory budget divided by bytesPerCall, 4,096 by default. They take nothing
-	// from the budget itself, or they could use up the memory needed to process the events that they wait for.
+	// At most (memory budget / bytesPerCall) requests may wait, which is 4,096 requests by default. They are not charged to the
+	// budget itself, because they could then use up the memory needed to process the events that they wait for.
 	bytesPerCall = 64 << 10
 
 	// A request's poll interval is a tenth of the time that it has waited so far. Polling thus adds at most 10% to the latency of
@@ -68,7 +68,7 @@ func (s *Calls) wake(caller flow.Caller) {
 	}
 }
 
-// Call is one request that wants an answer. Only the request's goroutine may use it, and must close it.
+// Call is one request that wants an answer. Only the request's goroutine may use the Call, and that goroutine must close it.
 type Call struct {
 	of      *Calls
 	caller  flow.Caller
@@ -237,7 +237,7 @@ func (c *Call) look(ctx context.Context) (a Answer, err error) {
 	return a, err
 }
 
-// withStore calls read with a timeout, after acquiring one of the maxConcurrentReads slots.
+// withStore acquires one of the maxConcurrentReads slots, and then calls the given function with a timeout.
 func (s *Calls) withStore(ctx context.Context, read func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
@@ -261,8 +261,8 @@ func (c *Call) Accepted(ctx context.Context) {
 	c.noted = c.of.store.Accept(ctx, c.caller) == nil
 }
 
-// Leave stops waiting, so that a later answer is written to the Store. If Hand delivered an answer just before, Leave returns it,
-// because it may be the only copy.
+// Leave stops waiting, so that a later answer is written to the Store. If Hand has just delivered an answer, Leave returns that
+// answer, because there may be no other copy.
 func (c *Call) Leave() (Answer, bool) {
 	s := c.of
 	s.mu.Lock()

@@ -115,7 +115,7 @@ func (c *Client) takeStructured(
 	return t, err
 }
 
-// keep stores a reply's data, in the request's faster Spooler if that accepts it, and otherwise in the payload store.
+// keep stores a reply's data. It tries the request's Spooler first, which is faster, and falls back to the payload store.
 func (c *Client) keep(ctx context.Context, r *Request, times clock, reply *event.Event, in event.Incoming) (event.Payload, error) {
 	if s, ok := r.ReplyMemory.(Spooler); ok && in.Length <= c.Payloads.Limit() {
 		if p, err := s.Spool(ctx, reply, in, times.worked); p != nil || err != nil {

@@ -14,8 +14,8 @@ import (
 // lingerStall is how long an upload may stall after the step has answered, before the upload is abandoned.
 const lingerStall = 3 * time.Second
 
-// lingeringConn is a connection that stays open until the body of a request is written. net/http closes it soon after
-// the answer, but a step may accept an event first and read its data afterwards.
+// lingeringConn is a connection that stays open until the request's body is written. net/http calls Close soon after the answer,
+// but a step may accept an event first and read its data afterwards.
 type lingeringConn struct {
 	*net.TCPConn
 	early *socket.EarlyAnswerConn // wraps TCPConn; used for writes until net/http calls Close
@@ -61,7 +61,7 @@ func (c *lingeringConn) Write(p []byte) (n int, err error) {
 		limited := c.limitStall()
 		var to net.Conn = c.early
 		if limited {
-			to = c.TCPConn // bypass c.early: the response has been read, so a reset may fail the write at once
+			to = c.TCPConn // bypass c.early: the response has been read, so it is fine if a reset fails the write at once
 		}
 		k, err := to.Write(p[n:])
 		n += k
@@ -71,7 +71,7 @@ func (c *lingeringConn) Write(p []byte) (n int, err error) {
 	}
 }
 
-// limitStall gives the next write a deadline of lingerStall if net/http has already called Close, and reports whether it did.
+// limitStall sets a write deadline of lingerStall if net/http has already called Close. It reports whether it set the deadline.
 func (c *lingeringConn) limitStall() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,8 +19,8 @@ import (
 
 const okAnswer = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
 
-// breaks starts a server that answers the first event and keeps the connection open. For each later event it runs at() and then
-// drops the connection. The result came counts the connections on which at least part of a later event arrived.
+// breaks starts a server that answers the first event and keeps the connection open. For each later event, the server runs the
+// callback and drops the connection. The returned counter counts the connections on which at least part of a later event arrived.
 func (tr transport) breaks(t *testing.T, at func(c net.Conn, r *bufio.Reader)) (target *Target, came *atomic.Int64) {
 	t.Helper()
 	came = new(atomic.Int64)
@@ -54,8 +54,8 @@ var moments = map[string]func(c net.Conn, r *bufio.Reader){
 	},
 }
 
-// A connection may break because its event crashed the server. The event must then not be resent within the same attempt if the
-// server is a step that must not run twice, or a sidecar that runs a chain.
+// A connection may break because its event crashed the server. So two kinds of server must not get the event again within the
+// same attempt: a step that must not run twice, and a sidecar that runs a chain.
 func TestAnEventIsNotSentAgainWhereThatIsNotAllowed(t *testing.T) {
 	t.Parallel()
 	kinds := map[string]func(*Request){

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// streamWindow is the buffer size for an answer that is too large for memory. It exceeds the socket buffers of both ends, so
-	// once this much is sent, the step must have begun to read.
+	// streamWindow is the buffer size for an answer that is too large for memory. This size exceeds the socket buffers of both
+	// ends, so once that many bytes are sent, the step must have begun to read.
 	streamWindow = 8 << 20
 	// streamPart limits a single read or write, so that reader and writer wait little for each other.
 	streamPart = 512 << 10
@@ -66,7 +66,7 @@ func (b *buffer) isPassed() bool {
 	return b.passed
 }
 
-// fill reads the answer, using data as the ring buffer. It waits for the reader no longer than limit in total. If the reader
+// fill reads the answer, using data as the ring buffer. Its total wait for the reader is at most the given limit. If the reader
 // falls behind, fill returns false, and the caller must store the result of b.unread.
 func (b *buffer) fill(data []byte, from io.Reader, limit time.Duration) (filled bool, err error) {
 	b.update(func() { b.data = data })
@@ -123,8 +123,8 @@ func (b *buffer) free() int64 {
 	return window - (b.written - b.taken)
 }
 
-// unwanted reports whether the rest of the answer can be discarded, and if so sets b.passed. That is normally so once forwarding
-// has ended. After a failure, though, an answer whose beginning is still buffered is kept for a retry.
+// unwanted reports whether the rest of the answer can be discarded, and if so sets b.passed. Normally it can be discarded once
+// forwarding has ended. After a failure, though, the answer is kept for a retry if its beginning is still buffered.
 func (b *buffer) unwanted() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -195,7 +195,7 @@ func (r *bufferReader) Next(limit int) ([]byte, error) {
 	return part, err
 }
 
-// await returns the next bytes in the buffer, or how many are to be read from the store.
+// await returns the next bytes in the buffer. If they must be read from the store instead, it returns only their count.
 func (r *bufferReader) await(limit int64) (part []byte, stored int64, err error) {
 	b := r.of
 	b.mu.Lock()

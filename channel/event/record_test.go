@@ -155,7 +155,8 @@ func TestRecordThatIsNoEvent(t *testing.T) {
 	}
 }
 
-// An event with the maximum number of attributes gains more as a dead letter. It must still be readable from the log.
+// An event that already has the maximum number of attributes gets more when it is dead-lettered. It must still be readable from
+// the log.
 func TestFullEventSurvivesBecomingADeadLetter(t *testing.T) {
 	t.Parallel()
 	var kv []string

@@ -7,7 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// Join merges the answers of a Parallel's branches, or several events at a Trigger, into one event. A Parallel's steps share one.
+// Join merges the answers of a Parallel's branches, or several events at a Trigger, into one event. A Parallel's steps share the
+// same Join.
 type Join struct {
 	*join.Spec
 	// Host is the step under which the join's inputs are stored while they wait: the Trigger's step, or a Parallel's first
@@ -18,8 +19,8 @@ type Join struct {
 }
 
 // addJoins sets Step.Join for all steps that take part in a join. A Parallel's settings are read from its first branch only,
-// because a cluster updates the channels one by one. A Parallel whose first branch calls no step gets no join, because the table
-// then lacks its reply address.
+// because the branches may disagree while a cluster updates their channels one by one. If the first branch calls no step, the
+// table lacks the Parallel's reply address, so the Parallel gets no join.
 func (v *View) addJoins() {
 	parallels := make(map[string]*Join)
 	for _, s := range v.steps {
@@ -59,7 +60,7 @@ func (j *Join) nameDraining(branch *Step) {
 	j.Names[n] = branch.PartName()
 }
 
-// hostsBefore reports whether s rather than other should be Join.Host if both are branch 0. A live branch beats a removed one.
+// hostsBefore reports whether s should be Join.Host when s and the other step are both branch 0. A live branch beats a removed one.
 func (s *Step) hostsBefore(other *Step) bool {
 	if s.inFlow() != other.inFlow() {
 		return s.inFlow()
@@ -81,13 +82,13 @@ func (s *Step) branchNames() (names []string) {
 	return names
 }
 
-// DisplayName returns the display name of the branch whose PartName is part. If there is no such branch, it returns part.
+// DisplayName returns the display name of the branch with the given PartName. If there is no such branch, it returns that PartName.
 func (j *Join) DisplayName(part string, slot int) string {
 	if j == nil || j.Host.row == nil || !j.Host.IsBranch() {
 		return part
 	}
 	branches := j.Host.row.steps
-	for i := range branches { // try index slot first, then the others, in case the branches were reordered
+	for i := range branches { // try the given slot first, then the others, in case the branches were reordered
 		if branch := branches[(slot+i)%len(branches)]; branch != nil && branch.PartName() == part {
 			return branch.StepName()
 		}

@@ -5,7 +5,8 @@ import "slices"
 // A delivered event is retained under the number that its step had at the time, and edits do not change that number. This file
 // determines which steps receive the event when it is replayed.
 
-// First returns the first step of s's flow, or nil. If a flow is shortened, this step inherits the events kept for replay at its end.
+// First returns the first step of s's flow, or nil. If the flow is shortened, the first step inherits the events that were kept
+// for replay under the step numbers that no longer exist.
 func (s *Step) First() *Step {
 	if s.row == nil {
 		return nil
@@ -20,8 +21,8 @@ func (s *Step) LostPosition(number int) *Step {
 	return &Step{Subscription: &Subscription{Part: part}, row: s.row}
 }
 
-// Replayed returns the step to which an event retained at s is replayed, or nil. were lists the flow's steps when the event was
-// stored. The steps in others are fallbacks: they get the event only if its run has no other record for them.
+// Replayed returns the step to which an event retained at s is replayed, or nil. The Steps argument lists the flow's steps when
+// the event was stored. The second result lists fallback steps, which get the event only if its run has no other record for them.
 //
 // If entered is set, only the event that entered the flow is replayed, to the steps that the flow now begins with.
 func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*Step) {
@@ -34,7 +35,8 @@ func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*
 		switch {
 		case known && i > 0, !known && s.Part.Number > 0, r.steps[0] == nil:
 			return nil, nil
-		// The flow changed while the event was in it, so this may not be the run's first event. Replay it only as a fallback.
+		// The flow changed while the event was in flight, so this may not be the run's first event. Replay the event only as a
+		// fallback.
 		case known && way.Began != "" && way.Began != order:
 			return nil, r.steps[:1]
 		}
@@ -46,8 +48,8 @@ func (s *Step) Replayed(were Steps, way Way, entered bool) (to *Step, others []*
 	return to, others
 }
 
-// withoutRecords returns the branches that may have no events to replay from the flow version were: they were added later, or
-// their number was dropped since. They get the first branch's events instead, as all branches receive the same input.
+// withoutRecords returns the branches that may have no events to replay from the given flow version: they were added later, or
+// their number has since been dropped. They get the first branch's events instead, as all branches receive the same input.
 func (r *row) withoutRecords(were Steps) (all []*Step) {
 	lasting := min(were.Len(), r.sums.Len())
 	for _, v := range r.between(were, r.sums) {

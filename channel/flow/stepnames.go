@@ -60,7 +60,8 @@ func nameSteps(t *Table) {
 	}
 }
 
-// nameByPath names a step by its URL path alone if the path is unique in the flow and the host is local or shared with other steps.
+// nameByPath names a step by its URL path alone, on two conditions: the path is unique in the flow, and the host is local or
+// shared with other steps.
 func nameByPath(steps []*Subscription) {
 	type name struct {
 		short, path, host string

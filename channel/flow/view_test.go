@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
-// sequence returns a table with steps s0, s1, … in channels c0, c1, …, each replying to the next. once lists the unrepeatable steps.
+// sequence returns a table with steps s0, s1, … in channels c0, c1, …, each replying to the next. The listed steps are unrepeatable.
 func sequence(steps int, mode ShortCircuit, once ...int) *Table {
 	t := new(Table)
 	for i := range steps {

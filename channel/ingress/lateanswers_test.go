@@ -15,8 +15,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// asking returns a fixture whose step promises a callback within the given time, with fields as extra response headers. Calling
-// link posts an event and returns the callback path. The channel went receives what reaches the step's reply address.
+// asking returns a fixture whose step promises a callback within the given time, with fields as extra response headers. The
+// returned function posts an event and returns the callback path. The returned channel receives what reaches the step's reply
+// address.
 func asking(t *testing.T, within string, fields ...string) (f *fixture, link func() string, went <-chan string) {
 	t.Helper()
 	links, replies := make(chan string, 8), make(chan string, 8)
@@ -66,7 +67,7 @@ func next(t *testing.T, from <-chan string) string {
 	}
 }
 
-// at sends a request to a path, and leaves out the event's headers unless event is set.
+// at returns an option that sets a request's path. If event is false, the option also removes the event's headers.
 func at(path string, event bool) func(*http.Request) {
 	return func(r *http.Request) {
 		if r.URL.Path, r.URL.RawQuery, _ = strings.Cut(path, "?"); !event {

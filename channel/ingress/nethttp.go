@@ -26,7 +26,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if a.waiter != nil {
 		waiter := a.waiter
-		n.ReadUntil(time.Time{}) // clear the read deadline, or its expiry would cancel the wait for the answer
+		n.ReadUntil(time.Time{}) // clear the read deadline, whose expiry would cancel the wait for the answer
 		answering := func(w http.ResponseWriter, r *http.Request) { respond(w, r, waiter) }
 		panics.Handler(h.Dispatcher.Logger, http.HandlerFunc(answering)).ServeHTTP(w, r)
 		return

@@ -34,7 +34,7 @@ func (x *exchange) nameRun(id string) {
 	}
 }
 
-// workflowEvent decodes a request to a workflow, which also takes plain JSON. data is nil if it has yet to be read.
+// workflowEvent decodes a request to a workflow: a CloudEvent or plain JSON. data is nil if the body has not been read yet.
 func (x *exchange) workflowEvent(data []byte) (*event.Event, error) {
 	e, err := event.FromHTTP(x.request.Fields, data)
 	switch {
@@ -46,7 +46,7 @@ func (x *exchange) workflowEvent(data []byte) (*event.Event, error) {
 	return e, err
 }
 
-// plainEvent wraps a plain request in an event. Its id, which names the run, is the Idempotency-Key if given, or else random.
+// plainEvent wraps a plain request in an event. The event's id names the run: it is the Idempotency-Key if given, else random.
 func (x *exchange) plainEvent(data []byte) (*event.Event, error) {
 	r := x.request
 	if x.channel.KeepsInput {
@@ -83,8 +83,8 @@ func checkNoCoding(coding string) error {
 	return nil
 }
 
-// jsonEvent wraps JSON data in an event, converting it to UTF-8. data is nil for a large body that is still unread, which keeps
-// its charset. id must be escaped as for the ce-id header; if it is empty, a random id is used.
+// jsonEvent converts JSON data to UTF-8 and wraps it in an event. data is nil for a large body that is still unread; such a body
+// is not converted. id must be escaped as for the ce-id header; if it is empty, a random id is used.
 func (x *exchange) jsonEvent(id, contentType string, data []byte) (*event.Event, error) {
 	if err := checkNoCoding(x.request.Field("Content-Encoding")); err != nil {
 		return nil, err

@@ -26,7 +26,7 @@ func AcceptedPart(k Key, id string, now time.Time, within time.Duration) Part {
 	return Part{Key: k, ID: acceptedID, Since: now, Deadline: now.Add(within), Outcome: Arrived, Subject: id, Name: lateNames[0]}
 }
 
-// AnswerPart returns the part for a late answer. id identifies the answer, and within is how long it waits for its event.
+// AnswerPart returns the part for the late answer with the given id. The part waits for its event for the given duration.
 func AnswerPart(k Key, id string, now time.Time, within time.Duration) Part {
 	return Part{Key: k, ID: answerID, Since: now, Deadline: now.Add(within), Outcome: Arrived, Subject: id, Name: lateNames[1]}
 }

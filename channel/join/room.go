@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	// The limit on waiting parts is the memory budget divided by bytesPerPart: 4,194,304 by default. The parts are not charged to
-	// the budget itself, or they could use up the memory needed to read the events that they wait for.
+	// At most (memory budget / bytesPerPart) parts may wait, which is 4,194,304 parts by default. The parts are not charged to
+	// the budget itself, because they could then use up the memory needed to read the events that they wait for.
 	bytesPerPart = 64
 	// minParts is how many parts may wait, however small the budget is.
 	minParts = 100_000

@@ -8,7 +8,7 @@ import (
 )
 
 // Ticket identifies the join and the slot that a Parallel's branch contributes to. It is attached when the event enters the
-// branch, so neither the steps' answers nor an edit of the Parallel can change it.
+// branch, so neither the steps' answers nor an edit of the Parallel can change the join or the slot.
 type Ticket struct {
 	Key              Key
 	Branch, Branches int

@@ -62,7 +62,7 @@ func (t *tally) add(n int) int {
 	return n
 }
 
-// keep returns how long channel c's dead letters are kept. Zero or less means not at all. Pass nil for a deleted channel.
+// keep returns how long c's dead letters are kept. With zero or less, none are kept. Pass nil for a deleted channel.
 func (k *kept) keep(c *flow.Channel) time.Duration {
 	if c != nil && c.KeepDeadLetters != 0 {
 		return c.KeepDeadLetters

@@ -32,10 +32,10 @@ const ReplayAttribute = "sidestepreplay"
 
 // ReplayChoice selects retained events. The zero value selects all.
 type ReplayChoice struct {
-	// Of selects subscriptions; channel is "namespace/name". nil selects all.
+	// Of selects subscriptions; its channel argument is "namespace/name". If Of is nil, all are selected.
 	Of func(channel string, s *flow.Subscription) bool
-	// Entered replays the events that entered a Sequence or Parallel to its current first steps. Otherwise each step gets the
-	// events that were once delivered to it. This matters only if the flow's steps have changed.
+	// Entered replays only the events that entered a Sequence or Parallel, and sends them to its current first steps. If it is
+	// false, each step gets the events that it received before. This matters only if the flow's steps have changed.
 	Entered bool
 	// Since and Until, if not zero, limit the time of the original delivery.
 	Since, Until time.Time
@@ -89,8 +89,8 @@ func (st *Store) Delivered(ctx context.Context, c ReplayChoice) ([]Delivered, er
 // postsAtOnce limits the concurrent requests when replaying to a URL.
 const postsAtOnce = 32
 
-// Replay sends retained events again, at up to rate per second (0 means no limit). Each event goes only to its own subscription.
-// If to is set, events are posted there instead, and the answers are discarded. The events stay retained.
+// Replay sends retained events again, at up to the given rate per second (0 means no limit). Each event goes only to its own
+// subscription. If a target is given, events are posted there instead, and the answers are discarded. The events stay retained.
 //
 // Replay returns when all events have been sent, an error occurs, or ctx ends. report is called for each event, never
 // concurrently. LetterProgress.Of counts all retained events, selected or not.

@@ -45,7 +45,7 @@ type Discards struct {
 	pinned map[string]int // reader counts, keyed by object name
 }
 
-// NewDiscards returns an empty queue. If claims is nil, it stays empty.
+// NewDiscards returns an empty queue. If claims is nil, nothing is ever queued.
 func NewDiscards(claims *Claims, tables *flow.Tables, b backend.Admin) *Discards {
 	return &Discards{claims: claims, tables: tables, backend: b, wake: make(chan struct{}, 1), pinned: make(map[string]int)}
 }
@@ -63,7 +63,7 @@ type discard struct {
 	Settled
 	claim claimcheck.Claim
 	due   time.Time
-	// last is true if no other group read the channel, which was draining. The payload is then deleted even if the channel is gone.
+	// last is true if the channel was draining and had no other group. The payload is then deleted even if the channel is gone.
 	last bool
 }
 
@@ -80,7 +80,7 @@ func (q *Discards) Pin(p event.Payload) { q.pin(Object(p), 1) }
 // Unpin undoes one Pin.
 func (q *Discards) Unpin(p event.Payload) { q.pin(Object(p), -1) }
 
-// pin adds n to the readers of an object, and returns their number.
+// pin adds n to an object's reader count, and returns the new count.
 func (q *Discards) pin(object string, n int) int {
 	if object == "" {
 		return 0
@@ -112,7 +112,7 @@ func (q *Discards) add(d discard) {
 	}
 }
 
-// take removes and returns the discards that are due, and the time until the next.
+// take removes and returns the discards that are due. It also returns the time until the next discard is due.
 func (q *Discards) take(now time.Time) (due []discard, next time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -188,7 +188,7 @@ func (q *Discards) delete(ctx context.Context, due []discard) {
 }
 
 // alone reports whether d's consumer group is the only one that can have received the record. Channel.Shared is set before a
-// second group is created. So if it is still false, any new group will see only later records.
+// second group is created. So if Shared is still false, any new group will see only later records.
 func (q *Discards) alone(d *discard) bool {
 	if d.Log == "" {
 		return true

@@ -90,7 +90,8 @@ func limitedKafka(t *testing.T) (_ backend.Backend, exhaust func(bool)) {
 
 var limitedBackends = map[string]func(*testing.T) (backend.Backend, func(bool)){"NATS": limitedNATS, "Kafka": limitedKafka}
 
-// A side log that is created after an earlier refusal must be announced, or the engine would not read it until its next poll.
+// If the backend first refuses a side log and later creates it, the log must be announced. Otherwise the engine would not read it
+// until the next poll.
 func TestASideLogIsAnnouncedWhenItIsAllowedAtLast(t *testing.T) {
 	for name, limited := range limitedBackends {
 		t.Run(name, func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// partialPrefix begins the names under which List reports orphaned chunks. ValidName rejects it, so no real object has it.
+// partialPrefix begins the names under which List reports orphaned chunks. ValidName rejects such names, so no real object has one.
 const partialPrefix = "#"
 
 // entry returns the subject of an object's entry, the metadata message that is written after its chunks.

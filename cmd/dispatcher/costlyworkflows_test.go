@@ -24,7 +24,7 @@ func oneOf[T any](g costlyGenerator, choices ...T) T { return choices[g.IntN(len
 // made calls one of makers at random.
 func (g costlyGenerator) made(makers ...func() string) string { return oneOf(g, makers...)() }
 
-// upTo returns a number from 1 to limit. Half of the results are near limit, and the rest are of any magnitude.
+// upTo returns a number from 1 to the given limit. Half of the results are near the limit, and the rest are of any magnitude.
 func (g costlyGenerator) upTo(limit int) int {
 	if limit = max(limit, 1); g.IntN(2) == 0 {
 		return limit - g.IntN(limit/2+1)
@@ -44,7 +44,7 @@ func valueRow(n int, text string) string {
 	return all.String()
 }
 
-// filling returns a random number of comma-separated copies of text, at most bytes long in total.
+// filling returns a random number of comma-separated copies of text, up to the given total size in bytes.
 func (g costlyGenerator) filling(bytes int, text string) string {
 	return valueRow(g.upTo(bytes/(len(text)+1+4*strings.Count(text, "#"))), text)
 }

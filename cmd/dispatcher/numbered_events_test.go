@@ -55,7 +55,7 @@ type sender struct {
 // pause is the delay before an event is posted again.
 const pause = 20 * time.Millisecond
 
-// send posts events in the background, numbered from first. It reports errors to t, and stops when the test ends.
+// send posts numbered events in the background, starting at the given number. It reports errors to t, and stops with the test.
 func send(t testing.TB, url string, first, events, clients int) *sender {
 	t.Helper()
 	s := &sender{url: url, first: first, events: events, accepted: make([]atomic.Int32, events)}

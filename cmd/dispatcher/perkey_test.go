@@ -43,7 +43,7 @@ func TestTwoDispatchersDoNotBreakTheOrderOfAKey(t *testing.T) {
 			if leader := w.leads(); leader == a {
 				a.proxy.Cut()
 			} else {
-				// The leader is b, which the test also publishes through, so cut it off only until its unacked records time out.
+				// The leader is b. The test also publishes through b, so cut it off only until its unacked records time out.
 				b.proxy.Cut()
 				time.AfterFunc(testAckWait, b.proxy.Mend)
 			}

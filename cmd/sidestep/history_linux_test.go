@@ -64,7 +64,7 @@ do:
       catch: {retry: {delay: PT0.01S, limit: {attempt: {count: 2}}}}
 `
 
-// openShop runs shop with the given history setting. restart replaces its dispatcher with a new process.
+// openShop runs the shop flows with the given history setting. The returned function replaces the dispatcher with a new process.
 func openShop(t *testing.T, history string) (w *session, restart func()) {
 	t.Helper()
 	if testing.Short() {

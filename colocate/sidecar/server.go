@@ -162,8 +162,8 @@ func (s *Server) drained(ctx context.Context) error {
 	return nil
 }
 
-// contain turns a panic into a 500, because fasthttp would let it end the process. The answer has no outcome, so the dispatcher
-// runs the chain again. contain must be deferred.
+// contain turns a panic into a 500, because fasthttp would let the panic end the process. That response reports no chain outcome,
+// so the dispatcher runs the chain again. contain must be deferred.
 func (s *Server) contain(ctx *fasthttp.RequestCtx) {
 	if v := recover(); v != nil {
 		err := panics.Caught(s.s.Logger, v)

@@ -67,7 +67,8 @@ type Summary struct {
 
 // Took returns the time from the run's start to its end, if history has both.
 func (s *Summary) Took() (_ time.Duration, known bool) {
-	// Type is set by the run's first entry. A run that began inside a pod has no Type, so outside workflows any call counts too.
+	// The run's first entry sets Type, so a Type shows that history has the start. A run that began inside a pod has no Type, so
+	// any call counts as a start too, except in workflows.
 	hasStart := s.Type != "" || s.Kind != "Workflow" && s.Calls > 0
 	return s.Ended.Sub(s.Started), hasStart && s.Status != Unfinished && s.Status != Unknown
 }

@@ -25,8 +25,8 @@ func Within(outer string, texts ...string) string {
 	return string(text[:])
 }
 
-// Key returns the Idempotency-Key for the call that texts identify within a scope. It is formatted as a UUID (RFC 9562, version
-// 8), because many services accept nothing else.
+// Key returns the Idempotency-Key of a call. The given texts identify the call within its scope. The key is formatted as a UUID
+// (RFC 9562, version 8), because many services accept nothing else.
 func Key(scope string, texts ...string) string {
 	s := sum('k', scope, texts)
 	s[6], s[8] = s[6]&0x0f|0x80, s[8]&0x3f|0x80

@@ -29,8 +29,8 @@ type Config struct {
 	Listen, Admin string
 	// Data is the folder for the data that must outlive the process; "" is DefaultData().
 	Data string
-	// Key is the path of a key file that is shared by all processes that run the same files on the same external broker. It is
-	// optional. A missing file is created.
+	// Key is the optional path of a key file, which is created if missing. Processes that run the same flow files on the same
+	// external broker all share this key.
 	Key string
 	// Secrets is the folder of the secrets that workflows may use; "" for none.
 	Secrets string
@@ -38,9 +38,8 @@ type Config struct {
 	Env map[string]string
 	// JSON prints each address as a line of JSON instead of text.
 	JSON bool
-	// DiscardRemoved discards the events of flows that the files no longer name, if they cannot be
-	// delivered within dispatch.drainOnDelete. Without it they are kept until the files name the flow
-	// again.
+	// DiscardRemoved discards the events of flows that were removed from the files, unless the events can be delivered within
+	// dispatch.drainOnDelete. If it is false, the events are kept until the flow is added again.
 	DiscardRemoved bool
 	// ShowPayloads lets the admin web page show the data of events.
 	ShowPayloads bool
@@ -60,7 +59,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Clients holds the optional clients. They are large, so a program passes in, and links, only the ones it needs. Each may be nil.
+// Clients holds the optional clients. Each may be nil. They add much to a binary's size, so a program sets only those it needs.
 type Clients struct {
 	Kafka    backends.Kafka
 	Buckets  func(ctx context.Context, url string) (claimcheck.Store, error)

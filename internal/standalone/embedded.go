@@ -23,9 +23,9 @@ const storeFolder = "jetstream"
 // server's only client.
 const embeddedAckWait = 5 * time.Second
 
-// openEmbedded returns a function that starts the embedded server, with its files under data, and connects to it. The usual
-// timeout for opening a backend does not apply, because the server answers only after it has read its whole log. Only life, the
-// context of the process, cancels the wait.
+// openEmbedded returns a function that starts the embedded server in the given data folder, and connects to it. The usual timeout
+// for opening a backend does not apply, because the server answers only after it has read its whole log. Only the given context,
+// which is the process's, cancels the wait.
 func openEmbedded(life context.Context, data string, p *progress) backends.Open {
 	return func(ctx context.Context, s backends.Spec, logger *slog.Logger) (backend.Backend, error) {
 		unlock, err := lockStore(ctx, data)
@@ -129,7 +129,7 @@ func (e *embedded) Close(ctx context.Context) error {
 	return err
 }
 
-// closeServer stops the server. Its files stay locked until it has closed them, even if ctx ends first.
+// closeServer stops the server. Even if ctx ends first, the files stay locked until the server has closed them.
 func (e *embedded) closeServer(ctx context.Context) error {
 	closed := make(chan error, 1)
 	go func() {

@@ -12,9 +12,9 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// identify assigns each subscription in want its UID, which names its consumer group. A removed subscription keeps its UID for as
-// long as it has events. A subscription of the same name on another channel gets a different UID. A re-added subscription also
-// gets a new UID if its undelivered events have already been moved to a separate log.
+// identify assigns each subscription in the given table its UID, which names its consumer group. A removed subscription keeps its
+// UID for as long as it has events. A subscription of the same name on another channel gets a different UID. A re-added
+// subscription also gets a new UID if its undelivered events have already been moved to a separate log.
 //
 //	a.yaml: subscription s of channel c   UID 1, and 3 events
 //	b.yaml: subscription s of channel d   UID 2
@@ -52,8 +52,8 @@ func (s *state) identify(want *channel.Table) *channel.Table {
 	return out
 }
 
-// position returns the UID that sub uses on c's log. It prefers the UID from was, the previous version of c, and then sub.UID. If
-// sub.UID is in taken or held, it generates a new UID.
+// position returns the UID that sub uses on c's log. It prefers the UID that sub had in c's previous version (the first
+// argument), and falls back to sub.UID. If sub.UID is in either of the given maps, it generates a new UID.
 func (s *state) position(was, c *channel.Channel, sub *channel.Subscription, taken, held map[string]string) string {
 	if was != nil {
 		for _, old := range was.Subscriptions {

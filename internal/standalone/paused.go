@@ -46,7 +46,7 @@ func (l *reconciler) pause(_ context.Context, subscriptions []string, paused boo
 	return nil
 }
 
-// followPauses keeps each paused step paused if next moves it to another subscription. It leaves the old s.Paused map unmodified.
+// followPauses keeps a step paused when the new table moves it to another subscription. The old s.Paused map is not modified.
 func (s *state) followPauses(next *channel.Table) {
 	if len(s.Paused) == 0 {
 		return
@@ -98,8 +98,7 @@ func (s *state) isPaused(sub *channel.Subscription) bool {
 	return is
 }
 
-// forgetPauses forgets the pauses of subscriptions that are gone: a later subscription of the same
-// name is a different one.
+// forgetPauses forgets the pauses of subscriptions that are gone, so that a new subscription of the same name is not paused.
 func (s *state) forgetPauses() {
 	if len(s.Paused) == 0 {
 		return

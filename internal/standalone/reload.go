@@ -36,9 +36,9 @@ func (e transientError) Unwrap() error { return e.error }
 // maxUnparsed limits the file snapshots that are queued for parsing. When the queue is full, several edits merge into one.
 const maxUnparsed = 64
 
-// readEdits starts goroutines that read the files after each change, until undo stops them. Files are read at once, even during
-// startup or while an earlier change is being applied. Otherwise a version of a flow could be missed, and every version is needed
-// to match stored events to their steps.
+// readEdits starts goroutines that read the files after each change, and registers their cleanup with undo. Files are read
+// immediately, even during startup or while an earlier change is being applied. Otherwise a version of a flow could be missed,
+// and every version is needed to match stored events to their steps.
 func (p *process) readEdits(ctx context.Context, undo *closers) {
 	if p.files == nil {
 		return

@@ -29,7 +29,7 @@ func signedPosts(t *testing.T) (all []post) {
 	return all
 }
 
-// take applies the old/new string pairs in replace to the headers, and then parses, verifies and opens the request.
+// take replaces text in the headers, given as old/new pairs. It then parses, verifies and opens the request.
 func (p post) take(secret string, age time.Duration, replace ...string) (Delivery, error) {
 	s, err := Parse(p.Scheme, func(wanted string) string {
 		for name, value := range p.Header {

@@ -27,8 +27,8 @@ func hostOf(u *url.URL) string { return net.JoinHostPort(hostAndPort(u)) }
 
 func sameOrigin(a, b *url.URL) bool { return a.Scheme == b.Scheme && hostOf(a) == hostOf(b) }
 
-// Allows reports whether u's host matches an entry of allowed. An entry is a host name, an IP address or *.domain, with an
-// optional port. Without a port it matches ports 80 and 443.
+// Allows reports whether u's host matches an entry in the given list. An entry is a host name, an IP address or *.domain, with an
+// optional port. An entry without a port matches ports 80 and 443.
 func Allows(allowed []string, u *url.URL) bool {
 	host, port := hostAndPort(u)
 	return slices.ContainsFunc(allowed, func(pattern string) bool {
@@ -42,7 +42,7 @@ func Allows(allowed []string, u *url.URL) bool {
 	})
 }
 
-// isName reports whether host is a DNS name. Without it, *.example.com would match the IPv6 address ::1%.example.com.
+// isName reports whether host is a DNS name. Without this check, *.example.com would match the IPv6 address ::1%.example.com.
 func isName(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err != nil && !strings.ContainsFunc(host, func(c rune) bool {
@@ -50,9 +50,9 @@ func isName(host string) bool {
 	})
 }
 
-// CheckServer checks whether r may be sent to the server that its OpenAPI document names. A server that is not in allowed is
-// accepted if the document's URL is fixed in the workflow and r carries no secret. The document's own host is always allowed, or
-// the document could not have been fetched. The error is an *Error.
+// CheckServer checks whether r may be sent to the server that its OpenAPI document names. A server that is not in the allowed
+// list is still accepted if the document's URL is fixed in the workflow and r carries no secret. The document's own host is
+// always allowed, since the document was fetched from it. The error is an *Error.
 func CheckServer(allowed []string, document, r *Request) (listed bool, _ error) {
 	listed = Allows(allowed, r.URL)
 	switch losesTLS := r.fromTLS && r.URL.Scheme == "http"; {

@@ -88,7 +88,7 @@ func iterating(data any) cost {
 	return copying(collectedBytes * (len(items(data)) + members)).plus(cost{steps: members * bits.Len(uint(members)) / 4})
 }
 
-// looseBytes returns the memory of a number or short string. It is counted only once the value is put into a list or object.
+// looseBytes returns the memory used by a number or short string. That memory counts only when the value enters a list or object.
 func looseBytes(data any) int {
 	switch v := data.(type) {
 	case string:
@@ -109,7 +109,7 @@ func isContainer(data any) bool {
 	return false
 }
 
-// costOf returns the cost of an operator with the operands a and b, or of a function with its input and the argument a.
+// costOf returns the cost of an operator or function. An operator works on a and b; a function works on input, with the argument a.
 func costOf(name string, input, a, b any) (cost, error) {
 	text, _ := input.(string)
 	list, members := items(input), object(input)
@@ -288,7 +288,7 @@ func assigning(data, paths any) (c cost, err error) {
 	all := items(paths)
 	for _, one := range all {
 		path, isList := one.([]any)
-		if !isList { // fail early: delpaths would first compare it with the other paths, which is unbounded work
+		if !isList { // fail early: delpaths would first compare this value with the other paths, which is unbounded work
 			return c, fmt.Errorf("a path is %s, want a list", kindOf(one))
 		}
 		if c.steps, c.scratch = c.steps+len(path), max(c.scratch, callBytes*len(path)); c.steps > operationSteps {
@@ -325,7 +325,7 @@ func assigning(data, paths any) (c cost, err error) {
 		}
 		last = path
 	}
-	// Cap the estimate at one copy of all the data. Paths that alternate between containers have counted them repeatedly.
+	// Cap the estimate at one copy of all the data. If the paths alternate between containers, each container was counted repeatedly.
 	if len(all) > 1 && copies.bytes > MaxData {
 		if e := measure(data, 2*MaxData); e.size() <= 2*MaxData {
 			copies = cost{steps: e.nodes, bytes: min(copies.bytes, e.memory)}

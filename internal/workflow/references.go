@@ -49,7 +49,7 @@ type File struct {
 
 // FileStore is a run's interface to the store that holds its files. Its methods do no I/O.
 type FileStore interface {
-	// SignedURL returns a URL that serves f for the duration life. 0 selects the default duration.
+	// SignedURL returns a URL that serves f for the given duration. 0 selects the default duration.
 	SignedURL(f *File, from time.Time, life time.Duration) (url string, until time.Time, _ error)
 	// StoresEvents reports whether events sent to target are stored, in which case they may outlive the run.
 	StoresEvents(target string) bool
@@ -153,7 +153,7 @@ func (r *Run) addFile(m *Message, key string) error {
 	return nil
 }
 
-// readMail prepares the late answer l for its task. It registers a File if the task wants a reference, and else clears l.File.
+// readMail prepares the late answer l for its task. If the task wants a reference, it registers a File. Otherwise it clears l.File.
 func (r *Run) readMail(l *Mail, p *promise) error {
 	switch f := l.File; {
 	case p.Keeps && l.Choice == nil && l.Failure == nil:

@@ -121,7 +121,7 @@ func describe(s Step) string {
 	return string(s.Output)
 }
 
-// post returns the YAML fields of a task that POSTs the result of the jq expression body to path.
+// post returns the YAML fields of a task that POSTs to the given path. The body is given as a jq expression.
 func post(path, body string) string {
 	return `call: http, with: {method: post, endpoint: "http://a` + path + `", body: '${ ` + body + ` }'}`
 }

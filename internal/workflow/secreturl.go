@@ -16,7 +16,8 @@ var (
 	leadingOrigin = regexp.MustCompile(`(?i)^"(https?://[\w.:\[\]-]+)[/?]`)
 	// keyMention is like secretMention, but also captures the key that follows the secret's name.
 	keyMention = regexp.MustCompile(secretMention.String() + `\]?(?:\.([a-zA-Z_]\w*)|\.?\[?"([^"\\]+)")`)
-	// credentialInQuery matches query parameters named like credentials. Masking every value, even "true", would corrupt responses.
+	// credentialInQuery matches query parameters named like credentials. We cannot mask all parameters, because masking a value
+	// such as "true" would corrupt responses.
 	credentialInQuery = regexp.MustCompile(`(?i)(?:key|tok|token|secret|sig|signature|pass|password|pwd|auth|code)=([^&#]+)`)
 )
 
@@ -43,8 +44,8 @@ func shownPath(u *url.URL) string {
 	return strings.Join(segments, "/")
 }
 
-// MaskOfPath returns a Mask that hides tokens from u's path and query, because error pages often echo them. It covers only the
-// tokens that are hard-coded in definition.
+// MaskOfPath returns a Mask that hides the tokens in u's path and query, because error pages often echo them. The Mask covers
+// only tokens that are hard-coded in the given definition.
 func MaskOfPath(u *url.URL, definition string) *Mask {
 	m := new(Mask)
 	for _, token := range address.TokensOf(u.String()) {

@@ -95,7 +95,7 @@ type pod struct {
 	wrong  atomic.Pointer[string]
 }
 
-// pod starts a server that handles probes and events like Knative's queue-proxy. probed, if set, replaces its probe handler.
+// pod starts a server that handles probes and events like Knative's queue-proxy. If a handler is given, it answers the probes.
 func (w *fixture) pod(revision string, probed http.HandlerFunc) *pod {
 	p := new(pod)
 	p.Server = httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {

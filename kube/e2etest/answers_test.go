@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// The test calls dispatchers by pod IP, so that each is asked for the answer to an event that another one accepted.
+// The test calls dispatchers by pod IP, so that it can ask each for the answer to an event that another dispatcher accepted.
 func TestACallerFindsItsAnswerAtEachDispatcherAndAfterAllAreKilled(t *testing.T) {
 	s := newScene(t)
 	s.part("end", "collect")

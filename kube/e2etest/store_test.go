@@ -26,7 +26,7 @@ done`
   mount -o remount,size=2g "$(kubectl get pv $pv -o 'jsonpath={.spec.local.path}')"
   kubectl patch pv $pv -p '{"spec": {"capacity": {"storage": "50Gi"}}}'
 done`
-	// replaceVolume simulates a lost disk. It empties the volume of sidestep-store-0, the store's original pod, and restarts it.
+	// replaceVolume simulates a lost disk. It restarts sidestep-store-0, the store's original pod, with an empty volume.
 	replaceVolume = `pv=$(` + inSystem + `get pvc data-sidestep-store-0 -o 'jsonpath={.spec.volumeName}')
 ` + inSystem + `delete pvc/data-sidestep-store-0 pod/sidestep-store-0
 find "$(kubectl get pv $pv -o 'jsonpath={.spec.local.path}')" -mindepth 1 -delete
@@ -66,7 +66,7 @@ func TestTheStoreFillsAndGrowsUnderLoad(t *testing.T) {
 	c.prints(`for pod in $(`+inSystem+`get pods -l `+dispatchers+` -o 'jsonpath={..metadata.name}'); do
 kubectl get --raw /api/v1/namespaces/knative-eventing/pods/$pod:9090/proxy/metrics; done | grep ^sidestep_backend_full`, `(?m) 1$`)
 	c.decide(orders / 20)
-	c.reaches(0, orders/40) // expect only half to end: a third need a cancellation event, which the full store refuses
+	c.reaches(0, orders/40) // wait for only half: a third cannot end, as the full store refuses their cancellation events
 
 	c.decide(orders / 2)
 	larger, three := c.documented("store.md", "store.size="), c.documented("store.md", "store.replicas=3")

@@ -40,8 +40,8 @@ func Add(m ctrl.Manager, direct client.Reader, domain string, features func(cont
 type Options struct {
 	// Upgraded returns an error unless all dispatchers support webhooks and schedule.after. If nil, support is assumed.
 	Upgraded func(context.Context) error
-	// Grants maps each of a workflow's Secrets to instructions for granting it, or to "" if it is granted. It omits Secrets whose
-	// state is unknown. If Grants is nil, all Secrets count as granted.
+	// Grants maps each of a workflow's Secrets to instructions for granting access, or to "" if access is already granted.
+	// Secrets whose state is unknown are omitted. If Grants is nil, all Secrets count as granted.
 	Grants func(ctx context.Context, workflow client.ObjectKey, names []string) map[string]string
 }
 
@@ -107,7 +107,7 @@ func (r *Triggers) SetupWithManager(m ctrl.Manager) error {
 		Complete(r)
 }
 
-// begin returns a controller builder for a kind whose objects own channels. The function all lists those objects.
+// begin returns a controller builder for a kind whose objects own channels. The callback named "all" lists those objects.
 func (r *Shared) begin(
 	m ctrl.Manager, name string, kind client.Object, all func(context.Context) []ctrlreconcile.Request,
 ) *ctrl.Builder {

@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// One dispatcher starts the steps before the event is stored, and a different one may then receive the stored record.
+// One dispatcher starts the steps before the event is stored. Another dispatcher may then receive the stored record.
 func TestAnEventRunsOnceWhicheverDispatcherReceivesIt(t *testing.T) {
 	w := begin(t)
 	l := newLedger(t)

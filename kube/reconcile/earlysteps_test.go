@@ -18,7 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/clusterbackends"
 )
 
-// oneDispatcher returns a System, and a dispatcher Pod that the test must create. The dispatcher reports knows as Answer.EarlySteps.
+// oneDispatcher returns a System, a dispatcher Pod that the test must create, and the flag that the Pod reports as Answer.EarlySteps.
 func oneDispatcher(t *testing.T) (s *System, pod *corev1.Pod, knows *atomic.Bool) {
 	t.Helper()
 	knows = new(atomic.Bool)

@@ -100,8 +100,8 @@ func (w *work) moveFromEachBackend(ctx context.Context, m *records.Move, to *v1a
 	return true, nil
 }
 
-// holdAll moves a deleted channel's remaining events to paused channels, where they wait for an operator. late means that the
-// channel's drain deadline has passed. Until then, only the events of subscriptions already in the Moving state are moved.
+// holdAll moves a deleted channel's remaining events to paused channels, where they wait for an operator. Before the channel's
+// drain deadline (while late is false), it moves only the events of subscriptions that are already in the Moving state.
 func (w *work) holdAll(ctx context.Context, late bool) (done bool, err error) {
 	if w.holdTime() == 0 {
 		return true, nil
@@ -116,7 +116,7 @@ func (w *work) holdAll(ctx context.Context, late bool) (done bool, err error) {
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]
 		if p.State != v1alpha1.Moving && !(late && p.Delivered()) {
-			continue // skip: the subscription is still draining, or its records were never meant for it
+			continue // skip: the subscription is still draining, or was never meant to receive these records
 		}
 		there, err := w.hold(ctx, p)
 		if err == nil && there && whole {
@@ -238,7 +238,7 @@ func (w *work) staysEmpty(ctx context.Context) (bool, error) {
 	return w.isNeeded(ctx)
 }
 
-// moveBack returns a removed subscription's saved events to it, if it has reappeared. It reports whether the move is complete.
+// moveBack returns the saved events to a removed subscription that has reappeared. It reports whether the move is complete.
 func (w *work) moveBack(ctx context.Context, p *v1alpha1.Position) (done bool, err error) {
 	to := new(v1alpha1.SidestepChannel)
 	err = w.Client.Get(ctx, client.ObjectKey{Namespace: w.c.Namespace, Name: w.c.Annotations[adminapi.RemovedAnnotation]}, to)

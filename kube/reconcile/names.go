@@ -7,8 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// namesFlawed records why the payload store cannot reserve the unique names that prevent duplicate runs, and requeues all
-// channels. An empty flaw clears the problem.
+// namesFlawed records why the payload store cannot reserve unique names, which are needed to prevent duplicate runs. It also
+// requeues all channels. An empty string clears the problem.
 func (s *System) namesFlawed(flaw string) {
 	s.mu.Lock()
 	s.namesFlaw = flaw

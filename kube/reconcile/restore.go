@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/kube/watch"
 )
 
-// restoreWait is how long restored subscriptions wait for the backup's other flows, counted from the last one restored. Without
-// the wait, a Broker would drop a missing Trigger's events, and a nested flow could not return to its caller.
+// restoreWait is how long restored subscriptions wait for the backup's other flows, counted from the latest restore. Without the
+// wait, a Broker would drop a missing Trigger's events, and a nested flow could not return to its caller.
 const restoreWait = 10 * time.Minute
 
 func owns(ps []v1alpha1.Position, group string) bool {
@@ -56,7 +56,8 @@ func (w *work) restorePlace(ctx context.Context) error {
 	return w.locate(ctx)
 }
 
-// adoptGroups lets each new subscription take over the consumer group of an earlier one with the same name, as after a restore.
+// adoptGroups lets each new subscription take over the consumer group of an earlier subscription with the same name. This happens
+// after a restore, for example.
 func (w *work) adoptGroups(ctx context.Context, fresh []v1alpha1.Position) error {
 	if len(fresh) == 0 {
 		return nil
@@ -90,7 +91,7 @@ func (w *work) adoptGroups(ctx context.Context, fresh []v1alpha1.Position) error
 }
 
 // restoreSettings copies two settings from the inventory back to a restored channel: its pause annotation, and the event filters
-// that runs of earlier workflow definitions still wait with.
+// of earlier workflow definitions, which waiting runs still use.
 func (w *work) restoreSettings(ctx context.Context, e *inventory.Entry) error {
 	next := w.stored.DeepCopy()
 	if e.Paused != "" && next.Annotations[adminapi.PausedAnnotation] == "" {

@@ -61,7 +61,7 @@ func (v *Volumes) Check(ctx context.Context) error {
 	return nil
 }
 
-// waitsFor explains why a claim cannot be bound, and suggests a fix. It returns "" if the claim may still be bound.
+// waitsFor explains why a volume claim cannot be bound, and suggests a fix. It returns "" if binding may yet succeed.
 func waitsFor(claim *corev1.PersistentVolumeClaim, classes []storagev1.StorageClass) string {
 	switch name := claim.Spec.StorageClassName; {
 	case name == nil && !slices.ContainsFunc(classes, isDefault):

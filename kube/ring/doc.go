@@ -6,8 +6,8 @@
 //	current, former      signs with the new key; both are         / overlap at least
 //	current              signs
 //
-// Verifiers get the next key before it signs, and keep the former key while its signatures may still be in use. If several
-// processes rotate the same Secret at once, all but one get a conflict and use the winner's result.
+// Verifiers get the next key before it is used for signing, and keep the former key while its signatures may still be in use. If
+// several processes rotate the same Secret at once, all but one get a conflict and use the winner's result.
 //
 // Signatures by a [Signing] key stay in logs for as long as a consumer is down. Former signing keys are therefore kept until no
 // record from their time remains.

@@ -32,7 +32,7 @@ import (
 const (
 	// statePoll is how often the cached sidestep-state is checked for changes.
 	statePoll = 200 * time.Millisecond
-	// openRetry is the delay before trying again to open a backend or payload store. formerRetry replaces it for a previous
+	// openRetry is the delay before trying again to open a backend or payload store. formerRetry is the delay for a previous
 	// payload store, which takes no new payloads.
 	openRetry   = 5 * time.Second
 	formerRetry = time.Minute
@@ -99,8 +99,9 @@ func (s *resources) read(ctx context.Context) (*clusterbackends.State, string, e
 	return state, string(cm.UID) + cm.ResourceVersion, err
 }
 
-// open blocks until the state exists and the default backend is open. It also opens the payload store, but does not wait for one
-// whose server is down. Other backends are tried only once, so that one namespace's unavailable broker does not block the others.
+// open blocks until the state exists and the default backend is open. It also opens the payload store, but does not wait if the
+// store's server is down. Other backends are tried only once, so that one namespace's unavailable broker does not block other
+// namespaces.
 func (s *resources) open(ctx context.Context, keys *claimcheck.Keys, observer claimcheck.Observer) error {
 	for told := ""; ; {
 		err := s.tryOpen(ctx, keys, observer)
@@ -146,7 +147,7 @@ func (s *resources) tryOpen(ctx context.Context, keys *claimcheck.Keys, observer
 	return err
 }
 
-// run applies changes to sidestep-state until ctx ends. It calls changed when the usable backends may have changed.
+// run applies changes to sidestep-state until ctx ends. It invokes the callback when the usable backends may have changed.
 func (s *resources) run(ctx context.Context, changed func()) {
 	s.note("payload store", s.stores.Follow(ctx)) // record a failure now, so that the loop below retries after openRetry
 	for tried := time.Now(); ; {
@@ -244,7 +245,7 @@ func (s *resources) gauges(reg prometheus.Registerer) {
 	telemetry.Expiry(reg, s.pool.Swap.Expiring, s.pool.Swap.Expired, s.pool.Swap.Growing)
 }
 
-// payloads returns the channel.Claims through which the engine stores large payloads. at returns the base URL for links to them.
+// payloads returns the channel.Claims through which the engine stores large payloads. The callback returns their links' base URL.
 func (s *resources) payloads(at func() string, spool string) (*channel.Claims, error) {
 	return channel.NewClaims(channel.ClaimsConfig{Room: s.stores.Room(), LinkAt: at, SpoolDir: spool})
 }

@@ -8,8 +8,8 @@ import (
 )
 
 // Each rate or concurrency limit is enforced by one dispatcher, which must run all steps and workflows that use the limit. Limits
-// used by the same workflow therefore form a group. The group goes to the dispatcher that holds the Lease for its alphabetically
-// first limit. The limit of a Service that no workflow calls is a group by itself.
+// used by the same workflow therefore form a group. The dispatcher that holds the Lease for the group's alphabetically first
+// limit enforces the whole group. If no workflow calls a Service, its limit is a group by itself.
 
 // limitGroups is a union-find structure over limit names. The root of a group is its alphabetically first name.
 type limitGroups map[string]string
@@ -28,7 +28,7 @@ func (g limitGroups) unite(a, b string) {
 	}
 }
 
-// limitsOf returns the names of the limits that a subscription uses.
+// limitsOf returns the names of the rate and concurrency limits that a subscription uses.
 func (b *builder) limitsOf(s *channel.Subscription) (names []string) {
 	if service := b.limitedBy[s.UID]; service != "" {
 		names = append(names, service)

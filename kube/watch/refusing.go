@@ -16,8 +16,8 @@ import (
 )
 
 // lacksGroup reports whether a channel expects a subscriber but has no consumer group yet, and so would lose any event it
-// accepted. This happens because Knative publishes a flow's address before its Subscriptions are ready. A channel that expects no
-// subscriber returns false: it drops its events, as Knative's channels do.
+// accepted. This happens because Knative publishes a flow's address before its Subscriptions are ready. The result is false for a
+// channel that expects no subscriber: such a channel drops its events, as Knative's channels do.
 func lacksGroup(c *v1alpha1.SidestepChannel) bool {
 	for i := range c.Status.Positions {
 		if c.Status.Positions[i].Delivered() {
@@ -44,15 +44,15 @@ func branchesOf(channels []*v1alpha1.SidestepChannel) map[string][]int {
 	return all
 }
 
-// lackingFilter checks that c, a Parallel's first channel, has a consumer group for every branch's filter. It returns the name of
-// a filter Subscription that has none, whose branch would miss any event accepted now, or else "".
+// lackingFilter returns the name of a filter Subscription that has no consumer group on c, a Parallel's first channel. That
+// filter's branch would miss any event accepted now. The result is "" if every filter has a group.
 func (b *builder) lackingFilter(c *v1alpha1.SidestepChannel) string {
 	lacking := slices.Clone(b.branches[Key(c.Namespace, c.Name)])
 	for i := 0; i < len(c.Status.Positions) && len(lacking) > 0; i++ {
 		p := &c.Status.Positions[i]
 		name := Current(c, p).Name
 		if name == nil {
-			return "" // assume that none is missing, because an unnamed subscriber could belong to any branch
+			return "" // assume that no filter is missing: an unnamed subscriber could belong to any branch
 		}
 		if part := sequence.PartOf(c.Name, *name); part.Filter && p.Delivered() {
 			lacking = slices.DeleteFunc(lacking, func(number int) bool { return number == part.Number })
@@ -68,7 +68,7 @@ func (b *builder) lackingFilter(c *v1alpha1.SidestepChannel) string {
 // the stored events wait and other channels keep working.
 func (b *builder) channelOrStandIn(c *v1alpha1.SidestepChannel) (out *channel.Channel, entry dispatcherstatus.Entry) {
 	var own []*channel.Subscription
-	if c.Spec.Trigger != nil { // give the placeholder a paused subscription, or the Broker would skip this Trigger's events
+	if c.Spec.Trigger != nil { // without a paused subscription on the placeholder, the Broker would skip this Trigger's events
 		for i := range c.Status.Positions {
 			if uid := c.Status.Positions[i].GroupName(); uid != "" && b.byUID[uid] == c && own == nil {
 				own = append(own, &channel.Subscription{UID: uid, Namespace: c.Namespace, Paused: true})

@@ -99,7 +99,7 @@ func (w *Watcher) Features() feature.Flags {
 	return feature.Flags{}
 }
 
-// Channel returns the object of a channel in the current table, nil if there is none. It must not be changed.
+// Channel returns the object of a channel in the current table, or nil if there is none. The caller must not modify the object.
 func (w *Watcher) Channel(key string) *v1alpha1.SidestepChannel {
 	if m := w.channels.Load(); m != nil {
 		return (*m)[key]
@@ -281,8 +281,8 @@ func (w *Watcher) apply() error {
 	return nil
 }
 
-// place tells w.Places which backends each channel's log is on. If one of them is not open yet, the log stays registered where it
-// was. If it was never registered, the channel is removed from known.
+// place tells w.Places which backends each channel's log is on. If one of those backends is not open yet, the log keeps its
+// previous registration. If it has none, the channel is removed from the given map.
 func (w *Watcher) place(known map[string]*v1alpha1.SidestepChannel) (problems []Problem) {
 	if w.Places == nil {
 		return nil

@@ -12,8 +12,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// catalog decides which logs and groups exist. It is a compacted topic of one partition, which
-// every process reads as it grows, so that all see the same changes in the same order.
+// catalog decides which logs and groups exist. It is a compacted topic with one partition. Every process follows that topic, so
+// all see the same changes in the same order.
 //
 //	claim of log X, by A  ---> [ ... | X/A | X/B | delete X | ... ]
 //	claim of log X, by B  ------------------^
@@ -22,8 +22,8 @@ import (
 //
 // Kafka has no compare-and-set, and none is needed. To create a log, a process appends an entry called a claim. The claim with
 // the lowest offset wins, and a deletion invalidates all claims before it. Each claim has its own key, so that compaction cannot
-// remove the winner and leave a later one. An updated claim, as for a sealed log, carries the offset of the original (Birth). The
-// groups of a log work the same way.
+// replace the winner with a later claim. When a claim is updated, for example to seal the log, it keeps its original offset in
+// Birth. The groups of a log work the same way.
 type catalog struct {
 	c      *transport.Cluster
 	life   context.Context // ends with the backend
@@ -42,7 +42,8 @@ type catalog struct {
 	saved  map[string][]savedPosition                 // backups of committed offsets, keyed by group ID
 	own    map[string]ownSettings                     // per-log settings, keyed by incarnation
 	lost   map[string]bool                            // names of logs that the broker has lost
-	// truncated is set once the topic has lost its last records. It then reuses offsets, so a logEntry.Birth may lie beyond its end.
+	// truncated is set once the topic has lost its last records. Offsets are then reused, and a logEntry.Birth may lie beyond the
+	// topic's end.
 	truncated bool
 	makers    makers
 }

@@ -142,7 +142,7 @@ func TestATopicThatOneBrokerKnowsIsNotGone(t *testing.T) {
 	}
 }
 
-// A lagging broker reports a topic as unknown. That must not become ErrNotFound, or a move of the log to another backend would
+// A lagging broker reports a topic as unknown. That must not become ErrNotFound. Otherwise a move to another backend would
 // conclude that no record is left, and delete the log.
 func TestALogIsNotMissingBecauseOneAnswerDoesNotKnowItsTopic(t *testing.T) {
 	t.Parallel()

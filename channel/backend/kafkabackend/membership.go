@@ -20,8 +20,8 @@ import (
 // announcement is a complete snapshot at its offset, and needs no earlier history. A group's previous leader is not recorded
 // here: a new leader asks the members instead (see role).
 //
-// A peer must send heartbeats, an announcement to each joining peer, and a hello to each new leader. A peer that expects one of
-// these waits until it arrives or the sender leaves, and expels the sender if that takes too long.
+// A peer must send heartbeats, an announcement to each joining peer, and a hello to each new leader. The recipient waits until
+// the message arrives or the sender leaves, and expels the sender if that takes too long.
 type membership struct {
 	to      membershipListener
 	ackWait time.Duration
@@ -62,7 +62,7 @@ type peer struct {
 	heard        int64 // the broker's timestamp of the peer's last message
 	last         int64 // offset of the peer's last message
 	missed       int   // our own heartbeats read since the peer's last message
-	waited       int   // our own heartbeats read while waiting for the peer's announcement
+	waited       int   // how many of our own heartbeats we have read while awaiting the peer's announcement
 	seq          uint64
 	groups       map[string]bool
 }
@@ -107,7 +107,7 @@ func (r *membership) skip(to int64) {
 	if r.me == "" {
 		return
 	}
-	// Act as if expelled, and so rejoin under a new ID, because our own join may be among the skipped messages. The old ID stays
+	// Our own join message may have been skipped, so act as if expelled, which makes us rejoin under a new ID. The old ID stays
 	// in r.peers until its expulsion is read.
 	r.admitted = false
 	r.to.expelled()
@@ -116,7 +116,7 @@ func (r *membership) skip(to int64) {
 // apply processes one record of the fleet topic.
 func (r *membership) apply(offset, at int64, e *envelope) {
 	r.applied, r.clock = offset, at
-	_, over := r.ended[e.From] // true for a removed sender, which has not noticed yet or whose message is a late duplicate
+	_, over := r.ended[e.From] // the sender was removed: either it has not noticed yet, or this is a late duplicate
 	if m := e.join(); m != nil && r.peers[e.From] == nil && !over {
 		if at-m.Clock <= (maxJoinAge * r.ackWait).Milliseconds() {
 			r.join(e.From, m.Instance)
@@ -148,8 +148,8 @@ func (r *membership) apply(offset, at int64, e *envelope) {
 	}
 }
 
-// expulsions applies only the expel messages in e. These count even if their sender has been removed: a process that is still
-// joining cannot know of the removal and applies them, and all processes must reach the same state.
+// expulsions applies only the expel messages in e. These count even if their sender has been removed. A process that is still
+// joining cannot know of that removal and applies them, so all others must too, to reach the same state.
 func (r *membership) expulsions(e *envelope) {
 	for i := range e.Messages {
 		if e.Messages[i].Kind == msgExpel {
@@ -175,9 +175,9 @@ func (r *membership) add(id, instance string) *peer {
 	return p
 }
 
-// join adds a peer. It also removes long-silent peers, so that our view matches that of the new peer, which never heard them.
+// join adds a peer. It also removes peers that have long been silent: the new peer never heard from them, and our views must match.
 //
-// Before we have read our own join message, it only adds the peer: we cannot yet tell a real join from a late duplicate.
+// Until we have read our own join message, join removes no peers: we cannot yet tell a real join from a late duplicate.
 func (r *membership) join(id, instance string) {
 	if r.incomplete && id != r.me {
 		r.add(id, instance)
@@ -243,7 +243,7 @@ func (r *membership) handle(p *peer, m *message) {
 // announced processes a peer's announcement of its groups.
 func (r *membership) announced(p *peer, m *message) {
 	if p.announced || r.incomplete || m.At < r.joined {
-		return // ignore all but the peer's first announcement in response to our own join
+		return // only the peer's first announcement after our own join counts
 	}
 	for g := range p.groups {
 		r.exit(p, g)

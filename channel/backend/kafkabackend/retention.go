@@ -212,7 +212,7 @@ func (k *retentionChecker) check(ctx context.Context, topics []topicRules) error
 	return nil
 }
 
-// reread fetches the topics' current settings into has. After a change it polls, because brokers apply changes with a delay.
+// reread fetches the topics' settings into the given map. After a change it polls, because brokers apply changes with a delay.
 func (k *retentionChecker) reread(ctx context.Context, topics []topicRules, has map[string]map[string]string, changed bool) error {
 	for begun := time.Now(); ; {
 		again, err := k.b.describe(ctx, topics)

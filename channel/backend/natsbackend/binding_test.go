@@ -262,7 +262,7 @@ func TestWhatOthersPublishIsDelivered(t *testing.T) {
 			{Data: []byte(`{"partitionkey":"k"}`)},
 			{},
 			{Data: []byte("NATS/1.0\r\na: b\r\n\r\n")},
-			{Header: nats.Header{"Nats-Msg-Id": {log}, "a": {"b"}}}, // use the log's name as the ID, or logs that share a stream would be deduplicated
+			{Header: nats.Header{"Nats-Msg-Id": {log}, "a": {"b"}}}, // use the log's name as the ID, to avoid deduplication across logs that share a stream
 		} {
 			m.Subject = subject
 			if _, err := js.PublishMsg(ctxOf(t), m); err != nil {

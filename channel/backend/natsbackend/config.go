@@ -71,9 +71,9 @@ type Config struct {
 	MaxRecordsPerLog int64
 	// MaxBytesPerShard limits the size of each of the up to 64 streams. Beyond it, Publish returns ErrFull. 0 means unlimited.
 	MaxBytesPerShard int64
-	// LateGroups delays creating a log's subject and consumers on an embedded Server until the log's first record. Unused logs
-	// then cost almost nothing, but their groups are lost when the Server stops. The caller must therefore recreate all groups at
-	// each start, before publishing. Ordered logs and side logs are not affected.
+	// LateGroups makes an embedded Server create a log's subject and consumers only when the log gets its first record. Unused
+	// logs then cost almost nothing, but their groups are lost when the Server stops. The caller must therefore recreate all
+	// groups at each start, before publishing. Ordered logs and side logs are not affected.
 	LateGroups bool
 	// AckWait is how long the broker waits for an ack or a progress report before it redelivers a record. 0 means 10 s. A group
 	// keeps the value that it was created with.

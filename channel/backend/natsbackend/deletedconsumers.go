@@ -25,7 +25,7 @@ import (
 // deletions is the subject on which the broker announces deleted consumers.
 const deletions = "$JS.EVENT.ADVISORY.CONSUMER.DELETED.*.*"
 
-// knownConsumers maps the consumers that this process has seen to their groups. Consumer names are hashes, so they cannot be parsed.
+// knownConsumers maps the consumers that this process has seen to their groups, which their hashed names do not reveal.
 type knownConsumers struct {
 	anyDoubt atomic.Bool // whether doubted is non-empty; lets Publish skip the lock
 	// strangers counts the deletions of consumers that this process has not seen. Writes require mu.
@@ -39,12 +39,12 @@ type knownConsumers struct {
 type knownConsumer struct {
 	name, group string
 	log         entry
-	doubts      int  // counts reports that it may be deleted, so that trust can detect one that arrived during a check
+	doubts      int  // how often it was flagged as possibly deleted; lets trust detect a flag set during a check
 	lost        bool // the loss has already been logged
 }
 
-// sawConsumer records that a group's consumer exists. strangers is the count of deletions of unknown consumers, read before the
-// caller queried the server. If the count has grown, this consumer may be among them, so it is flagged for another check.
+// sawConsumer records that a group's consumer exists. strangers is how many unknown consumers had been deleted before the caller
+// queried the server. If more have been deleted since, this consumer may be one of them, so it is flagged for another check.
 func (b *Backend) sawConsumer(e *entry, name, group string, strangers uint64) {
 	if b.config.Server != nil {
 		return
@@ -71,8 +71,8 @@ func (k *knownConsumers) knows(name string) bool {
 	return k.all[name] != nil
 }
 
-// doubt flags a consumer as possibly deleted, so that Publish checks it first. Pass lost if the deletion is certain. The result
-// is true only for the first such call, so that the loss is logged once.
+// doubt flags a consumer as possibly deleted, so that Publish checks it first. Set lost to true if the deletion is certain. doubt
+// returns true only the first time that lost is true, so that the loss is logged once.
 func (k *knownConsumers) doubt(name string, lost bool) (news bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -119,8 +119,8 @@ func (k *knownConsumers) inDoubt(selected func(*knownConsumer) bool) (copies []k
 	return copies
 }
 
-// watchDeletions subscribes to the server's notices of deleted consumers. Without permission for that, a deletion is noticed only
-// by a subscription or by Lag.
+// watchDeletions subscribes to the server's notices of deleted consumers. If that is not permitted, a deletion goes unnoticed
+// until a subscription or a call to Lag uses the consumer.
 func (b *Backend) watchDeletions() error {
 	if b.config.Server != nil {
 		return nil
@@ -141,8 +141,8 @@ func (b *Backend) watchDeletions() error {
 	return err
 }
 
-// checkConsumers returns ErrLost if one of the log's consumers was deleted externally. A side log's consumer is recreated
-// instead, which is possible because the log's name contains the group's.
+// checkConsumers returns ErrLost if one of the log's consumers was deleted externally. For a side log it recreates the consumer
+// instead, taking the group's name from the side log's name.
 func (b *Backend) checkConsumers(ctx context.Context, log backend.Incarnation) error {
 	if !b.consumers.anyDoubt.Load() {
 		return nil
@@ -168,7 +168,7 @@ func (b *Backend) resolveDoubt(ctx context.Context, c *knownConsumer) error {
 	if err != nil {
 		return err
 	}
-	if err := b.awaitBegin(ctx, c.log.shard, c.name); err != nil { // wait until it has started: another process may be recreating it
+	if err := b.awaitBegin(ctx, c.log.shard, c.name); err != nil { // wait until the consumer has started: another process may be recreating it
 		return adminError("wait for consumer", err)
 	}
 	b.consumers.trust(c)

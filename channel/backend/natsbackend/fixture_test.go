@@ -127,7 +127,8 @@ func settled(t testing.TB, b *Backend, log, group string) func() error {
 	return left(t, b, log, group, 0)
 }
 
-// left returns a check that the group has want unacked records. Poll it, because the server's count lags slightly behind a publish.
+// left returns a check that the group has the given number of unacked records. Poll the check, because the server's count lags
+// slightly behind a publish.
 func left(t testing.TB, b *Backend, log, group string, want int64) func() error {
 	return func() error {
 		lag, err := b.Lag(ctxOf(t), log, group)

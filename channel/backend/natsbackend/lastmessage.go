@@ -20,7 +20,7 @@ import (
 // We therefore publish an anchor (a dummy message) after each burst of records, so that only the anchor can be lost. If a process
 // dies before publishing the anchor, the next process to connect publishes it.
 
-// abandoned is the age at which a record at the end of a stream shows that its publisher died before appending a dummy message.
+// abandoned is an age limit: if a stream ends in an older record, the publisher died before appending the dummy message.
 const abandoned = 10 * time.Second
 
 // secureLastMessages appends a dummy message (anchor) to each non-empty stream, because a server bug can lose the last message.
@@ -57,8 +57,8 @@ func (s *shard) secureLastMessage(ctx context.Context) error {
 		return nil
 	}
 	s.touch()
-	// Republish the last message only if the server might lose it. An embedded server's files are repaired before it starts, and
-	// servers too old for TTLs do not have that bug.
+	// Republish the last message only if the server might lose it. An embedded server cannot, as its files are repaired before it
+	// starts. Nor can a server that is too old for TTLs, as it predates the bug.
 	if c.Server != nil || c.Memory || !s.b.catalog.supportsTTL.Load() || time.Since(state.LastTime) < abandoned {
 		return nil
 	}
@@ -79,7 +79,7 @@ func (s *shard) copyLastMessage(ctx context.Context, stream jetstream.Stream, se
 	if !strings.HasPrefix(m.Subject, s.b.names.logSubject("")) {
 		return nil
 	}
-	if i := stream.CachedInfo(); i.Config.Retention == jetstream.LimitsPolicy { // acked records linger here, so skip the copy if all groups have acked
+	if i := stream.CachedInfo(); i.Config.Retention == jetstream.LimitsPolicy { // this stream keeps acked records too; skip the copy if all groups have acked
 		consumers, err := s.allConsumers(ctx, i.State.Consumers)
 		if err != nil || lowestFloor(readersOf(m.Subject, consumers), sequence) == sequence {
 			return err

@@ -21,7 +21,7 @@ const (
 	maxStoreReserve = 1 << 30
 	// roomyInterval is the slower poll interval used instead of diskInterval while plenty of space is free.
 	roomyInterval = 2 * time.Second
-	// markedWithin is how long after a consumer's creation any process announces it to the replicas, in case its creator did not.
+	// markedWithin is the age up to which any process announces a new consumer to the replicas, in case its creator did not.
 	markedWithin = 10 * time.Minute
 )
 
@@ -71,13 +71,15 @@ func (b *Backend) markConsumer(ctx context.Context, shard int, i *jetstream.Cons
 		Subject: b.names.anchorSubject(shard), Header: nats.Header{ttlHeader: {anchorLife}}, Data: natsserver.Mark(i.Name, i.Created),
 	})
 	if err = adminError("mark consumer", err); errors.Is(err, backend.ErrFull) {
-		return nil // succeed anyway: a full store accepts no records that could be lost, and needs the consumer to drain
+		// Succeed without the marker. A full store accepts no records, so none can be lost, and it needs this consumer to free
+		// space.
+		return nil
 	}
 	return err
 }
 
-// replicasOf returns how many replicas a shard's stream should have. Pass nil for a new stream. Sidestep's store adds replicas by
-// itself, so the number may have grown since this process started.
+// replicasOf returns how many replicas a shard's stream should have. Pass nil for a new stream. Sidestep's own store adds
+// replicas automatically, so the number may have grown since this process started.
 func (b *Backend) replicasOf(ctx context.Context, stream jetstream.Stream) (_ int, err error) {
 	if !b.config.OwnStore || b.config.Replicas > 1 {
 		return b.config.Replicas, nil

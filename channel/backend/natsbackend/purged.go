@@ -51,8 +51,9 @@ func (c *catalog) ensureStreamsNote(ctx context.Context) (uint64, error) {
 	}
 }
 
-// restoreAll rewrites, after a purge, the catalog entries of all logs that this process has used or listed. life is the catalog's
-// generation before the purge. If that has changed, the whole catalog was replaced, and restoreAll does nothing.
+// restoreAll runs after a purge, and rewrites the catalog entries of all logs that this process has used or listed. It is given
+// the catalog's generation from before the purge. If the generation has changed, the whole catalog was replaced, and restoreAll
+// does nothing.
 func (b *Backend) restoreAll(ctx context.Context, life int64) error {
 	c := b.catalog
 	if err := c.renew(ctx); err != nil || c.life.Load() != life {

@@ -91,7 +91,7 @@ func repairStream(dir string, log *slog.Logger) error {
 }
 
 // repairConsumer restores a consumer's missing checksum file, or removes the consumer if it is incomplete. An existing checksum
-// file needs no repair: the server writes a consumer's configuration only once, and checks only that the file exists.
+// file needs no repair: the server writes a consumer's configuration only once, and only checks that the checksum file exists.
 func repairConsumer(dir, key string, log *slog.Logger) error {
 	_, err := os.Stat(filepath.Join(dir, server.JetStreamMetaFileSum))
 	if !errors.Is(err, fs.ErrNotExist) {

@@ -52,7 +52,7 @@ type shard struct {
 type change struct {
 	subject string
 	add     bool
-	// still is an optional precondition, checked once the subject list is locked. If it returns an error, the change fails with it.
+	// still is an optional precondition, checked after the subject list is locked. An error from it fails the change.
 	still func(context.Context) error
 	late  bool // the subject is being added lazily, for the log's first record
 	quiet bool // the log expects few records; see backend.Log.Quiet
@@ -277,7 +277,7 @@ func (s *shard) update(ctx context.Context, batch []*change) error {
 }
 
 // Changing a stream's subject list is expensive, so a change for one log also adds the subjects of logs that may need them later.
-// Each change may multiply the list's length by othersTimes, up to maxOthers subjects, and add a quarter beyond that.
+// One change may multiply the list's length by othersTimes, up to maxOthers subjects, and may always lengthen it by a quarter.
 // othersWithin limits the time spent checking that those logs still accept records.
 const (
 	othersTimes  = 4

@@ -164,7 +164,8 @@ func (c *Carrier) Carry(
 	}
 	atOnce := max(1, o.AtOnce)
 	if c.member == nil {
-		// Make the window fit the whole backlog, because skipped records occupy it until Close. Nacking them would redeliver them.
+		// Make the window large enough for the whole backlog, because skipped records stay in the window until Close. We cannot
+		// nack them, as they would be redelivered.
 		member, err := b.Subscribe(ctx, log, group, backend.Options{Window: atOnce + int(lag.Records)})
 		if err != nil {
 			return ignoreGone(err)

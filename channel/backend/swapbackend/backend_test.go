@@ -39,7 +39,7 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// Most subscriptions never see a move, so the state needed for one must be allocated only when it happens.
+// Most subscriptions never see their log move, so the state for a move must not be allocated until a move happens.
 func TestASubscriptionOfOnePlaceIsLittleMoreThanItsMembers(t *testing.T) {
 	store := membackend.NewStore(membackend.Options{})
 	member := store.Connect()
@@ -201,7 +201,7 @@ func TestRoomIsThatOfTheLogsHome(t *testing.T) {
 	}
 	must(b.Room("free/log"))
 
-	// Starting a move does not help yet: new records go to the full backend until the log is sealed there.
+	// Starting a move does not help yet: new records go to the full backend until the log is sealed (closed for writes) there.
 	must(b.Set("full/log", swapbackend.Place{Home: "full", Next: "free"}))
 	if err := b.Room("full/log"); !errors.Is(err, backend.ErrFull) {
 		t.Errorf("Room of a log that is to leave the full one: %v", err)

@@ -287,7 +287,7 @@ func TestALogDoesNotMoveToWhereItIs(t *testing.T) {
 	}
 }
 
-// A move deletes the log's old copy before other processes learn its new placement. Their Receive must wait rather than fail.
+// A move deletes the log from its old backend before other processes learn of the new one. Their Receive must wait, not fail.
 func TestALogThatIsGoneWhereItWasIsWaitedFor(t *testing.T) {
 	tn := newFixture(t, true, 1, func() faultbackend.Plan { return nil })
 	p, ctx := tn.processes[0], t.Context()
@@ -335,8 +335,8 @@ func TestABackendThatALogWasOnCanBeRemovedOnceTheLogIsLeft(t *testing.T) {
 	}
 }
 
-// A subscription ends when its log is deleted. If it attached to a new log of the same name, it would hold records that no one
-// receives.
+// A subscription must end when its log is deleted. If it were to attach to a new log of the same name, it would hold records that
+// no one receives.
 func TestASubscriptionDoesNotOutliveItsLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 var _ backend.Remover = (*Backend)(nil)
 
-// DeleteIf implements backend.Remover. While drained runs, the log rejects new records on all its backends.
+// DeleteIf implements backend.Remover. While the callback runs, the log rejects new records on all its backends.
 func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drained) (gone bool, err error) {
 	var members []backend.Backend
 	for _, name := range b.Place(log).All() {
@@ -25,8 +25,8 @@ func (b *Backend) DeleteIf(ctx context.Context, log string, drained backend.Drai
 	return gone, err
 }
 
-// deleteOnAll nests one DeleteIf call per backend, so that the log rejects new records on all of them while drained runs. groups
-// accumulates the groups seen so far, and found is true if any earlier backend has the log.
+// deleteOnAll nests one DeleteIf call per backend, so that all backends reject new records for the log while the callback runs.
+// groups accumulates the groups seen so far, and found is true if any earlier backend has the log.
 func deleteOnAll(ctx context.Context, members []backend.Backend, log string, groups []string, found bool, drained backend.Drained) (bool, error) {
 	if len(members) == 0 {
 		if !found {

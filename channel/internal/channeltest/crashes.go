@@ -48,8 +48,8 @@ type crashTrial struct {
 	t       *testing.T
 	Table   []*channel.Channel
 	History history.Source // may be nil
-	// Strikes selects the moments at which a process is killed or, if Freeze is set, frozen for that long. Moments are numbered
-	// from 1: one before and one after each write. The next process starts after Outage.
+	// Strikes selects the moments at which a process is killed. If Freeze is set, the process is frozen for that long instead.
+	// There is a moment before and after each write, numbered from 1. The next process starts after Outage.
 	Strikes        map[int64]bool
 	Outage, Freeze time.Duration
 	Moments        atomic.Int64

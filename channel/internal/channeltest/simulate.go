@@ -12,8 +12,8 @@ import (
 // DaysOfTicks is the skip message of tests that are too slow for -short or -race.
 const DaysOfTicks = "its simulated days are millions of ticks: hack/test-without-race runs it"
 
-// Simulate runs history in simulated time, once for each of n seeds. SIDESTEP_SEEDS overrides n, and SIDESTEP_SEED selects a
-// single seed.
+// Simulate runs the given function in simulated time, once for each of n seeds. SIDESTEP_SEEDS overrides n, and SIDESTEP_SEED
+// selects a single seed.
 func Simulate(t *testing.T, n uint64, history func(t *testing.T, seed uint64)) {
 	t.Helper()
 	number := func(name string, otherwise uint64) uint64 {

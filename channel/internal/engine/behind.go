@@ -21,13 +21,14 @@ const (
 	shareTimeout = 3 * time.Second
 	// maxBehindPause caps the backoff of an event that waits for a newer flow version, so that it continues soon after an update.
 	maxBehindPause = 8 * time.Second
-	// behindPauseEarly is a lower backoff cap for events younger than behindEarly. Each retry lets an up-to-date process take the
-	// event. Longer pauses would also move it to new side logs, which other processes need seconds to discover.
+	// behindPauseEarly is a lower backoff cap for events younger than behindEarly. Each retry is a chance for an up-to-date
+	// process to take the event. Also, longer pauses would move the event to new side logs, which other processes need seconds to
+	// discover.
 	behindPauseEarly = 2 * time.Second
 	behindEarly      = 2 * time.Minute
 )
 
-// ShareVersions announces the flow versions in next to other processes. Call it before next replaces former.
+// ShareVersions announces the new table's flow versions to other processes. Call it before that table replaces the former one.
 func (eng *Engine) ShareVersions(ctx context.Context, former, next *flow.Table) {
 	if eng.Claims == nil {
 		return
@@ -89,7 +90,7 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 		e.Follows = flow.WayOf(at.Event).Order()
 		e.Steps = cmp.Or(e.Steps, e.Follows)
 	}
-	// isRest detects a record that a flow change moved to step 0. Its Steps is then only the tail of a version, not a full one.
+	// isRest detects a record that a flow change moved to step 0. e.Steps then lists only the last steps of a flow version.
 	isRest := e.Steps != e.Follows && s.Part.Number == 0 && strings.HasSuffix(string(e.Follows), string(e.Steps))
 	if t.in.lease == nil && at.Steps == t.in.steps && !isRest && !t.in.view().IsRedriven() {
 		e.Stored = t.in.due
@@ -108,7 +109,7 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 	if left := UntilDue(at.Event); left > 0 && at.Leg == flow.ToStep {
 		pause = sidelog.NextPause(left)
 	}
-	// Do not requeue a redelivered workflow record, because it identifies the calls that its run completed before a crash.
+	// Do not requeue a redelivered workflow record: the record is needed to find the calls that its run completed before a crash.
 	stays := s.Workflow != nil && t.in.view().Origin().Again
 	return waitFor(action{wait: max(pause, time.Until(at.Tried.NotBefore)), stuck: true, stays: stays})
 }

@@ -21,8 +21,9 @@ import (
 //     redelivers the record and rebuilds queue or journal state that may be inconsistent.
 //   - After repeated panics at one step, the step is paused, so that a bug cannot dead-letter a whole backlog.
 const (
-	// A step is paused after maxPanics panics. Every panicWeight successful events cancel out one panic. A step is also paused
-	// after maxPanics restarts within restartsWithin, regardless of successes, because a single record can cause them all.
+	// A step is paused after maxPanics panics. It takes panicWeight successful events to cancel out one panic. A step is also
+	// paused after maxPanics restarts within restartsWithin, regardless of successes, because a single record can cause all the
+	// restarts.
 	maxPanics      = 10
 	panicWeight    = 10
 	restartsWithin = 10 * time.Minute
@@ -53,7 +54,7 @@ func (p *panicScores) passed(uids []string) {
 	}
 }
 
-// with returns all reasons for pausing steps, by UID: those in the map full, plus the pauses for panics. It does not modify full.
+// with returns the reasons for pausing steps, by UID: those in the given map, plus the pauses for panics. The map is not modified.
 func (p *panicScores) with(full map[string]error) map[string]error {
 	if len(p.paused) == 0 {
 		return full
@@ -130,7 +131,7 @@ func (eng *Engine) Loop(name string, run func(context.Context)) {
 	eng.running.Go(func() { panics.Restart(eng.fetching, eng.Logger, name, run) })
 }
 
-// contained calls work. If work panics, it restarts the subscription and returns panics.ErrInternal.
+// contained calls the given function. After a panic, it restarts the subscription and returns panics.ErrInternal.
 func (r *runner) contained(work func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {

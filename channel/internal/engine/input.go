@@ -66,8 +66,8 @@ func (in *input) open() error {
 			"log", in.r.log, "subscription", in.r.uid, "offset", in.rec.Offset, "error", err)
 	}
 	if answered != (in.progress != nil && in.progress.Leg == flow.ToReply) {
-		// A record holds an answer exactly if its progress says ToReply. A mismatch means that the progress header is forged or
-		// signed with an old key, so discard the progress and run the step again.
+		// A record must hold an answer if and only if its progress says ToReply. A mismatch means that the progress header is
+		// forged or signed with an old key, so discard the progress and run the step again.
 		in.progress = nil
 	}
 	if in.due = in.rec.Stored; in.r.sideLog {
@@ -171,8 +171,8 @@ type Origin struct {
 	Again bool
 }
 
-// Origin returns the record's Origin. Again is always false for a side log record with a later due time. Such records are
-// redelivered whenever their runner sleeps, so Redelivered does not mean that anyone has processed them.
+// Origin returns the record's Origin. Origin.Again is always false for a side log record that was stored before it was due. Such
+// records are redelivered whenever their runner sleeps, so Redelivered does not mean that anyone has processed them.
 func (in Input) Origin() Origin {
 	o := Origin{Due: in.Record.Stored, Again: in.Record.Redelivered}
 	if in.Lease != nil {
@@ -187,8 +187,8 @@ func (in Input) Origin() Origin {
 	return o
 }
 
-// OthersUntil returns the latest time at which another process may have made this record's calls, or zero if none can have.
-// received is when this process got the record, and lastDeathAfter is Hooks.LastDeathAfter.
+// OthersUntil returns the latest time at which another process may have made this record's calls. It returns zero if no other
+// process can have made them. The arguments are the time when this process got the record, and Hooks.LastDeathAfter.
 func (in Input) OthersUntil(received time.Time, lastDeathAfter func(time.Time) time.Time) time.Time {
 	o := in.Origin()
 	// Another process may have worked on a redelivered record until now. A redelivery right at the due time does not count: it is

@@ -19,9 +19,9 @@ import (
 //   - the Budget is not exceeded.
 //
 // Waiting holders release nothing, so they could deadlock. To prevent that, the largest waiter may exceed a share once the
-// running holders use little of that share. It remains the largest, so it runs to completion while the others wait.
+// running holders use little of that share. That waiter stays the largest holder, so it runs to completion while the others wait.
 //
-// The largest holder may even exceed the whole Budget. An eighth of the Budget still stays available for other uses, and
+// The largest holder may even exceed the whole Budget. Even then, other uses can still get an eighth of the Budget, and
 // namespaces that hold little may keep growing until all holders together reach 1.5 times the Budget.
 
 // MemoryShares tracks the memory use of all steps and namespaces. Create it with NewMemoryShares.
@@ -183,7 +183,7 @@ func (h *MemoryHolder) isModest(n int64) bool {
 	return n <= guaranteedShare && s.all.held+n <= s.budget.Total()/2*3
 }
 
-// free returns the Budget's free bytes, minus the held bytes that are not charged to it. The result may be negative.
+// free returns the Budget's free bytes, minus the bytes that holders use without charging the Budget. The result may be negative.
 func (s *MemoryShares) free() int64 { return s.budget.Free() - (s.all.held - s.taken) }
 
 // change adjusts h's byte count and its number of blocked Grow calls. h.Shares.mu must be held.
@@ -269,7 +269,7 @@ func (s *MemoryShares) grant() {
 func (s *MemoryShares) admit(w *shareWaiter, free int64) bool {
 	beyond, waits := false, false
 	for _, of := range w.in {
-		// Go on to the next share if the request fits this one. In its step's share (w.in[0]), w must not overtake a larger waiter.
+		// If the request fits this share, check the next. But in the step's share (w.in[0]), w must not overtake a larger waiter.
 		if queued := of.blocked && of == w.in[0]; !queued && w.fits(of, w.n, free) {
 			continue
 		}

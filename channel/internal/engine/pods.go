@@ -116,7 +116,7 @@ func (ch *chainState) offer(s *flow.Step, wantsAnswer bool) int {
 	}
 	if len(c.Followers) > 0 {
 		if slices.ContainsFunc(ch.Ran, c.Follows) {
-			return n // run only s, or the pod might go on to a step that this task has already run
+			return n // run only s; otherwise the pod might go on to a step that this task has already run
 		}
 		return max(n, min(flow.MaxSteps-len(ch.Ran), ch.RepliesLeft))
 	}
@@ -185,7 +185,8 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 // wantsAnswer reports whether a caller or an outer flow wants the last step's answer to e.
 func wantsAnswer(e *event.Event) bool { return hasCaller(e) || IsNested(e) }
 
-// fromPod returns a pod's event e with the Context of the event sent there, and without the URL of the flow's original payload.
+// fromPod prepares an event that a pod returned. It restores the Context of the event that was sent to the pod, and removes the
+// URL of the flow's original payload.
 func (at *LegState) fromPod(s *flow.Step, e *event.Event) *event.Event {
 	if e == nil {
 		return nil
@@ -217,12 +218,12 @@ func (t *task) backFromPod(s *flow.Step, res *PodResult) Outcome {
 	return AnsweredWith(res.Event).At(c[res.Ran-1], t.at.lastInPod(c, res, t.at.Steps))
 }
 
-// lastInPod returns the Position of the input of the last step that the pod ran.
+// lastInPod returns the event's Position as it entered the last step that the pod ran.
 func (at *LegState) lastInPod(c []*flow.Step, res *PodResult, steps flow.Steps) Position {
 	return Position{Event: afterSteps(c[:res.Ran-1], cmp.Or(res.Entered, at.Event)), Steps: steps, Travel: flow.InPod, inputUnknown: res.Entered == nil}
 }
 
-// afterSteps returns e with its flow.Run advanced past the steps in ran, just as the pod's sidecar does for idempotency keys.
+// afterSteps returns e with its flow.Run advanced past the given steps, just as the pod's sidecar does for idempotency keys.
 func afterSteps(ran []*flow.Step, e *event.Event) *event.Event {
 	run := flow.RunOf(e)
 	for _, s := range ran {
@@ -280,7 +281,7 @@ func (t *task) podLost(res *PodResult) Outcome {
 func (ch *chainState) passed(c []*flow.Step, n int) {
 	for _, s := range c[:n] {
 		ch.Ran = append(ch.Ran, s.UID)
-		if c[0].ReplyBroker != nil { // the pod passed the answer on in the Broker's place, so count it against the reply limit
+		if c[0].ReplyBroker != nil { // the pod forwarded the answer on the Broker's behalf, which counts against the reply limit
 			ch.r.eng.answersBroker(s, ch.RepliesLeft)
 			ch.RepliesLeft--
 		}
@@ -288,7 +289,7 @@ func (ch *chainState) passed(c []*flow.Step, n int) {
 }
 
 // observe reports a Hop for each step that a pod called, starting with h. To estimate the start times, it assumes that half of
-// the time spent outside the steps came before the first one.
+// the overhead (time not spent in any step) came before the first step.
 func (t *task) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span Span) {
 	rep, beside := &t.hops, time.Since(h.Start)
 	if res.Outcome == PodLost {

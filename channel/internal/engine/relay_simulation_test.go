@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
-// Steps abort, stall, fail, are paused, or answer while they read. The payload store fails, and dispatchers die. Each event must
-// reach the last step or the sink, and no step may receive a complete request with wrong data (see checkedBody).
+// Steps abort, stall, fail, are paused, or answer while still reading the request. The payload store fails, and dispatchers die.
+// Each event must reach the last step or the sink, and no step may receive a complete request with wrong data (see checkedBody).
 func TestRelay_LosesNoEventInAnySimulatedHistory(t *testing.T) {
 	n := uint64(60)
 	if RaceEnabled || testing.Short() {

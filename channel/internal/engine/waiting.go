@@ -69,13 +69,13 @@ func (t *task) leaveWindow(s *flow.Step, a action) action {
 }
 
 // beginsSleep reports whether a workflow run is starting a sleep longer than ShortWait, and so must be stored. It checks the
-// event's due time, because sidelog.NextPause may split a long sleep into pauses of which the first is short.
+// event's due time rather than the next pause, because sidelog.NextPause may begin a long sleep with a short pause.
 func (t *task) beginsSleep() bool {
 	e := t.at.Event
 	return e != nil && e.Type == flow.StoredRunType && UntilDue(e) > ShortWait && (t.in.head == nil || !flow.SameState(e, t.in.head))
 }
 
-// holdsUp reports whether this event may be blocking others with the same key while more than half the window is in use.
+// holdsUp reports whether more than half the window is in use and this event may be blocking others with the same key.
 func (in *input) holdsUp() bool {
 	return in.r.keyTasks != nil && in.rec.Key != "" && len(in.r.slots) > cap(in.r.slots)/2
 }
@@ -181,8 +181,8 @@ func (t *task) await(a action) bool {
 	return t.turn || t.r.session.Err() == nil
 }
 
-// leave ends a task that was waiting when fetching stopped. If the step was paused or must not run twice, it saves the attempts
-// and the step's answer in a side log. Otherwise the record is redelivered, and its next owner starts over.
+// leave ends a task that was waiting when fetching stopped. If the step was paused or must not run twice, the attempts and the
+// step's answer are saved in a side log. Otherwise the record is redelivered, and its next owner starts over.
 func (t *task) leave(a action) flow.Ending {
 	if !t.r.suspended.Load() && !t.at.unrepeatable || t.r.work.Err() != nil || a.stays || !t.in.movable(&t.at) ||
 		a.turnAt != nil && t.at.Tried.None() {

@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// An "accepted" entry makes a run visible in history even while a backlog, a pause or a long call delays it. But most runs finish
-// almost at once, and the extra entry would double their cost. So it is buffered for arrivalWait, and discarded if the run writes
-// a regular entry first. If a crash loses the buffer, the run still appears with its first regular entry.
+// An "accepted" entry makes a run visible in history even while a backlog, a pause or a long call delays the run. But most runs
+// finish almost at once, and the extra entry would double their cost. So the entry is buffered for arrivalWait, and discarded if
+// the run writes a regular entry first. If a crash loses the buffer, the run still appears with its first regular entry.
 
 const (
 	arrivalWait = 400 * time.Millisecond
@@ -46,7 +46,7 @@ func (a *arrivals) take(run runName) *Page {
 	return p
 }
 
-// writeArrivals writes the buffered entries of all runs accepted at or before until.
+// writeArrivals writes the buffered entries of all runs accepted at or before the given time.
 func (recorder *Recorder) writeArrivals(until time.Time) {
 	var due []*Page
 	recorder.arrivals.mu.Lock()
@@ -61,7 +61,7 @@ func (recorder *Recorder) writeArrivals(until time.Time) {
 	}
 }
 
-// Entered records in history that channel or Broker c has accepted e. from is the sending step, or nil for external events.
+// Entered records in history that channel or Broker c has accepted e. The given step is the sender; it is nil for external events.
 func (recorder *Recorder) Entered(from *flow.Step, c *flow.Channel, e *event.Event) {
 	if len(c.Subscriptions) == 0 {
 		return
@@ -85,8 +85,8 @@ func (recorder *Recorder) Entered(from *flow.Step, c *flow.Channel, e *event.Eve
 			p.finish()
 		}
 	}
-	// A buffered entry may be discarded, so write the entry now if later entries cannot replace it: it lists several branches, it
-	// ends the run, or it records the event that a step sent to a Broker. Also write it now if the buffer is full.
+	// A buffered entry may be discarded, so write this entry now if later entries cannot replace it. That is the case if it lists
+	// several branches, ends the run, or records the event that a step sent to a Broker. Also write it now if the buffer is full.
 	if len(p.entry.Opens) > 1 || p.entry.Status != "" || c.Broker && from != nil || !recorder.arrivals.put(p) {
 		p.write()
 	}

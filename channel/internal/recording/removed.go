@@ -15,8 +15,8 @@ import (
 // dropped, once the flow's events are no longer kept for an operator (Table.Held). If a run does finish later, its real status
 // wins.
 
-// goneAfter is how long a flow must be missing from the table before its runs are marked as dropped. The delay is needed because
-// a removed flow whose events are kept is also missing briefly, while those events move to another channel.
+// goneAfter is how long a flow must be missing from the table before its runs are marked as dropped. Even if a removed flow's
+// events are kept, the flow is missing briefly while they move to another channel.
 const goneAfter = 20 * time.Second
 
 // removedFlows maps each flow that is no longer recorded to the time when recording stopped.
@@ -64,8 +64,8 @@ func (recorder *Recorder) dropRemoved(ctx context.Context) {
 		there, mayBeHeld := !recorder.keeps(f), false
 		for s := range stepsOf(recorder.Tables.Current()) {
 			there = there || recorder.nameOf(s) == f.flowName
-			// Do not drop the runs while the namespace has a closed channel, which may hold this flow's events. Names cannot
-			// tell, because on Kubernetes only workflows keep their name after removal.
+			// Do not drop the runs while the namespace has a closed channel, which may hold this flow's events. We cannot check
+			// that by name, because on Kubernetes only workflows keep their name after removal.
 			mayBeHeld = mayBeHeld || f.kind != kindWorkflow && s.Channel.Closed && s.Channel.Namespace == f.namespace
 		}
 		if there || !mayBeHeld && recorder.dropUnfinished(ctx, f, since) == nil {

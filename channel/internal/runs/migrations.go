@@ -31,7 +31,8 @@ type Migration struct {
 	// Time orders the migrations of a workflow. Until is the time by which all migrated runs will have ended.
 	Time  time.Time `json:"time"`
 	Until time.Time `json:"until"`
-	// Renames holds the operator's task renames. Paths maps old to new paths, for the changed tasks at which runs were waiting.
+	// Renames holds the task renames that the operator gave. Paths maps the old path to the new one for each changed task at
+	// which runs were waiting.
 	Renames map[string]string `json:"renames,omitempty"`
 	Paths   map[string]string `json:"paths,omitempty"`
 	// Runs holds the hashes of the run IDs, sorted and concatenated.
@@ -42,7 +43,7 @@ type Migration struct {
 
 const (
 	migrationPrefix = "migration-"
-	// maxMigrations limits the stored migrations of all namespaces together. That many hold up to 32 MiB of run hashes.
+	// maxMigrations limits the stored migrations of all namespaces together. At the limit, their run hashes take up to 32 MiB.
 	maxMigrations    = 4096
 	maxRunsPerNotice = 1024
 	runHashBytes     = 8
@@ -72,7 +73,7 @@ func (ms *migrations) all() map[string]*Migration {
 	return maps.Clone(ms.byName)
 }
 
-// change caches the migrations found in notices, and removes those listed in gone.
+// change adds the migrations in the given notices to the cache, and removes the migrations that are passed as gone.
 func (ms *migrations) change(notices map[string][]byte, gone ...*Migration) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()

@@ -122,7 +122,7 @@ func Enter(t Task, s *flow.Step) engine.Outcome {
 		o = Branches{}.Answered(s, at.Event, at.Reply)
 	}
 	if o.Verdict == engine.Undecided && at.Leg == flow.ToStep && s.AnswersWithin > 0 && flow.ContextOf(at.Event).WasChosenAt(s) {
-		return engine.EndAs(flow.Completed) // this step already answered the event; drop it, or it would loop through the Broker
+		return engine.EndAs(flow.Completed) // drop the event: this step already answered it, so it would loop through the Broker
 	}
 	return o
 }

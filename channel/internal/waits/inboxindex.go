@@ -46,14 +46,14 @@ type indexedAnswer struct {
 	after   backend.Position // position of the preceding record
 }
 
-// firstAnswer returns the Subject of the link's first answer in an inbox. If the inbox no longer holds any answer, it returns
-// own, the Subject of the answer that the caller stored.
+// firstAnswer returns the Subject of the link's first answer in an inbox. The last argument is the Subject of the answer that the
+// caller stored; it is returned if the inbox no longer holds any answer.
 func (all *inboxIndexes) firstAnswer(ctx context.Context, b backend.Backend, log string, link join.Key, own string) (string, error) {
 	first, found, err := all.of(log).find(ctx, b, link)
 	if err != nil || !found || first.subject == own {
 		return own, err
 	}
-	// Re-read the inbox, because the index may be stale: its answer may since have been discarded without winning.
+	// Re-read the inbox, because the index may be stale: the answer that it lists may since have been discarded rather than accepted.
 	for rec, err := range records.All(ctx, b, log, first.after) {
 		if err != nil {
 			return "", err

@@ -20,7 +20,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A join's host has two side logs, an inbox and a journal. Only the leader of the inbox's consumer group opens the journal:
+// The step that owns a join has two side logs, an inbox and a journal. Only the leader of the inbox's consumer group opens the journal:
 //
 //	another process --> <log>//<uid>/join-ordered --> a task of the leader --.
 //	a task of the leader ----------------------------------------------------+--> <log>//<uid>/join-parts-ordered
@@ -179,7 +179,8 @@ func (j *term) await(fetching context.Context) (rec *backend.Delivery, err error
 			return rec, nil
 		}
 		if rec != nil {
-			return nil, engine.ErrNotOurs // a record without leadership means that the inbox is changing backends; give it back
+			// Only the leader gets records, unless the inbox is moving to another backend. Return this one to the broker.
+			return nil, engine.ErrNotOurs
 		}
 		ctx, cancel := context.WithTimeout(fetching, backoff.Next())
 		rec, err = j.sub.Receive(ctx)
@@ -206,7 +207,8 @@ func (j *term) receive(rec *backend.Delivery) (err error) {
 		if p, _ := join.PartOf(&rec.Record); p.Role == join.LimitedRole {
 			job.Detour = nil // the event only waits for a limit, so deliver it normally: it may get a permit at once
 		} else if host, _ := j.host(); host != nil && host.Workflow != nil {
-			// Running tasks wait for the records in j.unsorted. Add this one only once it has a task slot, or they would block it.
+			// Running tasks wait for the records in j.unsorted, so add this record only after it has a task slot. Otherwise those
+			// tasks could hold the slots that it needs.
 			job.Admitted = func() { j.unsorted.Store(job.Record, time.Now()) }
 			job.Done = func() { j.unsorted.Delete(job.Record) }
 		}
@@ -275,7 +277,7 @@ func (j *term) endDue(by time.Time) error {
 	return nil
 }
 
-// jobFor returns the job that ends a wait. It gets a placeholder record, from which the IDs of the records that it writes are derived.
+// jobFor returns the job that ends a wait. The job gets a placeholder record, and derives the IDs of its output records from that.
 func (j *term) jobFor(l *lease, due time.Time) *engine.Job {
 	stand := &event.Event{SpecVersion: "1.0", ID: l.Key.String(), Source: j.inbox.Name(), Type: join.Type}
 	rec := &backend.Delivery{Record: event.ToRecord(stand), Incarnation: backend.Incarnation(j.co.Nonces.Next()), Stored: due}
@@ -309,7 +311,7 @@ func (j *term) host() (*flow.Step, error) {
 func (j *term) append(ctx context.Context, r *backend.Record) error {
 	s, err := j.host()
 	if err != nil {
-		// The flow was removed, but write anyway. r may mark parts as consumed, and without it a restored flow would rejoin them.
+		// The flow was removed, but write r anyway: it may mark parts as consumed, which a restored flow would otherwise join again.
 		return j.co.Backend.Publish(ctx, backend.SideLog(j.log, j.uid, sidelog.JoinJournal), r)
 	}
 	return j.co.Sides.Publish(ctx, s, sidelog.JoinJournal, r)

@@ -12,8 +12,8 @@ import (
 )
 
 // A dead-lettered run does not listen for events, but may need them after a redrive. So while a workflow has dead letters, its
-// expired events are kept for as long as dead letters are. They move to a key that only redriven runs listen on, so that a stale
-// event cannot wake a new run.
+// expired events get the same retention as dead letters. These events move to a key that only redriven runs listen on, so that a
+// stale event cannot wake a new run.
 
 // deadRuns caches whether a workflow has dead letters.
 type deadRuns struct {
@@ -21,7 +21,7 @@ type deadRuns struct {
 	asked, seen time.Time
 }
 
-// deadRunsSeen returns when workflow s was last seen to have dead letters. A backend error counts as having some.
+// deadRunsSeen returns when workflow s was last seen to have dead letters. After a backend error, it assumes that s has some.
 func (t joinTask) deadRunsSeen(s *flow.Step, j *term) time.Time {
 	const pollInterval = 5 * time.Second
 	d := &j.deadRuns
@@ -36,7 +36,7 @@ func (t joinTask) deadRunsSeen(s *flow.Step, j *term) time.Time {
 	return d.seen
 }
 
-// keepOverdue stores the expired events among pieces that a dead-lettered run may need after a redrive.
+// keepOverdue stores those expired events that a dead-lettered run may need after a redrive. It ignores the other pieces.
 func (t joinTask) keepOverdue(s *flow.Step, pieces []join.Piece) error {
 	c, early := t.lease(), t.recipient.EarlyEvent()
 	for _, p := range pieces {

@@ -20,7 +20,8 @@ func tryOpen(w *PayloadWorld, link string) (*channel.Link, error) {
 	return w.Dispatcher.OpenLink(w.World.T.Context(), strings.TrimPrefix(link, LinkBase))
 }
 
-// On Kubernetes, a flow that is deleted and applied again gets new UIDs. The test moves the records to them, as the controller does.
+// On Kubernetes, a flow that is deleted and applied again gets new UIDs. Like the controller, the test moves the records to the
+// new UIDs.
 func TestWaits_LinksAndWaitsReturnWithAFlowThatWasDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)

@@ -71,7 +71,7 @@ func (w *activation) perform(ready []*workflow.Effect, wake time.Time) engine.Ou
 		switch {
 		case err != nil:
 			// An earlier attempt may have succeeded before the workflow changed. Use a LimitError, so that no catch block
-			// compensates.
+			// compensates for the call as if it had failed.
 			if w.run.IsUnsure() && w.run.Program().Text != w.step.Workflow.Definition {
 				err = workflow.LimitError("a call whose outcome is unknown cannot be repeated after an edit: %v", err)
 			}
@@ -199,12 +199,13 @@ func (w *activation) finishCall(c *call) {
 		h.Pause = again.Pause
 	}
 	if fault, is := c.outcome.Err.(*workflow.Error); is && c.flow() != "" && res.Status == http.StatusBadGateway && fault.Status >= http.StatusBadRequest {
-		res.Status = fault.Status // report the flow's status; nextAttempt must run first, or it would retry a raised 503
+		// Report the called flow's status. Do so only after nextAttempt, which would otherwise retry a 503 that the flow raised.
+		res.Status = fault.Status
 	}
 	w.recordCall(c, h, time.Since(h.Start))
 	switch {
 	case c.abandoned, w.Context().Err() != nil:
-		if e.File == nil { // delete the unused answer file only if no file was sent, since it could be that same file
+		if e.File == nil { // delete the unused answer file, unless a file was sent: the two could be the same
 			c.discard(c.outcome.File)
 		}
 	case errors.Is(res.Err, engine.ErrCopyFinished):
@@ -362,7 +363,8 @@ func (c *call) callFlow(ctx context.Context, log string) {
 		c.refuse(workflow.ConfigurationError("the flow %s gives no answer", log))
 		return
 	}
-	if !c.putOffSince.IsZero() && !c.noteWait(ctx) { // on a retry, stop here if the store is still down, or the event is stored again
+	// On a retry, stop here if the store is still down. Going on would store the event once more.
+	if !c.putOffSince.IsZero() && !c.noteWait(ctx) {
 		return
 	}
 	waiting := c.rt.Callers.Expect(caller)

@@ -18,7 +18,7 @@ import (
 // This file writes a run's input, calls and waits to its history, through activation.page. That field is nil if the workflow
 // keeps no history. The end of a run is recorded by package recording.
 
-// recordOpening records the definition of a freshly loaded run and, for a new run, its input, which is either data or file.
+// recordOpening records the definition of a freshly loaded run. For a new run it also records the input: the given data or file.
 func (w *activation) recordOpening(e *event.Event, data []byte, file *workflow.File) {
 	if w.page == nil || w.run == nil {
 		return
@@ -105,8 +105,8 @@ func (w *activation) recordCall(c *call, h *flow.Hop, took time.Duration) {
 		}
 		if o := &c.outcome; c.link.Text != "" {
 			step.Output = p.Data(o.ContentType, c.link.Mask(o.Data), o.Attributes)
-			// Only failed or abandoned calls get their output here. A successful answer is already in the call log, so recordAnswer adds
-			// it after tapeStep, to avoid logging it twice.
+			// Only failed or abandoned calls get their output here. A successful answer is already in the call log. To keep
+			// tapeStep from logging it again, recordAnswer adds it afterwards.
 		} else if res.Err != nil || c.abandoned {
 			step.Output = p.Data(o.ContentType, o.Data, o.Attributes)
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// WithNewest returns a dead-lettered run migrated to the current definition of workflow s. Other events are returned unchanged.
+// WithNewest migrates a dead-lettered run to the current definition of workflow s. Other events are returned unchanged.
 func (rt *Runtime) WithNewest(ctx context.Context, s *flow.Step, e *event.Event, renames map[string]string) (*event.Event, error) {
 	if s.Workflow == nil || e.Type != flow.StoredRunType {
 		return e, nil

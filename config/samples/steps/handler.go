@@ -46,7 +46,7 @@ func stepNames() []string {
 	}
 }
 
-// steps returns the steps by their names. Collected files go into folders beneath out.
+// steps returns the steps by name. Collected files go into subfolders of the given directory.
 func steps(out string) map[string]step {
 	collect := func(folder string) step { return (&collector{folder: filepath.Join(out, folder)}).step }
 	return map[string]step{

@@ -8,8 +8,9 @@
 //	client --> step 1 --> step 2 --> step 3 --> step 4 --> step 5 --> client    one calls the next
 //	client --> channel --> step 1 --> channel --> step 2 ... step 5 --> client  a Sequence
 //
-// Each step and the client are pods that run this program. A step reads the whole event, and then sends or replies with one of
-// the same size, adding its timestamps. The cluster must have a single node, so that all pods share one clock.
+// The steps and the client are pods that run this program. A step reads the whole event. It then sends on, or replies with, an
+// event of the same size that includes the step's timestamps. The cluster must have a single node, so that all pods share one
+// clock.
 //
 // The only goroutines are those of the HTTP servers.
 package main

@@ -10,7 +10,7 @@ import (
 const (
 	// streams is the number of JetStream streams that the logs are spread over. Streams sync to disk concurrently.
 	streams = 64
-	// Writes per second of a busy consumer's position, in a one-pod and in a three-pod store. Each write takes two disk syncs.
+	// How many times per second a busy consumer's position is written, in a one-pod and a three-pod store. A write takes two syncs.
 	positionsAlone, positionsCopied = 1, 10
 	// slowSync is the longest acceptable sync on a busy disk. Beyond it, the plan adds disks.
 	slowSync = 20 * time.Millisecond

@@ -96,7 +96,7 @@ func (f *fleet) run(l Limits, most time.Duration) {
 	}
 }
 
-// turns counts how often scaling reversed direction within the given time of the previous change.
+// turns counts the scaling changes that reversed the direction of the previous change within the given time.
 func (f *fleet) turns(within time.Duration) (n int) {
 	for i := 1; i < len(f.changes); i++ {
 		a, b := f.changes[i-1], f.changes[i]

@@ -157,7 +157,7 @@ func measured(from, to *flowStep, events []adminapi.Event) *link {
 	return l
 }
 
-// sumLinks returns the advice for the consecutive steps that begin with first, adding up the savings between each pair.
+// sumLinks returns the advice for the consecutive steps from the given step on, adding up the savings between each pair.
 func sumLinks(first *flowStep, links map[*flowStep]*link) advice {
 	one := advice{Flow: flowName(&first.Step), Rate: first.Rate}
 	add := func(s *flowStep) {

@@ -92,8 +92,8 @@ func (a *app) fail(text string) {
 	a.notes.Printf("%s\n", fit(a.name()+": "+lines(text), a.notes.Width))
 }
 
-// fit wraps long lines, preferably after a semicolon and otherwise between words. Indented lines are commands, and are not
-// wrapped so that they can be copied.
+// fit wraps long lines, preferably after a semicolon and otherwise between words. It leaves indented lines alone, because they
+// are commands that users copy.
 func fit(text string, width int) string {
 	var out []string
 	for _, line := range strings.Split(text, "\n") {

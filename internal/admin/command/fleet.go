@@ -39,10 +39,10 @@ type Fleet struct {
 	Pause func(ctx context.Context, steps []adminapi.Step, paused bool) error
 	// Removed manages the events of removed flows. If nil, the dispatcher's API is used.
 	Removed adminapi.Holder
-	// Objects fetches the objects that define the flows. If nil, they come from the dispatcher, which read them from files.
+	// Objects fetches the objects that define the flows. If Objects is nil, the dispatcher supplies them from its files.
 	Objects capture.Source
-	// Together returns shell commands, with comments, that move the steps of the given Services ("namespace/name") into the pods
-	// of the first one. It is nil if the steps are local processes.
+	// Together returns commented shell commands that move the steps of the given Services ("namespace/name") into the first
+	// Service's pods. Together is nil if the steps are local processes.
 	Together func(ctx context.Context, services []string) (string, error)
 	// Close closes the connections. It may be nil.
 	Close func()

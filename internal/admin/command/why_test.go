@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// eventWith builds an event from hops, spacing them one second apart so that the last ends at now.
+// eventWith builds an event from hops that are one second apart. The last hop ends at the given time.
 func eventWith(now time.Time, hops ...adminapi.Hop) *adminapi.Event {
 	for i := range hops {
 		h := &hops[i]

@@ -54,8 +54,8 @@ type uploads struct {
 	nextCheck int64
 }
 
-// Begin registers u in a namespace and tries to take n bytes. now is when the client last sent data. If Begin returns false, the
-// caller can wait for the bytes with WaitForRoom.
+// Begin registers u in a namespace and tries to take n bytes. The given time is when the client last sent data. If Begin returns
+// false, the caller can wait for the bytes with WaitForRoom.
 func (u *Upload) Begin(b *Budget, namespace string, now time.Time, n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -189,8 +189,8 @@ func (b *Budget) forget() {
 // minPruneAt is the number of namespaces below which idle ones are never removed.
 const minPruneAt = 64
 
-// makeRoom evicts stalled uploads to free memory for w. It evicts from w's own namespace if that has used up its share, and
-// otherwise from the namespace that holds the most.
+// makeRoom evicts stalled uploads to free memory for w. If w's namespace has used up its share, the uploads are evicted from
+// there. Otherwise they are evicted from the namespace that holds the most.
 func (b *Budget) makeRoom(w *waiter) {
 	if w.done {
 		return

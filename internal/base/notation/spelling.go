@@ -22,7 +22,7 @@ func Nearest(word string, known iter.Seq[string]) (best string) {
 	return best
 }
 
-// fewEdits is like EditDistance, but exact only up to limit. It runs in linear time, because untrusted words may be long.
+// fewEdits is like EditDistance, but exact only up to the given limit. It must take linear time, as untrusted words may be long.
 func fewEdits(a, b string, limit int) int {
 	for a != "" && b != "" && a[0] == b[0] {
 		a, b = a[1:], b[1:]

@@ -24,8 +24,8 @@ func (b *Backoff) Wait(ctx context.Context) bool { return For(ctx, b.Next()) }
 // Reset makes First the next pause again.
 func (b *Backoff) Reset() { b.taken = 0 }
 
-// Doubled returns first doubled n times, capped at limit. It is a stateless Backoff for callers that count their own attempts. It
-// does not overflow, and a negative n counts as 0.
+// Doubled doubles the first delay n times, up to the given limit. It is a stateless Backoff for callers that count their own
+// attempts. It does not overflow, and a negative n counts as 0.
 func Doubled(first time.Duration, n int, limit time.Duration) time.Duration {
 	if n = max(n, 0); first > limit>>n {
 		return limit

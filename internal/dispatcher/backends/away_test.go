@@ -26,7 +26,7 @@ func poolOf(t *testing.T, b backend.Backend, logger *slog.Logger) *Pool {
 	return p
 }
 
-// hanging is a backend whose health probes block until the test closes back.
+// hanging is a backend whose health probes block until the test closes the channel hanging.back.
 type hanging struct {
 	backend.Backend
 	back chan struct{}
@@ -41,7 +41,7 @@ func (h hanging) Lag(ctx context.Context, log, group string) (backend.Lag, error
 	}
 }
 
-// Whenever Away has reported a backend as down, however briefly, Watch must report the recovery, because callers wait for it.
+// If Away has reported a backend as down, however briefly, Watch must report its recovery, because callers wait for that report.
 func TestWatchReportsEachAbsenceThatAwayHasShown(t *testing.T) {
 	for outage := time.Second; outage <= 30*time.Second; outage += time.Second {
 		synctest.Test(t, func(t *testing.T) {

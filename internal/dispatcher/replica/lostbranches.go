@@ -7,8 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// withoutLostBranches drops from steps each idle branch that was removed from a Parallel, and that branch's filter step. They
-// would otherwise be listed for as long as the Parallel exists, because standalone processes with a shared key keep them.
+// withoutLostBranches omits each idle branch that was removed from a Parallel, and that branch's filter step. Standalone
+// processes with a shared key keep such steps, so they would otherwise be listed for as long as the Parallel exists.
 func withoutLostBranches(steps []adminapi.Step) []adminapi.Step {
 	idle, lost := make(map[string]bool), make(map[string]bool) // keyed by the branch's channel
 	for i := range steps {

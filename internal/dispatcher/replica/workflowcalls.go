@@ -10,7 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 )
 
-// refuseAdmin returns an egress.Config.RefuseCalls that stops workflows from calling the admin server, which may trust any caller.
+// refuseAdmin returns an egress.Config.RefuseCalls that keeps workflows from calling the admin server, since that server might
+// trust any caller.
 func refuseAdmin(listens net.Addr) func(to netip.AddrPort) error {
 	admin := listens.(*net.TCPAddr).AddrPort()
 	own := admin.Addr().Unmap()
@@ -31,8 +32,8 @@ func isOfThisMachine(ip netip.Addr) bool {
 	})
 }
 
-// notForWorkflows rejects workflow calls by their header. This catches the calls that refuseAdmin cannot recognize by address:
-// those from other dispatchers, and those through a Service or a proxy.
+// notForWorkflows rejects calls from workflows, which it recognizes by a header. This catches the calls that refuseAdmin cannot
+// recognize by address: those from other dispatchers, and those through a Service or a proxy.
 func notForWorkflows(admin http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Values(egress.CallHeader) != nil {

@@ -27,7 +27,7 @@ func cut(text string) string {
 	return text[:end]
 }
 
-// wholeNames shortens a comma-separated list to as many whole names as fit, and then "...".
+// wholeNames shortens a comma-separated list to as many complete names as fit, followed by "...".
 func wholeNames(names string) string {
 	const more = ",..."
 	if len(names) <= maxText {

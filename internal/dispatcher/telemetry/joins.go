@@ -30,7 +30,7 @@ func (m *Metrics) Joined(c *channel.Channel, s *channel.Subscription, why join.R
 	m.joined.WithLabelValues(c.Namespace, c.Name, s.Name, why.String()).Inc()
 }
 
-// Joins registers the gauges of joins. d reports only the joins for which it is the leader among the dispatchers.
+// Joins registers the gauges of joins. Each dispatcher reports only the joins that it leads.
 func Joins(r prometheus.Registerer, d *channel.Dispatcher) { r.MustRegister(joinGauges{d}) }
 
 type joinGauges struct{ d *channel.Dispatcher }

@@ -25,7 +25,7 @@ const (
 	lasting = 10 * time.Second
 	// remembered is how long after a recovery a new failure counts as a recurrence.
 	remembered = 10 * time.Minute
-	// forgotten is how long to keep tracking a target that was logged as failing, counted from its last failure.
+	// forgotten is how long after its last failure we stop tracking a target that was logged as failing.
 	forgotten = 24 * time.Hour
 )
 
@@ -94,7 +94,7 @@ func (t *trouble) logState(s *failingTarget, now time.Time) {
 		if t.allowLine() {
 			t.logger.Info(fmt.Sprintf("%s is well again after %s: %s", s.what, brief(now.Sub(s.since)), s.outcome()), s.attrs...)
 		}
-		// Push back logAt, so that a brief relapse is not logged. A failure that persists still is.
+		// Postpone logAt, so that a new failure is logged only if it persists.
 		s.pause, s.logAt = 0, now.Add(remembered)
 		s.reset()
 	case over:

@@ -19,7 +19,7 @@ const (
 	// size cap is lowered, but never below minFile.
 	diskReserve = 512 << 20
 	minFile     = 16 << 20
-	// rememberFor is how long rows of sidestep_gaps and sidestep_forgotten are kept at least. A full table drops them earlier.
+	// rememberFor is the minimum time that rows of sidestep_gaps and sidestep_forgotten are kept, unless their table is full.
 	rememberFor = 30 * 24 * time.Hour
 	// sidestep_gaps and sidestep_forgotten are each limited to (size cap / bytesPerRemembered) rows, which take a few percent of
 	// the database's size cap. The limit is never below minRemembered rows.
@@ -46,7 +46,7 @@ func (db *DB) Forget(ctx context.Context, key history.Key) error {
 			return err
 		}
 		through := int64(math.MaxInt64)
-		// Such a run may still be redriven. Block only its entries up to the last update, so that a redrive is recorded.
+		// A Dead or Unknown run may still be redriven. Block its entries only up to the last update, so that a redrive is recorded.
 		if r.Status == history.Dead || r.Status == history.Unknown {
 			through = r.Updated.UnixMicro()
 		}
@@ -74,7 +74,7 @@ func (t *tx) remove(rows []*row) error {
 	return t.send(labels, from("sidestep_stints"), from("sidestep_runs"))
 }
 
-// upTo returns the shortest prefix of rows whose size reaches bytes, or all rows if none does. It also returns their size.
+// upTo returns the shortest prefix of rows that reaches the given size, and the prefix's size. If none does, it returns all rows.
 func upTo(rows []*row, bytes int64) (_ []*row, sum int64) {
 	for i, r := range rows {
 		if sum += r.bytes; sum >= bytes {

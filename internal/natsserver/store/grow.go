@@ -18,8 +18,8 @@ import (
 )
 
 // When a one-member store restarts with peers, it replicates its streams to them. The server copies a stream before its
-// consumers, and with interest retention the new replica would drop the records. Streams therefore use limits retention during
-// the copy:
+// consumers. With interest retention, a replica that has no consumers yet would drop the records. Streams therefore use limits
+// retention during the copy:
 //
 //	interest, one copy --> limits, three copies, growingKey --> (all are current) --> interest, three copies
 //
@@ -36,8 +36,8 @@ const (
 	growTimeout = time.Minute // timeout of one pass over the streams
 	// askTimeout limits a JetStream API request. It is short, because a cluster without a leader never answers.
 	askTimeout = 2 * time.Second
-	// admitWithin is how long a login waits for replication to finish. It is long enough that the client times out first and
-	// retries. A rejected login would look like a wrong password.
+	// admitWithin is how long a login waits for replication to finish. It is so long that the client times out first and retries.
+	// That is better than rejecting the login, which would look like a wrong password.
 	admitWithin = 30 * time.Second
 )
 

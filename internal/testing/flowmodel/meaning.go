@@ -17,7 +17,7 @@ const (
 	ignores             // the step promises to answer later, but does so only when it is called again
 )
 
-// conductOf derives a step's behaviour from the step and order names only, so that the steps and the interpreter agree.
+// conductOf derives a step's behaviour only from its name and the order's name, so that the steps and the interpreter agree.
 func (h *History) conductOf(n *node, order string) conduct {
 	switch d := dice(n.name, order) % 16; {
 	// Never let a step end without a reply if a Broker joins the replies, because that join would wait for a day.

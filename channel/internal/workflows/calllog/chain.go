@@ -26,7 +26,7 @@ type Chain struct {
 	Activation
 	// Holder identifies the input record that the task is processing. It is stored in each entry that the task writes.
 	Holder uint64
-	// Retry is called after each backend error. It either sleeps and returns nil to retry, or returns an error to give up.
+	// Retry is called after each backend error. To retry, it sleeps and returns nil. To give up, it returns an error.
 	Retry func(err error, attempt int) error
 
 	shared      bool
@@ -117,7 +117,7 @@ func (c *Chain) Latest(ctx context.Context) (holder uint64, at time.Time, err er
 	return holder, at, err
 }
 
-// Read calls take with the data of each earlier Append, in order. Later calls to Append continue the chain from there.
+// Read passes the data of each earlier Append to the callback, in order. Later calls to Append continue the chain from there.
 func (c *Chain) Read(ctx context.Context, take func([]byte) error) error {
 	var write []byte
 	var links []link

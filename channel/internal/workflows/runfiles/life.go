@@ -15,15 +15,15 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// The sweeper keeps an expired payload while any record stored before its expiry is unacked. So a file lives as long as its run,
-// provided that it is renewed each time the run is stored, just like an event's payload.
+// The sweeper keeps an expired payload while any record stored before the expiry is still unacked. So a file lives as long as its
+// run, provided that the file is renewed each time the run is stored, just like an event's payload.
 
 // renewAttribute is set on a stored run that has files. It holds the Unix time at which the files are due for renewal, so that
 // this can be checked without parsing the run.
 const renewAttribute = "sidesteprenew"
 
-// Renew extends the files that expire soon, and re-signs all files with the current key. It returns run with the next renewal
-// time set. After an error it still returns run, with the renewal due immediately.
+// Renew extends the life of files that expire soon, and re-signs all files with the current key. It returns the run with its next
+// renewal time set. After an error it still returns the run, with the renewal due immediately.
 func (s Store) Renew(ctx context.Context, run *event.Event, files []*workflow.File) (_ *event.Event, err error) {
 	if s.Claims == nil {
 		return run, nil
@@ -122,7 +122,7 @@ func (r Renewer) RenewRun(ctx context.Context, c *flow.Channel, run *event.Event
 	if at, _ := strconv.ParseInt(due, 10, 64); time.Now().Unix() < at {
 		return run, nil
 	}
-	// Skip checking the run's signature: each file's claim has its own, and renewing only delays deletion.
+	// Do not check the run's signature: each file's claim is signed separately, and renewing only delays deletion.
 	files, err := filesOf(ctx, run)
 	if len(files) == 0 {
 		return run, err

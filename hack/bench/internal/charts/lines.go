@@ -139,8 +139,8 @@ func (a axis) scale(values []float64, from, to float64) scale {
 	return s
 }
 
-// round returns axis ticks that span least to most. They are powers of ten if that gives at least five ticks, and otherwise 1, 2
-// and 5 times the powers of ten.
+// round returns axis ticks that cover the given range. They are powers of ten if that gives at least five ticks, and otherwise 1,
+// 2 and 5 times the powers of ten.
 func round(least, most float64) []float64 {
 	for _, steps := range [][]float64{{1}, {1, 2, 5}} {
 		var all []float64

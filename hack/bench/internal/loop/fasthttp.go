@@ -13,7 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
 )
 
-// FastHTTP serves on l until ctx ends, and forwards each event through the steps at the URL base, using fasthttp.
+// FastHTTP serves on l until ctx ends, and forwards each event through the steps at the given base URL, using fasthttp.
 func FastHTTP(ctx context.Context, l net.Listener, base string) error {
 	f := &fastForwarder{client: NewFastClient(base)}
 	for step := 1; step <= workload.Steps; step++ {

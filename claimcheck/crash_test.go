@@ -180,7 +180,7 @@ func TestAKilledProcessLeavesWholePayloadsOnly(t *testing.T) {
 	}
 }
 
-// killVictim runs TestVictim as a child process, and kills it once it has printed n claim headers. It returns all that it printed.
+// killVictim runs TestVictim as a child process, kills it after n claim headers have been printed, and returns all the child's output.
 func killVictim(t *testing.T, dir string, n int) []string {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestVictim$", "-test.timeout=60s")

@@ -5,11 +5,13 @@ import (
 	"io"
 )
 
-// Meter wraps from, for use as Payload.Rest, and charges the bytes read to a namespace's quota. A single check with Room before
-// the upload would miss payloads of unknown length and concurrent uploads. Close the reader once the payload is stored.
+// Meter wraps the given reader for use as Payload.Rest, and charges the bytes read to a namespace's quota. A single check with
+// Room before the upload would miss concurrent uploads and payloads of unknown length. Close the returned reader once the payload
+// is stored.
 //
-// A read fails with a QuotaError when the namespace would exceed its quota multiplied by quotas; 0 disables this check. If the
-// payload alone exceeds the quota set by SetQuota, the error also wraps ErrTooLarge, because retrying would not help.
+// A read fails with a QuotaError when the namespace would exceed a multiple of its quota. The last argument is the factor, and 0
+// disables this check. If the payload alone exceeds the quota set by SetQuota, the error also wraps ErrTooLarge, because retrying
+// would not help.
 func (r *Checkroom) Meter(namespace string, from io.Reader, quotas int64) io.ReadCloser {
 	return &meter{usage: &r.usage, namespace: namespace, from: from, quotas: quotas}
 }
@@ -54,7 +56,7 @@ func (m *meter) count(n int64) error {
 	return m.err
 }
 
-// end makes further reads fail with why. It releases the counted bytes at once, so that a concurrent upload can use them.
+// end makes further reads fail with the given error. It releases the counted bytes at once, so that a concurrent upload can use them.
 func (m *meter) end(why error) {
 	if arriving := m.usage.arriving; m.counted > 0 {
 		if arriving[m.namespace] -= m.counted; arriving[m.namespace] == 0 {

@@ -26,7 +26,8 @@ const (
 	NoteTTL = 24 * time.Hour
 	// maxNote limits the bytes that are read for a note. It exceeds the largest record of any backend.
 	maxNote = 128 << 20
-	// A sweep reads notes of up to maxLastingNote bytes to find their expiry. It deletes larger notes after NoteTTL, unread.
+	// A sweep reads a note to find its expiry only if the note has at most maxLastingNote bytes. Larger notes are deleted after
+	// NoteTTL.
 	maxLastingNote = 16 << 10
 )
 
@@ -87,7 +88,7 @@ func (r *Checkroom) DeleteNote(ctx context.Context, namespace, name string) erro
 	return r.deleteNote(ctx, object)
 }
 
-// PutGlobalNote is like PutNote, for readers that do not know the namespace. text may have a few KiB, and no quota applies.
+// PutGlobalNote is like PutNote, for readers that do not know the namespace. The text may be a few KiB at most, and no quota applies.
 func (r *Checkroom) PutGlobalNote(ctx context.Context, name string, text []byte, ttl time.Duration) error {
 	_, err := r.writeNote(ctx, globalNotes+name, text, ttl)
 	return err
@@ -182,7 +183,7 @@ func (w *sweep) note(ctx context.Context, o Object) error {
 		return nil
 	}
 	if o.Size <= maxLastingNote {
-		// Check only the expiry, not the signature: a note signed with a missing key must survive until that key is restored.
+		// Check only the expiry, not the signature: a note whose signing key is missing must survive until the key is restored.
 		signed, err := readSigned(ctx, w.s, o.Name)
 		if err == nil {
 			_, err = w.r.noteText(o.Name, signed)

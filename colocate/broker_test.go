@@ -82,7 +82,7 @@ func TestACascadeRunsInItsPod(t *testing.T) {
 	}
 }
 
-// If a step's responses keep going to steps outside its pod, the dispatcher must learn to bypass the sidecar, which is faster.
+// If a step's responses keep going to steps outside its pod, a direct call is faster. The dispatcher must learn to bypass the sidecar.
 func TestAStepWhoseAnswersLeaveItsPodIsCalledByItsAddress(t *testing.T) {
 	t.Parallel()
 	w := newFixture(t, "a", "b")

@@ -27,8 +27,8 @@ type plan struct {
 	chooses    bool          // whether each step's response selects the next step, as with a Broker's Triggers
 	runs       []run         // sorted longest first
 	alone      atomic.Int32  // consecutive requests in which only one step ran in the pod
-	skipped    atomic.Uint32 // events since alone reached aloneRuns; used to retry the sidecar now and then
-	maxSteps   atomic.Int32  // number of steps that fit in a routing slip; 0 until one was too large
+	skipped    atomic.Uint32 // events since the field alone reached aloneRuns; used to retry the sidecar now and then
+	maxSteps   atomic.Int32  // number of steps that fit in a routing slip; 0 until a slip has turned out too large
 }
 
 // call is a step as it is called within a pod.
@@ -39,8 +39,8 @@ type call struct {
 	key     wire.KeyStep
 }
 
-// run is a group of steps that can run in one pod, and the pods that host them all. The steps are a prefix of the chain. If
-// responses select the next step, they are the first step and those possible successors that the pod hosts.
+// run is a group of steps that can run in one pod, plus the pods that host the whole group. The group is normally a prefix of the
+// chain. If responses select the next step, the group is the first step plus those of its possible successors that the pod hosts.
 type run struct {
 	calls []call
 	set   *set
@@ -171,7 +171,8 @@ func (l *plan) call(x *index, s *flow.Step) (call, bool) {
 	return call{s.Subscription, service, w, key}, service != "" && w.Timeout <= wire.MaxTimeout
 }
 
-// slip builds the routing slip for calls in pod d. It can embed the steps' tokens, as they stay valid while it is cached.
+// slip builds the routing slip for the given calls in pod d. Embedding the steps' tokens is safe, because they stay valid for as
+// long as the slip is cached.
 func (l *plan) slip(ctx context.Context, d *pod, uid string, calls []call) (*wire.Slip, error) {
 	s := &wire.Slip{Pod: uid, Namespace: d.Namespace, Steps: make([]wire.Step, len(calls)), Choose: l.chooses}
 	for i := range calls {
@@ -211,7 +212,7 @@ func (l *plan) header(ctx context.Context, d *pod, uid string, r *run, n int, wa
 		s, err := l.slip(ctx, d, uid, r.calls[:n])
 		if err != nil {
 			failed = err
-			return new(wire.Slip) // make signing fail with an empty slip; the real error is in failed
+			return new(wire.Slip) // make signing fail with an empty slip; the variable "failed" has the real error
 		}
 		s.Discard = s.Discard && !wantsAnswer
 		return s
@@ -219,7 +220,7 @@ func (l *plan) header(ctx context.Context, d *pod, uid string, r *run, n int, wa
 	return header, cmp.Or(failed, err)
 }
 
-// timeoutOf returns the longest time that calls can take in total, given that no call starts after budget is used up.
+// timeoutOf returns the longest total time that the given calls can take, assuming that none starts after the budget is used up.
 func timeoutOf(calls []call, budget time.Duration) time.Duration {
 	var sum, longest time.Duration
 	for i := range calls {
@@ -229,14 +230,15 @@ func timeoutOf(calls []call, budget time.Duration) time.Duration {
 	return min(sum, budget+longest, wire.MaxTimeout)
 }
 
-// A sidecar only slows down a single step. So it is bypassed after aloneRuns consecutive requests that ran only one step. One in
-// every tryAgain events still goes through it, to notice when chains get longer.
+// Running a single step through a sidecar is slower than calling it directly. So the sidecar is bypassed after aloneRuns
+// consecutive requests that ran only one step. One in every tryAgain events still uses the sidecar, to detect when chains get
+// longer.
 const (
 	aloneRuns = 16
 	tryAgain  = 64
 )
 
-// leavesPod reports whether to call the first step directly, because its recent answers all went to steps outside the pod.
+// leavesPod reports whether to bypass the sidecar, because the first step's recent answers all went to steps outside the pod.
 func (l *plan) leavesPod() bool {
 	return l.chooses && l.alone.Load() >= aloneRuns && l.skipped.Add(1)%tryAgain != 0
 }

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// A pod that answers "busy" is paused for a while. If all its pods are paused, a Run call waits in a queue. When a chain of this
-// process ends in a pod, it wakes the first waiter that can use that pod. Other processes' chains end unnoticed, so a waiter also
-// retries when a pause expires.
+// A pod that answers "busy" is paused for a while. A Run call waits in a queue if all the pods that it could use are paused. When
+// one of this process's chains ends in a pod, the first waiter that can use the pod is woken. Other processes' chains end
+// unnoticed, so a waiter also retries when a pause expires.
 
 // pollInterval is how long to wait before retrying a busy pod if the balancer has no backoff pending for it.
 const pollInterval = 20 * time.Millisecond
@@ -48,8 +48,8 @@ func (a *attempt) resume(d *pod) (found bool) {
 	return found
 }
 
-// wait blocks until a busy pod may have a free slot, and reports whether to try again. It returns false at once for an event that
-// a pod has already handed back, because writing that event to the log is faster.
+// wait blocks until a busy pod may have a free slot, and reports whether to try again. If a pod has already handed the event
+// back, wait returns false at once, because writing the event to the log is faster than waiting.
 func (a *attempt) wait(ctx context.Context) bool {
 	pause, full, first := a.nextFree(), a.full, a.deadline.IsZero()
 	if full != nil {
@@ -101,7 +101,8 @@ func (a *attempt) enqueue(full *pod, first bool) bool {
 	given := a.given
 	a.given = nil
 	switch {
-	case given != nil && a.resume(given): // we were offered a slot, but a late "busy" response hid the pod: retry now
+	// We were offered a slot, but a late "busy" response made the balancer skip its pod. Retry now.
+	case given != nil && a.resume(given):
 		return false
 	case full != nil && full.vacated.Load() != a.vacated && a.resume(full):
 		return false

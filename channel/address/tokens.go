@@ -17,7 +17,7 @@ var apiWord = regexp.MustCompile(`^(?:\d{1,5}|v\d{1,2}(?:(?:alpha|beta)\d?)?|(?:
 var serialNumber = regexp.MustCompile(`^(?:[A-Za-z]{1,12}[-_]){1,2}(?:20\d\d(?:\d{4})?(?:[-_]\d{1,6}){1,2}|00\d{1,8})(?:\.[a-z]{2,4})?$`)
 
 // IsAPIName reports whether a path segment looks harmless, like "1042", "v1beta" or "chat.postMessage", rather than secret. It
-// accepts more than Display does, because such segments are all that tells the calls of one workflow task apart.
+// accepts more than Display does, because the calls of one workflow task can be told apart only by such segments.
 func IsAPIName(segment string) bool {
 	const longest, maxDigits = 64, 6
 	digits := 0

@@ -6,9 +6,10 @@
 //	task in this process-+--> Store <------+---- GET of the Location, at any dispatcher
 //	task in another one ------^
 //
-// If the engine task and the request are in the same process, the task hands the answer over directly. The task writes the answer
-// to the Store, before acking its record, whenever a client may fetch it from there: the request is in another process or has
-// ended, or the client chose the token. A request polls the Store only while no local task is working on its event.
+// If the engine task and the request are in the same process, the task hands the answer over directly. Before acking its record,
+// the task writes the answer to the Store if a client may fetch it from there. That is the case if the request is in another
+// process, the request has ended, or the client chose the token. A request polls the Store only while no local task is working on
+// its event.
 //
 // The package has no goroutines.
 package callers

@@ -10,13 +10,14 @@ import (
 	"syscall"
 )
 
-// A Call can use any method and header and reads the whole response, so it is allowed fewer addresses than an event. Addresses
-// are checked at dial time, after name resolution. Calls therefore never reuse a connection that was opened for events.
+// A Call can use any method and header and reads the whole response, so it may reach fewer addresses than an event may. Addresses
+// are checked at dial time, after name resolution. Calls never reuse a connection that was opened for events, as that would skip
+// the check.
 
 // ErrForbidden is wrapped in Result.Err if a Call's address is not allowed. Nothing was sent, and a retry is pointless.
 var ErrForbidden = errors.New("the address is forbidden")
 
-// CallHeader is sent with every Call. Sidestep's admin servers reject requests that carry it, so no process's Calls can use them.
+// CallHeader is sent with every Call. Sidestep's admin servers reject requests with this header, so that no Call can use an admin API.
 const CallHeader = "sidestep-call"
 
 // forCalls is a reserved key that gives Calls their own connections. It is used as Target.LimitKey and in Client.transports.

@@ -26,8 +26,8 @@ func (c *Client) takeLarge(ctx context.Context, r *Request, times clock, reply *
 	return c.store(ctx, r, times, reply, in)
 }
 
-// takeWhole reads a reply's data of known length into memory, and offers to stream it to the next step as it arrives. Data of up
-// to maxLean bytes is not streamed, because sending it afterwards in a single write is faster.
+// takeWhole reads a reply's data into memory when its length is known, and offers to stream the data to the next step as it
+// arrives. Data of up to maxLean bytes is not streamed, because sending it afterwards in a single write is faster.
 func takeWhole(r *Request, times clock, reply *event.Event, in event.Incoming) (replyBody, error) {
 	var s *Stream
 	if r.Relay != nil && in.Length > maxLean {
@@ -97,7 +97,7 @@ func offer(r *Request, times clock, reply *event.Event, size int64) *Stream {
 }
 
 // readGrowing reads data of unknown length into a buffer that doubles when full. It returns nil if m grants no more memory or the
-// data exceeds limit bytes. The bytes already read are then left in in.Head, so nothing is lost.
+// data exceeds the given byte limit. in.Head then holds the bytes already read, so nothing is lost.
 func readGrowing(m ReplyMemory, in *event.Incoming, limit int64) ([]byte, error) {
 	if !m.Take(int64(cap(in.Head))) {
 		return nil, nil

@@ -120,7 +120,7 @@ func TestAStepThatStillReadsWhenItsAttemptIsEndedHasNotGotTheEvent(t *testing.T)
 	}
 }
 
-// A step that echoes its input blocks, because the client does not read a body that is no event. Send must still return early.
+// The step blocks while echoing its input, because the client does not read a body that is not an event. Send must still return early.
 func TestAStepThatEchoesDataAsNoEventDoesNotUseUpItsTimeout(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, tr transport) {

@@ -9,8 +9,8 @@ import (
 // Pacer is a Sender that can enforce Target.Rate.
 type Pacer interface {
 	Sender
-	// Turn waits until one more event may be sent to t, and reports whether its turn has come. It
-	// gives up after a few seconds, so that the caller can check whether t has changed.
+	// Turn waits until one more event may be sent to t, and then returns true. It gives up and returns false after a few seconds,
+	// so that the caller can check whether t has changed.
 	Turn(ctx context.Context, t *Target) bool
 }
 
@@ -46,8 +46,8 @@ func (c *Client) Turn(ctx context.Context, t *Target) bool {
 	return e.pool.pacer.turn(ctx, e.paced, t.Rate)
 }
 
-// turn waits for an event's turn at the given rate per second, and reports whether it came within turnWait. path is the queue for
-// the event's URL path. Paths are served round-robin, however many events each has waiting.
+// turn waits for an event's turn at the given rate per second, and reports whether the turn came within turnWait. The given queue
+// is that of the event's URL path. Paths are served round-robin, regardless of how many events are waiting for each.
 func (p *pacer) turn(ctx context.Context, path queue, rate float64) bool {
 	over := time.NewTimer(turnWait)
 	defer over.Stop()
@@ -79,7 +79,7 @@ func (p *pacer) turn(ctx context.Context, path queue, rate float64) bool {
 	}
 }
 
-// take returns 0 and records a send if pause has passed since the previous one. Otherwise it returns the time left to wait.
+// take records a send and returns 0 if the given pause has elapsed since the previous send. Otherwise it returns the time left to wait.
 func (p *pacer) take(pause time.Duration) time.Duration {
 	now := time.Now()
 	p.mu.Lock()

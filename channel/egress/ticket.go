@@ -9,13 +9,13 @@ import (
 
 // Ticket is a permit for one request under a per-key limit. The implementation enforces the limit; the Client only calls Await.
 type Ticket interface {
-	// Await waits for the request's turn and then calls acquire, which waits for a slot at the server. alone is true if no other
-	// request with this key is in flight. Await returns ErrNoPlace if the turn will not come soon.
+	// Await waits for the request's turn and then calls acquire, which waits for a slot at the server. It passes alone=true if no
+	// other request with this key is in flight. Await returns ErrNoPlace if the turn will not come soon.
 	Await(ctx context.Context, acquire func(alone bool) error) error
 }
 
-// acquire waits for a concurrency slot for r. It returns the lane that the slot belongs to and the time waited. path is set only
-// for a workflow's HTTP calls, and rate (Target.Rate) only for events.
+// acquire waits for a concurrency slot for r, and returns the slot's lane and the time waited. Only a workflow's HTTP calls pass
+// a path, and only events pass a rate (Target.Rate).
 func (e *endpoint) acquire(ctx context.Context, r *Request, path string, rate float64) (*lane, time.Duration, error) {
 	if r.Ticket != nil {
 		return e.acquireWith(ctx, r.Ticket, path, rate)

@@ -7,9 +7,9 @@ import (
 	"io"
 )
 
-// StructuredStream returns e in the JSON format as a stream, for an event whose data is not in memory. data reads e's Payload;
-// length is the size of the whole document. The data is always base64-encoded, because checking whether it is valid JSON or text
-// would require reading all of it first.
+// StructuredStream returns e in the JSON format as a stream, for an event whose data is not in memory. The given reader supplies
+// e's Payload. The returned length is the size of the whole document. The data is always base64-encoded, because checking whether
+// it is valid JSON or text would require reading all of it first.
 func StructuredStream(e *Event, data io.Reader) (doc io.Reader, length int64) {
 	bare := *e
 	bare.Data, bare.Payload = nil, nil

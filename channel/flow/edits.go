@@ -20,7 +20,7 @@ import (
 // A sum is a short hash of a step's address. The sums and the number together identify the step that the event is meant for,
 // wherever that step is now.
 //
-// The header is not signed, because anyone who can forge it could just as well write to another step's log.
+// The header is not signed, because anyone who can forge it could just as easily write directly to another step's log.
 const stepsHeader = "sidestep-steps"
 
 const (
@@ -37,8 +37,7 @@ type Part struct {
 	Flow string
 	// Number is the index of the step or branch, from 0.
 	Number int
-	// Parallel is set for a Subscription in a branch of a Parallel, and Filter too if it is the
-	// branch's filter.
+	// Parallel is set for a Subscription in a branch of a Parallel. Filter is also set if the Subscription is the branch's filter.
 	Parallel, Filter bool
 }
 
@@ -92,8 +91,8 @@ var ErrStepRemoved = errors.New("step removed")
 // For calls StepFor with a zero Way, for an event whose run records no flow version.
 func (s *Step) For(were Steps) (*Step, error) { return s.StepFor(were, Way{}) }
 
-// StepFor returns the step that should receive an event stored for s, given that the flow may have changed since. were lists the
-// steps that the flow had then. The result is nil if s is a branch that was added later.
+// StepFor returns the step that should receive an event stored for s, as the flow may have changed in the meantime. The given
+// Steps are the flow's steps when the event was stored. The result is nil if s is a branch that was added later.
 func (s *Step) StepFor(were Steps, way Way) (*Step, error) {
 	r, n := s.row, s.Part.Number
 	switch {
@@ -115,9 +114,9 @@ func (s *Step) StepFor(were Steps, way Way) (*Step, error) {
 	return s, nil // the right step is temporarily missing from the table, so leave the event at s
 }
 
-// Home returns where to keep an event stored for s after its flow has changed: a step, and the Steps and Way to record. Normally
-// that is the step that the event is meant for. If that step was removed from a Sequence and s's position is gone too, Home falls
-// back to the first step, which always exists.
+// Home returns the step at which to keep an event stored for s after the flow has changed, and the Steps and Way to record.
+// Normally this is the event's intended step. If the intended step was removed from a Sequence, and s's step number no longer
+// exists either, Home falls back to the first step, which always exists.
 func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
 	if way.Began == "" {
 		way.Began = were
@@ -132,8 +131,8 @@ func (s *Step) Home(were Steps, way Way) (*Step, Steps, Way) {
 	return s.row.steps[0], order.from(i), way.following(order)
 }
 
-// PartlyChosen finds the flows in which chooses is true for some steps but not all, and returns the UIDs of all their steps. If
-// such a flow's steps have been renumbered, any of its logs may hold events for both chosen and other steps.
+// PartlyChosen finds the flows in which the given predicate selects some steps but not all, and returns the UIDs of all their
+// steps. If such a flow's steps have been renumbered, any of its logs may hold events for both selected and other steps.
 func (v *View) PartlyChosen(chooses func(*Step) bool) map[string]bool {
 	some, others := make(map[*row]bool), make(map[*row]bool)
 	for _, s := range v.steps {
@@ -154,7 +153,7 @@ func (v *View) PartlyChosen(chooses func(*Step) bool) map[string]bool {
 	return uids
 }
 
-// NewSince reports whether s is a new step, compared with were, an earlier list of its flow's steps.
+// NewSince reports whether s is a new step, compared with the given earlier list of its flow's steps.
 func (s *Step) NewSince(were Steps) bool {
 	now := s.Steps()
 	return were != "" && now != "" && were != now && !slices.Contains(were.match(now), s.Part.Number)
@@ -192,7 +191,8 @@ func (t *Tables) Edits(uid string) Edits {
 	return Edits{}
 }
 
-// editsAfter returns when each flow in v was changed. Flows that differ from former get the time now; others keep theirs from earlier.
+// editsAfter returns when each flow in v was changed. Flows that differ from the former View get the given time; the others keep
+// their earlier Edits.
 func (v *View) editsAfter(former *View, earlier map[flowName]Edits, now time.Time) map[flowName]Edits {
 	all := make(map[flowName]Edits)
 	held := make(map[string]bool) // steps of deleted flows that still have events; recreating one counts as a change
@@ -218,6 +218,6 @@ func (s *Step) Removed() bool { return s.row != nil && !s.inFlow() }
 
 func (s *Step) inFlow() bool { return s.inRow }
 
-// Steps returns the flow's current step list, to be stored with each event that enters c. It returns "" outside a flow. It also
-// does for a Sequence's first channel, whose events go to whichever step is first when they are read.
+// Steps returns the flow's current step list, to be stored with each event that enters c. It returns "" if c is not in a flow. It
+// also returns "" for a Sequence's first channel, whose events go to whichever step is first when they are read.
 func (c *Channel) Steps() Steps { return c.steps }

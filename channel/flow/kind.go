@@ -41,7 +41,7 @@ const (
 	TakeFromMemory
 	// ReadEarly: the step may start reading an event that is still arriving, and that may be cut off.
 	ReadEarly
-	// AnswerEarly: the step's answer may be streamed to the next step while it is still arriving.
+	// AnswerEarly: the step's answer may be streamed to the next step before the whole answer has arrived.
 	AnswerEarly
 	// BeginEarly: a chain may start at this step while the event's record is still being written.
 	BeginEarly

@@ -98,7 +98,7 @@ func (v *View) StepOf(r Return) (*Step, Steps) {
 	return nil, ""
 }
 
-// InnerSteps returns the UIDs of the steps in all flows called by steps for which chooses is true. Those callers are excluded.
+// InnerSteps returns the UIDs of the steps in all flows that the chosen steps call. The chosen steps themselves are excluded.
 func (v *View) InnerSteps(chooses func(*Step) bool) map[string]bool {
 	inner := make(map[string]bool)
 	var follow func(*Channel)
@@ -128,7 +128,7 @@ func (v *View) InnerSteps(chooses func(*Step) bool) map[string]bool {
 			}
 		}
 	}
-	// Also include flows that are no longer called but were before a change, because events may still be in them.
+	// Also include flows that were called only before a change, because events may still be in them.
 	for _, c := range v.byName {
 		if len(called) > 0 && called[StepsAt(c.log)] {
 			follow(c)

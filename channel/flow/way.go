@@ -11,10 +11,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// An event in a Sequence records which version of the flow it follows. It has passed the steps before its current one in that
-// version, and still has to visit the rest. After an edit, it switches to the new version if that keeps its steps in the same
-// order. Otherwise it keeps the old order, and finds each step at its new position. Calls repeated after a crash thus happen in
-// the same order, with the same data for each idempotency key.
+// An event in a Sequence records which version of the flow it follows. In that version, the event has passed all steps before its
+// current step, and still has to visit the rest. After an edit, the event switches to the new version if the order of its steps
+// is the same there. Otherwise the event keeps the old order, and finds each step under its new number. Calls repeated after a
+// crash thus happen in the same order, with the same data for each idempotency key.
 //
 //	has passed   edit                     goes on to
 //	a            [a b c] --> [a x b c]    x b c    it takes the new version
@@ -87,7 +87,7 @@ func (w Way) On(e *event.Event) *event.Event {
 	return run.On(e)
 }
 
-// Way returns the Way of an event that enters a Sequence by this channel; the zero value for all other channels.
+// Way returns the Way of an event that enters a Sequence through c. It returns the zero value if c does not begin a Sequence.
 func (c *Channel) Way() Way { return Way{Began: c.begins} }
 
 // Enter returns e with the channel's Way, if the channel begins a Sequence and e has no Way yet.
@@ -98,7 +98,7 @@ func (c *Channel) Enter(e *event.Event) *event.Event {
 	return c.Way().On(e)
 }
 
-// Unedited reports whether the flow is unchanged for an event stored for s. were and way come from the event's record.
+// Unedited reports whether the flow is unchanged for an event stored for s. Both arguments come from the event's record.
 func (s *Step) Unedited(were Steps, way Way) bool {
 	r := s.row
 	if r == nil || r.sums == "" {
@@ -131,7 +131,8 @@ type Place struct {
 	Way   Way
 
 	Standing Standing
-	// Redriven means that an operator resent the dead letter. If several new steps may have replaced its step, it visits them all.
+	// Redriven means that an operator resent the dead letter. If several new steps may have replaced the event's step, the event
+	// visits them all.
 	Redriven bool
 	// Redelivered means that the broker has delivered the record before, so steps may already have seen the event.
 	Redelivered bool
@@ -144,13 +145,13 @@ type Turn struct {
 	Way  Way
 	// Same is true if Step is the step that the event was stored for, so that earlier attempts still count.
 	Same bool
-	// Ended is true if no step is left. Step is then the last step, and the event leaves the flow as its answer.
+	// Ended is true if no step is left. Step is then the last step, and the event leaves the flow as that step's answer.
 	Ended bool
 	// LeftOut counts the removed steps that the event skips.
 	LeftOut int
 }
 
-// StepLeftOut reports that an event skipped a step that was removed from its flow. Hop.Subscription is where the event then was.
+// StepLeftOut reports that an event skipped a step that was removed from its flow. Hop.Subscription is where the event was at the time.
 const StepLeftOut Halt = "left-out"
 
 // WayEnded reports that a step's answer was not forwarded: the flow has changed, and now has neither a further step for the event
@@ -211,14 +212,16 @@ func (v *View) Turn(p Place) (Turn, error) {
 		next++
 	}
 	isBehind, isAhead := func(n int) bool { return n < next }, func(n int) bool { return n >= next }
-	// Do not switch the event to our flow version if that may be older than its own: steps that look removed may yet appear.
+	// Do not switch the event to our version of the flow if the event's version may be newer. Steps that look removed could then
+	// be new steps that we have not seen yet.
 	forgets := r.between(order, r.sums) == nil && countRemoved(fates[:i]) > 0
 	switch newest := (Turn{Way: way.following(r.sums), LeftOut: countRemoved(fates[i:])}); {
 	case !forgets && keepsOrder(fates) && !slices.ContainsFunc(owed, isBehind) && !slices.ContainsFunc(passed, isAhead):
 		return r.turnTo(next, newest)
 	case len(owed) == 0:
 		return r.turnTo(len(r.steps), newest)
-	// It is unclear which new steps replace a remaining step. Fail, or after a redrive, visit all the candidates.
+	// It is unclear which new steps replace a step that the event has yet to visit. A redriven event visits all the candidates;
+	// any other event fails.
 	case slices.ContainsFunc(fates[i:], func(f fate) bool { return f.unclear }):
 		if !p.Redriven {
 			return Turn{}, ErrStepUnclear
@@ -232,8 +235,8 @@ func (v *View) Turn(p Place) (Turn, error) {
 	return r.turnTo(owed[0], Turn{Way: way, LeftOut: slices.IndexFunc(fates[i:], func(f fate) bool { return len(f.now) > 0 })})
 }
 
-// beforeRemoved looks at the steps that an event has passed and that were later removed. It returns the current numbers of the
-// steps that once came before them. The event counts as having passed those too.
+// beforeRemoved finds the removed steps that an event has passed, and returns the current numbers of their former predecessors.
+// The event counts as having passed these predecessors too.
 func (r *row) beforeRemoved(order Steps, passed []fate) (numbers []int) {
 	if countRemoved(passed) == 0 {
 		return nil
@@ -310,7 +313,8 @@ func (r *row) locate(s *Step, were Steps, way Way) (order Steps, i int, known bo
 	}
 	switch order = way.Order(); {
 	case order == "" || order == were || r.parallel:
-	case n == 0 && strings.HasSuffix(string(order), string(were)): // Step.Home moved the event to step 0 and cut the passed steps off were
+	// Step.Home moved the event to step 0, and removed the passed steps from the record's list.
+	case n == 0 && strings.HasSuffix(string(order), string(were)):
 		return order, order.Len() - were.Len(), true
 	default:
 		if i := r.numberIn(order, were, n); i >= 0 {
@@ -320,7 +324,7 @@ func (r *row) locate(s *Step, were Steps, way Way) (order Steps, i int, known bo
 	return were, n, true
 }
 
-// lastWith returns the newest flow version that has s's address at s's step number, or "".
+// lastWith returns the newest flow version that has a step with the same number and address as s, or "" if there is none.
 func (r *row) lastWith(s *Step) Steps {
 	for _, v := range slices.Backward(r.versions()) {
 		if n := s.Part.Number; n < v.Steps.Len() && v.Steps.at(n) == StepsAt(s.address()) {

@@ -8,9 +8,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Events and runs that are throttled by a limit wait in the journal as parts, because it can find one among millions in constant
-// time. The caller decides when the wait ends. A part's limit queues have their own header, so that older releases can parse the
-// part.
+// Events and runs that are throttled by a limit wait in the journal as parts, because the journal can find one part among
+// millions in constant time. The caller decides when the wait ends. A part's limit queues are listed in a separate header, so
+// that older releases can still parse the part.
 const (
 	linesHeader = "sidestep-limit"
 	limitedName = "a limited call"
@@ -58,7 +58,7 @@ func linesOf(r *backend.Record) string {
 // LimitedEvent returns the ID of the lease's first part, and reports whether that part has LimitedRole.
 func (c *Claim) LimitedEvent() (ID, bool) { return c.parts[0].id, c.parts[0].id == limitedID }
 
-// Limited returns the number of waiting keys that are throttled by a limit, and the number of such parts including leased ones.
+// Limited counts what is throttled by a limit: the keys that are waiting, and the parts, whether waiting or leased.
 func (j *Journal) Limited() (keys, parts int) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -84,7 +84,7 @@ func (x *index) has(k Key, id ID) bool {
 }
 
 // Wake ends a part's wait early, and returns a lease on its key. It returns nil if the part is not waiting or the key is already
-// leased. later is true if the caller should retry once that lease has ended.
+// leased. The result "later" tells the caller to retry once the existing lease has ended.
 func (j *Journal) Wake(k Key, id ID) (c *Claim, later bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -44,8 +44,8 @@ func TestWaitingPartsCountForTheirProcessAndNamespace(t *testing.T) {
 	}
 }
 
-// Rejecting the answer would lose it: its sender was already told that it was accepted, and it cannot be dead-lettered without
-// its event.
+// A rejected answer would be lost: the sender has already been told "accepted", and an answer cannot be dead-lettered without its
+// event.
 func TestAFullNamespaceTakesALateAnswerThatComesBeforeItsEvent(t *testing.T) {
 	j, err := join.Open(t.Context(), join.Config{
 		Backend: generated{parts: 50_000}, Append: func(context.Context, *backend.Record) error { return nil },

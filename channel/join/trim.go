@@ -10,7 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// The journal is trimmed by acking records from the front. The broker thus never has to track gaps, and a marker outlives its parts:
+// The journal is trimmed by acking records from the front. The broker thus never has to track gaps, and a marker (the record that
+// lists parts as consumed) outlives its parts:
 //
 //	a1 a2 A b1 c1 c2 C      a1, a2 and their marker A are acked; b1 is still waiting, and blocks the rest
 //	        b1 c1 c2 C b1   once most records are obsolete, b1 is appended again and its old record is acked
@@ -34,8 +35,8 @@ const (
 	relocate         // the record's part is still waiting, and is moved to the end of the journal
 )
 
-// Trim acks the obsolete records at the front of the journal. Records that list consumed parts are kept for the duration linger.
-// If nothing can have become obsolete, it does not contact the backend. Calls must not overlap.
+// Trim acks the obsolete records at the front of the journal. Records that list consumed parts are kept for the given duration.
+// If nothing can have become obsolete, Trim does not contact the backend. Calls must not overlap.
 func (j *Journal) Trim(ctx context.Context, linger time.Duration) (err error) {
 	j.memorize(ctx, linger)
 	j.mu.Lock()
@@ -86,8 +87,8 @@ func (j *Journal) markAgain(ctx context.Context, parts []ref) error {
 	return j.CatchUp(ctx)
 }
 
-// settleFront acks up to limit records, and returns the verdict that stopped it. It subscribes only for the duration of the call,
-// because a move to another backend must be able to consume the records.
+// settleFront acks up to the given number of records, and returns the verdict that made it stop. It subscribes only for the
+// duration of the call, because a move to another backend must be able to consume the records.
 func (j *Journal) settleFront(ctx context.Context, group string, limit int64, linger time.Duration, compact bool) (_ verdict, err error) {
 	sub, err := j.Backend.Subscribe(ctx, j.Log, group, backend.Options{Window: trimWindow})
 	if err != nil {

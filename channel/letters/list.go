@@ -78,8 +78,8 @@ type Letter struct {
 type LetterChoice struct {
 	// Of selects subscriptions; nil selects all. channel is "namespace/name". For a deleted subscription, only s.UID is set.
 	Of func(channel string, s *flow.Subscription) bool
-	// Stored makes the Of filter apply to the subscription that stores a letter. By default it applies to the step that a redrive
-	// would call. The two differ if the step has moved to another position in its flow.
+	// Stored makes the filter in the field Of apply to the subscription that stores a letter. By default the filter applies to
+	// the step that a redrive would call. The two differ if the step has moved to another position in its flow.
 	Stored bool
 	// Inner, if set, selects channels of nested flows. Their letters are included if a selected subscription called the flow.
 	Inner func(channel string) bool
@@ -136,7 +136,8 @@ type letterLog struct {
 	step          *flow.Step         // nil if the subscription is no longer in the table
 	// called is set for a step of a nested flow. It reports whether an event got there from a selected subscription.
 	called func(*event.Event) bool
-	// chooses reports whether the step that a letter is meant for is selected. It is set only if the flow is partly selected.
+	// chooses reports whether a letter's target step is selected. The field is set only if some, but not all, of the flow's steps
+	// are selected.
 	chooses func(*flow.Step) bool
 }
 
@@ -219,8 +220,8 @@ func (st *Store) LetterOf(s *flow.Step, rec *backend.Delivery) *Letter {
 	return &l
 }
 
-// keptAt returns when an event became a dead letter. rec.Stored alone is not enough, because moving the record to another backend
-// or step resets it.
+// keptAt returns when an event became a dead letter. rec.Stored alone is not enough, because it is reset when the record moves to
+// another backend or step.
 func keptAt(rec *backend.Delivery) time.Time {
 	if at := flow.Due(&rec.Record); !at.IsZero() && rec.Stored.Sub(at) > time.Second {
 		return at

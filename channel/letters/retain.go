@@ -38,13 +38,13 @@ const (
 	retainPause = 10 * time.Second
 	// pruneInterval is how often this process checks retained events against the age and size limits.
 	pruneInterval = time.Minute
-	// unretained is how long retained events are kept if their channel seems to have no Retain setting. It is not 0, because the
-	// setting may be new, and another process may have seen it first.
+	// unretained is how long retained events are kept if their channel seems to have no Retain setting. They are not deleted at
+	// once, because another process may have stored them under a new setting that this process has not seen yet.
 	unretained = time.Hour
 )
 
-// deliveredHeader holds an event's delivery time in Unix milliseconds. The record's own timestamp is reset if the log moves to
-// another backend.
+// deliveredHeader holds an event's delivery time in Unix milliseconds. The record's own timestamp cannot be used, because it is
+// reset if the log moves to another backend.
 const deliveredHeader = "sidestep-delivered"
 
 // ownHeader marks the record of a delivered event if no other record refers to its payload.

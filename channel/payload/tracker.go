@@ -28,7 +28,7 @@ type moved struct {
 	to   event.Payload
 }
 
-// movedTo returns the payload that e's data was already stored as for log, or nil.
+// movedTo returns the payload in which e's data has already been stored for the given log, or nil if there is none.
 func (p *Tracker) movedTo(log string, e *event.Event) event.Payload {
 	for i := range p.moved {
 		m := &p.moved[i]
@@ -39,7 +39,7 @@ func (p *Tracker) movedTo(log string, e *event.Event) event.Payload {
 	return nil
 }
 
-// Answered records the payload of a step's reply, unless it is the same as that of the input.
+// Answered records the payload of a step's reply, unless the reply shares the input's payload.
 func (p *Tracker) Answered(entering, reply event.Payload) {
 	r, ok := reply.(*claimed)
 	if !ok {
@@ -65,8 +65,8 @@ func (p *Tracker) Withdraw(x event.Payload) {
 	}
 }
 
-// ReleasePart queues the payload of a consumed join part for deletion. It skips the payloads that Release handles: the current
-// record's (own), and those of step answers.
+// ReleasePart queues the payload of a consumed join part for deletion. It skips the current record's own payload and the payloads
+// of step answers, because Release handles those.
 func (p *Tracker) ReleasePart(q *Discards, part, own event.Payload) {
 	c, ok := part.(*claimed)
 	if ok && p.Owns(part) && c.claim.Object != Object(own) && !slices.ContainsFunc(p.made, func(m claimcheck.Claim) bool { return m.Object == c.claim.Object }) {
@@ -75,8 +75,8 @@ func (p *Tracker) ReleasePart(q *Discards, part, own event.Payload) {
 	}
 }
 
-// Release queues unreferenced payloads for deletion, after the record has been acked or returned to the broker. own is the
-// record's own payload, and from identifies the record.
+// Release queues unreferenced payloads for deletion, after the record has been acked or returned to the broker. The last two
+// arguments are the record's own payload and the record's identity.
 func (p *Tracker) Release(q *Discards, ending flow.Ending, own event.Payload, from Settled) {
 	for _, c := range p.made {
 		if !slices.Contains(p.published, c.Object) {
@@ -91,20 +91,20 @@ func (p *Tracker) Release(q *Discards, ending flow.Ending, own event.Payload, fr
 	switch ending {
 	case flow.Completed, flow.Replied, flow.Spilled, flow.Dropped, flow.Cancelled, flow.Repeated:
 		q.add(discard{claim: h.claim, Settled: from})
-		p.Publishing(own) // prevents queueing it twice, as an answer may share the input's payload
+		p.Publishing(own) // avoids queueing the payload twice if the answer shares it with the input
 	case flow.DeadLettered, flow.Poisoned, flow.GivenBack, flow.SetAside, flow.Kept, flow.Forgotten:
 		// Keep the payload: the event will be delivered again, or someone may want to inspect it.
 	}
 }
 
-// Owns reports whether x is stored, and no other record may refer to it.
+// Owns reports whether x is a stored payload that no other record can refer to.
 func (p *Tracker) Owns(x event.Payload) bool {
 	c, ok := x.(*claimed)
 	return ok && !c.shared.Load() && !slices.Contains(p.published, c.claim.Object)
 }
 
-// Rehome is like Claims.Rehome, but stores each payload only once per channel. own is the record's own payload, which the step
-// may have echoed. On error it returns e unchanged.
+// Rehome is like Claims.Rehome, but stores each payload only once per channel. The last argument is the record's own payload,
+// which the step may have echoed. On error Rehome returns e unchanged.
 func (p *Tracker) Rehome(ctx context.Context, claims *Claims, to *flow.Channel, e *event.Event, own event.Payload) (*event.Event, error) {
 	if stored := p.movedTo(to.LogName(), e); stored != nil {
 		return With(e, stored), nil

@@ -13,7 +13,8 @@ import (
 // Deduplication notes (see claimcheck.IsOnceNote) are tiny and numerous, so each is stored as a single stream message. As an
 // object, each would cost the server two subjects, and would slow down every listing of other objects.
 
-// isMessage reports whether name is stored as a single message. A name with a dot never is: it may be an invalid subject.
+// isMessage reports whether the named object is stored as a single message. Names with a dot are excluded, because they may not
+// form a valid subject.
 func isMessage(name string) bool { return claimcheck.IsOnceNote(name) && !strings.Contains(name, ".") }
 
 // messageSubject returns a note's subject. It has one more token than a chunk subject, so that List does not mistake the note for

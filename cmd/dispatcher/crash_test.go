@@ -33,8 +33,8 @@ func TestKillingTheDispatcherLosesNoAcceptedEvent(t *testing.T) {
 		awaitQuiet(t, r.end)
 		r.alive(t)
 
-		// Each kill may duplicate the deliveries in flight, plus the step calls just before it (k.calls), whose acks may not have
-		// reached the disk.
+		// Each kill may duplicate the deliveries in flight. It may also duplicate the most recent step calls (k.calls), whose
+		// acks may not have reached the disk.
 		bound := k.kills*len(r.steps)*window + k.calls
 		duplicates := r.end.duplicates()
 		t.Logf("%s: %d kills, %d events, %.0f events/s accepted, %d posts refused and %d without an answer, "+
@@ -86,7 +86,8 @@ func (r *trial) killAtRandom(t *testing.T, n int) (k killing) {
 	return k
 }
 
-// Every event must reach the last step, or else the dead letter sink if the middle step rejects it or fails all attempts.
+// Every event must reach the last step, unless the middle step rejects it or fails all attempts. It must then reach the dead
+// letter sink.
 func TestKillingTheDispatcherBesideAFailingStepLosesNoAcceptedEvent(t *testing.T) {
 	t.Parallel()
 	eachMode(t, func(t *testing.T, mode string) {

@@ -39,7 +39,7 @@ func (s *endpoint) url() string { return "http://" + s.address + "/" }
 func (s *endpoint) open(t testing.TB) {
 	t.Helper()
 	l, err := net.Listen("tcp", s.address)
-	// Retry while the port is in use. The old listener lingers if Serve had not started, or a forked child still holds it.
+	// Retry while the port is in use. The old listener lingers if Serve had not started or if a forked child still holds it.
 	for end := time.Now().Add(patience); errors.Is(err, syscall.EADDRINUSE) && time.Now().Before(end); {
 		time.Sleep(5 * time.Millisecond)
 		l, err = net.Listen("tcp", s.address)

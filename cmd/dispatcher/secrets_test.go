@@ -216,7 +216,7 @@ func TestSecrets_AreInNoFileLogRouteOrCommand(t *testing.T) {
 	if link == "" || !strings.Contains(shown["traces"], "/fails/") || !strings.Contains(captured, "copy:") {
 		t.Fatalf("want a link, traces of calls and a test; got %q, %d bytes and\n%s", link, len(shown["traces"]), captured)
 	}
-	// Exempt a loopback step's URL path in these outputs. They show it on purpose, because a replay needs it.
+	// Exempt a loopback step's URL path in these outputs, which show the path on purpose because a replay needs it.
 	for _, place := range []string{adminapi.ObjectsPath, "capture -o - steps", "capture -o - echoes"} {
 		shown[place] = strings.ReplaceAll(shown[place], "/"+written+"?xxxxx", "")
 	}

@@ -34,7 +34,8 @@ var podEnvironment = []string{"GOMEMLIMIT=1GiB", "GOMAXPROCS=2"}
 
 // In each round two namespaces run newly generated workflows, while a greeting workflow in a third must stay responsive.
 //
-// SIDESTEP_BOUNDS_FOR sets the duration, and requires each greeting to finish within a second. SIDESTEP_SEED seeds the first round.
+// SIDESTEP_BOUNDS_FOR sets the test's duration. If it is set, each greeting must also finish within a second. SIDESTEP_SEED seeds
+// the first round.
 func TestGeneratedWorkflowsStayWithinTheMemoryAndHoldUpNobody(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it runs for a minute")

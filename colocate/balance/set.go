@@ -15,8 +15,8 @@ type Replica struct {
 	Zone string
 	// Weight is the pod's share of the work relative to the other members; 1 if not positive.
 	Weight int
-	// Steps maps the step names that callers pass to SpillAfter and HandOff to the names in the
-	// replica's reports. A step that is missing has the same name in both. The map must not change.
+	// Steps maps the step names that callers pass to SpillAfter and HandOff to the names in the replica's reports. A step that is
+	// not in the map has the same name in both places. The map must not change.
 	Steps map[string]string
 }
 
@@ -88,8 +88,8 @@ func (s *Set) Update(replicas []Replica) {
 // Close releases all replicas.
 func (s *Set) Close() { s.Update(nil) }
 
-// Pick chooses a replica for a chain, skipping the IDs in exclude. It returns false if no replica is available; NextFree then
-// reports when a saturated replica will be back. Only Maglev uses key.
+// Pick chooses a replica for a chain, skipping the excluded IDs. It returns false if no replica is available; NextFree then
+// reports when a saturated replica will be back. Only the Maglev policy uses the key.
 //
 // The caller must call Choice.Done exactly once.
 func (s *Set) Pick(key string, exclude ...string) (Choice, bool) {
@@ -123,7 +123,7 @@ func (s *Set) NextFree() time.Duration {
 	return soonest
 }
 
-// Resume lets Pick choose a replica again that it was skipping as busy. Call it when the replica is known to have a free slot.
+// Resume stops Pick from skipping a replica as busy. Call it when the replica is known to have a free slot.
 func (s *Set) Resume(replica string) {
 	if m := s.state.Load().all.find(replica); m != nil {
 		m.saturated.Store(0)
@@ -171,7 +171,7 @@ const (
 	Abandoned Result = iota
 	// Succeeded means that the sidecar answered with anything but 503, whether the chain completed or stopped early.
 	Succeeded
-	// Failed means that the pod or one of its steps was unreachable, or the answer was truncated or not from the sidecar.
+	// Failed means that the pod or one of its steps was unreachable, or that the answer was truncated or did not come from the sidecar.
 	Failed
 	// Saturated means that the pod refused the chain with 503 because it is busy. This does not count as a failure.
 	Saturated

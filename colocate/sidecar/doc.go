@@ -35,8 +35,9 @@
 //
 // # Goroutines
 //
-// A Server has fasthttp's goroutine for each connection, and one that watches connections with a running chain (watch.run).
-// Shutdown waits for them. The client that calls steps has one, which Close waits for. Keys.Watch runs in the caller's goroutine.
+// A Server runs one fasthttp goroutine per connection, plus a goroutine that watches connections with a running chain
+// (watch.run). Shutdown waits for them. The client that calls steps runs one goroutine, which Close waits for. Keys.Watch runs in
+// the caller's goroutine.
 //
 // # Decisions
 //

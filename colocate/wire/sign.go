@@ -51,8 +51,8 @@ func NewSigner(key ed25519.PrivateKey) *Signer {
 	return &Signer{key: key, now: time.Now, slips: make(map[Key]signed)}
 }
 
-// Header returns the value of the slip header for k. build makes the slip if it is not in the
-// cache, or has less than half of its Lifetime left. It returns the same errors as Sign.
+// Header returns the value of the slip header for k. It calls the build function if the slip is not in the cache or has less than
+// half of its Lifetime left. Header returns the same errors as Sign.
 func (s *Signer) Header(k Key, build func() *Slip) (string, error) {
 	now := s.now()
 	s.mu.RLock()

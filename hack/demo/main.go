@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
-// limit is the timeout for the demo, excluding the build. It normally takes a few seconds.
+// limit is the timeout for the demo, excluding the build. The demo normally takes a few seconds.
 const limit = 2 * time.Minute
 
 func main() {
@@ -106,7 +106,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 	return st.stay(ctx)
 }
 
-// cause returns the error to report. That is err while ctx is live, and otherwise the reason why ctx ended, which led to err.
+// cause returns the error to report: err while ctx is live, and otherwise the reason why ctx ended, since err is then just a symptom.
 func cause(ctx context.Context, err error) error {
 	switch c := context.Cause(ctx); {
 	case c == nil:

@@ -20,7 +20,7 @@ func (p platform) String() string { return p.os + "/" + p.arch }
 // cli is the name of the command-line tool, which is built for every platform.
 const cli = "sidestep"
 
-// Only Linux builds have cluster support. Without it, the dispatcher is half the size. The sidecar needs a Unix system.
+// Only Linux builds have cluster support, which doubles the dispatcher's size. The sidecar needs a Unix system.
 var (
 	onCluster = []string{"controller", "dispatcher", "sidecar"}
 	platforms = []platform{

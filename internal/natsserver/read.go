@@ -19,8 +19,8 @@ type Message struct {
 	Headed   bool
 }
 
-// Read calls show for each message on subject, starting at sequence from, until show returns false. It may include messages that
-// are not synced yet. On error, the caller should fall back to the client API.
+// Read passes each message on the subject to the callback, from the given sequence on, until the callback returns false. It may
+// include messages that are not synced yet. On error, the caller should fall back to the client API.
 func Read(s *server.Server, stream, subject string, from uint64, show func(Message) bool) error {
 	var store server.StreamStore
 	var m server.StoreMsg

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Counting the events of removed channels holds the reconciler's lock, for seconds on a busy backend. So a change to the YAML
-// files interrupts the count. If it waited, it could merge with the next change, and stored events could then not be matched to
-// their steps.
+// Counting the events of removed channels holds the reconciler's lock, for seconds on a busy backend. A change to the YAML files
+// therefore interrupts the count. If the change had to wait, it could merge with the next change, and stored events could then
+// not be matched to their steps.
 
 // fullCountInterval is how long file changes may keep interrupting the counting of events. After that, one count runs to its end.
 const fullCountInterval = time.Minute
@@ -21,7 +21,7 @@ type counting struct {
 	since  time.Time // start of the first interrupted count; zero if the last count finished
 }
 
-// begin starts a count and returns its context. end reports whether the count finished without interruption.
+// begin starts a count and returns its context. The returned function reports whether the count finished without interruption.
 func (c *counting) begin(ctx context.Context) (_ context.Context, end func() (complete bool)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

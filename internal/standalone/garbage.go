@@ -15,7 +15,7 @@ const startPercent = 50
 // trimAfter is how long after startup unused memory is released. By then all subscriptions are open.
 const trimAfter = 10 * time.Second
 
-// starting counts the calls of Run that are starting up, and saves the usual GOGC. Tests start several at once.
+// starting counts the Run calls that are starting up (tests make several at once), and saves the usual GOGC.
 var starting struct {
 	sync.Mutex
 	n, usual int

@@ -11,9 +11,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/remover"
 )
 
-// A step can call another flow, the inner flow. A removed flow is not deleted while any of its events are in inner flows. If an
-// event returns after the removed flow has stopped delivering, it becomes a dead letter of the inner flow, but still counts for
-// the removed flow.
+// A step can call another flow, the inner flow. A removed flow is not deleted while any of its events are in inner flows. An
+// event that returns after the removed flow has stopped delivering becomes a dead letter of the inner flow, but is still counted
+// as an event of the removed flow.
 
 // innerPoll is how often a draining flow is checked for events that are still in the flows that it has called.
 const innerPoll = 2 * time.Second
@@ -39,7 +39,7 @@ func (l *reconciler) awaitsInnerFlows(ctx context.Context, r removal) (bool, err
 	return known.inner > 0, nil
 }
 
-// redriveReturned redrives the dead letters that arose when called flows could not return an event to one of the removed channels.
+// redriveReturned redrives the events that became dead letters because an inner flow could not return them to a removed channel.
 func (l *reconciler) redriveReturned(ctx context.Context, removals []removal) error {
 	if removals = slices.DeleteFunc(removals, func(r removal) bool { return !r.callsFlows() }); len(removals) == 0 {
 		return nil

@@ -111,7 +111,7 @@ func TestTheFenceOfADeadProcessIsLifted(t *testing.T) {
 	})
 }
 
-// One process removes a channel that another process, with newer files, still uses with a different subscription.
+// One process removes a channel. Another process, which has newer files, still uses that channel with a different subscription.
 func TestEventsOfAGroupThatOnlyAnotherProcessKnowsAreNotDeleted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -198,7 +198,7 @@ func TestALostPositionIsHeldAndDeliveredWithItsFlow(t *testing.T) {
 	})
 }
 
-// A call that began before its flow was removed hangs past the drain deadline.
+// A call begins, its flow is removed, and the call then hangs past the drain deadline.
 func TestAnEventWhoseCallHangsIsListedAsRemoved(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -25,7 +25,7 @@ type stateCopy struct {
 	damaged int // number of invalid entries that decodeCopy dropped
 }
 
-// copyFor returns a copy of the state, with process as its author. The caller holds the reconciler's lock.
+// copyFor returns a copy of the state, with the given process as its author. The caller holds the reconciler's lock.
 func (s *state) copyFor(process string) *stateCopy {
 	c := &stateCopy{Version: stateVersion, Process: process, UIDs: maps.Clone(s.UIDs), Since: maps.Clone(s.Since), Paused: maps.Clone(s.Paused)}
 	for _, from := range s.Table.Channels {
@@ -76,7 +76,7 @@ func (s *state) isAdopted(c *channel.Channel, sub *channel.Subscription) bool {
 	return sub.Subscriber == nil && sub.Reply == nil && sub.Calls == "" && sub.Workflow == nil
 }
 
-// stateLog returns the name of the log that stores the state copy on the backend home, or "" if there is none.
+// stateLog returns the name of the log that stores the state copy on the given backend, or "" if there is none.
 func (l *reconciler) stateLog(home string) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -86,8 +86,8 @@ func (l *reconciler) stateLog(home string) string {
 	return ""
 }
 
-// copyState returns a copy of the state to publish in the log to, and how often the state has been saved. last is that number
-// from the previous call. If nothing was saved since, the copy is nil.
+// copyState returns a copy of the state to publish in the given log, and the number of times that the state has been saved. Pass
+// that number to the next call as "last": if nothing was saved in between, the copy is nil.
 func (l *reconciler) copyState(to *stateLogRef, process string, last int64) (c *stateCopy, saved int64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -103,8 +103,8 @@ func (l *reconciler) copyState(to *stateLogRef, process string, last int64) (c *
 	return l.state.copyFor(process), l.state.saved, nil
 }
 
-// rename switches all subscriptions to the UIDs in c. The parameter in names the log that c was read from. It is nil if another
-// process has taken over our consumer groups, and the subscriptions then get new UIDs.
+// rename switches all subscriptions to the UIDs in c. The last argument is the log that c was read from. Pass nil if another
+// process has taken over our consumer groups; the subscriptions then get new UIDs.
 func (l *reconciler) rename(ctx context.Context, c *stateCopy, in *stateLogRef) error {
 	l.mu.Lock()
 	was := *l.state

@@ -49,7 +49,7 @@ func (u *unapplied) applied(t *channel.Table) {
 	defer u.mu.Unlock()
 	if len(u.versions) > 0 {
 		u.versions.Applied(t)
-		_ = u.save() // a stale file is harmless: versions that the state file also has are not added twice
+		_ = u.save() // a stale file is harmless, as versions already in the state file are not added again
 	}
 }
 

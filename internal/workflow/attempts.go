@@ -31,7 +31,7 @@ func (r *Run) SetAttempts(e *Effect, a Attempts) {
 	}
 }
 
-// AdoptAttempts migrates a run from stored format 4, which kept one retry count for the whole run. It copies that count, a, to
+// AdoptAttempts migrates a run from stored format 4, which kept one retry count for the whole run. It copies the given count to
 // every pending effect. It does nothing if some effect already has its own retry state.
 func (r *Run) AdoptAttempts(a Attempts) {
 	has := false

@@ -140,7 +140,8 @@ func kindLetter(scalar any) byte {
 
 func sameKey(key string) string { return key }
 
-// kindsOf returns one letter per scalar in data, from which withKinds restores the Go types of numbers. Trailing dots are cut.
+// kindsOf returns one letter per scalar in data, omitting any trailing asWritten letters. withKinds uses the result to restore
+// the Go types of numbers.
 func kindsOf(data any) string {
 	var kinds []byte
 	rebuild(data, sameKey, func(scalar any) any {
@@ -167,7 +168,8 @@ func withKinds(data any, kinds string) any {
 	})
 }
 
-// encodeWhole encodes outgoing data as JSON. It fails on invalid UTF-8, which JSON would corrupt. what names the data in the error.
+// encodeWhole encodes outgoing data as JSON. It fails on invalid UTF-8, which JSON would corrupt. The string argument describes
+// the data in the error message.
 func encodeWhole(data any, what string) ([]byte, error) {
 	text := encode(data)
 	if !bytes.Contains(text, []byte(`\ufffd`)) { // all valid: encode would have written this escape for invalid UTF-8

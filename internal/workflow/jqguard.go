@@ -304,7 +304,8 @@ func isConstant(q *gojq.Query, inList bool) bool {
 		return inList && isConstant(q.Right, false) && isConstant(q.Left, true)
 	case q.Term == nil || q.Term.SuffixList != nil:
 		return false
-	case q.Term.Array != nil: // a pipe means non-constant, as guard.term adds "| charge" to such lists
+	// A list with a pipe is not constant, because guard.term adds "| charge" to non-constant lists.
+	case q.Term.Array != nil:
 		return q.Term.Array.Query == nil || q.Term.Array.Query.Op != gojq.OpPipe
 	}
 	return q.Term.Object != nil || isScalar(q)
@@ -368,8 +369,9 @@ func arithmetic(symbol string) string {
 	return chargeCall(symbol, "$l", "$r") + " | $l " + symbol + " $r"
 }
 
-// assignment returns jq code to put in front of an assignment, to charge for its cost. Both arguments are jq code: paths lists
-// the target paths, and places counts how many of them get each value. Pipe each assigned value through the snippet "placed".
+// assignment returns jq code that goes in front of an assignment and charges for its cost. Both arguments are jq code: the first
+// lists the target paths, and the second counts how many of them get each value. The caller must pipe each assigned value through
+// the snippet "placed".
 func assignment(paths, places string) string {
 	return paths + " as $paths | " + chargeCall("assign", "$paths", "null") + " | ($paths | if _copiesAssigned then " + places + " else false end) as $copies | "
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/itchyny/gojq"
 )
 
-// Gate is a semaphore that limits how many runs use a lot of memory at once. That memory cannot be reserved up front, because a
-// run finds out only midway that it needs it. A nil Gate sets no limit. A holder must wait for nothing except the CPU.
+// Gate is a semaphore that limits how many runs use a lot of memory at once. The memory cannot be reserved up front, because a
+// run discovers its needs only midway. A nil Gate sets no limit. A run that holds the Gate must wait for nothing except the CPU.
 type Gate chan struct{}
 
 // GiveWay yields the CPU to other runs, and returns when the calling computation may continue. If it returns false, the
@@ -22,7 +22,7 @@ type Pause struct {
 	Memory int
 	// Await, if not nil, must be called during the pause. It blocks until the Gate is acquired.
 	Await func()
-	// HasGate is set if the computation resumes while holding the Gate. It must then not be made to wait for memory.
+	// HasGate is set if the computation resumes while holding the Gate. Such a computation must not be made to wait for memory.
 	HasGate bool
 }
 
@@ -118,9 +118,9 @@ func (m *meter) checkLimits() {
 
 func (m *meter) allocated() int { return m.bytes + m.machineBytes }
 
-// endSlice yields the CPU at the end of a time slice. It aborts the run instead if its steps have been about a hundred times too
-// slow for seconds, as when each step hashes a huge key. Before aborting, it times some ordinary steps, to make sure that the
-// cause is the run and not an overloaded machine.
+// endSlice yields the CPU at the end of a time slice. If the run's steps have been about a hundred times too slow for several
+// seconds, as when each step hashes a huge key, endSlice aborts the run instead. It first measures the speed of some ordinary
+// steps, to rule out an overloaded machine.
 func (m *meter) endSlice() {
 	const graceSlices, minSteps = 100, 10_000 // slices before the check applies, and steps expected per slice
 	if m.slices++; m.slices > graceSlices && m.steps < m.slices*minSteps {
@@ -167,7 +167,8 @@ func (m *meter) leaveGate() {
 	}
 }
 
-// begin starts metering one expression or validation, which may take up to limit steps. name appears in the limit's error.
+// begin starts metering one expression or validation, with the given step limit. The name appears in the error if the limit is
+// exceeded.
 func (m *meter) begin(name string, limit int) {
 	if m.run == nil {
 		limit = min(limit, briefSteps)
@@ -183,7 +184,8 @@ var closed = func() chan struct{} {
 	return c
 }()
 
-// Done implements context.Context. gojq calls it before each instruction, so it counts a step, and cancels once over a limit.
+// Done implements context.Context. Since gojq calls it before each instruction, Done counts one step per call. It signals
+// cancellation when a limit is exceeded.
 func (m *meter) Done() <-chan struct{} {
 	if m.spend(1, 0) != nil {
 		return closed

@@ -49,7 +49,7 @@ type census struct {
 	seen   map[identity]any
 }
 
-// add counts data and returns it. If c.copies is set, it returns a deep copy, so that the original's memory can be freed.
+// add counts the given data and returns it. If c.copies is set, add returns a deep copy, so that the original's memory can be freed.
 func (c *census) add(data any) any {
 	id, matters := identityOf(data)
 	if c.nodes++; matters {
@@ -158,7 +158,7 @@ func unfold(values []any, repeats []byte) {
 	eachPart(values, visit, true)
 }
 
-// eachPart visits the items or members of data in order. If replaces is set, it stores visit's results in their place.
+// eachPart visits the items or members of data in order. With replaces=true, each is replaced by the result of its visit.
 func eachPart(data any, visit func(any) any, replaces bool) {
 	switch v := data.(type) {
 	case []any:

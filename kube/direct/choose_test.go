@@ -35,7 +35,7 @@ func near(got, draws int, share float64) bool {
 	return math.Abs(float64(got)-float64(draws)*share) <= 5*math.Sqrt(float64(draws)*share*(1-share))
 }
 
-// envoy mimics how Kourier's gateway splits traffic: it picks the first cluster whose cumulative weight exceeds drawn.
+// envoy mimics how Kourier's gateway splits traffic: it picks the first cluster whose cumulative weight exceeds the drawn number.
 func envoy(drawn int, weights []int) int {
 	for i, w := range weights {
 		if drawn < w {

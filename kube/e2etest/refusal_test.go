@@ -307,8 +307,8 @@ func TestASidecarRunsNothingForStrangers(t *testing.T) {
 	}
 }
 
-// With authentication-oidc, a sender needs a token for the channel's audience. It must also be in the channel's namespace, unless
-// an EventPolicy allows it.
+// With authentication-oidc, a sender needs a token for the channel's audience. The sender must also be in the channel's
+// namespace, or be allowed by an EventPolicy.
 func TestOtherNamespacesDoNotSendToAChannel(t *testing.T) {
 	s := newScene(t)
 	features, err := s.kube.CoreV1().ConfigMaps(system).Get(s.ctx, "config-features", metav1.GetOptions{})

@@ -142,7 +142,8 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	}
 	finishRollout()
 
-	// Check the upgraded dispatchers, then upgrade the store. While it restarts, they must wait rather than refuse events.
+	// Check the upgraded dispatchers, then upgrade the store. While the store restarts, dispatchers must wait rather than refuse
+	// events.
 	f.untroubled("with newer dispatchers")
 	parted = append(parted, s.feed("by-newer", "wide", 200)...)
 	await.For(s.t, "what went to partitions", func() error { return s.got("wide", parted) })
@@ -170,7 +171,8 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 	s.install(olderFile)
 	f.untroubled("with the older release")
 
-	// Check the pause only if the older release supports pausing. That shipped with partitions, which are visible in the manifest.
+	// Check the pause only if the older release supports pausing. Pausing shipped together with partitions, so look for those in
+	// the manifest.
 	if releaseHas(t, olderFile, "partitions:") {
 		if s.got("paused", ids[:1]) == nil {
 			t.Error("the older release has called a paused step")
@@ -187,7 +189,7 @@ func TestNothingIsLostOnTheWayToANewerReleaseAndBack(t *testing.T) {
 		}
 	}
 
-	// Upgrade again, and check that runs complete. The rollback command stalls runs for an hour, and the upgrade must end that.
+	// Upgrade again, and check that runs complete. The rollback command stalls runs for an hour, so the upgrade must resume them.
 	s.install(newerFile)
 	newScene(t).openShop(10).awaitEnded(10)
 }

@@ -266,8 +266,8 @@ func (in *injection) args(port int32) []string {
 	return args
 }
 
-// user returns a non-root user and group ID for the sidecar if the pod runs as root. Otherwise it returns nil, because the image
-// sets a user and clusters such as OpenShift only accept IDs that they assigned.
+// user returns a non-root user and group ID for the sidecar if the pod runs as root. Otherwise it returns nil: the image already
+// sets a user, and clusters such as OpenShift accept only IDs that they assigned themselves.
 func (in *injection) user() *int64 {
 	s := in.pod.Spec.SecurityContext
 	if s == nil || s.RunAsUser == nil || *s.RunAsUser != 0 {

@@ -19,8 +19,8 @@ const (
 	tlsKeyArg = "--tls-key=" + tlsPath + "/key.pem"
 )
 
-// WantsTLS reports whether Knative's transport-encryption is on. It returns true if the setting cannot be read, because a sidecar
-// with a certificate works either way.
+// WantsTLS reports whether Knative's transport-encryption is on. If the setting cannot be read, it returns true. That is safe,
+// because a sidecar with a certificate works whether encryption is on or off.
 func (k *Keeper) WantsTLS(ctx context.Context) bool {
 	features := new(corev1.ConfigMap)
 	err := k.Client.Get(ctx, types.NamespacedName{Namespace: k.Namespace, Name: "config-features"}, features)

@@ -91,7 +91,7 @@ func (w *world) awaitGone(name string, remove bool) {
 	})
 }
 
-// start posts JSON to a workflow, and returns status and body. With wait it waits for the output.
+// start posts JSON to a workflow, and returns the status and body. With wait=true, it waits for the workflow's output.
 func (d *running) start(workflow, input string, wait bool) string {
 	d.w.t.Helper()
 	req, err := http.NewRequestWithContext(d.w.t.Context(), http.MethodPost, "http://"+d.address+"/"+d.w.namespace+"/"+workflow, strings.NewReader(input))
@@ -146,7 +146,7 @@ func newShop(t *testing.T) *shop {
 	return s
 }
 
-// post returns the YAML fields of a task that posts the value of the expression body to path, and outputs its input unchanged.
+// post returns the YAML fields of a task that posts the value of the given expression to path. The task outputs its input unchanged.
 func (s *shop) post(path, body string) string {
 	return "call: http, with: {method: post, endpoint: '" + s.url + path + "', body: '${ " + body + " }'}, output: {as: $input}"
 }

@@ -26,9 +26,9 @@ import (
 //	[x, a, b] all agree
 //
 // The controller therefore copies a changed Subscription to status.positions only when all Subscriptions match the Sequence.
-// While any entry there is out of date, dispatchers pause the whole flow; see watch.EditMost.
+// While any entry in status.positions is out of date, dispatchers pause the whole flow; see watch.EditMost.
 
-// An edited Sequence is compared with its Subscriptions every editPoll at first, and every lateEditPoll after watch.EditMost.
+// An edited Sequence is compared with its Subscriptions every editPoll. Once watch.EditMost has passed, the interval is lateEditPoll.
 const (
 	editPoll     = 250 * time.Millisecond
 	lateEditPoll = 5 * time.Second
@@ -36,8 +36,8 @@ const (
 
 var sequenceKind = schema.GroupVersionKind{Group: "flows.knative.dev", Version: "v1", Kind: "Sequence"}
 
-// holdEdit postpones changes to a Sequence's steps until Knative has updated all its Subscriptions. It does so by resetting the
-// changed entries of next, the channel's new status.positions, to their stored values.
+// holdEdit postpones changes to a Sequence's steps until Knative has updated all the Sequence's Subscriptions. It takes the
+// channel's new status.positions, and resets the changed entries to their stored values.
 func (w *work) holdEdit(ctx context.Context, next []v1alpha1.Position) {
 	was := w.c.Status.Positions
 	for i := range was {

@@ -183,7 +183,7 @@ func TestEventsOfAChannelThatKeepsNoDeadLettersAreDropped(t *testing.T) {
 	}
 }
 
-// A removed subscription's consumer group must be deleted, or the channel's log would retain every new event for it.
+// A removed subscription's consumer group must be deleted. Otherwise the channel's log would retain every new event for that group.
 func TestEventsOfARemovedSubscriptionLeaveTheChannel(t *testing.T) {
 	c, gone := named("c"), sub("s", 1)
 	c.Status.Backend, c.Status.Place = "embedded", &v1alpha1.Place{Home: "a"}

@@ -29,7 +29,8 @@ const (
 	waitedFor     = "sidestep.dev/waited-for"
 	// returnedReady limits the wait for a rollback channel's log to be created.
 	returnedReady = time.Minute
-	// returnedStays is the minimum lifetime of a rollback channel, because the rollback may not have filled it yet.
+	// returnedStays is the minimum lifetime of a rollback channel. A younger channel may be empty only because the rollback has
+	// not filled it yet.
 	returnedStays = olderReleaseStays
 )
 

@@ -56,8 +56,8 @@ type folder struct {
 	keys   map[string][]byte
 }
 
-// Keep starts mirroring a Secret into the subdirectory named by who, replacing any Secret that was mirrored there. It returns the
-// file path for each of the Secret's keys.
+// Keep starts mirroring a Secret into the subdirectory given as "who", replacing any Secret that was mirrored there. It returns
+// the file path for each of the Secret's keys.
 func (m *Mirror) Keep(ctx context.Context, who, secret string) (map[string]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -17,8 +17,8 @@ import (
 // tokenSeconds is the lifetime of a token created for one command. It is long enough for the longest request to a dispatcher.
 const tokenSeconds = 3600
 
-// token returns a token of the ServiceAccount *account if that is set, and otherwise the user's own token. If the user has none,
-// token sets *account to the ServiceAccount that they last named in this namespace, and uses that.
+// token returns a token for the given ServiceAccount, or the user's own token if *account is empty. If the user has no token
+// either, it falls back to the ServiceAccount that the user last named in this namespace, and stores that name in *account.
 func (c *cluster) token(ctx context.Context, namespace string, account *string) (string, error) {
 	own, err := tokenSentBy(ctx, c.config)
 	named := *account != ""

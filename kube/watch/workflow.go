@@ -29,7 +29,8 @@ func outlivesWorkflow(c *v1alpha1.SidestepChannel) bool {
 	return w != nil && (w.Subscriber.Name == nil || *w.Subscriber.Name != c.Name)
 }
 
-// workflow builds the step that runs a channel's workflow. OIDC tokens for identity are sent only to its declared targets.
+// workflow builds the step that runs a channel's workflow. OIDC tokens for the given identity are sent only to the workflow's
+// declared targets.
 func (b *builder) workflow(namespace string, w *v1alpha1.WorkflowOfChannel, identity string) (*flow.Workflow, error) {
 	step := &flow.Workflow{Definition: w.Definition, Hosts: w.Hosts, Broker: w.Broker, Listens: Listens(w)}
 	step.Targets, step.Refusals = make(map[string]flow.Destination, len(w.Targets)), make(map[string]string)
@@ -78,7 +79,8 @@ func keepsInput(c *v1alpha1.SidestepChannel) bool {
 	return c.Spec.Workflow != nil && workflow.KeepsInput(c.Spec.Workflow.Definition)
 }
 
-// wantsSignature reports whether events sent to c from namespace need a signature, because c is a webhook in another namespace.
+// wantsSignature reports whether events sent to c from the given namespace need a signature. They do if c is a webhook in another
+// namespace.
 func wantsSignature(c *v1alpha1.SidestepChannel, namespace string) bool {
 	return c.Namespace != namespace && webhookOf(c) != nil
 }
@@ -100,8 +102,8 @@ func Listens(w *v1alpha1.WorkflowOfChannel) (all []flow.Listen) {
 	return all
 }
 
-// ownWorkflow returns the workflow's channel if c belongs to a Trigger that a workflow created for itself, and otherwise nil.
-// That Trigger's events need no EventPolicy, because the workflow asked for them.
+// ownWorkflow checks whether c belongs to a Trigger that a workflow created for itself. If so it returns the workflow's channel,
+// and otherwise nil. Such a Trigger's events need no EventPolicy, because the workflow asked for them.
 func (b *builder) ownWorkflow(c *v1alpha1.SidestepChannel) *channel.Destination {
 	t := c.Spec.Trigger
 	if t == nil || t.Workflow == "" || t.Subscriber.SubscriberURI == nil {

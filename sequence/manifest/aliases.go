@@ -9,7 +9,8 @@ import (
 // maxAliased limits the number of values that a file's YAML aliases expand to. Ten lines can expand to a billion.
 const maxAliased = 2_000_000
 
-// aliases counts the values that YAML aliases expand to. It spans a whole file, as an alias may refer to an earlier document.
+// aliases counts the values that YAML aliases expand to. The count covers a whole file, because an alias may refer to an earlier
+// document in the file.
 type aliases struct {
 	sizes map[*yaml.Node]int // expanded sizes of the anchored nodes measured so far
 	total int

@@ -33,7 +33,7 @@ const (
 
 // Config is the content of the ConfigMaps config-sidestep and config-observability.
 type Config struct {
-	// Backend is BackendEmbedded, the default, BackendNATS or BackendKafka.
+	// Backend is BackendEmbedded (the default), BackendNATS or BackendKafka.
 	Backend string
 	// Namespaces overrides Backend for individual namespaces.
 	Namespaces map[string]string
@@ -53,17 +53,17 @@ type Config struct {
 	Tracing     Tracing
 }
 
-// History is the section history of config-sidestep. It limits each dispatcher's in-memory record of recent events. In both
-// fields, zero means the default. A 0 in the file, which means "keep none", is stored as a negative value.
+// History is the "history" section of config-sidestep. It limits each dispatcher's in-memory record of recent events. In both
+// fields, zero means the default, and a negative value (written as 0 in the file) means "keep none".
 type History struct {
 	MaxBytes int64
 	// Sample is the share of ordinary events, up to 1, that is remembered for longer.
 	Sample float64
 }
 
-// Quotas is the section quotas of config-sidestep: how many bytes each namespace may store in logs and in large payloads. With
-// the default, zero, a namespace's usage may not exceed the remaining free space. A negative value (0 in the file) means no
-// limit.
+// Quotas is the "quotas" section of config-sidestep: how many bytes each namespace may store in logs and in large payloads. With
+// the default, zero, a namespace's usage may not exceed the remaining free space. A negative value (written as 0 in the file)
+// means no limit.
 type Quotas struct {
 	Log, Payloads int64
 }
@@ -112,8 +112,9 @@ type Dispatch struct {
 	AnswerURL string
 }
 
-// NeedRestart returns the configuration keys that have changed since was and take effect only after a restart. A new address of a
-// broker or store needs no restart. Their other settings do, because those are read only on opening.
+// NeedRestart compares c with an earlier configuration, and returns the changed keys that take effect only after a restart.
+// Changing the address of a broker or store needs no restart. Changing its other settings does, because they are read only when
+// it is opened.
 func (c *Config) NeedRestart(was *Config) (keys []string) {
 	note := func(key string, same bool) {
 		if !same {
@@ -136,8 +137,8 @@ func (c *Config) NeedRestart(was *Config) (keys []string) {
 	return keys
 }
 
-// usedAlike reports whether the changes to a backend's settings since was can be applied without a restart. A backend with a new
-// address or new Secrets is reopened, so it needs no restart.
+// usedAlike reports whether a backend's settings can change from the given configuration to c without a restart. A new address or
+// new Secrets need no restart, because the backend is then reopened.
 func (c *Config) usedAlike(kind string, was *Config) bool {
 	switch kind {
 	case BackendKafka:
@@ -266,7 +267,7 @@ func (d *document) decodeConfig(root value) {
 	}
 }
 
-// backend returns the chosen backend, or the default after reporting a problem.
+// backend returns the chosen backend. If v is invalid, it reports a problem and returns the default.
 func backend(v value) string {
 	return cmp.Or(v.oneOf(BackendEmbedded, BackendNATS, BackendKafka), BackendEmbedded)
 }
@@ -340,7 +341,7 @@ const (
 	minDeadLetterBytes = 1 << 20
 )
 
-// deadLetters reads the section dead-letters of config-sidestep.
+// deadLetters reads the "dead-letters" section of config-sidestep.
 func deadLetters(v value, l *channel.DeadLetterLimits) {
 	v.object(fields{
 		"keep":     func(v value) { l.Keep = keepFor(v) },
@@ -387,7 +388,7 @@ func routing(v value) balance.Policy {
 }
 
 // secret returns a decoder for the name of a Secret in Sidestep's own namespace. Outside a cluster there are no Secrets, so the
-// decoder reports a problem. The argument files names the settings that the message suggests instead.
+// decoder reports a problem, and suggests using the settings named in "files" instead.
 func secret(to *string, files string) func(value) {
 	return func(v value) {
 		if !v.doc.load.secrets {
@@ -445,7 +446,7 @@ func (v value) embedded(decode func(value)) {
 	}
 }
 
-// goDuration reads a duration as ParseDuration does. After reporting a problem it returns the minimum.
+// goDuration reads a duration as ParseDuration does. If v is invalid, it reports a problem and returns the minimum.
 func goDuration(v value, minimum time.Duration) time.Duration {
 	if v.node.Kind != yaml.ScalarNode {
 		v.problem("%v, got %s", notation.ErrGoDuration, v.kind())

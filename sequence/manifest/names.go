@@ -19,8 +19,8 @@ func (s *Set) ServiceNames() map[string]string {
 	return names
 }
 
-// StepName returns the name of the step at address: the name of its Service, followed by the URL's path. services is the result
-// of ServiceNames. It returns "" if no Service has that address.
+// StepName returns the name of the step at the given address: its Service's name, followed by the URL's path. It returns "" if no
+// Service has that address. The map is the result of ServiceNames.
 func StepName(services map[string]string, address string) string {
 	scheme, rest, ok := strings.Cut(address, "://")
 	if !ok {
@@ -37,8 +37,9 @@ func withPath(name, path string) string {
 	return name + "/" + path
 }
 
-// stepName returns the display name of a Subscription's step: its Trigger's name, or else its subscriber ref's, or else that of
-// the Service at address. sharesHost is true if the name was found by address and includes a URL path.
+// stepName returns the display name of a Subscription's step. In order of preference, this is the name of the Trigger, of the
+// subscriber ref, or of the Service at the given address. sharesHost is true if the name was found by address and includes a URL
+// path.
 func (b *tableBuilder) stepName(s *sequence.Subscription, log, address string) (name string, sharesHost bool) {
 	switch {
 	case b.kinds[log] == sequence.TriggerKind:

@@ -47,7 +47,7 @@ func (v value) at(name string) value {
 	return v
 }
 
-// of returns a copy of v that has the node n and n's line. If n is an alias, the copy gets the node that the alias refers to.
+// of returns a copy of v with its node and line taken from n. If n is an alias, the copy gets the node that the alias refers to.
 func (v value) of(n *yaml.Node) value {
 	v.node, v.line = n, n.Line+v.offset
 	for v.node.Kind == yaml.AliasNode && v.node.Alias != nil {
@@ -218,8 +218,8 @@ func (v value) nonEmptyList(f func(item value)) {
 	v.list(f)
 }
 
-// str returns v as a string, or "" after reporting that it is not one. It is for fields that accept any text, so the message
-// suggests quoting the value.
+// str returns v as a string. If v is not a string, str returns "" and reports a problem that suggests quoting the value. Use it
+// for fields that accept any text.
 func (v value) str() string {
 	if v.node.Kind == yaml.ScalarNode && !isString(v.node) {
 		v.problem("want a string, got %s; quote it", v.kind())
@@ -238,7 +238,8 @@ func (v value) word(want string) string {
 	return v.node.Value
 }
 
-// boolean returns v as a bool, or false after reporting a problem. Like a cluster, it accepts YAML 1.1 words such as yes.
+// boolean returns v as a bool. If v is not one, it reports a problem and returns false. Like a cluster, it accepts YAML 1.1 words
+// such as "yes".
 func (v value) boolean() (b bool) {
 	if isString(v.node) || v.node.Decode(&b) != nil {
 		v.problem("want true or false, got %s", v.kind())
@@ -246,7 +247,7 @@ func (v value) boolean() (b bool) {
 	return b
 }
 
-// integer returns v as an integer within the given bounds. After reporting a problem it returns the lower bound.
+// integer returns v as an integer within the given bounds. If v is invalid, it reports a problem and returns the lower bound.
 func (v value) integer(minimum, maximum int64) int64 {
 	n, ok := parseInteger(v.node)
 	switch {
@@ -287,7 +288,7 @@ func numberHint(n *yaml.Node) string {
 	return "; leave the quotes out"
 }
 
-// oneOf returns the string v if it is allowed, or "" after reporting a problem.
+// oneOf returns v as a string if it is one of the allowed values. Otherwise it reports a problem and returns "".
 func (v value) oneOf(allowed ...string) string {
 	if isString(v.node) && slices.Contains(allowed, v.node.Value) {
 		return v.node.Value

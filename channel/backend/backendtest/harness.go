@@ -24,8 +24,8 @@ import (
 //		}
 //	}
 //
-// For Kill and Cut, give each connection a dialer (or a small proxy) of its own
-// that can be told to fail, and find it by the backend (a sync.Map will do).
+// For Kill and Cut, give each connection its own dialer (or small proxy) that can be told to fail. Keep a map from each backend
+// to its dialer; a sync.Map will do.
 type Harness struct {
 	// Connect opens a new connection to the broker, as another process would. The suite closes it before the test ends.
 	// Connections must not share anything that Kill or Cut would break.
@@ -58,8 +58,8 @@ type Facts struct {
 	// The slow-handler test holds records for three times as long.
 	AckWait time.Duration
 
-	// AckFlush is how long the broker takes to persist an ack. If it is killed sooner, it may redeliver the record (see `kill -9`
-	// in docs/guarantees.md). A negative value means that a kill may lose an ack of any age.
+	// AckFlush is how long the broker takes to persist an ack. A broker that is killed sooner may redeliver the record (see `kill
+	// -9` in docs/guarantees.md). A negative value means that a kill may lose an ack of any age.
 	AckFlush time.Duration
 
 	// Dedup says that the broker drops a second record with the same Record.Dedup.

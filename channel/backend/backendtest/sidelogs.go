@@ -133,8 +133,8 @@ func sideLogBeforeGroup(f *fixture) {
 	}
 }
 
-// sideLogWithoutGroup checks that a side log works if its creator dies before EnsureGroup. Other processes see that the log
-// exists, so they never call EnsureGroup either.
+// sideLogWithoutGroup checks that a side log works even if its creator dies before EnsureGroup. Nobody else calls EnsureGroup
+// either, because the other processes see that the log already exists.
 func sideLogWithoutGroup(f *fixture) {
 	b, other := f.sideKeeper(), f.sideKeeper()
 	name := backend.SideLog(f.log(b, false, "g"), "g", "retry")

@@ -242,10 +242,11 @@ func TestTheNextLifeOfAnInstanceTakesOverAtOnce(t *testing.T) {
 	if d := receive(t, sub); string(d.Data) != "1" || !d.Redelivered {
 		t.Errorf("received %q, redelivered %v", d.Data, d.Redelivered)
 	}
-	p.Mend() // restore the connection, or closing the first backend would wait for the broker
+	p.Mend() // restore the connection, so that closing the first backend does not wait for the broker
 }
 
-// Two processes share a group under load, and one is disconnected for good. No record may be lost, nor any ack sent in time.
+// Two processes share a group under load, and one is disconnected for good. No record may be lost, and acks that were sent in
+// time must survive.
 func TestAKilledProcessUnderLoadLosesNothing(t *testing.T) {
 	t.Parallel()
 	address := sharedBroker(t).Address

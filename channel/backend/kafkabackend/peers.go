@@ -15,16 +15,16 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// peers is this process's connection to the others that share its groups. They talk through the fleet
-// topic, which has one partition: all read the same messages in the same order, and so agree on the live
-// peers and each group's leader (see membership). A localGroup handles this process's part in one group.
+// peers is this process's connection to the other processes that share its groups. They talk through the fleet topic. That topic
+// has one partition, so all processes read the same messages in the same order, and agree on the live peers and each group's
+// leader (see membership). A localGroup handles this process's part in one group.
 //
 // A group's leader reads the log and assigns its records, first to local members and, when these are full, to members in other
 // processes (see assigner). An outgoing leader commits the group's positions one last time. The new leader starts only after all
 // members have reported their unacked records in a hello message (see role).
 //
-// A peer sends five heartbeats per AckWait. If it reads six of its own without any message from another peer, it expels that
-// peer, whose records are then redelivered. A peer that cannot read its own heartbeats stops working before it can be expelled.
+// A peer sends five heartbeats per AckWait. If peer A reads six of its own heartbeats without any message from peer B, A expels
+// B, and B's records are redelivered. A peer that cannot read its own heartbeats stops working before it can be expelled.
 type peers struct {
 	b       *Backend
 	c       *transport.Cluster
@@ -43,7 +43,8 @@ type peers struct {
 	leaseChanged chan struct{}          // closed and replaced when leaseEnd advances
 	beating      bool
 
-	leaseEnd atomic.Int64 // see holdsLease: until then no peer can expel this process; in nanoseconds since epoch (the variable)
+	// leaseEnd is the time until which no peer can expel this process, in nanoseconds since the variable epoch. See holdsLease.
+	leaseEnd atomic.Int64
 }
 
 type joinState int
@@ -65,7 +66,7 @@ func newPeers(b *Backend, c *transport.Cluster, ackWait time.Duration, log *slog
 	return ps
 }
 
-// skipped is called when the broker deleted the peers' messages before offset to, and this process had not read them yet.
+// skipped is called when the broker has deleted the peers' messages below the given offset before this process could read them.
 func (ps *peers) skipped(to int64) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -121,7 +122,7 @@ func (ps *peers) joinAndRead() {
 			ps.membership.clock = clock
 			ps.membership.skip(from)
 			if ps.state == joining {
-				ps.newIdentity() // sends the join message; if sent earlier, it might be stored before the reader's start offset
+				ps.newIdentity() // sends the join message, which could land before the reader's start offset if sent any earlier
 			}
 			ps.mu.Unlock()
 			ps.reader.Advance(from)
@@ -136,8 +137,8 @@ func (ps *peers) joinAndRead() {
 	}
 }
 
-// whereToBegin returns the offset at which to start reading the peers' messages: 3*AckWait before the last one. clock is the
-// timestamp of the last message.
+// whereToBegin returns the offset at which to start reading the peers' messages, which lies 3*AckWait before the last message. It
+// also returns the last message's timestamp.
 func (ps *peers) whereToBegin() (from, clock int64, err error) {
 	ctx, cancel := context.WithTimeout(ps.b.life, ps.b.config.RequestTimeout)
 	defer cancel()
@@ -212,8 +213,8 @@ func (ps *peers) apply(offset int64, w *transport.Record) {
 	}
 }
 
-// renewLease extends leaseEnd when this process reads back its own record number seq. The other peers see that record as a sign
-// of life, so they will not expel this process until at least AckWait after it was sent.
+// renewLease extends leaseEnd when this process reads back its own record, numbered seq. The other peers see that record as a
+// sign of life, so they will not expel this process until at least AckWait after the record was sent.
 func (ps *peers) renewLease(seq uint64) {
 	if at, ok := ps.sent[seq]; ok {
 		ps.leaseEnd.Store(int64(at.Sub(epoch) + ps.ackWait*3/4))

@@ -67,7 +67,7 @@ func TestNothingIsRemovedForItsSize(t *testing.T) {
 		"log.retention.bytes": "1048576", "log.segment.bytes": "1048576", "log.retention.ms": "100000000",
 		"log.retention.check.interval.ms": "200", "log.initial.task.delay.ms": "1",
 	}})
-	// SettledKeep leaves topics with the broker's small segments. The test needs them, because only closed segments expire.
+	// With SettledKeep, topics keep the broker's small segment size. The test needs that, because only closed segments expire.
 	c := Config{Brokers: []string{broker.Address}, Prefix: newPrefix(), Refresh: 100 * time.Millisecond, Settled: SettledKeep}
 	b := connectTo(t, c)
 	for _, older := range []bool{false, true} {

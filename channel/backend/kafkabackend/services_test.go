@@ -25,7 +25,7 @@ import (
 
 // Hosted Kafka services cannot run here, so these tests make a test broker enforce their documented restrictions.
 
-// refuseSettings makes the brokers reject any new topic with a setting for which refused returns true.
+// refuseSettings makes the brokers reject a new topic if the given function returns true for any of the topic's settings.
 func refuseSettings(fakes *kfake.Cluster, refused func(name, value string) bool) {
 	fakes.ControlKey(int16(kmsg.CreateTopics), func(r kmsg.Request) (kmsg.Response, error, bool) {
 		fakes.KeepControl()

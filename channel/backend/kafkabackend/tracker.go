@@ -11,7 +11,7 @@ const (
 )
 
 // tracker holds the delivery state of a partition's records for one group. All offsets below base are acked, and all offsets
-// beyond the end of states are waiting.
+// beyond the end of the states slice are waiting.
 type tracker struct {
 	base   int64
 	states []state // states[begin+i] is the state of offset base+i

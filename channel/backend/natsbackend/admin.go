@@ -40,7 +40,7 @@ func (b *Backend) IsOrdered(ctx context.Context, log string) (bool, error) {
 // entryReader looks up a log's catalog entry. It is either catalog.read or catalog.probable.
 type entryReader func(ctx context.Context, log string) (entry, error)
 
-// ensureLog creates the log if it does not exist. Set unsure if an earlier attempt timed out and may have partly created the log.
+// ensureLog creates the log if it does not exist. Pass unsure=true if an earlier attempt timed out and may have partly created the log.
 func (b *Backend) ensureLog(ctx context.Context, l backend.Log, read entryReader, unsure bool) (backend.Incarnation, error) {
 	e, known := b.liveEntry(l.Name)
 	var made bool
@@ -300,8 +300,8 @@ func (b *Backend) ensureConsumer(ctx context.Context, e entry, group string) err
 		}
 	}
 	if errors.Is(err, jetstream.ErrStreamNotFound) && e.State == live {
-		// Create the missing stream by adding its placeholder (anchor) subject. The log's own subject is left to Publish, which
-		// does not add it while DeleteIf has sealed the log.
+		// Create the missing stream by adding its placeholder (anchor) subject. Leave the log's own subject for Publish to add,
+		// because Publish knows not to do so while DeleteIf has sealed the log.
 		if err = b.shards[e.shard].add(ctx, b.names.anchorSubject(e.shard)); err == nil {
 			err = b.createConsumer(ctx, e, group)
 		}
@@ -316,9 +316,9 @@ func (b *Backend) ensureConsumer(ctx context.Context, e entry, group string) err
 // beginsWithin is the longest that a new consumer can be visible before it has chosen its start sequence.
 const beginsWithin = 10 * time.Second
 
-// awaitBegin waits until a new consumer has chosen its start sequence. In a cluster the consumer is visible earlier, and would
-// skip records published in between. Only a started consumer answers pull requests, so awaitBegin probes it with a malformed
-// request, which fetches nothing.
+// awaitBegin waits until a new consumer has chosen its start sequence. In a cluster the consumer is visible before that, and
+// would skip records published in the meantime. Only a started consumer answers pull requests, so awaitBegin probes with one. The
+// probe is malformed on purpose, so that it fetches nothing.
 func (b *Backend) awaitBegin(ctx context.Context, shard int, consumer string) error {
 	if b.config.Server != nil {
 		return nil // only a cluster needs the wait, and an embedded server is never clustered
@@ -441,8 +441,8 @@ func (b *Backend) readLag(ctx context.Context, log, group string) (backend.Lag, 
 	// The oldest unacked record is the log's first record above the ack floor.
 	floor := ackFloor(i)
 	if lag.Records == 0 {
-		// Do not trust a count of 0, because the server updates it only after confirming a publish. Assume one record and look
-		// for it below. Otherwise the caller might delete a log that is not empty.
+		// Do not trust a count of 0, because the server updates the count only after confirming a publish. A false 0 could make
+		// the caller delete a log that is not empty. Assume that there is one record, and look for it below.
 		lag.Records, floor = 1, max(floor, i.Delivered.Stream)
 	}
 	oldest, err := b.nextRecord(ctx, &e, floor+1)
@@ -456,8 +456,9 @@ func (b *Backend) readLag(ctx context.Context, log, group string) (backend.Lag, 
 	return lag, nil
 }
 
-// lacksPending reports whether a consumer claims to have no unacked records although its ack floor shows that it has some. A new
-// leader answers this way until it has loaded its state. Trusting the answer would make a log seem drained, or break its order.
+// lacksPending reports whether a consumer claims to have no unacked records although its ack floor shows otherwise. A new leader
+// answers this way until it has loaded its state. Trusting the answer could make a log seem drained, or deliver records out of
+// order.
 func lacksPending(i *jetstream.ConsumerInfo) bool {
 	return i.NumAckPending == 0 && i.AckFloor.Consumer < i.Delivered.Consumer
 }

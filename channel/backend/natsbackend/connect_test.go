@@ -54,7 +54,7 @@ func works(t *testing.T, c Config) {
 	ackAll(t, sub, receive(t, sub))
 }
 
-// refused checks that connecting fails with an error that mentions problem and does not leak the secret.
+// refused checks that connecting fails with an error that mentions the given problem and does not leak the secret.
 func refused(t *testing.T, c Config, problem string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -153,8 +153,8 @@ func TestAConnectionRefusedIsUnavailable(t *testing.T) {
 	}
 }
 
-// The Backend's own connection rewrites incoming records (see wire). A connection from Dial, as the object store uses, must leave
-// its messages unchanged, even if they look like records.
+// The Backend's own connection rewrites incoming records (see wire). A connection from Dial, such as the object store's, must
+// leave messages unchanged, even if they look like records.
 func TestAnotherConnectionIsNotForRecords(t *testing.T) {
 	t.Parallel()
 	o := server.Options{Authorization: secret}

@@ -62,8 +62,8 @@ func TestARecordThatWasLastForLongIsCopied(t *testing.T) {
 	var b *Backend
 	var log string
 	var last uint64
-	// The record must be the stream's last message. Repeat the setup if the dummy message from startup lands after it on a slow
-	// machine.
+	// The record must be the stream's last message. On a slow machine, the dummy message from startup may land after the record;
+	// if so, repeat the setup.
 	for tries := 0; tries == 0 || tries < 4 && endsAfter(t, b, log, last)() == nil; tries++ {
 		c = Config{URL: "nats://" + brokertest.Start(t).Address}
 		b = connectTo(t, c)

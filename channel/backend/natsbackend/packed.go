@@ -84,7 +84,7 @@ func measure(p []byte) (shape, error) {
 	return s, nil
 }
 
-// lengths reads the two lengths at p[at:]; next is negative if there are none.
+// lengths reads the lengths of a name and a value at p[at:]. If they are missing, the result "next" is negative.
 func lengths(p []byte, at int) (name, value, next int) {
 	name, at, ok := length(p, at)
 	if !ok {

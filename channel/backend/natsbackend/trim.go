@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A stream with limits retention keeps its records until a client removes them. Every process does this in periodic passes. No
-// lease is needed, because removing an acked record twice is harmless.
+// A stream with the "limits" retention policy keeps its records until a client removes them. Every process removes acked records
+// in periodic passes. No lease is needed, because removing an acked record twice is harmless.
 //
 //	a log's records   1 2 3 4 5 6 7 8
 //	settled           x x x   x x
@@ -25,7 +25,7 @@ import (
 //	                    '--------- up to the lowest ack floor of the log's consumers: purged
 //
 // A purge also makes the server forget which records were nacked, so they are redelivered only after AckWait. An ordered log
-// still keeps its order, because its leader waits until it holds every unacked record (see order.recover).
+// still keeps its order, because the leader waits until it has received every unacked record (see order.recover).
 
 const (
 	// largeLog is the size in bytes from which a log's acked records are purged at every opportunity. Smaller logs are purged
@@ -96,8 +96,8 @@ func (t *trimState) forgetAcks(selected func(consumer string, sequence uint64, a
 	})
 }
 
-// stragglers returns the records that were acked out of order (above the ack floor) and that none of readers still needs. It
-// considers only acks that this process sent before the given time.
+// stragglers returns the records that were acked out of order (above the ack floor) and that none of the given readers still
+// needs. It considers only acks that this process sent before the given time.
 func (t *trimState) stragglers(readers []*jetstream.ConsumerInfo, before time.Time) map[uint64]recordID {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -135,8 +135,8 @@ func readersOf(subject string, all []*jetstream.ConsumerInfo) (readers []*jetstr
 	return readers
 }
 
-// lowestFloor returns the lowest ack floor of readers, capped at last. The caller must read last, the stream's last sequence,
-// before it lists the consumers, because later records may be for a consumer that is not in the list.
+// lowestFloor returns the lowest ack floor of the readers, capped at the stream's last sequence. The caller must fetch that
+// sequence before listing the consumers, because later records may be for a consumer that is not in the list.
 func lowestFloor(readers []*jetstream.ConsumerInfo, last uint64) uint64 {
 	for _, c := range readers {
 		last = min(last, ackFloor(c))
@@ -144,8 +144,8 @@ func lowestFloor(readers []*jetstream.ConsumerInfo, last uint64) uint64 {
 	return last
 }
 
-// trimPauses returns how long to wait between rounds of removing acked records: busy if a log is large, usual if all are small,
-// and idle if there is nothing to remove.
+// trimPauses returns three pauses to use between rounds of removing acked records: "busy" if some log is large, "usual" if all
+// logs are small, and "idle" if there is nothing to remove.
 func (b *Backend) trimPauses() (busy, usual, idle time.Duration) {
 	return b.config.AckWait / 10, b.config.AckWait / 2, 3 * b.config.AckWait
 }
@@ -261,13 +261,13 @@ func (s *shard) trimLog(ctx context.Context, stream *jetstream.StreamInfo, subje
 }
 
 // isStalled reports whether a consumer has unacked records but no recent delivery. Purging such a consumer's log is unsafe: a
-// NATS node that becomes the consumer's leader during the purge would forget the unacked records. A recent delivery prevents that
-// fault.
+// NATS node that becomes the consumer's leader during the purge would forget the unacked records. NATS does not have this fault
+// if there was a recent delivery.
 func isStalled(c *jetstream.ConsumerInfo, while time.Duration) bool {
 	return (c.NumAckPending > 0 || lacksPending(c)) && (c.Delivered.Last == nil || c.TimeStamp.Sub(*c.Delivered.Last) > while)
 }
 
-// deleteUpTo deletes records up to sequence floor one by one, for logs that are unsafe to purge. That is slow, so one call
+// deleteUpTo deletes records one by one up to the given sequence, for logs that are unsafe to purge. That is slow, so one call
 // deletes a limited number, and returns the sequence that it reached.
 func (s *shard) deleteUpTo(ctx context.Context, subject string, floor uint64) (last uint64, _ error) {
 	var records []recordID
@@ -283,7 +283,7 @@ func (s *shard) deleteUpTo(ctx context.Context, subject string, floor uint64) (l
 	return last, s.deleteRecords(ctx, records)
 }
 
-// purge removes a subject's records up to sequence floor, and returns the sequence up to which the subject is now empty. It
+// purge removes a subject's records up to the given sequence, and returns the sequence up to which the subject is now empty. It
 // removes nothing while the oldest record is younger than minAge.
 func (s *shard) purge(ctx context.Context, subject string, floor uint64, minAge time.Duration) (uint64, error) {
 	first, err := s.find(ctx, fields{"seq": 1, "next_by_subj": subject})

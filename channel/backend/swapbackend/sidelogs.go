@@ -162,9 +162,9 @@ func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done b
 	return done, nil
 }
 
-// CarryHeld moves a paused group's records from the log's oldest former backend into a side log on its current one. Nobody reads
-// a paused group, so the log's move could not finish otherwise. One call works for up to carryTime. Ordered logs are skipped,
-// because the side log would not keep their order.
+// CarryHeld moves a paused group's records from the log's oldest former backend into a side log on the current backend. Without
+// this the log could never finish moving, because nobody reads a paused group. One call works for up to carryTime. Ordered logs
+// are skipped, because the side log would not keep their order.
 func (b *Backend) CarryHeld(ctx context.Context, l backend.Log, group, purpose string) error {
 	p := b.Place(l.Name)
 	if l.Ordered || len(p.Former) == 0 {

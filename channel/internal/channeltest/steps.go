@@ -63,7 +63,8 @@ func After(pause time.Duration, f func(*egress.Request) egress.Result) func(*egr
 	}
 }
 
-// AtWork returns a step that handles its first call with first. It then answers 409, as if still busy, until takes has elapsed.
+// AtWork returns a step that handles its first call with the given function. The step then answers 409, as if still busy, until
+// the given duration has elapsed.
 func AtWork(first func(*egress.Request) egress.Result, takes time.Duration) func(*egress.Request) egress.Result {
 	var done atomic.Pointer[time.Time]
 	return func(q *egress.Request) egress.Result {

@@ -31,7 +31,8 @@ import (
 const (
 	// triggersHeader names the channels of the Triggers that a record is for.
 	triggersHeader = "sidestep-triggers"
-	// maxTriggersHeader limits triggersHeader, in bytes. A longer header is omitted, and the filters are applied again on read.
+	// maxTriggersHeader limits triggersHeader, in bytes. A longer header is omitted, and the record's reader then applies the
+	// filters again.
 	maxTriggersHeader = 4 << 10
 
 	// Triggers can form a reply loop, so an event may return to a Broker only MaxReplies times. We keep the remaining count in a
@@ -117,7 +118,7 @@ func (eng *Engine) acceptForTriggers(ctx context.Context, left *time.Duration, b
 	}
 	for i := range to {
 		to[i].headers = reservation.appendTo(to[i].headers)
-		// Only the first write (i == 0) may delete the payload if it is refused. After that, a stored record needs the payload.
+		// A refused write may delete the payload only if it is the first (i == 0). After that, a stored record needs the payload.
 		if err := eng.acceptFor(ctx, left, &to[i], e, replies, i == 0); err != nil {
 			return nil, err
 		}
@@ -320,7 +321,8 @@ func (t *task) processFor(s *flow.Step) (ending flow.Ending) {
 }
 
 // toOwnLog reports whether an event from a Broker's log should move to its Trigger's own log. It is called when the event cannot
-// wait in memory, because a redelivery would repeat the event for the other Triggers. It returns true at most once per task.
+// wait in memory. Moving avoids a redelivery, which would repeat the event for the other Triggers. toOwnLog returns true at most
+// once per task.
 func (t *task) toOwnLog() bool {
 	if t.in.trigger == "" || t.ownLog || t.at.Leg != flow.ToStep || t.r.work.Err() != nil {
 		return false
@@ -340,12 +342,13 @@ type shares struct {
 
 type share struct {
 	held int
-	// released counts the records finished in the current measuring period, which began at since.
+	// released counts the records finished in the current measuring period. The next field holds the period's start.
 	released int
 	since    time.Time
 }
 
-// take counts another in-flight record for a Trigger. It returns false if the Trigger is slow and holds more than capacity records.
+// take counts another in-flight record for a Trigger. It returns false if the Trigger is slow and its records exceed the given
+// capacity.
 func (s *shares) take(uid string, capacity int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -364,7 +364,8 @@ func TestEdits_AFlowThatReturnsDuringAnEditDoesNotGetItsOwnAnswer(t *testing.T) 
 	})
 }
 
-// Another process, which has the branches in reverse order, stored the event. Moving it would bounce it between the two forever.
+// The event was stored by another process, which has the branches in reverse order. If we moved the event, the two processes
+// would move it back and forth forever.
 func TestEdits_ABranchIsCalledInPlaceForAnEventOfAnUnknownVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewPayloadWorld(t)

@@ -26,7 +26,7 @@ import (
 //	                     '--> the server has not acted --> withdraw
 
 const (
-	// intentTTL is when an intent expires if its process exits without deleting it.
+	// intentTTL is how long an intent lasts if its process exits without deleting it.
 	intentTTL = 30 * 24 * time.Hour
 	// intentLinger is how long an intent outlives its record's ack, so that a duplicate or a stalled process cannot repeat the call.
 	intentLinger = time.Hour
@@ -84,7 +84,8 @@ type intentStore struct {
 
 	mu        sync.Mutex
 	lingering []lingeringIntent // intents awaiting deletion, oldest first
-	// unsent has the tokens of intents that a store error may have left behind unused. A retry reuses the token to own the intent.
+	// unsent holds the tokens of unused intents that may still exist after a store error. A retry reuses the token, so that it
+	// recognizes such an intent as its own.
 	unsent     map[intentName]string
 	lastUnsent time.Time
 }
@@ -284,7 +285,7 @@ func (i *Intent) Waits() bool {
 	return i != nil && i.err != nil && !errors.Is(i.err, errIntentCutOff) && !errors.Is(i.err, ErrCopyFinished)
 }
 
-// End records the attempt's result, and must run on the task's goroutine. Pass again if the server did not act and the same
+// End records the attempt's result, and must run on the task's goroutine. Pass again=true if the server did not act and the same
 // attempt will be repeated: End then deletes the intent. Otherwise the intent stays, so that a redelivery cannot repeat the call.
 func (i *Intent) End(res *egress.Result, again bool) {
 	switch {

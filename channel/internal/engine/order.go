@@ -20,9 +20,9 @@ import (
 //	ns/c                        ... a4 b1 a3       b1 goes on, a3 and a4 go behind a2
 //	ns/c//<uid>/retry-ordered   c2 a2 c1 a1        a1 and c1 failed, and are due at some time
 //
-// Only the leader, the process that receives the channel's records, reads the side log, because it must know which keys have a
-// queue. Whenever the first event of a key is due, the leader scans the side log. It delivers that event and the ones queued
-// behind it, and appends all others to the side log again.
+// Only the leader (the process that receives the channel's records) reads the side log, because the leader must know which keys
+// have a queue. Whenever the first event of a key is due, the leader scans the side log. It delivers the due event and the rest
+// of that key's queue, and appends all other events to the side log again.
 //
 // A new leader first scans the side log to rebuild the queues. It delivers no event with a key until then.
 type order struct {
@@ -54,7 +54,8 @@ const (
 	// checks whether other processes have written to the side log.
 	leaderPollInterval = 10 * time.Second
 	rescanInterval     = 5 * time.Minute
-	// yieldAfter is how long a process that has lost the leadership keeps its unacked records. The new leader may be waiting for them.
+	// yieldAfter is how long a process keeps its unacked records after losing the leadership. It then releases them, because the
+	// new leader may be waiting for them.
 	yieldAfter = 2 * time.Second
 	// readPause is how long the reader waits for a record before it asks the backend whether there are any.
 	readPause = time.Second
@@ -82,7 +83,7 @@ func (o *order) opened(sub backend.Subscription) {
 	}
 }
 
-// term returns this process's leadership term, or 0 if another process leads. known is false if the backend cannot tell.
+// term returns this process's leadership term, or 0 if another process leads. The bool is false if the backend cannot tell.
 func (o *order) term() (term uint64, known bool) {
 	if l := o.leader.Load(); l != nil {
 		return (*l).Term()
@@ -189,7 +190,8 @@ func (o *order) tryLoad(ctx context.Context) bool {
 	return err == nil && l.known.Load()
 }
 
-// load returns the queues for the current term. If they have to be rebuilt, it starts a scan of the side log without waiting for it.
+// load returns the queues for the current leadership term. If they have to be rebuilt, it starts a scan of the side log, but does
+// not wait for the scan to finish.
 func (o *order) load(ctx context.Context) (*keyQueues, error) {
 	term, _ := o.term()
 	if term == 0 {
@@ -238,7 +240,7 @@ func (o *order) forget(l *keyQueues) {
 }
 
 // yieldToLeader releases this process's unacked records by resubscribing, because a new leader may be waiting for them. It does
-// so only after its calls have passed ErrNotOurs for the duration yieldAfter.
+// so only once err has been ErrNotOurs on every call for at least yieldAfter.
 func (o *order) yieldToLeader(err error) {
 	if !errors.Is(err, ErrNotOurs) {
 		o.lostAt.Store(0)
@@ -287,7 +289,7 @@ func (o *order) hurry() {
 	}
 }
 
-// keyTasks runs tasks with the same key one at a time, in arrival order. Long waits are handled by type order instead.
+// keyTasks runs tasks with the same key one at a time, in arrival order. Long waits are handled by the [order] type instead.
 type keyTasks struct {
 	mu      sync.Mutex
 	waiting map[string][]*task // a key is present while one of its tasks runs
@@ -328,7 +330,8 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 	r := t.r
 	switch {
 	case r.session.Err() != nil:
-		return flow.GivenBack, true // have this event redelivered, or it could overtake an earlier one of its key that is being redelivered
+		// An earlier event with the same key is being redelivered. Have this event redelivered too, to keep their order.
+		return flow.GivenBack, true
 	case !r.sideLog && (!r.order.usable() || r.eng.Sides.IsShut()):
 		return 0, false
 	case r.sideLog && r.isCancelled(t.in.head):
@@ -442,7 +445,8 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 func (q *queueEntry) storeInQueue(s *flow.Step, l *keyQueues, e, answer *event.Event, p *flow.Progress) error {
 	err := q.out.storeInSideLog(s, q.r.order.purpose, e, answer, p, l.header(q.number))
 	if err == nil && !q.r.order.holds(l) {
-		return ErrNotOurs // leadership was lost: fail, so that the original stays unacked in case the new leader missed the copy
+		// Leadership was lost, and the new leader may have missed the copy. Fail, so that the original stays unacked.
+		return ErrNotOurs
 	}
 	q.queued = err == nil
 	return err

@@ -287,7 +287,7 @@ func TestPods_TheStepsOfADeadPodRunAgainWithoutUsingAnAttempt(t *testing.T) {
 	}
 }
 
-// A step that must not run twice is called directly, because if a pod dies, nobody knows which of its steps have run.
+// A step that must not run twice is called directly, not through a sidecar: if a pod dies, nobody knows which of its steps have run.
 func TestPods_NeverRunAnUnrepeatableStep(t *testing.T) {
 	for at := range 4 {
 		Bubble(t, fmt.Sprint(at), func(t *testing.T) {

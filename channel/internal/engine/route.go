@@ -10,8 +10,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/letters"
 )
 
-// This file decides what happens to an event next. task.do runs a leg and returns an Outcome, and task.route turns that into the
-// next leg. No other file may modify a LegState, which internal/testing/archtest enforces.
+// This file decides what happens to an event next. task.do runs a leg (one stage of delivery, such as calling the step) and
+// returns an Outcome, from which task.route picks the next leg. No other file may modify a LegState; internal/testing/archtest
+// enforces this.
 
 // LegState is a task's current state: its next leg (a stage such as calling the step or sending the reply) and the inputs for it.
 type LegState struct {
@@ -34,7 +35,7 @@ type Position struct {
 	Steps  flow.Steps // the flow version under which the event was routed; "" means whichever is current
 	pod    string     // the busy pod that returned the event, if any
 	Travel flow.Travel
-	// inputUnknown means that Event must not be stored, because only a pod saw the step's real input, or its data was not kept.
+	// inputUnknown means that Event must not be stored: either only a pod saw the step's real input, or the input's data was not kept.
 	inputUnknown bool
 }
 
@@ -58,7 +59,7 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 		if at.Leg == flow.ToStep && o.Retry.Final && t.isRemovedSince(s) {
 			return t.route(s, at.BeforeAttempt(s))
 		}
-		if midChain { // the event skipped this step's log, so store it there and let that log's runner retry it
+		if midChain { // the event bypassed this step's log; store it there now, for the log's runner to retry
 			at.Leg, t.hops.spilled = flow.ToSpill, cmp.Or(t.hops.spilled, o.Retry.reason)
 		}
 	case Failed:
@@ -125,7 +126,7 @@ func (t *task) arrive(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	}
 	if at.unrepeatable = at.unrepeatable || o.Unrepeatable; o.Retry != nil {
 		at.Tried, at.Pauses = o.Retry.Tried, o.Retry.Pauses
-		if at.Leg != flow.ToDeadLetter { // do not update a dead letter's flow version: its step may be missing from the new one
+		if at.Leg != flow.ToDeadLetter { // keep a dead letter's flow version, because the new version may lack its step
 			at.Steps = cmp.Or(s.Steps(), at.Steps) // save the current list of steps, to find this step again if the flow is reordered
 		}
 	}
@@ -165,7 +166,8 @@ func (t *task) begin() {
 // followEdit maps a delayed outcome at s, such as a late answer, to the current flow version. It returns the new step and outcome.
 func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	way := t.noteVersion(s)
-	t.recallVersions(s, way) // ignore a failure to load old versions: an answer loads them again later, and a failed event need not wait
+	// Ignore a failure to load old versions. Routing an answer loads them again later, and a failed event need not wait for them.
+	t.recallVersions(s, way)
 	if o.Verdict == Answered && o.Answer != nil && t.isAffectedByEdit(s, true) {
 		return s, o // change nothing here, because afterAnswer reroutes this answer
 	}
@@ -189,7 +191,7 @@ func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	}
 	switch next, handsOver := now.HandsOver(); {
 	case !handsOver || o.Answer == nil:
-	case next == nil: // no step follows: drop the answer, or the step's reply would send it back into the inner flow
+	case next == nil: // no step follows; drop the answer so that it is not sent back into the inner flow as a reply
 		o.Answer = nil
 	default: // the step now replies into the inner flow that gave this answer, so pass the answer straight to the next step
 		t.at = LegState{Leg: flow.ToStep, uid: next.UID, Position: Position{Event: Inherit(now, t.at.Event, o.Answer), Steps: next.Steps(), Travel: flow.ShortCircuited}}
@@ -198,7 +200,7 @@ func (t *task) followEdit(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	return now, o
 }
 
-// afterAnswer routes the answer of s, which may be nil, to a join, outer flow, caller or reply address. earlier is Outcome.Earlier.
+// afterAnswer routes the (possibly nil) answer of s to a join, outer flow, caller or reply address. The bool is Outcome.Earlier.
 func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) action {
 	at := &t.at
 	if t.chain.Ran, at.Event = append(t.chain.Ran, s.UID), t.r.eng.hooks.Links.CloseLink(t.r.work, s, t.at.Event); !earlier {
@@ -223,7 +225,7 @@ func (t *task) afterAnswer(s *flow.Step, answer *event.Event, earlier bool) acti
 		return at.toReply(s, answer)
 	case endsFlow && hasCaller(at.Event):
 		answer = t.caller.answerCaller(s, answer)
-		at.Event = flow.WithoutCaller(at.Event) // forget the caller, so that a later failure of the reply cannot overwrite its answer
+		at.Event = flow.WithoutCaller(at.Event) // forget the caller, so that a failed reply cannot overwrite the caller's answer
 	}
 	if answer == nil || s.Reply == nil {
 		return EndAs(flow.Completed).action
@@ -249,7 +251,7 @@ func (t *task) seekRoute(s *flow.Step, answer *event.Event) action {
 	return t.route(s, t.followVersion(s))
 }
 
-// handOn passes an answer directly to the next step if it need not be stored. Otherwise it routes it to the reply destination.
+// handOn passes an answer directly to the next step, unless the answer must be stored. In that case it goes to the reply destination.
 func (t *task) handOn(s *flow.Step, answer *event.Event) action {
 	eng := t.r.eng
 	if t.chain.Replay != "" {
@@ -281,8 +283,8 @@ func (t *task) handOn(s *flow.Step, answer *event.Event) action {
 	return action{}
 }
 
-// successor returns the step that the table allows to receive an answer of s directly, or nil. If the answer goes to a Broker,
-// wanted lists the matching Triggers.
+// successor returns the step that may receive an answer of s directly, or nil if the table allows none. If the answer goes to a
+// Broker, pass the matching Triggers as "wanted".
 func successor(s *flow.Step, wanted []*flow.Step) *flow.Step {
 	n, call := s.Next, s.CallNext
 	if len(wanted) == 1 {
@@ -299,7 +301,8 @@ func (at *LegState) toReply(s *flow.Step, answer *event.Event) action {
 	return action{}
 }
 
-// afterFailure turns the input of s into a dead letter. It first reports the failure to the event's join, or else to its caller.
+// afterFailure turns the input of s into a dead letter. It first reports the failure to the event's join or, if there is no join,
+// to the event's caller.
 func (t *task) afterFailure(s *flow.Step, f *Failure) action {
 	eng, at := t.r.eng, &t.at
 	if at.inputUnknown && (s.DeadLetter != nil || eng.Letters.Keeps(s.Channel)) || egress.Passed(at.Event) {
@@ -320,7 +323,7 @@ func (t *task) afterFailure(s *flow.Step, f *Failure) action {
 // setEvent replaces the current event with e, which must differ from it only in its Context.
 func (t *task) setEvent(e *event.Event) { t.at.Event = e }
 
-// keepBranchNumber saves the event's branch number in the event, before it moves to another position in a changed Parallel.
+// keepBranchNumber records the current branch number in the event, before a change to the Parallel gives the branch another number.
 func (t *task) keepBranchNumber(s *flow.Step) {
 	way := flow.WayOf(t.at.Event).Leaving(s)
 	if t.at.Event = way.On(t.at.Event); s.Part.Filter {
@@ -328,7 +331,7 @@ func (t *task) keepBranchNumber(s *flow.Step) {
 	}
 }
 
-// pause returns the next backoff of a wait that has no retry limit. If stays is true, the event waits in memory.
+// pause returns the next backoff of a wait that has no retry limit. The argument says whether the event stays in memory meanwhile.
 func (at *LegState) pause(stays bool) action {
 	at.Pauses++
 	return action{do: wait, wait: StuckPause(at.Pauses, maxStuckPause), stuck: true, stays: stays}

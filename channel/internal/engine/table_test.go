@@ -19,8 +19,8 @@ func slowly(f func(*egress.Request) egress.Result) func(*egress.Request) egress.
 	}
 }
 
-// wantObserved checks which table each channel still uses. The channels in old must be at the epoch given as first, and those in
-// others at the current epoch.
+// wantObserved checks which table each channel still uses. The old channels must be at the given epoch, and the others at the
+// current epoch.
 func wantObserved(w *World, first uint64, old, others []string) {
 	w.T.Helper()
 	want := make(map[string]uint64)

@@ -27,7 +27,7 @@ func refusing(code int) func(*egress.Request) egress.Result {
 	}
 }
 
-// Any number of waiting events, whatever they wait for, neither delay other events of their step nor stay in memory.
+// Waiting events neither delay other events of their step nor stay in memory, however many there are and whatever they wait for.
 func TestWaiting_EventsBlockNoOthers(t *testing.T) {
 	n := 20_000
 	if RaceEnabled || testing.Short() {
@@ -179,7 +179,7 @@ func TestWaiting_AReplyKeepsTheStepsInputForADeadLetter(t *testing.T) {
 	}
 }
 
-// With PerKey, an event waits until the one before it with the same key is done.
+// With PerKey, an event waits until the previous event with the same key is done.
 func TestWaiting_EventsOfAKeyWaitBehindOneThatWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := NewWorld(t)

@@ -156,8 +156,8 @@ func (lim *Limiter) Try(queue Queue) (t *Permit) {
 // maxInheritedPause caps the pause before a key's first call after a restart. Uncapped, restarts could stall a low-rate queue.
 const maxInheritedPause = time.Minute
 
-// Enqueue adds a call to a queue. Set inherited if another process, or this one before a restart, may have just made a call with
-// the same key. The key then starts with a pause.
+// Enqueue adds a call to a queue. Pass inherited=true if a call with the same key may have just been made by another process, or
+// by this process before a restart. The key then starts with a pause.
 func (lim *Limiter) Enqueue(queue Queue, o Owner, r Ref, since time.Time, inherited bool) {
 	lim.mu.Lock()
 	defer lim.mu.Unlock()

@@ -67,8 +67,8 @@ func (recorder *Recorder) queue(f *recordedFlow, e *history.Entry, definition st
 	return b.stored
 }
 
-// definitionInterval is how often a flow's definition is written to history again while it is in use. It is much shorter than
-// history.DefinitionGrace requires, so that a database that was replaced gets the definition soon.
+// definitionInterval is how often a flow definition that is in use is written to history again. The interval is much shorter than
+// history.DefinitionGrace requires, so that a replacement database gets the definition soon.
 const definitionInterval = time.Minute
 
 // add encodes an item into the current bundle, or into a new one if that is full. The caller must hold o.mu.
@@ -105,7 +105,7 @@ func (o *outbox) next() (b *bundle) {
 	return b
 }
 
-// write stores b in the backend. If the backend fails, it unblocks the waiting tasks and writes b directly to the database.
+// write stores b in the backend. If that fails, write unblocks the waiting tasks and stores b directly in the database.
 func (o *outbox) write(ctx context.Context, b *bundle) error {
 	defer o.recorder.queued.Add(o.namespace, -int64(len(b.data)))
 	defer o.release(b)

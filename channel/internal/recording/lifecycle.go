@@ -46,7 +46,8 @@ func (p *Page) emitEnded() {
 			data["output"] = json.RawMessage(p.answer.Data)
 		}
 		p.emit("completed", data)
-	case e.Status == history.Cancelled && p.task == nil: // only the cancel command has no task, so this is emitted once per run
+	// Emit this only from the cancel command (whose page has no task), so that it happens once per run.
+	case e.Status == history.Cancelled && p.task == nil:
 		p.emit("cancelled", map[string]any{})
 	case e.Error != nil:
 		failure := *e.Error
@@ -58,7 +59,8 @@ func (p *Page) emitEnded() {
 // emit stores a lifecycle event in the background, after any earlier events of this page.
 func (p *Page) emit(what string, data map[string]any) {
 	if strings.HasPrefix(p.of.Source, flow.LifecycleSources) && !p.of.UnsignedLifecycle {
-		return // emit nothing for a run that a lifecycle event started, or a workflow could trigger itself forever
+		// Emit nothing for a run that was started by a lifecycle event. Otherwise a workflow could trigger itself forever.
+		return
 	}
 	s, now := p.flow.first, time.Now().UTC().Format(time.RFC3339Nano)
 	data["name"], data[what+"At"] = p.flow.name+"-"+s.WorkflowID(p.of)+"."+p.flow.namespace, now
@@ -89,7 +91,7 @@ func (p *Page) emit(what string, data map[string]any) {
 	})
 }
 
-// loseEvent counts and logs a lost lifecycle event. It does nothing if why is nil.
+// loseEvent counts and logs a lost lifecycle event. It does nothing if the error is nil.
 func (o *outbox) loseEvent(why error) {
 	if why == nil {
 		return

@@ -10,15 +10,16 @@ import (
 // After a crash, a workflow run is replayed from its call log, which records the calls that it made. That log also stores the
 // history steps, and the replay reuses the IDs of the history entries. So history shows each call once, with its original time.
 
-// Open starts recording an activation (a run's work between two waits). Pass its name in the call log, or "" if there is no log.
+// Open starts recording an activation (a run's work between two waits). The argument is the name that the activation has in the
+// call log, or "" if there is no log.
 func (p *Page) Open(activation string) {
 	if p.activation, p.part = activation, 0; activation != "" {
 		p.entry.Steps, p.dataBytes = p.entry.Steps[:0], 0
 	}
 }
 
-// MustFlush reports whether Flush must be called before the run is stored. Otherwise a crash could lose the recorded steps,
-// because they are not replayed once the run has resumed and moved on.
+// MustFlush reports whether Flush must be called before the run is stored. Without the flush, a crash could lose the recorded
+// steps, because they are not replayed once the run has resumed and moved on.
 func (p *Page) MustFlush() bool { return p.activation != "" }
 
 // Flush blocks until the steps recorded so far are durable.

@@ -16,13 +16,13 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 )
 
-// The task that holds the lease on a wait builds the joined event, and continues with it at the join's host:
+// The task that holds the lease on a wait builds the joined event, and then processes it at the step that owns the join:
 //
 //	wait ---> the parts are read --+-- Parallel: the first branch's answer --+--> outcome --> mark --> settled
 //	                               +-- Trigger: the event for its step ------+
 //	                               '-- incomplete: a dead letter ------------'
 //
-// If the process dies before the marker is stored, the same parts are joined again into an event with the same id.
+// If the process dies before it marks the wait as ended, the same parts are joined again into an event with the same id.
 
 // lease is a task's exclusive right to end a wait. It implements engine.Lease.
 type lease struct {
@@ -195,7 +195,8 @@ func (t joinTask) reportJoined(s *flow.Step, w *join.Whole, e *event.Event) {
 	dest, now := sidelog.Name(s, sidelog.JoinJournal), time.Now()
 	for i := range w.Pieces {
 		if i > 0 && w.IsLateAnswer() && !w.Pieces[i].Since.Before(w.Pieces[0].Since) {
-			continue // skip an answer that came after its event, or the trace would show it as a second path of the run
+			// Skip an answer that came after its event. Otherwise the trace would show the answer as a second path of the run.
+			continue
 		}
 		if part := w.Pieces[i].Event; part != nil {
 			t.reporter.Tell(flow.Hop{

@@ -74,7 +74,7 @@ func (co *Coordinator) Admit(t Task, writer WaitingWriter, s *flow.Step) (engine
 	woken, _ := in.Permit.(*limits.Permit)
 	holder := co.Limits.Holder(woken)
 	defer holder.Close()
-	// stays means that the event waits in memory, not in the journal. Ordered events must, as the journal could reorder them.
+	// stays means that the event waits in memory, not in the journal. Ordered events always stay, as the journal could reorder them.
 	stays := s.Channel.Ordered && in.Record.Key != "" || co.Sides.IsShut() || errors.Is(co.Sides.Supported(), errors.ErrUnsupported)
 	if j != nil || stays {
 		if permit := holder.Take(queue); permit != nil {
@@ -101,7 +101,8 @@ func (co *Coordinator) Admit(t Task, writer WaitingWriter, s *flow.Step) (engine
 	return nil, engine.WaitFor(max(time.Until(co.Limits.PausedUntil(queue)), joinTick))
 }
 
-// park stores an event that must wait for a permit. j is nil if another process leads the step; the event then goes to its inbox.
+// park stores an event that must wait for a permit. j is nil if another process leads the step; the event then goes to the step's
+// inbox.
 func (co *Coordinator) park(t Task, writer WaitingWriter, s *flow.Step, j *term, queue limits.Queue) (engine.Outcome, error) {
 	e, tried := t.At().Event, t.At().Tried
 	key := join.KeyOf(append(t.Input().Position(), t.Input().UID, e.Source, e.ID)...) // stable across redeliveries

@@ -246,7 +246,7 @@ func SlotNames(s *flow.Step, pieces []join.Piece) []string {
 			return names
 		}
 	}
-	for i := range pieces { // return nil if the names have changed since the parts were stored, rather than wrong names
+	for i := range pieces { // if the names have changed since the parts were stored, return nil rather than wrong names
 		if slot := pieces[i].ID.Slot(); slot >= len(names) || join.Short(names[slot]) != pieces[i].Name {
 			return nil
 		}

@@ -54,7 +54,7 @@ type activation struct {
 	runTask
 	computer
 	logged
-	writer        TaskWriter   // nil if the run is loaded only to be given its answers and events, not to execute
+	writer        TaskWriter   // nil if the run is loaded only to receive answers and events, and will not execute
 	reporter      TaskReporter // nil whenever writer is nil
 	memory        *runMemory
 	step          *flow.Step
@@ -144,7 +144,7 @@ func (w *activation) work() (o engine.Outcome) {
 	return o
 }
 
-// open starts a new run for the task's event, or restores the run that is stored in it.
+// open starts a new run for the task's event, or restores the run that is stored in that event.
 func (w *activation) open() engine.Outcome {
 	if w.page = recording.PageOf(w.reporter.Notes()); w.page != nil && w.page.HasSink() && !w.writer.AwaitRecord() {
 		return engine.EndAs(flow.GivenBack)
@@ -174,7 +174,7 @@ func (w *activation) open() engine.Outcome {
 		w.links = waits.LinksOfRun(w.At().Event)
 		w.restoreAttempts()
 	}
-	if o := w.recover(); o.Verdict != engine.Undecided || !w.chain.IsEmpty() { // skip migrate if calls were replayed: it could change a repeated call's body
+	if o := w.recover(); o.Verdict != engine.Undecided || !w.chain.IsEmpty() { // do not migrate after replaying calls, as that could change a repeated call's body
 		return o
 	}
 	return w.migrate()
@@ -211,7 +211,8 @@ func (w *activation) load(e *event.Event, memory *memoryReservation) (err error)
 	return err
 }
 
-// fail ends the run with a permanent failure. It tells the Observer itself, since the failure may not come from a reported call.
+// fail ends the run with a permanent failure. It also notifies the Observer, because the failure may not come from a call that
+// the Observer has seen.
 func (w *activation) fail(why error) engine.Outcome {
 	o := failure(why)
 	h := w.reporter.Hop(w.step, flow.ToStep, w.step.Destination(), w.At().Event)
@@ -429,7 +430,8 @@ func (w *activation) answer(eventType string, data []byte) *event.Event {
 
 // faulted ends a run with an error that it has not caught.
 func (w *activation) faulted(fault *workflow.Error) engine.Outcome {
-	if fault.Raised() && !engine.IsNested(w.At().Event) { // answer with the error; a nested workflow must fail instead, to stop its caller
+	// Answer with the error, unless the workflow is nested. A nested workflow must fail, so that its caller stops.
+	if fault.Raised() && !engine.IsNested(w.At().Event) {
 		o := engine.AnsweredWith(w.answer(WorkflowFaulted, fault.JSON()))
 		w.halt(flow.RunFaulted, w.At().Event, egress.Result{Reply: o.Answer, Body: []byte(fault.Error())})
 		o.Unusable = &egress.Result{Attempts: 1, Err: fault}
@@ -448,8 +450,8 @@ func (w *activation) faulted(fault *workflow.Error) engine.Outcome {
 	return o.At(w.step, engine.Position{Event: w.stored(), Steps: w.At().Steps, Travel: flow.Stored})
 }
 
-// unsureAttribute marks a dead letter for which a server may still be processing a call. After a redrive, the run then waits and
-// retries if it gets a 409. The attribute needs no signature, because forging it only delays the sender's own run.
+// unsureAttribute marks a dead letter for which a server may still be processing a call. When such a run is redriven and gets a
+// 409, it waits and retries. The attribute needs no signature, because forging it only delays the sender's own run.
 const unsureAttribute = "sidestepunsure"
 
 func messageOf(e *event.Event, data []byte) workflow.Message {
@@ -482,7 +484,8 @@ func (w *activation) eventOf(effect *workflow.Effect) (*event.Event, error) {
 	return flow.RunOf(w.At().Event).Within(w.step.Identity(), effect.Key).On(e), nil
 }
 
-// mayStart guards against workflows that start themselves without end. It counts effect, and returns false beyond MaxBreadth.
+// mayStart guards against workflows that start themselves without end. It counts the given effect, and returns false once the
+// count exceeds MaxBreadth.
 func (w *activation) mayStart(effect *workflow.Effect) bool {
 	depth := engine.MaxReplies - w.Chain().RepliesLeft
 	if depth == 0 || effect.Target != "" && w.step.Workflow.Targets[effect.Target].Channel == "" {

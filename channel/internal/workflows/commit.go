@@ -33,7 +33,7 @@ type logged struct {
 	committed, overtaken bool
 }
 
-// loggedTask is the call log state that a task keeps each time it reloads its run.
+// loggedTask is the call log state that a task keeps across reloads of its run.
 type loggedTask struct {
 	bytes           int       // bytes written to the call log since the last checkpoint
 	recovering      bool      // the run may have executed before, so its call log must be replayed
@@ -51,15 +51,16 @@ const (
 	noteStep              // a history step, encoded by Page.Tape
 )
 
-// endedAttribute marks the stored state of a run that has since ended. If that event becomes a dead letter and is redriven, the
-// attribute keeps it from being discarded as a stale duplicate.
+// endedAttribute marks an event that holds the stored state of a run that has since ended. If the event becomes a dead letter and
+// is redriven, the attribute keeps it from being discarded as a stale duplicate.
 const endedAttribute = "sidestepended"
 
 func bookmarkOf(s calllog.Activation) string {
 	return hex.EncodeToString(s.Run[:]) + "." + strconv.FormatUint(uint64(s.Number), 10)
 }
 
-// activationOf returns the ID under which the run's next calls are logged. It is the run's bookmark, or else is derived from record.
+// activationOf returns the ID under which the run's next calls are logged. The ID is read from the run's bookmark if possible,
+// and is otherwise derived from the given record.
 func (w *activation) activationOf(e *event.Event, record string) calllog.Activation {
 	run, number, _ := strings.Cut(w.run.Bookmark(), ".")
 	key, _ := hex.DecodeString(run)
@@ -85,7 +86,7 @@ func (w *activation) openChain() {
 	record := in.Name()
 	this := w.activationOf(e, record)
 	w.run.SetBookmark(bookmarkOf(calllog.Activation{Run: this.Run, Number: this.Number + 1}))
-	if replay := e.Get(letters.ReplayAttribute); replay != "" { // give an operator's replay its own ID, or it would count as a duplicate
+	if replay := e.Get(letters.ReplayAttribute); replay != "" { // give an operator's replay its own ID, so that it does not count as a duplicate
 		this.Run = calllog.KeyOf(string(this.Run[:]), replay)
 	}
 	// Holder identifies the record that the run came from. It stays zero for a run that was woken from its mailbox.
@@ -168,7 +169,7 @@ func (w *activation) afterLogError(err error) engine.Outcome {
 	return engine.EndAs(flow.GivenBack)
 }
 
-// commitLeave records in the call log that the run is about to be stored. If v is MustDetour, it is stored in its mailbox.
+// commitLeave records in the call log that the run is about to be stored. If v is MustDetour, the run is going to its mailbox.
 func (w *activation) commitLeave(v engine.Verdict) engine.Outcome {
 	if v == engine.MustDetour {
 		w.run.Note(noteParked, nil)
@@ -178,7 +179,8 @@ func (w *activation) commitLeave(v engine.Verdict) engine.Outcome {
 	return w.commit()
 }
 
-// markWhenSafe schedules cleanup for when o is durable: marking this activation finished in the call log, and deleting unused files.
+// markWhenSafe schedules a cleanup to run once the outcome o is durable. The cleanup marks this activation as finished in the
+// call log, and deletes unused files.
 func (w *activation) markWhenSafe(o *engine.Outcome) {
 	ends := o.Verdict == engine.Answered || o.Verdict == engine.Failed || o.Verdict == engine.Cancelled
 	releaseFiles := w.releaseFiles(o)
@@ -214,15 +216,16 @@ func later(a, b time.Time) time.Time {
 const (
 	// staleFor is how many checkpoint intervals a large run may keep using an outdated configuration before it must be stored.
 	staleFor = 30
-	// maxPassing is how many later runs may start before a run must be stored. On Kafka its unacked record would block the log.
+	// maxPassing is how many later runs may start before a run must be stored. The limit exists because, on Kafka, the run's
+	// unacked record would eventually block the log.
 	maxPassing = 2000
 	// maxLogged forces an early checkpoint once a run has written this many bytes to the call log.
 	maxLogged = 16 << 20
 )
 
 // checkpointIsDue reports whether to store the run, normally after the given number of checkpoint intervals. A large run with a
-// call log waits until it has logged more bytes than its own size. The log already makes it safe against a crash, and storing it
-// each time would make a long loop keep rewriting all its items.
+// call log waits until it has logged more bytes than its own size. The log already protects such a run against a crash, and a
+// checkpoint at every interval would make a long loop keep rewriting all its items.
 func (w *activation) checkpointIsDue(times int64) bool {
 	worked, after := time.Since(w.Chain().Started), w.rt.Engine.CheckpointAfter()
 	if worked < time.Duration(times)*after {

@@ -79,7 +79,8 @@ func (p *process) next() *process {
 	return start(p.t, *p.left.Load())
 }
 
-// run alternates computations and calls. dies says when to crash: 1 is in the first computation, 2 in the first call, and so on.
+// run alternates computations and calls. It crashes in the phase given by "dies": 1 is the first computation, 2 the first call,
+// and so on.
 func (p *process) run(name string, computings, dies int) error {
 	if !p.isSuspect(longAgo) {
 		p.t.Errorf("%s is no suspect", name)

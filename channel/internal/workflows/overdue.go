@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// failedAttribute records when a run was first dead-lettered. A redriven run uses it to receive the events that it missed since
-// then (see waits/overdue.go). A sender who forges it gains only that their own run receives older events.
+// failedAttribute records when a run was first dead-lettered. A redriven run uses it to receive the events missed since then (see
+// waits/overdue.go). Forging the attribute only makes the sender's own run receive older events.
 const failedAttribute = "sidestepfailed"
 
 // noteFailure sets failedAttribute on a failed run's dead letter, if the workflow listens for events.

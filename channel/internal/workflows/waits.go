@@ -77,8 +77,8 @@ func (w *activation) park(step workflow.Step, until time.Time) engine.Outcome {
 	if len(w.limited.queues) > 0 {
 		part.WaitIn(w.rt.Limits.Encode(w.limited.queues...))
 	}
-	// Backdate the start of the wait, but only if its deadline is still ahead. The journal grants an overdue part extra time of up
-	// to Deadline - Since, so backdating would delay it.
+	// Backdate the start of the wait, unless the deadline has already passed. Backdating would delay an overdue part, because the
+	// journal grants such a part extra time of up to Deadline - Since.
 	if part.Deadline.After(part.Since) {
 		part.Since = since
 	}

@@ -66,7 +66,7 @@ func startCascade(shortCircuit string) func(context.Context, *bench, string, str
 	}
 }
 
-// startManyTriggers starts Sidestep with a Broker and n Triggers, of which only one matches the events. Its step never responds.
+// startManyTriggers starts Sidestep with a Broker and n Triggers. Only one Trigger matches the events, and its step never responds.
 func startManyTriggers(n int, filter func(i int) string) func(context.Context, *bench, string, string) (*instance, error) {
 	return func(ctx context.Context, b *bench, base, dir string) (*instance, error) {
 		triggers := make([]trigger, n)

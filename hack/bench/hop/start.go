@@ -150,7 +150,7 @@ func startFlow(ctx context.Context, b *bench, build binary, dir, yaml string, mo
 	return startCommand(ctx, []string{b.path(build)}, dir, yaml, more...)
 }
 
-// startCommand is like startFlow, but command may put a wrapper such as strace before the binary.
+// startCommand is like startFlow, but takes a command line, which may put a wrapper such as strace before the binary.
 func startCommand(ctx context.Context, command []string, dir, yaml string, more ...string) (*instance, error) {
 	file := filepath.Join(dir, "sequence.yaml")
 	if err := os.WriteFile(file, []byte(yaml), 0o600); err != nil {
@@ -179,7 +179,7 @@ func startCommand(ctx context.Context, command []string, dir, yaml string, more 
 
 var errNoAdmin = errors.New("the dispatcher did not log its admin address")
 
-// awaitLog polls the child's log until has(log) is true. missing is the error to return on timeout.
+// awaitLog polls the child's log until has(log) is true. On timeout it returns the given error.
 func awaitLog(ctx context.Context, child *process.Child, missing error, has func(log string) bool) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, 10*time.Second, missing)
 	defer cancel()
@@ -193,7 +193,7 @@ func awaitLog(ctx context.Context, child *process.Child, missing error, has func
 
 var adminAttr = regexp.MustCompile(`(?m)^.*\bmsg=serving\b.*\sadmin=(\S+)`)
 
-// adminOf finds the admin address in the log, "" if it is not there yet.
+// adminOf returns the admin address printed in the log, or "" if it has not been printed yet.
 func adminOf(log string) string {
 	if m := adminAttr.FindStringSubmatch(log); m != nil {
 		return m[1]

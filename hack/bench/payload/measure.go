@@ -22,7 +22,7 @@ const (
 	mostPerSize = 20
 	leastMade   = 5 // minimum samples when a step produces the payload, as the first hits cold caches
 	warmUp      = 20
-	leastPairs  = 4                      // minimum samples per size by reference; each is paired with a baseline event
+	leastPairs  = 4                      // minimum samples per size for payloads passed by reference; each has a baseline event
 	rest        = 100 * time.Millisecond // pause before sending an event, and again in its first step
 	patience    = 2 * time.Minute        // timeout for one payload
 )
@@ -42,8 +42,8 @@ type results struct {
 	rounds  int
 	wanted  []contender
 	sizes   []int64
-	times   map[key][]float64 // per round, in µs: the transfer time, or the step-to-step time if by reference
-	beside  map[key][]float64 // baseline for times: the same for the smallest payload, sent just before
+	times   map[key][]float64 // per round, in µs: transfer time (step-to-step time for payloads passed by reference)
+	beside  map[key][]float64 // baseline: like times, but for the smallest payload, sent just before each sample
 	memory  map[key][]float64 // peak MiB of a process that transferred four payloads at once
 	foreign []float64
 }

@@ -35,7 +35,7 @@ type Choice struct {
 	OlderThan time.Duration
 	// Limit caps the number of matches, taking the oldest first. Zero means DefaultLimit for lists, and no limit for actions.
 	Limit int
-	// After continues a list after the item with this Cursor. Actions reject it.
+	// After continues a list after the item with this Cursor. Routes that perform an action reject this field.
 	After string
 
 	// All confirms that an action without any filter is meant to apply to everything.
@@ -54,7 +54,7 @@ type Choice struct {
 	// DataBytes caps the data returned per dead letter. Zero means MaxDataBytes; larger values require a Limit of 1.
 	DataBytes int
 
-	// Events filters the recent events that a process keeps in memory. Routes that do not use it reject it.
+	// Events filters the recent events that a process keeps in memory. Routes that do not support this filter reject it.
 	Events EventChoice
 }
 

@@ -31,13 +31,15 @@ type Join struct {
 	Parts  []string      `json:"parts,omitempty"`
 	By     string        `json:"by,omitempty"`
 	Within time.Duration `json:"withinNs,omitempty"`
-	// Continues is set if a join that times out sends on the parts that it has. Otherwise they become a dead letter.
+	// Continues is set if a join that times out forwards the parts that have arrived. If it is not set, those parts become a dead
+	// letter.
 	Continues bool `json:"continues,omitempty"`
 	// AnswersWithin is the time limit of a step that answers asynchronously. The join then pairs each event with its answer.
 	AnswersWithin time.Duration `json:"answersWithinNs,omitempty"`
 	// Workflow is set if the join belongs to a workflow. It then holds waiting runs, and the answers and events sent to them.
 	Workflow bool `json:"workflow,omitempty"`
-	// Leads is set if the queried process is the join's leader. Unknown is set if it may be unable to see some waiting events.
+	// Leads is set if the queried process is the join's leader. Unknown is set if that process may be unable to see some waiting
+	// events.
 	Leads   bool `json:"leads,omitempty"`
 	Unknown bool `json:"unknown,omitempty"`
 	// Keys is the total number of waits. Waits lists those that match the query.

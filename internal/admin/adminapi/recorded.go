@@ -46,7 +46,8 @@ type Recorded struct {
 // RecordedRun is a run from history. It omits the definition texts, which may contain credentials.
 type RecordedRun struct {
 	history.Run
-	// NextEntries is the Choice.After value for the run's next page of entries. For a shortened run, paging starts from the top.
+	// NextEntries is the Choice.After value for the run's next page of entries. If entries were omitted from the middle of the
+	// run, paging starts again at the first entry.
 	NextEntries string `json:"nextEntries,omitempty"`
 	// Whole is set by a client that has read all pages of entries, so that the timeline is not shortened.
 	Whole bool `json:"-"`
@@ -109,7 +110,7 @@ type Archive interface {
 	// Summaries lists the chosen runs, the latest start first.
 	Summaries(ctx context.Context, c Choice, f RunFilter) ([]history.Summary, error)
 	Counts(ctx context.Context, c Choice, f RunFilter, by history.Grouping) ([]history.Count, error)
-	// Recorded returns the runs with the chosen ID. It includes their data if data is set.
+	// Recorded returns the runs with the chosen ID, optionally including their data.
 	Recorded(ctx context.Context, c Choice, data bool) (Recorded, error)
 	// Forget erases the runs with the chosen ID. They must have one sender, and must all have ended.
 	Forget(ctx context.Context, c Choice) (Forgotten, error)

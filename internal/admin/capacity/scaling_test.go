@@ -16,7 +16,7 @@ var limits = Limits{Min: 2, Max: 10}
 // same returns n copies of a report.
 func same(n int, r Report) []Report { return slices.Repeat([]Report{r}, n) }
 
-// decide feeds the same sample to the policy repeatedly, and returns the first decision that changes the number.
+// decide feeds the same sample to the policy repeatedly, and returns the first decision that changes the number of dispatchers.
 func decide(l Limits, s Sample, most time.Duration) (d Decision, after time.Duration) {
 	var past Past
 	begin := time.Unix(1e9, 0)

@@ -235,7 +235,7 @@ func TestFlowsShowsNothingThatIsNotSo(t *testing.T) {
 	f := &Fleet{Dispatchers: []Dispatcher{served(t, "a", map[string][]any{adminapi.ActivityPath: {}, adminapi.FlowsPath: {
 		adminapi.Step{Flow: "shop/p", Kind: "Parallel", Channel: "shop/p-kn-parallel", Subscription: "shop/idle", Name: "idle"},
 		adminapi.Step{Flow: "shop/p", Kind: "Parallel", Channel: "shop/p-kn-parallel", Subscription: "shop/behind", Name: "behind", Lag: 1},
-		// Three events are stored for a retry, but only one really waits: one is in flight at this step, and one at the next.
+		// Three events are stored for a retry, but only one really waits. The other two are in flight, at this step and at the next.
 		adminapi.Step{Channel: "shop/c", Subscription: "shop/c", Destination: "http://price", Lag: 3, Waiting: 3, Attempts: 1, Passed: 1},
 	}})}}
 	out, errs, _ := run(t, "kubectl-sidestep", f, "flows")
@@ -398,7 +398,7 @@ func TestALocalProcessIsAskedUnlessAClusterIsMeant(t *testing.T) {
 	}
 }
 
-// A suggested follow-up command must repeat flags such as -n, or it would target a different namespace, cluster or process.
+// A suggested follow-up command must repeat flags such as -n, so that it targets the same namespace, cluster and process.
 func TestCommandsToTypeNextHaveTheFlagsOfThisOne(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ name, line, want string }{

@@ -132,7 +132,7 @@ func (a *app) printDatum(name string, d *history.Data) {
 	}
 }
 
-// doubtsOf returns warnings that the history of the runs in seen may be incomplete.
+// doubtsOf returns warnings that the history of the given runs may be incomplete.
 func (a *app) doubtsOf(id string, seen *adminapi.Seen) []string {
 	reach := adminapi.Reach{Away: seen.Reach.Away}
 	for _, g := range seen.Reach.Gaps {

@@ -12,8 +12,8 @@ type Budget struct {
 	mu    sync.Mutex
 	total int64
 	used  int64
-	// turns lists the queues that have waiters, in round-robin order. queues holds the callers blocked in Acquire, by namespace.
-	// Blocked uploads are queued in the uploads field instead.
+	// turns lists the queues that have waiters, in round-robin order. The queues map holds the callers blocked in Acquire, by
+	// namespace. Blocked uploads are queued in the uploads field instead.
 	turns  []*queue
 	queues map[string]*queue
 	// nextWaits is set while the first waiter is blocked for lack of memory. New requests must not overtake it.
@@ -173,8 +173,7 @@ func (b *Budget) granted(ctx context.Context, w *waiter) bool {
 	}
 }
 
-// Force takes n bytes immediately, even if that exceeds the budget, in which case later callers wait. It is for data that is
-// already in memory.
+// Force takes n bytes immediately, for data that is already in memory. If that exceeds the budget, later callers have to wait.
 func (b *Budget) Force(n int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -25,7 +25,7 @@ func send(b *Budget, namespace string, n int64) (s *sender, began bool) {
 	return s, s.Begin(b, namespace, time.Now(), n)
 }
 
-// fill begins uploads until the namespace has used up its share.
+// fill starts one upload after another until the namespace has used up its share.
 func fill(t *testing.T, b *Budget, namespace string, n int64) (all []*sender) {
 	t.Helper()
 	for range 10_000 {

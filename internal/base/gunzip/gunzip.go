@@ -21,8 +21,8 @@ func Is(coding string) bool {
 	return strings.EqualFold(coding, "gzip") || strings.EqualFold(coding, "x-gzip")
 }
 
-// Bytes decompresses data, and fails if the result exceeds limit bytes. Before it allocates the result, it passes the size to
-// reserve, which can refuse by returning an error.
+// Bytes decompresses data, and fails if the result's size in bytes exceeds the limit. Before allocating the result, it calls
+// reserve(size), which can refuse by returning an error.
 func Bytes(data []byte, limit int, reserve func(bytes int) error) ([]byte, error) {
 	if len(data) == 0 {
 		return data, nil

@@ -105,7 +105,7 @@ func (o *editedOrder) post() {
 	o.must(o.Dispatcher.Publish(o.t.Context(), v.ByLog("n/order-kn-sequence-1"), &event.Event{SpecVersion: "1.0", ID: "o1", Source: "/shop", Type: "t"}))
 }
 
-// says repeats the CLI command in line until its output contains want.
+// says repeats the given CLI command until its output contains want.
 func (o *editedOrder) says(line, want string) {
 	o.t.Helper()
 	_, _, admin := o.Addresses()

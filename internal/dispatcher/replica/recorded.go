@@ -231,7 +231,7 @@ func shownTarget(target string) string {
 	return target
 }
 
-// tasksOf lists the tasks in the definition of a workflow or Sequence. If it cannot, it returns nil and the run is shown without.
+// tasksOf lists the tasks in the definition of a workflow or Sequence. On failure it returns nil, and the run is shown without tasks.
 func (a archive) tasksOf(kind, definition string) (tasks []adminapi.Task) {
 	var list struct{ Steps []string }
 	switch {

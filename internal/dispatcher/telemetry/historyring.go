@@ -19,7 +19,7 @@ type lane struct {
 	namespace   string
 	chunks      []chunk
 	began, last int64 // end times of the first and the latest entry
-	since       int64 // only entries before this time have been evicted; 0 if none have
+	since       int64 // entries are complete from this time on; 0 if none has been evicted
 }
 
 // idleLane is how long a namespace must be inactive for its entries to be evicted first, when the ring has too many namespaces.
@@ -98,7 +98,7 @@ func (r *ring) drop(now int64) (gone chunk) {
 	return gone
 }
 
-// completeSince returns the time since which the ring holds all hops of a namespace, or of all namespaces if it is "".
+// completeSince returns the time from which the ring holds every hop of a namespace. An empty namespace means all namespaces.
 func (r *ring) completeSince(namespace string) int64 {
 	since := r.since
 	if namespace == "" {

@@ -72,7 +72,7 @@ func (s *meters) each(c *adminapi.Choice, visit func(m *meter, channel, subscrip
 		if step := steps[m.key]; step != nil {
 			log, subscription = step.Channel.LogName(), step.FullName()
 		} else if steps != nil && m.inFlow {
-			return true // skip a removed step, whose subscription may now call a different one
+			return true // skip a removed step, whose subscription may now call a different step
 		}
 		if c.Has(m.flow, log, subscription) {
 			visit(m, log, subscription)

@@ -86,8 +86,8 @@ func TestASpanSaysWhatWasSentWhere(t *testing.T) {
 	}
 }
 
-// A failed call in a pod gets a span too. The event is then stored and retried. Those spans are children of the call that
-// produced the event, not of the failed call.
+// A failed call in a pod gets a span too. The spans for storing and retrying the event are children of the call that produced the
+// event, not of the failed call.
 func TestAFailureInAPodIsASpan(t *testing.T) {
 	t.Parallel()
 	f := newFlow(t, sdk.AlwaysSample(), channel.Colocated, channel.Colocated)

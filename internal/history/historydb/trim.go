@@ -11,12 +11,13 @@ import (
 const flowSizes = `(SELECT namespace, flow, bytes FROM sidestep_flows
 	UNION ALL SELECT namespace, flow, octet_length(text) + 200 FROM sidestep_definitions) AS sizes`
 
-// graceAtCap is a shorter history.DefinitionGrace, used when the database is over its size cap. It is still long enough, because
+// graceAtCap replaces history.DefinitionGrace while the database is over its size cap. This shorter period is still safe, because
 // a definition that is in use is written again every minute.
 const graceAtCap = 10 * time.Minute
 
-// trim deletes runs and their definitions while history exceeds its cap, up to about budget bytes. It deletes the oldest runs of
-// the largest flow in the largest namespace, so that a busy flow does not evict the history of a quiet one.
+// trim deletes runs and their definitions while history exceeds its cap. It stops after freeing about the given number of bytes.
+// It deletes the oldest runs of the largest flow in the largest namespace, so that a busy flow does not evict the history of a
+// quiet one.
 func (db *DB) trim(t *tx, budget int64) (more bool, err error) {
 	for budget > 0 {
 		if err := t.writeTotals(); err != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// The client stays configured for one replica, as a dispatcher does until it is replaced. At the end the first member loses its
-// volume, so that only the new replicas remain.
+// The client stays configured for one replica, like a dispatcher that has not been replaced yet. At the end the first member
+// loses its volume, so that only the new replicas remain.
 func TestAStoreOfOneGrowsToThreeUnderLoad(t *testing.T) {
 	long(t)
 	for name, grow := range map[string]func(*testing.T, []*process){

@@ -230,7 +230,7 @@ func TestWhatIsWrongWithAFileIsToldBeforeAnythingStarts(t *testing.T) {
 func TestARunCanBeStopped(t *testing.T) {
 	came := make(chan struct{}, 1)
 	step := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		io.Copy(io.Discard, r.Body) // read the body, or net/http does not cancel the context on a disconnect
+		io.Copy(io.Discard, r.Body) // net/http cancels the context on a disconnect only once the body has been read
 		came <- struct{}{}
 		<-r.Context().Done()
 	}))

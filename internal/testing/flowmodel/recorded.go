@@ -34,7 +34,8 @@ func (h *History) judgeRecords(orders []*order) (err error) {
 	}
 }
 
-// judgeRuns checks the recorded runs of the orders that share an ID. left lists their runs that the System still stores.
+// judgeRuns checks the recorded runs of the orders that share an ID. The last argument lists the orders' runs that the System
+// still stores.
 func (h *History) judgeRuns(orders []*order, runs []history.Run, left []Stay) error {
 	var faults []error
 	fault := func(format string, args ...any) {

@@ -78,7 +78,7 @@ func (v *verdict) compare(at string, got, want any, which fields) {
 	for same < min(len(a), len(b)) && a[same] == b[same] {
 		same++
 	}
-	if same > maxShown/2 { // skip the common prefix, or truncation might hide the difference
+	if same > maxShown/2 { // skip the common prefix, so that truncation does not hide the difference
 		a, b = append([]byte("..."), a[same-20:]...), append([]byte("..."), b[same-20:]...)
 	}
 	v.fail("%s: got %s, want %s", at, brief(a), brief(b))

@@ -49,7 +49,8 @@ type world struct {
 
 type appointment struct {
 	at time.Time
-	// outside marks an event or late answer. It runs after other appointments for the same time, so a task starting then gets it.
+	// outside marks the arrival of an event or late answer. Arrivals run after other appointments for the same time, so that a
+	// task starting at that time does not miss them.
 	outside bool
 	do      func()
 }

@@ -21,8 +21,8 @@ type SidestepChannel struct {
 
 	// Unreadable is the decoding error that left Spec empty, or "" if the object was decoded: see UnmarshalJSON.
 	Unreadable string `json:"-"`
-	// BackoffMax maps each subscriber's UID to its delivery.backoffMax, and "" to the channel's own. Knative 1.24 writes that
-	// field, but the older Knative Go types that we use lack it.
+	// BackoffMax maps each subscriber's UID to its delivery.backoffMax. The key "" holds the channel's own value. Knative 1.24
+	// writes that field, but the older Knative Go types that we use lack it.
 	BackoffMax map[types.UID]string `json:"-"`
 }
 
@@ -65,7 +65,7 @@ type SidestepChannelSpec struct {
 	// History configures the history of runs that start in the channel. If nil, only workflow runs are recorded, for a week.
 	// +optional
 	History *History `json:"history,omitempty"`
-	// Answers says whether a sender or an outer flow that waits for an event's answer gets it. If nil, config-sidestep decides.
+	// Answers says whether an event's answer is returned to a waiting sender or outer flow. If nil, config-sidestep decides.
 	// +optional
 	Answers *bool `json:"answers,omitempty"`
 	// Partitions is the number of log partitions. That many dispatchers can share the work, even with PerKey ordering. If 0, the
@@ -136,8 +136,8 @@ type BrokerOfChannel struct {
 type TriggerOfChannel struct {
 	// Broker is "namespace/name" of the Broker's channel.
 	Broker string `json:"broker"`
-	// Attributes come from the Trigger's spec.filter, and Filters from its spec.filters. An event
-	// must match both; the controller writes one of them at most.
+	// Attributes come from the Trigger's spec.filter, and Filters from its spec.filters. The controller sets at most one of the
+	// two. If both are set anyway, an event must match both.
 	// +optional
 	Attributes map[string]string `json:"attributes,omitempty"`
 	// +optional
@@ -242,7 +242,7 @@ type Place struct {
 }
 
 // EarlyDeletion says whether payloads may be deleted as soon as their record is acked. That is safe only if the log has a single
-// group, so every dispatcher must stop doing it before a second group is created.
+// group, so every dispatcher must stop deleting early before a second group is created.
 type EarlyDeletion string
 
 // The states of EarlyDeletion. The empty value means that early deletion is off.
@@ -258,8 +258,8 @@ type Position struct {
 	// Subscriber is the subscription's last known spec. An entry in spec.subscribers takes precedence.
 	Subscriber eventingduckv1.SubscriberSpec `json:"subscriber"`
 	State      PositionState                 `json:"state"`
-	// Group is the UID of an earlier subscription with the same name, whose stored events this one has adopted. If set,
-	// dispatchers use it as the subscription's UID.
+	// Group is the UID of an earlier subscription with the same name, whose stored events this subscription has adopted. If Group
+	// is set, dispatchers use it in place of this subscription's UID.
 	// +optional
 	Group string `json:"group,omitempty"`
 	// Restoring is set after a restore from backup. It pauses the subscription until the backup's other flows exist again.

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/hack/bench/internal/workload"
 )
 
-// NetHTTP serves on l until ctx ends, and forwards each event through the steps at the URL base, using net/http.
+// NetHTTP serves on l until ctx ends. It uses net/http to forward each event through the steps at the given base URL.
 func NetHTTP(ctx context.Context, l net.Listener, base string) error {
 	steps, err := workload.StepTargets(base)
 	if err != nil {

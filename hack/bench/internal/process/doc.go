@@ -8,5 +8,6 @@
 //	(parent dies) --- stdin closes -----> WithParent's context ends
 //	              --- Pdeathsig --------> gone, whatever it does
 //
-// Start leaves only the goroutines of os/exec running, and Stop waits for them. WithParent starts one that reads stdin until EOF.
+// Start leaves only the goroutines of os/exec running, and Stop waits for them. WithParent starts a goroutine that reads stdin
+// until EOF.
 package process

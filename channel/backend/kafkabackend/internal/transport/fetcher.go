@@ -40,8 +40,8 @@ var pollWaits = []time.Duration{
 const (
 	// fetchBytes limits the size of a fetch response, unless a single batch is larger.
 	fetchBytes = 4 << 20
-	// idleLaneLimit is the number of readers in lane 0 above which active readers are sent to other lanes. They would make lane
-	// 0's poll return often, and the broker scans all of a poll's partitions for every response.
+	// idleLaneLimit is how many readers lane 0 may have before active readers are sent to other lanes. Active readers would make
+	// lane 0's poll return often. That is costly, because the broker scans all of a poll's partitions for every response.
 	idleLaneLimit = 128
 )
 

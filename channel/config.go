@@ -21,7 +21,7 @@ type Config struct {
 	Backend backend.Backend
 	Sender  egress.Sender
 	// ShadowSender calls shadow services, which get a copy of a step's events for comparison. It is separate from Sender so that
-	// a slow shadow cannot delay a step. If it is nil, shadows are not called.
+	// a slow shadow cannot delay a step. If ShadowSender is nil, shadows are not called.
 	ShadowSender egress.Sender
 	// Key signs internal record headers (HMAC-SHA256). It needs at least 16 bytes. Dispatchers that share a log must share the key.
 	Key []byte

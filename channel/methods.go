@@ -35,8 +35,8 @@ func (d *Dispatcher) Apply(t *Table) (uint64, error) {
 // Hold returns the current table, and pins it until the caller calls Release on the View.
 func (d *Dispatcher) Hold() *View { return d.engine.Tables.Hold() }
 
-// Observed returns the epoch (version number) of the oldest routing table that a publish or a delivery still uses. Once it
-// reaches the epoch that Apply returned, no event is routed by an older table.
+// Observed returns the epoch (version number) of the oldest routing table that a publish or a delivery still uses. Once the
+// result reaches the epoch that Apply returned, no event is routed by an older table.
 func (d *Dispatcher) Observed() uint64 { return d.engine.Tables.Observed() }
 
 // ObservedOf returns, for each channel ("namespace/name"), the epoch of the oldest table that may still route events to it.
@@ -51,8 +51,8 @@ func (d *Dispatcher) SetKeys(keys ...[]byte) error { return d.engine.Signer.SetK
 // Epoch returns the epoch of the current table, or 0 before the first Apply.
 func (d *Dispatcher) Epoch() uint64 { return d.engine.Tables.Current().Epoch() }
 
-// Edits returns when this process saw changes to the flow of subscription uid. Such a change can move waiting events to another
-// subscription without notifying the Observer.
+// Edits returns the times at which this process saw changes to the given subscription's flow. Such a change can move waiting
+// events to another subscription without notifying the Observer.
 func (d *Dispatcher) Edits(uid string) flow.Edits { return d.engine.Edits(uid) }
 
 // DeadLetters lists dead letters that are kept because they have no sink: see [letters.Store.DeadLetters].
@@ -90,7 +90,7 @@ func (d *Dispatcher) Replay(ctx context.Context, c ReplayChoice, to *egress.Targ
 func (d *Dispatcher) UnderWay(f func(*UnderWay)) { d.engine.UnderWay(f) }
 
 // Publish stores the incoming event e in channel c, which must belong to a View that the caller holds. It returns nil once e is
-// durable, or else the backend's error. If e was definitely not stored, its payload is deleted.
+// durable, and the backend's error on failure. If e was definitely not stored, e's payload is deleted.
 func (d *Dispatcher) Publish(ctx context.Context, c *Channel, e *event.Event) error {
 	return d.engine.Publish(ctx, c, e)
 }
@@ -132,7 +132,7 @@ func (d *Dispatcher) Accept(ctx context.Context, c *Channel, e *event.Event, sen
 	return d.engine.Accept(ctx, c, e, sender)
 }
 
-// BeginsEarly reports whether the first step of c could receive the large event e while its data is still being stored. If so,
+// BeginsEarly reports whether the first step of c could receive the large event e while e's data is still being stored. If so,
 // Claims.Begin is faster than Claims.Store.
 func (d *Dispatcher) BeginsEarly(c *Channel, e *event.Event) bool { return d.engine.BeginsEarly(c, e) }
 
@@ -145,8 +145,8 @@ func (d *Dispatcher) Err() error { return d.engine.Err() }
 // Totals returns the sums of State.InFlight and State.Parked over all subscriptions.
 func (d *Dispatcher) Totals() (inFlight, parked int) { return d.engine.Totals() }
 
-// Statuses returns the status of each subscription selected by want, in no particular order. It queries the backend for each one,
-// and sets Status.Unknown if the query fails.
+// Statuses returns the status of each subscription that the given filter selects, in no particular order. It queries the backend
+// for each subscription, and sets Status.Unknown if the query fails.
 func (d *Dispatcher) Statuses(ctx context.Context, want func(*Channel, *Subscription) bool) ([]Status, error) {
 	return d.engine.Statuses(ctx, want)
 }
@@ -155,7 +155,8 @@ func (d *Dispatcher) Statuses(ctx context.Context, want func(*Channel, *Subscrip
 // wait for a sink, for a retry, or for a step's rate or concurrency limit.
 func (d *Dispatcher) Windows(minShare float64) (all []Window) { return d.engine.Windows(minShare) }
 
-// Shadows returns, in no particular order, the steps that have a shadow: a second service whose answers are compared with theirs.
+// Shadows returns the steps that have a shadow, in no particular order. A shadow is a second service whose answers are compared
+// with the step's.
 func (d *Dispatcher) Shadows() []Shadowed { return d.engine.Shadows() }
 
 // CircleOf returns the comma-separated names of the Triggers that currently form a reply loop with s, or "" if there is no loop.
@@ -239,9 +240,9 @@ func (d *Dispatcher) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error)
 	return d.runs.Runs(ctx, c)
 }
 
-// StartScheduled stores the event that starts a scheduled workflow run. due is the time of this run, and next is the time of the
-// following one. Calls before next start only one run, even from several dispatchers, if these share a payload store. Outside
-// senders cannot use the name by which the calls are deduplicated.
+// StartScheduled stores the event that starts a scheduled workflow run. It takes the due times of this run and of the next. Until
+// the next run is due, repeated calls start only one run, even across dispatchers if they share a payload store. Outside senders
+// cannot use the name by which the calls are deduplicated.
 func (d *Dispatcher) StartScheduled(ctx context.Context, log string, due, next time.Time) error {
 	return d.workflows.StartScheduled(ctx, log, due, next)
 }
@@ -251,8 +252,8 @@ func (d *Dispatcher) Outline(w *flow.Workflow) ([]workflow.Outlined, error) {
 	return d.workflows.Outline(w)
 }
 
-// Stalled returns an error if a workflow run hogs the CPU: it has computed for a minute while other runs waited that long. Only
-// ending the process stops such a computation.
+// Stalled returns an error if one workflow run has hogged the CPU for a minute while other runs waited all that time. The only
+// way to stop such a computation is to end the process.
 func (d *Dispatcher) Stalled() error { return d.workflows.Stalled() }
 
 // RunsHeldUp returns how many workflow runs are waiting for the CPU, and how many are waiting for memory.
@@ -306,17 +307,17 @@ func (d *Dispatcher) LearnMigrations(ctx context.Context) error {
 }
 
 // ShareVersions protects events when processes see a change to a flow at very different times. The processes must share their
-// consumer groups and a payload store. Each calls ShareVersions before it replaces the table former with next. From then on, an
-// event whose flow version is too new for this process waits for a process that has that version.
+// consumer groups and a payload store. Before switching tables, each process calls ShareVersions with the old and the new table.
+// From then on, an event whose flow version is too new for this process waits for a process that has that version.
 func (d *Dispatcher) ShareVersions(ctx context.Context, former, next *Table) {
 	d.engine.ShareVersions(ctx, former, next)
 }
 
 // ReleaseVersions unblocks events that wait for a newer flow version (see ShareVersions), by declaring this process's version the
-// newest. It reports whether want selected any flow whose versions are shared.
+// newest. It reports whether the given filter selected any flow whose versions are shared.
 func (d *Dispatcher) ReleaseVersions(ctx context.Context, want func(*Channel, *Subscription) bool) (found bool, _ error) {
 	return d.engine.ReleaseVersions(ctx, want)
 }
 
-// FlowsBehind counts the flows of which this process has an outdated version that made an event wait within the last minute.
+// FlowsBehind counts the flows in which, within the last minute, an event had to wait because this process's version is outdated.
 func (d *Dispatcher) FlowsBehind() int { return d.engine.Versions.Behind() }

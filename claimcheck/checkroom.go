@@ -147,7 +147,7 @@ func (r *Checkroom) Storing() []string {
 }
 
 // Holds reports whether a store is still in use: it has payloads or metadata objects (notes, notices), or this process is writing
-// to it. For a store that is no longer current, a result of false is final.
+// to it. Once Holds returns false for a store that is no longer current, it always will.
 func (r *Checkroom) Holds(ctx context.Context, id string) (bool, error) {
 	s, err := r.store(id)
 	if err != nil {
@@ -192,7 +192,7 @@ type Payload struct {
 	Owner string
 	// ContentType is the content type given by the sender. Values longer than MaxContentType are refused.
 	ContentType string
-	// Head is the data read so far, and Rest yields the remainder. Store does not keep Head.
+	// Head is the data read so far, and Rest yields the remainder. Checkroom.Store does not retain Head.
 	Head []byte
 	Rest io.Reader
 	// Length is the announced length, or negative if unknown. A payload of any other length is refused as truncated.
@@ -204,8 +204,8 @@ type Payload struct {
 	Same *Claim
 }
 
-// Store writes a payload in one pass and returns the claim to it. When it fails, nothing is stored. It
-// returns a Store's errors, a QuotaError, ErrTooLarge, ErrLength or ErrSlow, and errors of Rest and ctx unchanged.
+// Store writes a payload in one pass and returns the claim to it. On failure, nothing is stored. The error is a QuotaError,
+// ErrTooLarge, ErrLength, ErrSlow, or an error of the underlying store. Errors from p.Rest and ctx are returned unchanged.
 //
 // Callers store the payload, then publish its record, then answer the sender. If the process dies in between, it leaves an
 // unreferenced object, which is swept when it expires.
@@ -218,7 +218,7 @@ func (r *Checkroom) Store(ctx context.Context, p Payload) (Claim, error) {
 	return c, nil
 }
 
-// Memory returns the most bytes of memory that Store needs for a payload of the given length, which is negative if unknown.
+// Memory returns the most bytes of memory that r.Store needs for a payload of the given length. Pass a negative length if unknown.
 func (r *Checkroom) Memory(length int64) int64 {
 	n := int64(readaheadChunks*chunkSize + macChunk)
 	if length >= 0 {

@@ -49,8 +49,8 @@ func (k *Keys) Header(c Claim) (string, error) {
 	return urlText.EncodeToString(k.sign(forHeader, appendClaim([]byte{formatVersion}, &c))), nil
 }
 
-// ParseHeader verifies and decodes a claim header from a record of owner. ErrSignature and ErrOwner
-// mean that the record's payload is not a claim.
+// ParseHeader verifies and decodes a claim header from a record of the given channel. ErrSignature and ErrOwner mean that the
+// header must not be treated as a claim.
 func (k *Keys) ParseHeader(header, owner string) (Claim, error) {
 	signed, err := decode(header)
 	if err != nil {

@@ -64,7 +64,7 @@ func TestTwoProcessesThatRenewDoNotUndoEachOther(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := short.Carry(t.Context(), c, owner); err != nil { // renew again with a shorter TTL, which must not shorten its life
+	if _, err := short.Carry(t.Context(), c, owner); err != nil { // renew again with a shorter TTL, which must not shorten the payload's life
 		t.Fatal(err)
 	}
 	f.clock.add(ttl - time.Minute)

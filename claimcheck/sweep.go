@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Oldest returns when the oldest unacked record of a namespace was stored, across all its channels and groups, or the zero time
-// if there is none. If it returns an error, no payload of that namespace is swept.
+// Oldest returns the time at which a namespace's oldest unacked record was stored, across all its channels and groups. The time
+// is zero if there is no such record. After an error, no payload of that namespace is swept.
 type Oldest func(ctx context.Context, namespace string) (time.Time, error)
 
 // Swept counts the objects that a sweep deleted.
@@ -35,8 +35,8 @@ const (
 //	         is renewed first, see Carry
 //
 // Every record that refers to a payload was thus stored before the payload expired. If all unacked records of the namespace were
-// stored later, none refers to the payload. A stuck record keeps alive the payloads that expired after it was stored, but only in
-// its own namespace.
+// stored later, none refers to the payload. A stuck record keeps payloads alive only if they are in the same namespace and
+// expired after the record was stored.
 //
 // The order of these steps makes Sweep safe to run concurrently with publishers and other sweepers:
 //
@@ -45,9 +45,9 @@ const (
 //  3. the renewals and links of the candidates
 //  4. delete the candidates that have expired even with these, and did so before that record
 //
-// Meanwhile an event may move to a new record that step 2 misses. The process that moves it renews the payload if needed (Carry),
-// then publishes the new record, and only then acks the old one. So if step 2 missed the old record too, the renewal had already
-// been written, and step 3 sees it.
+// Meanwhile an event may move to a new record that step 2 misses. The moving process first renews the payload if needed (Carry),
+// then publishes the new record, and only then acks the old record. So if step 2 missed the old record too, the renewal had
+// already been written, and step 3 sees the renewal.
 func (r *Checkroom) Sweep(ctx context.Context, oldest Oldest) (Swept, error) {
 	var total Swept
 	var errs []error
@@ -98,8 +98,8 @@ func (w *sweep) run(ctx context.Context) error {
 	return errors.Join(w.markers(ctx), w.unknown)
 }
 
-// over reports whether an object with the expiry time until may be deleted: the time has passed, and all unacked records of the
-// namespace were stored after it.
+// over reports whether an object with the given expiry time may be deleted. That time must have passed, and all unacked records
+// of the namespace must have been stored after that time.
 func (w *sweep) over(ctx context.Context, namespace string, until time.Time) bool {
 	if !w.r.over(until) {
 		return false
@@ -158,7 +158,7 @@ func (w *sweep) part(ctx context.Context, part, parts uint64) error {
 		if err != nil {
 			return err
 		}
-		// Skip payloads that an unacked record may refer to. Do so before reading the renewals, or a concurrent one could be missed.
+		// Skip payloads that an unacked record may refer to. Do so before reading the renewals, so as not to miss a concurrent renewal.
 		if k, ok := w.candidate(o); ok && maphash.String(w.seed, o.Name)%parts == part && w.over(ctx, k.namespace, k.expires) {
 			candidates[k] = candidate{o.Size, k.expires}
 		}

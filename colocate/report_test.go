@@ -66,14 +66,14 @@ func TestADispatcherReadsWhatASidecarSaysOfItsLoad(t *testing.T) {
 	}
 	held := make(chan struct{})
 	release := sync.OnceFunc(func() { close(held) })
-	t.Cleanup(release) // unblock the step even if the test fails, or cleanup would hang
+	t.Cleanup(release) // unblock the step even if the test fails, so that cleanup does not hang
 	b.answer = func(int, *http.Request) int { <-held; return 0 }
 	rec := &recorder{Sender: w.client}
 	w.pods.sender = rec
 	w.apply("p")
 	for n, id := range []string{"1", "2", "3", "4", "5"} {
 		w.publish(ev(id))
-		// Send the events one at a time, because step a has three slots and refuses further chains.
+		// Send the events one at a time, because step "a" has three slots and refuses further chains.
 		await.For(w.t, "event "+id+" has come to b", func() bool {
 			l := loadOf(t, greeted(t, p), b)
 			return int(l.InFlight+l.Queue) == n+1
@@ -165,7 +165,7 @@ func TestChainsRunInPodsOfTheOwnZone(t *testing.T) {
 		w.settled()
 		wantStory(t, w, fmt.Sprintf(in, "near"))
 	}
-	// A change of the dispatcher's zone must take effect, because it may learn its zone after it has learned about the pods.
+	// A change of zone must take effect, because the dispatcher may learn about the pods before it learns its own zone.
 	moved := w.m
 	moved.Zone = "east"
 	if err := w.pods.SetMap(&moved); err != nil {

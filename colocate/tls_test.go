@@ -16,7 +16,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// certified creates a loopback certificate. It returns a function that configures a sidecar with it, and its PEM encoding.
+// certified creates a loopback certificate. It returns a function that makes a sidecar use the certificate, and the certificate as PEM.
 func certified(t testing.TB) (configure func(*sidecar.Config), certificate string) {
 	t.Helper()
 	key, public, err := sidecar.MakeCertificate(netip.MustParseAddr("127.0.0.1"))

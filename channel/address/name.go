@@ -9,9 +9,9 @@ import (
 // maxCapitals limits the capital letters in a path segment that counts as a name, such as "sendOrderMail".
 const maxCapitals = 4
 
-// Name derives two candidate names for a step from its address. short is the abbreviated address. path is the path alone, or ""
-// if that is unsuitable as a name. Both hide possible secrets as Display does, but allow capital letters in words. local reports
-// whether the host is this machine; short then shows only a port instead of a host name.
+// Name derives two candidate names for a step from its address. The first is the abbreviated address. The second is the path
+// alone, or "" if the path is unsuitable as a name. Both hide possible secrets as Display does, but allow capital letters in
+// words. The bool reports whether the host is this machine; if so, the first name shows only a port instead of a host name.
 func Name(address string) (short, path string, local bool) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" {
@@ -26,7 +26,7 @@ func Name(address string) (short, path string, local bool) {
 	path = strings.Join(parts, "/")
 	ip := net.ParseIP(u.Hostname())
 	short, local = Short(u.Scheme+"://"+u.Host+"/"+path), u.Hostname() == "localhost" || ip != nil && ip.IsLoopback()
-	// Do not offer the path as a name if part of it is masked, or if the host is a Kubernetes Service, whose name is the better one.
+	// Do not offer the path as a name if part of it is masked, or if the host is a Kubernetes Service, which makes a better name.
 	if hidden || strings.Contains(u.Host, ".svc") {
 		path = ""
 	}

@@ -89,7 +89,7 @@ func TestTargetThatIsNone(t *testing.T) {
 	}
 }
 
-// silent starts a server that reads requests but never answers. gone is signalled when the client hangs up.
+// silent starts a server that reads requests but never answers. The channel "gone" is signalled when the client hangs up.
 func (tr transport) silent(t *testing.T) (target *Target, arrived, gone <-chan struct{}) {
 	t.Helper()
 	a, g := make(chan struct{}, 16), make(chan struct{}, 16)

@@ -19,7 +19,7 @@ type lane struct {
 	index   int       // index in limiter.waiting
 	served  uint64    // when this lane last got a slot, as a value of limiter.turns; breaks ties between lanes
 
-	beyond   bool          // the lane's first attempt in flight was admitted over the host's limit
+	beyond   bool          // the lane's first attempt in flight was allowed to exceed the host's limit
 	limit    float64       // this lane's own concurrency limit, or 0 for none
 	lowered  time.Time     // when this lane's limit was last lowered
 	failures uint8         // failures since the last answer
@@ -37,15 +37,16 @@ type lane struct {
 }
 
 const (
-	// aloneAfter is how long a URL path must be the only one in use on its server before it may take all of the server's slots.
+	// aloneAfter is how long a server must get requests for only one URL path before that path may take all of the server's slots.
 	aloneAfter = 10 * time.Minute
 	// ownFailures is how many consecutive failures of one URL path may lower the whole server's limit while other paths get
 	// answers. Further failures are blamed on that path alone.
 	ownFailures = 3
 )
 
-// begin starts an attempt on l if a slot is available, and reports whether it did. If none is, a few URL paths with nothing in
-// flight may still start one attempt each, because the limit is only an estimate and all current attempts may be hanging.
+// begin starts an attempt on l if allowed, and reports whether it did. That normally takes a free slot. But a few URL paths with
+// nothing in flight may start one attempt each without a slot, because the limit is only an estimate and all current attempts may
+// be hanging.
 func (g *limiter) begin(l *lane) bool {
 	switch free := g.free(l); {
 	case l.full():
@@ -71,7 +72,7 @@ func (g *limiter) end(l *lane) {
 	}
 }
 
-// endBeyond releases l's permission to exceed the limit, so that another lane can use it.
+// endBeyond takes back l's permission to exceed the limit, so that another lane can get that permission.
 func (g *limiter) endBeyond(l *lane) {
 	if l.beyond {
 		l.beyond = false

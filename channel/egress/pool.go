@@ -69,8 +69,8 @@ func (c *Client) poolFor(addr, limitKey string) *pool {
 	return p
 }
 
-// take returns an idle connection. It dials a new one if there is none or if fresh is set. If open is set, it skips connections
-// that the OS knows to be closed.
+// take returns an idle connection, or dials a new one if there is none. The flag "fresh" makes take always dial. The flag "open"
+// makes it skip connections that the OS knows to be closed.
 func (p *pool) take(ctx context.Context, deadline time.Time, fresh, open bool) (*conn, error) {
 	for !fresh {
 		c := p.pop()
@@ -279,8 +279,8 @@ func (b *buffers) inbox() *inbox {
 	return in
 }
 
-// read parses a response header into in, reusing the memory of the previous one. Events decoded earlier are unaffected, because
-// event.FromFields copies the strings.
+// read parses a response header into the inbox, reusing the previous header's memory. Events decoded earlier are unaffected,
+// because event.FromFields copies the strings.
 func (in *inbox) read(r *bufio.Reader) error {
 	if err := in.header.Read(r); err != nil {
 		return err
@@ -315,7 +315,7 @@ func (o *outbox) add(parts ...string) {
 	}
 }
 
-// field adds a header. Line breaks in it become spaces, or they would begin another header.
+// field adds a header. It replaces line breaks with spaces, so that they cannot begin another header.
 func (o *outbox) field(name, value string) {
 	head := append(append(append(o.head, name...), ": "...), value...)
 	line := head[len(o.head):]

@@ -33,8 +33,8 @@ type Relay interface {
 	Lend(n int64) (size int64, giveBack func())
 }
 
-// slowAnswer is how long a step is expected to tolerate a request whose body is still being streamed. If the request fails after
-// that, the slow sender may be at fault, so Forward asks for a retry.
+// slowAnswer is how long a step is expected to wait for a request body that is still being streamed. A later failure may be the
+// fault of the previous step, which writes that body too slowly, so Forward asks for a retry.
 const slowAnswer = time.Second
 
 // Stream is an answer that is still arriving, together with the attempt that forwards it to the next step. Whoever calls Forward
@@ -79,8 +79,8 @@ func (s *Stream) Forward(ctx context.Context, sender Sender, r *Request, timeout
 	}()
 }
 
-// Finish sends the last byte to the next step and returns the result, with durations measured from this call. called, if not nil,
-// receives the time at which the timeout starts, in Unix nanoseconds.
+// Finish sends the last byte to the next step and returns the result, with durations measured from this call. If the argument is
+// not nil, it receives the time at which the timeout starts, in Unix nanoseconds.
 func (s *Stream) Finish(called *atomic.Int64) Result {
 	began := time.Now()
 	s.called = called

@@ -14,7 +14,7 @@ const internalPrefix = "sidestep-"
 const literalsHeader = internalPrefix + "literals"
 
 // ToRecord encodes e for a backend, in the binary mode of the CloudEvents NATS binding. The record includes the transport headers
-// and extra, and shares its Data with e. Its key is the partitionkey extension.
+// and the given extra headers, and shares its Data with e. The record's key is the partitionkey extension.
 func ToRecord(e *Event, extra ...backend.Header) backend.Record {
 	h := make([]backend.Header, 0, 5+len(e.Attributes)+len(e.Transport)+len(extra))
 	AppendHTTPHeader(func(name, value string) {

@@ -28,7 +28,7 @@ const (
 )
 
 // parsing is a parser run that stops at the first error by calling runtime.Goexit. ANTLR's own error recovery takes minutes for
-// 30 kB of "(". A panic is just as slow, because every parser rule recovers and rethrows it.
+// 30 kB of "(". Stopping with a panic would be just as slow, because every parser rule recovers and rethrows it.
 type parsing struct {
 	*antlr.BailErrorStrategy
 	*antlr.DefaultErrorListener

@@ -106,7 +106,7 @@ func (c Context) Attach(e *event.Event) { e.SetContext(&c) }
 // OnlyRun returns a Context that keeps only c's Run.
 func (c Context) OnlyRun() Context { return Context{Run: c.Run} }
 
-// PassContext returns the answer of step s with a Context derived from that of the step's input event, got.
+// PassContext returns the answer of step s with a Context derived from that of the event that s received.
 func PassContext(s *Step, got, answer *event.Event) *event.Event {
 	before := ContextIn(got)
 	if s.exit == "" && before.ChosenAt == "" && before.Joined == "" && before.Run.Round == 0 {

@@ -42,14 +42,16 @@ func (s *Step) IdentityFor(way Way) string {
 	if identity := r.identitySince(way.Began, r.sums, s.Part.Number); identity != "" {
 		return identity
 	}
-	// The flow version that the event entered is forgotten. Recompute the identity, which works if the step kept its address.
+	// The flow's history no longer has the version that the event entered. Recompute the identity, which is possible if the step
+	// kept its address.
 	if i := r.numberIn(way.Began, r.sums, s.Part.Number); i >= 0 && way.Began.at(i) == r.sums.at(s.Part.Number) {
 		return r.identityAt(way.Began, i, s.address())
 	}
 	return s.identity
 }
 
-// IdentityOf returns the identity of the step that an event stored for s is meant for, even if that step was moved or removed.
+// IdentityOf returns the identity of an event's intended step. The event was stored for s, but its step may since have been moved
+// or removed.
 func (s *Step) IdentityOf(were Steps, way Way) string {
 	if to, _ := s.StepFor(were, way); to != nil {
 		return to.IdentityFor(way)
@@ -58,8 +60,8 @@ func (s *Step) IdentityOf(were Steps, way Way) string {
 	return cmp.Or(s.row.identitySince(cmp.Or(way.Began, order), order, i), s.identity)
 }
 
-// identitySince returns the oldest known Identity of the step at index number in version, or "". It searches the flow's history
-// back to the version earlier.
+// identitySince returns a step's oldest known Identity, or "". The last two arguments are a flow version and the step's index in
+// it. The search goes back through the flow's history as far as the given earlier version.
 func (r *row) identitySince(earlier, version Steps, number int) string {
 	for _, v := range r.between(earlier, version) {
 		if i := r.numberIn(v.Steps, version, number); i >= 0 && i < len(v.Identities) {
@@ -69,7 +71,7 @@ func (r *row) identitySince(earlier, version Steps, number int) string {
 	return ""
 }
 
-// numberIn maps a step number in version to the same step's number in the earlier version, or to -1.
+// numberIn takes a step's number in one flow version, and returns its number in the given earlier version, or -1 if it had none.
 func (r *row) numberIn(earlier, version Steps, number int) int {
 	return slices.IndexFunc(r.fates(earlier, version), func(f fate) bool { return f.isOne() && f.now[0] == number })
 }
@@ -88,7 +90,7 @@ func (r *row) identityAt(version Steps, number int, address string) string {
 	return r.key.identity(address, before, all)
 }
 
-// identity computes a step's Identity. all counts the steps with this address, and before counts those that precede this step.
+// identity computes a step's Identity from its address, the number of earlier steps with that address, and the total number with it.
 func (k rowKey) identity(address string, before, all int) string {
 	return scope.Of(k.namespace, k.flow, strconv.FormatBool(k.filter), address, strconv.Itoa(before), strconv.Itoa(all))
 }

@@ -23,8 +23,8 @@ type Step struct {
 	// ReplyBroker and DeadLetterBroker are also set if the channels belong to Brokers.
 	ReplyChannel, DeadLetterChannel *Channel
 	ReplyBroker, DeadLetterBroker   *Broker
-	// Next is the step that may receive this step's answer without it being stored first, or nil. A pod that runs both steps may
-	// always take that shortcut. The dispatcher may only if CallNext is set.
+	// Next is the step that may receive this step's answer without the answer being stored first, or nil. A pod that runs both
+	// steps may always take that shortcut. The dispatcher may take it only if CallNext is set.
 	Next     *Step
 	CallNext bool
 	// Chain is the chain that begins with this step, or nil if the step does not call a URL.
@@ -52,9 +52,9 @@ func (s *Step) ReplyOwner() string {
 // StoppedHere reports whether this process delivers nothing to the step.
 func (s *Step) StoppedHere() bool { return s.Subscription.StoppedHere() || s.Full() != nil }
 
-// Full returns why the step is paused automatically, or nil: repeated internal errors, or full dead letter storage.
+// Full returns an error if the step was paused automatically, either for repeated internal errors or for full dead letter storage.
 //
-// Full storage does not pause a removed step, which has little time to drain, or a step with a dead letter sink. A Broker does
+// Full storage pauses neither a removed step (which has little time to drain) nor a step with a dead letter sink. A Broker does
 // not count as a sink here, because it may have no matching Trigger.
 func (s *Step) Full() error {
 	if s.full == nil || (s.Channel.Draining || s.DeadLetter != nil && s.DeadLetterBroker == nil) && !errors.Is(s.full, panics.ErrInternal) {
@@ -63,18 +63,19 @@ func (s *Step) Full() error {
 	return s.full
 }
 
-// MayPassTo returns next if the configuration lets the answer of s reach next without being stored, and nil otherwise. The
-// parameter to is the channel or Broker that the answer is addressed to. call is true if the dispatcher may pass the answer on,
+// MayPassTo returns the given next step if the configuration lets the answer of s reach it without being stored, and nil
+// otherwise. The answer is addressed to the given channel or Broker. The bool is true if the dispatcher may pass the answer on,
 // and false if only a pod that hosts both steps may. channel/internal/engine makes further checks at run time.
 func (s *Step) MayPassTo(next *Step, to *Channel) (_ *Step, call bool) {
 	if to.ShortCircuit == Never || s.Unrepeatable || !next.Can(SkipLog) || next.Limited() {
 		return nil, false
 	}
 	if next.Channel.Namespace != s.Channel.Namespace {
-		return nil, false // store the answer, or next would run on the concurrency and memory budget of s's namespace
+		// Store the answer. Otherwise the next step would use the concurrency and memory budget of s's namespace.
+		return nil, false
 	}
 	if to.CarriesData() && !s.Channel.CarriesData() {
-		return nil, false // store the answer, because the next flow's steps need a link to its data
+		return nil, false // store the answer, because the next flow's steps need a link to the answer's data
 	}
 	return next, to.ShortCircuit == Always
 }
@@ -91,7 +92,8 @@ func (s *Step) NextInPod() *Subscription {
 // subscription is the next step. A Chain is immutable, and lives as long as its View.
 type Chain struct {
 	Steps []*Subscription // at least one, each with a Subscriber
-	// Followers are the Triggers that a pod may run next, each once, in any order. Only a lone step replying to a Broker has any.
+	// Followers are the Triggers that a pod may run next, each once, in any order. The list is empty unless the chain consists of
+	// one step that replies to a Broker.
 	Followers []Follower
 	// Memo is reserved for the Pods implementation, which caches its plan for this Chain here.
 	Memo atomic.Value
@@ -143,8 +145,8 @@ func (c *Chain) StepOf(s *Subscription) *Step {
 // Follows reports whether the step uid is one of the Followers.
 func (c *Chain) Follows(uid string) bool { return c.followers[uid] != nil }
 
-// Ran converts order, the subscriptions that a pod ran, to their Steps: the chain's first step, then some Followers. order is
-// empty for a chain without Followers, and Ran then returns all steps of the chain.
+// Ran returns the Steps of the given subscriptions, which a pod ran: the chain's first step, then some Followers. For a chain
+// without Followers the argument is empty, and Ran returns all steps of the chain.
 func (c *Chain) Ran(order []*Subscription) []*Step {
 	if len(order) == 0 {
 		return c.steps

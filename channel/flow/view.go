@@ -28,8 +28,8 @@ type View struct {
 
 type name struct{ namespace, name string }
 
-// NewView indexes t. full holds, by UID, the errors of steps that are paused because their dead letter storage is full. NewView
-// rejects a table in which two objects have the same name, because routing would then depend on map order.
+// NewView indexes t. The map holds, by UID, the errors of steps that are paused because their dead letter storage is full.
+// NewView rejects a table in which two objects have the same name, because routing would then depend on map order.
 func NewView(epoch uint64, t *Table, full map[string]error) (*View, error) {
 	return newView(epoch, t, full, nil)
 }

@@ -120,7 +120,7 @@ func (x *exchange) openLink(page *linkPage) (answer, error) {
 	return answer{status: http.StatusAccepted, text: text}, x.postAnswer(link, want.choice)
 }
 
-// checkChoice rejects a callback that does not pick one of the choices that the step declared. Without choices, all pass.
+// checkChoice rejects a callback that picks none of the step's declared choices. If the step declares none, every callback passes.
 func (x *exchange) checkChoice(link *channel.Link, want linkRequest) error {
 	named := link.Choices()
 	switch {
@@ -246,8 +246,8 @@ func linkRequestOf(query string) (want linkRequest, err error) {
 	return want, nil
 }
 
-// meantParameter returns the known query parameter that name is probably a typo of, or "". An ignored typo of "failed" would
-// count as success. The edit distance is at most 1, because 2 would also match "mailid".
+// meantParameter returns the known query parameter of which the given name is probably a typo, or "". If a typo of "failed" were
+// ignored, a failure would count as a success. The edit distance is at most 1, because 2 would take "mailid" for "failed".
 func meantParameter(name, value string) string {
 	name = strings.ToLower(name)
 	if name == "fail" || name == "failure" || name == "error" && value != "" {

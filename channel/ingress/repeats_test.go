@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// charging returns a fixture with one step, whose channel is modified by edit. wantCalls asserts how often the step was called.
+// charging returns a fixture with one step. edit() modifies the step's channel. wantCalls asserts how often the step was called.
 func charging(t *testing.T, step http.HandlerFunc, edit func(*channel.Channel)) (f *fixture, wantCalls func(int64)) {
 	t.Helper()
 	var calls atomic.Int64

@@ -116,8 +116,8 @@ type Part struct {
 	Subject string
 	// Name is the name of the branch's step, or the event type. Reason is why the branch failed.
 	Name, Reason string
-	// Role and Keys are used by workflows. For a run, Keys lists the keys that it listens to. For an answer or event, it
-	// identifies the wait that it is meant for. For an AnswerPart, it is the destination mailbox.
+	// Role and Keys are used by workflows. For a run, Keys lists the keys that the run listens to. For an answer or event, Keys
+	// identifies the intended wait. For an AnswerPart, Keys is the destination mailbox.
 	Role Role
 	Keys Keys
 	// Lines names the limit queues in which the part waits; see WaitIn.

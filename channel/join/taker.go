@@ -9,7 +9,8 @@ type Taker struct {
 	Name, Branches string
 }
 
-// Takers is an event's list of Takers, at most one per flow. It is separate from Tickets, where older releases reject extra fields:
+// Takers lists an event's Taker values, at most one per flow. They are not part of Tickets, because older releases reject a
+// ticket with extra fields. The format is:
 //
 //	<flow>.<name>.<branches>,...
 type Takers string

@@ -93,7 +93,8 @@ func (st *Store) clear(ctx context.Context, c *clearing) error {
 	return nil
 }
 
-// clearLog examines the first count letters of a side log, and processes up to limit selected ones. A limit of 0 means all.
+// clearLog examines the given number of letters from the start of a side log, and processes the selected ones, up to the given
+// limit. A limit of 0 means no limit.
 func (st *Store) clearLog(ctx context.Context, c *clearing, l *letterLog, count int64, limit int) (chosen int, _ error) {
 	o := records.Options{AtOnce: lettersAtOnce, Most: count}
 	if c.choice.Fits != nil || l.called != nil || l.chooses != nil || limit > 0 {
@@ -122,7 +123,8 @@ func (st *Store) clearLog(ctx context.Context, c *clearing, l *letterLog, count 
 	return len(o.Only), err
 }
 
-// clearLetter processes one letter. It returns records.ErrStays if the failure is specific to this letter. Other errors abort.
+// clearLetter processes one letter. It returns records.ErrStays if a failure concerns only this letter. Any other error aborts
+// the whole operation.
 func (st *Store) clearLetter(c *clearing, l *letterLog, rec *backend.Delivery) error {
 	letter, began := st.letterOf(rec, l), time.Now()
 	err := c.act(l, rec, &letter)
@@ -154,7 +156,7 @@ func (st *Store) clearLetter(c *clearing, l *letterLog, rec *backend.Delivery) e
 	return err
 }
 
-// canceller is an optional Engine extension that detects cancelled runs. Adding methods to Engine would break the released API.
+// canceller detects cancelled runs. It is an optional extension of Engine, because a new Engine method would break the released API.
 type canceller interface {
 	IsCancelled(s *flow.Step, e *event.Event) bool
 }
@@ -183,7 +185,7 @@ func (st *Store) record(s *flow.Step, rec *backend.Delivery, how flow.Ending, at
 	}
 	entered, _, _ := flow.Disclose(&rec.Record)
 	if e, err := st.Codec.Decode(&entered, s.Channel.LogName()); err == nil {
-		// For the failure time, prefer the one that the dispatcher wrote into the record to the broker's timestamp.
+		// Use the failure time that the dispatcher wrote into the record. Fall back to the broker's timestamp.
 		engine.LetterLeft(s, e, cmp.Or(flow.Due(&rec.Record), rec.Stored), how, at)
 	}
 }
@@ -219,8 +221,8 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	r.Header = flow.RecordedSteps(&rec.Record).AppendTo(r.Header)
 	r.Dedup = records.Again(rec).Dedup
 	undo := func() {}
-	// Clear the failure that the caller sees. Do it before publishing, since the new answer may arrive at once. A branch of a join
-	// is skipped, because its caller gets the join's answer.
+	// Clear the failure that the caller sees. Do so before publishing, since the new answer may arrive at once. Skip this for a
+	// branch of a join, because the caller gets the join's answer, not the branch's.
 	if engine, ok := st.Engine.(reopener); ok && !letter.InJoin {
 		undo = engine.Reopen(st.Working, letter.Event)
 	}

@@ -131,7 +131,7 @@ func (x *Codec) Encode(ctx context.Context, c *flow.Channel, e *event.Event, ext
 	return x.record(e, extra), nil
 }
 
-// record builds the record for e. If the record is too large, it drops the run header rather than lose the event.
+// record builds the record for e. If the record is too large, the run header is left out, so that the event is not lost.
 func (x *Codec) record(e *event.Event, headers []backend.Header) backend.Record {
 	r := event.ToRecord(e, headers...)
 	if x.MaxRecordBytes > 0 && r.Size() > x.MaxRecordBytes {

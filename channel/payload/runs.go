@@ -15,7 +15,7 @@ type RunRenewer interface {
 	RenewRun(ctx context.Context, c *flow.Channel, run *event.Event) (*event.Event, error)
 }
 
-// ClaimOf returns the claim for p. shared reports whether other records may refer to p. stored is false if p is not in the store.
+// ClaimOf returns the claim for p, whether other records may refer to p, and whether p is in the store.
 func ClaimOf(p event.Payload) (_ claimcheck.Claim, shared, stored bool) {
 	c, stored := p.(*claimed)
 	if !stored {
@@ -24,7 +24,7 @@ func ClaimOf(p event.Payload) (_ claimcheck.Claim, shared, stored bool) {
 	return c.claim, c.shared.Load() || c.retained.Load(), true
 }
 
-// Claimed returns the payload for a claim. If lent is set, the caller keeps ownership, and events that use it never delete it.
+// Claimed returns the payload for a claim. If lent is true, the caller keeps owning the payload, and events never delete it.
 func (c *Claims) Claimed(claim claimcheck.Claim, lent bool) event.Payload {
 	p := &claimed{claims: c, claim: claim, lent: lent}
 	p.shared.Store(lent)

@@ -12,7 +12,7 @@ import (
 
 // Backlog counts the remaining records of some consumer groups, in their logs and side logs.
 type Backlog struct {
-	// Unsettled counts the events still to be delivered. A group without any may be removed.
+	// Unsettled counts the events still to be delivered. A group may be removed once it has no such events.
 	Unsettled backend.Lag
 	// Kept counts the dead letters that are stored because they have no sink.
 	Kept backend.Lag
@@ -24,8 +24,8 @@ type Backlog struct {
 	OldestDue time.Time
 }
 
-// Oldest returns when the oldest record was stored, including dead letters and delivered events,
-// whose payloads are still needed. It is zero if there is no record.
+// Oldest returns the time at which the oldest record was stored, or zero if there is no record. Dead letters and delivered events
+// count too, because their payloads are still needed.
 func (b *Backlog) Oldest() time.Time {
 	return Older(Older(b.Unsettled.Oldest, b.Kept.Oldest), b.Retained.Oldest)
 }

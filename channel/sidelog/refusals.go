@@ -28,8 +28,8 @@ type refusal struct {
 	at  time.Time
 }
 
-// mayTry reports whether creating the side log failed before. It lets one caller retry per refusalPause, and returns the last
-// error to the others.
+// mayTry lets one caller per refusalPause retry creating a side log, and returns the last error to all other callers. The bool
+// reports whether an earlier attempt failed.
 func (r *refusals) mayTry(name string) (refused bool, _ error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

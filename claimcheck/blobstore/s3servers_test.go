@@ -115,7 +115,7 @@ func TestAFolderOfABucket(t *testing.T) {
 	}
 }
 
-// imitation opens a store on a fake S3 server that answers with handle.
+// imitation opens a store on a fake S3 server that uses the given handler.
 func imitation(t *testing.T, handle http.HandlerFunc) claimcheck.Store {
 	t.Helper()
 	server := httptest.NewServer(handle)

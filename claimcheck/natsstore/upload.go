@@ -140,7 +140,7 @@ func (u *uploader) sendAll(r io.Reader) error {
 func (u *uploader) undo(name string) {
 	u.ctx = context.WithoutCancel(u.ctx)
 	for i := range u.slots {
-		// Wait for the chunks in flight, or they could arrive after the purge and be left behind.
+		// Wait for the chunks in flight. Otherwise they could arrive after the purge and be left behind.
 		if err := u.wait(&u.slots[i]); err != nil && u.s.reachable() != nil {
 			return
 		}
@@ -236,7 +236,7 @@ func (u *uploader) complete(name string, digest []byte) error {
 	return u.s.replace(u.ctx, u.s.entry(name), info, u.mustBeNew)
 }
 
-// replace stores data as the only message of a subject. With mustBeNew, it returns claimcheck.ErrExists if a message exists.
+// replace stores data as a subject's only message. If mustBeNew is set and a message exists, it returns claimcheck.ErrExists.
 func (s *store) replace(ctx context.Context, subject string, data []byte, mustBeNew bool) error {
 	if err := s.reachable(); err != nil {
 		return err

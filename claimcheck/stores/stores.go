@@ -9,7 +9,7 @@
 //	nats://bucket?url=nats://nats:4222                   JetStream, on a connection of its own
 //	gs://bucket, azblob://container                      with the build tags gcs, azure
 //
-// Credentials are never part of the URL: it is shown in logs and conditions.
+// Credentials are never part of the URL, because the URL is shown in logs and conditions.
 package stores
 
 import (
@@ -27,8 +27,7 @@ var ErrURL = payloadstores.ErrURL
 
 // Options configures Open.
 type Options struct {
-	// NATS is the connection for nats:// URLs without a url parameter. The caller
-	// closes it, after the store.
+	// NATS is the connection for nats:// URLs without a url parameter. The caller closes it after closing the store.
 	NATS *nats.Conn
 	// Existing makes Open return claimcheck.ErrUnavailable for a missing folder or bucket, instead of creating it.
 	Existing bool

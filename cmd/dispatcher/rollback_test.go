@@ -73,8 +73,8 @@ func (i *installation) rollBack(t *testing.T) (said string, letters []map[string
 	return stdout.String(), letters
 }
 
-// The test switches back and forth between the first release and the current build while events are flowing. Events that are
-// waiting at a rollback must arrive, and the current build's stored dead letters must be exported.
+// The test switches back and forth between the first release and the current build while events are flowing. After a rollback,
+// waiting events must still arrive, and the dead letters that the current build stored must have been exported.
 func TestUpgradeAndRollbackLoseNoEvent(t *testing.T) {
 	t.Parallel()
 	if !long() && os.Getenv("SIDESTEP_FORMER") == "" {

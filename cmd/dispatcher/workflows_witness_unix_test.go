@@ -17,8 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// witness serves and checks all workflow calls. It answers each call with a unique number, and each request lists the numbers
-// that it depends on. The witness can thus tell which results a run has acted on.
+// witness serves and checks all workflow calls. Each answer is a unique number, and each request lists the earlier answers on
+// which it depends. The witness can thus tell which results a run has acted on.
 type witness struct {
 	ctx context.Context
 	// answerLate posts an answer to a link.
@@ -31,14 +31,14 @@ type witness struct {
 	open     map[string]bool   // accepted runs without an outcome
 	ended    int               // number of runs with an outcome
 	faults   []string
-	// repeats counts the calls that were repeated after an answer. stale counts the repeats made by a process resumed after a freeze.
+	// The number of calls repeated after an answer, and the number of repeats made by a process that was frozen and then resumed.
 	repeats, stale int
 }
 
 type witnessedRun struct {
 	tasks   map[string]*witnessedTask
 	outcome []byte
-	// woken is the set of finished calls that were repeated after a suspended process resumed. It is nil until one resumes.
+	// woken is the set of finished calls that were repeated after a suspended process resumed. It is nil until a process resumes.
 	woken map[*witnessedTask]bool
 }
 

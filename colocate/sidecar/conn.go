@@ -25,8 +25,8 @@ const (
 // errGone ends a chain whose client has closed the connection.
 var errGone = errors.New("the client has gone")
 
-// conn is a connection from a dispatcher. fasthttp does not use it while a chain runs, so during that time a background goroutine
-// (see watch) can check it for a disconnect and send heartbeats on it.
+// conn is a connection from a dispatcher. While a chain runs, fasthttp leaves the connection alone, so a background goroutine
+// (see watch) can check for a disconnect and send heartbeats.
 type conn struct {
 	net.Conn
 	raw   syscall.RawConn // nil if disconnects cannot be detected

@@ -23,7 +23,7 @@ type Keys struct {
 	Files []string
 	// Every is how often Watch rereads the files; 5 s if zero.
 	Every time.Duration
-	// Await lets Load succeed if a file does not exist yet. No key is trusted until it does.
+	// Await lets Load succeed if a file does not exist yet. No key is trusted until the file exists.
 	Await bool
 	// Trust is called with the keys whenever they change.
 	Trust func([]ed25519.PublicKey) error

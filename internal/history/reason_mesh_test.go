@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
 
-// If a Kubernetes Service resets the connection, the reason must hint at mTLS. The server imitates a mesh proxy that requires it.
+// If a Kubernetes Service resets the connection, the reason must hint at mTLS. The server imitates a mesh proxy that requires mTLS.
 func TestAResetByAServiceNamesTheMesh(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

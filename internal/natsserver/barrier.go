@@ -19,8 +19,8 @@ import (
 
 // With interest retention, each replica drops the messages that match none of the consumers it knows. Messages arrive through the
 // stream's Raft log and consumers through the cluster's, with no ordering between the two. A member that was down or slow can
-// thus drop confirmed messages and still count as current. The messages are lost if it later leads their consumer. A barrier
-// orders the two logs by pausing the stream's entries:
+// thus drop confirmed messages and still count as current. The messages are lost if that member later becomes their consumer's
+// leader. A barrier orders the two logs by pausing the stream's entries:
 //
 //   - at a marker, which a client publishes after creating a consumer, until the member has that consumer;
 //   - at startup and at a snapshot, which may hide any number of markers, until the member has all the stream's consumers.
@@ -34,7 +34,7 @@ const (
 	markToken  = ".anchor."
 	markPrefix = "new consumer "
 	markFormat = "%s %d\n"
-	// barrierTimeout is how long a stream may be paused before the member logs a warning and steps down as its leader.
+	// barrierTimeout is how long a stream may be paused before this server logs a warning and steps down as the stream's leader.
 	barrierTimeout = 10 * time.Second
 )
 
@@ -72,7 +72,7 @@ func CheckBarriers(version string) error {
 		strings.Join(barrierVersions, " or "), version)
 }
 
-// NewBarriers returns a Barriers that forwards the server's log messages, except debug messages, to next.
+// NewBarriers returns a Barriers that forwards the server's log messages, except debug messages, to the given server.Logger.
 func NewBarriers(s *server.Server, names ConsumerNames, next server.Logger, log *slog.Logger) *Barriers {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Barriers{Logger: next, server: s, names: names, log: log, ctx: ctx, cancel: cancel}
@@ -195,7 +195,7 @@ func (b *barrier) run() {
 	wake(b.signal)
 }
 
-// waitFor blocks until this server has the consumers that markers name. It returns false if the replica is stopped first.
+// waitFor blocks until this server has the given consumers. It returns false if the replica is stopped first.
 func (b *barrier) waitFor(markers []marker) bool {
 	backoff, since := sleep.Backoff{First: 2 * time.Millisecond, Max: 250 * time.Millisecond}, time.Now()
 	var cluster *clusterView
@@ -205,7 +205,7 @@ func (b *barrier) waitFor(markers []marker) bool {
 		if !drops || !slices.ContainsFunc(markers, lacks) {
 			return true
 		}
-		// Also stop waiting once we have all consumers that the cluster's leader lists, as an awaited one may have been deleted.
+		// An awaited consumer may have been deleted, so also stop waiting once we have all consumers that the cluster's leader lists.
 		if cluster = b.askLeader(cluster); cluster != nil && cluster.reached(b.server, own) {
 			return true
 		}
@@ -227,8 +227,8 @@ type clusterView struct {
 	index     uint64 // last index of the cluster's Raft log at that time
 }
 
-// askLeader asks the cluster's leader for the stream's consumers. If known is nil, it returns them as a new view. Otherwise it
-// returns known without the consumers that have been deleted since.
+// askLeader asks the cluster's leader for the stream's consumers. Given nil, it returns them as a new view. Given an earlier
+// view, it returns that view without the consumers that have been deleted since.
 func (b *barrier) askLeader(known *clusterView) *clusterView {
 	ctx, cancel := context.WithTimeout(b.ctx, 2*time.Second) // Time out early, as a cluster without a leader never answers.
 	defer cancel()
@@ -245,8 +245,8 @@ func (b *barrier) askLeader(known *clusterView) *clusterView {
 	return known
 }
 
-// reached reports whether server s has all of v's consumers and has applied the cluster's Raft log up to v.index. Names alone are
-// not enough: a consumer may have been recreated, or the list may have come from s itself while it lagged.
+// reached reports whether server s has all of v's consumers and has applied the cluster's Raft log up to v.index. Comparing names
+// alone is not enough: a consumer may have been recreated, or v's list may have come from s itself while s was lagging.
 func (v *clusterView) reached(s *server.Server, own map[string]int64) bool {
 	last, applied, ok := clusterProgress(s)
 	return ok && applied >= min(v.index, last) &&

@@ -42,7 +42,7 @@ func positionsOf(files reflect.Value) *positions {
 	}
 }
 
-// tend must be called every tendInterval. It throttles the consumers of a busy stream, and stops throttling once it is idle.
+// tend throttles a stream's consumers while the stream is busy, and stops once it is idle. Call tend every tendInterval.
 func (p *positions) tend(busy bool) {
 	p.busy = p.busy || busy
 	if p.calls++; p.calls%callsOfATurn != 0 {
@@ -83,7 +83,7 @@ func pace(store reflect.Value) pacedConsumer {
 	return c
 }
 
-// passOn wakes the writer if the position has changed. If release is true, it also restores the consumer's original channel.
+// passOn wakes the writer if the consumer's position has changed. If release is true, passOn also restores the original channel.
 func (c pacedConsumer) passOn(release bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

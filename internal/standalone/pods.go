@@ -18,7 +18,7 @@ func (p *process) readSlipKey() (err error) {
 	return p.checkPods(p.set)
 }
 
-// checkPods returns an error if set declares LocalPods but there is no key to sign the requests to their sidecars.
+// checkPods returns an error if the manifests declare LocalPods but there is no key to sign the requests to their sidecars.
 func (p *process) checkPods(set *manifest.Set) error {
 	if pods := set.LocalPods(); len(pods) > 0 && p.SlipKey == "" {
 		return fmt.Errorf("LocalPod %s/%s: its sidecar runs nothing that is not signed: give a key with --slip-key FILE, which is made if it is absent",
@@ -27,7 +27,7 @@ func (p *process) checkPods(set *manifest.Set) error {
 	return nil
 }
 
-// podMap builds the map of the LocalPods in set, for a process that runs in zone.
+// podMap builds the map of the LocalPods in the given manifests, for a process that runs in the given zone.
 func podMap(set *manifest.Set, zone string) *colocate.Map {
 	m := &colocate.Map{Zone: zone}
 	services := set.ColocatedServices()

@@ -41,7 +41,7 @@ type state struct {
 	// Deadlines has the drain deadlines of removed channels (keyed by "namespace/name") and subscriptions (keyed by UID). The
 	// special value forever means that delivery has stopped and the remaining events are kept.
 	Deadlines map[string]time.Time `json:"deadlines"`
-	// Since records, for each log that a removed subscription's events were moved to, when the oldest of them was originally stored.
+	// Since has an entry for each log that took over a removed subscription's events: the time when the oldest event was first stored.
 	Since map[string]time.Time `json:"since,omitempty"`
 	// Paused maps the "namespace/name" of each paused subscription to the time when it was paused. Older releases ignore this
 	// field and deliver the events.
@@ -51,8 +51,8 @@ type state struct {
 	// OwnClaims is the original URL of the payload folder under --data. Stored events refer to the store by this URL, even after
 	// the folder has moved.
 	OwnClaims string `json:"ownClaims,omitempty"`
-	// PayloadServer is the backend that has the payloads of nats:// stores without a url parameter. It is recorded only once logs
-	// start to move to another backend, and is nil before.
+	// PayloadServer is the backend that has the payloads of nats:// stores without a url parameter. The field is nil until logs
+	// start to move to another backend.
 	PayloadServer *backends.Spec `json:"payloadServer,omitempty"`
 	// Places maps each channel's "namespace/name" to the backends that store its log. Brokers has the connection settings of
 	// those backends.
@@ -181,7 +181,7 @@ func (s *state) replaceKey(key []byte, leaked bool, now time.Time) error {
 	return s.save()
 }
 
-// identity returns the process's original key. It identifies the process to brokers, because it survives key rotation.
+// identity returns the process's original key. That key identifies the process to brokers, because key rotation does not change it.
 func (s *state) identity() []byte {
 	if s.FirstKey != nil {
 		return s.FirstKey

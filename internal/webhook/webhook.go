@@ -29,7 +29,7 @@ type Spec struct {
 	Secret string `json:"secret"`
 }
 
-// In returns the Spec in a workflow's JSON definition, or nil. An invalid one yields an empty Spec, which rejects all requests.
+// In returns the Spec in a workflow's JSON definition, or nil. An invalid Spec is returned as an empty one, which rejects all requests.
 func In(definition string) *Spec {
 	if !strings.Contains(definition, MetadataKey) {
 		return nil

@@ -64,7 +64,7 @@ func (c *catchTraps) takes(t *task, try tryTask, fault *Error) bool {
 	return try.filter.matches(fault) && c.meets(t, try, try.catches, fault) && (!try.onlyRetries() || c.meets(t, try, try.retry.condition, fault))
 }
 
-// exposedCall returns a call inside t for which a single 503 response would fail t, or nil if there is none. Along the way it
+// exposedCall returns a call inside t whose first 503 response would make t fail, or nil if there is none. While searching, it
 // warns about each catch that would handle such a 503 without retrying first.
 func (c *catchTraps) exposedCall(t *task) *task {
 	exposed, known := c.exposed[t]                   // cached, because a function may be called from many places

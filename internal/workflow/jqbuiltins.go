@@ -108,8 +108,8 @@ var builtins = func() map[string]builtin {
 	return all
 }()
 
-// definitions returns two jq definitions. charged is a wrapper that counts the builtin's cost and then calls it. hiding redefines
-// the builtin's name to call that wrapper.
+// definitions returns two jq definitions. The first is a wrapper that counts the builtin's cost and then calls the builtin. The
+// second redefines the builtin's name to call that wrapper.
 func (b builtin) definitions(name string, arity int) (charged, hiding string) {
 	all, body := parameters("p", arity), b.body
 	switch {

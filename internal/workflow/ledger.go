@@ -42,8 +42,8 @@ const largePart = 32
 
 func (w *weighing) hasFailed() bool { return w.fresh.unfit || w.visits+w.compared > w.maxWork }
 
-// weigh measures data. visits is how many nodes a second measurement would visit, which is 1 if the result is now cached. The
-// argument "before" is an optional earlier version of data, whose cached size saves work.
+// weigh measures data. It also returns how many nodes a second measurement would visit, which is 1 if the result is now cached.
+// The second argument is an optional earlier version of data, whose cached size saves work.
 func (w *weighing) weigh(data, before any, depth int) (t total, visits int) {
 	w.visits++
 	id, matters := identityOf(data)
@@ -71,7 +71,7 @@ func (w *weighing) weigh(data, before any, depth int) (t total, visits int) {
 func (w *weighing) weighParts(data, before any, depth int) (t total, visits int) {
 	var own extent
 	own.addOwn(data)
-	visits = 1 + own.bytes/largePart // a long string counts as many visits, so that its size gets cached too
+	visits = 1 + own.bytes/largePart // count a long string as if it took many visits, so that its size gets cached too
 	for _, item := range items(data) {
 		part, n := w.weigh(item, nil, depth+1)
 		if t.add(part); w.hasFailed() {
@@ -91,8 +91,8 @@ func (w *weighing) weighParts(data, before any, depth int) (t total, visits int)
 	return total{t.size + nodeSize + own.bytes, t.memory + own.memory, t.depth}, visits
 }
 
-// weighChanges measures data by adjusting the cached size of its earlier version, "before". That works if only a few items
-// changed or items were added. Otherwise it returns the zero total.
+// weighChanges measures data by adjusting the cached size of the given earlier version. That works only if few items changed, or
+// items were added. In other cases weighChanges returns the zero total.
 func (w *weighing) weighChanges(data, before any, depth int) total {
 	const maxChanges = 8
 	list, oldList, members, oldMembers := items(data), items(before), object(data), object(before)
@@ -193,14 +193,14 @@ func (v *value) checkWhole(maxBytes int, what string) error {
 	return nil
 }
 
-// count records in the ledger that v added size bytes to the run, unless v was already counted.
+// count notes in the ledger that v added the given number of bytes to the run, unless v was already counted.
 func (r *Run) count(v *value, size int) {
 	if !v.counted {
 		v.counted, r.ledger.added, r.ledger.made = true, r.ledger.added+size, r.ledger.made+size
 	}
 }
 
-// checkGrowth checks the run's size once more than MaxData bytes have been created since the last check.
+// checkGrowth checks the run's size, but only if more than MaxData bytes have been created since the last check.
 func (r *Run) checkGrowth() error {
 	if r.ledger.made > MaxData {
 		return r.checkSize()
@@ -224,7 +224,8 @@ func (r *Run) checkSize() error {
 	return TooLarge("the data of the run")
 }
 
-// takeCensus measures all the run's values from scratch, plus the non-nil ones in others. It returns its own cost in steps.
+// takeCensus measures from scratch all the run's values, plus any given values that are not nil. It returns the cost of doing so,
+// in steps.
 func (r *Run) takeCensus(copies bool, others ...*value) (steps int) {
 	r.ledger = ledger{}
 	c, w := census{copies: copies}, weighing{ledger: &r.ledger, maxWork: math.MaxInt}
@@ -233,7 +234,8 @@ func (r *Run) takeCensus(copies bool, others ...*value) (steps int) {
 	r.eachValue(func(v *value) {
 		before := c.size()
 		v.data, v.counted, w.fresh.unfit = c.add(v.data), true, false
-		t, _ := w.weigh(v.data, nil, -1)                       // depth -1 allows for the list around a loop's outputs, which is checked later
+		// Start at depth -1, so as not to count the list that wraps a loop's outputs. That list is checked later.
+		t, _ := w.weigh(v.data, nil, -1)
 		if v.size, v.memory = t.size, t.memory; arguments[v] { // count call arguments in full, as each call serializes its own copy
 			c.bytes += v.size - (c.size() - before)
 		}

@@ -71,7 +71,7 @@ func tokenLength(text []byte) (length int) {
 	}
 }
 
-// MemoryOf estimates the bytes that an input, a response or a saved run uses once decoded, not counting text itself.
+// MemoryOf estimates the bytes that an input, a response or a saved run uses once decoded. The encoded text is not counted.
 func MemoryOf(text []byte) int {
 	// Cap the estimate, because JSON that would need more memory is rejected before it is decoded.
 	const maxMemory = MaxData / nodeSize * 352
@@ -81,7 +81,7 @@ func MemoryOf(text []byte) int {
 // frameBytes is the estimated memory of a frame, including its error or effect.
 const frameBytes = 512
 
-// Memory estimates the bytes that the run holds. The first MiB of its Program is not counted, because many runs share it.
+// Memory estimates the bytes that the run holds. It leaves out the first MiB of the Program, because many runs share one Program.
 func (r *Run) Memory() int {
 	const sharedProgram = 1 << 20
 	if r.program == nil { // this Run only evaluates an event filter
@@ -103,8 +103,8 @@ func (r *Run) Memory() int {
 	return memory
 }
 
-// valueMemory estimates the bytes held by the run's values and those in others. A size sum above MaxData means that shared parts
-// were counted repeatedly, so it then returns the last full measurement instead.
+// valueMemory estimates the bytes held by the run's values plus the given values. If their sizes add up to more than MaxData,
+// shared parts were counted repeatedly, and valueMemory returns the last full measurement instead.
 func (r *Run) valueMemory(others ...*value) int {
 	size, memory := 0, 0
 	if r.eachValue(func(v *value) { size, memory = size+v.size, memory+v.memory }, others...); size > MaxData {
@@ -114,9 +114,9 @@ func (r *Run) valueMemory(others ...*value) int {
 }
 
 // A substring or sublist keeps its whole source alive: ("x" * 3e7)[:1] has a size of nine bytes but retains 30 MB. So data is
-// copied when it may retain much more memory than it needs. The copy costs less than creating the freed data did.
+// copied when it may retain much more memory than it needs. Copying is cheap compared with having created the data that is freed.
 
-// detach copies v's data if its expressions allocated much more than v needs, so that the excess can be freed.
+// detach copies v's data if the expressions that produced v allocated much more than v needs, so that the excess can be freed.
 func (r *Run) detach(v *value) {
 	const slack = 8 << 10
 	made := r.meter.made
@@ -126,13 +126,13 @@ func (r *Run) detach(v *value) {
 	r.enter(made)
 }
 
-// enter adds bytes, which an expression's result may keep alive, to the run's memory count.
+// enter adds to the run's memory count the given number of bytes, which an expression's result may keep alive.
 func (r *Run) enter(bytes int) {
 	r.entered, r.meter.kept, r.meter.made = r.entered+bytes, r.meter.kept+bytes, 0
 }
 
-// tidy frees memory that substrings and sublists keep alive, by copying the run's values and those in others. It does so only if
-// they may retain more than twice what they need, plus slack bytes.
+// tidy frees memory that substrings and sublists keep alive, by copying the run's values and the given values. It does so only if
+// they may retain more than twice what they need, plus the given slack in bytes.
 func (r *Run) tidy(slack int, others ...*value) {
 	if r.entered <= slack {
 		return

@@ -40,7 +40,7 @@ type Run struct {
 	meter   meter
 	step    Step
 	waiting int    // number of waiting branches
-	opening moment // when the late answer or event now being processed was sent, or 0
+	opening moment // send time of the late answer or event that is being processed, or 0
 }
 
 // Step is the state of a run after Advance. If Output or Fault is set (never both), Effects, Waits and Wake are empty.
@@ -181,7 +181,7 @@ type scope struct {
 	try       *activation // innermost try that may catch the task's failures
 	competes  bool        // a competing branch may succeed if this one fails
 	once      bool        // the task must not be repeated
-	onceWins  bool        // the field once overrides the field retries, because a more deeply nested task set it
+	onceWins  bool        // scope.once overrides scope.retries, having been set by a more deeply nested task
 }
 
 type variable struct {
@@ -324,7 +324,7 @@ func (at *activation) finish(raw *value) (_ *value, err error) {
 	return at.output, nil
 }
 
-// within sets *deadline on the first call, and returns a timeout error once it has passed. A nil limit means no timeout.
+// within sets *deadline on the first call, and returns a timeout error once that deadline has passed. A nil limit means no timeout.
 func (at *activation) within(limit *span, deadline *moment) error {
 	if limit == nil {
 		return nil

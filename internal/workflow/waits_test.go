@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// waitingRun drives a run, saving and restoring it before each Advance. Each call awaits a late answer named by its URL path.
+// waitingRun drives a run, saving and restoring it before each Advance. Each HTTP call of the run awaits a late answer that is
+// named after the call's URL path.
 type waitingRun struct {
 	t    *testing.T
 	p    *Program
@@ -171,7 +172,7 @@ func TestEqualNumbersCorrelate(t *testing.T) {
 	}
 }
 
-// Events find their waiting run by a hashed name. It must not change, because old and new releases coexist during an upgrade.
+// Events find their waiting run by a hashed name. The name must not change, because old and new releases coexist during an upgrade.
 func TestBothSidesKeepTheNamesOfEarlierReleases(t *testing.T) {
 	t.Parallel()
 	const filter = `{\"correlate\":{\"order\":{\"from\":\".data.order\"}},\"with\":{\"type\":\"cancel\"}}`

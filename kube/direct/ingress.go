@@ -223,7 +223,7 @@ func (p *specPath) split(s *specSplit, namespace string) (split, error) {
 	case s.Percent < 0 || s.Percent > 100:
 		return split{}, fmt.Errorf("its revision %s gets %d percent", s.ServiceName, s.Percent)
 	}
-	// Merge the headers of the split and the path into one value per name: an ingress sets them, despite the name AppendHeaders.
+	// Merge the split's and the path's headers into one value per name. Despite the name AppendHeaders, an ingress overwrites them.
 	all := maps.Clone(s.AppendHeaders)
 	if all == nil {
 		all = make(map[string]string, len(p.AppendHeaders))

@@ -120,7 +120,7 @@ func (c *site) documented(page, text string) string {
 	return ""
 }
 
-// prints waits until the output of a script matches a pattern, and returns it.
+// prints waits until the output of a script matches a pattern, and returns that output.
 func (c *site) prints(script, pattern string) (out string) {
 	c.t.Helper()
 	await.Within(c.t, guard, script, func() error {

@@ -107,8 +107,8 @@ func (r *Refs) Track(ctx context.Context, who types.NamespacedName, refs ...ref)
 	}
 }
 
-// refuse records that watching a resource is forbidden. The first time, it enqueues all objects that refer to the resource, and
-// reports whether there were any.
+// refuse records that watching a resource is forbidden. If that was not known yet, it enqueues all objects that refer to the
+// resource. It reports whether it enqueued any.
 func (r *Refs) refuse(resource schema.GroupResource) bool {
 	r.mu.Lock()
 	known := time.Since(r.refused[resource]) < refusalTTL
@@ -117,8 +117,8 @@ func (r *Refs) refuse(resource schema.GroupResource) bool {
 	return !known && r.enqueueMatching(func(is ref) bool { return r.kinds[is.kind] == resource })
 }
 
-// Unwatched returns a resource that an object refers to and that we have no right to watch, or "" if there is
-// none. Changes of such a resource are noticed only when the object is reconciled again.
+// Unwatched returns a resource that the given object refers to but that we may not watch, or "" if there is none. Changes to such
+// a resource are noticed only when the object is reconciled again.
 func (r *Refs) Unwatched(who types.NamespacedName) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -172,7 +172,7 @@ func (r *Refs) enqueueReferrers(kind schema.GroupVersionKind, object any) {
 	r.enqueueMatching(func(named ref) bool { return named == is })
 }
 
-// enqueueMatching enqueues every object with a reference for which chosen is true, and reports whether there were any.
+// enqueueMatching enqueues every object that has a reference matching the given filter, and reports whether there were any.
 func (r *Refs) enqueueMatching(chosen func(ref) bool) bool {
 	r.mu.Lock()
 	var users []types.NamespacedName

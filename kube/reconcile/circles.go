@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// circlePoll is how often the dispatchers are polled for Triggers whose replies form a cycle. Only dispatchers can detect a
-	// cycle, but they may not write a status.
+	// circlePoll is how often the dispatchers are polled for Triggers whose replies form a cycle. Polling is needed because only
+	// dispatchers can detect a cycle, and they are not allowed to write a status.
 	circlePoll = 10 * time.Second
 	// circleNames is the maximum number of Triggers listed in a condition.
 	circleNames = 32

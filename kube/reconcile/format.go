@@ -17,7 +17,7 @@ import (
 var subscriptionKind = schema.GroupVersionKind{Group: "messaging.knative.dev", Version: "v1", Kind: "Subscription"}
 
 // formats fills in the delivery format of each subscription in status.positions, and reports whether any changed. Knative does
-// not copy delivery.format to the channel, so it is read from the Subscription, once per generation.
+// not copy delivery.format to the channel, so the format is read from the Subscription, once per generation.
 func (w *work) formats(ctx context.Context) (changed bool) {
 	if w.c.Spec.Broker != nil || w.c.Spec.Trigger != nil || w.c.Spec.Workflow != nil {
 		return false // these channels have no Subscription, and their spec includes the format

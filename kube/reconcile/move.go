@@ -34,8 +34,8 @@ func placeOf(p *v1alpha1.Place, ordered bool) swapbackend.Place {
 	}
 }
 
-// locate sets w.admin, and tells it which backends the channel's log is on. It takes them from the channel's status, and defaults
-// to the namespace's backend.
+// locate sets w.admin, and tells it which backends hold the channel's log. The backends come from the channel's status, and
+// default to the namespace's backend.
 func (w *work) locate(ctx context.Context) (err error) {
 	if w.admin, err = w.Backend(ctx); err != nil {
 		return err
@@ -201,7 +201,8 @@ func (w *work) endEarlyDeletion() (changed bool) {
 	return true
 }
 
-// mayMakeGroups reports whether consumer groups may be added. No dispatcher may still be deleting payloads right after delivery.
+// mayMakeGroups reports whether consumer groups may be added. That requires every dispatcher to have stopped deleting payloads
+// right after delivery.
 func (w *work) mayMakeGroups() bool {
 	if w.c.Status.EarlyDeletion != v1alpha1.EarlyEnding {
 		return true

@@ -124,7 +124,7 @@ func triggered(on string) (broker, trigger *v1alpha1.SidestepChannel) {
 	return broker, trigger
 }
 
-// A deleted Trigger must wait for its Broker's backlog, because events that match several Triggers are stored only there.
+// A deleted Trigger must wait for its Broker's backlog, because events that match several Triggers are stored only at the Broker.
 func TestADeletedTriggerStaysUntilItsBrokerHasHandedOutWhatItWanted(t *testing.T) {
 	for _, on := range []string{"a", "b"} {
 		broker, trigger := triggered(on)

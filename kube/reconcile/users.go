@@ -28,8 +28,8 @@ func (u users) allTake(secret, key string) bool {
 	return !slices.ContainsFunc(u, func(p corev1.Pod) bool { return mounts(&p, secret, "") && !mounts(&p, secret, key) })
 }
 
-// replaced reports whether controllers with different images are running, as during an upgrade. It compares images because
-// controllers mount whole Secrets, so their mounted keys do not reveal their release.
+// replaced reports whether controllers with different images are running, as during an upgrade. The mounted Secret keys cannot
+// reveal a controller's release, because controllers mount whole Secrets.
 func (u users) replaced() bool {
 	image := ""
 	for i := range u {

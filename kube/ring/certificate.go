@@ -18,8 +18,8 @@ import (
 // certificateLife is how long a certificate is valid. It is long, to give operators time to notice that rotation has stopped.
 const certificateLife = 365 * 24 * time.Hour
 
-// Certificates returns a Ring of self-signed server certificates for host. The client, the API server, trusts them directly
-// through the webhook's caBundle.
+// Certificates returns a Ring of self-signed server certificates for the given host. Their client is the API server, which trusts
+// them directly through the webhook's caBundle.
 func Certificates(host string) *Ring {
 	return certificates([]string{host}, x509.ExtKeyUsageServerAuth)
 }

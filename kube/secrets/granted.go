@@ -41,7 +41,7 @@ type Granted struct {
 type grant struct {
 	keys map[string]string
 	err  error
-	// asked is the time of the last read attempt. answered is the last time that the API server responded.
+	// The times of the last read attempt and of the API server's last response.
 	asked, answered time.Time
 }
 

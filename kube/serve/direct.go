@@ -47,8 +47,8 @@ func (f followed) Apply(t *channel.Table) (uint64, error) {
 	return epoch, err
 }
 
-// callDirectly calls run whenever direct calls to Knative Services are enabled and possible, until ctx ends. run should watch
-// Serving's objects until its context ends or the watch fails.
+// callDirectly calls run() whenever direct calls to Knative Services are enabled and possible, until ctx ends. That function
+// should watch Serving's objects until its context ends or the watch fails.
 func (p *process) callDirectly(ctx context.Context, api kubernetes.Interface, wanted func() bool, run func(context.Context) error) {
 	var asked time.Time
 	told := ""
@@ -99,7 +99,7 @@ func mayWatchServing(ctx context.Context, api kubernetes.Interface) (bool, error
 var errNoServingRole = errors.New("this dispatcher may not read KIngresses: " +
 	"set dispatcher.readIngresses in the Helm chart, or apply config/200-roles-serving.yaml from Sidestep's repository")
 
-// runWhile calls run, and cancels its context when wanted returns false.
+// runWhile calls run(), and cancels run's context once wanted() returns false.
 func runWhile(ctx context.Context, wanted func() bool, run func(context.Context) error) error {
 	ctx, stop := context.WithCancel(ctx)
 	var looking sync.WaitGroup
@@ -113,8 +113,8 @@ func runWhile(ctx context.Context, wanted func() bool, run func(context.Context)
 	return run(ctx)
 }
 
-// respectGuards calls run, and meanwhile polls whether the cluster's ingress checks authorization. If it does, the Router is told
-// not to bypass the ingress. The Dispatch.PastGuards setting turns this check off.
+// respectGuards calls run(), and meanwhile polls whether the cluster's ingress checks authorization. If so, the Router is told
+// not to bypass the ingress. The Dispatch.PastGuards setting turns this safeguard off.
 func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, run func(context.Context) error) error {
 	look := func() error {
 		if p.resources.now().Config.Dispatch.PastGuards {
@@ -147,8 +147,8 @@ func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, r
 	return run(ctx)
 }
 
-// withAutoscalers calls watch, telling it whether this process may watch Serving's autoscaler objects. If that permission is
-// granted later, it cancels watch so that the caller can restart it.
+// withAutoscalers calls the given function, telling it whether this process may watch Serving's autoscaler objects. If that
+// permission is granted later, the function's context is cancelled, so that the caller can start over.
 func (p *process) withAutoscalers(ctx context.Context, api kubernetes.Interface, watch func(ctx context.Context, autoscalers bool) error) error {
 	if mayWatchAutoscalers(ctx, api) {
 		return watch(ctx, true)

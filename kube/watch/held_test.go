@@ -20,7 +20,7 @@ func TestNoAddressLeadsToTheEventsThatWaitForARollback(t *testing.T) {
 	wantClosed(t, nil, map[string]string{ReturnedLabel: "true"})
 }
 
-// wantClosed checks that a channel with these annotations and labels delivers its events, and takes no others.
+// wantClosed checks that a channel with these annotations and labels delivers its stored events, but accepts no new ones.
 func wantClosed(t *testing.T, annotations, labels map[string]string) {
 	t.Helper()
 	held := inNamespace("b", "removed-1", 1, eventingduckv1.SubscriberSpec{UID: "t", SubscriberURI: parsed(t, "http://x")})

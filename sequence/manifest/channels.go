@@ -119,7 +119,7 @@ func (d *document) channelSpec(v value) sequence.ChannelSpec {
 	return sequence.Backing(template, delivery)
 }
 
-// notYours rejects a field that only Knative may write. The field is allowed in an object that was exported from a cluster.
+// notYours rejects a field that only Knative may write, unless the object was exported from a cluster.
 func notYours(v value) {
 	if v.doc.meta.stored {
 		return
@@ -158,7 +158,7 @@ func (d *document) decodeSubscription(root value) {
 	d.load.set.subscriptions = append(d.load.set.subscriptions, s)
 }
 
-// channelRef reads the channel of a Subscription, which is in its namespace.
+// channelRef reads a Subscription's reference to its channel. The channel is always in the Subscription's namespace.
 func (d *document) channelRef(v value) sequence.Ref {
 	r := d.reference(v, true)
 	if r.complete() && r.ref.Kind != sequence.ChannelKind && r.ref.Kind != sequence.SidestepKind {

@@ -68,7 +68,7 @@ func (ps Problems) Unwrap() []error {
 	return errs
 }
 
-// sorted orders the problems by file, in the order of files, and by line.
+// sorted orders the problems first by their file's index in the given list, and then by line.
 func (ps Problems) sorted(files []string) Problems {
 	rank := make(map[string]int, len(files))
 	for i, f := range files {

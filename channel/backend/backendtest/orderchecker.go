@@ -36,7 +36,7 @@ func (k *orderChecker) key(name string) *keyState {
 	return s
 }
 
-// delivered records that m received d, and returns an error if it should not have.
+// delivered notes that m received d. It returns an error if m should not have received d.
 func (k *orderChecker) delivered(m *orderMember, d *backend.Delivery) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -36,7 +36,8 @@ func sealRefuses(f *fixture) {
 	f.ack(sub, first)
 	f.ack(sub, f.receive(sub))
 	f.wantLag(b, log, "g", 0)
-	f.ensureGroups(b, log, "later") // must work on a sealed log, because a resumed move between backends does it
+	// Creating a group must work on a sealed log, because that happens when a move between backends is resumed.
+	f.ensureGroups(b, log, "later")
 	f.wantLag(b, log, "later", 0)
 	f.must("DeleteLog", b.DeleteLog(f.ctx(), log))
 	f.ensureLog(b, backend.Log{Name: log})

@@ -81,7 +81,7 @@ func (b *Backend) showRange(ctx context.Context, p transport.Partition, from, en
 		if err != nil {
 			return err
 		}
-		if f.Code == int16(kafka.OffsetOutOfRange) { // the record at from was deleted, so skip to the oldest remaining one
+		if f.Code == int16(kafka.OffsetOutOfRange) { // the requested record was deleted, so skip to the oldest remaining one
 			start, err := b.cluster.Offsets(ctx, transport.Earliest, p)
 			if err != nil || start[0] <= from {
 				return err

@@ -128,8 +128,8 @@ func (m *member) Receive(ctx context.Context) (*backend.Delivery, error) {
 	}
 }
 
-// Rest implements backend.Rester. It returns false while this process's heartbeat lease has expired. The caller then blocks in
-// Receive, which notices the renewal; wake would not be called for it.
+// Rest implements backend.Rester. It returns false while this process's heartbeat lease is expired, because renewing the lease
+// would not call wake. The caller then blocks in Receive, which does notice the renewal.
 func (m *member) Rest(wake func()) bool {
 	g := m.group
 	g.mu.Lock()

@@ -50,7 +50,7 @@ func parsePartitionGroupID(g string) (first string, partition int) {
 }
 
 // remoteShare is the factor by which a subscriber's window shrinks for a partition that another process leads. Delivery between
-// processes is expensive, because all processes read its messages, and each is busy enough with its own partitions.
+// processes is expensive: every process reads all such messages, and is already busy with its own partitions.
 const remoteShare = 16
 
 // remoteWindow returns how many unacked records of group g the leader may give to a subscriber in another process.

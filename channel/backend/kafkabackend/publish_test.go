@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Brokers reject a sealed log's records as too large. Publish must report that the log is sealed instead, even if it was sealed
-// just after Publish checked the catalog.
+// Brokers reject a sealed log's records as too large. Publish must instead report that the log is sealed, even if the sealing
+// happened just after Publish checked the catalog.
 func TestALogThatIsSealedDuringAPublishIsNotTakenForALargeRecord(t *testing.T) {
 	t.Parallel()
 	fakes := startFake(t, 1)

@@ -20,7 +20,7 @@ import (
 const (
 	topicResource = 2
 	configSet     = 0
-	// A log is sealed by setting maxBatchSetting to sealedBytes, which no batch fits. Some brokers reject a value of 0.
+	// A log is sealed by setting maxBatchSetting to sealedBytes, too small for any batch. It is not 0, which some brokers reject.
 	maxBatchSetting = "max.message.bytes"
 	sealedBytes     = 1
 )

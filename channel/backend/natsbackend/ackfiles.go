@@ -47,8 +47,10 @@ type ackFiles struct {
 type ackFile struct {
 	name  string
 	began time.Time
-	file  *os.File          // nil unless open for writing
-	last  map[string]uint64 // by consumer: the highest acked sequence in this file; removed once the server has processed it
+	file  *os.File // nil unless open for writing
+	// last maps each consumer to its highest acked sequence in this file. An entry is removed once the server has processed that
+	// ack.
+	last map[string]uint64
 }
 
 // openAckFiles reads the ack files that the previous process left in dir.
@@ -154,7 +156,7 @@ func (a *ackFiles) run(ctx context.Context) {
 	}
 }
 
-// write appends b to the file, and then closes the file if over is true.
+// write appends b to the file. If the flag is true, it then closes the file.
 func (f *ackFile) write(b []byte, over bool) (err error) {
 	if f.file == nil {
 		if f.file, err = os.OpenFile(f.name, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600); err != nil {

@@ -156,8 +156,8 @@ func appendEscaped(dst []byte, s string) []byte {
 	return dst
 }
 
-// decodeMessage decodes the message p into r. If headed is true, p begins with a header block. r.Data aliases p, while the key
-// and headers share one copied string. Messages from other programs are decoded as they are, without validation.
+// decodeMessage decodes the message p into r. The bool says whether p begins with a header block. r.Data aliases p; the key and
+// headers share one copied string. Messages from other programs are decoded as they are, without validation.
 func decodeMessage(p []byte, headed bool, r *backend.Record) error {
 	if !headed {
 		return decodePayload(p, r)

@@ -56,7 +56,7 @@ func (b *Backend) fence(ctx context.Context, log string) (entry, error) {
 	}
 }
 
-// condemnIf marks a temporarily sealed log for deletion if drained reports it empty. Otherwise it undoes the seal.
+// condemnIf marks a temporarily sealed log for deletion if the given check finds the log empty, and unseals the log otherwise.
 func (b *Backend) condemnIf(ctx context.Context, e entry, drained backend.Drained) (entry, error) {
 	var groups []string
 	var empty bool
@@ -87,7 +87,7 @@ func (b *Backend) lift(ctx context.Context, e entry) (entry, error) {
 	return e, err
 }
 
-// refuseRecords makes publishes to a log and its side logs fail, by removing their subjects. It then waits for those in flight.
+// refuseRecords removes the subjects of a log and its side logs, so that new publishes fail. It then waits for publishes in flight.
 func (b *Backend) refuseRecords(ctx context.Context, e entry) error {
 	b.late.seal(e.Incarnation)
 	sides, err := b.sideLogsOf(ctx, e, "")

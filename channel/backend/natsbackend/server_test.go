@@ -161,7 +161,7 @@ func TestCloseOfAServerDoesNotOutlastItsContext(t *testing.T) {
 	})
 }
 
-// The test changes a stream's subjects while creating consumers on it, which the server does not synchronize. Run it with -race.
+// The test changes a stream's subjects while creating its consumers. The server does not synchronize the two. Run the test with -race.
 func TestLogsAndGroupsOfOneShardDoNotRaceInTheServer(t *testing.T) {
 	t.Parallel()
 	s, err := StartServer(ServerConfig{Dir: t.TempDir()})

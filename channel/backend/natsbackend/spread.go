@@ -28,10 +28,10 @@ const (
 	spreadPoll = 2 * time.Second
 	// otherTurns is how many polls a process waits for a partition's assigned process to take the lease, before it tries itself.
 	otherTurns = 10
-	// standInFor is the minimum time that a process leads a partition in place of the assigned process, if that one did not take it.
+	// standInFor is the minimum time that a process leads a partition after the assigned process has failed to take the lease.
 	standInFor = 2 * time.Second
-	// yieldWait is how long a leader waits for outstanding acks before handing over its partition. If they do not come, it keeps
-	// the partition and tries again after yieldAgain.
+	// yieldWait is how long a leader waits for outstanding acks before handing over its partition. If the acks do not come, the
+	// leader keeps the partition and tries again after yieldAgain.
 	yieldWait  = 2 * time.Second
 	yieldAgain = 30 * time.Second
 )
@@ -59,7 +59,7 @@ type share struct {
 	partition int
 	self      string
 	left      int       // polls spent waiting for the assigned process to take the lease
-	standsIn  bool      // the assigned process did not take the lease in time, so we try to
+	standsIn  bool      // the assigned process did not take the lease in time, so this process tries instead
 	keepUntil time.Time // earliest time to yield the lease
 }
 
@@ -141,8 +141,9 @@ func (h *share) leavesToOther() bool {
 	return false
 }
 
-// mayYield reports whether the leader should hand its partition to the assigned process. If it leads only because that process
-// did not respond, it first keeps the partition for standInFor. Without that delay, no process would deliver any records.
+// mayYield reports whether the leader should hand its partition to the assigned process. A leader that took over because that
+// process did not respond first keeps the partition for standInFor. Otherwise it would yield at once, and nobody would deliver
+// records.
 func (h *share) mayYield() bool {
 	if h.standsIn {
 		h.standsIn, h.keepUntil = false, time.Now().Add(standInFor)

@@ -22,9 +22,9 @@ type Config struct {
 	// Copying is called before a record is copied to another backend, which treats it as newly stored. If Copying fails, the copy
 	// is retried later. It may be nil.
 	Copying func(ctx context.Context, log string, r *backend.Record) error
-	// Left asks the broker whether a log is moving, or has moved, away from the named backend. It must start to return true
-	// before the log is sealed there. Set it only if processes move logs without coordinating. Step then also seals each side log
-	// before it checks that the side log is empty and deletes it.
+	// Left asks the broker whether a log is moving, or has moved, away from the named backend. Left must start to return true
+	// before the log is sealed there. Set Left only if processes move logs without coordinating. If it is set, Backend.Step also
+	// seals each side log before checking that the side log is empty and deleting it.
 	Left func(ctx context.Context, log, member string) (bool, error)
 	// Logger receives failures that will be retried. If it is nil, nothing is logged.
 	Logger *slog.Logger
@@ -71,7 +71,7 @@ func New(c Config) *Backend {
 	}
 }
 
-// Add makes m a member backend. The Backend owns it from then on: Remove or Close closes it.
+// Add makes m a member backend. From then on b owns m, and closes it in Remove or Close.
 func (b *Backend) Add(name string, m backend.Backend) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -88,7 +88,7 @@ func (b *Backend) Add(name string, m backend.Backend) error {
 	return nil
 }
 
-// Remove removes and closes a member backend. It fails if Set has placed a log there. An unknown name is not an error.
+// Remove removes and closes a member backend. It fails if Set has placed a log on that member. An unknown name is not an error.
 func (b *Backend) Remove(ctx context.Context, name string) error {
 	b.mu.Lock()
 	m := b.members[name]
@@ -121,7 +121,7 @@ func (b *Backend) Member(name string) backend.Backend {
 	return b.members[name]
 }
 
-// Set changes a log's placement. Subscriptions follow in the background, and publishers use it from their next call.
+// Set changes a log's placement. Publishers use the new placement from their next call. Subscriptions switch in the background.
 func (b *Backend) Set(log string, p Place) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -175,7 +175,7 @@ func (b *Backend) place(log string) Place {
 // Moving returns how many logs are moving from one backend to another, or still have to.
 func (b *Backend) Moving() int { return b.MovingTo(b.home) }
 
-// MovingTo is like Moving, but uses the function home instead of Config.Home to decide where each log belongs.
+// MovingTo is like Moving, but uses the given function instead of Config.Home to decide where each log belongs.
 func (b *Backend) MovingTo(home func(log string) string) (n int) {
 	b.mu.RLock()
 	places := make(map[string]Place, len(b.places))

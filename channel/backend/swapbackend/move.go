@@ -9,12 +9,13 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// Step performs one step of moving a log to the backend named by to, and returns the log's next placement. The caller persists
-// that placement, passes it to Set, and repeats until it is Place{Home: to}. Every step is idempotent, so another process can
-// resume after a crash. Step returns the placement unchanged if there is nothing to do yet.
+// Step performs one step of moving a log to the named backend, and returns the log's next placement. The caller persists that
+// placement, passes it to Set, and repeats until the placement is Place{Home: to}. Every step is idempotent, so another process
+// can resume after a crash. Step returns the placement unchanged if there is nothing to do yet.
 //
-// groups must list all the log's groups, including any about to be removed. Every process that uses the log must have applied the
-// placement before the next step. Joined reports that for this process; the caller must check the others.
+// The groups argument must list all the log's groups, including any about to be removed. Every process that uses the log must
+// have applied the placement before the next step. Backend.Joined reports whether this process has; the caller must check the
+// others.
 //
 // A move that has started is always completed, even if the target has since changed, because sealing cannot be undone.
 func (b *Backend) Step(ctx context.Context, l backend.Log, groups []string, to string) (Place, error) {
@@ -71,8 +72,8 @@ func (b *Backend) same(ctx context.Context, l backend.Log, members ...string) (b
 	return true, nil
 }
 
-// release deletes the log from its oldest former backend once all records there are acked, and returns the updated placement. It
-// moves the side logs first, because an ordered log's reader may need its entire side log before it can ack anything.
+// release deletes the log from its oldest former backend once all records there are acked, and returns the updated placement. The
+// side logs are moved first, because an ordered log's reader may need an entire side log before it can ack anything.
 func (b *Backend) release(ctx context.Context, l backend.Log, groups []string, p Place) (Place, error) {
 	oldest := p.Former[0]
 	if carried, err := b.carrySideLogs(ctx, l.Name, oldest); err != nil || !carried {

@@ -9,9 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A stalled process can recreate a log on a backend that the log has moved away from, because no broker can check and create
-// atomically. Records stored there would never be read. So after a log may have been created, a publish succeeds only if
-// Config.Left then returns false. That proves that no move has sealed the log yet, so any move will find the record.
+// A stalled process can recreate a log on the log's former backend, because no broker can check and create atomically. Records
+// stored there would never be read. So after any call that may have created a log, a publish succeeds only if Config.Left then
+// returns false. A false result proves that no move has sealed the log yet, so any move will find the record.
 
 // doubt tracks whether a log may have been recreated on a backend after moving away from it. The zero value means "maybe".
 type doubt struct {
@@ -43,7 +43,7 @@ func (b *Backend) mayBeRemade(ctx context.Context, log, member string) (bool, er
 	return left, err
 }
 
-// EnsureLog creates the log's partitions. If the log has already moved away from this backend, it seals the unwanted new copy.
+// EnsureLog creates the log's partitions. If the log has already moved away from this backend, the unwanted new copy is sealed.
 func (m partitioned) EnsureLog(ctx context.Context, l backend.Log) (backend.Incarnation, error) {
 	if m.b.hasLeft == nil || backend.MainLog(l.Name) != l.Name {
 		return m.ensurePartitions(ctx, l)

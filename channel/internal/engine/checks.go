@@ -51,7 +51,7 @@ func (t *task) do(s *flow.Step) Outcome {
 	return t.toDeadLetter(s)
 }
 
-// checkStep interrupts the task on shutdown, or if its step has left the table. In that case s is nil, which no later check sees.
+// checkStep interrupts the task on shutdown, or if s is nil because the step has left the table. Later checks thus never get a nil s.
 func (t *task) checkStep(s *flow.Step) Outcome {
 	switch {
 	case t.r.work.Err() != nil:

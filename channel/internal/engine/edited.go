@@ -22,10 +22,11 @@ import (
 //   - If its step has changed position, the event is stored in a side log at the new position, with its attempts.
 //   - If its step has answered or was removed, the event is stored in the log of its next step, or leaves the flow.
 //
-// This affects only events that entered the flow before it changed. They use neither pods nor streaming, which assume the new steps.
+// This affects only events that entered the flow before it changed. Such events are neither chained within a pod nor streamed,
+// because both shortcuts assume the flow's new steps.
 
-// Edits returns when this process saw edits to a subscription's flow. An edit can move waiting events to another subscription
-// without notifying the Observer.
+// Edits returns the times at which this process saw edits to a subscription's flow. An edit can move waiting events to another
+// subscription without notifying the Observer.
 func (eng *Engine) Edits(uid string) flow.Edits { return eng.Tables.Edits(uid) }
 
 // leaveAfterEdit reroutes the event at s if a flow edit requires it. Otherwise it returns Undecided.
@@ -104,7 +105,8 @@ func (eng *Engine) writeVersions(view func() *flow.View, edited []*flow.Step) {
 	})
 }
 
-// answerSeeksRoute reports whether s is now the last step of its Sequence, but its answer may follow a version with more steps.
+// answerSeeksRoute reports whether the answer of s may have more steps to visit although s is now the last step of its Sequence.
+// That can happen if the answer follows another version of the Sequence.
 func (at *LegState) answerSeeksRoute(s *flow.Step) bool {
 	return at.Leg == flow.ToReply && s.Exit() != "" && !s.Part.Parallel && flow.WayOf(at.Reply).Began != ""
 }
@@ -150,8 +152,8 @@ func (t *task) isAffectedByEdit(s *flow.Step, earlier bool) bool {
 // isEditedSince reports whether the Sequence of s was edited during the call to s.
 func (t *task) isEditedSince(s *flow.Step) bool {
 	now := t.r.eng.Tables.Current()
-	// An unchanged t.view normally rules out an edit. That shortcut fails if s sends to a Broker, because task.call refreshes
-	// t.view.
+	// If t.view is still the current table, there was normally no edit. That does not hold if s sends to a Broker, because
+	// task.call then refreshes t.view.
 	return (now != t.view || s.ReplyBroker != nil || s.DeadLetterBroker != nil) && now.HasEdited(s)
 }
 
@@ -166,7 +168,8 @@ func (t *task) isRemovedSince(s *flow.Step) bool {
 
 // followVersion routes the event at s, or its answer, to the right step of the edited Sequence.
 func (t *task) followVersion(s *flow.Step) Outcome {
-	if o := t.awaitVersion(s); o.Verdict != Undecided { // late answers and returns from nested flows get here without this check
+	// Check the version here too, because late answers and returns from nested flows have not been checked yet.
+	if o := t.awaitVersion(s); o.Verdict != Undecided {
 		return o
 	}
 	at := t.at
@@ -214,8 +217,8 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 	return AnsweredWith(answer).At(turn.Step, next)
 }
 
-// followReply reroutes an answer that records no flow version. left is true if the answer has no more steps to visit in its
-// Sequence, because it is bound for the reply address or for another flow.
+// followReply reroutes an answer that records no flow version. It returns true if the answer has no more steps to visit in its
+// Sequence, being bound for the reply address or for another flow.
 func (t *task) followReply(s *flow.Step, way flow.Way) (_ Outcome, left bool) {
 	if to, _ := s.StepFor(t.at.Steps, way); to != nil {
 		if _, handsOver := to.HandsOver(); handsOver {
@@ -265,13 +268,13 @@ func (t *task) followBranch(s *flow.Step, way flow.Way) Outcome {
 	return t.r.eng.hooks.Branches.LeftOut(t.r.work, s, t.at.Event)
 }
 
-// isRefused reports whether the step has failed permanently. Records of older releases lack Tried.Final, so it also checks the status.
+// isRefused reports whether the step has failed permanently. It also checks the HTTP status, as older releases stored no Tried.Final.
 func (at *LegState) isRefused() bool {
 	last := at.Tried.Last
 	return at.legInSideLog() == flow.ToStep && (at.Tried.Final || last.Status >= http.StatusMultipleChoices && !egress.Retryable(last))
 }
 
-// refusedByRemovedStep dead-letters an event that was rejected by a step that has since been removed. s has taken its position.
+// refusedByRemovedStep dead-letters an event that a step rejected before being removed. s is the step now in its place in the flow.
 func (at *LegState) refusedByRemovedStep(s *flow.Step) Outcome {
 	refusal := at.Tried.Last
 	refusal.Err = fmt.Errorf("%w (%w)", refusal.Err, flow.ErrStepRemoved)
@@ -280,8 +283,8 @@ func (at *LegState) refusedByRemovedStep(s *flow.Step) Outcome {
 
 var errReplyRemoved = fmt.Errorf("%w, and no branch has its reply: put it back, and redrive", flow.ErrStepRemoved)
 
-// atRemovedStep adjusts the outcome o for an event whose step was removed while the event waited. If another branch must forward
-// the answer, it returns that branch too. s is the subscription at which the event waited, and may serve another step by now.
+// atRemovedStep adjusts the outcome o for an event whose step was removed while the event waited. It also returns the branch, if
+// any, that must forward the answer instead. The event waited at the subscription s, which may serve another step by now.
 func (t *task) atRemovedStep(s *flow.Step, o Outcome) (*flow.Step, Outcome) {
 	if o.Verdict == Failed {
 		o.Failure.Dest, o.Failure.Result.Err = s.Channel.URL, fmt.Errorf("%w (%w)", o.Failure.Result.Err, flow.ErrStepRemoved)
@@ -326,10 +329,11 @@ func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 	return t.moveOrGo(s, to)
 }
 
-// moveOrGo transfers the event from step s to step to. It normally stores the event there, but may just continue in memory.
+// moveOrGo transfers the event from s to another step. It normally stores the event at that step, but may just continue in memory.
 func (t *task) moveOrGo(s, to *flow.Step) Outcome {
 	if !to.StoppedHere() && t.isOfAnotherTable(s) {
-		return Outcome{Verdict: StepMoved, Step: to} // continue in memory: a process with another flow version would move a record back
+		// Continue in memory. If the event were stored at the new step, a process with another flow version would move it back.
+		return Outcome{Verdict: StepMoved, Step: to}
 	}
 	return t.moveTo(to)
 }
@@ -349,7 +353,7 @@ func (t *task) isOfAnotherTable(s *flow.Step) bool {
 func (t *task) moveTo(to *flow.Step) Outcome {
 	switch {
 	case t.r.keyTasks != nil && t.in.rec.Key != "" && t.r.session.Err() != nil:
-		return EndAs(flow.GivenBack) // redeliver it with the other events of its key, to keep their order
+		return EndAs(flow.GivenBack) // redeliver the event together with the others of its key, to keep their order
 	case t.at.inputUnknown:
 		return Outcome{Verdict: InputNotKept}
 	}
@@ -368,7 +372,7 @@ func (t *task) moveTo(to *flow.Step) Outcome {
 }
 
 // isElsewhere reports whether a change to the flow has assigned the waiting event rec to another subscription. Such an event
-// moves before it is due, so that r's log can be deleted. It returns false for records stored after r was created.
+// moves before it is due, so that r's log can be deleted. The result is always false for records stored after r was created.
 func (r *runner) isElsewhere(rec *backend.Delivery) bool {
 	s := r.eng.Tables.Current().Step(r.uid)
 	if s == nil || !rec.Stored.Before(r.created) {

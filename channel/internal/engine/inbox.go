@@ -65,8 +65,8 @@ func (in Inbox) Read(read func(context.Context, backend.Subscription) error) {
 	}
 }
 
-// Serve runs loops concurrently, and returns when they and the tasks that they started have finished. When a loop returns or
-// panics, Serve calls end, which must cancel ctx.
+// Serve runs the given loops concurrently, and waits for them and for the tasks that they start. When a loop returns or panics,
+// Serve calls end(), which must cancel ctx.
 func (in Inbox) Serve(ctx context.Context, end context.CancelCauseFunc, loops ...func() error) {
 	in.r.backoff.Reset()
 	in.r.session = ctx
@@ -81,9 +81,9 @@ func (in Inbox) Serve(ctx context.Context, end context.CancelCauseFunc, loops ..
 // Job is a task that a subsystem wants to start.
 type Job struct {
 	Record *backend.Delivery
-	// Detour, if set, runs before the step. If it is a Lease, Record comes from no log and is used only for deduplication keys.
+	// Detour, if set, runs before the step. If Detour is a Lease, Record is not from a log, and only supplies deduplication keys.
 	Detour Detour
-	// Settle, if set, is called instead of Ack, for a Record that was not read from the inbox. It is retried until it succeeds.
+	// Settle, if set, replaces Ack for a Record that was not read from the inbox. Settle is retried until it succeeds.
 	Settle func(context.Context) error
 	// Permit is set if the task is started because a per-key limit now allows its call.
 	Permit Permit

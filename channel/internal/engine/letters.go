@@ -38,7 +38,7 @@ func (t *task) toDeadLetter(s *flow.Step) Outcome {
 }
 
 // awaitsKey reports whether a dead letter must be stored locally because its event is signed with an unknown key. A sink would
-// receive it without its data and Context, and so could not resend it once the key is restored.
+// receive the event without data and Context, and so could not resend the event once the key is restored.
 func (t *task) awaitsKey(s *flow.Step) bool {
 	eng := t.r.eng
 	return errors.Is(t.at.failed.Result.Err, flow.ErrOtherKey) && eng.Letters.Keeps(s.Channel) && !errors.Is(eng.Sides.Supported(), errors.ErrUnsupported)
@@ -137,7 +137,8 @@ func (out *writer) keepLetter(s *flow.Step) error {
 		err = out.storeInSideLog(s, sidelog.DeadLetters, h.Event, nil, &p, cause)
 	}
 	if errors.Is(err, backend.ErrTooLarge) {
-		err = out.storeInSideLog(s, sidelog.DeadLetters, out.at.Event, nil, nil) // the original event fit, so store it without the failure details
+		// Store the original event without the failure details, since it fitted into a record before.
+		err = out.storeInSideLog(s, sidelog.DeadLetters, out.at.Event, nil, nil)
 	}
 	EndPublish(h, err)
 	eng.EndHop(h, span)
@@ -155,7 +156,7 @@ func (e lettersEngine) IsCancelled(s *flow.Step, of *event.Event) bool {
 	return e.eng.hooks.Cancellations.IsCancelled(s, of)
 }
 
-// Reopen clears the failure stored for the event's caller. It skips a calling workflow, which has already handled the failure.
+// Reopen clears the failure stored for the event's caller, unless the caller is a workflow, which has already handled the failure.
 func (e lettersEngine) Reopen(ctx context.Context, of *event.Event) (undo func()) {
 	caller := flow.ContextIn(of).Caller
 	if caller.ID != "" && !caller.Workflow && e.eng.Answers != nil {
@@ -177,7 +178,7 @@ func (e lettersEngine) Post(ctx context.Context, s *flow.Step, req *egress.Reque
 	return sender.Send(ctx, req, s.Policy.Format, e.eng.Timeout(s))
 }
 
-// retain keeps the task's original event for later replay, if delivery succeeded. steps is the flow version when s was called.
+// retain keeps the task's original event for later replay, if delivery succeeded. Pass the flow version under which s was called.
 func (out *writer) retain(s *flow.Step, steps flow.Steps, ending flow.Ending) {
 	if ending != flow.Completed && ending != flow.Replied && ending != flow.Spilled {
 		return

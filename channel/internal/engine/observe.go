@@ -10,10 +10,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 )
 
-// Tracer creates a span for each call or log write (a Hop). It is called concurrently, and must not block. Nil costs nothing.
+// Tracer creates a span for each call or log write (a Hop). It is called concurrently, and must not block. A nil Tracer costs nothing.
 type Tracer interface {
-	// Begin starts a span for h, whose fields are all set except the result. It returns the event to send, with the new trace
-	// context, and the Span, which is nil if the trace is not recorded. It must not retain h.
+	// Begin starts a span for h, in which all fields except the result are set. It returns the event to send, which has the new
+	// trace context. The returned Span is nil if the trace is not recorded. Begin must not retain h.
 	Begin(h *flow.Hop) (*event.Event, Span)
 }
 
@@ -162,7 +162,8 @@ func (rep *reporter) write(s *flow.Step, leg flow.Leg, log string, e *event.Even
 	return h
 }
 
-// begins lists h as an attempt in flight, until ends is called. steps is how many steps a pod may run, or 0 for a direct call.
+// begins lists h as an attempt in flight, until rep.ends is called. The last argument is how many steps a pod may run, or 0 for a
+// direct call.
 func (rep *reporter) begins(h *flow.Hop, timeout time.Duration, steps int) {
 	u := &rep.inFlight
 	u.UnderWay = UnderWay{

@@ -38,7 +38,7 @@ func (r *runner) suspend() {
 	}
 }
 
-// pauseFull pauses a subscription whose dead letter storage is full, or resumes it if why is nil.
+// pauseFull pauses a subscription whose dead letter storage is full. If the given error is nil, it resumes the subscription.
 func (eng *Engine) pauseFull(uid string, why *letters.DeadLettersError) error {
 	eng.mu.Lock()
 	defer eng.mu.Unlock()

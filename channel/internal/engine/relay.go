@@ -83,7 +83,7 @@ func (l *relay) Offer(answer *event.Event, stream *egress.Stream, worked time.Du
 	}, eng.Timeout(n))
 }
 
-// Spool implements egress.Spooler. It buffers the answer on local disk, or returns nil if it must go to the payload store anyway.
+// Spool implements egress.Spooler. It buffers the answer on local disk. It returns nil if the answer needs the payload store anyway.
 func (l *relay) Spool(ctx context.Context, answer *event.Event, in event.Incoming, worked time.Duration) (event.Payload, error) {
 	answer = Inherit(l.step, l.event, new(*answer))
 	n := l.nextStep(answer)
@@ -124,7 +124,7 @@ func (eng *Engine) mayRunInPod(s *flow.Step) bool {
 	return !ok || planner.Holds(s.Chain, eng.AttemptTimeout)
 }
 
-// began reports whether the answer is already being streamed to s. If so, Offer has checked that it need not be stored first.
+// began reports whether the answer is already being streamed to s. If so, Offer has checked that the answer need not be stored first.
 func (l *relay) began(s *flow.Step) bool { return l.early != nil && l.early.step.UID == s.UID }
 
 // leadsTo reports whether the answer is being streamed to s, and that call is still the right one under the current table.

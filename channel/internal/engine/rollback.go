@@ -58,7 +58,7 @@ func (eng *Engine) RollBack(ctx context.Context, to Rollback) (waited, letters i
 		switch {
 		case purpose == PendingAnswersPurpose: // leave answers for callers in place until the next upgrade: they are not events
 		case retained && to.Letters == nil:
-		case retained: // delete the events kept for replay now, because the older release never would
+		case retained: // delete the events kept for replay, because the older release would never delete them
 			err = eng.Letters.DeleteDelivered(ctx, name)
 		case purpose == sidelog.DeadLetters && to.Letters == nil:
 		case purpose == sidelog.DeadLetters:
@@ -133,7 +133,7 @@ func (eng *Engine) rollBackRecord(ctx context.Context, rec *backend.Delivery, lo
 	return eng.Backend.Publish(ctx, to.Log().Name, &plain)
 }
 
-// plainRecord re-encodes a side log record for the ordinary log of the channel "to", so that an older release can deliver it.
+// plainRecord re-encodes a side log record for the given channel's ordinary log, so that an older release can deliver the record.
 func (eng *Engine) plainRecord(ctx context.Context, rec *backend.Record, log, uid string, to *flow.Channel) (backend.Record, error) {
 	if _, answer, answered := flow.Disclose(rec); answered {
 		e, err := eng.Codec.Decode(&answer, log)

@@ -35,7 +35,7 @@ type Status struct {
 	Attempts     int64
 	Since, Until time.Time
 	// Passed counts events that are in this step's log but have moved on to later steps. Arrived counts events that are at this
-	// step but in an earlier step's log. See Here.
+	// step but in an earlier step's log. See Status.Here.
 	Passed, Arrived int64
 	// Unknown is the error from querying the backend for the backlog, or nil.
 	Unknown error
@@ -101,8 +101,8 @@ func (eng *Engine) Totals() (inFlight, parked int) {
 // maxConcurrentLags limits the concurrent Lag queries of one Statuses call.
 const maxConcurrentLags = 32
 
-// Statuses returns the status of each subscription selected by want, in no particular order. It queries the backend for each one,
-// and sets Status.Unknown if the query fails.
+// Statuses returns the status of each subscription that the given filter selects, in no particular order. It queries the backend
+// for each subscription, and sets Status.Unknown if the query fails.
 func (eng *Engine) Statuses(ctx context.Context, want func(*flow.Channel, *flow.Subscription) bool) ([]Status, error) {
 	all := eng.wanted(want)
 	if len(all) == 0 {
@@ -149,7 +149,7 @@ func (eng *Engine) wanted(want func(*flow.Channel, *flow.Subscription) bool) (al
 }
 
 // sideLogsOf returns the names of each subscription's side logs, except those of events retained for replay. If one of several
-// brokers is down, it returns the side logs on the others without an error.
+// brokers is down, its side logs are left out, and no error is returned.
 func (eng *Engine) sideLogsOf(ctx context.Context, all []Status) (map[sidelog.Group][]string, error) {
 	groups := make([]sidelog.Group, len(all))
 	for i := range all {

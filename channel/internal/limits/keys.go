@@ -10,15 +10,16 @@ import (
 )
 
 const (
-	// A call may get its permit early, by at most ahead. A key may have at most maxUnsent permits whose calls are not yet sent.
+	// ahead is the longest time by which a call may get its permit early. maxUnsent limits a key's permits for calls not yet sent.
 	ahead     = 100 * time.Millisecond
 	maxUnsent = 16
 	// margin lengthens the interval between calls, so that network jitter does not push them over a server's per-second limit.
 	margin = 1.04
-	// catchUp is how late a call may be sent without delaying the next call. Keep it below the 40 ms per second that margin adds.
+	// catchUp is how late a call may be sent without delaying the next call. Keep it below 40 ms, which is what the constant
+	// margin adds to each second.
 	catchUp = 15 * time.Millisecond
-	// maxOvertaken is how many newer calls a call may overtake when it is queued. Calls can arrive out of order because
-	// they are stored concurrently.
+	// maxOvertaken is how many newer calls an older call may overtake as it joins the queue. Calls can arrive out of order
+	// because they are stored concurrently.
 	maxOvertaken = 1024
 
 	// The Limiter tracks up to maxKeys keys individually, a budget that all namespaces share. Further keys are hashed into
@@ -34,7 +35,7 @@ const (
 type limit struct {
 	lim          *Limiter
 	name         Name
-	rule, former Rule // rule is in effect; former is the rule to use if the configuration no longer has this limit
+	rule, former Rule // the rule in effect, and the rule to use if the configuration no longer has this limit
 
 	keys    map[uint64]*key
 	peak    int // the largest size of the keys map
@@ -50,7 +51,8 @@ type key struct {
 	waiters         []waiter
 	sent, paused    moment // when the last call was sent, and when the pause ends; 0 means never
 	permits, unsent int32
-	// gate is a lock that a call holds while it waits to be sent. With one such call per key, keys share a server's slots fairly.
+	// gate is a lock that a call holds while it waits to be sent. Only one call per key can thus compete for a server's slots,
+	// which makes the keys share them fairly.
 	gate chan struct{}
 
 	due  moment
@@ -154,8 +156,8 @@ func (l *limit) next(k *key) moment {
 // flight, and a process may have only Limiter.window records of a log in flight.
 func (l *limit) free() int { return max(l.lim.window, 2*l.rule.MaxInFlight) - l.permits }
 
-// opens returns when k may get its next permit. open is false if k must first wait for one of its calls to be sent or answered.
-// So that slow keys cannot starve a new key, k gets no more permits once it holds as many as the limit has left.
+// opens returns the time at which k may get its next permit, or false if one of k's calls must first be sent or answered. A key
+// gets no more permits once it holds as many as are still free, so that slow keys cannot starve a new key.
 func (l *limit) opens(k *key) (at moment, open bool) {
 	booked, permits := time.Duration(k.unsent)*l.interval(), int(k.permits)
 	full := l.rule.MaxInFlight > 0 && permits >= l.rule.MaxInFlight || permits > 0 && permits >= l.free()

@@ -19,14 +19,14 @@ import (
 )
 
 // Flow versions are not numbered, and each process may read an edited file at a different time. To agree on which version is
-// newer, processes record a timestamp for each version before they apply it, and thus before any event uses it. Reverting to an
-// earlier version gives it a new timestamp. Starting a process does not, because its files may be outdated.
+// newer, processes timestamp each version before they apply it, and thus before any event uses it. Reverting to an earlier
+// version renews its timestamp. Starting a process renews no timestamp, because the process's files may be outdated.
 
 const (
 	maxNoted           = 64 // the maximum number of versions recorded per flow
 	maxConcurrentNotes = 32
-	// reportedFor is how long this process reports its version of a flow as outdated after an event had to wait for a newer one.
-	// It is longer than the pause between that event's retries.
+	// reportedFor is how long this process reports its version of a flow as outdated after an event had to wait for a newer
+	// version. This period is longer than the pause between that event's retries.
 	reportedFor = time.Minute
 )
 
@@ -135,7 +135,7 @@ func (o *Order) versionsIn(t *flow.Table) map[flowKey][]flow.Steps {
 	return all
 }
 
-// Edit records that this process is about to replace the table former with next. Flush shares that with the other processes.
+// Edit records that this process is about to replace the first table with the second. Flush tells the other processes.
 func (o *Order) Edit(notes *claimcheck.Checkroom, former, next *flow.Table) {
 	first, before := o.notes.Swap(notes) == nil, o.versionsIn(former)
 	for key, versions := range o.versionsIn(next) {
@@ -244,9 +244,10 @@ func (a appliedAt) add(e edit) {
 
 // Event holds the facts about an event that IsNewer needs.
 type Event struct {
-	// Both fields are flow versions. Steps is the version in the event's record; Follows is the one that picks its next steps.
+	// Steps is the flow version in the event's record. Follows is the flow version that determines the event's next steps.
 	Steps, Follows flow.Steps
-	// Stored is when the event was first stored with the version in Steps, or zero if unknown. Received is when this process got it.
+	// Stored is when the event was first stored with the version in Steps, or zero if unknown. Received is when this process got
+	// the event.
 	Stored, Received time.Time
 }
 
@@ -281,8 +282,8 @@ func (f *orderedFlow) isNewer(own flow.Steps, e Event, known bool) bool {
 	}
 	switch {
 	case since == 0:
-		// Our own version has no timestamp to compare with: it was evicted, or the flow was deleted before it was written. So treat
-		// any version that we have never seen as newer.
+		// Our own version has no timestamp to compare with: the timestamp was evicted, or was never written because the flow was
+		// deleted first. So treat any version that we have never seen as newer.
 		return !known
 	case f.times[e.Steps] > since, f.times[e.Follows] > since:
 		return true
@@ -291,7 +292,8 @@ func (f *orderedFlow) isNewer(own flow.Steps, e Event, known bool) bool {
 	case e.Stored.UnixNano() >= since:
 		return true // stored after our version was applied, so assume a newer version whose timestamp is not yet written
 	}
-	// The event predates our version, so rank its version oldest. Otherwise storing the event again would make it look new.
+	// The event was stored before our version was applied, so record the event's version as the oldest. Otherwise that version
+	// would look new once the event is stored again.
 	f.times[e.Steps] = 1
 	return false
 }

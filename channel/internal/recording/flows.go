@@ -60,7 +60,7 @@ func (recorder *Recorder) nameOf(s *flow.Step) flowName {
 	return flowName{s.Channel.Namespace, s.Channel.Name, kindChannel}
 }
 
-// owner returns the name of the flow whose entry channel is channel.
+// owner returns the name of the flow that has the given entry channel.
 func (recorder *Recorder) owner(channel string) (name string) {
 	if recorder.OwnerOf != nil {
 		name, _ = recorder.OwnerOf(channel)
@@ -160,8 +160,8 @@ func (recorder *Recorder) HasHistory(c *flow.Channel) bool {
 	return slices.ContainsFunc(c.Subscriptions, func(s *flow.Subscription) bool { return recorder.keeps(recorder.flowOf(s)) })
 }
 
-// runName uniquely identifies a run of a flow. entry identifies the accepted event, and scope tells apart its passes through the
-// flow. For a Broker, scope is empty, because everything caused by one accepted event counts as a single run.
+// runName uniquely identifies a run of a flow. The field entry identifies the accepted event. The field scope differs each time
+// that event passes through the flow. For a Broker, scope is empty, because all that one accepted event causes counts as one run.
 type runName struct {
 	flowName
 	entry, scope string

@@ -144,7 +144,7 @@ func (recorder *Recorder) store(namespace string) (history.Store, error) {
 
 // Counts holds this process's recording metrics.
 type Counts struct {
-	// Backlog estimates the bytes of entries that wait for the database. Above BacklogLimit, new entries are lost.
+	// Backlog estimates the bytes of entries not yet written to the database. While it exceeds BacklogLimit, new entries are lost.
 	Backlog, BacklogLimit int64
 	EntriesLost           uint64
 	// WriteErrors counts failed batch writes to the database. Failed batches are retried.

@@ -17,9 +17,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Events and runs that a limit holds back are stored in the journal as "throttled parts". The leader queues each with the
-// limiter, and starts a task for it once it gets a permit. Waking one too early is harmless, because it then asks for a permit
-// again.
+// Events and runs that a limit holds back are stored in the journal as "throttled parts". The leader queues each part with the
+// limiter, and starts a task once the part gets a permit. Waking a part too early is harmless: it just asks for a permit again.
 const (
 	// wakesAtOnce is how many records are read from the journal at a time.
 	wakesAtOnce = 8
@@ -35,7 +34,7 @@ type grants struct {
 	mu      sync.Mutex
 	pending []grant
 
-	// enqueuing guards limit and closed. It is read-locked while a part is being enqueued.
+	// enqueuing guards the fields "limit" and "closed". It is read-locked while a part is being enqueued.
 	enqueuing sync.RWMutex
 	limit     limits.Name // the limit of the Service that this journal's step calls, if any
 	closed    bool
@@ -66,7 +65,7 @@ func (g *grants) takeAll() (all []grant) {
 	return all
 }
 
-// enqueue queues p for a permit if it waits for a limit, and otherwise does nothing. Set inherited if another leader stored p.
+// enqueue queues p for a permit if p is waiting for a limit. Pass true for inherited if another leader stored p.
 func (j *term) enqueue(p *join.Part, inherited bool) {
 	if !p.IsLimited() {
 		return
@@ -177,13 +176,15 @@ func (j *term) startLimited(c *join.Claim, g grant) (err error) {
 	done := func() {
 		g.permit.End()
 		j.Release(c)
-		j.Reschedule(g.Key, g.ID, time.Now().Add(engine.ShortWait)) // if the part still waits, a timer must retry it: it is no longer queued
+		// The part has left the limiter's queue, so set a timer to retry the part in case it is still waiting.
+		j.Reschedule(g.Key, g.ID, time.Now().Add(engine.ShortWait))
 	}
 	var job *engine.Job
 	if _, isEvent := c.LimitedEvent(); !isEvent {
 		job = j.jobFor(&lease{Claim: c, term: j, due: true, granted: true}, time.Now())
 	} else if job, err = j.jobForEvent(c); err != nil {
-		sleep.For(j.ctx, joinTick) // pause before releasing the permit, or a backend outage would spin through the whole queue
+		// Pause before releasing the permit. Otherwise, during a backend outage, the leader would spin through the whole queue.
+		sleep.For(j.ctx, joinTick)
 		done()
 		return nil
 	}

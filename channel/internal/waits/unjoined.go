@@ -13,8 +13,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Once the join is removed from a Parallel, new branch answers go straight to the reply, so existing waits can never complete.
-// This file sends the answers in those waits one by one too. Otherwise the reply would get a mix of joined and single answers.
+// Once the join is removed from a Parallel, new branch answers go straight to the reply destination, so the answers that already
+// wait in the join can never be joined. This file sends those on one by one too. Otherwise the destination would get a mix of
+// joined and single answers.
 
 // unjoinedSearches is how many times the leader scans for the waits of a removed join, since a process with an older table may
 // still submit parts. The pauses start at a second and double. Parts that arrive even later are forwarded at their deadline.
@@ -45,8 +46,8 @@ func (j *term) endUnjoined() error {
 	return engine.ErrNotOurs
 }
 
-// sendOneByOne queues each answer in w separately for the reply destination of step s. These answers do not go back to a caller
-// or an outer flow, because those get their answer from the branches that are still running.
+// sendOneByOne queues each answer in w separately for the reply destination of step s. None goes back to a caller or an outer
+// flow, which are instead answered by the branches that are still running.
 func (t joinTask) sendOneByOne(s *flow.Step, w *join.Whole) engine.Outcome {
 	for i, p := range w.Pieces {
 		if p.Outcome != join.Arrived || s.Reply == nil {
@@ -54,7 +55,7 @@ func (t joinTask) sendOneByOne(s *flow.Step, w *join.Whole) engine.Outcome {
 		}
 		t.lease().id = w.First.Key.String() + "-" + strconv.Itoa(i) // gives each record a distinct deduplication ID
 		answer := flow.Detached(p.Event)
-		// StoreReply needs the input event in case it is dead-lettered. The branch's input is gone, so use the answer instead.
+		// StoreReply needs the input event for a possible dead letter. The branch's input is gone, so use the answer instead.
 		err := t.writer.StoreReply(s, answer, answer)
 		if errors.Is(err, backend.ErrTooLarge) {
 			err = t.writer.StoreReply(s, payload.With(answer, nil), answer)

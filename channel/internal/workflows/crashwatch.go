@@ -59,10 +59,10 @@ const (
 	crashNoteTimeout = 3 * time.Second
 	crashStorePause  = 30 * time.Second
 
-	// After a crash, the first Window records of each log are suspected of causing it. So are all that arrive within
-	// suspectPeriod, because lost acks can put already finished records ahead of the culprit.
+	// After a crash, the first Window records of each log are suspected of causing it. Any record that arrives within
+	// suspectPeriod is suspected too, because lost acks can put already finished records ahead of the culprit.
 	suspectPeriod = 5 * time.Second
-	// maxAlone limits how many computations get the CPU to themselves for runs that are suspected but have no recorded crash.
+	// maxAlone limits how many computations get the CPU to themselves. It applies only to suspected runs with no recorded crash.
 	maxAlone = 64
 	// suspectResetAfter is the time without new suspected work after which a suspectStreak starts counting from zero.
 	suspectResetAfter = time.Minute
@@ -146,7 +146,8 @@ func (w *crashWatch) lastDeath(t time.Time) time.Time {
 	return time.Time{}
 }
 
-// checkLastShutdown finds out if the previous process stopped cleanly. It deletes that record, which would hide a later crash.
+// checkLastShutdown looks for the note that the previous process leaves when it stops cleanly. The note is then deleted, so that
+// it cannot make a later crash look like a clean stop.
 func (w *crashWatch) checkLastShutdown() {
 	defer close(w.checked)
 	ctx, cancel := context.WithTimeout(context.Background(), crashNoteTimeout)
@@ -245,23 +246,24 @@ func (s *crashSuspect) deathCount() int {
 	return s.deaths
 }
 
-// setReplaying sets whether the run is replaying its call log. Replayed computations are not numbered: each crash can leave more
-// to replay, and the run would then seem to have got past the computation that crashed.
+// setReplaying sets whether the run is replaying its call log. Replayed computations are not numbered, because each crash can
+// leave more of them to replay. If they were, the run would seem to have got past the computation that crashed.
 func (s *crashSuspect) setReplaying(is bool) {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
 	s.replays = is
 }
 
-// compute runs f in a CPU turn. It records a crash beforehand and undoes that afterwards, so the record remains only if f crashes.
+// compute runs f when the work gets its turn on the CPU. It records a provisional crash before f and removes the record
+// afterwards, so the record remains only if f really crashes.
 func (s *crashSuspect) compute(f func()) { s.computeLong(func(leaveCPU) { f() }) }
 
-// computeLong is like compute, but f may yield its turn. A crash while it has yielded is not counted, since other runs are computing.
+// computeLong is like compute, but f may yield the CPU. A crash during a yield is not counted, since other runs are computing then.
 func (s *crashSuspect) computeLong(f func(leaveCPU)) {
 	s.busy <- struct{}{}
 	defer func() { <-s.busy }()
 	w, left := s.watch, false
-	defer func() { // keep trying to undo the crash record, or a later, unrelated crash would be blamed on this run
+	defer func() { // keep trying to undo the crash record; otherwise a later, unrelated crash would be blamed on this run
 		for backoff := (sleep.Backoff{First: 100 * time.Millisecond, Max: crashStorePause}); left && backoff.Wait(s.life); {
 			left = s.revertNote() != nil
 		}
@@ -297,7 +299,8 @@ func (s *crashSuspect) computeLong(f func(leaveCPU)) {
 	})
 }
 
-// revertNote undoes the crash recorded ahead of a computation. Real crashes stay recorded until the work gets past where it crashed.
+// revertNote undoes the provisional crash that is recorded before each computation. Real crashes stay recorded until the work
+// gets past the computation that crashed.
 func (s *crashSuspect) revertNote() (err error) {
 	var text []byte
 	if s.computed < s.diedAt {

@@ -241,7 +241,7 @@ func TestFiles_AnOldDeadLetterKeepsItsPayloadsOnAnotherBackend(t *testing.T) {
 	})
 }
 
-// same returns an answer that repeats e's data. It stores the data as the HTTP client does when a step echoes its request.
+// same returns an answer that repeats e's data. The data is stored the way the HTTP client stores a step's echo of a request.
 func (w *filmWorld) same(e *event.Event) *event.Event {
 	answer := NewEvent("same")
 	p, err := w.Claims.Store(w.World.T.Context(), event.Incoming{Owner: "ns/c0", ContentType: "image/png", Head: w.film, Length: e.Size(), Same: e.Payload})

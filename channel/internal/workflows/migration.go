@@ -19,7 +19,7 @@ import (
 )
 
 // Migrate (migrate.go) cannot rewrite a stored run: log records are immutable, and a second record would duplicate the run.
-// Instead it stores a runs.Migration, which the next task to load the run applies.
+// Instead Migrate stores a runs.Migration. The next task that loads the run applies that migration.
 
 func (w *activation) migrate() engine.Outcome {
 	if w.At().Event.Type != flow.StoredRunType {

@@ -26,7 +26,7 @@ type shortSleepers struct {
 	of map[string]int
 }
 
-// add adjusts a step's count by runs, and returns the new count.
+// add adds the given number of runs, which may be negative, to a step's count, and returns the new count.
 func (n *shortSleepers) add(uid string, runs int) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()

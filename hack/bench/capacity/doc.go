@@ -6,6 +6,6 @@
 //	                            v
 //	                  [ broker ]: the dispatcher itself, a NATS server, or Kafka
 //
-// The clients and the steps run in this process. It reads the other processes' CPU time from /proc, because wall-clock time is
-// unreliable on a shared machine.
+// The clients and the steps run in this process. The benchmark reads the other processes' CPU time from /proc, because wall-clock
+// time is unreliable on a shared machine.
 package main

@@ -8,8 +8,9 @@
 // The generator and the steps run in this process; the contender and the S3 server are child processes. In each round, every
 // contender transfers payloads of all sizes, in a shuffled order. Ratios compare values from the same round.
 //
-// By value, the time runs from the start of the POST until the step has read the whole payload. By reference, it is the time of
-// one hop: from just before a step writes its reply, which refers to the payload, until the next step's handler is entered.
+// When a payload is passed by value, the time runs from the start of the POST until the step has read the whole payload. When it
+// is passed by reference, the time covers one hop: from just before a step writes the reply with the reference, until the next
+// step's handler is entered.
 //
 // With -colocate, it compares transfers between steps within a pod:
 //

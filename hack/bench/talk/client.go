@@ -14,7 +14,7 @@ import (
 
 // sample holds the latencies of one event, in ms.
 type sample struct {
-	Hops     []float64 `json:"hops"`     // for each pair of steps, from one's send until the next has read the event
+	Hops     []float64 `json:"hops"`     // for each pair of steps, from when the first sends the event until the second has read it
 	Way      float64   `json:"way"`      // from the start of the POST until the last step has read the event
 	First    float64   `json:"first"`    // from the start of the POST until the first step has read the event
 	Accepted float64   `json:"accepted"` // from the start of the POST until its response

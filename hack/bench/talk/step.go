@@ -46,7 +46,7 @@ func (p part) serve(ctx context.Context) error {
 	return nil
 }
 
-// take reads an event, and forwards or replies with one of the same size.
+// take reads an event, and then sends an event of the same size, either onward or as the reply.
 func (p part) take(w http.ResponseWriter, r *http.Request) {
 	n, head, err := count(r.Body)
 	if err != nil {

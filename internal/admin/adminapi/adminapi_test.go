@@ -114,7 +114,7 @@ func TestProgressIsToldToItsEnd(t *testing.T) {
 	}
 }
 
-// If the dispatcher stops or dies during an action, the client must return ErrBroken, so that the caller can try another one.
+// If a dispatcher stops or dies during an action, the client must return ErrBroken, so that the caller can try another dispatcher.
 func TestAnEndOfTheProcessIsTold(t *testing.T) {
 	ways := map[string]func(context.Context, func(Progress)) error{
 		"stopped": func(context.Context, func(Progress)) error { return ErrBroken },

@@ -25,7 +25,8 @@ type Hour struct {
 	Lag [HourMinutes]int64 `json:"lag"`
 }
 
-// Join adds another process's counts for the same subscription to h. Lag takes the maximum, because all report the same backlog.
+// Join adds another process's counts for the same subscription to h. For Lag it keeps the maximum instead, because all processes
+// report the same backlog.
 func (h *Hour) Join(more *Hour) {
 	if more.Last.After(h.Last) {
 		*h, more = *more, &Hour{Last: h.Last, Calls: h.Calls, Failed: h.Failed, Lag: h.Lag}

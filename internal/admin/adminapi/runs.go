@@ -15,7 +15,7 @@ import (
 const (
 	RunsPath   = "/api/v1/runs"
 	CancelPath = "/api/v1/runs/cancel"
-	// CancelledPath notifies a process that another one has cancelled a run. Without the notification it would find out later.
+	// CancelledPath tells a process right away that another process has cancelled a run, which it would otherwise learn only later.
 	CancelledPath = "/api/v1/runs/cancelled"
 )
 
@@ -44,8 +44,8 @@ type Run struct {
 	Join    string   `json:"join,omitempty"`
 	Wait    string   `json:"wait,omitempty"`
 	Missing []string `json:"missing,omitempty"`
-	// Limit names the limit that the run is waiting for. A Service's limit is named by its limit-by annotation or by its address.
-	// Key is the run's key, if the limit applies per key.
+	// Limit names the limit that the run is waiting for. For a Service's limit, the name is the Service's limit-by annotation or
+	// address. Key is the run's key, if the limit applies per key.
 	Limit string `json:"limit,omitempty"`
 	Key   string `json:"key,omitempty"`
 	// Event is the event that is stored; nil for a cancelled run.
@@ -122,7 +122,7 @@ type RunKeeper interface {
 	Migrator
 	// Runs lists the chosen runs, grouped by step. If data is set, it includes the attributes and data of their events.
 	Runs(ctx context.Context, c Choice, data bool) ([]Run, error)
-	// Cancel cancels the chosen run. If wait is set, it blocks until all processes know. Otherwise the caller must notify them.
+	// Cancel cancels the chosen run. If wait is true, Cancel blocks until all processes know. If not, the caller must notify them.
 	Cancel(ctx context.Context, c Choice, wait bool) (Run, error)
 	// Cancelled notifies the process that the run identified by c.Namespace and c.Entry has been cancelled.
 	Cancelled(ctx context.Context, c Choice) error

@@ -40,7 +40,8 @@ type Task struct {
 	// Kind is the task's type, such as "call". Calls is the protocol or function that a call task uses.
 	Kind  string `json:"kind"`
 	Calls string `json:"calls,omitempty"`
-	// Conditional is set if the task has an "if", Competes if its first successful branch ends it, and Retries if its catch retries.
+	// Conditional is set if the task has an "if". Competes is set if the first successful branch ends the task. Retries is set if
+	// the task has a catch that retries.
 	Conditional bool `json:"conditional,omitempty"`
 	Competes    bool `json:"competes,omitempty"`
 	Retries     bool `json:"retries,omitempty"`

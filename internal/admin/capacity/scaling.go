@@ -60,7 +60,7 @@ const (
 	Enough    Reason = "Enough"         // no change is needed
 	Processor Reason = "ProcessorTime"  // the incoming events need more CPU
 	Waiting   Reason = "EventsWait"     // draining the backlog needs more CPU
-	Places    Reason = "StepsTakeMore"  // steps accept more concurrent calls than the dispatchers may make
+	Places    Reason = "StepsTakeMore"  // steps could handle more concurrent calls than the dispatchers can make
 	Fewer     Reason = "FewerAreEnough" // fewer dispatchers would have sufficed for several minutes
 	Bounds    Reason = "OutOfBounds"    // the number was outside Limits
 )
@@ -90,7 +90,8 @@ const (
 	downAfter = 5 * time.Minute
 	// downInterval is the minimum time between two scale-downs, because each departing dispatcher must hand over its work.
 	downInterval = time.Minute
-	// When a step's concurrency slots are in use to the fraction fullSlots, the policy tries trialFactor times as many dispatchers.
+	// When a step uses at least the fraction fullSlots of its concurrency slots, the policy tries trialFactor times as many
+	// dispatchers.
 	fullSlots   = 0.95
 	trialFactor = 1.5
 	// A trial with more dispatchers is judged after trialDuration. If it did not help, no new trial starts for trialBackoff.
@@ -182,7 +183,8 @@ func (l Limits) want(s *Sample, need float64) int {
 	case s.Waiting >= 0:
 		return min(s.Number, max(int(math.Ceil(need*margin+silent)), l.Min))
 	}
-	return s.Number // the backlog is unknown, so a broker is down; keep all dispatchers for the backlog on its return
+	// An unknown backlog means that a broker is down. Keep all dispatchers, to handle the backlog when the broker returns.
+	return s.Number
 }
 
 // needs returns the number of dispatchers that each reason would require on its own.

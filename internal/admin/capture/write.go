@@ -16,7 +16,7 @@ const (
 	MaxBytes     = 16 << 20
 )
 
-// Write encodes a Capture and its flow's objects as YAML. The strings in about become comment lines at the top.
+// Write encodes a Capture and its flow's objects as YAML. The given strings become comment lines at the top.
 func Write(c *Capture, objects []map[string]any, about ...string) ([]byte, error) {
 	var b bytes.Buffer
 	for _, line := range about {

@@ -39,8 +39,8 @@ func (a *app) workflowRun(ctx context.Context, f *Fleet, choice adminapi.Choice,
 	return run, nil
 }
 
-// isOfRun decides what to capture when an id matches a workflow run: true for the run, false for the plain event. It may prefer
-// the event if that failed or began in another flow, or if history lacks the run's data. letter and event may be nil.
+// isOfRun decides what to capture when an id matches a workflow run: true for the run, false for the plain event. It may choose
+// the event if the event failed or began in another flow, or if history lacks the run's data. The last two arguments may be nil.
 func isOfRun(run *adminapi.RecordedRun, letter *adminapi.DeadLetter, event *adminapi.Event) bool {
 	if letter != nil {
 		return run.HasData && (letter.Channel == run.Namespace+"/"+run.Flow || letter.Type == language.InputType)
@@ -88,6 +88,6 @@ func (a *app) captureRun(ctx context.Context, run *adminapi.RecordedRun, o *capt
 func seenFrom(file, path string) string {
 	folder, _ := filepath.Abs(filepath.Dir(file))
 	whole, _ := filepath.Abs(path)
-	relative, _ := filepath.Rel(folder, whole) // on an error, such as another drive, fall back to the absolute path
+	relative, _ := filepath.Rel(folder, whole) // on an error, as for a path on another drive, fall back to the absolute path
 	return filepath.ToSlash(cmp.Or(relative, whole))
 }

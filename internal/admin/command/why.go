@@ -102,7 +102,7 @@ func (a *app) why(ctx context.Context, f *Fleet, id, source string, data, all bo
 	return a.unknown(ctx, f, id, &seen)
 }
 
-// printRepeats prints how often an event was posted again as a duplicate. alone means that the original is no longer known.
+// printRepeats prints how often an event was posted again as a duplicate. The bool says that the original is no longer known.
 func (a *app) printRepeats(id string, repeats []*adminapi.Event, alone bool) error {
 	if a.asJSON() {
 		for _, e := range repeats {
@@ -126,7 +126,7 @@ func (a *app) printRepeats(id string, repeats []*adminapi.Event, alone bool) err
 	return nil
 }
 
-// located returns the recent events with their current positions. If choice has an ID, it also searches the store.
+// located returns the recent events and where each is now. If choice.ID is set, located also searches the store.
 func (a *app) located(ctx context.Context, f *Fleet, choice adminapi.Choice) (adminapi.Seen, error) {
 	asked := time.Now()
 	seen, err := a.locatedByHops(ctx, f, choice, asked)
@@ -151,8 +151,8 @@ func (a *app) located(ctx context.Context, f *Fleet, choice adminapi.Choice) (ad
 	return seen, nil
 }
 
-// locatedByHops returns recent events with their current positions, inferred from their delivery attempts. A single dispatcher
-// works out the positions itself. With several dispatchers, this function does so from their merged attempts.
+// locatedByHops returns recent events and where each is now, inferred from their delivery attempts. If there is only one
+// dispatcher, the dispatcher infers the locations. If there are several, this function infers them from the merged attempts.
 func (a *app) locatedByHops(ctx context.Context, f *Fleet, choice adminapi.Choice, asked time.Time) (adminapi.Seen, error) {
 	seen, err := a.seen(ctx, f, choice)
 	if err != nil || len(seen.Events) == 0 || len(f.Dispatchers) == 1 && (seen.Searched || len(seen.Events[0].Now) > 0) {
@@ -260,7 +260,7 @@ func (a *app) inWords(n *adminapi.Now) (state, rest string, paint func(string) s
 	return state, rest, paint
 }
 
-// uncut wraps text to the terminal's width, for printing at column "before". If the output is no terminal, it returns text as is.
+// uncut wraps text to the terminal's width, for printing at the given column. If the output is not a terminal, the text is unchanged.
 func (a *app) uncut(text string, before int) string {
 	if !a.screen.Terminal {
 		return text

@@ -33,7 +33,7 @@ func (r *Replies) Lend(n int64) (size int64, giveBack func()) {
 	return size, func() { b.Release(size) }
 }
 
-// Adopt takes over the bytes that other has reserved for the reply being read.
+// Adopt takes over the bytes that the given Replies has reserved for the reply being read.
 func (r *Replies) Adopt(other *Replies) {
 	r.coming += other.coming
 	other.coming = 0
@@ -58,5 +58,5 @@ func (r *Replies) Failed() {
 	}
 }
 
-// Held returns the bytes that r still has from the budget. The caller must release them after the last step.
+// Held returns how many bytes r still has reserved in the budget. The caller must release them after the last step.
 func (r *Replies) Held() int64 { return r.coming + r.entered + r.last }

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 )
 
-// prefix is the name prefix of spool files, which are unlinked right after they are created.
+// prefix begins the name of each spool file. The files are unlinked right after they are created.
 const prefix = ".spool-"
 
 // A Spool may take 1/diskShare of the free disk space, because a store may need the same disk.

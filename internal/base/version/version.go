@@ -14,7 +14,7 @@ var (
 	commit  string
 )
 
-// Number returns the version alone: v0.1.0 for a release, or else the module's version.
+// Number returns the version alone, such as v0.1.0 for a release. For other builds it returns the module's version.
 func Number() string {
 	if release != "" {
 		return release

@@ -22,8 +22,8 @@ const minSlotShare = 0.5
 // waitingFresh is the maximum age of the cached count of waiting events.
 const waitingFresh = 5 * time.Minute
 
-// Load returns the replica's load without blocking. If waiting is true, it includes the cached count of waiting events, and
-// refreshes that count in the background for the next call.
+// Load returns the replica's load without blocking. If the argument is true, Load includes the cached count of waiting events,
+// and refreshes that count in the background for the next call.
 func (r *Replica) Load(waiting bool) Load {
 	l := Load{Ended: r.metrics.Ended(), Waiting: -1}
 	if waiting {

@@ -58,7 +58,7 @@ func open(c Config, e Engine) (*Replica, error) {
 	return r, nil
 }
 
-// serve runs a replica until stop is called. Its channel n/c delivers to the URL subscriber.
+// serve runs a replica until stop is called. The replica's channel n/c delivers to the given subscriber URL.
 func serve(t *testing.T, c Config, e Engine, subscriber string) (r *Replica, stop context.CancelFunc, done <-chan error) {
 	t.Helper()
 	r, err := open(c, e)
@@ -228,7 +228,7 @@ func TestAReplicaThatStopsSaysWhatItWaitsFor(t *testing.T) {
 	})
 }
 
-// A stopping replica asks senders to close their connections. Closing them itself could break a request that was just sent.
+// A stopping replica asks senders to close their connections. If the replica closed them, it could break a request that was just sent.
 func TestAReplicaThatIsToldToStopHasSendersCloseTheirConnections(t *testing.T) {
 	certified := httptest.NewTLSServer(nil)
 	defer certified.Close()

@@ -476,8 +476,8 @@ func (h *simulation) wasRemoved(step string) bool {
 	return len(h.removed) > 0 && !slices.Contains(h.steps, step)
 }
 
-// leavesOutLater reports whether the event skipped a removed step after the query a. If the simulation changes the flow, becoming
-// a dead letter counts too.
+// leavesOutLater reports whether the event skipped a removed step after the given query. In a simulation that edits the flow, it
+// also returns true if the event later became a dead letter.
 func (h *simulation) leavesOutLater(a *answer) bool {
 	return h.edits && h.diesLater(a) || slices.ContainsFunc(h.answers, func(b answer) bool {
 		return b.id == a.id && b.at.After(a.at) && slices.ContainsFunc(b.now, func(n adminapi.Now) bool { return len(n.LeftOut) > 0 })

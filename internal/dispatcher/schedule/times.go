@@ -29,7 +29,8 @@ type progress struct {
 	Next time.Time `json:"next"`
 }
 
-// followTimes starts the runs of a schedule.cron or schedule.every that are due after since. A zero since means the saved progress.
+// followTimes starts the runs of a schedule.cron or schedule.every that are due after the given time. If that time is zero, it
+// resumes from the saved progress.
 func (f *follower) followTimes(ctx context.Context, since time.Time) (handled time.Time) {
 	if since.IsZero() {
 		if since = f.resume(ctx); since.IsZero() {
@@ -60,7 +61,7 @@ func (f *follower) startOrSkip(ctx context.Context, due time.Time) (err error) {
 	return nil
 }
 
-// follow starts a run at each due time after since. A run that cannot be stored is retried until the next run is due.
+// follow starts a run at each due time after the given time. A run that cannot be stored is retried until the next run is due.
 func follow(ctx context.Context, logger *slog.Logger, since time.Time, next func(time.Time) time.Time, start func(due time.Time) error) (handled time.Time) {
 	var failed time.Time
 	for due := next(since); !due.IsZero(); {
@@ -97,8 +98,8 @@ func follow(ctx context.Context, logger *slog.Logger, since time.Time, next func
 	return time.Time{}
 }
 
-// resume returns the time from which to continue the schedule: just before the latest missed run, or now if there is nothing to
-// catch up on. It returns the zero time if ctx ends first.
+// resume returns the time from which to continue the schedule: just before the latest missed run, or the current time if there is
+// nothing to catch up on. It returns the zero time if ctx ends first.
 func (f *follower) resume(ctx context.Context) time.Time {
 	now := time.Now()
 	handled, err := f.handledUntil(ctx, now)
@@ -124,7 +125,7 @@ func (f *follower) resume(ctx context.Context) time.Time {
 	return now
 }
 
-// lastTimes returns up to n due times between now-within and now, newest first.
+// lastTimes returns up to n due times, newest first, looking back from now for the given duration.
 func (f *follower) lastTimes(now time.Time, within time.Duration, n int) (times []time.Time) {
 	// Schedule.Next cannot go backwards, so scan forwards from ever earlier starting points until n times are found.
 	for back := time.Duration(0); len(times) < n && back < within; {
@@ -150,7 +151,7 @@ func (f *follower) saveProgress(ctx context.Context, p progress) {
 	_ = f.notes.PutLastingNote(ctx, f.namespace, f.progressName(), text, p.Next.Sub(p.Handled)+maxDowntime)
 }
 
-// handledUntil returns the time up to which this schedule's runs have been started. For a new schedule it returns now.
+// handledUntil returns the time up to which this schedule's runs have been started. For a new schedule it returns the given time.
 func (f *follower) handledUntil(ctx context.Context, now time.Time) (time.Time, error) {
 	if f.notes == nil {
 		return now, nil
@@ -168,9 +169,9 @@ func (f *follower) handledUntil(ctx context.Context, now time.Time) (time.Time, 
 	return now, err
 }
 
-// handledByOlderBuild returns the due time of the last run that was started by an older release, which saved no progress. It
-// looks for the deduplication object that each start leaves in the payload store for up to about a day. Without one it returns
-// now.
+// handledByOlderBuild returns the due time of the last run that an older release started. Such releases saved no progress, but
+// each start leaves a deduplication object in the payload store for up to about a day. If no object is found, the given time is
+// returned.
 func (f *follower) handledByOlderBuild(ctx context.Context, now time.Time) (time.Time, error) {
 	const maxLookups = 16
 	for _, due := range f.lastTimes(now, claimcheck.NoteTTL+makeUpWithin, maxLookups) {

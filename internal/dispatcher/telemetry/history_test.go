@@ -103,7 +103,7 @@ func TestAnEventIsFoundByAnyOfItsNames(t *testing.T) {
 	}
 }
 
-// Listing events must fill each page, even if steps reply with new IDs so that each event has several.
+// Listing events must fill each page, even if each event has several IDs because steps reply with new ones.
 func TestAListGoesOnWithOlderEvents(t *testing.T) {
 	t.Parallel()
 	m, history := remembering()

@@ -277,7 +277,7 @@ func TestNoTroubleCostsNothing(t *testing.T) {
 	}
 }
 
-// The log must word failures as the CLI and the web UI do. If a subscription's step changes, it must name the new step.
+// The log must describe failures in the same words as the CLI and the web UI, and name the new step if a subscription's step changes.
 func TestTheLogGivesWholeReasons(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -8,7 +8,8 @@ import (
 
 // dialect holds the differences between SQLite and PostgreSQL.
 type dialect struct {
-	// types expands the {...} placeholders in the schema. "{, n}" adds the column n to an index, which SQLite does implicitly.
+	// types expands the {...} placeholders in the schema. "{, n}" adds the column n to an index; SQLite includes that column
+	// implicitly.
 	types *strings.Replacer
 	// begin starts a write transaction. lockSchema blocks other migrations until the transaction ends.
 	begin, lockSchema string
@@ -18,7 +19,8 @@ type dialect struct {
 	snapshot sql.IsolationLevel
 	// rows is the most rows per statement, a power of four. It is 1 for SQLite, as batching only saves network round trips.
 	rows int
-	// insert is the INSERT keyword. SQLite adds OR FAIL to save its per-statement undo work, as any error aborts the transaction.
+	// insert is the INSERT keyword. For SQLite it includes OR FAIL, which skips the work of making each statement undoable. That
+	// is safe because any error aborts the whole transaction.
 	insert string
 	// numbered is set if parameters are written $1, $2 and so on.
 	numbered bool

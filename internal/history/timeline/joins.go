@@ -39,15 +39,15 @@ func (w *whereabouts) followJoin(h *adminapi.Hop) bool {
 	w.last = nil
 	if strings.HasSuffix(h.Dest, fromJoin) {
 		delete(w.parts, h.For)
-		// If a branch is still busy at the join's own subscription, mark its position as uncertain. The combined event uses the same
-		// subscription, so it will overwrite that branch's entry in w.at.
+		// If a branch is still busy at the subscription that runs the join, mark the branch's location as uncertain. The combined
+		// event uses the same subscription, and so will overwrite that branch's entry in w.at.
 		if w.isAtHost(h) {
 			w.doubt(channelOf(h), h.Start, notJoined)
 		}
 		return true
 	}
 	w.arrived(h)
-	// The event has left its step for the join. A failed branch keeps its position, as it has yet to store its dead letter.
+	// The event has left its step for the join. A failed branch stays listed at the step, as it has yet to store its dead letter.
 	if at := subscriptionOf(h); w.at[at] != nil && w.at[at].failed == nil {
 		delete(w.at, at)
 	}
@@ -63,7 +63,7 @@ func (w *whereabouts) isAtHost(joined *adminapi.Hop) bool {
 	})
 }
 
-// inJoins returns a position for each join that the event was seen to enter, but not to leave.
+// inJoins returns a location for each join that the event was seen to enter, but not to leave.
 func (w *whereabouts) inJoins() (all []adminapi.Now) {
 	for _, key := range slices.Sorted(maps.Keys(w.parts)) {
 		n := w.inJoin(w.parts[key])
@@ -109,7 +109,7 @@ func (w *whereabouts) joins() ([]adminapi.Join, bool) {
 	return w.waits()
 }
 
-// joinsOnce returns a function that fetches the joins in which the events in seen may be waiting. It calls k.Joins only once.
+// joinsOnce returns a function that fetches the joins in which the given events may be waiting. k.Joins is called only once.
 func joinsOnce(k *Known, seen *adminapi.Seen, namespace string) func() ([]adminapi.Join, bool) {
 	var joins []adminapi.Join
 	asked, known := false, false
@@ -135,7 +135,7 @@ func joinsOnce(k *Known, seen *adminapi.Seen, namespace string) func() ([]admina
 
 const noAnswerYet = "nobody has posted to its link yet"
 
-// OfWait returns the position of an event that is waiting in a join.
+// OfWait describes the current location of an event that is waiting in a join.
 func OfWait(j *adminapi.Join, w *adminapi.Wait) adminapi.Now {
 	come, missing := w.Names()
 	n := adminapi.Now{

@@ -32,7 +32,7 @@ type layout struct {
 
 const (
 	wide = 120 // minimum width for a separate remarks column
-	// narrow is the width of a narrow layout's lines without the bar.
+	// narrow is the line width of the narrow layout, not counting the bar.
 	narrow = 69
 )
 
@@ -83,7 +83,7 @@ type row struct {
 	short    string // optional shorter remark for narrow layouts
 }
 
-// rowOf builds the timeline row for h. It uses later, the hops after h, only to name h's destination. later may be nil.
+// rowOf builds the timeline row for h. The given later hops are used only to name h's destination, and may be nil.
 func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 	r := row{took: h.Took, to: d.target(h, later), status: fmt.Sprint(h.Status), how: terminal.Text(h.Travel), paint: d.Green}
 	switch {
@@ -209,8 +209,8 @@ func (d *Drawer) Name(dest string) string {
 	return Place(dest)
 }
 
-// Place returns a short form of a destination: the name of a Service or channel, or else an address. A local address is shortened
-// to begin with its port.
+// Place returns a short form of a destination: the name of its Service or channel if it has one, and otherwise its address. A
+// local address is shortened to begin with its port.
 func Place(dest string) string {
 	u, err := url.Parse(dest)
 	if err != nil || u.Host == "" {

@@ -116,7 +116,7 @@ func recordCuts(t *testing.T, members, n int, chance *rand.Rand) (cuts []powerCu
 			t.Fatal(err)
 		}
 	}
-	// Every second simulated power failure waits for the worst moment: a file's removal is on disk, but other writes may not be.
+	// Half of the simulated power failures wait for the worst moment: a file's removal is on disk, but other writes may not be.
 	waiting := 0
 	afterRemoval := func() {
 		if waiting > 0 {
@@ -156,8 +156,8 @@ func recordCuts(t *testing.T, members, n int, chance *rand.Rand) (cuts []powerCu
 	if err != nil || len(cuts) != n {
 		t.Fatalf("%d of %d cuts: %v", len(cuts), n, err)
 	}
-	// Check that syncs are shared. Unshared, a record costs four: two writes and two removals. The limit is generous, because an
-	// overloaded machine may still sync both writes separately.
+	// Check that records share syncs. Without sharing, each record costs four syncs, for two writes and two removals. The limit
+	// is generous, because an overloaded machine may still sync both writes separately.
 	syncs := float64(disk.BlockSyncs-syncsBefore) / loadRecords
 	t.Logf("%.2f syncs of blocks for each record, %d notes, %d blocks compacted", syncs, now.note, disk.Replaced)
 	if members < 3 && syncs > 2.5 {

@@ -416,8 +416,8 @@ func TestThreeMembersLearnTLSOneAfterTheOther(t *testing.T) {
 	more.end(ctx)
 	wantAccountLimit(t, client, &s.config[0])
 
-	// Check that each server's in-process connection, which has no TLS, still works. A stream with interest retention needs it:
-	// its replicas apply nothing until they have queried the cluster over that connection.
+	// Check that each server's in-process connection, which has no TLS, still works. The replicas of a stream with interest
+	// retention apply nothing until they have queried the cluster over that connection.
 	makeStream(ctx, t, js, jetstream.StreamConfig{Name: "y", Replicas: 3, Retention: jetstream.InterestPolicy})
 	await.For(t, "a record to be taken", func() error { _, err := js.Publish(t.Context(), "y", nil); return err })
 	for i := range s.servers {

@@ -42,7 +42,7 @@ func Within[C Condition](t testing.TB, limit time.Duration, what string, holds C
 	}
 }
 
-// Through calls try until it succeeds. The argument "passing" is the transient error to retry; any other error fails the test.
+// Through calls try until it succeeds. It retries only after the given transient error; any other error fails the test.
 func Through(t testing.TB, passing error, what string, try func() error) {
 	t.Helper()
 	For(t, what, func() error {

@@ -81,7 +81,7 @@ type History struct {
 type order struct {
 	name, id, token    string
 	posts              int  // number of POST attempts, successful or not
-	cancelled, stopped bool // cancelled: a cancellation has begun; stopped: it has taken effect
+	cancelled, stopped bool // whether a cancellation has begun, and whether it has taken effect
 }
 
 // New generates a random History from o.Seed.
@@ -335,7 +335,9 @@ func (h *History) compare(orders []*order) error {
 	maps.Copy(all, h.effects)
 	for e := range all {
 		if h.tree.extras[e.step] != nil && h.effects[e] == 1 {
-			continue // allow one call of a pass-through step: the model cannot know if the event's flow version had it
+			// Allow one call of a pass-through step, because the model cannot know whether the event's flow version included that
+			// step.
+			continue
 		}
 		if got, o := h.effects[e], h.orders[e.order]; got > want[e] || got < want[e] && !o.cancelled {
 			h.fault("%v has happened %d times, want %d", e, got, want[e])

@@ -6,7 +6,7 @@ import (
 	"syscall"
 )
 
-// confine makes cmd exit when this process does. Under root it also switches to the user nobody, as PostgreSQL refuses to run as root.
+// confine makes cmd exit when this process does. Under root, cmd runs as the user "nobody", because PostgreSQL refuses to run as root.
 func confine(cmd *exec.Cmd) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGQUIT}
 	if os.Geteuid() != 0 {

@@ -73,7 +73,7 @@ func (r *reader) read(at string, data any, into reflect.Value) {
 	}
 }
 
-// fill sets the Go value into from data, and returns "". If data is invalid, it returns what was expected, such as "a list".
+// fill stores data in the given Go value, and returns "". If data is invalid, fill returns what was expected, such as "a list".
 func (r *reader) fill(at string, data any, into reflect.Value) (want string) {
 	members, isObject := data.(map[string]any)
 	items, isList := data.([]any)

@@ -31,8 +31,8 @@ type run struct {
 	due      bool // the run needs to be advanced
 	wakes    map[int64]bool
 	inFlight map[*workflow.Effect]bool
-	// listens is what the run waits for, and mail holds the answers and events that have arrived. As in a real dispatcher, both
-	// are processed only while the run has no calls in flight.
+	// What the run is waiting for, and the answers and events that have arrived. As in a real dispatcher, both lists are
+	// processed only while the run has no calls in flight.
 	listens []workflow.Wait
 	mail    []workflow.Mail
 }
@@ -302,7 +302,7 @@ func (r *run) flowHasEnded(e *workflow.Effect, end workflow.Step) {
 	}
 }
 
-// faultOf converts the mock error of a called flow, or returns nil for nil. It defaults to a 502, as from a failed Sequence.
+// faultOf converts a called flow's mock error, which defaults to a 502, as from a failed Sequence. It returns nil if e is nil.
 func faultOf(e *testfile.Error) *workflow.Error {
 	if e == nil {
 		return nil

@@ -16,7 +16,7 @@ import (
 
 // Ready is the message that a child process prints once it is ready.
 type Ready struct {
-	// URL is where the child accepts events, or its address if it has no URL.
+	// URL is where the child accepts events. A child that has no URL reports its address here.
 	URL string `json:"url"`
 	// Kind and Name identify the object that the URL belongs to, if any.
 	Kind string `json:"kind,omitempty"`

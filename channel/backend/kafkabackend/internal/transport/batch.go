@@ -100,10 +100,10 @@ type BatchReader struct {
 	headers            []wireHeader
 }
 
-// ReadBatches returns a reader of a record set. The Records that it yields point into records.
+// ReadBatches returns a reader of a record set. The Records that it yields point into the given slice.
 func ReadBatches(records []byte) BatchReader { return BatchReader{unread: records} }
 
-// Next advances to the next batch. It returns false if that batch is incomplete, because brokers may truncate the last one.
+// Next advances to the next batch. It returns false if that batch is incomplete, which happens when a broker truncates the last batch.
 func (r *BatchReader) Next() bool {
 	if r.Err != nil || len(r.unread) < BatchHeaderBytes {
 		return false
@@ -245,7 +245,7 @@ func varintSize(v int64) int {
 	return n
 }
 
-// AppendRecord appends a record without headers to a batch, at index delta. For events, use appendEvent, which avoids a copy.
+// AppendRecord appends a record without headers to a batch, at the given index. For events, use appendEvent, which avoids a copy.
 func AppendRecord(dst []byte, delta int, key, value []byte) []byte {
 	n := 1 + 1 + varintSize(int64(delta)) + varintSize(int64(len(key))) + len(key) + 1
 	if value == nil {

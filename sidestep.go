@@ -30,7 +30,7 @@ type Config struct {
 	Data string
 	// Listen is the address for events, without TLS or authentication. Default: 127.0.0.1:8080. Port 0 picks a free port.
 	Listen string
-	// Admin is the address of the web page, the API and metrics, without authentication. Default: 127.0.0.1:9090.
+	// Admin is the address of the web page, the API and metrics. They require no authentication. Default: 127.0.0.1:9090.
 	Admin string
 	// Secrets is a folder with the files NAMESPACE/NAME/KEY of the secrets that workflows may use. Default: none.
 	Secrets string

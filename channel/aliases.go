@@ -155,7 +155,8 @@ func NewDryRun(c *Channel, p *workflow.Program, id string, input workflow.Messag
 }
 
 // KeepPayloads returns a hook for swapbackend.Config.Copying. When a record is copied to another backend, the hook renews the
-// record's payloads, so that they are not deleted as too old. The function store returns nil until the payload store is open.
+// record's payloads, so that they are not deleted as too old. The given function returns the payload store, or nil until that is
+// open.
 func KeepPayloads(store func() *claimcheck.Checkroom) func(ctx context.Context, log string, r *backend.Record) error {
 	return func(ctx context.Context, log string, r *backend.Record) error {
 		return runfiles.RenewRecord(ctx, store(), log, r)

@@ -282,7 +282,7 @@ func (s *story) nested() []*channel.Channel {
 	return c
 }
 
-// inPodWith returns a scenario with three steps in two pods. The first pod fails before the given step; wrong says how.
+// inPodWith returns a scenario with three steps in two pods. The first pod fails with the given Trouble before the given step.
 func inPodWith(step int, wrong Trouble) func(*story) {
 	return func(s *story) {
 		s.pod.Hold["pod"], s.pod.Hold["pod2"] = []string{"u0", "u1", "u2"}, []string{"u1", "u2"}

@@ -9,7 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Outsiders can forge links with a leaked key, but cannot write records. So record headers signed with it stay valid.
+// Outsiders can use a leaked key to forge links, but they cannot write records. Record headers signed with that key therefore
+// stay valid.
 func TestALeakedKeyIsGoodForRecordsAndNotForLinks(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

@@ -20,7 +20,8 @@ import (
 //	notice/<name>      its text
 //	notices-version    random, and replaced after each new notice, so that readers need not list the store
 //
-// Notices are unsigned, so that they survive the loss of a key. A client that can write to the store could delete them anyway.
+// Notices are unsigned, so that they survive the loss of a key. Signing would gain little: a client that can write to the store
+// could still delete them.
 const (
 	notices        = "notice/"
 	noticesVersion = "notices-version"
@@ -76,8 +77,8 @@ func (r *Checkroom) NoticesVersion(ctx context.Context) (version string, failed 
 	return version, failed
 }
 
-// Notices returns the texts of the notices in all stores, keyed by name. It skips names for which known returns true. On error it
-// still returns the notices that it could read.
+// Notices returns the texts of the notices in all stores, keyed by name. It skips names for which the given function returns
+// true. On error it still returns the notices that it could read.
 func (r *Checkroom) Notices(ctx context.Context, known func(name string) bool) (map[string][]byte, error) {
 	var mu sync.Mutex
 	all := make(map[string][]byte)

@@ -49,7 +49,8 @@ var chunks = sync.Pool{New: func() any { return new(chunk) }}
 // than a tenth of a millisecond.
 const shortStream = 128 << 10
 
-// newReadahead starts reading src, and passes all bytes to hash in order. length is the expected size, or negative if unknown.
+// newReadahead starts reading src, and passes all bytes, in order, to the given function. The given length is the expected size,
+// or negative if unknown.
 func newReadahead(src io.Reader, length int64, hash func([]byte)) *readahead {
 	if length >= 0 && length <= shortStream {
 		return &readahead{src: src, hash: hash}
@@ -154,8 +155,8 @@ func (a *readahead) next(maxBytes int) ([]byte, error) {
 	return p, nil
 }
 
-// stop ends the goroutines and frees the buffers. It cannot interrupt a Read of src that is in progress, and waits for it. No
-// more data is returned afterwards.
+// stop ends the goroutines and frees the buffers. If a Read of src is in progress, stop cannot interrupt that call and waits for
+// it. No more data is returned afterwards.
 func (a *readahead) stop() {
 	if a.end == nil {
 		if a.at != nil {

@@ -14,9 +14,9 @@
 //	                                                 |
 //	 channel.PodResult: completed | spilled at k | lost | not run (go plain)
 //
-// The caller supplies a [Map] that says which steps share a pod. A pod is used from a successful handshake with its sidecar until
-// a request to it fails. Without a usable pod, the engine calls the steps at their own addresses. A single step is also called
-// directly, since a sidecar would only add a request. The exception is an event that a busy pod has handed back.
+// The caller supplies a [Map] that says which steps share a pod. A pod becomes usable after a successful handshake with its
+// sidecar, and stays so until a request to it fails. Without a usable pod, the engine calls the steps at their own addresses. A
+// single step is also called directly, since a sidecar would only add a request, unless a busy pod has handed the event back.
 //
 // # Goroutines
 //

@@ -122,8 +122,8 @@ func (p *Pods) Usable() int {
 	return n
 }
 
-// SetKey changes the key that signs slips. Sidecars should already trust the new key. Until a sidecar does, its steps are called
-// directly.
+// SetKey changes the key that signs routing slips. Sidecars should already trust the new key. Any sidecar that does not trust it
+// yet is bypassed, and its steps are called directly.
 func (p *Pods) SetKey(key ed25519.PrivateKey) error {
 	if len(key) != ed25519.PrivateKeySize {
 		return fmt.Errorf("the key has %d bytes, want %d", len(key), ed25519.PrivateKeySize)
@@ -331,7 +331,7 @@ func (s *set) update(x *index) {
 	s.Update(replicas)
 }
 
-// holds returns the length of the longest prefix of services that the pod hosts.
+// holds returns how many of the given services the pod hosts, counting from the first and stopping at one that it does not host.
 func (p *pod) holds(services []string) int {
 	for i, name := range services {
 		if _, ok := p.ports[name]; !ok {

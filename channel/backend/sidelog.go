@@ -20,8 +20,8 @@ import (
 //
 // DeleteLog and DeleteGroup also delete the associated side logs. Creating a side log of a missing log fails with ErrNotFound.
 //
-// The group in a side log's name receives every record of the side log, even one that another process publishes between EnsureLog
-// and EnsureGroup.
+// The group named in a side log's name receives every record of that side log. This includes records that another process
+// publishes between EnsureLog and EnsureGroup.
 type SideKeeper interface {
 	Backend
 	// SideLogs queries the broker for the names of all side logs, in any order. It returns errors.ErrUnsupported if the backend
@@ -51,10 +51,10 @@ func (d *Delivery) Position() Position { return Position{d.Incarnation, d.Partit
 // receive all records and then return them to the broker.
 type Browser interface {
 	SideKeeper
-	// Browse calls show for each unacked record of a side log, in log order, until show returns false. It starts after the given
-	// position. If that position has another Incarnation than the log, it starts at the beginning. Consumers may receive and ack
-	// the records concurrently. Browse returns ErrNotFound if the log does not exist, and errors.ErrUnsupported if a wrapped
-	// backend cannot browse.
+	// Browse calls the given function for each unacked record of a side log, in log order, until the function returns false.
+	// Browse starts after the given position, or at the beginning if that position's Incarnation is not the log's. Consumers may
+	// receive and ack the records concurrently. Browse returns ErrNotFound if the log does not exist, and errors.ErrUnsupported
+	// if a wrapped backend cannot browse.
 	Browse(ctx context.Context, log string, after Position, show func(*Delivery) bool) error
 }
 
@@ -63,7 +63,7 @@ type Browser interface {
 type GroupBrowser interface {
 	Browser
 	// BrowseGroup is like Browse, but for one group of any log or partition. If the log has other groups, or the group has other
-	// members, it may also show acked records that follow an unacked one.
+	// members, BrowseGroup may also show acked records that follow an unacked record.
 	BrowseGroup(ctx context.Context, log, group string, after Position, show func(*Delivery) bool) error
 }
 
@@ -81,8 +81,9 @@ func IsRetained(name string) bool {
 	return strings.HasPrefix(purpose, RetainedPrefix)
 }
 
-// CallLog ends the name of the side log that stores the results of a workflow's calls. It starts with RetainedPrefix for two
-// reasons: older releases ignore such logs, and they are exempt from the quota, so runs can finish when that is exhausted.
+// CallLog is the last part of the name of the side log that stores a workflow's call results. It starts with RetainedPrefix for
+// two reasons. Older releases ignore such logs. And such logs are exempt from the quota, so runs can finish even when the quota
+// is used up.
 const CallLog = RetainedPrefix + "calls" + OrderedSuffix
 
 // FlagPrefix starts the last part of a side log's name if the log is only a flag: it stays empty, and its existence means true.
@@ -91,7 +92,7 @@ const FlagPrefix = "flag-"
 // sideSeparator follows the main log's name in a side log's name. It is unambiguous, because channel names contain no slash.
 const sideSeparator = "//"
 
-// SideLog returns the name of a group's side log. purpose, such as "dead-letters", consists of letters, digits and '-'.
+// SideLog returns the name of a group's side log. The given purpose, such as "dead-letters", consists of letters, digits and '-'.
 func SideLog(log, group, purpose string) string { return log + sideSeparator + group + "/" + purpose }
 
 // ParseSideLog is the inverse of SideLog. ok is false if name is not a side log.

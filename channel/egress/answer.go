@@ -50,9 +50,9 @@ func (r *Request) wanted(status int) int64 {
 	return MaxErrorBody
 }
 
-// readStart reads up to limit bytes of a response body that is not an event, so that an endless body cannot block the attempt. If
-// filter is true, the target is a Knative broker filter, and the limit is maxFilterError. length is negative if unknown. end
-// reports whether r was fully read, so that the connection can be reused.
+// readStart reads a response body that is not an event. It stops at the given limit, so that an endless body cannot block the
+// attempt. If filter is true, the target is a Knative broker filter, and the limit is maxFilterError. A negative length means
+// unknown. The result "end" is true if r was fully read, in which case the connection can be reused.
 func readStart(r io.Reader, length, limit int64, filter bool) (start []byte, end bool, err error) {
 	if filter {
 		limit = maxFilterError

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// callPayload is the body of a Call that has a Payload. Its methods do nothing if it is nil.
+// callPayload is the body of a Call that has a Payload. Its methods do nothing on a nil receiver.
 type callPayload struct {
 	*outgoing
 	sent *upload

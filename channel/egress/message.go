@@ -130,8 +130,8 @@ func (o *outgoing) broken() error {
 	return nil
 }
 
-// sending is a request body in transit. It remembers its read errors, because a transport may
-// report the connection's error instead.
+// sending is a request body in transit. It remembers errors from reading the body, because a transport may hide them behind the
+// connection's error.
 type sending struct {
 	ofAttempt
 	of      *outgoing

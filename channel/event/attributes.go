@@ -148,7 +148,7 @@ func (e *Event) required(name string) *string {
 	return nil
 }
 
-// required returns name as a string constant, avoiding an allocation, if it is a required attribute. Otherwise it returns "".
+// required returns the given name as a string constant, to avoid an allocation. It returns "" unless that attribute is required.
 func required(name string) string {
 	switch name {
 	case "specversion":

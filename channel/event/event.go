@@ -18,10 +18,10 @@ type Event struct {
 	Transport []Attribute
 	// Data is the payload, nil when there is none, or when it is not in memory.
 	Data []byte
-	// Payload gives access to the data if it is not in memory. Otherwise it is nil.
+	// Payload gives access to data that is not in memory. For any other event, Payload is nil.
 	Payload Payload
-	// rare holds the fields that most events do not need, or is nil. It does not change once the
-	// event is decoded, as copies share it.
+	// rare holds the fields that most events do not need, or is nil. Copies of the event share it, so it does not change after
+	// decoding.
 	rare *rare
 }
 

@@ -9,8 +9,8 @@ import (
 )
 
 // An event may be stored after its step has answered, while delivery to the reply address is still pending. The record then also
-// holds the answer. The answer's headers get answerPrefix, its data is appended to the event's data, and the answerBytes header
-// gives the length of that data.
+// holds the answer. The answer's header names are prefixed with answerPrefix. The answer's data is appended to the event's data,
+// and the answerBytes header says how many bytes were appended.
 const (
 	answerPrefix = "sidestep-answer-"
 	answerBytes  = "sidestep-answer-bytes"

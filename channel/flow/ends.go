@@ -8,13 +8,15 @@ import "strconv"
 //	                                                  '--> the caller
 
 // Answers reports whether an event in the channel leads to a single answer for a caller. This is false for a Broker, whose
-// Triggers may keep answering each other, and for several subscriptions unless they are joined.
+// Triggers may keep answering each other. It is also false for a channel with several subscriptions, unless their answers are
+// joined.
 func (c *Channel) Answers() bool {
 	return !c.Broker && (len(c.Subscriptions) == 1 || c.Join != nil && len(c.Subscriptions) > 0 && c.Subscriptions[0].Part.Filter)
 }
 
-// Last reports whether the answer of s is the flow's final answer, which a waiting client receives. It is if s ends its Sequence,
-// or if the event cannot be tracked past s's reply address. If the last step is a Sequence, its answer is the final one.
+// Last reports whether the answer of s is the flow's final answer, which a waiting client receives. That is the case if s ends
+// its Sequence, or if the event cannot be tracked past s's reply address. If the last step is itself a Sequence, that inner
+// Sequence gives the final answer.
 func (s *Step) Last() bool {
 	switch {
 	case s.Join != nil && s.Part.Parallel:

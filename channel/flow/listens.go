@@ -15,7 +15,7 @@ type Listen struct {
 	// Filter and Attributes are the Text and Attributes of a workflow.Filter.
 	Filter     string            `json:"filter"`
 	Attributes map[string]string `json:"attributes,omitempty"`
-	// Until is when a filter that was removed from the workflow expires, because no run can still need it. Otherwise it is zero.
+	// Until is zero unless the filter was removed from the workflow. It is then the time after which no run can still need the filter.
 	Until time.Time `json:"until,omitzero"`
 }
 
@@ -25,8 +25,8 @@ const (
 	maxRemovedListens = 64
 )
 
-// KeepListens returns a workflow's current event filters (defined), plus the former ones that unfinished runs may still need. The
-// caller must save the result, and pass it as former when the workflow next changes.
+// KeepListens returns a workflow's currently defined event filters, plus any former filters that unfinished runs may still need.
+// The caller must save the result, and pass it as the argument "former" when the workflow next changes.
 func KeepListens(defined, former []Listen, now time.Time) []Listen {
 	var removed []Listen
 	for _, l := range former {
@@ -40,7 +40,7 @@ func KeepListens(defined, former []Listen, now time.Time) []Listen {
 	return slices.Concat(defined, removed[:min(len(removed), maxRemovedListens)]) // removed is newest first, so this drops the oldest
 }
 
-// Replacing returns a copy of w that also has the listens of former that are still needed; see KeepListens.
+// Replacing returns a copy of w that also has the former workflow's Listens, as far as they are still needed; see KeepListens.
 func (w *Workflow) Replacing(former *Workflow, now time.Time) *Workflow {
 	kept := *w
 	kept.Listens = KeepListens(w.Listens, former.Listens, now)

@@ -102,7 +102,7 @@ func (r *row) fill(m *members) {
 		r.steps = make([]*Step, r.sums.Len())
 		return
 	case len(subs) == 0 && isComplete(m.all):
-		// The Sequence ends at the first step that sends to the flow's reply. Later positions are left over from earlier edits.
+		// The Sequence ends at the first step that sends to the flow's reply. Any steps after that are left over from earlier edits.
 		reply := m.all[len(m.all)-1].Reply
 		subs = m.all[:1+slices.IndexFunc(m.all, func(s *Subscription) bool { return sameDestination(s.Reply, reply) })]
 	}
@@ -166,7 +166,8 @@ func sameDestination(a, b *Destination) bool {
 	return a == b || a != nil && b != nil && a.Channel == b.Channel && a.Target.URL == b.Target.URL
 }
 
-// isPartOf reports whether m's subscriptions all match the steps in version. Draining ones beyond its last step are ignored.
+// isPartOf reports whether all of m's subscriptions match the steps of the given version. It ignores draining subscriptions
+// beyond that version's last step.
 func isPartOf(m *members, version Steps) bool {
 	for n, s := range m.all[:min(len(m.all), version.Len())] {
 		if s != nil && StepsAt(s.address()) != version.at(n) {
@@ -198,8 +199,8 @@ func (all rows) join(one *Step) {
 	}
 }
 
-// enter returns c with c.steps and c.begins set to its flow's current step list. If another View already uses c, it changes and
-// returns a copy.
+// enter returns c with c.steps and c.begins set to the flow's current step list. If another View already uses c, enter leaves c
+// unchanged and returns an updated copy.
 func (all rows) enter(c *Channel) *Channel {
 	var now, begins Steps
 	for _, s := range c.Subscriptions {

@@ -44,7 +44,7 @@ func (t *Tables) Replace(v *View) {
 	t.current.Store(v)
 }
 
-// Hold returns the current View, and holds it until View.Release.
+// Hold returns the current View, and marks it as in use until View.Release.
 func (t *Tables) Hold() *View {
 	for {
 		if v := t.current.Load(); t.count(&v.holders, v) {
@@ -53,8 +53,8 @@ func (t *Tables) Hold() *View {
 	}
 }
 
-// HoldStep returns the current View and its step uid, and holds them until Holders.Release. If there is no such step, it holds
-// the View for all channels.
+// HoldStep returns the current View and the step with the given UID, and marks them as in use until Holders.Release. If there is
+// no such step, the whole View is marked as in use, for all channels.
 func (t *Tables) HoldStep(uid string) (*View, *Step, *Holders) {
 	for {
 		v := t.current.Load()
@@ -68,8 +68,8 @@ func (t *Tables) HoldStep(uid string) (*View, *Step, *Holders) {
 	}
 }
 
-// count increments h, which belongs to v or one of its steps. If v was replaced in the meantime, inUse may have missed the
-// increment, so count undoes it and returns false.
+// count increments h, the reference count of v or of one of v's steps. If v was replaced in the meantime, inUse may have missed
+// the increment. In that case count decrements h again and returns false.
 func (t *Tables) count(h *Holders, v *View) bool {
 	h.n.Add(1)
 	if t.current.Load() == v {
@@ -79,8 +79,7 @@ func (t *Tables) count(h *Holders, v *View) bool {
 	return false
 }
 
-// inUse returns the tables that were replaced and that are still held, oldest first. It is called
-// with t.mu held.
+// inUse returns the tables that were replaced but are still in use, oldest first. The caller must hold t.mu.
 func (t *Tables) inUse() []*View {
 	t.old = slices.DeleteFunc(t.old, func(v *View) bool {
 		// Drop the steps that nobody uses any more. A replaced View gains no new users, so they need not be checked again.
@@ -100,8 +99,8 @@ func (t *Tables) Observed() uint64 {
 	return t.current.Load().epoch
 }
 
-// ObservedOf returns, for each channel ("namespace/name"), the epoch of the oldest table that is still used by work that may
-// reach the channel.
+// ObservedOf returns, for each channel ("namespace/name"), the epoch of the oldest table still in use. Only use by work that may
+// reach that channel counts.
 func (t *Tables) ObservedOf(logs ...string) map[string]uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()

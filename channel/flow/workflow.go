@@ -37,8 +37,8 @@ func (c *Channel) IsWorkflow() bool {
 	return len(c.Subscriptions) > 0 && c.Subscriptions[0].Workflow != nil
 }
 
-// WorkflowID returns the $workflow.id of a run at s, or "" if s is not a workflow. It is defined on Subscription because a
-// removed workflow has no Step, or one in a different channel.
+// WorkflowID returns the $workflow.id of a run at s, or "" if s is not a workflow. The method is on Subscription rather than
+// Step, because a removed workflow's Step is either missing or in a different channel.
 func (s *Subscription) WorkflowID(r Run) string {
 	if s == nil || s.Workflow == nil {
 		return ""
@@ -58,16 +58,16 @@ func AnswerSubject(c *Channel, e *event.Event) string {
 	return cmp.Or(subject, RunOf(e).ID)
 }
 
-// StoredRunType is the type of an event whose data is the state of an unfinished workflow run. It keeps the id, source and
-// Context of the event that started the run, so it is queued, moved and dead-lettered just like that event.
+// StoredRunType is the type of an event whose data is the state of an unfinished workflow run. Such an event keeps the id, source
+// and Context of the original event that started the run, so it is queued, moved and dead-lettered just like the original.
 const StoredRunType = "dev.sidestep.run"
 
-// sealAttribute holds the signature of a stored run. The state determines which calls are made, so it must not be forgeable.
+// sealAttribute holds the signature of a stored run. A run's state must not be forgeable, because it determines which calls are made.
 const sealAttribute = "sidestepseal"
 
 func sealedText(c *Channel, e *event.Event) string {
 	digest, workflow := Digest(e), c.LogName()
-	if c.Closed && c.IsWorkflow() { // the workflow was removed and its runs moved to c, so use its original name
+	if c.Closed && c.IsWorkflow() { // c holds the runs of a removed workflow, so use that workflow's name
 		workflow = c.Subscriptions[0].FullName()
 	}
 	return "run " + workflow + " " + RunOf(e).Entry + " " + string(digest[:])
@@ -94,7 +94,7 @@ func SameState(a, b *event.Event) bool { return a.Get(sealAttribute) == b.Get(se
 // SealOf returns the signature of a stored run, which differs for each state.
 func SealOf(e *event.Event) string { return e.Get(sealAttribute) }
 
-// SealDefinition signs a workflow definition for storage. It determines which calls are made, so it must not be forgeable.
+// SealDefinition signs a workflow definition for storage. A definition determines which calls are made, so it must not be forgeable.
 func (s *Signer) SealDefinition(of *Step, definition string) []byte {
 	seal := s.sign(new(event.Event), "definition "+of.FullName()+" "+definition)
 	return []byte(base64.RawURLEncoding.EncodeToString(seal) + " " + definition)

@@ -18,7 +18,7 @@ func plain(method, path, contentType string) func(*http.Request) {
 	}
 }
 
-// promised blocks until the dispatcher has processed the step's 202 responses, and expects the given number of callbacks.
+// promised blocks until the dispatcher has processed the step's 202 responses and is waiting for the given number of callbacks.
 func (f *fixture) promised(waits int) {
 	f.t.Helper()
 	await.For(f.t, "the step's 202", func() bool {

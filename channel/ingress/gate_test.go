@@ -8,8 +8,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// gate is a backend that blocks each Publish until the test opens it. It signals when a Publish arrives, and when its record is
-// durable.
+// gate is a backend that blocks each Publish until the test opens the gate. It signals when a Publish arrives, and when the
+// published record is durable.
 type gate struct {
 	backend.Backend
 	came    chan struct{}

@@ -27,8 +27,8 @@ type paced struct {
 	n       int64
 }
 
-// freeReads is how many reads use the server's initial deadline, which avoids reading the clock. Most bodies need two reads: one
-// for the data and one for EOF.
+// freeReads is how many reads keep the server's initial deadline, and so need not check the clock. Most bodies need two reads:
+// one for the data and one for EOF.
 const freeReads = 2
 
 // pace wraps the request's body so that the Handler's limits apply. The server has set the first
@@ -65,7 +65,7 @@ func (p *paced) extend(now time.Time) {
 		p.start = now
 	}
 	until := now.Add(p.idle)
-	// Divide first, or a large byte count would overflow a Duration.
+	// Divide first, because a large byte count would otherwise overflow a Duration.
 	earned := time.Duration(float64(p.n) / float64(p.rate) * float64(time.Second))
 	if last := p.start.Add(p.idle + earned); earned >= 0 && last.Before(until) {
 		until = last

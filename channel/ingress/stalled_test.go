@@ -19,8 +19,8 @@ func (f *fixture) stall(n int) (stalled []net.Conn) {
 		used = f.budget.Used()
 		c := f.dial()
 		fmt.Fprintf(c, "%sContent-Length: %d\r\n\r\n%s", head, n, bytesOf(1, n/2))
-		// Wait for the upload to be charged to the budget. Near the namespace's limit (3/4) that may never happen, so wait
-		// briefly there.
+		// Wait for the upload to be charged to the budget. Near the namespace's limit (3/4 of the budget) it may never be
+		// charged, so in that case wait only briefly.
 		wait := 100 * time.Millisecond
 		if begun := int64(len(stalled)); begun == 0 || used+2*used/begun <= f.budget.Total()*3/4 {
 			wait = testTimeout

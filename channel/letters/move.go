@@ -59,8 +59,8 @@ func (st *Store) moveRetained(s *flow.Step) error {
 	return err
 }
 
-// MoveRetained is like Move, for one side log of retained events whose step is no longer in any dispatcher's table. number is
-// that step's former position, and first is the flow's first step.
+// MoveRetained is like Move, but moves a single side log of retained events after their step has left every dispatcher's table.
+// The argument "number" is the step's former position in the flow, and "first" is the flow's first step.
 func MoveRetained(ctx context.Context, b backend.Backend, room *claimcheck.Checkroom, name string, number int, first sidelog.Group) error {
 	_, group, purpose, _ := backend.ParseSideLog(name)
 	p, _ := parsePart(purpose)

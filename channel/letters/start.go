@@ -12,19 +12,21 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// A pause caused by full dead letter storage is not persisted. A starting process must rediscover it before it calls any step,
-// since a chain can reach the paused step from any log:
+// A pause caused by full dead letter storage is not persisted. A starting process must rediscover such pauses before calling any
+// step, since an event from any log can be passed directly on to a paused step:
 //
 //	all steps wait      until the broker has reported how many dead letters each has
 //	one step is paused  while its dead letters are measured, if there are enough that they might fill its share
 const (
-	// startLimit caps how long all steps wait for the dead letter counts, since one of several brokers may be down.
+	// startLimit caps how long steps wait at startup for the dead letter counts. Without it, one broker that is down would block
+	// them all.
 	startLimit = 5 * time.Second
 	// lagsAtOnce limits the concurrent Lag queries to the backend.
 	lagsAtOnce = 32
 )
 
-// AwaitStart blocks until the steps whose dead letter storage may be full are paused, or ctx ends. It blocks only at startup.
+// AwaitStart blocks until every step that may have run out of dead letter storage has been paused, or until ctx ends. It blocks
+// only at startup.
 func (st *Store) AwaitStart(ctx context.Context) {
 	k := &st.kept
 	k.starting.Do(func() {
@@ -54,7 +56,7 @@ func (k *kept) start() {
 	}
 }
 
-// pauseUncounted calls pauseIfMany for each dead letter log that is not in asked, and adds the log to asked on success.
+// pauseUncounted calls pauseIfMany for each dead letter log that is not in the given set, and adds the log to the set on success.
 func (k *kept) pauseUncounted(ctx context.Context, asked map[string]bool) error {
 	names, err := k.store.Sides.List(ctx)
 	if errors.Is(err, errors.ErrUnsupported) {
@@ -81,7 +83,8 @@ func (k *kept) pauseUncounted(ctx context.Context, asked map[string]bool) error 
 	return err
 }
 
-// pauseIfMany pauses a step whose dead letters might fill its share, until the run loop has measured them.
+// pauseIfMany pauses a step if it has so many dead letters that they might fill its share of the storage. The pause lasts until
+// the background loop has measured their size.
 func (k *kept) pauseIfMany(ctx context.Context, name string) error {
 	log, uid, _, _ := backend.ParseSideLog(name)
 	lag, err := k.store.Backend.Lag(ctx, name, uid)
@@ -102,7 +105,8 @@ func (k *kept) pauseIfMany(ctx context.Context, name string) error {
 	return nil
 }
 
-// hasStep reports whether this process has loaded the step that owns a side log, and so knows how long to keep its dead letters.
+// hasStep reports whether this process has loaded the step that owns a side log. Only then does the process know how long to keep
+// the log's dead letters.
 func (k *kept) hasStep(name string) bool {
 	_, uid, _, _ := backend.ParseSideLog(name)
 	return k.store.Tables.Current().Step(uid) != nil

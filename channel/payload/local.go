@@ -21,7 +21,7 @@ import (
 func (c *Claims) Spool() *disk.Spool { return c.spool }
 
 // Begin is like Store, but may return while the upload is still running. Call AwaitStored before publishing a record that refers
-// to the payload. Call end after publishing the record or giving up.
+// to the payload. Call the returned function after publishing the record or giving up.
 func (c *Claims) Begin(ctx context.Context, in event.Incoming) (_ event.Payload, end func(), _ error) {
 	claim, upload, err := c.room.Begin(ctx, payloadOf(in, c.Limit()), c.spool)
 	if err != nil {
@@ -73,7 +73,7 @@ func (l *Local) Adopt(p event.Payload) {
 	}
 }
 
-// Attach lets the payload own be read from the local copy that Adopt took over. own is the payload decoded from the record.
+// Attach makes the given payload, which was decoded from the record, read from the local copy that Adopt took over.
 func (l *Local) Attach(own event.Payload) {
 	if c, ok := own.(*claimed); ok {
 		c.upload = l.upload

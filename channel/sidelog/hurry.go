@@ -47,7 +47,7 @@ func (h *Hurry) Left() bool {
 	return h.events > 0
 }
 
-// Takes reports whether rec should be retried now although it is not due, and if so counts it.
+// Takes reports whether rec should be retried now although it is not due. If so, one fewer event is left to hurry.
 func (h *Hurry) Takes(rec *backend.Delivery) bool {
 	if !h.Left() {
 		return false

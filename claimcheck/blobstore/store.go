@@ -36,7 +36,7 @@ type store struct {
 	gone func(error) bool
 	// certain reports whether a read's not-found error came from the bucket's server, not from a proxy in front of it.
 	certain func(error) bool
-	// closed is called by Close to free resources that the bucket does not own.
+	// closed is a hook that Close calls, to free resources that the bucket does not own.
 	closed func()
 }
 
@@ -112,7 +112,8 @@ const undoTime = 10 * time.Second
 func (s *store) uploadInOrder(ctx context.Context, name string, src *storeio.Source) error {
 	inner, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	// When ctx ends, reading src fails and the upload cleans up after itself. Cancel it after undoTime in case the server hangs.
+	// When ctx ends, reading src fails and the upload cleans up after itself. In case the server hangs, cancel that cleanup after
+	// undoTime.
 	stop := context.AfterFunc(ctx, func() {
 		select {
 		case <-time.After(undoTime):
@@ -137,7 +138,8 @@ func (s *store) Open(ctx context.Context, name string, offset, length int64) (io
 	}
 	r, err := s.bucket.NewRangeReader(ctx, name, offset, length, nil)
 	if err != nil {
-		// Trust "not found" only if its error code shows that it is not a proxy's. Length 0 is exempt: a HEAD response has no code.
+		// A proxy can also answer "not found", so trust that only if it has the store's error code. Skip this check for length 0,
+		// which sends a HEAD request, whose response has no error code.
 		if s.missing(err) && (s.certain == nil || length == 0 || s.certain(err)) {
 			return nil, fmt.Errorf("open %q: %w", name, claimcheck.ErrNotFound)
 		}

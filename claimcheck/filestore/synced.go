@@ -91,7 +91,8 @@ func (s *writer) put(path string, src *storeio.Source) error {
 		return errors.Join(err, s.remove(part))
 	}
 	err = s.disk.SyncFolder(filepath.Dir(path))
-	// The sync failed, so remove the file if it is new. If it replaced another, keep it: an object must never go missing.
+	// The sync failed, so remove the file if it is new. If it replaced an older file, keep the new one: an object must never go
+	// missing.
 	if err != nil && noFormer != nil {
 		return errors.Join(err, s.remove(path))
 	}

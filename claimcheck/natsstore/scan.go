@@ -16,12 +16,14 @@ const (
 	// scanBatch is how many messages a scan fetches at a time. scanPause is how long the caller may take to process a batch.
 	scanBatch = 1024
 	scanPause = 10 * time.Minute
-	// When its consumer stops early, a scan fetches scanAlone messages one by one from the leader, then tries a new consumer.
+	// scanAlone is how many messages a scan fetches one by one from the leader if its consumer stops early. The scan then tries a
+	// new consumer.
 	scanAlone = 256
 )
 
-// scan passes the messages of some subjects to show, in order. It reads through a consumer, which is fast but may be on a lagging
-// replica. The leader therefore determines where the scan ends, and supplies the messages that the consumer lacks.
+// scan passes the messages of some subjects, in order, to the callback "show". It reads through a consumer, which is fast but may
+// be on a lagging replica. The stream's leader therefore determines where the scan ends, and supplies the messages that the
+// consumer lacks.
 type scan struct {
 	s        *store
 	subjects string
@@ -64,7 +66,8 @@ func (c *scan) take(m *message) error {
 	return c.show(m)
 }
 
-// fromConsumer scans through a new consumer. If that runs dry, fails or skips a message, it returns nil and run takes over.
+// fromConsumer scans with a new consumer. If the consumer runs dry, fails or skips a message, fromConsumer returns nil and
+// scan.run takes over.
 func (c *scan) fromConsumer(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, c.s.timeout)
 	defer cancel()

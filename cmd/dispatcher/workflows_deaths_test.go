@@ -74,8 +74,8 @@ func (r *deathTrial) call(path string) (heldCall, *installation) {
 	return call, r.all[at]
 }
 
-// noted returns the run's crash count, which the dispatcher stores in advance in case it dies while computing. It returns 0 until
-// the run reaches its fourth computation, which is the long one.
+// noted returns the run's crash count. The dispatcher stores the count in advance, in case it dies while computing. The result is
+// 0 until the run reaches its fourth computation, which is the long one.
 func (r *deathTrial) noted() int {
 	names, _ := filepath.Glob(filepath.Join(r.store, "global-note", "computing-*"))
 	for _, name := range names {
@@ -89,8 +89,8 @@ func (r *deathTrial) noted() int {
 
 var deathNote = regexp.MustCompile(`(\d) 4`)
 
-// killWhileItComputes tries to kill the dispatcher during a computation, restarts it, and returns the run's crash count. A
-// mistimed kill leaves the count unchanged, or returns 0 if the last computation had already finished.
+// killWhileItComputes tries to kill the dispatcher during a computation, restarts the dispatcher, and returns the run's crash
+// count. If the kill is mistimed, the count is unchanged. If the last computation had already finished, the count is 0.
 func (r *deathTrial) killWhileItComputes(before int) (deaths int) {
 	call, i := r.call("/before")
 	close(call.end)

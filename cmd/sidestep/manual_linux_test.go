@@ -33,7 +33,7 @@ var followed = [][]string{
 	{"docs/standalone.md", "docs/brokers.md", "docs/configuration.md", "docs/capacity.md"},
 }
 
-// checkedElsewhere maps pages to the other tests that cover them. Their examples need misbehaving steps or extra servers.
+// checkedElsewhere maps pages to the other tests that cover them. These pages' examples need misbehaving steps or extra servers.
 var checkedElsewhere = map[string]string{
 	"docs/pods.md":          "TestAdviceCanBeFollowed, and the tests of cmd/sidecar and kube/inject",
 	"docs/failed-events.md": "TestDocumentedFailureIsRunAgain",

@@ -93,7 +93,7 @@ func TestSeveralDispatchersServeManyPodsNearlyAsWellAsOneQueueWould(t *testing.T
 	const load = .9
 	for _, tt := range []struct {
 		pods, dispatchers int
-		ofIdeal           float64 // mean and p99 latency may be at most this multiple of those with one shared queue
+		ofIdeal           float64 // upper limit on mean and p99 latency, as a multiple of the latency with one shared queue
 	}{
 		{5, 1, 1.12},
 		{5, 3, 1.17},

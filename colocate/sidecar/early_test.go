@@ -84,7 +84,7 @@ func TestInAStepwiseChainNoStepGetsHalfAnAnswer(t *testing.T) {
 	}
 }
 
-// The sidecar must mark a 503 for a request that never reached the step. Only then may an at-most-once step be retried.
+// When the sidecar answers 503 without having reached the step, it must say so. Only then may an at-most-once step be retried.
 func TestASidecarSaysWhenItHasNotPassedARequestOn(t *testing.T) {
 	t.Parallel()
 	busy := newStepServer(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })

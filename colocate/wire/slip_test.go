@@ -52,7 +52,7 @@ func signerAt(now time.Time, name string) *Signer {
 	return s
 }
 
-// verifierAt returns a Verifier with a fake clock that trusts the named keys.
+// verifierAt returns a Verifier that trusts the named keys and uses a fake clock.
 func verifierAt(t testing.TB, now *time.Time, names ...string) *Verifier[*Slip] {
 	t.Helper()
 	v := NewVerifier("pod-1", "pics", func(s *Slip) (*Slip, error) { return s, nil })

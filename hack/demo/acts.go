@@ -17,8 +17,8 @@ type act struct {
 	title  string
 	about  string
 	scenes []scene
-	// filter is the name of the flow's filter step, if any. An event is not finished until that step has responded successfully
-	// as many times as answers says.
+	// filter is the name of the flow's filter step, if any. The field "answers" is how many successful responses an event needs
+	// from that step to be finished.
 	filter  string
 	answers int
 }

@@ -15,9 +15,9 @@
 //	go run ./hack/demo --data DIR        keep the log and the pictures in DIR
 //	go run ./hack/demo --plain           no colour, nothing that moves, ASCII
 //
-// Without --data the pictures stay in a temporary folder, which is named at the
-// end, and all else is removed. It needs no network, no broker and no
-// configuration. The exit status is 0 if every event was seen to arrive.
+// Without --data, the demo leaves the pictures in a temporary folder, prints that folder's name at the end, and removes
+// everything else. The demo needs no network, no broker and no configuration. The exit status is 0 if every event was seen to
+// arrive.
 //
 // The demo runs one goroutine per child process (child.stop waits for it), plus those of os/exec. Others read the stream of hops
 // (watchHops), serve the workflow's calls (from openShop until strike), and animate a terminal.Task.

@@ -120,7 +120,8 @@ func TestAStreamSyncsEachWriteUntilItHasAGate(t *testing.T) {
 	}
 }
 
-// The first sync must cover older blocks too. After a kill, a retry is confirmed as a duplicate, so the original must be on disk.
+// The first sync must cover older blocks too. After a kill, the server confirms a retried publish as a duplicate without writing
+// it again, so the original message must be on disk.
 func TestTheFirstSyncCoversTheBlocksThatAKilledProcessHasFilledAtOnce(t *testing.T) {
 	t.Parallel()
 	const blocks = 6

@@ -11,7 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// act sends a POST to the admin endpoint route, for the channel whose ingress path is path.
+// act sends a POST to the given admin route, for the channel with the given ingress path.
 func (r *running) act(route, path string) {
 	r.t.Helper()
 	res, err := client.Post(r.admin+route+"?channel="+path[1:], "", nil)
@@ -66,7 +66,7 @@ func TestBehind_AnEventOfANewerVersionWaitsForTheEditOrARelease(t *testing.T) {
 	}
 }
 
-// approvalYAML returns a builder for a Sequence whose first step answers 202, and sends the callback URL that it got to links.
+// approvalYAML returns a builder for a Sequence. Its first step answers 202, and sends each callback URL on the given channel.
 func approvalYAML(t *testing.T, links chan<- string) func(urls ...string) string {
 	approve := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		links <- r.Header.Get("Sidestep-Answer-Link") + r.Header.Get("Ce-Answerlink")

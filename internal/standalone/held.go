@@ -20,13 +20,14 @@ import (
 )
 
 // forever is the deadline that marks a removed channel or subscription as held. An object is held if it still has events after
-// dispatch.drainOnDelete: its logs and groups stay, but nothing reads them. Delivery resumes if it returns to the files.
+// dispatch.drainOnDelete: its logs and groups stay, but nothing reads them. Delivery resumes if the object is added to the files
+// again.
 //
-// An older release takes forever for an ordinary drain deadline, so it delivers the events rather than losing them.
+// An older release treats this value as an ordinary drain deadline, so it delivers the events rather than losing them.
 var forever = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// heldPoll is how often the undelivered events of removed, stopped channels are recounted. It can be long, because only other
-// processes or the broker's retention change their number.
+// heldPoll is how often the undelivered events of removed, stopped channels are recounted. The interval can be long, because the
+// count changes only through other processes or the broker's retention.
 const heldPoll = time.Minute
 
 // recountTimeout limits how long reconciler.Removed counts events, because no file change can be applied meanwhile.
@@ -66,7 +67,7 @@ func (s *state) served(t *channel.Table) *channel.Table {
 	return out
 }
 
-// heldOf returns a copy of c that contains only the subscriptions missing from served. They are copied, too.
+// heldOf returns a copy of c with copies of only those subscriptions that the channel "served" lacks.
 func heldOf(c, served *channel.Channel) *channel.Channel {
 	held := *c
 	held.Subscriptions = nil
@@ -78,8 +79,9 @@ func heldOf(c, served *channel.Channel) *channel.Channel {
 	return &held
 }
 
-// servedOf returns c without the subscriptions that must not run: those that were removed and only keep their events. On an
-// ordered channel, a re-added subscription is also left out until its older events in leftovers have been delivered.
+// servedOf returns c without the subscriptions that were removed and only keep their events, because those must not run. On an
+// ordered channel, a re-added subscription is also left out until its older events in the given leftover channels have been
+// delivered.
 func (s *state) servedOf(c *channel.Channel, leftovers []*channel.Channel) *channel.Channel {
 	waits := func(sub *channel.Subscription) bool {
 		return s.isHeld(sub.UID) || c.Ordered && slices.ContainsFunc(leftovers, func(a *channel.Channel) bool {
@@ -115,7 +117,7 @@ type counted struct {
 	logged bool
 	// foreign lists consumer groups that other processes have created in the log. Their events are counted too.
 	foreign []string
-	// inner counts the events that are currently in flows that this channel's steps have called, as of the time in searched.
+	// inner counts the events inside the flows called by this channel's steps. The field "searched" is when they were counted.
 	inner    int64
 	searched time.Time
 }
@@ -144,7 +146,7 @@ func (t *tally) count(r removal, events int64) {
 	known.events, known.next = events, time.Now().Add(heldPoll)
 }
 
-// recount makes the next poll count r's events again. foreign names consumer groups of other processes to include from now on.
+// recount makes the next poll count r's events again. From now on, the count includes the given consumer groups of other processes.
 func (t *tally) recount(r removal, foreign []string) {
 	if known := t.of[r.key()]; known != nil {
 		known.next, known.foreign = time.Time{}, append(known.foreign, slices.DeleteFunc(foreign, func(uid string) bool {
@@ -341,7 +343,7 @@ func (l *reconciler) decide(ctx context.Context, flow string, deliver bool) ([]r
 	return held, err
 }
 
-// drop deletes what remains of a removed flow: the channels and subscriptions in held, and their events.
+// drop deletes what remains of a removed flow: the given channels and subscriptions, and their events.
 func (l *reconciler) drop(ctx context.Context, flow string, held []removal) error {
 	stay, err := l.remove(ctx, held, func(removal) bool { return true })
 	if err != nil {

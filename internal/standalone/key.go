@@ -50,8 +50,8 @@ func createKey(file string) error {
 	return err
 }
 
-// ReplaceKey replaces the signing key in the folder data, which no process may be using. Stored records stay readable. If leaked
-// is set, payload links that were signed with the old key are refused.
+// ReplaceKey replaces the signing key in the given data folder, which must not be in use by any process. Stored records stay
+// readable. If leaked is true, payload links that were signed with the old key are refused.
 func ReplaceKey(data string, leaked bool) (err error) {
 	if data == "" {
 		if data, err = DefaultData(); err != nil {
@@ -70,8 +70,8 @@ func ReplaceKey(data string, leaked bool) (err error) {
 	return p.state.replaceKey(newKey(), leaked, time.Now())
 }
 
-// NextKey adds a new key to a shared key file. Running processes accept the key within signing.Poll, and start to sign with it
-// after ReplaceSharedKey.
+// NextKey adds a new key to a shared key file. Running processes accept the key within signing.Poll, but sign with it only after
+// ReplaceSharedKey is called.
 func NextKey(file string) error {
 	keys, err := signing.ReadFile(file)
 	if err != nil {

@@ -17,14 +17,15 @@ import (
 )
 
 // This file finds "lost positions": channels after a flow's last step that exist only on the backend, and may still have events.
-// They arise when a process with a shared key starts with a new data folder and a shortened Sequence, because such a process
-// keeps no copy of its state on the broker.
+// A process with a shared key keeps no copy of its state on the broker. If it starts with a new data folder and a shortened
+// Sequence, it therefore does not know of the removed steps' channels.
 
-// forgottenStep is an unreachable URL that stands in for a removed step whose address is unknown. Most events skip that step. An
-// event whose record has no list of steps cannot skip it, so it fails at this URL and becomes a dead letter.
+// forgottenStep is an unreachable URL that stands in for a removed step whose address is unknown. Most events skip that step, but
+// skipping needs the list of steps in the event's record. An event without that list fails at this URL and becomes a dead letter.
 const forgottenStep = "http://127.0.0.1:0/removed-step"
 
-// findLostPositions looks on the backend for the channels of removed steps, and adds them to an empty state so that they drain.
+// findLostPositions acts only if the state is empty. It looks on the backend for the channels of removed steps, and adds them to
+// the state so that they drain.
 func (l *reconciler) findLostPositions(ctx context.Context, want *channel.Table) error {
 	if l.state.shared == nil || len(l.state.Table.Channels) > 0 {
 		return nil
@@ -48,7 +49,8 @@ func (l *reconciler) findLostPositions(ctx context.Context, want *channel.Table)
 	return nil
 }
 
-// positionsAfter returns the channels that follow c in its flow and exist on the backend. It stops at the first one in known.
+// positionsAfter returns the channels that follow c in its flow and exist on the backend. It stops at the first channel that is
+// in the given map.
 func (l *reconciler) positionsAfter(ctx context.Context, c *channel.Channel, known map[string]*channel.Channel) (lost []*channel.Channel, _ error) {
 	for next := l.state.positionAfter(c); next != nil && known[next.LogName()] == nil; next = l.state.positionAfter(next) {
 		switch _, err := l.backend.Lag(ctx, next.LogName(), next.Subscriptions[0].UID); {
@@ -62,8 +64,8 @@ func (l *reconciler) positionsAfter(ctx context.Context, c *channel.Channel, kno
 	return lost, nil
 }
 
-// drainAbandoned drains the channels that only an abandoned version of a flow had. released selects the flows. Without this, no
-// process would read the events in those channels, and joins would keep waiting for them.
+// drainAbandoned drains the channels that existed only in an abandoned version of a flow. Otherwise no process would read their
+// events, and joins would keep waiting for those events. The given function selects the flows.
 func (l *reconciler) drainAbandoned(ctx context.Context, released func(*channel.Channel, *channel.Subscription) bool) error {
 	l.counting.lockForEdit(&l.mu)
 	defer l.mu.Unlock()
@@ -104,7 +106,7 @@ func (l *reconciler) drainAbandoned(ctx context.Context, released func(*channel.
 	return err
 }
 
-// withFilterOf returns first, the entry channel of a Parallel, with a draining filter subscription added for branch.
+// withFilterOf returns a Parallel's entry channel (the first argument), with a draining filter subscription added for the given branch.
 func (l *reconciler) withFilterOf(first, branch *channel.Channel) *channel.Channel {
 	filter := *branch.Subscriptions[0]
 	filter.Name, filter.Part.Filter = fmt.Sprintf("%s-filter-%d", filter.Part.Flow, filter.Part.Number), true

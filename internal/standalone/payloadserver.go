@@ -15,8 +15,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// A nats:// payload store without a url parameter lives on the server that was the backend when the store was first used.
-// Payloads do not move with the logs, so the state remembers that server.
+// A nats:// payload store without a url parameter is created on the backend's server at first use. If the logs later move to
+// another server, the payloads stay behind, so the state remembers the original server.
 
 // dial makes one more connection to the JetStream server for payloads.
 func (b *brokers) dial(ctx context.Context, name string) (*nats.Conn, error) {
@@ -47,7 +47,7 @@ func (b *brokers) dial(ctx context.Context, name string) (*nats.Conn, error) {
 func (b *brokers) notePayloadServer(from, to swapbackend.Place) {
 	switch id := b.pinned.Load(); {
 	case id == nil || from.Home != *id || from.Moving():
-	case !to.Moving(): // The log did not really move: its server only has a new address, so follow that.
+	case !to.Moving(): // The log did not really move: its server only has a new address, so use that address.
 		b.pinned.Store(&to.Home)
 		if spec := b.spec(to.Home); b.state.PayloadServer != nil {
 			b.state.PayloadServer = &spec

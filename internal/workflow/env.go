@@ -67,7 +67,8 @@ var envMention = regexp.MustCompile(`\\\(\s*\$env\.(\w+)\s*\)|\$env\.(\w+)`)
 // joinedStrings matches the plus between two strings.
 var joinedStrings = regexp.MustCompile(`"\s*\+\s*"`)
 
-// withEnvSpeltOut replaces each $env.NAME in an expression with its value. The result may be invalid jq; only search it for URLs.
+// withEnvSpeltOut replaces each $env.NAME in an expression with its value. The result may be invalid jq, so use it only to look
+// for URLs.
 func (c *compiler) withEnvSpeltOut(text string) string {
 	if c.program.Env == nil || !strings.Contains(text, envVariable) {
 		return text

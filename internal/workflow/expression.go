@@ -230,7 +230,7 @@ func (at *activation) transform(t template, input, before *value) (*value, error
 	if t == nil {
 		return input, nil
 	}
-	at.meter.tails = &at.ledger.tails // let jq's + append in place, or a loop that grows a list would copy it every time
+	at.meter.tails = &at.ledger.tails // let jq's + append in place; otherwise a loop that grows a list would copy it every time
 	data, err := at.fill(t, input)
 	if err != nil {
 		at.enter(at.meter.made) // count the failed expression's memory, which the append buffers may still hold

@@ -10,14 +10,15 @@ import (
 // gojq does not report its memory use, so these functions read the lengths of its private fields by reflection. If a later
 // version renames the fields, the tests for expensive expressions and for Program.Memory fail.
 
-// compiling estimates the steps that it took to compile code, and the bytes that code retains.
+// compiling estimates how much CPU work (in steps) it took to compile the given code, and how many bytes the code retains.
 func compiling(code *gojq.Code) cost {
 	instructions := reflect.ValueOf(code).Elem().FieldByName("codes").Len()
 	return cost{steps: 8 * instructions, bytes: 512 + 56*instructions}
 }
 
-// memoryOfMachine estimates the bytes in the variables and stacks of a running expression. It triples the slices' size, to cover
-// the temporary copy when a slice grows, and the numbers and short strings that they point to.
+// memoryOfMachine estimates the bytes in the variables and stacks of a running expression. It counts the slices' size three
+// times. That covers the temporary copy made when a slice grows, as well as the numbers and short strings that the slices point
+// to.
 func memoryOfMachine(machine gojq.Iter) (bytes int) {
 	v := reflect.Indirect(reflect.ValueOf(machine))
 	if v.Type() != machineType {

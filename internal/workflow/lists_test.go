@@ -52,7 +52,7 @@ func TestEverydayExpressionsWorkOnAMebibyte(t *testing.T) {
 	records, _ := orders(1 << 20)
 	const line, byID = "Dear  Ann, order 1042 of a lamp is on its way to ann@shop.example.\n", `.items | map({(.id | tostring): .}) | add`
 	text, numbers := strconv.Quote(strings.Repeat(line, 1+1<<20/len(line))), "["+each(166_000, "#")+"]"
-	// The field "like" is a faster equivalent that gives the expected result, where plain gojq would take minutes.
+	// Where plain gojq would take minutes, the field "like" holds a faster, equivalent expression that computes the expected result.
 	for _, c := range []struct{ input, expression, like string }{
 		{records, `.items | map(select(.status == "open" and .qty > 0)) | length`, ""},
 		{records, `.items | map({id, total: (.qty * 2.5), label: "\(.sku) x \(.qty)"})`, ""},

@@ -12,8 +12,8 @@ import (
 // ErrOtherWay means that a replay diverged. The recording is from another run, or from a release that behaves differently.
 var ErrOtherWay = errors.New("the recorded results do not fit the run")
 
-// Replayer feeds a tape (a recording of a run's inputs) to Run. Run must be in the state in which the recording began, and must
-// have recording turned off.
+// Replayer feeds a tape (a recording of a run's inputs) to the run in its Run field. That run must be in the same state as when
+// the recording began, and must have recording turned off.
 type Replayer struct {
 	Run *Run
 	// Clock is only used to decide when to yield the CPU.
@@ -70,8 +70,8 @@ func (p *Replayer) Replay(data []byte) error {
 // HasUnseenMail reports whether the run has received late answers or events that are not in the replayed recording.
 func (p *Replayer) HasUnseenMail() bool { return len(p.Run.tape.unseen) > 0 }
 
-// Resume ends the replay and turns recording on. It pauses the timeouts of pending calls, and gives back to the run the late
-// answers and events that arrived after the recording.
+// Resume ends the replay and turns recording on. It pauses the timeouts of pending calls. Late answers and events that arrived
+// after the recording are given back to the run.
 func (p *Replayer) Resume() {
 	r := p.Run
 	r.state.Root.walk(func(f *frame) { f.taped = f.timers() })

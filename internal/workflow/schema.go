@@ -58,7 +58,8 @@ func (l *loading) compileSchema(document any) (*jsonschema.Schema, error) {
 
 	const name = "urn:schema"
 	patterns := l
-	defer func() { patterns = nil }() // drop the reference to l, or the compiled schema could keep l alive through the closure below
+	// Drop the reference to l. Otherwise the compiled schema could keep l alive through the closure below.
+	defer func() { patterns = nil }()
 	compiler := jsonschema.NewCompiler()
 	compiler.UseLoader(jsonschema.SchemeURLLoader{}) // an empty loader disables external references
 	compiler.UseRegexpEngine(func(text string) (jsonschema.Regexp, error) { return patterns.compilePattern(text) })
@@ -121,8 +122,8 @@ type schemaSize struct {
 	bytes      int // memory for parsed numbers
 }
 
-// add adds data to the estimate, and returns the CPU cost of comparing data with another value. keyword is the key that holds
-// data, and parent is the key one level up.
+// add adds data to the estimate, and returns the CPU cost of comparing data with another value. The argument "keyword" is the
+// schema key whose value is data, and "parent" is the key one level up.
 func (s *schemaSize) add(data any, keyword, parent string, path int) (comparing int) {
 	s.parts++
 	switch v := data.(type) {
@@ -149,8 +150,8 @@ func (s *schemaSize) add(data any, keyword, parent string, path int) (comparing 
 				containers++
 			}
 		}
-		// Estimate the library's check for duplicate items. In a short list, it compares all pairs. In a long list it uses
-		// hashes, so only nested lists and objects count, whose hashes can collide.
+		// Estimate the cost of the library's check for duplicate items. In a short list, the library compares all pairs. In a
+		// long list it compares hashes, so count only nested lists and objects, because their hashes can collide.
 		const short = 20
 		if len(v) <= short {
 			containers = len(v)

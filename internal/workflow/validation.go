@@ -19,7 +19,7 @@ import (
 // keeps an error for each invalid item, and can take quadratic time on a list. This file walks the compiled schema within the
 // run's CPU limit instead, and stops at the first mismatch. A test checks that both validators agree.
 
-// validate checks v against s, which may be nil. what names the value in errors.
+// validate checks v against s, which may be nil. The argument "what" is the value's name in error messages.
 func (at *activation) validate(s *jsonschema.Schema, v *value, what string) error {
 	if s == nil {
 		return nil
@@ -88,9 +88,9 @@ func (e evaluated) add(i int) {
 	}
 }
 
-// apply checks data against s. On a match, it flags in outer the items or members of data that s has checked.
+// apply checks data against s. On a match, it sets the flags in "outer" for the items or members of data that s has checked.
 func (v *validation) apply(s *jsonschema.Schema, data any, outer evaluated) *mismatch {
-	// Stop circular references here too, because the check at load time misses those under a name that is also a schema keyword.
+	// Stop circular references here too. The check at load time misses a reference if it is under a name that is also a schema keyword.
 	if v.depth > 4*maxDepth || s.DynamicRef != nil || s.RecursiveRef != nil {
 		v.exceeded = cmp.Or(v.exceeded, LimitError("the schema refers to itself"))
 	}
@@ -410,7 +410,8 @@ func (v *validation) number(s *jsonschema.Schema, number json.Number) *mismatch 
 	return nil
 }
 
-// combinations checks not, allOf, anyOf, oneOf and if. When no alternative matches, it returns the last one's mismatch.
+// combinations checks the keywords "not", "allOf", "anyOf", "oneOf" and "if". When no alternative matches, it returns the last
+// alternative's mismatch.
 func (v *validation) combinations(s *jsonschema.Schema, data any, seen evaluated) (wrong *mismatch) {
 	if s.Not != nil && v.apply(s.Not, data, nil) == nil {
 		return fails(&kind.Not{})

@@ -62,8 +62,8 @@ func endpointsOf(s *discoveryv1.EndpointSlice) *endpoints {
 	return out
 }
 
-// hostsOf returns the hosts of the steps in t that use plain HTTP. It omits steps that must not run twice, because direct calls
-// are resent more often: a closed connection causes a resend, and pods terminate more often than a gateway.
+// hostsOf returns the hosts of the steps in t that use plain HTTP. It omits steps that must not run twice. A call is resent when
+// its connection closes, which is likelier for direct calls, because pods terminate more often than a gateway.
 func hostsOf(t *channel.Table) map[string]bool {
 	hosts := make(map[string]bool)
 	if t == nil {
@@ -91,13 +91,13 @@ func hostsOf(t *channel.Table) map[string]bool {
 
 var errTwice = errors.New("another KIngress has the same host")
 
-// find returns the KIngress routes for the given hosts. For hosts that must be called by URL, barred holds the reason. domain is
-// the cluster's DNS suffix.
+// find returns the KIngress routes for the given hosts. The second result maps each host that must be called by URL to the
+// reason. The argument "domain" is the cluster's DNS suffix.
 func find(ingresses map[string]*ingress, hosts map[string]bool, domain string) (routes map[string][]route, barred map[string]error) {
 	routes, barred = make(map[string][]route), make(map[string]error)
 	for _, in := range ingresses {
 		if in.barred != nil {
-			// A barred KIngress has no parsed rules. Derive its host from its name, which is that of its Knative Service.
+			// A barred KIngress has no parsed rules. It is named after its Knative Service, so derive the host from the name.
 			if host := in.name + "." + in.namespace + ".svc." + domain; hosts[host] {
 				barred[host] = in.barred
 			}
@@ -121,7 +121,7 @@ func find(ingresses map[string]*ingress, hosts map[string]bool, domain string) (
 	return routes, barred
 }
 
-// within reports whether host names a Service in namespace. It keeps a KIngress from claiming another namespace's hosts.
+// within reports whether host names a Service in the given namespace. It keeps a KIngress from claiming another namespace's hosts.
 func within(host, namespace, domain string) bool {
 	name, rest, _ := strings.Cut(host, ".")
 	return name != "" && (rest == namespace || rest == namespace+".svc" || rest == namespace+".svc."+domain)

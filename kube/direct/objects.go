@@ -45,7 +45,7 @@ func (o *objects) handler(set func(key string, object any) (news bool)) toolscac
 	}
 }
 
-// setIngress stores a KIngress, or removes it for nil, and reports whether anything changed.
+// setIngress stores a KIngress, or removes it if object is nil, and reports whether anything changed.
 func (o *objects) setIngress(key string, object any) (news bool) {
 	var now *ingress
 	if u, ok := object.(*unstructured.Unstructured); ok {
@@ -55,7 +55,7 @@ func (o *objects) setIngress(key string, object any) (news bool) {
 	return set(&o.mu, o.ingresses, key, now)
 }
 
-// setSlice stores an EndpointSlice, or removes it for nil, and reports whether anything changed.
+// setSlice stores an EndpointSlice, or removes it if object is nil, and reports whether anything changed.
 func (o *objects) setSlice(key string, object any) (news bool) {
 	var now *endpoints
 	if s, ok := object.(*discoveryv1.EndpointSlice); ok {
@@ -115,8 +115,8 @@ func sorted(all []string) []string {
 	return slices.Compact(all)
 }
 
-// find returns the routes of the hosts that may be called directly, and the addresses of their revisions. For hosts that must be
-// called by URL, barred holds the reason.
+// find returns the routes of the hosts that may be called directly, and the addresses of their revisions. The last result maps
+// each host that must be called by URL to the reason.
 func (o *objects) find(hosts map[string]bool, domain string, g Guard) (routes map[string][]route, at map[string]addresses, barred map[string]error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

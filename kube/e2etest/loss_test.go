@@ -130,7 +130,7 @@ func TestNothingAcceptedIsLostWhenASequenceIsEdited(t *testing.T) {
 	f.stopWithSink()
 }
 
-// A recreated flow does not inherit the deleted flow's events, and both deliver what they accepted.
+// A recreated flow does not inherit the deleted flow's events. Each of the two flows delivers the events that it accepted.
 func TestAFlowMayBeDeletedAndMadeAgain(t *testing.T) {
 	f := newFlow(t, "Always", "a")
 	for range 2 {

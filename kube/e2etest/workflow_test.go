@@ -18,7 +18,7 @@ import (
 
 const ourVersion = "messaging.sidestep.dev/v1alpha1"
 
-// workflow applies a SidestepWorkflow whose definition is file, and waits until every dispatcher runs it.
+// workflow applies a SidestepWorkflow with the given definition, and waits until every dispatcher runs it.
 func (s *scene) workflow(name, file string) {
 	s.t.Helper()
 	s.apply(fmt.Sprintf("apiVersion: %s\nkind: SidestepWorkflow\nmetadata: {name: %s}\nspec: {definition: %q}\n", ourVersion, name, file))
@@ -35,7 +35,8 @@ func (s *scene) status(apiVersion, kind, name string, path ...string) string {
 	return text(u, append([]string{"status"}, path...)...)
 }
 
-// The test moves the logs to another backend: Kafka if $KAFKA_BROKER is a host:port that the cluster can reach, or else NATS.
+// The test moves the logs to another backend. That is Kafka if $KAFKA_BROKER is a host:port that the cluster can reach, and NATS
+// otherwise.
 func TestOrdersEndAsTheReferenceThroughKillsAnEditAndAMove(t *testing.T) {
 	orders, err := strconv.Atoi(envOr("ORDERS", "10000"))
 	if err != nil {

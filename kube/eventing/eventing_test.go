@@ -362,7 +362,7 @@ func TestATriggerOfAnotherNamespacesBroker(t *testing.T) {
 	}
 }
 
-// When a Broker is recreated with another class, its Triggers' channels must be deleted, or subscribers would get events twice.
+// When a Broker is recreated with another class, its Triggers' channels must be deleted. Otherwise subscribers would get events twice.
 func TestATriggerThatIsNoLongerOursLosesItsChannel(t *testing.T) {
 	c := ready(t, broker(Class), wanting("b"))
 	b := new(eventingv1.Broker)

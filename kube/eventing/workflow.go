@@ -106,9 +106,9 @@ func (w *workflow) reconcile(ctx context.Context) error {
 
 var errAwaitsUpgrade = errors.New("a webhook, an unrepeatable branch, a secret in parameters, schedule.after, sidestep.dev/env, sidestep.dev/keep, sidestep.dev/limit or sidestep.dev/retry waits until all dispatchers are known to support it")
 
-// awaitUpgrade returns an error if the desired channel, want, needs a feature that some dispatcher may be too old for. Old
-// dispatchers would accept unsigned webhook posts. They would also fail every run that uses schedule.after, $env, references, a
-// secret in OpenAPI parameters, or a task's retries or limit. The existing channel, is, may be nil.
+// awaitUpgrade returns an error if the desired channel needs a feature that some dispatcher may be too old for. Old dispatchers
+// would accept unsigned webhook posts. They would also fail every run that uses schedule.after, $env, references, a secret in
+// OpenAPI parameters, or a task's retries or limit. The argument "is" holds the existing channel, and may be nil.
 func (w *workflow) awaitUpgrade(ctx context.Context, is, want *v1alpha1.SidestepChannel) error {
 	if w.Upgraded == nil || !needsUpgrade(want) || is != nil && needsUpgrade(is) {
 		return nil
@@ -161,7 +161,7 @@ func (w *workflow) apply(ctx context.Context, want *v1alpha1.SidestepChannel, fr
 	return w.triggers(ctx, from, is.Status.Address)
 }
 
-// notices reports likely mistakes in the definition in the TrapFree condition, which does not affect Ready.
+// notices uses the TrapFree condition to report likely mistakes in the definition. That condition does not affect Ready.
 func (w *workflow) notices() {
 	if len(w.file.Notices) == 0 {
 		_ = w.Conditions().ClearCondition(v1alpha1.ConditionTrapFree) // cannot fail, as Ready does not depend on it

@@ -45,7 +45,7 @@ func TestAChannelThatIsGoneKeepsNoBackendOpen(t *testing.T) {
 	}
 }
 
-// Dispatchers keep publishing while a lost log is recreated, so the channel and its subscriptions must stay in their routing tables.
+// Dispatchers keep publishing while a lost log is recreated, so their routing tables must keep the channel and its subscriptions.
 func TestALostLogOrGroupIsMadeAnewInOneReconciliation(t *testing.T) {
 	for name, lose := range map[string]func(context.Context, backend.Backend) error{
 		"group": func(ctx context.Context, b backend.Backend) error { return b.DeleteGroup(ctx, "n/c", "u") },

@@ -202,7 +202,7 @@ func (s *Scaler) scale(ctx context.Context, d *appsv1.Deployment, from int, to *
 	return nil
 }
 
-// other describes anything else that scales the dispatchers, or returns "".
+// other returns a description of anything else that scales the dispatchers, or "" if there is nothing.
 func (s *Scaler) other(ctx context.Context, d *appsv1.Deployment) (string, error) {
 	var all autoscalingv2.HorizontalPodAutoscalerList
 	if err := s.Client.List(ctx, &all, client.InNamespace(s.Namespace)); err != nil {
@@ -222,7 +222,7 @@ func (s *Scaler) other(ctx context.Context, d *appsv1.Deployment) (string, error
 }
 
 // setByHand returns when the replica count was last set manually, or zero if it was not. The time comes from the managed fields.
-// They have no time for "kubectl scale", so in that case it is when the Scaler first saw the count.
+// "kubectl scale" records no time there, so in that case the result is when the Scaler first saw the count.
 func (s *Scaler) setByHand(d *appsv1.Deployment) (last time.Time) {
 	byHand, now := handSet{}, s.now()
 	defer func() { s.byHand = byHand }()
@@ -243,7 +243,7 @@ func (s *Scaler) setByHand(d *appsv1.Deployment) (last time.Time) {
 			continue
 		}
 		if ownsField(m, "f:selector") && *d.Spec.Replicas == 1 {
-			continue // not set by hand: 1 is the API server's default, which it attributes to the Deployment's creator
+			continue // not set by hand: the API server defaults to 1, and attributes that to the Deployment's creator
 		}
 		if m.Time != nil {
 			last = m.Time.Time

@@ -124,7 +124,7 @@ func (s *System) Prepare() {
 	s.state, s.unused = new(clusterbackends.State), make(map[string]time.Time)
 }
 
-// Changed returns a Go channel that signals changes which concern all channels.
+// Changed returns a Go channel that signals each change that concerns all SidestepChannels.
 func (s *System) Changed() <-chan event.TypedGenericEvent[*corev1.ConfigMap] { return s.changed }
 
 func (s *System) now() time.Time {
@@ -234,7 +234,8 @@ func version(cm *corev1.ConfigMap) string {
 	return string(cm.UID) + "/" + cm.ResourceVersion
 }
 
-// resume loads the state in effect, once, and opens its backends and stores that are not open yet.
+// resume loads the state in effect, unless it is already loaded. It then opens any of that state's backends and stores that are
+// not open.
 func (s *System) resume(ctx context.Context) error {
 	s.mu.Lock()
 	state := s.state
@@ -318,7 +319,7 @@ func stateMap(ctx context.Context, c client.Reader, namespace string) (*corev1.C
 	return cm, nil
 }
 
-// update applies change to a copy of the state, persists the copy, and then makes it the current state.
+// update applies the given function to a copy of the state, persists the copy, and then makes it the current state.
 func (s *System) update(ctx context.Context, change func(*clusterbackends.State)) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
@@ -343,12 +344,13 @@ func (s *System) update(ctx context.Context, change func(*clusterbackends.State)
 	s.state = next
 	s.mu.Unlock()
 	if changed {
-		s.poke() // requeue all channels, as the ConfigMap update may have triggered them before s.state was set
+		// Requeue all channels, because the ConfigMap update may have caused them to be reconciled before s.state was set.
+		s.poke()
 	}
 	return nil
 }
 
-// note applies annotate to the ConfigMap sidestep-state and saves it, retrying on conflicts.
+// note edits the ConfigMap sidestep-state with the given function and saves it, retrying on conflicts.
 func (s *System) note(ctx context.Context, annotate func(*corev1.ConfigMap)) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()

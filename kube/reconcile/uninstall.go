@@ -20,8 +20,8 @@ import (
 )
 
 // Uninstalling is a finalizer on the controller's own Deployment, ServiceAccount and roles. It keeps the controller running
-// during an uninstall, because nothing else would remove the channels' finalizers. The controller adds it at runtime and removes
-// it before stopping for good, so that it never blocks deletion when no controller runs.
+// during an uninstall, because nothing else would remove the channels' finalizers. The controller adds Uninstalling at runtime
+// and removes it before stopping for good, so that deletion is never blocked while no controller runs.
 const Uninstalling = "messaging.sidestep.dev/uninstall"
 
 const (
@@ -54,8 +54,8 @@ type Uninstall struct {
 // NeedLeaderElection implements manager.LeaderElectionRunnable.
 func (u *Uninstall) NeedLeaderElection() bool { return true }
 
-// own returns the controller's own objects, which get the Uninstalling finalizer. The finalizer is removed in the order of the
-// results: leaves, which nothing depends on, then the Deployment, and last rights, which permit removing finalizers.
+// own returns the controller's own objects, which get the Uninstalling finalizer. The finalizer is removed first from "leaves"
+// (objects that nothing depends on), then from the Deployment, and last from "rights" (objects that permit removing finalizers).
 func (u *Uninstall) own() (leaves []*unstructured.Unstructured, deployment *unstructured.Unstructured, rights []*unstructured.Unstructured) {
 	rbac := schema.GroupVersion{Group: "rbac.authorization.k8s.io", Version: "v1"}
 	object := func(gvk schema.GroupVersionKind, namespace string) *unstructured.Unstructured {
@@ -129,8 +129,9 @@ func (u *Uninstall) check(ctx context.Context) error {
 	return u.letGo(ctx)
 }
 
-// end runs at shutdown, and removes the finalizers if no controller will run again. A foreground deletion, as Argo CD uses, stops
-// this process before its Deployment is gone, so end finishes the uninstall during the termination grace period.
+// end runs at shutdown, and removes the finalizers if no controller will run again. A foreground deletion, which Argo CD uses,
+// stops this process before its Deployment is gone. In that case the uninstall is finished here, during the termination grace
+// period.
 func (u *Uninstall) end(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, uninstallTimeout)
 	defer cancel()
@@ -159,8 +160,8 @@ func scaledToNone(deployment *unstructured.Unstructured) bool {
 	return err == nil && found && n == 0
 }
 
-// keep adds the Uninstalling finalizer to the controller's objects. The Deployment comes last, because u.check takes its
-// finalizer as proof that all objects have one. keep also restores the finalizers after an upgrade has removed them.
+// keep adds the Uninstalling finalizer to the controller's objects, and restores it after an upgrade has removed it. The
+// Deployment comes last, because u.check assumes that all objects have the finalizer if the Deployment does.
 func (u *Uninstall) keep(ctx context.Context) error {
 	leaves, deployment, rights := u.own()
 	for _, o := range append(append(leaves, rights...), deployment) {
@@ -183,8 +184,8 @@ func (u *Uninstall) keep(ctx context.Context) error {
 	return nil
 }
 
-// release removes the finalizer from all channels if their CRD is being deleted, and returns how many it released. alone is true
-// if only the controller is being deleted, and not the CRD.
+// release removes the finalizer from all channels if their CRD is being deleted, and returns how many it released. The result
+// "alone" is true if the controller is being deleted but the CRD is not.
 func (u *Uninstall) release(ctx context.Context) (left int, alone bool, err error) {
 	crd := &unstructured.Unstructured{}
 	crd.SetGroupVersionKind(schema.GroupVersionKind{Group: "apiextensions.k8s.io", Version: "v1", Kind: "CustomResourceDefinition"})
@@ -252,7 +253,7 @@ func (u *Uninstall) letGo(ctx context.Context) error {
 	return g.Wait()
 }
 
-// freeing returns a function that removes our finalizer from o, or nil if o does not have it.
+// freeing returns a function that removes our finalizer from o. It returns nil if o does not have the finalizer.
 func (u *Uninstall) freeing(ctx context.Context, o *unstructured.Unstructured) (free func(context.Context) error, err error) {
 	if err = u.Client.Get(ctx, client.ObjectKeyFromObject(o), o); err != nil {
 		return nil, client.IgnoreNotFound(err)

@@ -65,7 +65,8 @@ func deletedGreet(t *testing.T) *removal {
 	return r
 }
 
-// origins returns channel names. held names the deleted channels whose events are held by a channel in all; others names the rest.
+// origins returns a name for each given channel. If a channel keeps the events of a deleted channel, the deleted channel's name
+// goes into the first result. Otherwise the channel's own name goes into the second.
 func origins(all []v1alpha1.SidestepChannel) (held, others []string) {
 	for i := range all {
 		if c := &all[i]; isHeld(c) {

@@ -29,7 +29,7 @@ const Leaked = "sidestep.dev/leaked"
 // A leaked key is rotated in the same way, without waiting for Age. Links signed with it are then rejected. Records signed with
 // it are still accepted, because only the broker's clients can write records.
 type Signing struct {
-	// Age is how long a key signs. Overlap is the time needed for all processes to see a change.
+	// Age is how long a key is used for signing. Overlap is the time needed for all processes to see a change.
 	Age, Overlap time.Duration
 	// Known is true if every process supports multiple keys. Keys are rotated only then.
 	Known bool
@@ -91,7 +91,7 @@ func (r *Signing) begin(s *corev1.Secret, now time.Time) error {
 	return nil
 }
 
-// forget returns keys without the former keys that no record or link still needs.
+// forget returns the given keys, leaving out former keys that are no longer needed by any record or link.
 func (r *Signing) forget(keys []signing.Key, now time.Time) []signing.Key {
 	former := func(k signing.Key) bool {
 		return !k.Until.IsZero() && now.Sub(k.Until) > r.Links+r.Overlap

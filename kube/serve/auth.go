@@ -166,7 +166,7 @@ func (a *access) verifyToken(ctx context.Context, flags feature.Flags, audience,
 	}
 	req := (&http.Request{Method: http.MethodPost, Header: http.Header{}, Body: http.NoBody}).WithContext(ctx)
 	req.Header.Set(auth.AuthHeaderKey, authorization)
-	// The verifier only works on requests, so wrap the token in one and check that it comes from the claimed subject.
+	// The verifier only works on requests, so wrap the token in a request. Then check that the token is from the claimed subject.
 	return v.VerifyRequestFromSubject(ctx, flags, &audience, subject, req, discard{})
 }
 

@@ -29,7 +29,8 @@ func stepWith(t *testing.T, address string, object *v1alpha1.Step) (*channel.Sub
 	return table.Channels[0].Subscriptions[0], problems
 }
 
-// A Knative Service's annotations must win over those of its Kubernetes Service, where Serving leaves removed ones behind.
+// A Knative Service's annotations must win over those of its Kubernetes Service, because Knative Serving does not delete removed
+// annotations from the Kubernetes Service.
 func TestAKnativeServiceOverrulesItsService(t *testing.T) {
 	const pay = "http://pay.n.svc.cluster.local"
 	ref := &v1alpha1.ObjectRef{APIVersion: "serving.knative.dev/v1", Kind: "Service", Name: "pay"}

@@ -48,8 +48,8 @@ type Limits struct {
 // service is the parsed annotations of one Service.
 type service = tables.Annotations
 
-// KeepServices returns a cache transform for Services. It keeps the same fields as keep, and the
-// annotations that a Watcher reads.
+// KeepServices returns a cache transform for Services. It keeps what the given transform keeps, plus the annotations that a
+// Watcher reads.
 func KeepServices(keep toolscache.TransformFunc) toolscache.TransformFunc {
 	known := new(service).Fields()
 	return func(object any) (any, error) {
@@ -74,8 +74,8 @@ func KeepServices(keep toolscache.TransformFunc) toolscache.TransformFunc {
 	}
 }
 
-// setService stores a Service's Sidestep annotations. It reports whether they changed, so that the frequent other updates to
-// Services do not rebuild the table.
+// setService stores a Service's Sidestep annotations, and reports whether they changed. Services are often updated for other
+// reasons, and such updates should not rebuild the table.
 func (w *Watcher) setService(key string, object any) (news bool) {
 	var now service
 	if s, ok := object.(*corev1.Service); ok {
@@ -175,13 +175,14 @@ func (all *services) at(address string) tables.Step {
 func (all *services) stepOf(namespace string, object *v1alpha1.Step) (tables.Step, error) {
 	a, err := readAnnotations(object.Annotations)
 	if in, name := sequence.ServiceAt(parseURL(object.URL).Hostname()); in != namespace || name != object.Ref.Name {
-		a.LimitKey = Key(namespace, object.Ref.Name) // key the limit by the object's name, as the URL's host is not its own
+		a.LimitKey = Key(namespace, object.Ref.Name) // key the limit by the object's name, as the URL's host does not identify the object
 	}
 	a.IDPerLink = a.AnswersWithin > 0 && object.Ref.Kind == "JobSink"
 	return all.withShadow(all.step(namespace, object.Ref.Name, a), object.URL), err
 }
 
-// withShadow fills in the URL and limits of the step's shadow, which gets copies of its events. address is the step's own URL.
+// withShadow fills in the URL and limits of the shadow, a service that gets copies of the step's events. The given address is the
+// step's own URL.
 func (all *services) withShadow(s tables.Step, address string) tables.Step {
 	if s.ShadowURL = s.Shadow; s.Shadow != "" && !strings.Contains(s.Shadow, "://") {
 		// A shadow Service is called with the same scheme and port as the step.

@@ -63,7 +63,7 @@ func (d *document) reference(v value, local bool) reference {
 }
 
 // destination reads a Destination, which is resolved once all objects are known. If the Destination is inlined in another object,
-// mixed has the decoders for that object's other fields.
+// the argument "mixed" has the decoders for that object's other fields.
 func (d *document) destination(v value, mixed fields) *sequence.Destination {
 	dest := &sequence.Destination{}
 	if d.load.places != nil {

@@ -45,8 +45,8 @@ func ReadDocuments(file string) (all []*yaml.Node, _ error) {
 	return all, nil
 }
 
-// CheckEnv returns Problems for the names in env that no workflow declares. Otherwise a misspelt name would silently leave the
-// file's own value in effect. source names the origin of env in the messages.
+// CheckEnv returns Problems for the names in env that no workflow declares. Without this check, a misspelt name would silently
+// leave the file's own value in effect. The messages cite the given source as the origin of env.
 func (s *Set) CheckEnv(source string, env map[string]string) error {
 	declared := map[string]any{}
 	for _, w := range s.workflows {

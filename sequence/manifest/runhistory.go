@@ -11,7 +11,8 @@ type RunHistory struct {
 	MaxBytes int64
 	// Postgres takes the place of SQLite, if it has a URL.
 	Postgres Postgres
-	// Namespaces opts namespaces with their own backend in to this database. By default, their runs are not recorded.
+	// Namespaces lists the namespaces whose runs are recorded in this database although they have their own backend. By default,
+	// the runs of such namespaces are not recorded.
 	Namespaces []string
 }
 
@@ -75,7 +76,7 @@ func postgresURL(v value) string {
 // minHistoryBytes is the smallest allowed size of a history. It holds a few thousand step calls, or a few hundred runs.
 const minHistoryBytes = 1 << 20
 
-// historyBytes reads maxBytes of the section history or run-history. It returns -1 for 0, which turns that history off.
+// historyBytes reads maxBytes in the "history" or "run-history" section. A value of 0 turns that history off, and is returned as -1.
 func historyBytes(v value) int64 {
 	n := byteCount(v, 0)
 	if n == 0 {

@@ -19,8 +19,8 @@ type TableOptions struct {
 	BaseURL string
 	// ClusterDomain is the suffix of the channels' host names; "" means cluster.local.
 	ClusterDomain string
-	// UID returns the UID of a Subscription, Broker or Trigger. It is required. It must always return the same UID for an object,
-	// so the caller has to store them: a Subscription's UID identifies its position in the log.
+	// UID is a required function that returns the UID of a Subscription, Broker or Trigger. An object's UID must never change,
+	// because a Subscription's UID identifies its position in the log. The caller therefore has to store the UIDs.
 	UID func(kind, namespace, name string) string
 }
 

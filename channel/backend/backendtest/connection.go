@@ -141,7 +141,7 @@ func cutReceive(f *fixture) {
 	}
 }
 
-// ackAfterCut checks that stale acks do no harm. A consumer reconnects, and acks records that meanwhile went to another one.
+// ackAfterCut checks that stale acks do no harm. A consumer reconnects, and acks records that have since gone to another consumer.
 func ackAfterCut(f *fixture) {
 	f.needCut()
 	b, cut := f.connect(), f.connect()

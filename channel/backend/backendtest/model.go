@@ -170,7 +170,7 @@ func (m *model) join(g *modelGroup, conn backend.Backend) {
 	})
 }
 
-// received records that s got d, and fails the test if the backend should not have delivered it. The caller must hold m.mu.
+// received tells the model that s got d, and fails the test if the backend should not have delivered d. The caller must hold m.mu.
 func (m *model) received(s *modelMember, d *backend.Delivery) {
 	g, id := s.group, nameOf(&d.Record)
 	switch holder := g.holder[id]; {

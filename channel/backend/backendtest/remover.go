@@ -35,7 +35,8 @@ func (f *fixture) remover() backend.Remover {
 	return b
 }
 
-// deleteIf calls b.DeleteIf, and checks that it returns wantGone. Its callback runs meanwhile, and then returns drained.
+// deleteIf calls b.DeleteIf, and checks that the result is wantGone. The callback that it passes calls the function "meanwhile",
+// and then returns the value of "drained".
 func (f *fixture) deleteIf(b backend.Remover, log string, drained, wantGone bool, meanwhile func(groups []string)) {
 	f.Helper()
 	gone, err := b.DeleteIf(f.ctx(), log, func(groups []string) (bool, error) {

@@ -35,12 +35,13 @@ type assigner struct {
 	buffered   int // bytes in the cursors' buffers
 	nextCursor int // round-robin index into cursors
 
-	leaving             bool // this process is about to leave the group
-	dirty, committing   bool
-	committed           chan struct{} // closed when the commit in flight ends
-	waiters             []chan error  // notified once all acks received so far are committed
-	acksRead, confirmed int64         // fleet topic offsets of the last ack message read, and the last reported as committed
-	last                time.Time     // time of the last commit
+	leaving           bool // this process is about to leave the group
+	dirty, committing bool
+	committed         chan struct{} // closed when the commit in flight ends
+	waiters           []chan error  // notified once all acks received so far are committed
+	// Both are offsets of ack messages in the fleet (coordination) topic: the last one read, and the last one reported as committed.
+	acksRead, confirmed int64
+	last                time.Time // time of the last commit
 
 	settledBefore map[int32]int64 // acked records per partition at the last check; if unchanged, the group is idle
 	saved         time.Time
@@ -97,7 +98,7 @@ func (a *assigner) load() {
 				defer g.mu.Unlock()
 				if a.stage == loading {
 					a.begin(at)
-					g.act(0) // leave the group if only the acks that begin just applied kept us in it
+					g.act(0) // a.begin has applied the pending acks; leave the group if nothing else keeps us in it
 				}
 				return
 			}
@@ -300,7 +301,8 @@ func (a *assigner) ackLocal(p recordID) {
 	a.update()
 }
 
-// ackRemote records acks from a consumer in another process. at is their message's offset in the fleet (coordination) topic.
+// ackRemote records acks from a consumer in another process. The argument "at" is the offset of the ack message in the fleet
+// (coordination) topic.
 func (a *assigner) ackRemote(id remoteID, offsets map[int32][]int64, at int64) {
 	a.acksRead = at
 	r := a.remotes[id]

@@ -52,7 +52,7 @@ func (a *assigner) commit() {
 	} else {
 		a.answer(waiters, nil)
 		if !a.dirty {
-			acksRead = a.acksRead // also confirm the acks that arrived during the commit: they need no new one
+			acksRead = a.acksRead // also confirm the acks that arrived during the commit: they need no further commit
 		}
 		a.confirm(acksRead)
 	}
@@ -81,8 +81,8 @@ func (a *assigner) restore(at map[int32]position) {
 	a.dirty = a.dirty || len(at) > 0
 }
 
-// commitLast commits the remaining acks after this process has stopped leading the group. It retries until the commit succeeds,
-// or the other processes declare this one dead.
+// commitLast commits the remaining acks after this process has stopped leading the group. It retries until the commit succeeds or
+// until this process is declared dead by the others.
 func (a *assigner) commitLast(me string) {
 	g := a.group
 	defer func() {

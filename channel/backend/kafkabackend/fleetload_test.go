@@ -178,7 +178,7 @@ func (f *fleet) join(d *dispatcher) {
 	f.due = append(f.due, func() { f.due = append(f.due, enter) }) // enter two heartbeats later, once all peers have announced their groups
 }
 
-// act simulates localGroup.act: it performs the actions in do for dispatcher d in group g. Messages arrive at the next heartbeat.
+// act simulates localGroup.act: it performs the given duties for dispatcher d in group g. Messages arrive at the next heartbeat.
 func (f *fleet) act(g string, d *dispatcher, r *role, do duties) {
 	if do&doRetire != 0 {
 		f.due = append(f.due, func() { f.act(g, d, r, r.finished()) }) // simulates the assigner's final commit
@@ -479,7 +479,7 @@ var troubles = []struct {
 	}},
 }
 
-// largeLoad returns the largest simulated load, divided by part to make tests faster.
+// largeLoad returns the largest simulated load, divided by the given number to make tests faster.
 func largeLoad(part int) capacity.Load {
 	return capacity.Load{
 		Events: 1_000_000 / float64(part), Channels: 100_000 / part, Size: 1 << 10, Steps: 5, Mode: capacity.Always, Broker: capacity.Kafka,
@@ -505,7 +505,8 @@ func seedsOfLoad(t *testing.T) []uint64 {
 	return seeds
 }
 
-// The fleet that "sidestep capacity" proposes must keep up with its load through every failure. One a third that size must not.
+// The fleet that "sidestep capacity" proposes must keep up with its load through every failure. A fleet a third as large must
+// fall behind.
 func TestAFleetOfTheCalculatedSizeCarriesItsLoad(t *testing.T) {
 	t.Parallel()
 	part := 10

@@ -12,7 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/kafkabackend/internal/transport"
 )
 
-// atCoordinator calls do with the broker that coordinates a consumer group, and retries on transient errors.
+// atCoordinator calls the given function with the broker that coordinates a consumer group, and retries on transient errors.
 func (b *Backend) atCoordinator(ctx context.Context, group string, do func(*transport.Broker) error) error {
 	return b.cluster.Retry(ctx, "", func() error {
 		at, err := b.cluster.Coordinator(ctx, group)
@@ -56,8 +56,8 @@ func (b *Backend) commitPositions(ctx context.Context, l *logEntry, g *groupEntr
 	})
 }
 
-// positions reads a group's committed position in each of n partitions. If Kafka has none, it uses the backup in the catalog. If
-// there is no backup either, it uses the offset at which the group was created.
+// positions reads a group's committed position in each of n partitions. If Kafka has no position, the backup in the catalog is
+// used. If there is no backup either, the position is the offset at which the group was created.
 func (b *Backend) positions(ctx context.Context, l *logEntry, g *groupEntry, n int) ([]position, error) {
 	at := make([]position, n)
 	var missing map[int32]bool
@@ -99,7 +99,7 @@ func (b *Backend) positions(ctx context.Context, l *logEntry, g *groupEntry, n i
 	return at, err
 }
 
-// takePosition copies p's committed position into at. It returns false if p has none.
+// takePosition copies p's committed position into the given slice. It returns false if p has no committed position.
 func (b *Backend) takePosition(at []position, p *offsetfetch.ResponsePartition, group string) bool {
 	i := int(p.PartitionIndex)
 	if p.CommittedOffset < 0 || i < 0 || i >= len(at) {

@@ -24,7 +24,7 @@ func firstOf(t *testing.T, b *Backend, log string) int64 {
 	return start[0]
 }
 
-// settleTen publishes ten records, and acks as many of the oldest ones as the parameter first says.
+// settleTen publishes ten records, and acks the given number of them, oldest first.
 func settleTen(t *testing.T, b *Backend, log, group string, first int) {
 	t.Helper()
 	sub := subscribe(t, b, log, group, backend.Options{})
@@ -166,7 +166,8 @@ func TestARebalancingGroupMayReadAll(t *testing.T) {
 	}
 }
 
-// joinOnly joins a group as another program and never completes the rebalance, which therefore lasts until leave is called.
+// joinOnly joins a group, posing as another program, and never completes the rebalance. The rebalance therefore lasts until the
+// returned function is called.
 func joinOnly(t *testing.T, address, group, topic string) (leave func()) {
 	t.Helper()
 	of := kmsg.NewConsumerMemberMetadata()
@@ -223,8 +224,8 @@ func TestWhatAShareGroupHasYetToReadStays(t *testing.T) {
 	}
 }
 
-// shareGroupOf reads topic with a share group, as another program would, and acks four records in two rounds. at is the group's
-// position on the broker, which may not include the last acks yet.
+// shareGroupOf reads the topic with a share group, as another program would, and acks four records in two rounds. The second
+// result is the group's position on the broker, which may not include the last acks yet.
 func shareGroupOf(t *testing.T, address, topic string) (c *kgo.Client, at int64) {
 	t.Helper()
 	group, plain := "share-"+newID(), client(t, address)

@@ -1,14 +1,14 @@
 package kafkabackend
 
-// role is the state machine of this process's role in one group: member, leader or neither.
-// Like membership it has no clock and sends nothing. It returns the actions that are due.
+// role is the state machine of this process's role in one group: member, leader or neither. Like the type membership, it has no
+// clock and sends nothing. Its methods return the actions that are due.
 //
 //	out --enter--> entering --> in --resign--> resigning --> resigned --exit--> exiting --> out
 //	                             \----------- exit, if it does not lead ----------/
 //
-// A group's leader reads the log and commits the positions, with an assigner. Its term begins
-// at the offset of the message that made it the leader, and ends with the message that makes
-// another peer the leader. These rules hold from one term to the next:
+// A group's leader uses an assigner to read the log and commit the positions. The leader's term begins at the offset of the
+// message that made it the leader, and ends with the message that makes another peer the leader. These rules hold from one term
+// to the next:
 //
 //   - A member sends one hello to the leader per term, and only after its own assigners from earlier terms have made their final
 //     commit.
@@ -108,17 +108,17 @@ func (r *role) proceed() (do duties) {
 	return do
 }
 
-// isForThisTerm reports whether this process leads the group and a message's sender already knew that. at is the last offset that
-// the sender had read.
+// isForThisTerm reports whether this process leads the group, and already did so as far as a message's sender knew. The argument
+// is the last offset that the sender had read.
 func (r *role) isForThisTerm(at int64) bool { return r.leading && at >= r.since }
 
-// hello records that peer from has reported its unacked records (msgHello), so the leader no longer waits for it.
+// hello records that the given peer has reported its unacked records (msgHello), so the leader no longer waits for that peer.
 func (r *role) hello(from string) duties {
 	delete(r.awaited, from)
 	return r.proceed()
 }
 
-// finished records that an assigner which doRetire stopped has made its final commit.
+// finished records that an assigner has made its final commit after being stopped by doRetire.
 func (r *role) finished() duties {
 	r.uncommitted--
 	return r.proceed()
@@ -156,12 +156,12 @@ func (r *role) countBeat() (expel []string) {
 	return expel
 }
 
-// reset returns r to its initial state, outside the group, with the new peer ID me. Pending final commits are still counted.
+// reset returns r to its initial state, outside the group, with the given new peer ID. Pending final commits are still counted.
 func (r *role) reset(me string) {
 	*r = role{me: me, uncommitted: r.uncommitted}
 }
 
-// declared reports whether this process has told its peers that it is in the group, and that it is willing to lead.
+// declared returns what this process has told its peers: whether it is in the group, and whether it is willing to lead.
 func (r *role) declared() (member, mayLead bool) {
 	switch r.status {
 	case entering, in:

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// Browse treats every record in a side log as unacked, so acked records must be removed promptly. With limits retention
-// (retention.go) the server does not remove them, and one dead letter can block purging for days. A member of a side log
-// therefore deletes each record before acking it. If the process dies before the deletion, the record is redelivered.
+// Browse treats every record in a side log as unacked, so acked records must be removed promptly. With JetStream's "limits"
+// retention (retention.go) the server does not remove them, and one dead letter can block purging for days. A subscriber of a
+// side log therefore deletes each record before acking it. If the process dies before the deletion, the record is redelivered.
 
 // A server drops all its queued API requests once there are 10,000, so a process sends few deletions at a time.
 const (
@@ -105,8 +105,9 @@ func (s *shard) deleteRecords(ctx context.Context, records []recordID) error {
 	return nil
 }
 
-// sequencesOf returns the sequences that still hold the given records, because a stream that lost data reuses sequences. To save
-// requests, it trusts records up to a second older than a verified one: no cluster loses data and recovers that quickly.
+// sequencesOf returns the sequence numbers that still hold the given records. They must be verified, because a stream that lost
+// data reuses its numbers. To save requests, a record is trusted if it is at most a second older than a verified record: no
+// cluster loses data and recovers that quickly.
 func (s *shard) sequencesOf(ctx context.Context, oldestFirst []recordID) (sequences []uint64, err error) {
 	var found recordID
 	for _, r := range slices.Backward(oldestFirst) {

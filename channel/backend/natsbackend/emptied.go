@@ -62,8 +62,9 @@ func (c *catalog) renew(ctx context.Context) error {
 	return nil
 }
 
-// foundedAt returns when the stream count was written to a replicated catalog. A change shows that the catalog was recreated. The
-// stream's creation time cannot show that: if two processes create it at once, the cluster's nodes may report different times.
+// foundedAt returns when the stream count was written to a replicated catalog. If that time changes, the catalog was recreated.
+// The creation time of the catalog's stream is no substitute: if two processes create the stream at once, the cluster's nodes may
+// report different times.
 func (c *catalog) foundedAt(ctx context.Context) (time.Time, error) {
 	if c.replicas <= 1 {
 		return time.Time{}, nil
@@ -115,7 +116,8 @@ func (b *Backend) emptied(logs int) {
 		"logs", logs, "subscriptions", subscriptions)
 }
 
-// lose marks a log as lost because its catalog entry has vanished. DeleteLog, in contrast, leaves an entry in the state deleted.
+// lose marks a log as lost because its catalog entry has vanished. A log deleted by DeleteLog, in contrast, keeps an entry marked
+// "deleted".
 func (c *catalog) lose(log string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -130,7 +132,7 @@ func (c *catalog) isLost(log string) bool {
 	return lost
 }
 
-// found records that a lost log has been recreated with all its groups.
+// found marks a lost log as recreated, with all its groups.
 func (c *catalog) found(e entry) {
 	c.mu.Lock()
 	_, lost := c.lost[e.Name]

@@ -200,8 +200,8 @@ func TestALogGetsItsSubjectWithTheFirstRecord(t *testing.T) {
 	}
 }
 
-// Publishing a log's first record must not take more work as the number of unused (Quiet) logs grows. They must have no subjects,
-// because the server compares each stream's subjects with those of all other streams.
+// Publishing a log's first record must not take more work as the number of unused (Quiet) logs grows. The server compares each
+// stream's subjects with those of all other streams, so unused logs must have no subjects.
 func TestFirstRecordsCostNoMoreAmongManyQuietLogs(t *testing.T) {
 	t.Parallel()
 	var perLog [2]float64

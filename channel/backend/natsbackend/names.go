@@ -51,7 +51,7 @@ func hashed(log string) string {
 // lease returns the subject that stores the named lease.
 func (n names) lease(what string) string { return n.prefix + ".catalog.lease." + what }
 
-// streamsNote returns the subject that stores how many streams logs are spread over.
+// streamsNote returns the subject that stores the number of streams over which the logs are spread.
 func (n names) streamsNote() string { return n.prefix + ".catalog.streams" }
 
 // olderNote returns the catalog subject that stores a deadline. Until then, processes of an older release may still be running.

@@ -62,13 +62,14 @@ func TestABacklogOfOneNamespaceLeavesRoomForTheOthers(t *testing.T) {
 	for refused == nil {
 		refused = offer(t, b, dead, 8<<10)
 		use()
-		time.Sleep(2 * time.Millisecond) // slow down, or the tiny disk would fill up between two measurements
+		time.Sleep(2 * time.Millisecond) // slow down, so that the tiny disk does not fill up between two measurements
 	}
 	wantExceeded(t, refused, "dead")
 	if all := b.Exceeded(); len(all) != 1 || all[0].Namespace != "dead" {
 		t.Errorf("exceeded: %v, want dead", all)
 	}
-	for range 300 { // a fixed count: acked records linger on disk, so a timed loop could fill it on a fast machine
+	// Use a fixed count. Acked records linger on disk, so on a fast machine a timed loop could fill the disk.
+	for range 300 {
 		use()
 	}
 	if err := b.Publish(ctxOf(t), dead, &backend.Record{Data: []byte("on its way through")}); err != nil {

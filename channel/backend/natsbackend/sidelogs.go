@@ -74,8 +74,9 @@ func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
 	return slices.Collect(maps.Keys(s.all)), nil
 }
 
-// belongs reports whether a side log's main log exists, and deletes the side log if not. Such orphans have two causes: an old
-// release that knows no side logs deleted the main log, or the side log's creator raced with the deletion and then died.
+// belongs reports whether a side log's main log exists, and deletes the side log if not. Such orphans have two causes. Either the
+// main log was deleted by an old release that predates side logs, or the side log's creator raced with the deletion and then
+// died.
 func (b *Backend) belongs(ctx context.Context, e entry) (bool, error) {
 	main := backend.MainLog(e.Name)
 	if known, err := b.catalog.lookup(ctx, main); err == nil && known.Incarnation == e.Of {
@@ -86,7 +87,7 @@ func (b *Backend) belongs(ctx context.Context, e entry) (bool, error) {
 		return false, err
 	}
 	if now.State != deleted && now.Incarnation == e.Of {
-		return true, nil // even if the main log is being deleted: that deletion will remove the side log
+		return true, nil // even if the main log is being deleted, because that deletion will also remove the side log
 	}
 	b.config.Logger.Info("removing a side log whose log is gone", "log", e.Name)
 	return false, b.deleteLog(ctx, e.Name, e.Of)
@@ -162,7 +163,7 @@ func (b *Backend) sideLogsOf(ctx context.Context, of entry, group string) (sides
 	return sides, err
 }
 
-// since calls f, in write order, for each entry that matches the wildcard subject and is newer than revision.
+// since calls f, in write order, for each entry that matches the wildcard subject and is newer than the given revision.
 func (c *catalog) since(ctx context.Context, subject string, revision uint64, f func(entry) error) error {
 	for {
 		m, err := ask(ctx, c.requests, c.limit, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {

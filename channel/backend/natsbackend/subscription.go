@@ -44,7 +44,7 @@ type member struct {
 	mu sync.Mutex // guards the fields below
 	// held contains the records delivered to this member and not yet acked, keyed by stream sequence.
 	held map[uint64]*holding
-	// ready queues the records in held that Receive has not returned yet.
+	// ready queues those records of the map "held" that Receive has not returned yet.
 	ready      []*holding
 	readyBytes int
 	recentAcks recentAcks
@@ -80,7 +80,7 @@ type holding struct {
 	acked bool
 	// undeleted is true while the acked record waits in the member's deletionQueue.
 	undeleted bool
-	// lost is true if the subscriber stopped leading its ordered log before it acked the record. The broker will redeliver it.
+	// lost is true if the subscriber stopped leading its ordered log before acking the record. The broker will redeliver the record.
 	lost  bool
 	large bool // the record is oversized, and occupies a slot of the semaphore Backend.large
 	idle  bool // the oversized record was already buffered at the previous call of returnLarge
@@ -177,8 +177,8 @@ func (m *member) Receive(ctx context.Context) (*backend.Delivery, error) {
 	}
 }
 
-// next dequeues the first ready record. If there is none, it returns nil and adds the caller to m.waiting. After waiting, the
-// caller passes waited=true to be subtracted again.
+// next dequeues the first ready record. If there is none, it returns nil and increments m.waiting. After waiting, the caller
+// calls next with waited=true, which decrements m.waiting again.
 func (m *member) next(waited bool) (*backend.Delivery, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -464,7 +464,8 @@ func (m *member) reconnected() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.forget()
-	// Switch to a new inbox, so that the broker drops our old pull requests. Old and new ones together would exceed the window.
+	// Switch to a new inbox, so that the broker drops our old pull requests. Together with the new requests, they would exceed
+	// the window.
 	m.b.rejoin(m)
 	m.ask()
 }

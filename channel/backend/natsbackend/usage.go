@@ -147,7 +147,7 @@ type owners struct {
 	read        time.Time // when the cache was last reset
 }
 
-// readOwners reads the catalog entries written since its last call.
+// readOwners reads the catalog entries that were written since readOwners last ran.
 func (b *Backend) readOwners() error {
 	o := &b.quota.owners
 	// Discard an old cache. The catalog remembers a deletion only for forgetAfter, so an old cache could miss one.

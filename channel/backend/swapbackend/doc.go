@@ -15,11 +15,11 @@
 //	Place{Home: b, Former: [a]}      a's records are delivered; Drained tells when all are settled
 //	Place{Home: b}                   Forget: the log is deleted on a
 //
-// A move neither loses nor duplicates records, because each record is on exactly one member and both members are read. Per-key
-// order is preserved, because an ordered log is read from the new member only after the old one is drained.
+// A move neither loses nor duplicates records, because each record is on exactly one backend and both backends are read. Per-key
+// order is preserved, because an ordered log is read from the new backend only after the old one is drained.
 //
-// Side logs live on the same member as their log. Their records may not be due for days, so a move
-// copies them instead of waiting: see sidelogs.go.
+// Side logs live on the same backend as their main log. Their records may not be due for days, so a move copies the records
+// instead of waiting for their delivery: see sidelogs.go.
 //
 // A log can have several partitions (Place.Partitions, backend.Partition). They move together, and every method except Subscribe
 // treats them as one log.
@@ -29,8 +29,8 @@
 //
 // # Goroutines
 //
-// While a log is on several members, each subscription runs one goroutine per member to forward deliveries, and another to retry
-// failed subscribes. They exit when the placement changes or the subscription is closed. Close waits for them.
+// While a log is on several backends, each subscription runs one goroutine per backend to forward deliveries, and one more
+// goroutine to retry failed subscribes. They exit when the placement changes or the subscription is closed. Close waits for them.
 //
 // # Decisions
 //

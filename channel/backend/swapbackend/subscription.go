@@ -62,7 +62,7 @@ type feed struct {
 	over        atomic.Bool // the log has left the backend, and was deleted there
 }
 
-// received records d's incarnation, so that acks can be routed back to this feed.
+// received remembers d's incarnation, so that acks can be routed back to this feed.
 func (f *feed) received(d *backend.Delivery) {
 	if f.incarnation.Load() == nil {
 		i := d.Incarnation
@@ -257,7 +257,7 @@ func (s *subscription) Ack(d *backend.Delivery) error {
 	if f := s.feedOf(d); f != nil {
 		return f.sub.Ack(d)
 	}
-	return nil // nothing to ack: the subscription on d's backend was closed, and returned d to the broker
+	return nil // nothing to ack: closing the subscription on d's backend already returned d to the broker
 }
 
 // feedOf returns the underlying subscription that delivered d, or nil if it has been closed.

@@ -88,8 +88,8 @@ func Steps(letters string, policy egress.Policy) []*channel.Channel {
 	})
 }
 
-// Joining returns a Parallel at the channel p, with branches at http://b0, http://b1 … and its reply at http://reply. Each branch
-// whose number N is in filtered has a filter at http://fN.
+// Joining returns a Parallel at the channel p, with branches at http://b0, http://b1 … and its reply at http://reply. For each
+// number N in the last argument, branch N gets a filter at http://fN.
 func Joining(branches int, spec *join.Spec, filtered ...int) []*channel.Channel {
 	front := &channel.Channel{Namespace: "ns", Name: "p", URL: "http://p", ShortCircuit: channel.Always, Join: spec}
 	all := []*channel.Channel{front}

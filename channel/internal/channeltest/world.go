@@ -253,7 +253,7 @@ func Check(err error) {
 	}
 }
 
-// WantJoined sleeps for pause, and checks the Summary of each event that http://reply has received.
+// WantJoined sleeps for the given time, and checks the Summary of each event that http://reply has received.
 func (w *World) WantJoined(pause time.Duration, want ...string) {
 	w.T.Helper()
 	time.Sleep(pause)

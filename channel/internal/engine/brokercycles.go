@@ -46,8 +46,8 @@ func cycleBroker(s *flow.Step) string {
 	return s.Reply.Channel
 }
 
-// noteAnswer records that s answered an event that has already returned to its Broker depth times. If a loop should be reported
-// now, it returns the names of the loop's Triggers.
+// noteAnswer records that s answered an event. The argument "depth" is how often that event has already returned to its Broker.
+// If a loop should be reported now, noteAnswer returns the names of the loop's Triggers.
 func (c *cycleFinder) noteAnswer(s *flow.Step, depth int) (news []string) {
 	if depth < cycleNoteDepth {
 		return nil
@@ -64,7 +64,9 @@ func (c *cycleFinder) noteAnswer(s *flow.Step, depth int) (news []string) {
 		c.of[broker] = of
 	}
 	of.last = now
-	of.answers++ // count the answers too: a high depth alone proves no loop, as a sender can post an event with a low TTL
+	// Count the answers too. A high depth alone does not prove a loop, because a sender can fake it by posting an event with a low
+	// TTL.
+	of.answers++
 	if i, known := slices.BinarySearch(of.triggers, s.FullName()); !known && len(of.triggers) < maxCycleTriggers {
 		of.triggers = slices.Insert(of.triggers, i, s.FullName())
 	}

@@ -31,7 +31,8 @@ import (
 // A large payload is written before its record, and meanwhile the task reads a local copy. The task starts only when all data has
 // arrived, because the Idempotency-Key depends on the data's hash.
 //
-// If another process receives the record, it hands the record over to the process with the waiting task, which acks it:
+// If another process receives the record, that process hands it over to the process with the waiting task. The task then acks the
+// record:
 //
 //	process A: task ---------------- waits for the record ---> goes on as the record's task
 //	process B: receives the record --- gives it to A --^
@@ -39,11 +40,12 @@ import (
 // lastRecords is how long a closing subscription keeps receiving, for tasks that started before their records were stored.
 const lastRecords = time.Second
 
-// recordTimeout is how long a task that started before its record was stored waits to receive that record. After a network
-// partition another process may have kept the record, and the steps then run twice.
+// recordTimeout applies to a task that started before its record was stored: it is how long the task waits for that record. After
+// a network partition another process may have kept the record, and the steps then run twice.
 const recordTimeout = 30 * time.Second
 
-// headStartHeader holds "id@address", which identifies the task that waits for the record and its process: see backend.Giver.
+// headStartHeader holds "id@address". The id identifies the task that waits for the record, and the address identifies that
+// task's process: see backend.Giver.
 const (
 	headStartHeader = "sidestep-head-start"
 	headStartAt     = "@"
@@ -175,7 +177,7 @@ func (eng *Engine) earlyRunner(c *flow.Channel, e *event.Event, large bool) *run
 }
 
 // headStartAddress returns the address at which other processes can hand over records, or "" if a head start is not possible now.
-// Head starts stop when half the window is in use, so that stored records take priority. r.starts.mu must be held.
+// Head starts stop when half of r.slots is in use, so that stored records take priority. r.starts.mu must be held.
 func (r *runner) headStartAddress() string {
 	if g, ok := r.starts.sub.(backend.Giver); ok && len(r.slots) < cap(r.slots)/2 {
 		return g.Address()
@@ -217,7 +219,7 @@ func (r *runner) headStart(rec *backend.Record, data event.Payload) *headStart {
 	return s
 }
 
-// hasRecord blocks until the task's record arrives. It returns false if it never will, and the task must then end as GivenBack.
+// hasRecord blocks until the task's record arrives. It returns false if the record never will; the task must then end as GivenBack.
 func (in *input) hasRecord() bool {
 	rec := in.ahead.record(in.r)
 	in.ahead, in.rec = nil, cmp.Or(rec, in.rec)
@@ -264,7 +266,8 @@ func (r *runner) give(rec *backend.Delivery) bool {
 	return ok && g.Address() != address && g.Give(rec, address)
 }
 
-// endHeadStart lets a task that started early wait for its record, to ack it. It returns e, or GivenBack if none arrives.
+// endHeadStart makes a task that started early wait for its record, so that the record can be acked. It returns e, or GivenBack
+// if the record does not arrive.
 func (in *input) endHeadStart(e flow.Ending) flow.Ending {
 	switch {
 	case in.ahead == nil:

@@ -47,7 +47,8 @@ const neverDue = math.MaxInt64
 // may still be being written, or lie beyond the end of the scan.
 const maxMissed = 16
 
-// newKeyQueues returns empty queues for a leadership term. label marks this process's records. Set known if the side log is empty.
+// newKeyQueues returns empty queues for a leadership term. The label marks this process's records. Pass known=true if the side
+// log is empty.
 func newKeyQueues(term uint64, label string, known bool) *keyQueues {
 	l := &keyQueues{
 		term: term, label: label, since: time.Now(), sooner: make(chan struct{}, 1),
@@ -66,7 +67,8 @@ func (l *keyQueues) header(number uint64) backend.Header {
 	return backend.Header{Name: numberHeader, Value: strconv.FormatUint(number, 10) + ";" + l.label}
 }
 
-// enter returns r's sequence number and whether this process stored r. If another process did, it adds r to its key's queue.
+// enter returns r's sequence number and whether this process stored r. If another process stored r, enter adds r to the queue for
+// r's key.
 func (l *keyQueues) enter(r *backend.Record) (number uint64, own bool) {
 	text, label, _ := strings.Cut(flow.HeaderValue(r, numberHeader), ";")
 	number, _ = strconv.ParseUint(text, 10, 64) // 0 if the header is missing
@@ -237,8 +239,8 @@ func (l *keyQueues) takeFirst(r *backend.Record) bool {
 	return false
 }
 
-// survey recomputes the earliest due time after a side log scan that began at since. It reports whether more than maxMissed scans
-// have failed to find an event that is due.
+// survey recomputes the earliest due time after a side log scan that began at the given time. It reports whether more than
+// maxMissed scans have failed to find an event that is due.
 func (l *keyQueues) survey(since time.Time) (missing bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -254,7 +256,7 @@ func (l *keyQueues) survey(since time.Time) (missing bool) {
 	return missing
 }
 
-// left returns the number of queued events and the earliest due time, which is neverDue if every key's first event is in flight.
+// left returns the number of queued events and the earliest due time. That time is neverDue if every key's first event is in flight.
 func (l *keyQueues) left() (events int, due int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -22,8 +22,8 @@ import (
 type Repeat struct {
 	// Caller is the client that receives the original run's answer. It is zero if that run has no caller.
 	Caller flow.Caller
-	// Same is true if the duplicate has the original's token, or its data and sender. Only then may the sender see the answer,
-	// because event ids can be guessed.
+	// Same is true if the duplicate has the same token as the original, or both the same data and the same sender. Only then may
+	// the sender see the answer, because event ids can be guessed.
 	Same bool
 	// At is when the original event was accepted.
 	At time.Time
@@ -83,7 +83,8 @@ func (eng *Engine) beginRun(c *flow.Channel, e *event.Event, sender string) (*ev
 		reservation = &Reservation{Name: scope.Of(c.Name, e.Source, e.ID), Window: c.Deduplicate}
 		run.Caller.Named = run.Caller.ID != "" // store the answer, so that a duplicate request can fetch it
 	case run.Caller.Named:
-		// Deduplicate by the caller's token, but skip the check if the store is down. A join may not skip it: its branches must agree.
+		// Deduplicate by the caller's token. If the store is down, skip the check, except on a channel with a join: all its
+		// branches must agree on whether the event is a duplicate.
 		reservation = &Reservation{Name: scope.Of(c.Name, e.Source, e.ID, run.Caller.ID), Window: claimcheck.NoteTTL, Optional: c.Join == nil}
 	}
 	if reservation != nil {

@@ -243,7 +243,7 @@ func TestRunner_ParkedRecordsStopFetchingBeforeTheyFillTheWindow(t *testing.T) {
 			w.Publish("c0", NewEvent(fmt.Sprint(i)))
 		}
 		time.Sleep(time.Hour)
-		// Fetching stops at 4 parked records, but accept more, because those already fetched get parked too.
+		// Fetching stops at 4 parked records. The test allows more, because records that were already fetched get parked too.
 		if s, _ := w.Dispatcher.State("u0"); s.Parked < 4 || s.Parked > 16 {
 			t.Errorf("%d parked, want a quarter of the window", s.Parked)
 		}

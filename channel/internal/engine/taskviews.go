@@ -87,11 +87,12 @@ type TaskWriter Task
 // Writer returns the view that stores the task's work.
 func (t Task) Writer() TaskWriter { return TaskWriter(t) }
 
-// AwaitRecord waits for the task's record to be stored, if it had a head start. If it returns false, the task must end as GivenBack.
+// AwaitRecord waits for the task's record to be stored, if the task started early. If the result is false, the task must end as
+// GivenBack.
 func (t TaskWriter) AwaitRecord() bool { return t.t.in.ahead == nil || t.t.in.hasRecord() }
 
-// Checkpoint names the event's current state, and registers mark to run before the ack, once that state or a later one is
-// durable. mark is retried until it succeeds. It is dropped if the task reverts to an earlier state or sets another checkpoint.
+// Checkpoint names the event's current state. Once that state or a later one is durable, the given function runs before the ack,
+// and is retried until it succeeds. The function is dropped if the task reverts to an earlier state or sets another checkpoint.
 func (t TaskWriter) Checkpoint(name string, mark func() error) {
 	t.t.in.checkpoint = checkpoint{name, mark}
 }
@@ -127,8 +128,8 @@ func (t TaskWriter) StoreReply(s *flow.Step, e, answer *event.Event) error {
 	return t.t.out.storeInSideLog(s, sidelog.Retry(0), e, answer, &flow.Progress{Leg: flow.ToReply})
 }
 
-// Emit stores e for the matching Triggers of b. key must be unique among the events that the task emits, and name becomes
-// Hop.Task. On error, the Outcome is either Failed or a wait.
+// Emit stores e for the matching Triggers of b. The given key must be unique among the events that the task emits, and the given
+// name becomes Hop.Task. On error, the Outcome is either Failed or a wait.
 func (t TaskWriter) Emit(s *flow.Step, b *flow.Broker, e *event.Event, key, name string) (Outcome, error) {
 	t.t.in.effect, t.t.hops.emitting = key, name
 	wanted, err := t.t.out.publishToTriggers(s, flow.ToReply, b, e)
@@ -144,7 +145,7 @@ type TaskReporter Task
 // Reporter returns the view that reports the task's work.
 func (t Task) Reporter() TaskReporter { return TaskReporter(t) }
 
-// Hop returns a report of an attempt to send e to dest, for the subsystem to complete. The task's next attempt overwrites it.
+// Hop returns a report of an attempt to send e to dest, for the subsystem to fill in. The task's next attempt overwrites the report.
 func (t TaskReporter) Hop(s *flow.Step, leg flow.Leg, dest string, e *event.Event) *flow.Hop {
 	return t.t.hops.call(s, leg, dest, e)
 }
@@ -161,7 +162,7 @@ func (t TaskReporter) Passes(name string) { t.t.hops.taskBegins(name) }
 // Notes returns the recorder of the task's history, or nil if none is recorded.
 func (t TaskReporter) Notes() Notes { return t.t.hops.notes }
 
-// Joined records in the history that part, the event of one branch, has left the join of s.
+// Joined records in the history that the given event, which came from one branch, has left the join of s.
 func (t TaskReporter) Joined(s *flow.Step, part *event.Event) {
 	if notes := t.t.notesFor(s, part); notes != nil {
 		notes.Joined(s, part)
@@ -185,7 +186,7 @@ type Attempt interface {
 	Called() *atomic.Int64
 	// Send sends req in the same way as an ordinary step's request. link may be nil.
 	Send(ctx context.Context, req *egress.Request, link Link) egress.Result
-	// End finishes the attempt, and reports the result if it is not nil. It may be called again with nil.
+	// End finishes the attempt, and reports the result if it is not nil. A further call with nil is harmless.
 	End(*egress.Result)
 }
 

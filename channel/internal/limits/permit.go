@@ -28,7 +28,8 @@ func (t *Permit) Await(ctx context.Context, takeSlot func(alone bool) error) err
 	}
 	for {
 		switch wait, alone := t.untilTurn(); {
-		case wait > 2*ahead: // too long to wait here: the key was paused, or its rate lowered, after the permit was granted
+		// The wait is too long to spend here. Since the permit was granted, its limit key has been paused or given a lower rate.
+		case wait > 2*ahead:
 			return egress.ErrNoPlace
 		case wait <= 0:
 			err := takeSlot(alone)
@@ -68,7 +69,7 @@ func (t *Permit) noteSent() {
 // MaxRetryAfter is the longest pause that a server may ask for, unless a policy says otherwise.
 const MaxRetryAfter = time.Hour
 
-// Answered releases the permit after its call was made. A 429 with Retry-After pauses the key.
+// Answered releases the permit after its call was made. A 429 with Retry-After pauses further calls with the same limit key.
 func (t *Permit) Answered(res *egress.Result, p *egress.Policy) {
 	maxPause := MaxRetryAfter
 	switch {

@@ -22,8 +22,8 @@ func outwards(v *flow.View, s *flow.Step, e *event.Event) iter.Seq2[*flow.Step, 
 	}
 }
 
-// change records an action taken outside any task, such as a cancellation. It calls happen on the history page of e's run, and on
-// that of each calling flow's run.
+// change records an action taken outside any task, such as a cancellation. It calls the given function on the history page of e's
+// run, and on the page of each calling flow's run.
 func (recorder *Recorder) change(s *flow.Step, e *event.Event, happen func(*Page)) (pages []*Page) {
 	for s, e := range outwards(recorder.Tables.Current(), s, e) {
 		f := recorder.flowOf(s.Subscription)
@@ -39,7 +39,7 @@ func (recorder *Recorder) change(s *flow.Step, e *event.Event, happen func(*Page
 	return pages
 }
 
-// Cancelled records in history that e's run is cancelled. This is not left to e's task, because e may not be read for days.
+// Cancelled records in history that e's run is cancelled. Waiting for e's task to record it would not do: e may not be read for days.
 func (recorder *Recorder) Cancelled(ctx context.Context, s *flow.Step, e *event.Event) error {
 	pages := recorder.change(s, e, func(p *Page) {
 		p.Add("", history.Step{Kind: history.Cancel, At: time.Now()})
@@ -53,7 +53,7 @@ func (recorder *Recorder) Cancelled(ctx context.Context, s *flow.Step, e *event.
 	return nil
 }
 
-// LetterLeft records that a dead letter was Redriven, Discarded or Forgotten. kept is when the letter was stored.
+// LetterLeft records that a dead letter was Redriven, Discarded or Forgotten. The argument "kept" is when the letter was stored.
 func (recorder *Recorder) LetterLeft(s *flow.Step, e *event.Event, kept time.Time, how flow.Ending, at time.Time) {
 	pages := recorder.change(s, e, func(p *Page) {
 		p.entry.Began = at

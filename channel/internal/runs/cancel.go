@@ -41,11 +41,11 @@ type SeveralRunsError struct{ Runs []StoredRun }
 
 func (e *SeveralRunsError) Error() string { return fmt.Sprintf("%d runs have this id", len(e.Runs)) }
 
-// maxCancelledWaits limits the length of Cancellation.Waits. A run's further waits are not ended early, but left to time out.
+// maxCancelledWaits limits the length of Cancellation.Waits. If a run has more waits than this, the rest are left to time out.
 const maxCancelledWaits = 64
 
-// Cancel cancels the single run that matches c's Namespace, ID, Source and Entry. This process starts no more steps for the run;
-// others find out through LearnCancellation or WatchCancellations. Cancelling again finishes any cleanup that failed.
+// Cancel cancels the single run that matches c's Namespace, ID, Source and Entry. This process starts no more steps for the run.
+// Other processes find out through LearnCancellation or WatchCancellations. Cancelling again finishes any cleanup that failed.
 func (cn *Canceller) Cancel(ctx context.Context, c RunChoice) (Cancellation, error) {
 	if cn.Claims == nil {
 		return Cancellation{}, fmt.Errorf("cancel a run without a payload store: %w", errors.ErrUnsupported)
@@ -94,7 +94,8 @@ func (cn *Canceller) Cancel(ctx context.Context, c RunChoice) (Cancellation, err
 	return *cancelled, err
 }
 
-// oneRun checks that stored holds exactly one run, and returns its records. Cancelled runs are ignored if there is any other run.
+// oneRun checks that the given records belong to exactly one run, and returns that run's records. Cancelled runs are ignored if
+// there is any other run.
 func (reg *Registry) oneRun(stored []StoredRun) ([]StoredRun, error) {
 	open := slices.DeleteFunc(slices.Clone(stored), func(r StoredRun) bool { return reg.known.of(r.Run.Entry, r.Step, r.context) != nil })
 	var runs []StoredRun
@@ -114,7 +115,8 @@ func (reg *Registry) oneRun(stored []StoredRun) ([]StoredRun, error) {
 	return slices.DeleteFunc(stored, func(r StoredRun) bool { return r.Run.Entry != entry }), nil
 }
 
-// cancelledBefore makes Cancel idempotent: it turns ErrNoRun into the latest cancellation that matches c. Otherwise it returns err.
+// cancelledBefore makes Cancel idempotent. If err is ErrNoRun and a cancellation matches c, it returns the latest such
+// cancellation. Otherwise it returns err.
 func (reg *Registry) cancelledBefore(c *RunChoice, err error) (Cancellation, error) {
 	for _, cancelled := range slices.Backward(reg.Cancellations()) {
 		if errors.Is(err, ErrNoRun) && cancelled.Fits(c) {
@@ -124,7 +126,7 @@ func (reg *Registry) cancelledBefore(c *RunChoice, err error) (Cancellation, err
 	return Cancellation{}, err
 }
 
-// Fits reports whether the cancelled run matches the Namespace, ID, Source and Entry of choice.
+// Fits reports whether the cancelled run matches the given RunChoice's Namespace, ID, Source and Entry.
 func (c *Cancellation) Fits(choice *RunChoice) bool {
 	is := func(want, got string) bool { return want == "" || join.Short(want) == got }
 	return is(choice.Namespace, namespaceOf(c.Channel)) && (is(choice.ID, c.ID) || choice.ID == c.WorkflowID) &&
@@ -187,7 +189,7 @@ func waitsOf(stored []StoredRun) (all []CancelledWait) {
 	return all
 }
 
-// notifyCancelled marks a run's callback links as cancelled, and stores a "cancelled" answer for its caller.
+// notifyCancelled marks a run's callback links as cancelled, and stores a "cancelled" answer for the run's caller.
 func (reg *Registry) notifyCancelled(ctx context.Context, stored []StoredRun) (err error) {
 	told := make(map[flow.Caller]bool)
 	for i := range stored {
@@ -219,8 +221,8 @@ func (cn *Canceller) endWaits(ctx context.Context, all []CancelledWait) (err err
 	return err
 }
 
-// TellCancelled finds the cancelled runs among parts, the records that wait in a join. It marks their callback links as
-// cancelled, notifies their callers and deletes their files.
+// TellCancelled finds the cancelled runs among the given records, which wait in a join. For each such run, it marks the callback
+// links as cancelled, notifies the caller and deletes the run's files.
 func (reg *Registry) TellCancelled(ctx context.Context, host *flow.Step, parts []*backend.Record) error {
 	var stored []StoredRun
 	for _, part := range parts {
@@ -251,12 +253,13 @@ func (reg *Registry) Check(t Task, s *flow.Step) engine.Outcome {
 		reg.Logger.SayStoreAway(s.UID, "to learn which runs of their namespace are cancelled", nil)
 		return engine.Outcome{Verdict: engine.BackendAway} // wait without moving the record to a side log
 	}
-	// Never cancel a task that delivers a join's result. That may combine several runs, so package waits checks each of them.
+	// Never cancel a task that delivers a join's result. The result may combine several runs, so package waits checks each run.
 	if _, joining := t.At().Detour.(engine.Lease); joining || !reg.IsCancelled(s, t.At().Event) {
 		return engine.Outcome{}
 	}
 	cancelled := engine.Outcome{Verdict: engine.Cancelled}
-	// Cancel cannot find a run that is just entering a wait. Return its position, so that this task records the cancellation.
+	// Cancel's search misses a run that is just entering a wait. Return the run's step and event, so that this task records the
+	// cancellation instead.
 	if p, ok := join.PartOf(&t.Input().Record.Record); ok && t.At().Detour != nil && t.At().Event == t.Input().Event && p.AwaitsAnswer() {
 		return cancelled.At(s, engine.Position{Event: t.At().Event})
 	}

@@ -31,7 +31,8 @@ import (
 
 // RunChoice is a filter for the records of unfinished runs. Every field that is set must match.
 type RunChoice struct {
-	// Namespace selects one namespace; "" means all. Of selects steps. A run inside a flow that a selected step called matches too.
+	// Namespace selects one namespace; "" means all. The function Of selects steps. If a selected step has called a flow, the run
+	// inside that flow matches too.
 	Namespace string
 	Of        func(*flow.Channel, *flow.Subscription) bool
 	// ID and Source match the run's original event or the stored event. ID may also be a $workflow.id. Entry matches flow.Run.Entry.
@@ -55,7 +56,7 @@ type runLog struct {
 	step *flow.Step
 	held bool             // the step's flow was removed, but its events are still kept (Table.Held)
 	read backend.Position // the search resumes after this position
-	// answered holds the keys of the waits whose answers have arrived but are not processed yet, because the step is paused.
+	// answered holds the keys of the waits whose answers have arrived, but are still unprocessed because the step is paused.
 	answered map[join.Key]bool
 }
 
@@ -191,7 +192,8 @@ func (q *runSearch) round(ctx context.Context) (all []StoredRun, _ error) {
 	return all, q.checkUnmoved(ctx, logs)
 }
 
-// checkUnmoved returns ErrLogMoved if a log has moved to another backend unknown to this process: the search may have missed runs.
+// checkUnmoved returns ErrLogMoved if a log has moved to another backend without this process noticing. The search may then have
+// missed runs.
 func (q *runSearch) checkUnmoved(ctx context.Context, logs []*runLog) error {
 	b, moves := q.reg.Backend.(interface {
 		IsBehind(ctx context.Context, log string) (bool, error)
@@ -238,7 +240,7 @@ func (q *runSearch) listLogs(ctx context.Context) (logs []*runLog, _ error) {
 		}
 	}
 	for g, l := range steps {
-		if l.step.Channel.Moved { // the log is now on another backend; fail, or its runs would look lost or finished
+		if l.step.Channel.Moved { // the log is now on another backend; without an error, its runs would look lost or finished
 			return nil, fmt.Errorf("channel %s: %w", g.Log, flow.ErrLogMoved)
 		}
 	}
@@ -361,8 +363,8 @@ type StoredRun struct {
 	Run flow.Run
 	// Event has only its id, source and type, unless RunChoice.Events is set.
 	Event *event.Event
-	// Step is the step whose log holds the record. For is the step that will receive the event. They differ only after a change
-	// to the flow. For is nil if the change removed that step.
+	// Step is the step whose log holds the record. The field For is the step that will receive the event. The two differ only
+	// after a change to the flow. If the change removed the receiving step, For is nil.
 	Step, For *flow.Step
 	Waits     Wait
 	// Since is when the wait began. Until is when it is due to end, or zero.
@@ -371,14 +373,15 @@ type StoredRun struct {
 	Progress *flow.Progress
 	// StoreNeed says what the step needs the payload store for, while it waits for that store. It is set only with ForTurn.
 	StoreNeed string
-	// NewerVersion says that the run waits for a process with a newer version of its flow than this process has.
+	// NewerVersion is true if the run needs a newer version of its flow than this process has, and waits for a process that has it.
 	NewerVersion bool
 	// Letter is set for a dead letter. The step at which it failed may differ from For.
 	Letter *letters.Letter
 	// Key and Subject identify a wait in a join: see join.Part. Missing names the parts that have not arrived.
 	Key, Subject string
 	Missing      []string
-	// Limit is the name, limit-by attribute or address of the limit that the run waits for. LimitKey is the run's key in it.
+	// Limit identifies the limit that the run waits for, by its name, limit-by attribute or address. LimitKey is the run's key
+	// under that limit.
 	Limit, LimitKey string
 	// Tasks holds the paths of the tasks that a workflow run had reached when it was stored.
 	Tasks  []string

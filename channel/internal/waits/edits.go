@@ -18,13 +18,14 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 )
 
-// Two kinds of edit strand parts where the rest of their wait can never arrive. The leader resubmits such parts, and then marks
-// the originals as consumed. A crash in between resubmits them twice, and the journal ignores the duplicates.
+// Two kinds of edit leave a wait's parts in a place that its remaining parts can never reach. The leader resubmits such parts,
+// and then marks the originals as consumed. After a crash in between they are resubmitted again, and the journal ignores the
+// duplicates.
 //
 //	a flow is shortened, and the host is removed  --> waits for late answers go to their flow.Step.Home
 //	the types or the key of a Trigger are edited  --> parts get the key and slot that they have now
 //
-// Other edits move nothing: a wait stays with its host, and finds its step when it ends.
+// Other edits move nothing. A wait stays in the journal that stores it, and its step is looked up when the wait ends.
 const (
 	movesAtOnce = 32
 	// After scanning the journal, the leader pauses for searchShare times as long as the scan took.
@@ -69,7 +70,8 @@ func (j *term) followEdits() error {
 
 func isJoiningTrigger(s *flow.Step) bool { return s.Join != nil && s.Channel.Trigger != nil }
 
-// moveEach finds the waits that have a part matching want, and calls move with all parts of each. move returns the IDs that it moved.
+// moveEach finds the waits that have a part for which want returns true. For each such wait it calls move with all of the wait's
+// parts. move returns the IDs of the parts that it moved.
 func (j *term) moveEach(
 	host *flow.Step, want func(*flow.Step, *join.Part, *backend.Record) bool, move func(*flow.Step, []join.Piece) ([]join.ID, error),
 ) error {
@@ -114,7 +116,7 @@ func (j *term) moveKey(host *flow.Step, k join.Key, move func(*flow.Step, []join
 	return err
 }
 
-// handInAgain resubmits p to the join at the step host, by storing it in that step's inbox log.
+// handInAgain resubmits p to the join at the given step, by storing p in that step's inbox log.
 func (j *term) handInAgain(host *flow.Step, p *join.Piece) error {
 	rec, err := j.co.Codec.Encode(j.ctx, host.Channel, p.Event, p.Header())
 	if err != nil {
@@ -150,9 +152,10 @@ func (j *term) rekey(host *flow.Step, pieces []join.Piece) (moved []join.ID, _ e
 	return moved, nil
 }
 
-// moveLateWait moves an event that awaits a late answer, or an answer that came before its event, from the removed step host to
-// another step. Whichever moves first records the new step in the link's LinkWait, so that the other can follow. A wait never
-// returns to a journal that has marked it as consumed, because flows shrink from the end.
+// moveLateWait moves a wait from the given step, which was removed, to another step. The wait is either an event that awaits a
+// late answer, or an answer that came before its event. Whichever of the two moves first records the new step in the link's
+// LinkWait, so that the other can follow. A wait never returns to a journal that has marked it as consumed, because flows shrink
+// from the end.
 func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, error) {
 	p, notes := &pieces[0], j.co.Links
 	if len(pieces) > 1 {
@@ -172,7 +175,7 @@ func (j *term) moveLateWait(host *flow.Step, pieces []join.Piece) ([]join.ID, er
 		to = noted
 	case p.IsAnswer() && noted == nil:
 		return nil, nil // do not move the answer: no event will ever wait for it
-	case p.IsAnswer(): // move the answer without waiting for its event, which may not be retried until this step is gone
+	case p.IsAnswer(): // move the answer now, because its event might not be retried until this step is gone
 		if to, steps, _ = host.Home(n.Steps, flow.Way{}); to == host {
 			return nil, nil
 		}

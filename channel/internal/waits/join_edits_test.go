@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/join"
 )
 
-// editedJoin applies a joining Parallel with the branches in before, publishes one event, and then changes the branches to edited.
+// editedJoin applies a joining Parallel, publishes one event, and then changes the Parallel's branches from "before" to "edited".
 func editedJoin(t *testing.T, before, edited string, inner func(*egress.Request) egress.Result) *PayloadWorld {
 	w := NewPayloadWorld(t)
 	for _, name := range []string{"a", "b", "x"} {
@@ -93,7 +93,7 @@ func TestJoin_ARunNamesTheBranchThatItWaitsForAfterAnEdit(t *testing.T) {
 	}
 }
 
-// The first branch is removed at one of two moments: while its answer is still to be sent to its reply, or before it has answered.
+// The first branch is removed either before it answers, or after it answers but before the answer is sent to the reply address.
 func TestJoin_TheAnswerOfARemovedBranchReachesNoOtherReplyThanItsOwn(t *testing.T) {
 	for name, tt := range map[string]struct {
 		branches, otherReply string

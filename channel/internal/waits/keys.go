@@ -15,8 +15,8 @@ import (
 // entryHeader uniquely identifies each event that enters a Parallel with a join. All branches derive their join key from it.
 const entryHeader = "sidestep-entry"
 
-// AddEntry adds the entryHeader to r, whose Dedup must already be set. Copies of an event that a crash creates get the same
-// value, and so the same join key. They must, because a step that answers late answers only the first copy.
+// AddEntry adds the entryHeader to r, whose Dedup must already be set. If a crash duplicates an event, all copies get the same
+// header value, and so the same join key. That is needed because a step sends its late answer only for the first copy.
 func (Branches) AddEntry(c *flow.Channel, r *backend.Record) {
 	if c.Join == nil || c.Trigger != nil || !c.Entrance() {
 		return
@@ -38,14 +38,14 @@ func linkKey(t Task, s *flow.Step, e *event.Event) join.Key {
 	return run.WaitKey(run.Key(s.IdentityFor(run.Way)))
 }
 
-// triggerKey returns the join key for events whose join attribute equals value. The key includes the list of types, because a
-// part's slot is an index into that list. After an edit, the leader rekeys the waiting parts.
+// triggerKey returns the join key for events whose join attribute has the given value. The key includes the list of types,
+// because each waiting event is stored under its type's index in that list. After an edit, the leader rekeys the waiting events.
 func triggerKey(spec *join.Spec, value, replay string) join.Key {
 	return join.KeyOf(append([]string{value, replay, spec.By}, spec.Types...)...)
 }
 
-// partName returns the source and id by which a Trigger's join detects duplicates of e. If e is a step's answer, they come from
-// its run and not from e, because a step may generate a new id on every attempt.
+// partName returns the source and id by which a Trigger's join detects duplicates of e. If e is a step's answer, both values come
+// from e's run and not from e itself, because a step may generate a new id on every attempt.
 func partName(e *event.Event) (source, id string) {
 	if run := flow.RunOf(e); run.Source != e.Source || run.ID != e.ID {
 		return run.Source, run.Scope
@@ -53,8 +53,8 @@ func partName(e *event.Event) (source, id string) {
 	return e.Source, e.ID
 }
 
-// withJoinedRun makes the joined event e continue the run of its first part, in order of branches or event types. Arrival order
-// is not used, because it may differ after a crash.
+// withJoinedRun makes the joined event e continue the run of its first part. "First" goes by the order of the branches or event
+// types, not by arrival order, which may differ after a crash.
 func withJoinedRun(s *flow.Step, w *join.Whole, e *event.Event) *event.Event {
 	var run flow.Run
 	var scopes, slots []string
@@ -71,7 +71,7 @@ func withJoinedRun(s *flow.Step, w *join.Whole, e *event.Event) *event.Event {
 	}
 	named := *e
 	if named.ID = join.KeyOf(append(slots, run.Scope, e.Source)...).String(); w.Late() {
-		run = run.Within(named.ID) // give late parts their own idempotency scope; the on-time parts already used this one
+		run = run.Within(named.ID) // give late parts a new idempotency scope, as the on-time parts already used the run's scope
 	}
 	return run.AfterWait(w.First.Key).On(&named)
 }

@@ -26,7 +26,8 @@ import (
 // while the store was down. Such links are open unless a note closes them, and are recognized by their lower-case keys. Newer
 // links have upper-case keys, which the older code can also parse.
 
-// needsWaitNote reports whether a link is in the current format (an upper-case key), which is open only while its LinkWait is stored.
+// needsWaitNote reports whether a link is in the current format (an upper-case key). Such a link is open only while its LinkWait
+// is stored.
 func needsWaitNote(key string) bool { return key != strings.ToLower(key) }
 
 // LinkWait records where and until when an event waits for a late answer. It is kept in the payload store, as the link's "wait note".
@@ -48,7 +49,8 @@ type LinkWait struct {
 	Promised time.Time `json:"promised,omitzero"`
 	// Mailbox is the journal key under which a workflow run waits. It is empty if an ordinary step's event waits.
 	Mailbox string `json:"mailbox,omitempty"`
-	// Task and Within are the name and answer timeout of the waiting task or step, copied here in case it is later removed.
+	// Task and Within are the name and answer timeout of the waiting task or step. They are copied here in case an edit removes
+	// that task or step.
 	Task   string        `json:"task,omitempty"`
 	Within time.Duration `json:"within,omitempty"`
 }
@@ -58,17 +60,17 @@ func (n *LinkWait) HostAt(s *flow.Step) {
 	n.moveTo(s, s.Steps())
 }
 
-// moveTo records that the wait is stored in the journal of the step host. steps becomes n.Steps.
+// moveTo records that the wait is stored in the journal of the given step, and sets n.Steps to the given list.
 func (n *LinkWait) moveTo(host *flow.Step, steps flow.Steps) {
 	n.UID, n.Log, n.Name, n.Steps, n.Displaced = host.UID, host.Channel.LogName(), host.Name, steps, steps != host.Steps()
 }
 
-// host returns the step to which answers for this wait must be sent. It returns nil if n is nil, or while the flow is removed.
+// host returns the step to which answers for this wait must be sent. It returns nil if n is nil or the flow is missing from v.
 func (n *LinkWait) host(v *flow.View) *flow.Step {
 	if n == nil {
 		return nil
 	}
-	// Match by UID, but skip a paused step in another log: on Kubernetes, that is where a deleted flow's events are kept.
+	// Match by UID, but skip a paused step in another log. On Kubernetes, such a step only keeps the events of a deleted flow.
 	if s := v.Step(n.UID); s != nil && (s.Channel.LogName() == n.Log || !s.Paused) {
 		return s
 	}
@@ -124,7 +126,7 @@ func (links *Links) followMove(ctx context.Context, key join.Key, n *LinkWait, v
 	}
 }
 
-// PutWait stores n. lasts is how long the wait may take; n is kept a day longer, in case the wait is ended late.
+// PutWait stores n. The given duration is the longest that the wait may take. n is kept a day longer, in case the wait ends late.
 func (links *Links) PutWait(ctx context.Context, key join.Key, n *LinkWait, lasts time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, engine.PublishHorizon)
 	defer cancel()
@@ -141,7 +143,7 @@ func (links *Links) deleteWait(ctx context.Context, key join.Key) error {
 	return linkNoteError(links.Claims.Room().DeleteGlobalNote(ctx, linkNoteName(key)))
 }
 
-// verdict loads the record of how a link was closed. host is the step that stores the link's wait.
+// verdict loads the record of how a link was closed. The given step is the one that stores the link's wait.
 func (links *Links) verdict(ctx context.Context, host *flow.Step, key join.Key) (linkVerdict, error) {
 	return links.verdictIn(ctx, host.Channel.Namespace, key)
 }
@@ -166,7 +168,7 @@ func (links *Links) putVerdict(ctx context.Context, host *flow.Step, key join.Ke
 	return linkNoteError(links.Claims.Room().PutNoteSoon(ctx, host.Channel.Namespace, linkNoteName(key), []byte(text)))
 }
 
-// end closes a link permanently. late is the link state from the waiting event, and may be incomplete.
+// end closes a link permanently. The argument "late" is the link state that the waiting event carries, which may be incomplete.
 func (links *Links) end(ctx context.Context, host *flow.Step, key join.Key, late flow.LateAnswer, v linkVerdict) error {
 	if err := links.putVerdict(ctx, host, key, v); err != nil {
 		return err
@@ -178,8 +180,8 @@ func (links *Links) end(ctx context.Context, host *flow.Step, key join.Key, late
 	return links.putOver(ctx, key, late.Key, &n)
 }
 
-// putOver closes a link by storing n with a deadline in the past. written is the key as spelled in the link. For a link in the
-// old format, n is kept longer, because such a link counts as open again once n is deleted.
+// putOver closes a link by storing n with a deadline in the past. The argument "written" is the key as spelled in the link. For a
+// link in the old format, n is kept longer, because such a link counts as open again once n is deleted.
 func (links *Links) putOver(ctx context.Context, key join.Key, written string, n *LinkWait) error {
 	if n.Until = time.Unix(0, 0); written == "" || needsWaitNote(written) {
 		return links.PutWait(ctx, key, n, 0)
@@ -219,7 +221,8 @@ func (links *Links) Close(ctx context.Context, s *flow.Step, keys join.Keys, why
 		if v.State == LinkOpen || why == LinkCancelled {
 			v = linkVerdict{State: why}
 		}
-		if err == nil && n != nil && n.Until.IsZero() && v.State == LinkOver { // no 202 yet: store no verdict, so a repeated call can reuse the link
+		// The step has not answered 202 yet. Store no verdict, so that a repeated call can reuse the link.
+		if err == nil && n != nil && n.Until.IsZero() && v.State == LinkOver {
 			_ = links.deleteWait(ctx, key)
 			continue
 		}
@@ -227,7 +230,7 @@ func (links *Links) Close(ctx context.Context, s *flow.Step, keys join.Keys, why
 	}
 }
 
-// Cancel closes a link as cancelled. written is its key as text; Cancel does nothing if that is not a valid key.
+// Cancel closes a link as cancelled, given the link's key as text. It does nothing if the text is not a valid key.
 func (links *Links) Cancel(ctx context.Context, s *flow.Step, written string) error {
 	key, ok := join.ParseKey(written)
 	if !ok {

@@ -29,8 +29,8 @@ func (w *activation) tried(e *workflow.Effect) flow.Tried {
 }
 
 // intentNumber picks the intent for an attempt. An intent is a stored record that keeps an unrepeatable call from being made
-// twice. All attempts normally share intent 0. Each gets its own if the task's Retries allow a retry after the server may have
-// acted.
+// twice. All attempts normally share intent 0. If the task's Retries allow a retry even though the server may have acted, each
+// attempt gets its own intent.
 func intentNumber(e *workflow.Effect, tried flow.Tried) int {
 	if e.Retries == nil || e.OnceWins {
 		return 0
@@ -77,8 +77,8 @@ func isStoreDown(err error) bool {
 	return errors.Is(err, event.ErrPayloadUnavailable) || errors.Is(err, waits.ErrLinkUnknown)
 }
 
-// mayTryAgain reports whether to retry a failed call. If the task sets Retries, those decide. Otherwise it retries only the
-// failures that a restarting server causes, and leaves even those to the workflow if it catches them.
+// mayTryAgain reports whether to retry a failed call. If the task sets Retries, that setting decides. Otherwise only failures
+// typical of a restarting server are retried, unless the workflow catches them itself.
 func (w *activation) mayTryAgain(c *call) bool {
 	e, res := c.effect, c.result
 	untouched := engine.NotSent(res) || res.Status == http.StatusTooManyRequests // only then is it certain that the server did nothing
@@ -87,7 +87,7 @@ func (w *activation) mayTryAgain(c *call) bool {
 		return true
 	case c.abandoned:
 		return false
-	case e.Retries != nil && c.flow() == "": // Retries do not apply to calls to flows, since a flow would only repeat its answer
+	case e.Retries != nil && c.flow() == "": // e.Retries is ignored when calling a flow, which would only repeat its answer
 		return untouched || !e.OnceWins && c.outcome.MayPass()
 	case untouched, !e.Once && (egress.ServerGone(res) || res.Status == http.StatusServiceUnavailable):
 		dealsWith := e.Guarded
@@ -121,9 +121,9 @@ func (c *call) policy() egress.Policy {
 	return p
 }
 
-// isStillAtWork reports whether, and since when, the server answers 409 because it is still processing an earlier attempt. That
-// 409 is hidden from the workflow, whose own retry would use a new Idempotency-Key. It also records attempts with unknown
-// outcomes.
+// isStillAtWork reports whether the server answers 409 because it is still processing an earlier attempt, and if so since when.
+// That 409 is hidden from the workflow, because a retry by the workflow would use a new Idempotency-Key. As a side effect,
+// isStillAtWork records attempts whose outcome is unknown.
 func (w *activation) isStillAtWork(c *call) (since time.Time, is bool) {
 	if c.flow() != "" || c.step.Workflow.Targets[c.effect.Target].Target.NoKey {
 		return since, false

@@ -44,7 +44,7 @@ func (b *bank) charges() (keys, conflicts int) {
 	return len(b.done), b.conflicts
 }
 
-// bankWorld starts a run that executes tasks and then calls "end". The tasks may call the targets "bank" and "quick".
+// bankWorld starts a run that executes the given tasks and then calls "end". The tasks may call the targets "bank" and "quick".
 func bankWorld(t *testing.T, b *bank, tasks string) (*PayloadWorld, *channel.Channel) {
 	w := NewPayloadWorld(t)
 	w.World.Step("http://bank", b.serve)

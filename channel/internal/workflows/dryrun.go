@@ -112,7 +112,7 @@ func (d *DryRun) Attempt(ctx context.Context, e *workflow.Effect) (_ *DryAttempt
 	return a, nil
 }
 
-// End delivers the call's outcome to the run, or returns the pause before a retry.
+// End delivers the call's outcome to the run. If the call is to be retried, End instead returns the pause before the retry.
 func (a *DryAttempt) End() (pause time.Duration, again bool) {
 	w, c, now := a.activation, a.call, a.activation.rt.now()
 	w.run.EndAttempt(c.effect, true)

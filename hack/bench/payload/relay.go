@@ -89,7 +89,7 @@ func nothing(answer io.Reader) error {
 	return err
 }
 
-// pass sends a file to a step, and calls take with the response body.
+// pass sends a file to a step, and calls the given function with the response body.
 func pass(client *http.Client, to, name string, header http.Header, take func(io.Reader) error) error {
 	f, err := os.Open(name)
 	if err != nil {

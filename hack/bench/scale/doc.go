@@ -19,8 +19,9 @@
 //
 // With -quiet it only measures starts with 5,000 and 20,000 Sequences.
 //
-// On an external broker, a dispatcher with few channels runs first. With 5,000 channels, no more connections should be needed.
+// On an external broker, a dispatcher with few channels runs first, as a baseline. A dispatcher with 5,000 channels should need
+// no more connections than that.
 //
-// Goroutines: the step's HTTP server; one that waits for each child; one that
-// reads its stdout. All end with run.
+// Goroutines: one runs the step's HTTP server. For each child process, one waits for it and one reads its stdout. All end when
+// the function run returns.
 package main

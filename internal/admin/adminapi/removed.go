@@ -93,8 +93,9 @@ func (c *Client) Decide(ctx context.Context, name string, deliver bool) error {
 	return err
 }
 
-// NextChannel returns the channel that follows a subscription: the next step's in a Sequence, or the branch's after a Parallel's
-// filter. Otherwise it returns "". It does not detect a Sequence's last step, which really sends to the flow's reply.
+// NextChannel returns the channel that follows a subscription. In a Sequence that is the next step's channel, and after a
+// Parallel's filter it is the branch's channel. In other cases it returns "". It also returns a channel for a Sequence's last
+// step, although that step really sends to the flow's reply.
 func NextChannel(channel, subscription string) string {
 	name, _ := sequence.OwnerOf(channel)
 	switch part := sequence.PartOf(channel, subscription); {

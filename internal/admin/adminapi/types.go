@@ -30,7 +30,7 @@ type Step struct {
 	// Trigger's filter, and is empty if the Trigger accepts all events.
 	Name   string `json:"name,omitempty"`
 	Filter string `json:"filter,omitempty"`
-	// PartName labels the step's answer in the event that a join produces. It is empty if it equals Name.
+	// PartName labels the step's answer in the event that a join produces. If PartName is empty, the label is Name.
 	PartName string `json:"partName,omitempty"`
 	// CallsFlow is the "namespace/name" of a flow that the step calls instead of a Destination.
 	CallsFlow string `json:"callsFlow,omitempty"`
@@ -70,8 +70,9 @@ type Step struct {
 	Attempts     int64      `json:"attempts,omitempty"`
 	AttemptSince *time.Time `json:"attemptSince,omitempty"`
 	AttemptUntil *time.Time `json:"attemptUntil,omitempty"`
-	// An event that passes directly between steps stays in the first step's Lag. Passed counts this step's events that have moved
-	// on in that way, and Arrived those that have come from an earlier step. Both cover only the queried process.
+	// An event that passes directly between steps stays in the first step's Lag. Passed counts the events in this step's Lag that
+	// have moved on to a later step. Arrived counts the events that came directly from an earlier step. Both cover only the
+	// queried process.
 	Passed  int64 `json:"passed,omitempty"`
 	Arrived int64 `json:"arrived,omitempty"`
 	// DeadLetters counts the dead letters that are stored because the step has no dead letter sink.
@@ -123,8 +124,8 @@ type DeadLetter struct {
 	Task string `json:"task,omitempty"`
 	// Answered is set if the step succeeded but its answer could not be delivered.
 	Answered bool `json:"answered,omitempty"`
-	// InJoin is set if the step is in a Parallel whose join was told of the failure. After a redrive, that join accepts the
-	// step's answer only if it has not finished yet.
+	// InJoin is set if the step is in a Parallel whose join was told of the failure. After a redrive, the step's answer is
+	// accepted only if that join has not finished yet.
 	InJoin bool `json:"inJoin,omitempty"`
 	// Cursor is the position in the list. Pass it as Choice.After to get the following dead letters.
 	Cursor string `json:"cursor,omitempty"`

@@ -21,7 +21,7 @@ import (
 type Capture struct {
 	APIVersion string `yaml:"apiVersion"`
 	Kind       string `yaml:"kind"`
-	// Event is the event that entered the failed step or, if no step is known to have failed, the flow.
+	// Event is the input of the failed step. If no step is known to have failed, it is the event that entered the flow.
 	Event Event `yaml:"event"`
 	// Enters is where the event enters the flow.
 	Enters Entry `yaml:"enters"`
@@ -50,7 +50,7 @@ type Entry struct {
 	// Channel and Subscription are "namespace/name". If Subscription is empty, all the channel's subscriptions get the event.
 	Channel      string `yaml:"channel"`
 	Subscription string `yaml:"subscription,omitempty"`
-	// Answered is set if the step has already run. The event is then the step's answer, and goes to its reply destination.
+	// Answered is set if the step has already run. The event is then the step's answer, and goes to the step's reply destination.
 	Answered bool `yaml:"answered,omitempty"`
 
 	Unknown map[string]any `yaml:",inline"`

@@ -228,8 +228,8 @@ func (b *caseBuilder) requestOf(c *recordedCall) (r testfile.Request) {
 	return r
 }
 
-// dropTimes deletes the fields of data whose value is a time during the run. Such values probably came from "now", and would
-// differ in a test. It returns true if such a time remains because it is not in a field.
+// dropTimes deletes each field of data that holds a time within the run. Such times probably came from "now", and would differ in
+// a test. It returns true if such a time is outside any field, and so could not be deleted.
 func (b *caseBuilder) dropTimes(data any) (left bool) {
 	within := func(t time.Time) bool {
 		return t.After(b.Start.Add(-time.Second)) && t.Before(b.run.Updated.Add(time.Second))

@@ -91,7 +91,7 @@ func (a *app) connectTo(c *cobra.Command, args []string) (*Fleet, adminapi.Choic
 	return f, choice, err
 }
 
-// chosen looks up the arguments [FLOW [STEP]] and sets the matching flow, channel and subscription in choice.
+// chosen looks up the arguments [FLOW [STEP]] and sets the matching flow, channel and subscription in the given Choice.
 func (a *app) chosen(ctx context.Context, f *Fleet, args []string, choice *adminapi.Choice) error {
 	if len(args) == 0 {
 		return nil

@@ -6,8 +6,8 @@ import (
 	"net/http"
 )
 
-// Handler recovers from panics in h. net/http alone would only log them and close the connection. The client gets a 500, or an
-// aborted response if writing has already begun.
+// Handler recovers from panics in h, and answers 500, or aborts the response if writing has already begun. Without it, net/http
+// would only log the panic and close the connection.
 func Handler(log *slog.Logger, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		watched := &response{ResponseWriter: w}

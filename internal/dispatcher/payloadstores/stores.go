@@ -45,13 +45,13 @@ type Config struct {
 	// TTL and Observer are passed on to claimcheck.Config.
 	TTL      time.Duration
 	Observer claimcheck.Observer
-	// Sync makes folder stores fsync each payload, so that it survives a power loss. Set it if the records that refer to the
-	// payloads survive one too.
+	// Sync makes folder stores fsync each payload, so that payloads survive a power loss. Set Sync if the records that refer to
+	// them also survive a power loss.
 	Sync bool
-	// MayBeAway lets Open succeed while the server of the last used store is down. Run opens the store once the server is back.
+	// MayBeAway lets Open succeed even if the most recently used store is unreachable. Run opens that store once its server is back.
 	MayBeAway bool
-	// MayLackLedger makes MayBeAway apply also if the Ledger is empty, so that the last used store is unknown. Set it if the
-	// process may have lost its data folder.
+	// MayLackLedger makes MayBeAway apply even if the Ledger is empty and so does not say which store was used last. Set it if
+	// the process may have lost its data folder.
 	MayLackLedger bool
 	// Buckets is passed on to URLOptions.
 	Buckets func(ctx context.Context, url string) (claimcheck.Store, error)
@@ -64,7 +64,7 @@ type Config struct {
 	// Unused, if set, reports whether all other processes have stopped writing to a former store. Only then may the store be
 	// removed from the Ledger.
 	Unused func(ctx context.Context, id string) (bool, error)
-	// NamesFlawed, if set, is called with a message when the current store lacks create-if-absent, and with "" once that works.
+	// NamesFlawed, if set, is called with a message when the current store does not support create-if-absent, and with "" once it does.
 	NamesFlawed func(flaw string)
 	Logger      *slog.Logger
 }
@@ -189,8 +189,9 @@ func (s *Stores) add(ctx context.Context, url string) (string, error) {
 	return id, nil
 }
 
-// remember puts url first in the Ledger, which must happen before anything is written to its store. If the store is not open yet,
-// url waits in s.unproven instead, because add would never create a store that the Ledger lists.
+// remember puts url first in the Ledger, which must happen before anything is written to that store. If the store is not open
+// yet, url is kept in s.unproven instead: the store may still have to be created, and s.add never creates a store that the Ledger
+// lists.
 func (s *Stores) remember(url string) error {
 	known := s.Ledger.Stores()
 	if len(known) > 0 && known[0] == url {

@@ -35,7 +35,7 @@ func (e Events) AddStored(ctx context.Context, b backend.Backend, groups []recor
 }
 
 // AddInInnerFlows adds the events that the removed channel c has sent to nested flows in t, and that will return to c. If there
-// are too many records to search, it adds a placeholder to an empty e, so that c does not look finished.
+// are too many records to search and e is still empty, it adds a placeholder, so that c does not look finished.
 func (e Events) AddInInnerFlows(ctx context.Context, b backend.Backend, t *channel.Table, c *channel.Channel) error {
 	returning := func(rec *backend.Delivery) (eventID, bool) {
 		for returns := returnsOf(&rec.Record); returns != ""; {
@@ -60,15 +60,15 @@ func (e Events) AddInInnerFlows(ctx context.Context, b backend.Backend, t *chann
 	return err
 }
 
-// IsReturnTo reports whether the return address to names a step of c, or another step of the flow that c belongs to.
+// IsReturnTo reports whether the given return address names a step of c, or another step of the flow that c belongs to.
 func IsReturnTo(to flow.Return, c *channel.Channel) bool {
 	return slices.ContainsFunc(c.Subscriptions, func(s *channel.Subscription) bool {
 		return to.UID == s.UID || to.Flow != "" && to.Flow == s.Part.Flow && to.Namespace == s.Namespace
 	})
 }
 
-// returnsOf reads from a record's header the steps that its event returns to after nested flows. It does not verify the header's
-// signature, because a forged header could only keep a flow from being deleted.
+// returnsOf reads a record's header to find the steps that the event returns to after nested flows. It does not verify the
+// header's signature, because the worst that a forged header can do is keep a flow from being deleted.
 func returnsOf(r *backend.Record) flow.Returns {
 	text, _, _ := strings.Cut(flow.HeaderValue(r, flow.ContextHeader), ";")
 	fields, _ := url.ParseQuery(text)
@@ -101,7 +101,7 @@ func innerGroups(t *channel.Table, c *channel.Channel) (groups []records.Group) 
 	return groups
 }
 
-// add scans the groups' records, and adds the event of each record that choose accepts.
+// add scans the groups' records, and adds the event of each record that the given function accepts.
 func (e Events) add(ctx context.Context, b backend.Backend, groups []records.Group, choose func(*backend.Delivery) (eventID, bool)) error {
 	sources, err := sidelog.New(ctx, b, nil).Sources(ctx, groups)
 	if err != nil {

@@ -30,7 +30,8 @@ const (
 	maxHeaderBytes    = 64 << 10
 	// shutdownGrace limits the last steps of a shutdown, once draining is over.
 	shutdownGrace = 5 * time.Second
-	// lastAnswers is how long a request may still wait for its flow's result during shutdown. It then gets a URL to poll instead.
+	// lastAnswers is how long a request may still wait for its flow's result during shutdown. After that, the client gets a URL
+	// to poll.
 	lastAnswers = 2 * time.Second
 )
 
@@ -43,7 +44,7 @@ type serving struct {
 	taking  []interface{ Shutdown(context.Context) error } // servers that accept events
 }
 
-// Serve runs the servers and the hooks in life until ctx ends or a server fails, and then shuts down gracefully. It must be
+// Serve runs the servers and the given Life's hooks until ctx ends or a server fails, and then shuts down gracefully. It must be
 // called only once, after Open.
 func (r *Replica) Serve(ctx context.Context, life Life) error {
 	s := &serving{Replica: r, life: life, failed: make(chan error, 3)}

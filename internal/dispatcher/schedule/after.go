@@ -9,8 +9,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/scope"
 )
 
-// followEnds implements schedule.after, which starts each run a fixed time after the previous one ends. It polls the logs for
-// that end, as a run can end in many ways and on any dispatcher. The first dispatcher to see it sets the next start for all.
+// followEnds implements schedule.after, which starts each run a fixed time after the previous one ends. A run can end in many
+// ways and on any dispatcher, so followEnds polls the logs. The first dispatcher to see that the run has ended sets the next
+// start time for all dispatchers.
 func (f *follower) followEnds(ctx context.Context) {
 	var due time.Time
 	for delay := time.Duration(0); ctx.Err() == nil; delay = f.schedule.After {
@@ -26,8 +27,8 @@ func (f *follower) followEnds(ctx context.Context) {
 			sleep.For(ctx, min(time.Until(due), time.Minute)) // recheck in case the clock jumps or the machine suspends
 		}
 		f.retry(ctx, func() error {
-			// Start no new run while an earlier one is unfinished. One may be left from before a restart or a change to the
-			// workflow.
+			// Start no new run while an earlier one is unfinished. That earlier run may date from before a restart or a change to
+			// the workflow.
 			if lasts, err := f.lasts(ctx, due.Add(time.Nanosecond)); lasts || err != nil {
 				return err
 			}
@@ -37,8 +38,8 @@ func (f *follower) followEnds(ctx context.Context) {
 	}
 }
 
-// agree makes all dispatchers use the same start time for the next run. If one of them has already stored a time later than last,
-// agree returns that time. Otherwise it stores and returns proposed.
+// agree makes all dispatchers use the same start time for the next run. If one of them has already stored a time after "last",
+// agree returns that time. Otherwise it stores and returns the proposed time.
 func (f *follower) agree(ctx context.Context, last, proposed time.Time) (time.Time, error) {
 	if f.notes == nil {
 		return proposed, nil
@@ -56,7 +57,7 @@ func (f *follower) agree(ctx context.Context, last, proposed time.Time) (time.Ti
 	return time.Parse(time.RFC3339Nano, string(text))
 }
 
-// awaitEnd polls until the run scheduled for due has ended or ctx is done. It backs off for long runs and slow searches.
+// awaitEnd polls until the run scheduled for the given time has ended, or ctx is done. It backs off for long runs and slow searches.
 func (f *follower) awaitEnd(ctx context.Context, due time.Time) {
 	const minPause, maxPause = 100 * time.Millisecond, time.Minute
 	began, lasts := time.Now(), true

@@ -51,8 +51,8 @@ func (s *shard) add(key uint64, troubled bool, hop []byte) {
 
 func (s *shard) slot(key uint64) uint64 { return key / shards % uint64(len(s.trouble)) }
 
-// keep saves entries from a chunk that s.recent has evicted. Those of failed, retried or slow events go to s.troubled, and a
-// sample of the others goes to s.sampled.
+// keep saves entries from a chunk that s.recent has evicted. Entries of failed, retried or slow events go to s.troubled, and a
+// sample of the rest goes to s.sampled.
 func (s *shard) keep(old chunk) {
 	for e := range old.entries() {
 		switch {
@@ -64,8 +64,8 @@ func (s *shard) keep(old chunk) {
 	}
 }
 
-// all returns the shard's chunks as several lists, each sorted newest first. None of the namespace's entries after since (Unix
-// nanoseconds) have been evicted. since is 0 if nothing has been evicted.
+// all returns the shard's chunks as several lists, each sorted newest first. It also returns the time (Unix nanoseconds) after
+// which the namespace's entries are complete, or 0 if nothing has been evicted.
 func (s *shard) all(namespace string) (rows [][]chunk, since int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -37,8 +37,8 @@ const (
 	standingsWait = 3 * time.Second
 	// standingsTimeout limits one refresh.
 	standingsTimeout = time.Minute
-	// To limit the backend's load, Run pauses after each refresh for standingsRest times as long as the refresh took. If no
-	// scrape comes, the next refresh waits historyRest times as long, and at least a minute.
+	// These factors limit the backend's load. After a refresh that took d, Run pauses for standingsRest*d. If no scrape comes,
+	// Run waits historyRest*d, but at least a minute, before the next refresh.
 	standingsRest = 4
 	historyRest   = 50
 )

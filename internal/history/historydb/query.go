@@ -118,8 +118,8 @@ func (db *DB) Count(ctx context.Context, q history.Query, by history.Grouping) (
 	return counts, nil
 }
 
-// wholeMinutes splits the time range of q. minutes can be answered from the per-minute totals in sidestep_counts, and may be nil.
-// For the queries in rest, the rows of the runs must be counted.
+// wholeMinutes splits q by time range. The first result, which may be nil, can be answered from the per-minute totals in
+// sidestep_counts. The remaining queries must be answered by counting the runs' rows.
 func wholeMinutes(q history.Query, by history.Grouping) (minutes *history.Query, rest []history.Query) {
 	inner, before, after := q, q, q
 	inner.Since, inner.Until = q.Since.Add(time.Minute-1).Truncate(time.Minute), q.Until.Truncate(time.Minute)
@@ -193,7 +193,7 @@ func (r *reader) countLabelled(sums map[history.Count]int64, label span, q histo
 	return err
 }
 
-// sum evaluates the SQL aggregate total over the rows of s, grouped as by requests, and adds each group's result to sums.
+// sum evaluates the given SQL aggregate over the rows of s, using the given Grouping, and adds each group's result to sums.
 func (r *reader) sum(sums map[history.Count]int64, total string, s *selection, by history.Grouping) error {
 	var c history.Count
 	var runs, period int64

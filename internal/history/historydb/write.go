@@ -154,8 +154,8 @@ func (t *tx) lookUp(runs [][]*activation) (*known, error) {
 	return k, nil
 }
 
-// wanted filters a run's new entries, so that they do not recreate a deleted run. If the run was erased by Forget, or its status
-// is Unknown, its row is recreated only for real work: a step other than a drop, an expiry or a cancellation.
+// wanted filters a run's new entries, so that they do not needlessly recreate a deleted run. If the run was erased by Forget or
+// has status Unknown, its row is recreated only if an entry shows real work: anything but a drop, an expiry or a cancellation.
 func (k *known) wanted(activations []*activation) []*activation {
 	key := activations[0].Key
 	through, forgotten := k.forgotten[key]

@@ -109,7 +109,7 @@ func (t *hopBuilder) add(h adminapi.Hop) {
 
 func isWait(h *adminapi.Hop) bool { return h.Ending == adminapi.Waits || h.Ending == adminapi.Sleeps }
 
-// marker returns a Hop with the run's identity and the given Ending. at names a task or step, or is "" for the whole run.
+// marker returns a Hop with the run's identity and the given Ending. The argument "at" names a task or step; "" means the whole run.
 func (t *hopBuilder) marker(ending, at string, when time.Time) adminapi.Hop {
 	r := t.run
 	return adminapi.Hop{
@@ -178,11 +178,12 @@ func (t *hopBuilder) end(e *history.Entry) {
 	if e.Error != nil {
 		h.Task, h.Answer = e.Error.Task, Failure(e.Error)
 		if own := t.run.Error; own != nil && own.Title == e.Error.Title && own.Task == e.Error.Task {
-			t.run.Error = e.Error // Prefer the entry's copy of the same error, because only it includes Detail.
+			t.run.Error = e.Error // Prefer the entry's copy of the same error, because only that copy includes Detail.
 		}
 	}
 	if e.Status == history.Cancelled {
-		h.Start = t.run.Ended // Several entries may report one cancellation. A common time lets the check below drop repeats.
+		// Several entries may report the same cancellation. Give them all the same time, so that the check below drops the repeats.
+		h.Start = t.run.Ended
 	}
 	if !slices.ContainsFunc(t.hops, func(told adminapi.Hop) bool { return told.Ending == h.Ending && told.Start.Equal(h.Start) }) {
 		t.add(h)

@@ -10,7 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
 
-// eventWith builds an event from hops, spacing them one second apart so that the last ends at now.
+// eventWith builds an event from hops, spacing them one second apart so that the last ends at the given time.
 func eventWith(now time.Time, hops ...adminapi.Hop) *adminapi.Event {
 	for i := range hops {
 		h := &hops[i]
@@ -158,7 +158,7 @@ func TestAnEventIsAtTheStepThatHasIt(t *testing.T) {
 	}
 }
 
-// Where must not guess the position of an event last seen before Known.Since, because its later attempts may have been evicted.
+// The function Where must not guess where an event is if it was last seen before Known.Since: its later attempts may have been evicted.
 func TestWhatIsForgottenIsNotGuessed(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -211,7 +211,7 @@ func TestReasonsAreWholeAndInWords(t *testing.T) {
 	}
 }
 
-// An event must not be reported as waiting if its flow has no backlog. A dispatcher may have delivered it and then exited.
+// An event must not be reported as waiting if its flow has no backlog. A dispatcher may have delivered the event and then exited.
 func TestAnEventDoesNotWaitInAFlowThatHasNone(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -227,7 +227,7 @@ func TestAnEventDoesNotWaitInAFlowThatHasNone(t *testing.T) {
 	}
 }
 
-// An event can be on several paths at once, so its position must not be derived from its most recent attempts alone.
+// An event can be on several paths at once, so its most recent attempts alone do not show where it is.
 func TestAnEventWithSeveralWaysIsNotToldByTheLastOneAlone(t *testing.T) {
 	t.Parallel()
 	now := time.Now()

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// keepFree is the percentage of the disk that records may not use, because a full disk can cost the server more than new records.
+	// keepFree is the percentage of the disk that records may not use. On a full disk, the server can lose more than just new records.
 	keepFree = 10
 	// lastFree is how many bytes to leave free even if other files fill the disk. Small disks leave keepFree/2 percent instead.
 	lastFree  = 256 << 20

@@ -48,8 +48,8 @@ func (m *Mesh) Through(p Protocol, server string) string {
 	return m.Outbound(p, Share{m.Inbound(p, server), 1})
 }
 
-// Inbound adds the proxy of a server's pod. It requires mutual TLS, like Istio's STRICT mode. With HTTP it rejects the path
-// prefixes in denied, like an AuthorizationPolicy.
+// Inbound adds the proxy of a server's pod. The proxy requires mutual TLS, like Istio's STRICT mode. With HTTP it also rejects
+// the given path prefixes, like an AuthorizationPolicy.
 func (m *Mesh) Inbound(p Protocol, server string, denied ...string) string {
 	cluster := m.cluster(server, nil)
 	filter := tcpProxy(cluster)
@@ -60,7 +60,8 @@ func (m *Mesh) Inbound(p Protocol, server string, denied ...string) string {
 		object{"common_tls_context": m.identity, "require_client_certificate": true})})
 }
 
-// Outbound adds the proxy of a caller's pod, which splits requests among shares by weight. With TCP all go to the first share.
+// Outbound adds the proxy of a caller's pod. It splits requests among the given Shares by weight. With TCP, all requests go to
+// the first Share.
 func (m *Mesh) Outbound(p Protocol, shares ...Share) string {
 	mutual := typed("transport_sockets.tls.v3.UpstreamTlsContext", object{"common_tls_context": m.identity})
 	if p == TCP {

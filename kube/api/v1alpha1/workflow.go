@@ -87,8 +87,8 @@ type Listen struct {
 	Until *metav1.Time `json:"until,omitempty"`
 }
 
-// consumers returns the workflow's subscriber, leaving out its reply address. Given that address, an older dispatcher without
-// workflow support would forward the stored runs to it. Without one, such a dispatcher reads nothing.
+// consumers returns the workflow's subscriber, leaving out the reply address. An older dispatcher without workflow support would
+// forward the stored runs to that address. With no reply address, such a dispatcher reads nothing.
 func (w *WorkflowOfChannel) consumers() []eventingduckv1.SubscriberSpec {
 	if w.Definition == "" {
 		return nil

@@ -22,7 +22,7 @@ type run struct {
 	shared      bool
 }
 
-// slot is a position in a chain, identified by activation number and predecessor ID. Only one entry can win it.
+// slot is a position in a chain, identified by activation number and predecessor ID. If several entries claim a slot, only one gets it.
 type slot struct {
 	number uint32
 	after  uint64
@@ -88,7 +88,7 @@ func (x *index) isDone(s Activation) bool {
 	return has && m.number >= s.Number
 }
 
-// after returns the successor of entry id in an activation's chain.
+// after returns the entry that follows the one with the given ID in an activation's chain.
 func (x *index) after(s Activation, id uint64) (l link, has bool) {
 	if r := x.runs[s.Run]; r != nil {
 		l, has = r.next[slot{s.Number, id}]
@@ -96,7 +96,7 @@ func (x *index) after(s Activation, id uint64) (l link, has bool) {
 	return l, has
 }
 
-// chain returns all entries after entry id in an activation's chain, in order.
+// chain returns, in order, the entries of an activation's chain that follow the entry with the given ID.
 func (x *index) chain(s Activation, id uint64) (links []link) {
 	for l, has := x.after(s, id); has && len(links) < len(x.runs[s.Run].next); l, has = x.after(s, l.id) {
 		links = append(links, l)

@@ -36,8 +36,8 @@ var (
 	contentLength = []string{strconv.Itoa(workload.DataBytes)}
 )
 
-// Serve runs the steps on l until ctx ends, and writes the id of every event
-// that reaches the last step to arrivals, as four bytes, little-endian.
+// Serve runs the steps on l until ctx ends. For every event that reaches the last step, it writes the event's id to the given
+// writer, as four bytes, little-endian.
 func Serve(ctx context.Context, l net.Listener, arrivals io.Writer) error {
 	s := &server{
 		record: newRecord(),

@@ -9,8 +9,8 @@ type Goroutines struct {
 	wg     sync.WaitGroup
 }
 
-// Go runs do in a goroutine that Close waits for. After Close, do still runs, but is not waited for, so that it can tell a late
-// caller that the backend is closed.
+// Go runs the given function in a goroutine that Close waits for. After Close, the function still runs, so that it can tell a
+// late caller that the backend is closed, but nothing waits for it.
 func (c *Goroutines) Go(do func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

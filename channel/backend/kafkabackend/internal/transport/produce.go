@@ -42,7 +42,7 @@ type pendingWrite struct {
 	err    error
 	done   chan struct{}
 
-	// mu is held while the producer encodes record, so that a cancelled caller cannot return and reuse it meanwhile.
+	// mu is held while the producer encodes the record, so that a cancelled caller cannot return and reuse the record meanwhile.
 	mu   sync.Mutex
 	gone bool // the caller has stopped waiting
 }

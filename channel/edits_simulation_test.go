@@ -367,7 +367,7 @@ func numberOf(version []branch, role byte) int {
 	return slices.IndexFunc(version, func(b branch) bool { return b.role == role })
 }
 
-// inOrderOf reports whether the steps of path are in the order of version. Steps that the version lacks are ignored.
+// inOrderOf reports whether the path's steps are in the same order as in the given flow version. Steps not in that version are ignored.
 func inOrderOf(version []branch, path string) bool {
 	met := slices.DeleteFunc([]byte(path), func(role byte) bool { return numberOf(version, role) < 0 })
 	return slices.IsSortedFunc(met, func(a, b byte) int { return cmp.Compare(numberOf(version, a), numberOf(version, b)) })

@@ -51,7 +51,7 @@ type simulatedMoves struct {
 	lasting *swapbackend.Backend         // backend of the second dispatcher
 }
 
-// join connects a new process to both backends, and tells it which one each log is on. The caller must hold m.mu.
+// join connects a new process to both backends, and tells the process where each log is. The caller must hold m.mu.
 func (m *simulatedMoves) join(b backend.Backend) *swapbackend.Backend {
 	all := swapbackend.New(swapbackend.Config{Home: func(string) string { return "a" }})
 	for name, b := range map[string]backend.Backend{"a": b, "b": m.other.Connect()} {
@@ -119,7 +119,7 @@ func (m *simulatedMoves) end() {
 	_ = m.lasting.Close(ctx)
 }
 
-// move moves a log to a backend. Every process learns of each step of the move before the next step.
+// move moves a log to a backend. All processes learn of each stage of the move before the next stage begins.
 func (m *simulatedMoves) move(c *channel.Channel, to string) {
 	log, uid := c.Log(), c.Subscriptions[0].UID
 	for began := time.Now(); ; time.Sleep(max(100*time.Millisecond, time.Since(began)/16)) {

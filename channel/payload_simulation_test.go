@@ -146,7 +146,7 @@ func (p *simulatedPayloads) read(q *egress.Request) (egress.Result, bool) {
 	return egress.Result{}, true
 }
 
-// answer gives the reply to a large event the same data. At random, it reuses the payload or copies it to memory, disk or the store.
+// answer makes the reply carry a large event's data. At random, it reuses the payload or copies it to memory, disk or the store.
 func (p *simulatedPayloads) answer(res egress.Result, q *egress.Request) egress.Result {
 	if p == nil || !isLarge(q.Event) {
 		return res
@@ -215,7 +215,7 @@ func (p *simulatedPayloads) oldest(ctx context.Context, b backend.Backend) (time
 func (p *simulatedPayloads) check() {
 	t := p.s.T
 	t.Helper()
-	// p.strange lists dead letters without a payload. Each must be a duplicate of an event that finished, which frees the payload.
+	// p.strange lists dead letters without a payload. That is allowed only if another copy of the event finished and freed the payload.
 	for _, id := range p.strange {
 		if p.s.arrived[id]+p.s.dead[id] == 0 {
 			t.Errorf("seed %d: the payload of event %s was lost", p.s.seed, id)

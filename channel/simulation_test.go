@@ -448,8 +448,8 @@ func (s *simulation) run() {
 	s.check()
 }
 
-// crash raises s.again, the allowed number of duplicates, by the records that a crash now could redeliver. These are the records
-// that the process has received and not acked, and those whose delivery began before they were stored.
+// crash counts the records that a crash now could redeliver, and adds the count to s.again, the allowed number of duplicates.
+// These are the records that the process has received and not acked, and those whose delivery began before they were stored.
 func (s *simulation) crash() {
 	synctest.Wait()
 	back := s.inner.Held()
@@ -491,7 +491,7 @@ func (s *simulation) pauseSome() {
 	s.T.Helper()
 	var uids []string
 	for i := range s.length {
-		// With NoFaults, never pause an ordered step. That resets its events' attempt counts, which checkAttempts verifies.
+		// With NoFaults, never pause an ordered step. Pausing would reset its events' attempt counts, which checkAttempts verifies.
 		if s.r.IntN(4) == 0 && !(s.faults == NoFaults && s.table[i].Ordered) {
 			uids = append(uids, fmt.Sprint("u", i))
 		}

@@ -90,7 +90,7 @@ func resume(state []byte, size int64) hash.Hash {
 	return h
 }
 
-// blockIs reports whether block matches c's payload at offset at, a multiple of BlockSize.
+// blockIs reports whether the block matches c's payload at the given offset, which is a multiple of BlockSize.
 func blockIs(c *Claim, trailer []byte, at int64, block []byte) bool {
 	h := sha256.New()
 	if i := at / BlockSize; i > 0 {

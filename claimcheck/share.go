@@ -1,7 +1,7 @@
 package claimcheck
 
-// Besides its quota, which limits only incoming events, each namespace has a share of the store, which limits all its payloads.
-// The share is three quarters of the space that other namespaces do not use. Beyond that, the store is full for this namespace
+// Each namespace has two limits: its quota applies only to incoming events, and its share of the store to all its payloads. The
+// share is three quarters of the space that other namespaces do not use. Beyond its share, the store is full for this namespace
 // only. Notes (small named objects) are exempt, because runs need them in order to finish.
 
 // shareLeft returns how many bytes a namespace may add. The caller must hold u.mu. The result is meaningless if u.alone is nil.
@@ -40,7 +40,7 @@ type charge struct {
 	ended     bool  // stops the counting, since a store may still read after its Put has returned
 }
 
-// add charges n bytes. It returns a QuotaError if the namespace's share cannot hold them plus the following bytes still to come.
+// add charges n bytes. It returns a QuotaError if the namespace's share cannot hold them plus the bytes still to come ("following").
 func (c *charge) add(n, following int64) error {
 	u := c.usage
 	u.mu.Lock()

@@ -151,7 +151,7 @@ func sentTo(t *testing.T, edit func(*fixture), pods bool) (all []string) {
 	return all
 }
 
-// The routing slip sent to a sidecar holds each step's token and has a size limit, so long tokens must split the chain.
+// A sidecar's routing slip holds each step's token and has a size limit. With long tokens, the chain must therefore be split.
 func TestAChainWithLongTokensIsCut(t *testing.T) {
 	t.Parallel()
 	var names []string

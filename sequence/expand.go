@@ -40,8 +40,8 @@ func (p *Parallel) Expand() ([]Channel, []Subscription) {
 	return channels, subs
 }
 
-// filter returns the Subscription that calls the filter of branch i, if it has one, and forwards the events that pass to the
-// branch's channel. The branch's delivery spec does not apply to the filter.
+// filter returns the Subscription that calls branch i's filter, if any, and forwards accepted events to the branch's channel. The
+// branch's delivery spec does not apply to the filter.
 func (p *Parallel) filter(i int, branch *Destination) Subscription {
 	sub := Subscription{
 		Namespace:  p.Namespace,

@@ -114,7 +114,8 @@ type ChannelSpec struct {
 	History History
 	// Answers says whether callers and outer flows get the answers to the channel's events. nil: the configured default.
 	Answers *bool
-	// AwaitFlows makes a flow wait for the result of a step that is itself a flow or channel. Otherwise it ends at that step.
+	// AwaitFlows makes a flow wait for the result of a step that is itself a flow or channel. If false, the outer flow ends at
+	// that step.
 	AwaitFlows bool
 	// Partitions is the log's number of partitions, which dispatchers divide among them. Zero means the configured default.
 	Partitions int

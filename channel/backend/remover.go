@@ -2,21 +2,21 @@ package backend
 
 import "context"
 
-// Drained reports whether a log may be deleted. groups lists all of the log's groups, including those that other processes
-// created. It is nil if the backend cannot list them.
+// Drained reports whether a log may be deleted. Its argument lists all of the log's groups, including those that other processes
+// created. The list is nil if the backend cannot list groups.
 type Drained func(groups []string) (bool, error)
 
 // Remover is a Backend that can delete a log without losing a record that another process publishes concurrently. The interface
 // is optional: without it, a record stored between the Drained check and the deletion is lost.
 type Remover interface {
 	Backend
-	// DeleteIf blocks publishing to a log, calls drained, and deletes the log if drained returns true. It reports whether the log
-	// is gone. For a missing log it returns true without calling drained. log must not be a side log.
+	// DeleteIf blocks publishing to a log, calls drained(), and deletes the log if that returns true. It reports whether the log
+	// is gone. For a missing log it returns true without calling drained(). The log must not be a side log.
 	//
-	// The block is called a fence. It makes Publish fail with ErrSealed in every process, also for the log's partitions and side
-	// logs (even new ones). DeleteIf lifts the fence if it keeps the log. EnsureLog in any process lifts it too, so a dead
-	// process cannot leave a log fenced for good. A DeleteIf whose fence was lifted deletes nothing. Lifting a fence never undoes
-	// Seal.
+	// This block on writes is called a fence. It makes Publish fail with ErrSealed in every process, also for the log's
+	// partitions and side logs (even new ones). DeleteIf lifts the fence if the log is not deleted. EnsureLog in any process
+	// lifts the fence too, so a dead process cannot leave a log fenced for good. A DeleteIf whose fence was lifted deletes
+	// nothing. Lifting a fence never undoes Seal.
 	DeleteIf(ctx context.Context, log string, drained Drained) (gone bool, err error)
 }
 

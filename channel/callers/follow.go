@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck"
 )
 
-// Follow is for a client that posted a duplicate event: it makes c share the answer of first, who posted the original. accepted
-// is when the original was accepted. Follow returns the Call to use from now on, which is c itself on error.
+// Follow is for a client that posted a duplicate event. Given the original event's caller and acceptance time, it makes c share
+// that caller's answer. It returns the Call to use from now on, which is c itself on error.
 func (c *Call) Follow(ctx context.Context, first flow.Caller, accepted time.Time) (*Call, error) {
 	if first.ID == c.caller.ID {
 		return c, nil
@@ -27,8 +27,8 @@ func (c *Call) Follow(ctx context.Context, first flow.Caller, accepted time.Time
 	}
 	c.Close()
 	next := c.of.Resume(first)
-	// Let this request record that the event was accepted, in case the original request has not yet. But after NoteTTL, treat
-	// that as done: the answer may have expired, and a new record would make it look pending.
+	// Let this request record that the event was accepted, in case the original request has not done so yet. Skip that once
+	// NoteTTL has passed: the answer may have expired, and a new note would make it look as if it were still to come.
 	next.noted = time.Since(accepted) > claimcheck.NoteTTL
 	return next, nil
 }

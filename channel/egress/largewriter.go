@@ -11,8 +11,8 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
-// largeWriter is a connection that speeds up large request bodies, which net/http would copy in costly 32 KiB writes. It writes a
-// body that is in memory directly, and copies any other in larger chunks.
+// largeWriter is a connection that speeds up large request bodies, which net/http would copy in costly 32 KiB writes. In-memory
+// bodies are written directly, and other bodies are copied in larger chunks.
 type largeWriter struct{ *lingeringConn }
 
 // copySize is the chunk size for copying a body that is not in memory.

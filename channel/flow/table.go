@@ -40,7 +40,7 @@ type Durability uint8
 const (
 	// DurableCalls stores the result of each call before the run acts on it.
 	DurableCalls Durability = iota
-	// DurableStart stores a run only when it starts, waits or has worked for a long time. A crash repeats all later calls.
+	// DurableStart stores a run only when it starts, waits or has worked for a long time. A crash repeats all calls made since then.
 	DurableStart
 )
 
@@ -91,8 +91,8 @@ type Channel struct {
 	// Join is set on all channels of a Parallel whose branches are joined, and on the channel of a Trigger that joins several
 	// event types by key.
 	Join *join.Spec `json:",omitempty"`
-	// Partitions is the number of log partitions; 0 means one. Processes can read them in parallel even if the log is Ordered. It
-	// must cover all partitions that the channel ever had; see backend.Partition.
+	// Partitions is the number of log partitions; 0 means one. Processes can read them in parallel even if the log is Ordered.
+	// The number must include all partitions that the channel ever had; see backend.Partition.
 	Partitions int `json:",omitempty"`
 	// Replicas and Retention are passed to backend.Log.
 	Replicas  int           `json:",omitempty"`
@@ -111,8 +111,8 @@ type Channel struct {
 	// so only the periodic sweep deletes payloads. Apply a table with Shared set before creating such a group, and keep it set
 	// until the groups of all removed Subscriptions are deleted.
 	Shared bool
-	// Broker marks the channel of a Broker, whose events are routed to the channels whose Trigger names it. Its single
-	// Subscription has no Subscriber or Reply, and fans out the events that match several Triggers.
+	// Broker marks the channel of a Broker. Its events are routed to the channels that name it in their Trigger field. A Broker's
+	// channel has a single Subscription, without Subscriber or Reply, which fans out the events that match several Triggers.
 	Broker bool `json:",omitempty"`
 	// Trigger marks the channel of a Trigger. It has one Subscription, and receives events only from its Broker.
 	Trigger       *Trigger `json:",omitempty"`
@@ -146,7 +146,7 @@ type Subscription struct {
 	Namespace, Name string
 	// Step is the optional name given by the step's author, such as a Service name.
 	Step string `json:",omitempty"`
-	// SharesHost means that Step is only a guess, taken from a Service with the same host and port. It is then not displayed.
+	// SharesHost means that Step is only a guess, taken from a Service with the same host and port. Step is then not displayed.
 	SharesHost bool `json:",omitempty"`
 	// Subscriber is the step; nil sends every event straight to Reply.
 	Subscriber *egress.Target
@@ -156,8 +156,8 @@ type Subscription struct {
 	Workflow *Workflow `json:",omitempty"`
 	// Builtin, if set, is the kind of a step that the dispatcher runs itself, without Subscriber or Calls.
 	Builtin Kind `json:",omitempty"`
-	// AnswersWithin is how long the Subscriber may take, after responding with 202, to post its answer to a callback link. If it
-	// is 0, the Subscriber gets no link, and a 202 ends the flow.
+	// AnswersWithin is how long the Subscriber has to post its answer to a callback link after responding with 202. Zero means
+	// that the Subscriber gets no link, and a 202 ends the flow.
 	AnswersWithin time.Duration `json:",omitempty"`
 	// Reply and DeadLetter are nil when there is none.
 	Reply, DeadLetter *Destination
@@ -178,7 +178,7 @@ type Subscription struct {
 	// Part is the Subscription's role in a Sequence or Parallel. Events use it to find their step
 	// after the flow was edited.
 	Part Part `json:",omitzero"`
-	// Shadow, if set, also receives the Subscriber's events, so that their answers can be compared.
+	// Shadow, if set, also receives the Subscriber's events, so that its answers can be compared with the Subscriber's.
 	Shadow *Shadow `json:",omitempty"`
 
 	stepName string // cached result of StepName
@@ -198,8 +198,8 @@ func (s *Subscription) Limited() bool {
 	return s.Subscriber != nil && s.Subscriber.Limited()
 }
 
-// Apart reports whether the dispatcher must call the step itself, instead of letting a pod run it together with others. That is
-// so if the step is unrepeatable, has a Shadow that needs copies of its events, or may answer by callback.
+// Apart reports whether the step must be called by the dispatcher, and not by a pod that runs it together with other steps. That
+// is so if the step is unrepeatable, has a Shadow that needs copies of its events, or may answer by callback.
 func (s *Subscription) Apart() bool { return s.Unrepeatable || s.Shadow != nil || s.AnswersWithin > 0 }
 
 // PassesOn reports whether the subscription has no step: its events go to Reply as they are.

@@ -39,7 +39,7 @@ type body struct {
 	stream      bool // a body over maxInMemory is streamed to the payload store
 	more        bool // more of the body is still unread
 
-	endStoring func() // called by free if the payload is stored in the background; usually nil
+	endStoring func() // called by free(); nil unless the payload is stored in the background
 }
 
 func (b *body) free() {
@@ -236,8 +236,8 @@ func (x *exchange) store(e *event.Event, b *body) error {
 	return err
 }
 
-// beginStoring writes the data to the payload store. If the first step can start early, it returns as soon as the data has been
-// read, and the write finishes in the background.
+// beginStoring writes the data to the payload store. If the first step can start early, beginStoring returns as soon as the data
+// has been read, and the write finishes in the background.
 func (x *exchange) beginStoring(e *event.Event, b *body, in event.Incoming) (p event.Payload, err error) {
 	claims, ok := x.Payloads.(*channel.Claims)
 	if !ok || x.atLink || !x.Dispatcher.BeginsEarly(x.channel, e) || !b.upload.Take(disk.PartSize) {

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// The journal lists a consumed part only for Linger, but duplicates must be recognised for rememberFor, even after a restart. So
-// consumed parts are also saved in a memo. It consists of a version byte and one entry per part, oldest first:
+// The journal lists a consumed part only for the duration Linger, but duplicates must be recognised for the duration rememberFor,
+// even after a restart. So consumed parts are also saved in a memo. The memo has a version byte and one entry per part, oldest
+// first:
 //
 //	key (12 bytes) | id (8) | when it was consumed, unix ms (8)
 const (
@@ -38,14 +39,15 @@ func (j *Journal) recall(ctx context.Context) {
 	for text = text[1:]; len(text) >= memoEntry; text = text[memoEntry:] {
 		numbers := text[len(Key{}):]
 		r := ref{Key(text), ID(binary.BigEndian.Uint64(numbers))}
-		j.x.ended[r] = true // with true, a leftover record of this part is marked as consumed again (see index.unmarked)
+		// The value true means: if a leftover record of this part turns up, mark it as consumed again (see index.unmarked).
+		j.x.ended[r] = true
 		j.x.order = append(j.x.order, endedAt{r, int64(binary.BigEndian.Uint64(numbers[8:]))})
 	}
 	j.x.forget(time.Now())
 }
 
-// memorize writes the memo if parts were consumed since the last write. It writes every linger/2, so that a consumed part is in
-// the memo before it is trimmed from the journal. Only Trim calls it.
+// memorize writes the memo if parts were consumed since the last write. It writes every linger/2, so that a consumed part reaches
+// the memo before being trimmed from the journal. Only Trim calls memorize.
 func (j *Journal) memorize(ctx context.Context, linger time.Duration) {
 	if j.Memo == nil || time.Since(j.memo.written) < linger/2 {
 		return

@@ -9,8 +9,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// A workflow run may wait for several things at once. It therefore waits under its own key, its mailbox, and each signal (an
-// answer or event) for it is sent there. The run plus any one signal completes the join:
+// A workflow run may wait for several things at once. It therefore waits under a key of its own, called its mailbox. Each signal
+// (an answer or event) for the run is sent there. The run plus any one signal completes the join:
 //
 //	the run -----------------------------------------------> mailbox, slot 0
 //	the answer of a link or a flow ------------------------> mailbox, slot 1
@@ -66,7 +66,7 @@ func (ks Keys) All() iter.Seq[Key] {
 	}
 }
 
-// RunPart returns the part for a run that waits in its mailbox. The string wait must be different each time the run waits.
+// RunPart returns the part for a run that waits in its mailbox. The argument "wait" must be different each time the run waits.
 func RunPart(mailbox Key, wait, id string, listens Keys, now, until time.Time) Part {
 	return Part{
 		Key: mailbox, ID: newID(0, 2, string(RunRole), wait), Since: now, Deadline: until, Outcome: Arrived,
@@ -74,8 +74,8 @@ func RunPart(mailbox Key, wait, id string, listens Keys, now, until time.Time) P
 	}
 }
 
-// PartFor returns the part for an answer or event, to be stored under the key k. name identifies the run's wait that it is meant
-// for. source and id distinguish it from other parts for the same wait.
+// PartFor returns the part for an answer or event, to be stored under the key k. The name says which of the run's waits the part
+// is for. The source and id distinguish the part from others for the same wait.
 func PartFor(k Key, role Role, name Key, source, id string, sent, until time.Time) Part {
 	return Part{
 		Key: k, ID: newID(1, 2, name.String(), source, id), Since: sent, Deadline: until, Outcome: Arrived,
@@ -142,13 +142,14 @@ func (x *index) stopListening(h handle) {
 	}
 }
 
-// mustTake reports whether p must be accepted even if the journal is full, because losing it would leave a run waiting. others is
-// the number of parts that its key already has.
+// mustTake reports whether p must be accepted even if the journal is full, because losing p would leave a run waiting. The second
+// argument is the number of parts that p.Key already has.
 func (x *index) mustTake(p *Part, others int) bool {
 	switch p.Role {
 	case AnswerRole:
 		return true
-	case RunRole: // accept a woken run that waits again, because it only replaces its own leased part
+	// Accept a woken run that starts to wait again, because its new part only replaces its old, leased part.
+	case RunRole:
 		return x.leases[p.Key] != nil
 	case LetterRole:
 		return others < MaxPartsPerKey
@@ -166,7 +167,7 @@ func (j *Journal) Listeners(k Key) (mailboxes []Key) {
 	return mailboxes
 }
 
-// Post is like Add, but never returns a Claim. If the part ends a wait, Due is signalled. It returns false if the join is full.
+// Post is like Add, but never returns a Claim. If the part ends a wait, Due is signalled. Post returns false if the join is full.
 func (j *Journal) Post(ctx context.Context, p *Part, r *backend.Record) (taken bool, _ error) {
 	j.mu.Lock()
 	ended, full := j.insert(p, r)
@@ -181,8 +182,8 @@ func (j *Journal) Post(ctx context.Context, p *Part, r *backend.Record) (taken b
 	return true, err
 }
 
-// Widen adds to lease c the parts that have arrived under its key since it was taken. If c holds a run, and events for that run
-// are still on their way to its mailbox, Widen does nothing and returns false.
+// Widen extends lease c to the parts that have arrived under c's key since the lease was taken. If c holds a run, and events are
+// still on their way to that run's mailbox, Widen does nothing and returns false.
 func (j *Journal) Widen(c *Claim) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -88,8 +88,8 @@ func (w *Whole) Names(o Outcome) (names []string) {
 	return names
 }
 
-// Event returns the joined event without its data. Joining the same parts always gives the same event id. The argument by names
-// the attribute that holds the join key (Spec.By).
+// Event returns the joined event without its data. Joining the same parts always gives the same event id. The argument "by" is
+// the name of the attribute that holds the join key (Spec.By).
 func (w *Whole) Event(source, by string, now time.Time) *event.Event {
 	ids := []string{w.First.Key.String()}
 	for i := range w.Pieces {

@@ -37,7 +37,8 @@ const (
 	// defaultShare is a step's share, in bytes, if the size of the store is unknown.
 	defaultShare = 1 << 30
 
-	// Fractions of a step's dead letter capacity: a warning is logged at nearlyFull, and a paused step resumes under resumeBelow.
+	// Fractions of a step's dead letter capacity. A warning is logged when usage reaches nearlyFull. A paused step resumes when
+	// usage falls below resumeBelow.
 	nearlyFull  = 0.8
 	resumeBelow = 0.9
 )
@@ -49,8 +50,8 @@ var (
 	whole  = sizes{records: math.MaxInt64, bytes: math.MaxInt64}
 )
 
-// DeadLettersError reports that a step is paused because its dead letters fill their space. Room is that space and Bytes their
-// size, both in bytes. Bytes is 0 while the size is still being measured after startup.
+// DeadLettersError reports that a step is paused because its dead letters have used up their space. Room is the capacity and
+// Bytes is the amount used, both in bytes. Bytes is 0 while usage is still being measured after startup.
 type DeadLettersError struct{ Bytes, Room int64 }
 
 func (e *DeadLettersError) Error() string {
@@ -93,7 +94,7 @@ func (k *kept) stored(name string, bytes int64) {
 	}
 }
 
-// taken accounts for a removed dead letter. If its step is paused, it triggers a new check, at most once per second.
+// taken accounts for a removed dead letter. If the step is paused, the log is checked again, at most once per second.
 func (k *kept) taken(name string, bytes int64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -112,7 +113,7 @@ func (k *kept) wakeChecker() {
 	}
 }
 
-// step returns by how many bytes a log's dead letters grow before they are checked.
+// step returns how many bytes a dead letter log may grow before it is checked again.
 func (k *kept) step() int64 {
 	if limit := k.limits.Load().Bytes; limit > 0 {
 		return limit / limitStep
@@ -120,7 +121,7 @@ func (k *kept) step() int64 {
 	return DefaultDeadLetterBytes / limitStep
 }
 
-// run checks dead letters that have grown or may be too old, until Fetching ends.
+// run checks the dead letter logs that have grown or may hold expired letters, until the context Fetching ends.
 func (k *kept) run() {
 	ctx := k.store.Fetching
 	for {
@@ -144,7 +145,7 @@ func (k *kept) run() {
 	}
 }
 
-// checked records when a log was checked. A failed check is retried soon.
+// checked records that a log was just checked. If the check failed ("well" is false), the log is checked again soon.
 func (k *kept) checked(name string, well bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -179,13 +180,13 @@ func (k *kept) due() (names []string, next time.Duration) {
 		l.grown, l.checked = 0, time.Now()
 		names = append(names, name)
 	}
-	// Measure short logs first, since their steps stay paused until then.
+	// Measure short logs first, because a step stays paused until its log has been measured.
 	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(k.logs[a].uncounted, k.logs[b].uncounted) })
 	return names, max(next, time.Second)
 }
 
-// check removes a log's dead letters that are too old or exceed the configured size limit. Without a size limit, it pauses the
-// step when its share is full.
+// check removes a log's dead letters that are too old or exceed the configured size limit. If no size limit is set, it pauses the
+// step once the dead letters fill the step's share of the store.
 func (k *kept) check(ctx context.Context, name string) error {
 	log, uid, _, _ := backend.ParseSideLog(name)
 	lag, err := k.store.Backend.Lag(ctx, name, uid)
@@ -257,8 +258,8 @@ func (k *kept) share(ctx context.Context, log string) (int64, error) {
 	return max(DefaultDeadLetterBytes, store/lettersPart/max(minSharers, sharers)), nil
 }
 
-// size estimates a log's size in bytes, normally from the records that this process has seen. If it has seen too few, and the log
-// could be near its capacity of room bytes, it reads a sample.
+// size estimates a log's size in bytes, normally from the records that this process has seen. It reads a sample instead if those
+// records are too few and the log could be near its capacity ("room", in bytes).
 func (k *kept) size(ctx context.Context, name string, records, room int64) (int64, error) {
 	k.mu.Lock()
 	l := k.log(name)
@@ -278,7 +279,8 @@ func (k *kept) fewestToFill(room int64) int64 {
 	return room / int64(max(1, k.store.Backend.Limits().MaxRecordBytes))
 }
 
-// count returns the size in bytes of a log with the given number of dead letters. It reads up to limit, and extrapolates the rest.
+// count returns the size in bytes of a log with the given number of dead letters. At the given limit it stops reading, and
+// extrapolates.
 func (k *kept) count(ctx context.Context, name string, letters int64, limit sizes) (int64, error) {
 	var s sizes
 	for rec, err := range records.All(ctx, k.store.Backend, name, backend.Position{}) {
@@ -303,8 +305,8 @@ func (k *kept) count(ctx context.Context, name string, letters int64, limit size
 // errEnough stops prune at the first dead letter that may stay.
 var errEnough = errors.New("the other dead letters are kept")
 
-// prune removes a log's oldest dead letters until none is older than keep and the log is within its size limit. It takes the
-// number and total bytes of the dead letters, and returns what remains of both.
+// prune removes a log's oldest dead letters until none exceeds the given age and the log is within its size limit. It takes the
+// number and total bytes of the dead letters, and returns the updated values.
 func (k *kept) prune(ctx context.Context, name string, letters, size int64, keep time.Duration) (int64, int64, error) {
 	limit, gone, counted := k.limits.Load().Bytes, 0, false
 	err := k.store.Sides.Carry(ctx, name, records.Options{}, func(ctx context.Context, rec *backend.Delivery) (err error) {
@@ -367,8 +369,8 @@ type carrier interface {
 	CarryHeld(ctx context.Context, l backend.Log, group, purpose string) error
 }
 
-// carryHeld helps a log move to another backend by transferring the backlog of a step that is paused for its dead letters.
-// Otherwise the move would block until the step resumes.
+// carryHeld transfers a step's backlog to the backend that its log is moving to, if the step is paused because of its dead
+// letters. Without this, the move would block until the step resumes.
 func (st *Store) carryHeld(ctx context.Context, log, uid string) error {
 	b, ok := st.Backend.(carrier)
 	if !ok {

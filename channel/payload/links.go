@@ -20,7 +20,7 @@ import (
 //	event with data    <---Returned---- dataref: link, data <------' (attributes copied)
 
 // dataref is the CloudEvents attribute that holds a link to the event's data. referenceField is an HTTP header that tells the
-// receiver that Sidestep made the link, and not a client.
+// receiver that the link comes from Sidestep rather than from a client.
 const (
 	dataref        = "dataref"
 	referenceField = "sidestep-claim"
@@ -33,7 +33,7 @@ type link struct {
 }
 
 // ByReference replaces e's payload with a link. It returns the new event, the link and extra request headers. If the data must be
-// sent by value, it returns e unchanged.
+// sent by value, e is returned unchanged.
 func (c *Claims) ByReference(ctx context.Context, e *event.Event) (*event.Event, string, []event.Attribute, error) {
 	p, ok := e.Payload.(*claimed)
 	// Send e unchanged if no link can be made, or if the link would overwrite a dataref that the client set.
@@ -81,8 +81,8 @@ type Handed struct {
 }
 
 // Returned removes our link from a step's answer, because later steps must not read a payload meant only for this step. If the
-// answer has the link but no data, it gets the linked payload as its data. A dataref that was already on the event, or that is
-// not ours, is kept.
+// answer has the link but no data, the linked payload becomes its data. A dataref attribute is kept if it was already on the
+// event, or is not our link.
 func (c *Claims) Returned(ctx context.Context, reply *event.Event, to Handed) (*event.Event, error) {
 	if c == nil || reply == nil {
 		return reply, nil
@@ -154,7 +154,7 @@ func (c *Claims) linked(ref string) (claimcheck.Claim, error) {
 	return claim, err
 }
 
-// copied stores a copy of a linked payload. The original belongs to another event, and is deleted with it.
+// copied stores a copy of a linked payload, because the original belongs to another event and will be deleted with that event.
 func (c *Claims) copied(ctx context.Context, claim claimcheck.Claim, owner string) (event.Payload, error) {
 	from, err := c.room.OpenRanges(ctx, claim)
 	if err != nil {

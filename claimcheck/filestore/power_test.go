@@ -127,7 +127,7 @@ func (f *poweredFile) Sync() error {
 	return nil
 }
 
-// restore copies what survived the power failure to another folder. If all is true, unsynced directory entries survive too,
+// restore copies what survived the power failure to another folder. If "all" is set, unsynced directory entries survive too,
 // because a disk may write them at any time.
 func (p *powered) restore(t *testing.T, from, to string, all bool) {
 	t.Helper()

@@ -137,7 +137,7 @@ func (r *reader) whyGone() error {
 	return fmt.Errorf("%w: its chunks are lost", claimcheck.ErrNotFound)
 }
 
-// seek moves the reader as close as it can to chunk k of n, never past it. entry is the stream sequence of the metadata.
+// seek moves the reader as close as possible to chunk k of n, without overshooting. "entry" is the metadata's stream sequence.
 func (r *reader) seek(k, n, entry uint64) error {
 	first, err := r.message(1)
 	if err != nil {
@@ -167,8 +167,7 @@ func (r *reader) seek(k, n, entry uint64) error {
 	return nil
 }
 
-// pending returns the number of chunks at or after seq. certain is false if the count came from a replica other than the leader,
-// which may lag.
+// pending returns the number of chunks at or after seq. The bool is false if the count came from a follower replica, which may lag.
 func (r *reader) pending(seq uint64) (n uint64, certain bool, _ error) {
 	ctx, cancel := context.WithTimeout(r.ctx, r.s.timeout)
 	defer cancel()

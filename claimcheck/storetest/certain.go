@@ -20,7 +20,7 @@ import (
 // readers is the number of goroutines that readWhile starts.
 const readers = 4
 
-// readWhile calls check repeatedly from several goroutines, until work returns or check fails.
+// readWhile calls check() repeatedly from several goroutines, until work() returns or a check fails.
 func readWhile(t *testing.T, work func(), check func(round int) error) {
 	t.Helper()
 	var done atomic.Bool

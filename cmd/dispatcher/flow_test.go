@@ -100,7 +100,7 @@ func (r *trial) begin(t *testing.T, yaml, data string, events, clients int) {
 // progress returns the number of accepted events plus the number that have reached the last step.
 func (r *trial) progress() int { return int(r.count.Load()) + r.end.reached() }
 
-// moments returns n random numbers below limit, in ascending order. Tests inject a fault when progress reaches each one.
+// moments returns n random numbers below limit, in ascending order. Tests inject a fault when r.progress() reaches each number.
 func (r *trial) moments(n, limit int) []int {
 	m := make([]int, n)
 	for i := range m {

@@ -102,7 +102,7 @@ func (s *Set) eject(m *member, now time.Duration) {
 	if h.ejected(now) || countEjected(all, now)+1 > mayEject(len(all.candidates), cfg.MaxShare) {
 		return
 	}
-	// Forgive one earlier ejection for each healthy interval since the last one, which shortens this ejection.
+	// Forgive one earlier ejection for each healthy interval since the last ejection. That shortens the new ejection.
 	if last := time.Duration(h.until.Load()); h.times > 0 {
 		h.times = max(0, h.times-int((now-last)/cfg.Interval))
 	}
@@ -113,7 +113,7 @@ func (s *Set) eject(m *member, now time.Duration) {
 	}
 	h.until.Store(int64(now + d))
 	s.sweep.ejected.Store(max(s.sweep.ejected.Load(), int64(now+d)))
-	// Leave the failure count one below the limit, so that a single failure after its return ejects the replica again.
+	// Leave the failure count one below the limit, so that once the replica is back, a single failure ejects it again.
 	h.consecutive.Store(int32(max(0, cfg.ConsecutiveFailures-1)))
 	if s.b.cfg.Ejected != nil {
 		s.b.cfg.Ejected(m.id, d)
@@ -173,7 +173,7 @@ func countEjected(t *tier, now time.Duration) (n int) {
 	return n
 }
 
-// mayEject returns how many of n replicas may be ejected at once: never all of them, but otherwise at least one.
+// mayEject returns how many of n replicas may be ejected at once. That is never all of them, and at least one if n > 1.
 func mayEject(n int, share float64) int {
 	return min(max(1, int(share*float64(n))), n-1)
 }

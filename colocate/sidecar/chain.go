@@ -45,7 +45,8 @@ type chain struct {
 // position records a chain's progress.
 type position struct {
 	at, end int // index of the next step to run, and of the first step not to run
-	// event is the next step's input, or the final event once the chain has ended. It is kept until the step has fully answered.
+	// event is the next step's input, which is kept until that step has fully answered. Once the chain has ended, it is the final
+	// event.
 	event *event.Event
 	first bool    // whether event is still the one from the request
 	order []uint8 // indexes in slip.calls of the steps chosen so far; only used with Slip.Choose
@@ -136,7 +137,7 @@ func (c *chain) run(ctx context.Context) error {
 	return nil
 }
 
-// mayCall takes a slot at the step and returns 0, or returns the reason why the chain must stop before the step.
+// mayCall tries to take a slot at the step. It returns 0 on success, and otherwise the reason why the chain must stop there.
 func (c *chain) mayCall(ctx context.Context, call *call) wire.Reason {
 	if c.relay.early != nil {
 		return 0 // relay.Offer has already made the checks below, taken a slot and started the call
@@ -184,7 +185,8 @@ func (c *chain) needsCheckpoint(p *position, risk time.Duration) bool {
 	return c.limits.Budget >= 0 && risk >= c.limits.Budget || time.Until(p.event.DeliverAt()) > 0
 }
 
-// away records that the step accepts no connections or the pod is stopping. The returned reason lets another pod take over.
+// away records that the step accepts no connections, or that the pod is stopping. It returns wire.Overload, so that another pod
+// can take over.
 func (c *chain) away(why error) wire.Reason {
 	c.outcome.Seen = wire.Seen{Away: true, Error: why.Error()}
 	return wire.Overload
@@ -231,8 +233,8 @@ func (c *chain) call(ctx context.Context, call *call) (egress.Result, wire.Timin
 	return res, t
 }
 
-// send calls the step with the current event. If the call has already begun, because the previous step's answer was streamed to
-// it, send only waits for the result. link is the URL of the payload file, if the step gets the data by reference.
+// send calls the step with the current event. It only waits for the result if the call has already begun, as happens when the
+// previous step's answer is streamed. If the step gets the data by reference, the returned link is the URL of the payload file.
 func (c *chain) send(ctx context.Context, call *call, now time.Time) (_ egress.Result, link string) {
 	// Advance the trace context even if the call has already begun, because relay.Offer advanced only a copy of it.
 	e, extra := c.traced(), call.extra

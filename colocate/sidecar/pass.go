@@ -116,7 +116,7 @@ func (s *Server) full(ctx *fasthttp.RequestCtx) {
 	notSent(ctx, "all places are taken")
 }
 
-// notSent refuses a request and marks it as unseen by the step, so that it can be retried even if the step must not run twice.
+// notSent refuses a request and marks it as never sent to the step, so that a retry is safe even if the step must not run twice.
 func notSent(ctx *fasthttp.RequestCtx, why string) {
 	respond(ctx, http.StatusServiceUnavailable, why)
 	ctx.Response.Header.Set(egress.NotSentHeader, "true")

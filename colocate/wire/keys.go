@@ -25,7 +25,7 @@ type KeyStep struct {
 // String returns the step as it is appended to a KeysHeader.
 func (s KeyStep) String() string { return ";" + s.Identity + "." + s.Exit }
 
-// Key returns the step's Idempotency-Key in a scope, or "" if it gets none.
+// Key returns the step's Idempotency-Key within the given scope, or "" if the step gets no key.
 func (s KeyStep) Key(of string) string {
 	if s.Identity == "" || of == "" {
 		return ""

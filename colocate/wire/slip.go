@@ -19,13 +19,13 @@ type Slip struct {
 	// Expires is the expiry time, in whole seconds. If zero, the slip expires Lifetime after it is signed.
 	Expires time.Time
 	// Entering asks the sidecar to return the last step's input along with the final event. That input becomes the dead letter if
-	// delivering the final event fails. It is omitted if it is the request's own event. If it is too large to return, the chain
-	// stops before the last step.
+	// delivering the final event fails. The input is omitted if it is the event that came with the request. If the input is too
+	// large to return, the chain stops before the last step.
 	Entering bool
 	// Discard means that the last step's answer is not needed, and is not sent back.
 	Discard bool
-	// Choose routes each answer to the step whose If conditions it matches, instead of to the next step in the list. Each step
-	// runs at most once, and the chain ends when none matches. It requires Handshake.Chooses.
+	// Choose routes each answer to the step whose conditions (Step.If) it matches, instead of to the next step in the list. Each
+	// step runs at most once, and the chain ends when no step matches. Choose requires Handshake.Chooses.
 	Choose bool
 	// Steps has between 1 and MaxSteps entries, with distinct UIDs.
 	Steps []Step
@@ -47,7 +47,7 @@ type Step struct {
 	Authorization string
 	// Timeout limits the attempt. If zero, the sidecar's default of 10 min applies.
 	Timeout time.Duration
-	// Reference means that the step gets a payload that is not in memory as a file, and may answer with a file.
+	// Reference means that payloads that are not in memory are passed to the step as files. The step may also answer with a file.
 	Reference bool
 	// TLS is true if the step's address is https. It is only set for sidecars that are themselves reached over TLS.
 	TLS bool
@@ -140,8 +140,8 @@ func (s *Step) wrong() string {
 	return ""
 }
 
-// printable reports whether s is printable ASCII without spaces, and least to most bytes long. Such a string is safe to put into
-// an HTTP request line or header.
+// printable reports whether s is printable ASCII without spaces, with a length in [least, most]. Such a string is safe to put
+// into an HTTP request line or header.
 func printable(s string, least, most int) bool {
 	if len(s) < least || len(s) > most {
 		return false
@@ -191,8 +191,7 @@ func hasFragment(path string) bool {
 	return false
 }
 
-// append appends the part of a slip that is signed: strings with their length
-// before them, numbers as uvarints.
+// append appends the signed part of the slip to dst. Strings are length-prefixed, and numbers are uvarints.
 func (s *Slip) append(dst []byte) []byte {
 	str := func(v string) { dst = append(binary.AppendUvarint(dst, uint64(len(v))), v...) }
 	num := func(v uint64) { dst = binary.AppendUvarint(dst, v) }

@@ -192,7 +192,7 @@ func (r *release) schemas() error {
 	return nil
 }
 
-// renew recreates dir as an empty directory. To protect unrelated files, it deletes only a dir with a release's checksum file.
+// renew recreates dir as an empty directory. To protect unrelated files, it deletes dir only if dir has a release's checksum file.
 func renew(dir string) error {
 	files, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {

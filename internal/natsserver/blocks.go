@@ -35,7 +35,7 @@ type blocks struct {
 	stored                  *server.StorageUpdateHandler
 	syncAlways, syncOnFlush *atomic.Bool
 	// oldest is the index of the first block that may have unsynced writes. shared is true while the stream relies on us to sync.
-	// Changing either requires both syncing and mu.
+	// To change either field, hold both mutexes (syncing and mu).
 	oldest uint32
 	shared bool
 }
@@ -73,8 +73,9 @@ func (b *blocks) mayShare() bool {
 	return b.mayShareLocked()
 }
 
-// mayShareLocked reports whether the stream can safely share syncs. It cannot if a new message evicts an old one, as in the
-// catalog, because the removal could reach the disk first. Nor can it with atomic batches, which change the sync mode themselves.
+// mayShareLocked reports whether the stream can safely share syncs. Sharing is unsafe if a new message evicts an old one, as in
+// the catalog, because the removal could reach the disk first. It is also unsafe with atomic batches, which change the sync mode
+// themselves.
 func (b *blocks) mayShareLocked() bool {
 	c := b.config
 	return b.options.SyncAlways && !b.options.AsyncFlush && c.Replicas == 1 && !c.AllowAtomicPublish &&
@@ -108,7 +109,7 @@ func (b *blocks) takeOver() {
 	}
 }
 
-// afterStoring registers do to be called for each message that the stream stores from now on.
+// afterStoring registers a callback for each message that the stream stores from now on.
 func (b *blocks) afterStoring(do func(sequence uint64)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -25,8 +25,8 @@ import (
 // ahead of a stream that lost unconfirmed messages. The server corrects the latter at startup
 // (consumer.reconcileStateWithStream).
 
-// tendInterval is how often ShareSyncs looks for new streams and for unsynced deletions. Until it is found, a new stream syncs
-// every write itself.
+// tendInterval is how often ShareSyncs looks for new streams and for unsynced deletions. A new stream syncs every write itself
+// until ShareSyncs finds it.
 const tendInterval = 250 * time.Millisecond
 
 // powerCutVersions lists the server versions that have passed the store's tests with SIDESTEP_LONG=1. Even a patch release could
@@ -72,7 +72,7 @@ type tended struct {
 	positions *positions
 }
 
-// tend switches new streams to shared syncs and maintains the known ones. It returns both kinds, keyed by fileStore address.
+// tend switches new streams to shared syncs, and maintains the known streams. It returns all of these, keyed by fileStore address.
 func tend(s *server.Server, known map[unsafe.Pointer]tended, log *slog.Logger) map[unsafe.Pointer]tended {
 	all := make(map[unsafe.Pointer]tended, len(known))
 	for _, stream := range fileStreamsOf(s) {

@@ -66,7 +66,8 @@ func TestADeletedFlowIsHeldForItsEventInAnInnerFlow(t *testing.T) {
 	}
 }
 
-// An event is stored for its next step before its old record is acked. If the flow stops in between, both records count as one event.
+// An event is stored for its next step before its old record is acked. If the flow stops in between, the two records must be
+// counted as a single event.
 func TestAHeldEventWithTwoRecordsCountsOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -45,20 +45,20 @@ func (p *progress) report(format string, v ...any) {
 	}
 }
 
-// end turns off the "still starting" messages. Without this, creating channels in a later reload would log them again.
+// end turns off the "still starting" messages, which would otherwise reappear when a later reload creates channels.
 func (p *progress) end() { p.next.Store(math.MaxInt64) }
 
-// reading records how many bytes of its log the embedded server has read.
+// reading reports how many bytes of its log the embedded server has read so far.
 func (p *progress) reading(read, of int64) {
 	const mib = 1 << 20
 	p.report("about %d of %d MiB of the log read", read/mib, of/mib)
 }
 
-// ensuring records for how many channels the logs have been created.
+// ensuring reports how many channels have their logs so far.
 func (p *progress) ensuring(done, of int64) { p.report("%d of %d channels have their logs", done, of) }
 
-// begin applies the files for the first time. A backend may time out when it creates thousands of channels at once, so begin
-// retries for as long as each attempt completes more channels than the last.
+// begin applies the files for the first time. A backend may time out when it creates thousands of channels at once, so this is
+// retried for as long as each attempt completes more channels than the last.
 func (p *process) begin(ctx context.Context) error {
 	return retryWhileProgressing(ctx, p.reconciler.ensured.Load, func() error {
 		err := p.reload(ctx, p.set)
@@ -69,7 +69,7 @@ func (p *process) begin(ctx context.Context) error {
 	})
 }
 
-// retryWhileProgressing calls try again after each timeout, as long as the value of done keeps growing.
+// retryWhileProgressing calls try() again after each timeout, as long as the result of done() keeps growing.
 func retryWhileProgressing(ctx context.Context, done func() int64, try func() error) error {
 	for best := int64(-1); ; {
 		err := try()

@@ -59,9 +59,9 @@ func (l *reconciler) poll(ctx context.Context) error {
 	return errors.Join(err, l.repair(ctx))
 }
 
-// removalsThatCanEnd returns the removed channels and subscriptions that may be deleted once drained. With a shared key, it
-// leaves out the removed branches of a Parallel that still exists. A process with older files may still accept events for them,
-// and writes cannot be blocked for a single consumer group. Such branches are deleted along with their Parallel.
+// removalsThatCanEnd returns the removed channels and subscriptions that may be deleted once drained. If processes share a key,
+// the removed branches of an existing Parallel are left out, and are deleted only along with that Parallel. The reason is that a
+// process with older files may still accept events for those branches, and writes cannot be blocked for a single consumer group.
 func (s *state) removalsThatCanEnd() []removal {
 	removals := s.removals()
 	if s.shared == nil || len(removals) == 0 {
@@ -81,7 +81,8 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 	counting, endCount := l.counting.begin(ctx)
 	// Side logs are listed at most once per round.
 	sides := sync.OnceValues(func() ([]string, error) { return sideLogs(counting, l.backend) })
-	// Check for senders on old tables before counting events. In the other order, one could store an event and finish unnoticed.
+	// Check for senders that still use old tables before counting events. In the other order, such a sender could store an event
+	// and finish between the two checks.
 	observed, epoch := l.dispatcher.ObservedOf(logsOf(removals)...), l.dispatcher.Epoch()
 	flows := remover.FlowsOf(&l.state.Table)
 	facts, errs := make([]remover.Facts, len(removals)), make([]error, len(removals))
@@ -111,7 +112,8 @@ func (l *reconciler) advance(ctx context.Context, removals []removal) error {
 		}
 	}
 	needed := flows.Needed(busy...)
-	for i, r := range removals { // Also keep channels with events in flows that they called. This reads records, so do it last.
+	// Also keep a channel whose events are still in a nested flow. This check reads records, so do it last.
+	for i, r := range removals {
 		log := r.channel.LogName()
 		if needed[log] || !r.callsFlows() || flows.Lives(log) || r.isDropped(facts[i]) {
 			continue
@@ -214,7 +216,8 @@ func (l *reconciler) hold(ctx context.Context, removals []removal) error {
 
 // setDeadlines sets the drain deadline of the removals, applies the resulting table, and saves the state.
 func (l *reconciler) setDeadlines(ctx context.Context, removals []removal, until time.Time) error {
-	var revived []*channel.Channel // stopped channels that resume; restore recreates their groups in case they were lost
+	// Stopped channels that now resume. l.restore recreates their groups, which may have been lost.
+	var revived []*channel.Channel
 	for _, r := range removals {
 		if l.state.Deadlines[r.key()] = until; r.state() == remover.Held {
 			revived = append(revived, r.channel)
@@ -244,9 +247,9 @@ func (r removal) groupsWith(foreign []string) []channel.Group {
 	return groups
 }
 
-// left counts the unacked records of r's consumer groups and of the groups in foreign, including those in side logs. list returns
-// the side logs and may be out of date, so a count of zero is double-checked with channel.BacklogOf. For a stopped join, only the
-// parts that still wait are counted, because nothing trims its journal.
+// left counts the unacked records of r's consumer groups and of the given foreign groups, including records in side logs. The
+// side logs come from list(), which may be out of date, so a count of zero is double-checked with channel.BacklogOf. Nothing
+// trims the journal of a stopped join, so only its waiting parts are counted.
 func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list func() ([]string, error)) (left int64, err error) {
 	groups := r.groupsWith(foreign)
 	sides, err := list()
@@ -291,8 +294,8 @@ func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list
 	return 0, nil
 }
 
-// remove deletes the given channels and subscriptions from the table and the backend. drop says which to delete even if they have
-// events. A flow that cannot be deleted completely is put back. stay is the number that were not deleted.
+// remove deletes the given channels and subscriptions from the table and the backend, and returns how many were not deleted.
+// Those for which drop() returns true are deleted even if they have events. A flow that cannot be deleted completely is put back.
 func (l *reconciler) remove(ctx context.Context, removals []removal, drop func(removal) bool) (stay int, _ error) {
 	if len(removals) == 0 {
 		return 0, nil
@@ -301,8 +304,8 @@ func (l *reconciler) remove(ctx context.Context, removals []removal, drop func(r
 	if err != nil {
 		return len(removals), err
 	}
-	// Wait briefly for deliveries that still use an older table. This only saves work: an event that reaches a log during its
-	// deletion is redelivered from where it was last stored.
+	// Wait briefly for deliveries that still use an older table. The wait is only an optimization: an event that reaches a log
+	// while the log is being deleted is redelivered from where the event was last stored.
 	reached, err := l.awaitObserved(ctx, removals, epoch)
 	if err != nil {
 		return len(removals), err
@@ -364,8 +367,8 @@ func (l *reconciler) noteDeleted(r removal, dropped bool) {
 	}
 }
 
-// awaitObserved waits briefly for tables older than epoch to go out of use. It returns the logs that can still be reached through
-// such a table.
+// awaitObserved waits briefly until no table older than the given epoch is in use. It returns the logs that can still be reached
+// through such a table.
 func (l *reconciler) awaitObserved(ctx context.Context, removals []removal, epoch uint64) (reached map[string]uint64, _ error) {
 	logs := logsOf(removals)
 	for try := 0; ; try++ {
@@ -380,8 +383,8 @@ func (l *reconciler) awaitObserved(ctx context.Context, removals []removal, epoc
 	}
 }
 
-// delete deletes r from the backend. A channel that has received events in the meantime is left in place, and gone is false.
-// foreign lists the consumer groups in r's log that only other processes know.
+// delete deletes r from the backend. If r is a channel that has received events in the meantime, it keeps r and returns gone ==
+// false. The result foreign lists the consumer groups in r's log that are known only to other processes.
 func (l *reconciler) delete(ctx context.Context, r removal, drop bool) (gone bool, foreign []string, err error) {
 	if r.sub != nil {
 		err := l.backend.DeleteGroup(ctx, r.channel.LogName(), r.sub.UID)
@@ -403,8 +406,8 @@ func (l *reconciler) delete(ctx context.Context, r removal, drop bool) (gone boo
 	return gone, foreign, err
 }
 
-// notifyDropped tells the callers and callback links that wait for r's events that those are dropped. A failure is only logged,
-// because dropping events may be the only way to free a full payload store.
+// notifyDropped tells waiting callers and callback links that r's events are dropped. A failure is only logged and does not stop
+// the drop, because dropping events may be the only way to free a full payload store.
 func (l *reconciler) notifyDropped(ctx context.Context, r removal) {
 	if l.tally.events(r) == 0 {
 		return

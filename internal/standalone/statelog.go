@@ -13,13 +13,13 @@ import (
 )
 
 // The logs on an external broker can outlive the data folder, for example in a container without a volume. So a copy of the state
-// is stored on the broker, in a state log. It omits the keys, since other clients may read and write there. A process that starts
-// without a state file takes over the copy of a process that has exited:
+// is stored on the broker, in a state log. The copy omits the keys, since the broker's other clients may read and write that log.
+// A process that starts without a state file takes over the copy left by a process that has exited:
 //
 //	sidestep.standalone/0   read by process A: the copy of its state
 //	sidestep.standalone/1   read by nobody: process B has ended; the next process that runs B's channels goes on from it
 //
-// A state log is ordered, so it has one active reader at a time, its leader. Only the leader may use the copy.
+// A state log is ordered, so it has one active reader at a time: the leader. Only the leader may use the state stored in the log.
 const (
 	// stateLogs is the name prefix of state logs. It cannot collide with a channel's log, because namespaces contain no dot.
 	stateLogs     = "sidestep.standalone/"
@@ -29,8 +29,8 @@ const (
 const (
 	// stateLogTimeout is the timeout of a request to the broker.
 	stateLogTimeout = 10 * time.Second
-	// probeTimeout limits the check that the broker is reachable. It is short, because the broker's client blocks during an
-	// outage, and only the timeout reveals it.
+	// probeTimeout limits the check that the broker is reachable. It is short because the broker's client blocks instead of
+	// failing, so an outage is noticed only when this timeout expires.
 	probeTimeout = 3 * time.Second
 )
 
@@ -73,7 +73,8 @@ func (l *stateLog) term() uint64 {
 // read returns the newest state copy, or nil if there is none. Only the log's leader may call it. Records that are not state
 // copies are acked and skipped.
 func (l *stateLog) read(ctx context.Context, logger *slog.Logger) (*stateCopy, error) {
-	// Allow deadReaderTimeout extra: the broker redelivers a dead reader's unacked state copy only once it notices the death.
+	// Add deadReaderTimeout, because the broker must notice that a reader has died before it redelivers that reader's unacked
+	// state copy.
 	ctx, cancel := context.WithTimeout(ctx, deadReaderTimeout+stateLogTimeout)
 	defer cancel()
 	lag, err := l.backend.Lag(ctx, l.name, stateLogGroup)

@@ -16,7 +16,7 @@ import (
 )
 
 // A flow changes from steps [a b c] to [a x y c], by way of a version that is read but never applied. That version must be
-// remembered, because only it shows whether b was removed or became y.
+// remembered, because nothing else shows whether b was removed or became y.
 func TestEditsThatAreAppliedTogetherStillTellWhichStepIsWhich(t *testing.T) {
 	t.Parallel()
 	for _, restart := range []bool{false, true} {

@@ -35,8 +35,8 @@ var (
 	charsetParameter = regexp.MustCompile(`(?i);\s*charset\s*=\s*["']?([^"';,\s]*)`)
 )
 
-// isText reports whether contentType denotes text. An unknown type counts as text if it has a charset. Known binary types never
-// do, because some servers add a charset to every file.
+// isText reports whether contentType denotes text. An unknown type counts as text if it has a charset. A known binary type never
+// counts as text, because some servers add a charset to every file.
 func isText(contentType string) bool {
 	mediaType, charset := mediaTypeOf(contentType), charsetOf(contentType)
 	return textType.MatchString(mediaType) || charset != "" && charset != "binary" && !fileType.MatchString(mediaType)
@@ -81,7 +81,7 @@ func encodingOf(charset string) encoding.Encoding {
 	return nil
 }
 
-// JSONType returns "application/json", adding the charset of contentType unless it is UTF-8.
+// JSONType returns "application/json", plus the charset of contentType if that charset is not UTF-8.
 func JSONType(contentType string) string {
 	if charset := charsetOf(contentType); !isUTF8(charset) {
 		return "application/json; charset=" + charset

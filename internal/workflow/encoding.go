@@ -13,8 +13,8 @@ func IsOtherCompression(coding string) bool {
 	return coding != "" && strings.TrimPrefix(strings.ToLower(coding), "x-") != "gzip" && compression.MatchString(coding)
 }
 
-// EncodingError returns the error for data that cannot be decompressed. Such data is rejected, because a run would otherwise pass
-// it on still compressed, but without its Content-Encoding header.
+// EncodingError returns the error for data that cannot be decompressed. Such data is rejected, because a run would otherwise
+// forward the compressed bytes without their Content-Encoding header.
 func EncodingError(coding string) *Error {
 	return validationError("the data has the content encoding %.40q, and cannot be inflated: have it sent uncompressed, or whole in gzip", coding)
 }

@@ -14,7 +14,7 @@ import (
 // shortList is the length below which caching anything about a list is not worthwhile.
 const shortList = 16
 
-// weight returns the number of steps that one comparison with data takes, and charges for one comparison.
+// weight charges the meter for one comparison with the given data, and returns that cost in steps.
 func (m *meter) weight(data any) (int, error) {
 	c := reading(data)
 	return c.steps, m.charge(c)
@@ -70,7 +70,7 @@ type lookups struct {
 // table maps the hash of a list item to the index of its first occurrence. On a collision, the next free key is used.
 type table map[uint64]int
 
-// position returns the first position of wanted in a list, nil if it is not there, or an error.
+// position returns the index of the first item that equals the wanted value, or nil if there is none. It may also return an error.
 func (m *meter) position(list []any, wanted any) any {
 	weight, err := m.weight(wanted)
 	if err != nil {
@@ -129,7 +129,7 @@ func (m *meter) slot(t table, list []any, data any, weight int) uint64 {
 	}
 }
 
-// hashOf returns the same hash for values that jq considers equal. So it hashes fractions as float64, which is how jq compares them.
+// hashOf returns the same hash for values that jq considers equal. jq compares fractions as float64, so they are hashed as float64.
 func hashOf(data any) (h uint64) {
 	mix := func(a, b uint64) uint64 { return maphash.Comparable(hashSeed, [2]uint64{a, b}) }
 	switch v := data.(type) {
@@ -168,7 +168,7 @@ type tails struct {
 	texts map[*byte][]byte
 }
 
-// plus returns a + b for long lists and strings. Otherwise it only charges the cost and returns nil, leaving the addition to jq.
+// plus returns a + b for long lists and strings. For other values it only charges the cost and returns nil, so that jq adds them.
 func (m *meter) plus(a, b any) any {
 	list, more := items(a), items(b)
 	text, _ := a.(string)
@@ -188,7 +188,7 @@ func (m *meter) plus(a, b any) any {
 	return unsafe.String(unsafe.SliceData(whole), len(whole)) // safe: these bytes are never written again
 }
 
-// extend concatenates a and b, in place if possible. each is the element size in bytes. It returns nil if m exceeds a limit.
+// extend concatenates a and b, in place if possible. It returns nil if m exceeds a limit. "each" is the element size in bytes.
 func extend[T any](m *meter, known *map[*T][]T, a, b []T, each int) []T {
 	const entryBytes = 96
 	whole, length := (*known)[&a[0]], len(a)+len(b)

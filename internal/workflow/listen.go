@@ -18,8 +18,8 @@ import (
 // values (correlate.from for the event, correlate.expect for the run). A filter therefore cannot use any other data of the run.
 //
 // Numbers are hashed as strings, because attributes are strings. A non-canonical number such as 7.0 yields two names. The "usual"
-// name uses the canonical form, so equal numbers match. The "written" name keeps the spelling; earlier releases know only that
-// one.
+// name uses the canonical form, so that equal numbers match. The "written" name keeps the original spelling, and is the only name
+// that earlier releases know.
 
 // Filter is the part of a listen task's filter that is evaluated on events. It is immutable and safe for concurrent use.
 type Filter struct {
@@ -154,8 +154,8 @@ func (f *Filter) Names(event Message, clock func() time.Time, gate Gate, giveWay
 // correlatable reports whether data is a text, a number or a boolean.
 func correlatable(data any) bool { return data != nil && !isContainer(data) }
 
-// waitNames hashes a filter and its correlation values into the key that matches events to waiting runs. The first key uses
-// canonical numbers (7 for 7.0). If a number is spelled differently, a second key uses that spelling.
+// waitNames hashes a filter and its correlation values into one or two keys, which match events to waiting runs. The first key
+// uses canonical numbers (7 for 7.0). If any number is not canonical, a second key uses the original spelling.
 func waitNames(f *Filter, values []any) []string {
 	usual, written := []any{f.Text}, []any{f.Text}
 	for _, data := range values {

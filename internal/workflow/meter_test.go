@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// stepClock returns a fake clock that advances by step for each step that r executes.
+// stepClock returns a fake clock that advances by the given duration for each step that r executes.
 func stepClock(r *Run, step time.Duration) func() time.Time {
 	return func() time.Time { return epoch.Add(time.Duration(r.meter.steps) * step) }
 }

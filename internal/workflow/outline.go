@@ -91,7 +91,7 @@ func casesOf(fields map[string]any) (all []Case) {
 	return all
 }
 
-// listed identifies a task by the list that contains it, such as "catch.do", and by its name, escaped as in a JSON pointer.
+// listed identifies a task by its enclosing list, such as "catch.do", and its name. The name is escaped as in a JSON pointer.
 type listed struct{ list, name string }
 
 // routeOf returns the chain of tasks from the root to the task at pointer. It returns nil for tasks inside a function.

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// Refusal is the HTTP response that caused an Error. Only a catch sees it. It is saved in a field that earlier releases ignore.
+// Refusal is the HTTP response that caused an Error. It is visible only in a catch, and is saved in a field that earlier releases
+// ignore.
 type Refusal struct {
 	Body   string            `json:"body,omitempty"`
 	Header map[string]string `json:"header,omitempty"`
@@ -15,7 +16,7 @@ type Refusal struct {
 // MaxRefusal bounds the body of a Refusal, in bytes.
 const MaxRefusal = 64 << 10
 
-// refusal returns an error if the response status is above highest, and nil otherwise.
+// refusal returns an error if the response status is above the given maximum, and nil otherwise.
 func (o *Outcome) refusal(highest int) error {
 	if o.Status <= highest {
 		return nil

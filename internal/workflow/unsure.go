@@ -16,7 +16,7 @@ func (r *Run) Doubt(e *Effect) {
 }
 
 // DoubtAll records that another process may have been executing the run up to the given time, so servers may still be processing
-// its calls. Every call that starts earlier than before + Patience is then marked Unsure, so that a 409 response is retried.
+// the run's calls. Until that time plus Patience, every new call is marked Unsure, so that a 409 response is retried.
 func (r *Run) DoubtAll(before time.Time) {
 	r.state.UnsureUntil = max(r.state.UnsureUntil, momentOf(before.Add(Patience)))
 }

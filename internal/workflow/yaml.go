@@ -15,7 +15,8 @@ type yamlReader struct {
 	lines     map[string]int // line of each field; nil if lines are not needed
 	remaining int            // bytes that may still be produced; aliases can expand a short text enormously
 	problems  Problems
-	// anchored caches the data of anchors for their aliases. If it is nil, each alias is read again to record its fields' lines.
+	// anchored caches each YAML anchor's data for reuse by aliases. If the map is nil, each alias is read again, to record the
+	// line numbers of its fields.
 	anchored map[*yaml.Node]any
 	memory   int // estimated memory of the resulting data
 }

@@ -76,8 +76,8 @@ type trigger struct {
 	flags feature.Flags
 }
 
-// withoutBroker records in the Trigger's status that its Broker is missing. Without a Broker the class is unknown, so Knative's
-// controller reports this too. Both use the same reason, so that neither overwrites the other's condition.
+// withoutBroker records in the Trigger's status that its Broker is missing. Without a Broker the broker class is unknown, so
+// Knative's controller reports this too. Both controllers use the same reason, so that neither overwrites the other's condition.
 func (w *trigger) withoutBroker(name string) {
 	const reason = "BrokerDoesNotExist"
 	if is := w.Status.GetCondition(eventingv1.TriggerConditionBroker); is == nil || is.Reason != reason {
@@ -154,7 +154,7 @@ func (w *trigger) delivery(b *eventingv1.Broker) *eventingduckv1.DeliverySpec {
 	return d
 }
 
-// filterMatches is False while a part of the filter can match no event. It is not part of Ready.
+// filterMatches is False while some part of the filter can never match an event. This condition does not affect Ready.
 const filterMatches apis.ConditionType = "FilterMatches"
 
 func (w *trigger) doubts(all []string) {
@@ -235,8 +235,8 @@ func (w *trigger) subscriber(ctx context.Context) error {
 	return nil
 }
 
-// deadLetterSink resolves the Trigger's dead letter sink. Like Knative's own Broker, it falls back to the Broker's sink even if
-// the Trigger has its own delivery spec.
+// deadLetterSink resolves the Trigger's dead letter sink. If the Trigger names none, the Broker's sink is used, even if the
+// Trigger has its own delivery spec. Knative's own Broker does the same.
 func (w *trigger) deadLetterSink(ctx context.Context, b *eventingv1.Broker) error {
 	w.Status.DeliveryStatus = eventingduckv1.DeliveryStatus{}
 	if d := w.Spec.Delivery; d != nil && d.DeadLetterSink != nil {

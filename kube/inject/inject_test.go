@@ -206,7 +206,8 @@ func TestRoomForClaims(t *testing.T) {
 	}
 }
 
-// Payload files may use only part of the pod's memory limit. They outlive a crash, so if they filled it, nothing could restart.
+// Payload files may use only part of the pod's memory limit. They outlive a crash, so if they used all the memory, no container
+// could restart.
 func TestAPodsOwnLimitHasRoomForMoreThanClaims(t *testing.T) {
 	for limit, want := range map[string]struct{ claims, memory, limit, of100Mi string }{
 		"64Mi":  {"16777216", "8388608", "64Mi", "33554432"},

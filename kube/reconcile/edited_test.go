@@ -33,7 +33,8 @@ func TestEachEditOfASequenceHasItsOwnMinute(t *testing.T) {
 		{time.Second, false, true, false},
 		{watch.EditMost, false, false, true}, // a second edit gets a fresh timeout
 		{watch.EditMost, false, false, false},
-		{time.Second, true, false, true}, // a changed step waits even past the timeout, or events would skip a step
+		// If a step has changed, events wait even past the timeout. Otherwise they would skip a step.
+		{time.Second, true, false, true},
 		{time.Second, true, true, false},
 	} {
 		if step.newStep {

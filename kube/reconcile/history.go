@@ -26,13 +26,13 @@ const (
 	historyName  = "sidestep-history"
 	historyClaim = "data-" + historyName + "-0"
 	historyPoll  = 3 * time.Second
-	// volumeTimeout is how long the history pod may wait for its first volume before it is stopped. It is below the five-minute
-	// timeout of Helm and Flux. The pod is restarted every volumeRetry, as many provisioners create volumes only for pending
-	// pods.
+	// volumeTimeout is how long the history pod may wait for its first volume before being stopped. This is less than the
+	// five-minute timeout of Helm and Flux. A stopped pod is restarted every volumeRetry, because many provisioners create
+	// volumes only for pending pods.
 	volumeTimeout = 3 * time.Minute
 	volumeRetry   = time.Hour
-	// historyStartedAnnotation is set on sidestep-state while the controller wants the history pod to run. If the StatefulSet
-	// then has 0 replicas, an operator has stopped it, perhaps to copy its volume.
+	// historyStartedAnnotation is set on sidestep-state while the controller wants the history pod to run. If it is set and the
+	// StatefulSet has 0 replicas, an operator has stopped the pod, perhaps to copy the volume.
 	historyStartedAnnotation = "sidestep.dev/history-pod-started"
 )
 
@@ -64,7 +64,8 @@ func (s *System) decideHistory(ctx context.Context, pod *historyPod) error {
 	if err != nil {
 		return err
 	}
-	if state.Empty() { // on a new installation, read config-sidestep directly, to decide before the first run starts
+	// On a new installation, read config-sidestep directly, so that history is turned on or off before the first run starts.
+	if state.Empty() {
 		state.Config, _ = watch.Config(settings) // ignore the error, which followConfig reports
 	}
 	off, err := s.provideHistoryPod(ctx, pod, cm, &state.Config.RunHistory)
@@ -109,7 +110,7 @@ func (s *System) whyNoHistory(ctx context.Context, h *manifest.RunHistory) (stri
 }
 
 // historyPod manages the pod that stores run history. The pod is scaled to 0 while it is not needed or has no volume, because a
-// pending pod would fail every upgrade that waits for its pods.
+// pod stuck in Pending would fail any upgrade that waits for all pods.
 type historyPod struct {
 	client    client.Client
 	namespace string
@@ -118,7 +119,7 @@ type historyPod struct {
 	unbound time.Time
 }
 
-// provideHistoryPod scales the history pod up or down. If the pod is needed but cannot run, off is the reason.
+// provideHistoryPod scales the history pod up or down. If the pod is needed but cannot run, the returned string says why.
 func (s *System) provideHistoryPod(ctx context.Context, p *historyPod, state *corev1.ConfigMap, h *manifest.RunHistory) (off string, err error) {
 	const otherwise = "; or set run-history.postgres in config-sidestep"
 	run := h.MaxBytes >= 0 && h.Postgres.URL == ""
@@ -145,8 +146,8 @@ func (s *System) provideHistoryPod(ctx context.Context, p *historyPod, state *co
 		scale.Spec.Replicas = replicas
 		return p.client.SubResource("scale").Update(ctx, set, client.WithSubResourceBody(scale))
 	}
-	// Set the annotation after scaling up, and delete it before scaling down. A crash in between then cannot leave it set with 0
-	// replicas, which would look as if an operator had stopped the pod.
+	// Set the annotation after scaling up, and delete it before scaling down. In the other order, a crash could leave the
+	// annotation set with 0 replicas, which would look as if an operator had stopped the pod.
 	started := metav1.HasAnnotation(state.ObjectMeta, historyStartedAnnotation)
 	switch {
 	case run && started:

@@ -24,8 +24,8 @@ const quotaPoll = time.Second
 // own measurements.
 type spent struct{ log, payloads bool }
 
-// Filled returns a Go channel that receives a namespace whenever it exhausts a quota or drops below it again. The namespace's
-// channels must then be reconciled.
+// Filled returns a Go channel that receives each namespace whose usage has just reached a quota or dropped below it again. That
+// namespace's SidestepChannels must then be reconciled.
 func (s *System) Filled() <-chan event.TypedGenericEvent[*corev1.Namespace] { return s.filled }
 
 // setQuotas applies the quotas of a configuration.

@@ -164,7 +164,7 @@ func (rb *Rollback) dispatchersReady(ctx context.Context) error {
 	return nil
 }
 
-// until calls do until it succeeds or ctx ends, and reports the reason for the wait.
+// until retries the given function until it succeeds or ctx ends, and reports the reason for the wait.
 func (rb *Rollback) until(ctx context.Context, do func(context.Context) error) error {
 	var said time.Time
 	for {

@@ -36,8 +36,8 @@ import (
 const stepPoll = time.Second
 
 // steps copies the annotations of each subscriber's object into status.positions, because dispatchers have no permission to read
-// those objects. It reports whether any changed. It fails only for a new subscription, which must not receive events before its
-// annotations are known.
+// those objects. It reports whether any annotations changed. It returns an error only for a new subscription, which must not
+// receive events before the annotations are known.
 func (w *work) steps(ctx context.Context) (changed bool, _ error) {
 	for i := range w.c.Status.Positions {
 		p := &w.c.Status.Positions[i]

@@ -16,7 +16,8 @@ import (
 const maxTraps = 4
 
 // traps sets a warning condition on the channel for likely configuration mistakes, such as a step without retries. It finds only
-// those that are visible in this one channel. Dispatchers log all of them, but flow authors rarely have access to that log.
+// the mistakes that are visible in this one channel. Dispatchers log all mistakes, but flow authors rarely have access to those
+// logs.
 func (w *work) traps() {
 	var reason trap.Kind
 	var texts []string

@@ -18,17 +18,18 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
-// The channels of a deleted Sequence or Parallel drain together. If any has events left, each of them is replaced by a "holding"
-// channel, which takes over its events, if any. Dispatchers use the holding channels to let the events finish the flow.
+// The channels of a deleted Sequence or Parallel drain together. If even one has events left, every channel is replaced by a
+// "holding" channel, which takes over any leftover events. Dispatchers use the holding channels to let the events finish the
+// flow.
 //
 // When a flow is shortened, the steps cut from its end are called "lost", and their channels drain until they are empty. If the
-// flow is lengthened again meanwhile, Knative needs the name of such a channel for a new one. To free the name, the events move
-// to a holding channel, and from there to the new channel.
+// flow is lengthened again meanwhile, Knative must create a new channel with the same name as a draining one. To free the name,
+// the events move to a holding channel, and from there to the new channel.
 
-// lostPoll is the poll interval for a step that was cut from a flow and still has events after the dispatch.drainOnDelete time.
+// lostPoll is the poll interval for a step that was cut from a flow and still has events once dispatch.drainOnDelete has elapsed.
 const lostPoll = 2 * time.Second
 
-// origin returns c.Name, or, if c holds the leftover events of another channel, the name of that channel.
+// origin returns the name of the channel whose leftover events c holds. For an ordinary channel it returns c.Name.
 func origin(c *v1alpha1.SidestepChannel) string {
 	if isHeld(c) {
 		return c.Annotations[adminapi.RemovedAnnotation]
@@ -117,7 +118,8 @@ func (w *work) flowIsHeld(ctx context.Context) (bool, error) {
 	return f.entrance == nil && len(f.held) > 0, err
 }
 
-// isNeeded reports whether w.c, an empty stand-in for a channel of a deleted flow, must stay because that flow still has events.
+// isNeeded reports whether w.c must stay because its deleted flow still has events. w.c is an empty stand-in for one of that
+// flow's channels.
 func (w *work) isNeeded(ctx context.Context) (bool, error) {
 	f, err := w.flow(ctx)
 	if err != nil || f.entrance != nil {
@@ -176,7 +178,7 @@ func (w *work) saveRetained(ctx context.Context, p *v1alpha1.Position) (done boo
 	return err == nil, err
 }
 
-// firstPosition returns the channel and the group of the first step, branch or filter of a flow, or nil if it was deleted.
+// firstPosition returns the channel and group of a flow's first step, branch or filter. If that was deleted, the channel is nil.
 func (w *work) firstPosition(ctx context.Context, part sequence.Part) (_ *v1alpha1.SidestepChannel, group string, _ error) {
 	var all v1alpha1.SidestepChannelList
 	if err := w.Client.List(ctx, &all, client.InNamespace(w.c.Namespace), client.UnsafeDisableDeepCopy); err != nil {
@@ -213,9 +215,9 @@ func (w *work) adoptLost(ctx context.Context) error {
 	return w.patch(ctx)
 }
 
-// keepsDraining decides how p, a step that was removed from a flow, goes on draining. growing means that other steps may still
-// send it events, because the removal is recent. stillLate means that its drain deadline has passed. A step that was cut from the
-// end of an existing flow has no deadline, and so is never late.
+// keepsDraining returns the drain state of p, a step that was removed from a flow. The result "growing" means that other steps
+// may still send events to p, because the removal is recent. stillLate means that p's drain deadline has passed. A step that was
+// cut from the end of an existing flow has no deadline, and so is never late.
 func (w *work) keepsDraining(ctx context.Context, p *v1alpha1.Position, recent, late bool) (growing, stillLate bool, _ error) {
 	name := nameOf(&p.Subscriber)
 	part := sequence.PartOf(w.c.Name, name)

@@ -108,7 +108,7 @@ func TestByHand(t *testing.T) {
 	}
 }
 
-// A key is trusted from one Overlap before it signs until one Overlap after, provided that Turn is called often enough.
+// Provided that Turn is called often enough, a key is trusted while it signs, and for the duration Overlap before and after.
 func TestWhatSignsIsAlwaysTrusted(t *testing.T) {
 	for seed := range uint64(50) {
 		rnd := rand.New(rand.NewPCG(seed, 1))

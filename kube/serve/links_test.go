@@ -9,7 +9,7 @@ import (
 	"knative.dev/eventing/pkg/apis/feature"
 )
 
-// transport-encryption may change at runtime, and new links must use the scheme that is then served.
+// The transport-encryption setting may change at runtime. New links must use the URL scheme that is served after the change.
 func TestLinksGoByTLSAloneWhileTheModeIsStrict(t *testing.T) {
 	var flags feature.Flags
 	g := &access{features: func() feature.Flags { return flags }}

@@ -158,7 +158,7 @@ func Run(ctx context.Context, c Config) (err error) {
 	return p.serve(ctx)
 }
 
-// inTime calls closing with a fresh timeout, even if ctx has already ended.
+// inTime calls the given function with a fresh timeout, even if ctx has already ended.
 func inTime(ctx context.Context, closing func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()

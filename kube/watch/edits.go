@@ -39,7 +39,7 @@ func (b *builder) edited(channels []*v1alpha1.SidestepChannel) map[string]bool {
 				changesSteps[flow] = changesSteps[flow] || ChangesStep(&p.Subscriber, now)
 			}
 			// A new last step may appear before the other steps change, so an edit from [a, b] to [a, x, b] briefly looks like
-			// [a, b, b]. Detect this by two steps having the same reply address.
+			// [a, b, b]. In that state two steps have the same reply address, so check for that.
 			if reply := [2]string{flow, now.ReplyURI.String()}; c.DeletionTimestamp.IsZero() {
 				if replies[reply] {
 					edited[flow], changesSteps[flow] = true, true

@@ -10,8 +10,8 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
-// parsed builds the table for a Sequence with the given steps, each in YAML's flow style. dispatch is the content of that section
-// of config-sidestep.
+// parsed builds the table for a Sequence with the given steps, each in YAML's flow style. The dispatch argument becomes the
+// "dispatch" section of config-sidestep.
 func parsed(t *testing.T, dispatch, template string, steps ...string) (*channel.Table, *manifest.Set) {
 	t.Helper()
 	text := "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: config-sidestep}\ndata: {dispatch: \"{" + dispatch + "}\"}\n" +

@@ -103,7 +103,7 @@ func (d *document) noteInMemory(at value) {
 	}
 }
 
-// templateType reads a template's API version and kind. It returns the zero value after reporting a problem.
+// templateType reads a template's API version and kind. If it reports a problem, it returns the zero value.
 func (d *document) templateType(v value, allowed ...string) sequence.Template {
 	versions := map[string]string{
 		sequence.SidestepKind: sequence.SidestepVersion,

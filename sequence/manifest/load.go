@@ -158,7 +158,7 @@ func (l *loading) unreadable(path string, err error) {
 
 func (l *loading) readFile(file string) { l.fetch(file, l.read) }
 
-// fetch reads a file and passes its content to take, unless the file was already read.
+// fetch reads a file and passes its content to the callback, unless the file was already read.
 func (l *loading) fetch(file string, take func(name string, data []byte)) {
 	abs, err := filepath.Abs(file)
 	if err != nil {
@@ -261,7 +261,7 @@ func jsonObjects(data []byte) (parts [][]byte) {
 	}
 }
 
-// yamlDocuments reads the YAML documents in data, a part of file. before is the number of lines that precede data.
+// yamlDocuments reads the YAML documents in one part of a file. "before" is the number of lines that precede that part.
 func (l *loading) yamlDocuments(file string, data []byte, before int) {
 	decoder := yaml.NewDecoder(bytes.NewReader(data))
 	var aliased aliases
@@ -314,8 +314,8 @@ var afterColon = regexp.MustCompile(`:\x{a0}`)
 // bareExpression matches an unquoted workflow expression that contains a colon, which YAML mistakes for a key.
 var bareExpression = regexp.MustCompile(`: \$\{.*: `)
 
-// cause looks for a common mistake that explains a YAML syntax error, on or next to the line near. It returns 0 and "" if it
-// finds none. Tabs are often valid, so it blames one only if the parser's message is about a bad character.
+// cause looks for a common mistake that explains a YAML syntax error, on or next to the given line. It returns 0 and "" if it
+// finds none. Tabs are often valid, so a tab is blamed only if the parser's message is about a bad character.
 func cause(text string, near int, message string) (line int, why string) {
 	character := strings.Contains(message, "start any token") || strings.Contains(message, "tab character")
 	for s := range strings.Lines(text) {

@@ -14,7 +14,7 @@ type File struct {
 	Data []byte
 }
 
-// Snapshot reads the files that Load would. Parse reports those that could not be read.
+// Snapshot reads the same files as Load. Read errors are reported later, by Snapshot.Parse.
 func (o Loader) Snapshot(paths []string) *Snapshot {
 	s := &Snapshot{options: o, loading: newLoading()}
 	for _, path := range paths {

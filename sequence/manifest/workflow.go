@@ -28,7 +28,7 @@ const (
 	channelKey = annotationPrefix + "channel"
 )
 
-// workflowFile is an Open Workflow Specification file. It becomes one channel and one Subscription, both named after it.
+// workflowFile is an Open Workflow Specification file. The workflow becomes one channel and one Subscription, which share its name.
 type workflowFile struct {
 	*workflow.Program
 	spec    sequence.ChannelSpec

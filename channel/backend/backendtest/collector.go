@@ -47,7 +47,7 @@ func (c *collector) receiveAndAck(ctx context.Context, sub backend.Subscription)
 	}
 }
 
-// join receives and acks records of sub in a goroutine, until leave is called.
+// join starts a goroutine that receives and acks sub's records until the returned function is called.
 func (c *collector) join(sub backend.Subscription) (leave func()) {
 	ctx, cancel := context.WithCancel(c.done)
 	var member sync.WaitGroup
@@ -95,7 +95,7 @@ func (c *collector) waitFor(ctx context.Context, n int) {
 	c.wait(ctx, n)
 }
 
-// collect receives and acks records until it has n distinct ids. The ids in seen count as already received.
+// collect receives and acks records until it has n distinct ids. The given ids count as already received.
 func (f *fixture) collect(sub backend.Subscription, n int, seen ...string) *collector {
 	f.Helper()
 	c := newCollector(f)

@@ -159,7 +159,8 @@ func doubleClose(f *fixture) {
 	if got := f.receive(next); idOf(got) != idOf(d) {
 		f.Errorf("received %s, want %s", idOf(got), idOf(d))
 	}
-	f.closeSub(sub) // a repeated Close must not release the record, which next now holds
+	// A repeated Close must not release the record, which now belongs to the next subscription.
+	f.closeSub(sub)
 	f.nothing(f.subscribe(b, log, "g"), "another member holds it")
 }
 

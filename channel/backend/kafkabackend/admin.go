@@ -53,7 +53,7 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log) (*logEntry, erro
 			return nil, err
 		}
 	}
-	var sides []*logEntry // if the log must be recreated, its old side logs, to attach to the new log
+	var sides []*logEntry // the old side logs to reattach, if the log must be recreated
 	if err == nil && e.Made {
 		// Check whether the topic was deleted externally. Cached metadata is enough, because publishers and readers invalidate
 		// the cache when they notice a deletion.
@@ -100,7 +100,7 @@ func (b *Backend) ensureLog(ctx context.Context, l backend.Log) (*logEntry, erro
 	return b.makeLog(ctx, e)
 }
 
-// claimLog adds a catalog entry for a new log and returns it. If another process added one first, it returns that one instead.
+// claimLog adds a catalog entry for a new log and returns the entry. If another process was faster, that process's entry is returned.
 func (b *Backend) claimLog(ctx context.Context, l backend.Log) (*logEntry, error) {
 	of, err := b.ownerOf(l.Name)
 	if err != nil {
@@ -133,15 +133,16 @@ func (b *Backend) claimLog(ctx context.Context, l backend.Log) (*logEntry, error
 	return e, nil
 }
 
-// makeLog creates the Kafka topic for the catalog entry e. If another process wrote e, it first waits for that process to do so.
+// makeLog creates the Kafka topic for the catalog entry e. If another process wrote e, makeLog first gives that process time to
+// create the topic.
 func (b *Backend) makeLog(ctx context.Context, e *logEntry) (*logEntry, error) {
 	e, err := b.awaitMaker(ctx, e)
 	if err != nil {
 		return nil, err
 	}
 	if e.Made {
-		// Another process has created the topic, so wait until our broker knows it. If it stays unknown, go on and create it
-		// again, which is harmless if it exists.
+		// Another process has created the topic, so wait until our broker knows about it. If the topic stays unknown, create it
+		// again below. Creating an existing topic is harmless.
 		if !b.topicGone(ctx, e) {
 			return e, b.check(ctx)
 		}
@@ -206,8 +207,8 @@ func (b *Backend) markerOf(e *logEntry) *marker {
 	return m
 }
 
-// finishDeletion deletes the topics and groups of a log that the catalog marks as deleted, even if another process began that and
-// died. It does not mark the log again, because that would also delete a newer log of the same name.
+// finishDeletion deletes the topics and groups of a log that the catalog marks as deleted, even if another process began the
+// deletion and died. It does not mark the log again, because a second mark would also delete a newer log of the same name.
 func (b *Backend) finishDeletion(ctx context.Context, name string) error {
 	m := b.catalog.deletion(name)
 	if m == nil || m.finished.Load() {
@@ -278,7 +279,8 @@ func (b *Backend) ensureGroup(ctx context.Context, l *logEntry, name string) (er
 			return err
 		}
 	}
-	// A new group starts at the end of the log. Only the group that a side log belongs to starts at the first record (nil).
+	// A new group starts at the end of the log. The exception is a side log's owning group: its starts stay nil, which means the
+	// first record.
 	var starts []int64
 	if l.ownGroup() != name {
 		if starts, err = b.ends(ctx, l); err != nil {
@@ -288,8 +290,9 @@ func (b *Backend) ensureGroup(ctx context.Context, l *logEntry, name string) (er
 	return b.claimGroup(ctx, l, name, starts)
 }
 
-// findGroup looks up a log and one of its groups in the up-to-date catalog. It creates a missing group only if that is the group
-// in a side log's name. The side log's creator may have died before adding it, and others may have published since.
+// findGroup looks up a log and one of its groups in the up-to-date catalog. If the log is a side log and its owning group is
+// missing, findGroup creates that group: the side log's creator may have died before adding the group, and other processes may
+// have published since.
 func (b *Backend) findGroup(ctx context.Context, log, name string) (*logEntry, *groupEntry, error) {
 	l, g, err := b.catalog.findGroup(ctx, log, name)
 	if l != nil && !l.Made && l.ownGroup() == name { // a side log counts as missing until a Publish has created its topic

@@ -26,7 +26,7 @@ type localGroup struct {
 	members  []*member
 	assigner *assigner    // nil unless this process leads the group
 	err      error        // why the group has ended
-	exited   chan error   // notified when the message that we have left the group is stored
+	exited   chan error   // notified once our message about leaving the group is stored
 	leaving  []chan error // notified when the acks from our time as leader are all committed
 
 	// The messages that flush will send.
@@ -67,7 +67,7 @@ func (g *localGroup) enroll(m *member) error {
 	return nil
 }
 
-// act performs the actions flagged in do, and then enters or exits the group if necessary. The caller must hold peers.mu and g.mu.
+// act performs the given duties, and then enters or exits the group if necessary. The caller must hold peers.mu and g.mu.
 func (g *localGroup) act(do duties) {
 	ps := g.b.peers
 	if do&doRetire != 0 {
@@ -113,7 +113,8 @@ func (g *localGroup) wanted() bool {
 	case g.role.status == out:
 		return false
 	}
-	// As leader, stay only for acks queued in an assigner that is still starting. An active one commits its acks even if we leave.
+	// As leader, stay in the group only if the assigner is still starting and has queued acks. An active assigner commits its
+	// acks even if we leave.
 	if g.assigner != nil {
 		return g.assigner.stage < active && len(g.assigner.early) > 0
 	}
@@ -148,7 +149,7 @@ func (g *localGroup) countBeat() []string {
 	return g.role.countBeat()
 }
 
-// hello builds the message that reports subscriptions and their unacked records to the group's leader. No arguments means all.
+// hello builds a message that reports the given subscriptions (by default, all) and their unacked records to the group's leader.
 func (g *localGroup) hello(members ...*member) message {
 	h := message{Kind: msgHello, Group: g.entry.ID}
 	if len(members) == 0 {
@@ -169,7 +170,7 @@ func (g *localGroup) reset() {
 		g.assigner.abandon()
 		g.assigner = nil
 	}
-	// Unblock whoever waits for us to exit the group. Skip that if the exit message is already queued: it will notify g.exited.
+	// Unblock whoever waits for us to exit the group, unless a queued exit message is going to notify g.exited anyway.
 	if g.exited != nil && g.role.status != exiting {
 		g.exited <- backend.ErrUnavailable
 	}
@@ -400,8 +401,8 @@ func appendRecordIDs(to []recordID, offsets map[int32][]int64) []recordID {
 	return to
 }
 
-// withdraw removes the subscription m, and leaves the group if it was the last one. The returned channels signal when the other
-// processes have been notified and m's acks are committed.
+// withdraw removes the subscription m, and leaves the group if m was our last subscription. The returned channels signal when the
+// other processes have been notified and m's acks are committed.
 func (g *localGroup) withdraw(m *member) (pending []chan error) {
 	ps := g.b.peers
 	ps.mu.Lock()

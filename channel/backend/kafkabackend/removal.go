@@ -80,7 +80,7 @@ func (r *remover) runOnce(ctx context.Context) error {
 	return err
 }
 
-// remove deletes the records that all groups have acked from the given logs. growing counts the logs where it could not.
+// remove deletes from the given logs the records that all groups have acked. It returns the number of logs where that failed.
 func (r *remover) remove(ctx context.Context, logs []*logEntry) (growing int, err error) {
 	if len(logs) == 0 {
 		return 0, nil
@@ -175,7 +175,7 @@ func (r *remover) removable(ctx context.Context, logs []*logEntry) (map[transpor
 	return left, nil
 }
 
-// settledByAll sets upto, for each of the log's partitions, to the position of the slowest group.
+// settledByAll finds the slowest group's offset in each of the log's partitions, and stores it in the map upto.
 func (b *Backend) settledByAll(ctx context.Context, l *logEntry, left map[transport.Partition]span, upto map[transport.Partition]int64) error {
 	of := make(map[transport.Partition]int64)
 	most := int32(0)

@@ -14,8 +14,9 @@ import (
 //	group 6ba7b810             of i1, id g1
 //	log default/greet-0//...   of i1, id g1     <- exists as long as both do
 //
-// The record that deletes the log or the group therefore also deletes its side logs, even if it comes from a release without side
-// logs. The deleting process cleans up the leftover topics and entries, or else the next process that checks for orphans.
+// The record that deletes the log or the group therefore also deletes its side logs, even if that record comes from a release
+// without side logs. The deleting process cleans up the leftover topics and entries. If it does not, the next process that checks
+// for orphans does.
 
 var _ backend.SideKeeper = (*Backend)(nil)
 
@@ -92,7 +93,7 @@ func (k *catalog) lookupSide(c *claims[*logEntry]) (holds *logEntry, found bool)
 	return holds, found
 }
 
-// noteSide adds e to k.sides if there is true, and else removes it. That index avoids scanning all logs. The caller must hold k.mu.
+// noteSide adds e to k.sides, or removes it if "there" is false. That index avoids scanning all logs. The caller must hold k.mu.
 func (k *catalog) noteSide(e *logEntry, there bool) {
 	if e == nil || e.Owner == nil {
 		return
@@ -192,8 +193,8 @@ func (b *Backend) removeOrphans(ctx context.Context, incarnation string) error {
 	return errors.Join(errs...)
 }
 
-// removeLeft deletes orphaned side logs that a dead process or an older release left behind. It deletes only those that the
-// previous call saw too, because another process may be about to attach a new orphan to a recreated log.
+// removeLeft deletes orphaned side logs that a dead process or an older release left behind. It spares those that were not yet
+// orphans at the previous call, because another process may be about to attach them to a recreated log.
 func (b *Backend) removeLeft(ctx context.Context) error {
 	before := b.orphansSeen
 	b.orphansSeen = make(map[string]bool)
@@ -233,7 +234,8 @@ func (b *Backend) removeOrphan(ctx context.Context, e *logEntry) error {
 	return b.catalog.forget(ctx, keys)
 }
 
-// deleteSidesOf deletes a group's side logs. Those created before the group lack its ID, so they are not deleted automatically.
+// deleteSidesOf deletes a group's side logs. A side log created before its group lacks the group's ID, and so would not be
+// deleted automatically with the group.
 func (b *Backend) deleteSidesOf(ctx context.Context, incarnation, group string) error {
 	b.catalog.mu.Lock()
 	sides := b.catalog.sidesOf(incarnation, group)

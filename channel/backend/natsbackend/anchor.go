@@ -72,8 +72,8 @@ func (s *shard) anchor() {
 		return // without TTL support the anchor would never expire
 	}
 	subject := s.b.names.anchorSubject(s.number)
-	// Create the anchor's consumer once. Skip it with limits retention (trims): it is not needed there, and other processes would
-	// take it as a sign that an older release is running (olderprocesses.go).
+	// Create the anchor's consumer once. With limits retention (Config.trims) the consumer is not needed, and must not be
+	// created: other processes would take it as a sign that an older release is running (olderprocesses.go).
 	if life := s.b.catalog.life.Load(); s.anchorable.Load() != life && !s.b.config.trims() {
 		// Mark the consumer as created before the request. Doing it afterwards could overwrite a reset by watchDeletions.
 		s.anchorable.Store(life)

@@ -16,7 +16,8 @@ import (
 )
 
 // A side log has one group, and a record is removed when that group acks it, so every record left on the log's subject is
-// unacked. Each request returns one record: the subject's first at or after a given sequence. Browse sends several in parallel:
+// unacked. Each request returns the subject's first record at or after a given sequence. Browse sends several requests in
+// parallel:
 //
 //	sequences  41 42 43 44 45 46 47 48      requested from 41, 42, 43 and 44 at once
 //	records    a     b        c     d       answers: a, b, b and c; the next request is from 47 on
@@ -116,7 +117,7 @@ func (b *Backend) browse(ctx context.Context, e *entry, from uint64, after backe
 	}
 }
 
-// recordsFrom returns up to limit records of a log, starting at sequence from. An empty result means the end of the log.
+// recordsFrom returns up to limit records of a log, starting at the given sequence number. At the end of the log it returns none.
 func (b *Backend) recordsFrom(ctx context.Context, e *entry, from uint64, limit int) ([]*backend.Delivery, error) {
 	found := make([]*backend.Delivery, limit)
 	g, ctx := errgroup.WithContext(ctx)
@@ -174,7 +175,7 @@ func (b *Backend) storedFrom(e *entry, from uint64, limit int) (found []*backend
 	return found, err
 }
 
-// nextRecord returns the log's first record at or after sequence from, or nil if there is none.
+// nextRecord returns the log's first record at or after the given sequence number, or nil if there is none.
 func (b *Backend) nextRecord(ctx context.Context, e *entry, from uint64) (*backend.Delivery, error) {
 	d, err := b.askForRecord(ctx, e, from)
 	if !errors.Is(err, errNoStream) {

@@ -8,11 +8,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// If a record is deleted and its ack is lost in an election, nats-server 2.11 counts it as pending forever. The subscriber of an
-// ordered log would wait for its redelivery forever. The server does not say which sequences are pending, so after a timeout the
-// subscriber acks every delivered sequence at which its log has no record.
+// If a record is deleted and its ack is lost in an election, nats-server 2.11 counts the record as pending forever. The
+// subscriber of an ordered log would then wait for a redelivery that never comes. The server does not say which sequences are
+// pending, so after a timeout the subscriber acks every delivered sequence that holds no record of the log.
 
-// maxBlindAcks limits the acks per call of advance. It acks every sequence between two records of a log, and there may be many.
+// maxBlindAcks limits the acks per call of advance(), which acks all of the possibly many sequences between two records of a log.
 const maxBlindAcks = 16 << 10
 
 // deletedSearch finds and acks deleted records that a consumer still counts as pending. It scans from the ack floor upwards.

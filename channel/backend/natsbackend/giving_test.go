@@ -8,7 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/testing/await"
 )
 
-// Subscriptions must have an Address, or the conformance suite would silently skip its backend.Giver tests.
+// Subscriptions must have an Address. Without one, the conformance suite would silently skip its backend.Giver tests.
 func TestMembersHaveAnAddress(t *testing.T) {
 	t.Parallel()
 	b := connectTo(t, Config{Server: startServer(t, ServerConfig{Dir: t.TempDir()})})

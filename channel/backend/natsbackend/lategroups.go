@@ -66,8 +66,8 @@ func (l *lateLogs) note(log backend.Incarnation, quiet bool) {
 	l.logs[log].quiet = quiet
 }
 
-// isQuiet reports whether a log is expected to get few records (Log.Quiet). l is nil without Config.LateGroups. The result is
-// then true, because in that mode only quiet logs have their subject added lazily.
+// isQuiet reports whether a log is expected to get few records (Log.Quiet). If Config.LateGroups is off, the receiver is nil and
+// the result is true, because only quiet logs then have their subject added lazily.
 func (l *lateLogs) isQuiet(log backend.Incarnation) bool {
 	if l == nil {
 		return true
@@ -133,7 +133,7 @@ func (l *lateLogs) add(e entry, consumer, group string) {
 	late.groups[consumer] = &lateGroup{name: group}
 }
 
-// seal records that a log no longer accepts records. It does nothing on a nil receiver.
+// seal marks a log as no longer accepting records. It does nothing on a nil receiver.
 func (l *lateLogs) seal(log backend.Incarnation) { l.setSealed(log, true) }
 
 // unseal records that a log accepts records again.

@@ -12,8 +12,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// By default a namespace may use as much space as remains free. One namespace can thus fill at most half of the store, and there
-// is always space for another. SetQuota can set a fixed limit instead.
+// By default a namespace reaches its quota when it uses as many bytes as the store still has free. One namespace can thus fill at
+// most half of the store, and there is always space for another. SetQuota can set a fixed limit instead.
 //
 //	every 5 s: is more in use than free? --no--> nobody can have too much
 //	                  |yes

@@ -15,11 +15,11 @@ const (
 	// core for a second. Further changes are batched in the meantime.
 	maxListChanges = 2
 	// Changing a stream's subjects is expensive, because the server compares them with those of all other streams. So a change
-	// first waits for logs that are still being created, to cover them too. It waits at most gatherLimit, plus another
-	// gatherLimit for every gatherMany such logs.
+	// first waits for logs that are still being created, to add their subjects too. With n such logs, it waits at most
+	// gatherLimit * (1 + n/gatherMany).
 	gatherLimit = time.Second
 	gatherMany  = 1000
-	// askTries is how many attempts the function ask fits into a request's timeout.
+	// askTries is how many attempts ask() may make within one request's timeout.
 	askTries = 5
 	// timeoutTries is the maximum number of attempts at an idempotent operation that keeps timing out.
 	timeoutTries = 3
@@ -65,7 +65,7 @@ func ask[T any](ctx context.Context, t semaphore, limit time.Duration, question 
 	}
 }
 
-// shouldRetry reports whether to retry an operation that has failed tries times. Only timeouts are retried, until ctx is done.
+// shouldRetry reports whether to retry after the given number of failed tries. Only timeouts are retried, until ctx is done.
 func shouldRetry(ctx context.Context, err error, tries int) bool {
 	return tries < timeoutTries && ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded)
 }
@@ -94,7 +94,7 @@ func (c *callCounter) leave() {
 	}
 }
 
-// wait blocks until no call is in flight. It gives up after limit, plus another limit for every gatherMany calls.
+// wait blocks until no call is in flight. With n calls in flight at the start, it gives up after limit * (1 + n/gatherMany).
 func (c *callCounter) wait(ctx context.Context, limit time.Duration) {
 	c.mu.Lock()
 	n, gone := c.n, c.gone

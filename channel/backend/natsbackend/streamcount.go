@@ -10,10 +10,10 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
 
-// The number of streams is configurable, because a NATS account may limit it or require a size limit for each stream. All
-// processes must agree on it, as it determines each log's stream. So the first process to start stores it in the catalog.
+// The number of streams is configurable, because a NATS account may cap that number or require a size limit for each stream. The
+// number determines each log's stream, so all processes must agree: the first one to start stores it in the catalog.
 
-// streamCount returns how many streams there are. If the catalog has no number yet, it stores wanted.
+// streamCount returns how many streams there are. If the catalog has no count yet, the given count is stored first.
 func (c *catalog) streamCount(ctx context.Context, wanted int) (int, error) {
 	if wanted == 0 {
 		wanted = shardCount
@@ -34,7 +34,7 @@ func (c *catalog) streamCount(ctx context.Context, wanted int) (int, error) {
 	}
 }
 
-// knownStreamCount returns the number of streams in the catalog, or 0 if there is none yet.
+// knownStreamCount returns the stream count that is stored in the catalog, or 0 if no count is stored yet.
 func (c *catalog) knownStreamCount(ctx context.Context) (int, error) {
 	get := func(o ...jetstream.GetMsgOpt) (*jetstream.RawStreamMsg, error) {
 		return ask(ctx, c.requests, c.limit, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {

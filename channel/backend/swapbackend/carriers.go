@@ -7,8 +7,8 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/backend/records"
 )
 
-// idleLimit is how long an unfinished copy of records stays subscribed, waiting for the next Step. It then returns its records to
-// the broker, because that Step may never come: the paused group may have been resumed, or the channel deleted.
+// idleLimit is how long an unfinished copy operation stays subscribed while it waits for the next call of Step. After that, its
+// records go back to the broker, because the call may never come: the paused group may have been resumed, or the channel deleted.
 const idleLimit = 30 * time.Second
 
 // source identifies a group, on one backend, whose records are being copied to another backend.

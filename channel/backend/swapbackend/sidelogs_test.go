@@ -158,7 +158,7 @@ func TestASideLogThatMovesAwayWhileItIsBrowsedIsShownWhole(t *testing.T) {
 	}
 }
 
-// A move must finish even if the broker is so slow that fetching the first record takes longer than one Step may spend copying.
+// A move must finish even on a broker so slow that fetching one record exceeds the copying time allowed per call of Step.
 func TestASideLogLeavesABrokerThatIsFarAway(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long: each request to the broker takes 0.3 s")
@@ -275,8 +275,8 @@ func moveTo(t *testing.T, tn *fixture, to string) {
 	}
 }
 
-// A paused group does not block the move of an unordered log, because its records are copied to a side log. The move of an
-// ordered log waits instead.
+// A paused group does not block the move of an unordered log, because the group's records are copied to a side log. It does block
+// the move of an ordered log.
 func TestAMoveCarriesWhatIsHeldForAPausedGroup(t *testing.T) {
 	for name, ordered := range map[string]bool{"unordered": false, "ordered": true} {
 		t.Run(name, func(t *testing.T) {
@@ -321,7 +321,7 @@ func TestAMoveCarriesWhatIsHeldForAPausedGroup(t *testing.T) {
 	}
 }
 
-// A paused group is resumed while a move is copying its records. Those not yet copied must become available to the group again.
+// A paused group is resumed while a move is copying its records. The group must again receive the records not yet copied.
 func TestRecordsThatAreNoLongerCarriedGoBackToTheirGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const records = 5

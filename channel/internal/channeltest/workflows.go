@@ -32,7 +32,8 @@ func WithCatch(task, fields string) string {
 	return "{try: [a: " + task + "], catch: {do: [c: " + CallOf("caught") + "], " + fields + "}}"
 }
 
-// WorkflowChannel returns the channel of a workflow with the Broker ns/b. It can call itself, and each of steps at http://NAME.
+// WorkflowChannel returns the channel of a workflow with the Broker ns/b. The workflow can call itself, and each given step at
+// http://NAME.
 func WorkflowChannel(t *testing.T, namespace, name, tasks string, steps ...string) *channel.Channel {
 	t.Helper()
 	p, err := workflow.Parse([]byte("document: {dsl: 1.0.3, namespace: " + namespace + ", name: " + name + ", version: 1.0.0}\ndo: [" + tasks + "]"))

@@ -398,7 +398,7 @@ func TestBroker_StoppingRepeatsNoTrigger(t *testing.T) {
 	})
 }
 
-// Every Trigger can read a large payload, even one that succeeds long after the others.
+// Every Trigger can read a large payload, even a Trigger that succeeds long after the others.
 func TestBroker_TriggersShareAPayload(t *testing.T) {
 	Bubble(t, "", func(t *testing.T) {
 		w := NewPayloadWorld(t)
@@ -435,7 +435,7 @@ func (o circleObserver) Circled(broker string, triggers []string) {
 	*o.told = append(*o.told, fmt.Sprint(broker, triggers))
 }
 
-// withPods restarts w with pods. hold maps each pod's name to the UIDs of its steps.
+// withPods restarts w with pods. The given map lists the UIDs of each pod's steps, by pod name.
 func withPods(w *World, hold map[string][]string) *Pods {
 	p := &Pods{World: w, Hold: hold}
 	w.Pods = p
@@ -613,7 +613,8 @@ func TestBroker_MovedRecordsReachTheirTriggersFromASideLog(t *testing.T) {
 		table[1].Join = nil
 		other := *table[1]
 		other.Name, other.Subscriptions = "bill", []*channel.Subscription{{UID: "bill", Namespace: "ns", Name: "bill", Subscriber: table[1].Subscriptions[0].Subscriber}}
-		table = append(table, &other) // add a second Trigger, because an event for only one is not stored in the Broker's log
+		// Add a second Trigger, because an event that matches only one Trigger is not stored in the Broker's log.
+		table = append(table, &other)
 		w.Apply(Pausing(table, "broker")...)
 		w.Publish("broker", OfOrder("1", "paid", "7"))
 		table[0].Subscriptions[0].UID = "new"

@@ -306,7 +306,8 @@ func TestDeadLetters_TheOldestAreDroppedAboveTheLimit(t *testing.T) {
 	})
 }
 
-// After a restart, the dead letters' total size is estimated from the oldest ones. Here those are large, so it is far too high.
+// After a restart, the dead letters' total size is estimated from the oldest ones. Here those are large, so the estimate is far
+// too high.
 func TestDeadLetters_AnEstimateNeitherRemovesDeadLettersNorPausesTheirStep(t *testing.T) {
 	for _, limit := range []int64{0, 200_000_000} {
 		Bubble(t, fmt.Sprint("limit ", limit), func(t *testing.T) {
@@ -565,7 +566,7 @@ func TestDeadLetters_AreStoredWhenTheirSinkIsRemoved(t *testing.T) {
 	})
 }
 
-// behindAnother returns a table with the step of fullOfLetters, and a second step that replies to it.
+// behindAnother returns a table with two steps: the same step as in fullOfLetters, and another that sends its replies there.
 func behindAnother() []*channel.Channel {
 	table := Sequence(2, channel.Always, nil)
 	full, front := table[0], table[1]

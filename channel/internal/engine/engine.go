@@ -101,7 +101,7 @@ type Engine struct {
 	full    map[string]error // why a subscription is paused for having too many dead letters; keyed by UID
 	closed  bool
 
-	// Shutdown has two phases: cancelling fetching stops the reading of logs, and cancelling working aborts in-flight tasks.
+	// Shutdown has two phases: stopFetching stops the reading of logs, and stopWorking aborts in-flight tasks.
 	fetching, working         context.Context
 	stopFetching, stopWorking context.CancelCauseFunc
 	running                   sync.WaitGroup // tracks runners and background loops
@@ -250,9 +250,9 @@ func (eng *Engine) remove(r *runner) {
 	delete(eng.runners, r.uid)
 }
 
-// Close stops fetching and lets in-flight tasks finish until ctx ends. It then cancels the rest with ErrStopped, and returns an
-// error if there were any. Records that are only waiting, for example for a retry, are left for redelivery. Close returns once
-// all goroutines have exited. It does not close the Backend or the Sender.
+// Close stops fetching and lets in-flight tasks finish until ctx ends. If any tasks remain, it cancels them with ErrStopped and
+// returns an error. Records that are only waiting, for example for a retry, are left for redelivery. Close returns once all
+// goroutines have exited. It does not close the Backend or the Sender.
 func (eng *Engine) Close(ctx context.Context) error {
 	eng.stopFetching(ErrStopped)
 	eng.mu.Lock()

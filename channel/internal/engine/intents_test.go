@@ -18,7 +18,8 @@ import (
 	"github.com/sidestep-dev/sidestep/claimcheck/faultstore"
 )
 
-// forEachUnrepeatable runs test once for each way to declare a call unrepeatable. Channel c0 calls http://s0, with retry retries.
+// forEachUnrepeatable runs the test once for each way to declare a call unrepeatable. Channel c0 calls http://s0, with the given
+// number of retries.
 func forEachUnrepeatable(t *testing.T, retry int, test func(*testing.T, *channel.Channel)) {
 	for _, kind := range []string{"a step", "a PerKey step", "a task", "a task without a call log", "a target"} {
 		Bubble(t, kind, func(t *testing.T) {

@@ -122,7 +122,7 @@ func (n *UniqueNames) First(ctx context.Context, c *Reservation) (*Reservation, 
 	return repeated, nil
 }
 
-// isDecided reports whether First has a cached result for c. It has none if it skipped the check because the store was down.
+// isDecided reports whether First has cached a result for c. Nothing is cached if First skipped the check during a store outage.
 func (n *UniqueNames) isDecided(c *Reservation) bool {
 	_, known := n.recall(c.Name + c.Entry)
 	return known

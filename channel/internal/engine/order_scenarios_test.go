@@ -44,7 +44,8 @@ func newOrdered(t *testing.T, edit ...func(*channel.Config)) *ordered {
 			if !o.killed {
 				t.Errorf("event %d of key %s came after %d", n, key, o.last[key])
 			}
-			return Accept(q) // do not count a late event: if it was no duplicate, the total comes out short and fails the test
+			// Do not count an out-of-order event. Unless it is a duplicate, the total will then be too low, which fails the test.
+			return Accept(q)
 		}
 		o.last[key] = n
 		o.done++
@@ -77,8 +78,8 @@ func (o *ordered) accept() {
 	o.refuse = false
 }
 
-// On an ordered channel, any number of waiting events neither block other keys nor stay in memory. Once the step recovers, they
-// arrive in order.
+// On an ordered channel, waiting events must not block other keys or stay in memory, however many there are. Once the step
+// recovers, they arrive in order.
 func TestOrder_EventsThatWaitBlockNoOtherKey(t *testing.T) {
 	n, keys := 100_000, 1000
 	if RaceEnabled || testing.Short() {
@@ -152,7 +153,7 @@ func TestOrder_SurvivesRestartsAndKills(t *testing.T) {
 	}
 }
 
-// While an older release without side logs is running, new events overtake those of their key that wait in a side log. A process
+// While an older release without side logs is running, new events overtake same-key events that wait in a side log. A process
 // that starts during that time must deliver events without first reading the side log.
 func TestOrder_IgnoresSideLogsBesideAnOlderRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -217,7 +217,7 @@ func TestPayload_CorruptedPayloadIsNeverACompleteRequest(t *testing.T) {
 func TestPayload_AnswerGoesToTheStoreAndAnUnchangedOneDoesNot(t *testing.T) {
 	t.Parallel()
 	data, other := RandomBytes(1, 2<<20+1), RandomBytes(2, 3<<20)
-	// run sends data through two steps. It checks that the second receives want, and that the payload store saw puts writes.
+	// run sends data through two steps. It checks the data that the second step receives, and the number of payload store writes.
 	run := func(t *testing.T, answer http.HandlerFunc, want []byte, puts int) {
 		t.Parallel()
 		w := newWire(t)

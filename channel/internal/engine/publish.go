@@ -83,8 +83,8 @@ func (eng *Engine) accept(ctx context.Context, c *flow.Channel, e *event.Event, 
 	return route, err
 }
 
-// acceptIn stores e in c's log within the time *left, and subtracts the time that it took. Set "only" if no other record refers
-// to e's payload. The payload is then deleted if the backend definitely refuses e.
+// acceptIn stores e in c's log. It uses *left as the timeout, and subtracts the elapsed time from *left. Set "only" if no other
+// record refers to e's payload. The payload is then deleted if the backend definitely refuses e.
 func (eng *Engine) acceptIn(
 	ctx context.Context, left *time.Duration, c *flow.Channel, e *event.Event, only bool, headers ...backend.Header,
 ) error {
@@ -96,7 +96,8 @@ func (eng *Engine) acceptIn(
 	e = c.Enter(e)
 	steps := c.Steps()
 	if order := flow.WayOf(e).Order(); order != "" && steps != "" {
-		steps = order // keep the event's own flow version, because the sending dispatcher chose this channel by it
+		// Keep the event's own flow version, because the sending dispatcher used that version to choose this channel.
+		steps = order
 	}
 	entering, err := payload.EnterFlow(c, e)
 	var r backend.Record
@@ -111,8 +112,8 @@ func (eng *Engine) acceptIn(
 	r.Dedup = eng.Nonces.Next()
 	eng.addEntry(c, &r)
 	var ahead *headStart
-	// Start delivery while the record is being written. Not for an event with a reservation: its duplicate check must follow the
-	// write.
+	// Start delivery while the record is still being written. Skip this if the event reserves a unique name, because the
+	// duplicate check must come after the write.
 	if eng.HeadStart != nil && ReservationOf(&r) == nil && !eng.hooks.Listeners.IsHeard(c, &r) {
 		ahead = eng.headStart(c, e, &r)
 	}
@@ -159,10 +160,10 @@ type deadline struct {
 	begun time.Time
 }
 
-// sharedFor is how long a deadline context is reused. An event may thus get up to sharedFor less time than PublishHorizon.
+// sharedFor is how long a deadline context is reused. An event's timeout may thus fall short of PublishHorizon by this much.
 const sharedFor = PublishHorizon / 32
 
-// limit returns ctx with a deadline of approximately now + left.
+// limit returns a copy of ctx that expires after approximately the given duration.
 func (h *horizon) limit(ctx context.Context, now time.Time, left time.Duration) (context.Context, context.CancelFunc) {
 	if ctx != context.Background() || PublishHorizon-left > sharedFor {
 		return context.WithDeadline(ctx, now.Add(left))
@@ -225,7 +226,8 @@ func (eng *Engine) Full() (n int) {
 	return n
 }
 
-// dedup returns the deduplication key for a record that the task publishes for step s. It extends s.UID where that is ambiguous.
+// dedup returns the deduplication key for a record that the task publishes for step s. The key is based on s.UID, with more added
+// where the UID alone would be ambiguous.
 func (in *input) dedup(s *flow.Step, leg flow.Leg, p event.Payload) string {
 	uid := s.UID
 	if in.trigger != "" {
@@ -249,8 +251,8 @@ func (in *input) dedup(s *flow.Step, leg flow.Leg, p event.Payload) string {
 }
 
 // dedup returns the deduplication key of a record that results from processing rec. The key is stable across redeliveries, so the
-// backend stores the result once. A new payload gives a new key, because the record of an earlier try refers to a payload that
-// will be deleted.
+// backend stores the result once. The exception is a result with a new payload: it gets a new key, because the earlier try's
+// record refers to a payload that will be deleted.
 func dedup(rec *backend.Delivery, uid string, leg flow.Leg, p event.Payload) string {
 	var buf [128]byte
 	b := append(buf[:0], rec.Incarnation...)
@@ -280,7 +282,7 @@ func (out *writer) publish(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event
 	return out.publishFor("", out.r.eng.capacityFor(s, c), s, leg, c, e, extra...)
 }
 
-// delivered says how a task ends once it has handed its event on, by kind of destination. ToStep is for calls of a nested flow.
+// delivered is the Ending of a task that has handed its event on, indexed by kind of destination. ToStep is for nested flow calls.
 var delivered = [...]flow.Ending{flow.ToStep: flow.Replied, flow.ToReply: flow.Replied, flow.ToSpill: flow.Spilled, flow.ToDeadLetter: flow.DeadLettered}
 
 // published converts err, the result of publishing the task's event to c, into an Outcome.
@@ -329,7 +331,7 @@ func (eng *Engine) capacityFor(s *flow.Step, c *flow.Channel) error {
 	return nil
 }
 
-// publishFor implements publish. triggers is reported in Hop.For. A non-nil full is a capacity error, which fails the write.
+// publishFor implements publish, and reports the given triggers in Hop.For. If the capacity error "full" is not nil, the write fails.
 func (out *writer) publishFor(triggers string, full error, s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.Event, extra ...backend.Header) error {
 	eng := out.r.eng
 	h := out.hops.write(s, leg, c.LogName(), e)
@@ -376,7 +378,7 @@ func (out *writer) store(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.E
 	return err
 }
 
-// forSink returns the dead letter e without its caller and return addresses, so that the sink's flow does not answer them.
+// forSink strips the caller and the return addresses from the dead letter e, so that the sink's flow sends no answer to them.
 func (out *writer) forSink(s *flow.Step, e *event.Event) *event.Event {
 	run := flow.ContextOf(e)
 	run.Caller, run.Returns, run.Unverified = flow.Caller{}, "", nil
@@ -393,7 +395,7 @@ func (eng *Engine) Continue(c *flow.Channel, e *event.Event, header string) (*ev
 	return run.On(e), err
 }
 
-// rehome stores or copies e's large data, if needed, so that a record in c can refer to it. On error it returns e unchanged.
+// rehome stores or copies e's large data, if needed, so that a record in c can refer to the data. On error, e is returned unchanged.
 func (out *writer) rehome(c *flow.Channel, e *event.Event) (*event.Event, error) {
 	if out.in.head.Payload == nil && (e.Payload != nil || out.r.eng.Claims.IsLarge(e)) {
 		out.r.eng.NoteProducer(cmp.Or(out.in.trigger, out.r.uid))

@@ -32,7 +32,7 @@ var answerSizes = []answerSize{
 }
 
 // relayWorld is a dispatcher with the real HTTP client. It reaches its steps over in-memory pipes, so that time can be simulated.
-// Every step except the first expects the data of the answerSize.
+// Every step except the first expects to receive answerSize.data.
 type relayWorld struct {
 	*PayloadWorld
 	answerSize
@@ -280,7 +280,7 @@ func (w *relayWorld) want(want string) {
 	}
 }
 
-// pick returns kept if this test's answers fit in memory, and notKept otherwise.
+// pick returns the first value if this test's answers fit in memory, and otherwise the second.
 func pick[T any](w *relayWorld, kept, notKept T) T {
 	if w.kept {
 		return kept

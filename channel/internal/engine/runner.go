@@ -31,7 +31,7 @@ const recordOverhead = 4 << 10
 // sideBuffer is the fetch buffer of a side log, most of whose records are not due yet.
 const sideBuffer = 64 << 10
 
-// maxHold is the longest wait for which a runner keeps a record in memory until it is due. On some backends that costs heartbeats.
+// maxHold is how long a runner may keep a record in memory until it is due. On some backends, holding a record costs heartbeats.
 const maxHold = time.Minute
 
 // runner consumes one log of a subscription. It starts a task for each record, as far as the window and the memory budget allow.
@@ -50,16 +50,16 @@ type runner struct {
 	sidesFound bool               // true once the side logs have been listed; guarded by eng.mu
 	partitions []*runner          // the runners of all partitions but the first; guarded by eng.mu
 
-	fetch, work context.Context // cancelling fetch stops receiving; cancelling work aborts the tasks
+	fetch, work context.Context // cancel r.fetch to stop receiving, and r.work to abort the tasks
 	endFetch    context.CancelFunc
 	stop        context.CancelFunc
 	suspended   atomic.Bool // the subscription is paused: see suspend
 	removed     bool        // the step is no longer in its flow
 	created     time.Time
-	// session is cancelled when fetch ends or the runner must resubscribe. subscribe sets both session and endSession.
+	// session is cancelled along with r.fetch, or when the runner must resubscribe. The method subscribe sets both fields.
 	session    context.Context
 	endSession atomic.Pointer[context.CancelCauseFunc]
-	// queue is the context of events that wait for a slot at the step. It is cancelled when work ends or the step is paused.
+	// queue is the context in which events wait for a slot at the step. It is cancelled along with r.work, or when the step is paused.
 	queue    context.Context
 	endQueue context.CancelCauseFunc
 
@@ -70,7 +70,7 @@ type runner struct {
 	resting  atomic.Bool          // true while the runner has no goroutine: see rests
 	wakeFunc func()               // r.wake, cached to avoid allocations
 	hurry    *sidelog.Hurry       // set only for unordered side logs
-	early    bool                 // the current record was taken before it was due; used only by run
+	early    bool                 // the current record was taken before it was due; used only by the method run
 
 	slots          chan struct{} // the window: one slot per record in flight, and one for the pending fetch
 	inFlight       atomic.Int64
@@ -91,7 +91,7 @@ type runner struct {
 	tasks          sync.WaitGroup
 }
 
-// newRunner returns a runner for a channel's log, with up to window records in flight. eng.mu must be held.
+// newRunner returns a runner for a channel's log. The window is the maximum number of records in flight. eng.mu must be held.
 func (eng *Engine) newRunner(uid, log, namespace string, window int) *runner {
 	r := &runner{
 		eng: eng, uid: uid, log: log, source: log, namespace: namespace, created: time.Now(),
@@ -99,7 +99,7 @@ func (eng *Engine) newRunner(uid, log, namespace string, window int) *runner {
 		unstuck: make(chan struct{}, 1),
 		backoff: sleep.Backoff{First: subscribePause, Max: maxSubscribePause},
 	}
-	// On shutdown, fetch is cancelled before work. Removing the subscription calls stop, which cancels both at once.
+	// Shutdown cancels r.fetch first, and r.work later. Removing the subscription calls stop, which cancels both at once.
 	var endWork context.CancelFunc
 	r.work, endWork = context.WithCancel(eng.working)
 	r.queue, r.endQueue = context.WithCancelCause(r.work)
@@ -250,7 +250,8 @@ func (r *runner) receive() error {
 			return err // any record received stays unacked and will be redelivered
 		}
 		if r.starts.take(rec) || r.give(rec) {
-			<-r.slots // free the slot: a task that started before the record was stored has taken it, and has its own slot
+			// Free the slot. The record went to a task that started before the record was stored, and that task has its own slot.
+			<-r.slots
 			continue
 		}
 		if err := r.begin(rec, 0); err != nil {
@@ -277,9 +278,9 @@ func (r *runner) begin(rec *backend.Delivery, number uint64) error {
 // sharePause is the poll interval of a subscription that has used up its share of the memory budget.
 const sharePause = 10 * time.Millisecond
 
-// charge acquires n bytes of the memory budget. A subscription may hold only as much as it leaves free, so that a hanging step
-// with large events cannot starve the others. An ordered side log may always have one record in flight, because the records that
-// exhausted the budget may be waiting for that log.
+// charge acquires n bytes of the memory budget. A subscription may not hold more bytes than the budget has free, so that a
+// hanging step with large events cannot starve other steps. An ordered side log may always have one record in flight, because the
+// records that exhausted the budget may be waiting for that log.
 func (r *runner) charge(n int64) error {
 	if !r.ordered() {
 		for r.holdsItsShare() {
@@ -348,12 +349,13 @@ func (r *runner) sleep() {
 	r.resting.Store(true) // after this line, wake may start another goroutine that uses r's fields
 	alarm.Reset(pause)
 	if r.fetch.Err() != nil {
-		r.wake() // wake up to exit: a stop just before resting was set could not wake the runner
+		// Wake up to exit: if the runner was stopped just before r.resting was set, that wake call was lost.
+		r.wake()
 	}
 }
 
-// rests tries to make the runner idle until wake is called. That saves 8 KiB of goroutine stack for each of possibly thousands of
-// idle subscriptions. If it returns true, the caller must exit, because another goroutine may already own the runner.
+// rests tries to make the runner idle until wake() is called. That saves 8 KiB of goroutine stack for each of possibly thousands
+// of idle subscriptions. If the result is true, the calling goroutine must exit, because another may already own the runner.
 func (r *runner) rests() bool {
 	s, ok := r.sub.(backend.Rester)
 	session := r.session // copy it, because the runner's next goroutine may replace r.session
@@ -365,7 +367,8 @@ func (r *runner) rests() bool {
 		return false
 	}
 	if session.Err() != nil {
-		r.wake() // wake up again: if the session ended just before resting was set, its wake call was lost
+		// Wake up again: if the session ended just before r.resting was set, that wake call was lost.
+		r.wake()
 	}
 	return true
 }
@@ -385,7 +388,7 @@ func (r *runner) tooManyStuck() bool { return r.stuck.Load() >= int64(max(1, cap
 // errWindowFull means that no window slot became free in time.
 var errWindowFull = errors.New("the window is full")
 
-// admit acquires a window slot. It also blocks while a quarter of the window is stuck, because new records would get stuck too.
+// admit acquires a window slot. It also blocks while stuck tasks fill a quarter of the window, as new tasks would get stuck too.
 func (r *runner) admit() error { return r.admitBefore(nil) }
 
 // admitBefore is like admit, but returns errWindowFull if tick fires first.

@@ -72,12 +72,12 @@ func (r *runner) newTask(in input) *task {
 	return t
 }
 
-// chainState is the work that a task has done since its record was stored, and that a crash would repeat.
+// chainState describes a task's work since its record was stored. After a crash, this work would be repeated.
 type chainState struct {
 	Chain
 	r         *runner
 	ranFirst  [8]string    // the initial backing array of Ran, to avoid an allocation
-	returned  *Reservation // makes a return from a flow in another namespace count only once; usually nil
+	returned  *Reservation // deduplicates the return from a flow in another namespace; usually nil
 	mayRepeat bool         // some step may have run more than once
 	// stepwise makes the task call each step separately, without pods or streaming, for example in a replay or after losing a pod.
 	stepwise bool
@@ -185,7 +185,7 @@ func (t *task) releasePayloads(ending flow.Ending, acked bool) {
 	}
 }
 
-// retryWrite retries a write that must succeed before the ack. It returns ending, or GivenBack if the session ends first.
+// retryWrite retries a write that must succeed before the ack. It returns the given ending, or GivenBack if the session ends first.
 func (t *task) retryWrite(ending flow.Ending, write func() error) flow.Ending {
 	for pauses := 1; ending != flow.GivenBack && write() != nil; pauses++ {
 		if t.r.countStuck(t, true); !sleep.For(t.r.session, StuckPause(pauses, sideLogRetryInterval)) {
@@ -283,7 +283,7 @@ func (t *task) hold() (s *flow.Step) {
 	return s
 }
 
-// next returns the step at which the task continues. If s was removed during its call, it still returns s, to forward the answer.
+// next returns the step at which the task continues. If s was removed during its call, s is returned so that its answer is forwarded.
 func (t *task) next(s *flow.Step) *flow.Step {
 	if n := t.view.Step(t.at.uid); n != nil || t.at.uid != s.UID || t.at.Leg == flow.ToStep {
 		return n
@@ -318,8 +318,8 @@ func (t *task) advance(s *flow.Step) action {
 // taskStack is roughly the stack that a task needs, in bytes.
 const taskStack = 12 << 10
 
-// growStack grows a new goroutine's stack while it is still empty. Growing it later would make the runtime copy and adjust every
-// frame. Entering the function is enough, so pass 0, which avoids zeroing the array.
+// growStack grows a new goroutine's stack while the stack is still empty. Growing it later would make the runtime copy and adjust
+// every frame. Always pass 0: merely entering the function grows the stack, and 0 skips zeroing the array.
 //
 //go:noinline
 func growStack(n int) byte {

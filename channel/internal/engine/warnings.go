@@ -54,7 +54,8 @@ func (w *Warner) StoreNeed(uid string) string {
 	return ""
 }
 
-// SayStoreAway logs a rate-limited warning that a subscription's events wait for the payload store. need says why. err may be nil.
+// SayStoreAway logs a rate-limited warning that a subscription's events wait for the payload store, with "need" as the reason.
+// The error may be nil.
 func (w *Warner) SayStoreAway(uid, need string, err error) {
 	if _, known := w.storeNeeds.Swap(uid, storeNeed{need, time.Now()}); !known {
 		for other := range w.storeNeeds.Range { // prune old entries, so that removed steps do not pile up
@@ -136,8 +137,8 @@ func (eng *Engine) trapsOfFailure(s *flow.Step, e *event.Event, last egress.Resu
 	}
 }
 
-// bodyDiscarded warns that s answered e with a body that is not a CloudEvent, if an answer was expected. A plain "OK" is normal
-// from a sink, and from a Trigger's subscriber, even though every Trigger has a reply address.
+// bodyDiscarded warns that s answered e with a body that is not a CloudEvent. It warns only if an answer was expected. A plain
+// "OK" is normal from a sink. It is also normal from a Trigger's subscriber, even though every Trigger has a reply address.
 func (eng *Engine) bodyDiscarded(s *flow.Step, e *event.Event) {
 	if s.Reply != nil && s.Channel.Trigger == nil || s.JoinsAnswer() || wantsAnswer(e) {
 		eng.logTrap(s, trap.BodyDiscarded, e)

@@ -20,7 +20,8 @@ const (
 
 var errDamaged = errors.New("a record of the backlog cannot be read")
 
-// coder encodes fields into data or decodes them from text. Each type has one method for both directions, so they cannot diverge.
+// coder encodes fields into c.data, or decodes them from c.text. Each type has one method for both directions, so that encoding
+// and decoding cannot diverge.
 type coder struct {
 	data    []byte
 	text    string

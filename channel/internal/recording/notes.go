@@ -18,7 +18,7 @@ type notes struct {
 	recorder *Recorder
 	task     Task
 	pages    []*Page
-	// step and event are the task's current position. page is nil if the current flow is not recorded.
+	// step and event are what the task is working on now. The page is nil if the current flow is not recorded.
 	step  *flow.Step
 	event *event.Event
 	page  *Page
@@ -29,8 +29,8 @@ type notes struct {
 	dropped  bool // an operator dropped the event while it was waiting
 }
 
-// Notes returns an object that records a task's work, or nil if there is nothing to record. It also returns one in an unrecorded
-// flow if another flow called it, because the calling flow may be recorded.
+// Notes returns an object that records a task's work, or nil if there is nothing to record. A task in an unrecorded flow still
+// gets the object if the flow was called by another flow, which may be recorded.
 func (recorder *Recorder) Notes(t Task, s *flow.Step, e *event.Event) engine.Notes {
 	if len(*recorder.flows.Load()) == 0 || recorder.flowOf(s.Subscription) == nil && !engine.IsNested(e) {
 		return nil
@@ -49,7 +49,8 @@ func PageOf(of engine.Notes) *Page {
 func (n *notes) At(s *flow.Step, e *event.Event) {
 	next := n.pageAt(s, e)
 	if next == nil && n.page != nil && s.Part.Flow != "" && s.Part.Flow == n.step.Part.Flow && s.Namespace == n.step.Namespace {
-		next = n.page // keep recording on the same page: the flow was removed while this task was still running in it
+		// The flow was removed while this task was still running in it, so keep recording on the same page.
+		next = n.page
 	}
 	if n.page != nil && n.page != next {
 		n.page.finish() // the event has left the previous flow or branch, which is therefore complete
@@ -156,7 +157,8 @@ func (n *notes) End(ending flow.Ending) flow.Ending {
 		n.conclude(ending)
 	}
 	for _, p := range n.pages {
-		// Write only pages with something to report. Otherwise a long wait would add an empty entry for each side log it passes.
+		// Write only pages with something to report. Otherwise an event that waits long would add an empty entry for each side
+		// log that it passes through.
 		if p.entry.Status != history.Unfinished || len(p.entry.Steps) > 0 || p.part == 0 && !n.task.Input().SideLog {
 			p.close()
 		}
@@ -169,7 +171,8 @@ func (n *notes) End(ending flow.Ending) flow.Ending {
 	return ending
 }
 
-// giveBack records the attempts of a task whose record will be redelivered. Workflows are skipped: the next task records their calls.
+// giveBack records the attempts of a task whose record will be redelivered. It skips workflows, because the task that handles the
+// redelivery records their calls.
 func (n *notes) giveBack() {
 	if n.task.Input().Record.Stored.IsZero() {
 		return // record nothing: the event is not stored yet, and may never be accepted
@@ -214,7 +217,7 @@ var droppedWhileWaiting = &history.Error{Type: "dropped", Title: "dropped by han
 
 // part is implemented by the engine.Detour of an event that is on its way to wait in a join.
 type part interface {
-	// Awaits returns what the event waits for, and until when: a step's late answer if answer is true, or else other events.
+	// Awaits reports whether the event waits for a step's late answer rather than for other events, and returns the deadline.
 	Awaits() (answer bool, until time.Time)
 }
 

@@ -15,7 +15,8 @@ import (
 // record. So runs that history shows as unfinished are periodically looked up in the logs. That scans all waiting records, so it
 // is done rarely, and for a limited number of runs at a time.
 const (
-	// silentFor is how long a run must go without a new entry before it is searched for. It also delays the first search.
+	// silentFor is how long a run must go without a history entry before we look for it in the logs. The first search after
+	// startup waits this long too.
 	silentFor       = 5 * time.Minute
 	compareInterval = time.Hour
 	// searchPause is the delay before a second search. A single search can miss a run that moves to a log already scanned.
@@ -34,7 +35,7 @@ func (recorder *Recorder) watchUnfinished(ctx context.Context) {
 	}
 }
 
-// endVanished checks one page of unfinished runs and marks the vanished ones Unknown. The cursor next is "" after the last page.
+// endVanished checks one page of unfinished runs and marks the vanished ones Unknown. The returned cursor is "" after the last page.
 func (recorder *Recorder) endVanished(ctx context.Context, after string) (next string, ended int, _ error) {
 	namespaces := map[string]bool{}
 	for s := range stepsOf(recorder.Tables.Current()) {
@@ -76,7 +77,7 @@ func (recorder *Recorder) endVanished(ctx context.Context, after string) (next s
 	return next, len(runs), nil
 }
 
-// vanished searches the logs twice, and returns those of runs that neither search found.
+// vanished searches the logs twice for the given runs, and returns the runs that neither search found.
 func (recorder *Recorder) vanished(ctx context.Context, runs []history.Summary) (_ []history.Summary, err error) {
 	missing := map[string]bool{}
 	for i := range runs {

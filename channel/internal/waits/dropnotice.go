@@ -40,7 +40,8 @@ type DropNotice struct {
 // links returns a minimal Links that can only read and write link state.
 func (n DropNotice) links() *Links { return &Links{Claims: n.Claims} }
 
-// Tell notifies the callers and closes the links of the events left in g. Call it before deleting the log. Callers see the name step.
+// Tell notifies the callers of the events left in g, and closes those events' links. Callers see a failure at the named step.
+// Call it before deleting the log.
 func (n DropNotice) Tell(ctx context.Context, g records.Group, step string) error {
 	if n.Claims == nil {
 		return nil

@@ -31,7 +31,7 @@ import (
 // RemovedBranch is the name of a part whose step is no longer known.
 const RemovedBranch = "(removed)"
 
-// pendingPart is an event that a task must submit to a join, as one of its parts, before the task does anything else.
+// pendingPart is an event that is to become a part of a join. The task must submit it before doing anything else.
 type pendingPart struct {
 	join.Part
 	event *event.Event
@@ -48,7 +48,7 @@ type pendingPart struct {
 
 func (p *pendingPart) Host() string { return p.host }
 
-// Awaits returns what the event waits for, and until when: a step's late answer if answer is true, or else other events.
+// Awaits reports whether the event waits for a step's late answer rather than for other events, and returns the deadline.
 func (p *pendingPart) Awaits() (answer bool, until time.Time) { return p.AwaitsAnswer(), p.Deadline }
 
 func detourWith(p *pendingPart) engine.Outcome {
@@ -61,7 +61,8 @@ func enterJoin(t Task, s *flow.Step) engine.Outcome {
 	if s.Channel.Trigger != nil {
 		return triggerPart(t, s, e)
 	}
-	if run := flow.ContextOf(e); run.Takers != "" { // forget which branch took the event: after a redrive it may be another one
+	// Forget which branch took the event, because after a redrive a different branch may take it.
+	if run := flow.ContextOf(e); run.Takers != "" {
 		run.Takers = run.Takers.Without(s.JoinSource())
 		e = run.On(e)
 		t.SetEvent(e)
@@ -86,19 +87,23 @@ func enterJoin(t Task, s *flow.Step) engine.Outcome {
 }
 
 // enteredWithoutJoin reports whether the event entered the Parallel before a join was configured. Such an event must bypass the
-// join, which would never complete because other branches may have replied already. Call it only if the event has no join.Ticket.
+// join: other branches may have replied already, so the join would never complete. Call this only if the event has no
+// join.Ticket.
 func enteredWithoutJoin(t Task, s *flow.Step) bool {
 	switch {
-	case !s.Part.Filter: // the event passed the branch's filter without getting a ticket, so there was no join then
+	// The event got no ticket when it passed the branch's filter, so the join did not exist at that time.
+	case !s.Part.Filter:
 		return t.Chain().Replay == ""
 	case s.UID != t.Input().UID, t.At().Travel != flow.Stored, s.Channel.Join == nil: // here a missing entryHeader proves nothing
 		return false
 	case flow.HeaderValue(&t.Input().Record.Record, entryHeader) != "":
 		return false
-	case t.Input().SideLog: // a redriven event may lack its ticket only because its signing key was missing
+	// For a redriven event, a missing ticket proves nothing: the signing key may just have been missing.
+	case t.Input().SideLog:
 		return !t.Input().IsRedriven()
 	}
-	_, ours := flow.StoredRun(&t.Input().Record.Record) // a missing entryHeader counts only if Sidestep wrote the record
+	// A missing entryHeader shows that there was no join, but only in a record that Sidestep wrote.
+	_, ours := flow.StoredRun(&t.Input().Record.Record)
 	return ours
 }
 
@@ -122,8 +127,8 @@ func triggerPart(t Task, s *flow.Step, e *event.Event) engine.Outcome {
 	}}}
 }
 
-// isJoined reports whether the join at step s produced e. Any sender can forge the type and source, so it also checks the signed
-// Context.Joined. Events in stored format 3 lack that field, and pass if they were retried or redriven.
+// isJoined reports whether the join at step s produced e. Any sender can forge the type and source, so the signed Context.Joined
+// is checked too. Events in stored format 3 lack that field, and count as joined if they were retried or redriven.
 func isJoined(t Task, s *flow.Step, e *event.Event) bool {
 	if !s.IsJoined(e) {
 		return false
@@ -133,7 +138,7 @@ func isJoined(t Task, s *flow.Step, e *event.Event) bool {
 		e == in.Event && (in.Progress != nil && in.Progress.Tried.Attempts > 0 || in.IsRedriven() && t.Chain().Replay == "")
 }
 
-// branchPart turns a branch's outcome into a join part. e is the branch's answer, or an event without data if it gave none.
+// branchPart turns a branch's outcome into a join part. e is the branch's answer. If there was no answer, e has no data.
 func branchPart(s *flow.Step, ticket join.Ticket, o join.Outcome, e *event.Event) *pendingPart {
 	p := &pendingPart{Part: ticket.Part(o, s.Join.Within, time.Now()), event: withoutTicket(s, e), host: s.Join.Host.UID, stored: s.Unrepeatable}
 	if p.Name = s.PartName(); s.Part.Filter && s.Part.Number < len(s.Join.Names) {
@@ -149,7 +154,8 @@ func branchPart(s *flow.Step, ticket join.Ticket, o join.Outcome, e *event.Event
 // Branches turns the outcomes of a Parallel's branches into parts. It implements engine.Branches.
 type Branches struct{ Links *Links }
 
-// Answered submits the answer of step s to a join, if s ends one of its branches. Otherwise it returns Undecided. answer may be nil.
+// Answered submits the answer of step s to a join if s is the end of a joined branch, and otherwise returns Undecided. The answer
+// may be nil.
 func (Branches) Answered(s *flow.Step, entered, answer *event.Event) engine.Outcome {
 	ticket, has := ticketAt(s, entered)
 	how := join.Arrived
@@ -189,9 +195,9 @@ func (Branches) Failed(v *flow.View, s *flow.Step, f engine.Failing, last egress
 	return f
 }
 
-// failedBranch finds the branch of a join that ends when e fails permanently at step s: s itself, or the nearest branch that
-// called its flow. It returns that branch (or nil), and a part that reports the failure. The part is nil if the join was already
-// told.
+// failedBranch finds the joined branch that ends when e fails permanently at step s. That is either s itself, or the nearest
+// branch that called s's flow. It returns the branch (or nil), and a part that reports the failure. The part is nil if the join
+// was already notified.
 func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result) (*flow.Step, *pendingPart) {
 	var outer flow.Return
 	for run := flow.ContextOf(e); ; s = outerStep(v, outer, res.Err) {
@@ -214,10 +220,12 @@ func failedBranch(v *flow.View, s *flow.Step, e *event.Event, res egress.Result)
 	}
 }
 
-// outerStep returns the step that called a nested flow. It also searches removed flows, whose joins resume if they are restored.
+// outerStep returns the step that called a nested flow. It also searches removed flows, because restoring such a flow resumes its
+// joins.
 func outerStep(v *flow.View, to flow.Return, failure error) *flow.Step {
 	s, _ := v.StepOf(to)
-	if s == nil && !errors.Is(failure, engine.ErrCannotReturn) { // ErrCannotReturn must not fail the branch: a redrive delivers its answer
+	// Do not search removed flows after ErrCannotReturn. The branch must not fail, because a redrive can still deliver its answer.
+	if s == nil && !errors.Is(failure, engine.ErrCannotReturn) {
 		s, _ = v.Held().StepOf(to)
 	}
 	return s
@@ -279,7 +287,7 @@ func (t joinTask) handIn(s *flow.Step, p *pendingPart) engine.Outcome {
 	return engine.RefusedAt(s.Channel.URL, 0, err)
 }
 
-// storePart stores p for its join. If p completes the wait, it is not stored, and storePart returns a lease on the wait instead.
+// storePart stores p for its join. But if p completes the wait, storePart skips the write and returns a lease on the wait.
 func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 	co := t.co
 	if p.inInbox && p.IsAnswer() && co.Claims != nil {
@@ -295,7 +303,8 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 		if err != nil && p.event.Payload != nil {
 			j.unstored.Store(p.Key, true)
 		}
-		if c != nil && t.lease() != nil { // a task can hold only one lease, so release the new one and go through the inbox
+		// A task can hold only one lease, so release the new lease and send the part through the inbox.
+		if c != nil && t.lease() != nil {
 			j.Release(c)
 			return nil, co.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
 		}
@@ -306,7 +315,8 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 		if now, _ := j.host(); now != nil && isJoiningTrigger(now) && (p.inInbox || now != host) && j.hasFormerKey(now, &p.Part, &rec) {
 			j.misplaced.Store(true) // the Trigger changed after the key was computed, so ask followEdits to move the part
 		}
-		// Return if this process still leads. Otherwise go on to the inbox, because the new leader may have missed our write.
+		// Return if this process still leads the join. Otherwise also send the part to the inbox, because the new leader may have
+		// missed our write.
 		if err != nil || j.holds() {
 			return nil, err
 		}
@@ -317,8 +327,9 @@ func (t joinTask) storePart(host *flow.Step, p *pendingPart) (*lease, error) {
 	return nil, co.Sides.Publish(t.Context(), host, sidelog.JoinInbox, &rec)
 }
 
-// mayAdd reports whether the task may add p directly to the journal, bypassing the inbox. A woken run that waits again must do
-// so: it has to be stored before its old copy is marked consumed, or a crash could leave two copies that saw different signals.
+// mayAdd reports whether the task may add p directly to the journal, bypassing the inbox. A woken run that waits again must be
+// added directly, so that it is stored before its old copy is marked consumed. Otherwise a crash could leave two copies that saw
+// different signals.
 func (t joinTask) mayAdd(host *flow.Step, p *pendingPart) bool {
 	if c := t.lease(); c != nil {
 		return p.Role == join.RunRole && c.Key == p.Key
@@ -326,14 +337,14 @@ func (t joinTask) mayAdd(host *flow.Step, p *pendingPart) bool {
 	return !p.goesOn && !p.stored && host.Channel.Namespace == t.Input().Namespace
 }
 
-// record encodes the part for a side log of host, and updates p.event to refer to the record's payload.
+// record encodes the part for a side log of the join's step (host), and updates p.event to refer to the record's payload.
 func (p *pendingPart) record(writer TaskWriter, host *flow.Step) (rec backend.Record, err error) {
 	rec, p.event, err = writer.RecordFor(host, p.event, p.branches.AppendTo(p.Headers())...)
 	rec.Key = ""
 	return rec, err
 }
 
-// sendToInbox stores p in the inbox log of the step host. The process that leads the step's join reads it from there.
+// sendToInbox stores p in the given step's inbox log. The process that leads the step's join reads p from there.
 func (co *Coordinator) sendToInbox(ctx context.Context, writer TaskWriter, host *flow.Step, p *pendingPart) error {
 	rec, err := p.record(writer, host)
 	if err != nil {
@@ -357,7 +368,7 @@ func (co *Coordinator) pieceOf(r *backend.Record, log string) (p join.Piece, err
 }
 
 // endCopies records in history that an event reached a Trigger's join twice. Each copy has its own run, but only one copy is
-// joined, and it could be either. So both runs are marked as joined right away, or one would stay unfinished.
+// joined, and it could be either. So both runs are marked as joined right away. Otherwise one run would stay unfinished.
 func (t joinTask) endCopies(j *term, host *flow.Step, p *pendingPart) {
 	if host.Channel.Trigger == nil || p.IsLate() || !j.Knows(&p.Part) {
 		return

@@ -58,7 +58,7 @@ func TestLink_ASenderCannotHaveItsOwnChoiceCarriedPastAnApproval(t *testing.T) {
 	})
 }
 
-// When an approval step answers at once, a choice that the sender preset must be dropped. One from an earlier approval must be kept.
+// When an approval step answers at once, a choice preset by the sender must be dropped, but an earlier approval's choice must stay.
 func TestLink_AStepThatAnswersAtOnceCarriesNoChoiceOfTheSender(t *testing.T) {
 	for name, want := range map[string]string{"the first approval": "at once[]", "the second approval": "at once[{answer refused}]"} {
 		Bubble(t, name, func(t *testing.T) {

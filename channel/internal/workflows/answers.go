@@ -35,11 +35,12 @@ func (w *activation) linkKey(e *workflow.Effect) join.Key {
 	return waits.LinkKey(callerOf(w.step.Workflow.Targets[e.Target].Channel, flow.RunOf(w.At().Event), w.key(e.Key)))
 }
 
-// callerOf returns the identity under which a run calls another flow. log is that flow's log, and key is the call's
-// Idempotency-Key. The identity is stable across restarts, crashes and redrives, so the called flow runs only once.
+// callerOf returns the identity under which a run calls another flow, given that flow's log and the call's Idempotency-Key. The
+// identity is stable across restarts, crashes and redrives, so the called flow runs only once.
 func callerOf(log string, run flow.Run, key string) flow.Caller {
 	namespace, _, _ := strings.Cut(log, "/")
-	caller := callers.Of(namespace, run.Entry+" "+key) // tokens of HTTP callers have no spaces, so this cannot clash with one
+	// The space prevents a clash with an HTTP caller's token, which never contains one.
+	caller := callers.Of(namespace, run.Entry+" "+key)
 	caller.Named, caller.Workflow = true, true
 	return caller
 }
@@ -90,7 +91,8 @@ func (c *call) makeWithLink(ctx context.Context) {
 // withoutLink masks the call's link, if any, in a response header value.
 func (c *call) withoutLink(value string) string { return string(c.link.Mask([]byte(value))) }
 
-// readPromise reports whether the server promised a late answer, and within what time. It stores the choices and text in terms.
+// readPromise reports whether the server promised a late answer, and within what time. It also fills in the choices and text of
+// the given LinkWait.
 func (c *call) readPromise(terms *waits.LinkWait) (within time.Duration, promised bool) {
 	if !waits.IsPromise(&c.result) {
 		return 0, false
@@ -118,8 +120,9 @@ type putOffError struct{ error }
 
 func (e putOffError) Unwrap() []error { return []error{egress.ErrNoPlace, e.error} }
 
-// awaitLater stops waiting in memory for a called flow, and has its answer sent to the run's mailbox. The answer cannot be
-// missed: the flow stores it and then looks for a LinkWait, whereas awaitLater stores the LinkWait and then looks for the answer.
+// awaitLater stops waiting in memory for a called flow, and arranges for the answer to go to the run's mailbox. The answer cannot
+// be missed: the flow stores it and then looks for a LinkWait, whereas awaitLater stores the LinkWait and then looks for the
+// answer.
 func (c *call) awaitLater(ctx context.Context, waiting *callers.Call) (_ callers.Answer, found bool) {
 	if answer, found := waiting.Leave(); found {
 		return answer, true

@@ -103,13 +103,14 @@ func (w *activation) yield(p workflow.Pause) (goOn bool) {
 	return !w.cutOff
 }
 
-// grow is like withRun for work that may enlarge the run. text is the input that f decodes, or nil. grow waits until the
-// workflow's share of the memory budget has space, and returns false if the task is cancelled first.
+// grow is like withRun, but for work that may enlarge the run. It waits until the workflow's share of the memory budget has
+// space, and returns false if the task is cancelled first. The text argument is the input that f decodes, or nil.
 func (w *activation) grow(text []byte, f func()) (done bool) {
 	ctx := w.memoryWait()
 	hasMemory, err := w.memory.expect(ctx, text)
 	for err == nil || w.Context().Err() == nil {
-		whole := w.withRun(func() { // check for space inside the turn, or all queued runs would count on the same free bytes
+		// Check for space inside the CPU turn. Otherwise all queued runs would count on the same free bytes.
+		whole := w.withRun(func() {
 			if done = hasMemory || err != nil || w.memory.MayGrow(); !done {
 				return
 			}
@@ -144,7 +145,8 @@ func (t runTask) computerFor(purpose string, s *flow.Step, e *event.Event) (c co
 		return c, nil
 	}
 	names := append(in.Position(), in.Log)
-	if mailbox, _ := waits.FromMailbox(in.Lease); in.Lease != nil { // key a woken run by its wait; the record that wakes it may vary
+	// Identify a woken run by its mailbox and wake count, because the record that wakes it may vary.
+	if mailbox, _ := waits.FromMailbox(in.Lease); in.Lease != nil {
 		names = []string{mailbox.String(), strconv.Itoa(waits.WakesOf(e))}
 	}
 	c.suspect, err = rt.crashes.loadSuspect(t.Context(), c.owner, scope.Key(purpose, append(names, s.UID)...))
@@ -157,7 +159,7 @@ func (t runTask) computerFor(purpose string, s *flow.Step, e *event.Event) (c co
 	return c, err
 }
 
-// LastDeathAfter returns when this process started, if the previous process may have crashed after t. Otherwise it returns zero.
+// LastDeathAfter returns this process's start time if the previous process may have crashed after t, and otherwise the zero time.
 func (rt *Runtime) LastDeathAfter(t time.Time) time.Time {
 	if rt.crashes == nil {
 		return time.Time{}

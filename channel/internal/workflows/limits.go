@@ -14,9 +14,9 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// A call with a rate or concurrency limit needs a permit to start. While the run has other calls in flight, it waits for the
-// permit in memory. Otherwise the run is stored in its mailbox. The interpreter does not see this wait, and it counts as no
-// attempt.
+// A call with a rate or concurrency limit needs a permit to start. A run with other calls in flight waits for the permit in
+// memory. Any other run is stored in its mailbox while it waits. This wait is invisible to the interpreter, and does not count as
+// an attempt.
 
 // DeclaredLimits implements limits.Declared.
 func DeclaredLimits(w *flow.Workflow) iter.Seq2[string, limits.Rule] {
@@ -41,8 +41,9 @@ type limitedCall struct {
 	permit *limits.Permit
 }
 
-// queueOf returns the limiter queue in which a call waits. The task's limit takes precedence over its target's, which the Sender
-// enforces anyway. The exception is a target with a per-key limit: then the target's queue is used.
+// queueOf returns the limiter queue in which a call waits. If both the task and its target have a limit, it picks the task's
+// queue, because the Sender enforces the target's limit anyway. But if the target's limit is per key, it picks the target's
+// queue.
 func (w *activation) queueOf(e *workflow.Effect) limits.Queue {
 	target := w.step.Workflow.Targets[e.Target].Target
 	if l := e.Limit; l != nil && target.PerKey.By == "" {
@@ -85,7 +86,7 @@ func (w *activation) admit(e *workflow.Effect) bool {
 	return c.permit != nil
 }
 
-// enqueue releases the permits of calls that are not in wanted. If busy is set, the calls that lack a permit wait for one in memory.
+// enqueue releases the permits of all calls except the given ones. If "busy" is set, calls without a permit wait for one in memory.
 func (w *activation) enqueue(wanted []*workflow.Effect, busy bool) {
 	l := &w.limited
 	if l.holder == nil {
@@ -121,8 +122,8 @@ func (w *activation) givePermit(c *call) {
 	}
 }
 
-// boundSlotWait limits how long req waits for a free request slot at its server. A call that holds a limiter permit may wait
-// until shutdown: such calls are few, and after a timeout it would have to queue for a permit again.
+// boundSlotWait limits how long req waits for a free request slot at its server. Calls that hold a limiter permit may wait until
+// shutdown, because they are few, and a timeout would make them queue for a permit again.
 func (c *call) boundSlotWait(ctx context.Context, req *egress.Request) (leave func()) {
 	if c.permit == nil {
 		req.Queue, leave = context.WithTimeoutCause(ctx, egress.PlaceWait, egress.ErrNoPlace)
@@ -137,7 +138,7 @@ func (c *call) boundSlotWait(ctx context.Context, req *egress.Request) (leave fu
 	}
 }
 
-// awaitTurn waits for the permit's start time, for calls that bypass the Sender. If it returns false, it has set c.result.
+// awaitTurn makes a call that bypasses the Sender wait for its permit's start time. On failure it sets c.result and returns false.
 func (c *call) awaitTurn(ctx context.Context) bool {
 	if c.permit == nil {
 		return true

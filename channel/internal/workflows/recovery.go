@@ -17,13 +17,13 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
-// This file resumes a run after a crash by replaying its call log. A record that looks redelivered is replayed right away. Any
-// other record is assumed to be new. If that is wrong, its first write to the call log fails with ErrOvertaken before any call is
-// made, and the run restarts with a replay.
+// This file resumes a run after a crash by replaying its call log. If the run's record looks redelivered, the replay happens
+// right away. Otherwise the run is assumed to be new. If that is wrong, the run's first write to the call log fails with
+// ErrOvertaken before any call is made, and the run restarts with a replay.
 
 const (
-	// rivalTimeout is how long another task may go without writing to the call log before this task takes over the run. It
-	// doubles each time this task loses the run, so that two tasks cannot steal a slow call from each other forever.
+	// rivalTimeout is how long another task may go without writing to the call log before this task takes over the run. The
+	// timeout doubles each time this task loses the run, so that two tasks cannot steal a slow call from each other forever.
 	rivalTimeout = 5 * time.Second
 )
 
@@ -33,8 +33,8 @@ func (w *activation) recover() engine.Outcome {
 		return engine.Outcome{}
 	}
 	if w.suspect != nil {
-		// This run may have crashed a process. Always replay it, because crashwatch.go identifies the computation that crashed by
-		// its number, and the numbering must be the same after each restart.
+		// This run may have crashed a process, so always replay it. crashwatch.go numbers a run's computations to identify the
+		// one that crashed, and the numbering must be the same after each restart.
 		w.memory.recovering = true
 		w.suspect.setReplaying(true)
 		defer w.suspect.setReplaying(false)
@@ -64,7 +64,7 @@ func (w *activation) recover() engine.Outcome {
 		w.run.Record(true)
 		return engine.Outcome{}
 	}
-	// Check that the run has not finished elsewhere. Finding entries does not prove that, as a stale process may have written them.
+	// Check that the run has not finished elsewhere. Even a finished run can have call log entries, written by a stale process.
 	if o := w.checkHold(); o.Verdict != engine.Undecided {
 		return o
 	}
@@ -78,8 +78,8 @@ func (w *activation) recover() engine.Outcome {
 	return r.endAgain()
 }
 
-// awaitRival waits while another copy of the run is executing. It does not wait if the latest entry was written for this same
-// record, because a redelivery means that the backend took the record away from the previous task.
+// awaitRival waits while another copy of the run is executing. It does not wait if the call log's latest entry was written for
+// our own record: then the record was redelivered, so the task that wrote the entry no longer owns it.
 func (w *activation) awaitRival() error {
 	timeout := sleep.Doubled(rivalTimeout, w.memory.losses, time.Hour)
 	for pauses := (sleep.Backoff{First: 10 * time.Millisecond, Max: time.Second}); ; {
@@ -131,8 +131,8 @@ func (r *replay) replayGathered() (err error) {
 
 var errNoDefinition = errors.New("its definition is gone, or was signed with another key")
 
-// restoreDefinition reloads the run with the definition that it started with, if the workflow has changed since. first is the
-// run's first write to the call log, whose header identifies that definition. The result is the data after the header.
+// restoreDefinition reloads the run with its original definition, if the workflow has changed since the run started. The argument
+// is the run's first write to the call log, whose header identifies that definition. The result is the data after the header.
 func (r *replay) restoreDefinition(first []byte) (tape []byte, _ error) {
 	const size = len(calllog.Key{})
 	if len(first) < 2*size {
@@ -187,8 +187,8 @@ func (r *replay) delivered(_ *workflow.Effect, o workflow.Outcome) {
 	r.effectEnded(o.Err == nil && o.Status < http.StatusBadRequest)
 }
 
-// endAgain repeats the outcome of an activation that had already ended before the crash. If that outcome was stored the first
-// time too, the run now exists twice. The copy that continues first wins, and the other is discarded.
+// endAgain repeats the outcome of an activation that had already ended before the crash. If that outcome was already stored
+// before the crash, the run now exists twice. Whichever copy continues first wins, and the other is discarded.
 func (r *replay) endAgain() engine.Outcome {
 	step, until := r.Step, time.Now()
 	if r.left == noteLeft {
@@ -206,7 +206,7 @@ func (r *replay) endAgain() engine.Outcome {
 	switch o := r.end(step); {
 	case o.Verdict != engine.Undecided:
 		return o
-	// Park the run, but wake it at once to check the call log. A duplicate of the run may have consumed the signals it waits for.
+	// Park the run, but wake it at once to check the call log, because a duplicate run may have consumed the awaited signals.
 	case r.left == noteParked:
 		return r.park(step, time.Now())
 	case len(step.Effects) == 0:
@@ -233,8 +233,9 @@ func (w *activation) returnSignals() bool {
 	}
 }
 
-// checkHold checks that no other process finished the run while this one was frozen. After a long freeze the call log may no
-// longer show that, so it asks the backend whether the run's record was acked. It returns Undecided if the run may continue here.
+// checkHold checks that no other process finished the run while this process was frozen. After a long freeze the call log may
+// have no trace of the run's end, so checkHold asks the backend whether the run's record was acked. It returns Undecided if the
+// run may continue here.
 func (w *activation) checkHold() engine.Outcome {
 	since := w.Input().Origin().Due
 	if w.Input().Ahead || since.After(w.Input().Received) {

@@ -55,9 +55,9 @@ func compareHistory(ctx context.Context, o options, dir, step string) (string, e
 	return rates + "\n" + times, err
 }
 
-// compareRates measures throughput with and without history, one contender at a time. After each, it waits until the history
-// database has stored all runs, so that it does not slow the next. The table shows that wait, since a rate is valid only if the
-// database keeps up.
+// compareRates measures throughput with and without history, one contender at a time. After each contender, it waits until the
+// history database has stored all runs, so that those writes do not slow the next contender. The table shows that wait, since a
+// rate is valid only if the database keeps up.
 func compareRates(ctx context.Context, o options, all []*contender) (string, error) {
 	var behind time.Duration
 	for round := range 1 + o.rounds {

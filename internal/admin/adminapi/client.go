@@ -36,7 +36,7 @@ func (c *Client) Flows(ctx context.Context, choice Choice) ([]Step, error) {
 	return list[Step](ctx, c, http.MethodGet, FlowsPath, choice.Query())
 }
 
-// DeadLetters lists stored dead letters, oldest first within each subscription. If data is set, it includes their attributes and data.
+// DeadLetters lists stored dead letters, oldest first within each subscription. The "data" flag adds their attributes and data.
 func (c *Client) DeadLetters(ctx context.Context, choice Choice, data bool) ([]DeadLetter, error) {
 	q := choice.Query()
 	if data {
@@ -45,8 +45,9 @@ func (c *Client) DeadLetters(ctx context.Context, choice Choice, data bool) ([]D
 	return list[DeadLetter](ctx, c, http.MethodGet, DeadLettersPath, q)
 }
 
-// Redrive resends dead letters at rate events per second (0 means DefaultRate; see also Unlimited), stopping early if ctx ends.
-// It calls report, if not nil, with each progress update. It returns the last Progress, plus an error if it did not finish.
+// Redrive resends dead letters at the given rate, in events per second (0 means DefaultRate; see also Unlimited), stopping early
+// if ctx ends. Each progress update goes to the report callback, which may be nil. Redrive returns the last Progress, plus an
+// error if it did not finish.
 func (c *Client) Redrive(ctx context.Context, choice Choice, rate float64, report func(Progress)) (Progress, error) {
 	q := choice.Query()
 	switch {
@@ -117,7 +118,7 @@ func list[T any](ctx context.Context, c *Client, method, path string, q url.Valu
 	return all, err
 }
 
-// each sends a request, and calls read for each JSON line of the response.
+// each sends a request, and runs the callback for each JSON line of the response.
 func (c *Client) each(ctx context.Context, method, path string, q url.Values, read func(*json.Decoder) error) error {
 	resp, err := c.call(ctx, method, path, q)
 	if err != nil {
@@ -166,7 +167,7 @@ func (c *Client) call(ctx context.Context, method, path string, q url.Values) (*
 	return nil, errorOf(resp)
 }
 
-// errorOf decodes a server's error: JSON, or plain text if the server has refused the caller.
+// errorOf decodes a server's error response. The body is JSON, except that a refused caller gets plain text.
 func errorOf(resp *http.Response) error {
 	e := &Error{Status: resp.StatusCode}
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBytes))

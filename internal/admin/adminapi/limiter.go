@@ -64,7 +64,7 @@ func (l *Limiter) Wrap(next http.Handler) http.Handler {
 // Refused returns how many requests were rejected because their pool was full.
 func (l *Limiter) Refused() uint64 { return l.refused.Load() }
 
-// LimitedHandler is Limited for a route that belongs to no namespace.
+// LimitedHandler is like Limited, but for a route that belongs to no namespace.
 func LimitedHandler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { Limited(w, r, Choice{}, next.ServeHTTP) })
 }
@@ -203,7 +203,7 @@ func (a *bufferedAnswer) send(w http.ResponseWriter) {
 	}
 }
 
-// pacedWriter times out a client that stalls. The field until, if set, is a deadline for the entire response.
+// pacedWriter times out a client that stalls. The field "until", if set, is a deadline for the entire response.
 type pacedWriter struct {
 	http.ResponseWriter
 	until time.Time

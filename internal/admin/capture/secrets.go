@@ -102,7 +102,8 @@ func withoutSecrets(name string, value any) any {
 		out := make(map[string]any, len(v))
 		for key, field := range v {
 			if secret.MatchString(name) && key != "name" && key != "namespace" && key != "key" {
-				continue // drop this field: under a secret's name, only name, namespace and key are safe to keep
+				// The object's name suggests a secret, so drop all its fields except "name", "namespace" and "key".
+				continue
 			}
 			out[key] = withoutSecrets(key, field)
 		}

@@ -81,8 +81,8 @@ func (a *app) readWhole(file string) (string, error) {
 // documentStart matches the YAML document separator. A regexp is safe here, because no line of a scalar can begin with it.
 var documentStart = regexp.MustCompile(`(?m)^---([ \t]*\n|[ \t]+|\z)`)
 
-// escape matches JSON escapes that the YAML parser may reject. wrap blanks them out in the copy that it parses, which is safe
-// because it reads only names from that copy.
+// escape matches JSON escapes that the YAML parser may reject. The function wrap blanks them out in a copy before parsing. That
+// is safe, because only names are read from the copy.
 var escape = regexp.MustCompile(`\\[\\/u]`)
 
 // wrap copies a file's documents to out, wrapping each workflow in a SidestepWorkflow. The workflow's text is kept verbatim, so

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// takesEscapes enables escape sequences on a Windows console, and reports whether that worked. By default they are printed as text.
+// takesEscapes enables escape sequences on a Windows console, which by default prints them as text. It reports whether that worked.
 func takesEscapes(f *os.File) bool {
 	console := windows.Handle(f.Fd())
 	var mode uint32

@@ -201,7 +201,7 @@ func TestCancelWhileWaiting(t *testing.T) {
 		if err := <-result; !errors.Is(err, why) {
 			t.Errorf("got %v, want the cause", err)
 		}
-		// Cancelling the first waiter must wake one of those behind it, although no bytes were released.
+		// Cancelling the first waiter must wake a waiter further back in the queue, although no bytes were released.
 		synctest.Wait()
 		if used := l.b.Used(); used != 10 && used != 6 {
 			t.Errorf("used %d: those behind were not woken", used)

@@ -82,7 +82,8 @@ func (u *Usage) admits(namespace string, limit int64) bool {
 	}
 	free := limit + limit/2
 	for _, n := range u.byNamespace {
-		free -= min(n, limit) // count at most limit, so that one namespace's overshoot cannot use up the others' reserve
+		// Cap each namespace's usage at the limit, so that its overshoot cannot use up the other namespaces' reserve.
+		free -= min(n, limit)
 	}
 	return u.byNamespace[namespace] < free
 }

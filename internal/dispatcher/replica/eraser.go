@@ -107,8 +107,8 @@ func (e *eraser) eraseRun(ctx context.Context, key history.Key) error {
 	return e.store.Forget(ctx, key)
 }
 
-// eachEntry calls visit for each history entry of a run, until visit returns false. It reports whether it visited them all. With
-// an older history server, which does not support paging, it always returns false.
+// eachEntry calls visit() for each history entry of a run, until visit() returns false. The result says whether all entries were
+// visited. It is always false with an older history server, which does not support paging.
 func (e *eraser) eachEntry(ctx context.Context, key history.Key, visit func(*history.Entry) bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, pagingTimeout)
 	defer cancel()

@@ -64,7 +64,8 @@ func (o *operator) oneWorkflow(c *adminapi.Choice) (found *flow.Step, _ error) {
 	return found, nil
 }
 
-// groupWith counts r in the group with the same version, tasks and reason. If there is none, it adds one, up to MostGroups.
+// groupWith counts r in the group with the same version, tasks and reason. A missing group is added, unless there are already
+// MostGroups.
 func groupWith(groups []adminapi.MigratedRuns, r *channel.MigratedRun, why string) []adminapi.MigratedRuns {
 	for i := range groups {
 		if g := &groups[i]; g.Version == r.Version && g.Stay == why && slices.Equal(g.Tasks, r.Tasks) {

@@ -127,7 +127,7 @@ func Replace(keys []Key, leaked bool, now time.Time) []Key {
 	return append([]Key{signs}, was...)
 }
 
-// Read reads the key list (see File) from the same folder as file. If there is no such list, it reads file itself.
+// Read reads the key list (see File) that is next to the given file. If there is no such list, it reads the given file instead.
 func Read(file string) ([]Key, error) {
 	keys, err := ReadFile(filepath.Join(filepath.Dir(file), File))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -152,7 +152,7 @@ func ReadFile(file string) ([]Key, error) {
 // Headers signs and verifies the internal headers of records. *channel.Dispatcher implements it.
 type Headers interface{ SetKeys(keys ...[]byte) error }
 
-// Use installs keys in claims and, unless it is nil, in headers. The first key signs. Keys with the role Names are left out.
+// Use installs the keys in both signers; "headers" may be nil. The first key is the signing key. Keys with the role Names are left out.
 func Use(keys []Key, claims *claimcheck.Keys, headers Headers) error {
 	var secrets []claimcheck.Secret
 	var all [][]byte
@@ -171,8 +171,8 @@ func Use(keys []Key, claims *claimcheck.Keys, headers Headers) error {
 // Poll is how often Follow reads the file. The kubelet takes a minute or two to update a mounted Secret.
 const Poll = 5 * time.Second
 
-// Follow polls file until ctx ends, and calls use whenever the keys change. read is Read or ReadFile, and was holds the keys that
-// are in use at the start.
+// Follow polls the file until ctx ends, and calls use() whenever the keys change. Pass Read or ReadFile as "read", and the keys
+// currently in use as "was".
 func Follow(ctx context.Context, read func(string) ([]Key, error), file string, was []Key, use func([]Key) error, log *slog.Logger) {
 	tick := time.NewTicker(Poll)
 	defer tick.Stop()

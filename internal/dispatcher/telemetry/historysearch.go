@@ -29,7 +29,8 @@ func (s *History) Events(c adminapi.Choice) adminapi.Seen {
 	if set.MaxBytes == 0 {
 		return seen
 	}
-	attempts := s.attempts(c.Namespace) // read before the history, so that a call that ends in between is not missed by both
+	// Read the in-flight attempts before the history. In the other order, a call that ends between the two reads would be missed.
+	attempts := s.attempts(c.Namespace)
 	var rings [][]chunk
 	for i := range s.shards {
 		some, since := s.shards[i].all(c.Namespace)
@@ -57,8 +58,8 @@ func (q *search) visible(h *head) bool {
 	return q.namespace == "" || string(h.namespace) == q.namespace
 }
 
-// findNames fills q.names with the source and ID of the newest events that match c. It may omit older matches once it has
-// minNames. It reports whether it omitted none.
+// findNames fills q.names with the source and ID of the newest events that match c. After minNames matches it may omit older
+// ones. It reports whether the result is complete.
 func (q *search) findNames(c *adminapi.Choice, minNames int) (complete bool) {
 	if names := c.Events.EventNames(); names != nil {
 		q.names = make(map[eventName]int64, len(names))

@@ -29,8 +29,8 @@ type Server struct {
 	Logger       *slog.Logger
 }
 
-// Serve handles requests until ctx ends. The health listener tells the kubelet only that the process is running. The pod must
-// stay reachable when the database fails, so that dispatchers receive the error.
+// Serve handles requests until ctx ends. The health listener tells the kubelet only that the process is running. It ignores
+// database failures, because the pod must stay reachable for dispatchers to receive the error.
 func (s *Server) Serve(ctx context.Context, clients, health net.Listener) error {
 	group, ctx := errgroup.WithContext(ctx)
 	serve := func(l net.Listener, h http.Handler) {
@@ -52,7 +52,7 @@ func (s *Server) Serve(ctx context.Context, clients, health net.Listener) error 
 }
 
 func (s *Server) handler() http.HandlerFunc {
-	// Limit concurrency to bound memory, because batches, runs, lists and counts may be large.
+	// Batches, runs, lists and counts may be large, so limit how many are in memory at once.
 	slots := map[string]chan struct{}{
 		"write": make(chan struct{}, 2), "run": make(chan struct{}, 2), "list": make(chan struct{}, 4), "count": make(chan struct{}, 4),
 	}

@@ -16,12 +16,12 @@ const checkpointWait = 500 * time.Millisecond
 type walState struct {
 	// hasErased is set if Forget has deleted a run since the write-ahead log was last emptied.
 	hasErased atomic.Bool
-	// wasEmptied is set by the first successful checkpoint. One is always needed, to erase runs that the previous process deleted.
+	// wasEmptied is set by the first successful checkpoint. Every process needs a checkpoint, to erase runs that its predecessor
+	// deleted.
 	wasEmptied atomic.Bool
 }
 
-// eraseFromFiles checkpoints after a run is deleted. If readers already blocked the previous checkpoint, it does not wait for
-// them again.
+// eraseFromFiles runs a checkpoint after a run was deleted. It does not wait for readers if they already blocked the last checkpoint.
 func (db *DB) eraseFromFiles(ctx context.Context) error {
 	return db.withWriter(ctx, func(ctx context.Context, w *writer) error {
 		if db.wal.hasErased.Swap(true) {

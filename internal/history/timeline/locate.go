@@ -12,8 +12,8 @@ const maxQueries = 16
 // longestQuery is the maximum total size, in bytes, of the event names in one query for dead letters.
 const longestQuery = 32 << 10
 
-// Locate sets Event.Now for every event in seen, which is the result of query c. Where the hops are not enough, it calls letters
-// to find stored dead letters, and flows to get a step's backlog.
+// Locate sets Event.Now for every event in the result of query c. If an event's hops do not show where it is, Locate calls
+// letters() to find stored dead letters, and flows() to get a step's backlog.
 func Locate(
 	seen *adminapi.Seen, k *Known, c adminapi.Choice,
 	letters func(adminapi.Choice) ([]adminapi.DeadLetter, error), flows func(adminapi.Choice) ([]adminapi.Step, error),

@@ -20,11 +20,11 @@ type Known struct {
 	Since time.Time
 	// Now is when the in-flight attempts were queried.
 	Now time.Time
-	// Backlog returns a step with its backlog counts. The function or its result is nil if they are unavailable.
+	// Backlog returns a step with its backlog counts. If the counts are unavailable, Backlog is nil or returns nil.
 	Backlog func(*adminapi.Step) *adminapi.Step
 	// Left counts the stored events of a step's flow. If it is nil or returns false, the counts are unknown.
 	Left func(*adminapi.Step) (Left, bool)
-	// Letters returns stored dead letters, and true if they include all dead letters of the event. It may be nil.
+	// Letters returns stored dead letters, and true if they include all dead letters of the event. The field may be nil.
 	Letters func() ([]adminapi.DeadLetter, bool)
 	// Joins lists joins, each with its waiting events that match the WaitChoice. It may be nil.
 	Joins func(adminapi.WaitChoice) ([]adminapi.Join, error)
@@ -69,13 +69,13 @@ func Where(e *adminapi.Event, k *Known) []adminapi.Now {
 type whereabouts struct {
 	*Known
 	event *adminapi.Event
-	// at holds the current positions, keyed by subscription. For an event not yet read from a channel, the key is "channel NAME".
+	// at records where the event currently is, keyed by subscription. If it is still unread in a channel, the key is "channel NAME".
 	at map[string]*stay
 	// reached is when each subscription last received the event.
 	reached map[string]time.Time
 	ends    []adminapi.Now // final outcomes that are more specific than "done"
 	doubts  []doubt
-	chain   time.Time                // start of the current chain of calls; copied to each new entry of at
+	chain   time.Time                // start of the current chain of calls; copied to each new entry of the map "at"
 	parts   map[string]*adminapi.Hop // hops that handed a part to a join, keyed by join key
 	seen    []string
 	leftOut []string
@@ -91,14 +91,14 @@ type stay struct {
 	stored   *adminapi.Hop // the event was stored, and is waiting
 	failed   *adminapi.Hop // an attempt has failed
 	onward   *adminapi.Hop // a step has answered, and the answer is being forwarded
-	letter   *adminapi.Hop // the event is a stored dead letter; the field failed has its last attempt
+	letter   *adminapi.Hop // the event is a stored dead letter; its last attempt is in stay.failed
 	underWay *adminapi.Hop // an attempt is in flight
 	task     *adminapi.Hop // a workflow's call has ended, and the run continues
 
 	spilled bool // the event was stored after its failed attempt
 }
 
-// onlyInMemory reports whether the event failed at a step that it reached directly, bypassing the log, and has not been stored since.
+// onlyInMemory reports whether the event bypassed the log on its way to a step, failed there, and has not been stored since.
 func (s *stay) onlyInMemory() bool {
 	return s.failed != nil && s.failed.Leg == adminapi.ToStep && s.failed.Travel == adminapi.ShortCircuited && !s.spilled
 }
@@ -190,8 +190,8 @@ func meetsEdit(h *adminapi.Hop) bool {
 	return h.Ending == adminapi.LeftOut || h.Ending == adminapi.WayEnded
 }
 
-// followEdit handles a hop in which a change to the flow made the event skip a step or end early. It deletes the event's old
-// positions, and adds a skipped step to w.leftOut. That step's name is known only if the event had failed there.
+// followEdit handles a hop in which a change to the flow made the event skip a step or end early. It forgets where the event was
+// before, and adds any skipped step to w.leftOut. That step's name is known only if the event had failed there.
 func (w *whereabouts) followEdit(h *adminapi.Hop) {
 	name := adminapi.RemovedStep
 	for at, s := range w.at {
@@ -199,7 +199,8 @@ func (w *whereabouts) followEdit(h *adminapi.Hop) {
 			continue
 		}
 		if s.stored != nil && s.stored.Leg == adminapi.ToSpill && s.stored.Start.Equal(h.Start) {
-			continue // Keep this position: it is where the event was stored next, and only has the same timestamp as h.
+			// Keep this entry. It has the same timestamp as h, but says where the event was stored after h.
+			continue
 		}
 		if s.failed != nil && s.failed.Leg == adminapi.ToStep && !w.hasStep(channelOf(h), stepOf(s.failed)) {
 			name = stepOf(s.failed)
@@ -217,7 +218,7 @@ func (w *whereabouts) hasStep(channel, name string) bool {
 	return slices.ContainsFunc(w.Steps, func(s adminapi.Step) bool { return !s.Removed && s.Name == name && sameFlow(s.Channel, channel) })
 }
 
-// enter adds a position to w.at for each Trigger or channel for which h stored the event.
+// enter records in w.at that the event is now at each Trigger or channel that h stored it for.
 func (w *whereabouts) enter(h *adminapi.Hop) {
 	switch {
 	case h.For != "":
@@ -236,16 +237,17 @@ func (w *whereabouts) enter(h *adminapi.Hop) {
 	}
 }
 
-// arrived records that the event reached a subscription, and removes the position that it came from.
+// arrived records that the event has reached a subscription, and is no longer at the place that it came from.
 func (w *whereabouts) arrived(h *adminapi.Hop) {
 	w.reached[subscriptionOf(h)] = h.Start
 	if h.Travel != adminapi.Stored {
-		w.continueChain(h) // Call this first: it reads the previous step's entry in w.at, which overtakes may delete.
+		// Call this first: it reads the previous step's entry in w.at, and w.overtakes may delete that entry.
+		w.continueChain(h)
 	}
 	w.overtakes(h)
 }
 
-// continueChain finds the previous step, whose answer h received directly, and deletes the event's position at that step.
+// continueChain finds the step that passed its answer directly to hop h, and records that the event has left that step.
 func (w *whereabouts) continueChain(h *adminapi.Hop) {
 	for at, s := range w.at {
 		if s.onward != nil && at != subscriptionOf(h) && !s.since.After(h.Start.Add(time.Millisecond)) && answeredWith(s.onward, h) {
@@ -256,7 +258,7 @@ func (w *whereabouts) continueChain(h *adminapi.Hop) {
 	}
 }
 
-// answeredWith reports whether the answer in hop h is the event that hop next delivers.
+// answeredWith reports whether the first hop's answer is the event that the second hop delivers.
 func answeredWith(h, next *adminapi.Hop) bool {
 	if h.AnswerID != "" {
 		return h.AnswerID == next.ID && h.AnswerSource == next.Source

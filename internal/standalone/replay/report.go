@@ -99,7 +99,7 @@ func why(status int, reason string) string {
 	return "gave no answer: " + terminal.Text(reason)
 }
 
-// maxMissing limits the report's list of steps that the event may still reach and that have no local address.
+// maxMissing is how many steps the report may list as still ahead of the event but without a local address.
 const maxMissing = 10
 
 // printHeld prints which steps were not called, and what the user can do about each.

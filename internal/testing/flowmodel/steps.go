@@ -120,7 +120,7 @@ func (h *History) serveStep(w http.ResponseWriter, n *node, c *call, link string
 	}
 }
 
-// answerLate posts a step's answer to the callback URL link. It may do so before the step has responded with 202, or twice.
+// answerLate posts a step's answer to the given callback URL. It may post twice, or before the step has responded with 202.
 func (h *History) answerLate(link string, c *call) {
 	e := c.effect
 	d := dice("late", e.step, e.order)

@@ -61,7 +61,7 @@ type descriptor struct {
 	oSync  bool
 }
 
-// call is a system call in progress. For a sync it snapshots the state at its start, since only that state is persisted.
+// call is a system call in progress. For a sync, it holds the state from when the sync began, since only that state is persisted.
 type call struct {
 	name    string
 	args    []string

@@ -5,8 +5,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/json"
 )
 
-// UnmarshalJSON decodes a channel. If the spec or status is invalid, such as a badly escaped URL, it sets Unreadable instead of
-// returning an error. The API server sends channels as a list, so one error would hide all other channels.
+// UnmarshalJSON decodes a channel. If the spec or status is invalid, for example because of a badly escaped URL, it sets
+// Unreadable instead of returning an error. The API server sends channels as a list, so one error would hide all other channels.
 func (c *SidestepChannel) UnmarshalJSON(b []byte) error {
 	type plain SidestepChannel
 	c.Unreadable, c.BackoffMax = "", readBackoffMax(b)

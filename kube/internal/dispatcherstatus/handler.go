@@ -41,13 +41,13 @@ type Resources interface {
 type Handler struct {
 	// Resources may be nil; set it before the first call.
 	Resources Resources
-	// Former, if not nil, supplies Answer.NotBesideFormer. Set it before the first call.
+	// Former, if not nil, supplies Answer.NotBesideFormer. Set it before using the Handler.
 	Former func() string
-	// Load, if not nil, supplies Answer.Load, including the backlog if waiting is true. Set it before the first call.
+	// Load, if not nil, supplies Answer.Load. Its argument says whether to include the backlog. Set it before using the Handler.
 	Load func(waiting bool) *Load
-	// Circles, if not nil, supplies Answer.Circles. Set it before the first call.
+	// Circles, if not nil, supplies Answer.Circles. Set it before using the Handler.
 	Circles func() map[string][]string
-	// Grants, if not nil, supplies Answer.Secrets. Set it before the first call.
+	// Grants, if not nil, supplies Answer.Secrets. Set it before using the Handler.
 	Grants func(ctx context.Context, channel string, names []string) map[string]string
 
 	table Table

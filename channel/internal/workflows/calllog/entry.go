@@ -43,7 +43,8 @@ type entry struct {
 	flags flags
 	Activation
 	at int64
-	// due is set only in markers. The marker is kept until the workflow has acked all records that were due by this time.
+	// due is set only in an entry that ends an activation. That entry is kept until the workflow has acked all records that were
+	// due by this time.
 	due int64
 
 	id, after uint64 // after is the predecessor's id, or 0 for the first entry
@@ -83,7 +84,7 @@ func (e *entry) appendTo(record []byte) []byte {
 	return append(order.AppendUint32(record, uint32(len(e.data))), e.data...)
 }
 
-// entriesOf yields the entries of a record, and stops at the first malformed one. Their data aliases record.
+// entriesOf yields the entries of a record, and stops at the first malformed one. The entries share the record's memory.
 func entriesOf(record []byte) iter.Seq[entry] {
 	return func(yield func(entry) bool) {
 		if len(record) == 0 || record[0] != format {

@@ -28,7 +28,7 @@ type Starts struct {
 	worked   map[string]time.Time // time of each namespace's last activity; see aloneAfter
 }
 
-// Begin reports whether a new run may start. If so, it reserves need bytes until Leave is called.
+// Begin reports whether a new run may start. If so, it reserves the bytes that the run needs until Leave is called.
 func (s *Starts) Begin(namespace string, need, free int64) bool {
 	if need < smallNeed {
 		return true
@@ -44,7 +44,7 @@ func (s *Starts) Begin(namespace string, need, free int64) bool {
 	return true
 }
 
-// Resume unconditionally reserves need bytes until Leave is called.
+// Resume unconditionally reserves the given number of bytes until Leave is called.
 func (s *Starts) Resume(namespace string, need int64) { s.add(namespace, need) }
 
 // Leave releases a run's reservation when the run leaves memory.

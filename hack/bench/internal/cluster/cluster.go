@@ -59,7 +59,7 @@ func (n Namespace) Ask(ctx context.Context, service, path string, into any) erro
 	return nil
 }
 
-// Load makes the running binary available in the cluster as an image. load is the command to do that; it gets NAME=PROGRAM.
+// Load makes the running binary available in the cluster as an image, by running the given command with IMAGE=BINARY appended.
 func Load(ctx context.Context, load, image string) error {
 	program, err := os.Executable()
 	if err != nil {

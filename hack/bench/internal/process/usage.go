@@ -108,8 +108,8 @@ func socketsOf(pid int) (map[string]bool, error) {
 	return sockets, nil
 }
 
-// countConnections counts the given sockets that are connected to the address to. table is in the format of proc_net_tcp(5),
-// whose addresses are in host byte order; little-endian is assumed.
+// countConnections counts how many of the sockets are connected to the given address. The table is in the format of
+// proc_net_tcp(5), whose addresses are in host byte order; little-endian is assumed.
 func countConnections(table []byte, to netip.AddrPort, sockets map[string]bool) (n int) {
 	ip := to.Addr().As4()
 	remote := fmt.Sprintf("%02X%02X%02X%02X:%04X", ip[3], ip[2], ip[1], ip[0], to.Port())

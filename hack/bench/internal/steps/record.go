@@ -52,7 +52,7 @@ func (r *record) answered(id uint32, step int) {
 	}
 }
 
-// first reports whether the event had not reached the last step before.
+// first reports whether this is the event's first arrival at the last step.
 func (r *record) first(id uint32) bool {
 	bit := uint64(1) << (id % 64)
 	if r.seen[id/64].Or(bit)&bit != 0 {

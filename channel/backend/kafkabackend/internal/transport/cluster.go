@@ -89,7 +89,7 @@ type Options struct {
 }
 
 // New returns a Cluster. It checks that the files named in o are readable, but does not connect yet. The Cluster's goroutines run
-// in group, and stop when the context life ends.
+// in the given group, and stop when the given context ends.
 func New(life context.Context, o *Options, group *Goroutines) (*Cluster, error) {
 	d, err := newDialer(o)
 	if err != nil {
@@ -128,8 +128,8 @@ func (b *Broker) Call(ctx context.Context, msg protocol.Message) (protocol.Messa
 	return answer, err
 }
 
-// withLink calls do with a pooled connection. If do fails on a reused connection, which the broker may have closed, it is called
-// again with another. So do must be safe to repeat.
+// withLink calls do() with a pooled connection. If do() fails on a reused connection, which the broker may have closed, withLink
+// retries on another connection. The function must therefore be safe to repeat.
 func (b *Broker) withLink(ctx context.Context, do func(context.Context, *link) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, b.c.timeout, fmt.Errorf("no answer within %v", b.c.timeout))
 	defer cancel()
@@ -435,8 +435,8 @@ func (c *Cluster) ForgetCoordinator(group string) {
 	delete(c.coordinators, group)
 }
 
-// Retry calls do, and repeats it for as long as its error says that another broker is
-// responsible or that the cluster is busy with a change.
+// Retry calls the given function, and retries while the error says that another broker is responsible or that the cluster is busy
+// with a change.
 func (c *Cluster) Retry(ctx context.Context, topic string, do func() error) error {
 	err := do()
 	if err == nil || !Retriable(err) {

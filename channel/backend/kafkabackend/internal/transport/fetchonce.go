@@ -9,7 +9,7 @@ import (
 	"github.com/segmentio/kafka-go/protocol/fetch"
 )
 
-// Fetch returns about maxBytes of a partition's records, but at least one batch, starting at offset from. f.Code is
+// Fetch returns about maxBytes of a partition's records, but at least one batch, starting at the given offset. f.Code is
 // OffsetOutOfRange if the partition has no such offset.
 func (c *Cluster) Fetch(ctx context.Context, p Partition, from int64, maxBytes int32, level Isolation) (f Fetched, err error) {
 	err = c.Retry(ctx, p.Topic, func() error {
@@ -40,8 +40,8 @@ func (c *Cluster) Fetch(ctx context.Context, p Partition, from int64, maxBytes i
 	return f, err
 }
 
-// StoredAt returns the timestamp of the first record at or after offset from, ignoring offsets for which skip returns true. It
-// returns the zero time if there is no such record.
+// StoredAt returns the timestamp of the first record at or after the given offset, ignoring offsets for which skip() returns
+// true. It returns the zero time if there is no such record.
 func (c *Cluster) StoredAt(ctx context.Context, p Partition, from int64, skip func(offset int64) bool) (time.Time, error) {
 	f, err := c.Fetch(ctx, p, from, 1, ReadUncommitted)
 	r := ReadBatches(f.Records)

@@ -57,7 +57,7 @@ func oneGroup(group string) []byte {
 	return append(b, group...)
 }
 
-// oneGroup reads the beginning of an answer, and reports whether the answer is about one group.
+// oneGroup reads the start of a response, and reports whether the response covers exactly one group.
 func (r *decoder) oneGroup() bool {
 	r.tags()  // the header's tagged fields
 	r.int32() // throttle time in ms

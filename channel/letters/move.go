@@ -78,8 +78,8 @@ func MoveRetained(ctx context.Context, b backend.Backend, room *claimcheck.Check
 	})
 }
 
-// retainedIn re-encodes a retained record of s for channel c, and renews its payload. A record that cannot be decoded or has lost
-// its payload is returned unchanged.
+// retainedIn re-encodes a step's retained record for another channel, and extends its payload's lifetime. A record that cannot be
+// decoded or has lost its payload is returned unchanged.
 func (st *Store) retainedIn(c *flow.Channel, s *flow.Step, rec *backend.Delivery) (*backend.Record, error) {
 	same := records.Again(rec)
 	e, err := st.Codec.Decode(&rec.Record, s.Channel.LogName())

@@ -17,7 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
 )
 
-// defaultTimeout is the attempt timeout for steps that have none in the slip.
+// defaultTimeout limits an attempt if the routing slip gives no timeout for the step.
 const defaultTimeout = 10 * time.Minute
 
 // stepDialTimeout is the timeout for checking whether a step accepts connections.

@@ -38,7 +38,7 @@ func (r *refusals) take() (logs map[string]bool) {
 // repair recreates the logs and groups that the engine has found missing. The caller holds l.mu.
 func (l *reconciler) repair(ctx context.Context) error {
 	refused := l.refused.take()
-	// Look for missing groups only on an external backend. The check is costly, and no other process can use an embedded server.
+	// Skip the costly search for missing groups on an embedded server, where no other process can have deleted one.
 	shared := l.brokers == nil || onExternalBackend(l.brokers.active.Load())
 	deaf := shared && errors.Is(l.dispatcher.Err(), backend.ErrNotFound)
 	if len(refused) == 0 && !deaf {

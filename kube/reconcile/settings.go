@@ -21,7 +21,7 @@ import (
 // ServerTLS is the Secret with the certificate of the dispatchers.
 const ServerTLS = "sidestep-dispatcher-server-tls"
 
-// Settings are the usable settings from the ConfigMaps.
+// Settings holds the last valid configuration from the ConfigMaps, and any problem with a newer one.
 type Settings struct {
 	// Starting is true until the configuration in effect has been loaded.
 	Starting bool

@@ -28,7 +28,7 @@ func newKeyring(t *testing.T) *keyring {
 	return k
 }
 
-// at calls Turn at the given time and describes the keys. "a b:next" means that a signs and b is next.
+// at calls Turn at the given time and describes the keys. "a b:next" means that key a signs, and key b will sign next.
 func (k *keyring) at(after time.Duration) string {
 	k.t.Helper()
 	before := string(k.secret.Data[SigningKeys])

@@ -90,7 +90,9 @@ func (t *task) awaitVersion(s *flow.Step) Outcome {
 		e.Follows = flow.WayOf(at.Event).Order()
 		e.Steps = cmp.Or(e.Steps, e.Follows)
 	}
-	// isRest detects a record that a flow change moved to step 0. e.Steps then lists only the last steps of a flow version.
+	// A record's time helps to decide whether its list of steps is newer than ours. Ignore the time if the list is merely the
+	// tail of the event's flow version: a flow change has moved such a record to step 0, and no process has that list as its
+	// flow.
 	isRest := e.Steps != e.Follows && s.Part.Number == 0 && strings.HasSuffix(string(e.Follows), string(e.Steps))
 	if t.in.lease == nil && at.Steps == t.in.steps && !isRest && !t.in.view().IsRedriven() {
 		e.Stored = t.in.due

@@ -253,7 +253,7 @@ func (t *task) followBranch(s *flow.Step, way flow.Way) Outcome {
 	case err == nil:
 		return EndAs(flow.Completed) // skip this branch, because it was added after the event was stored
 	case answered && s.IsJoined(t.at.Reply):
-		return Outcome{} // no move is needed: whichever branch is first now may forward the join's combined answer
+		return Outcome{} // the joined answer belongs to the whole Parallel, so the removal of a branch does not affect it
 	case answered:
 		if heir, _ := s.Heir(t.at.Steps, way); heir != nil {
 			return t.moveIfOther(s, heir)

@@ -37,7 +37,7 @@ import (
 //	process A: task ---------------- waits for the record ---> goes on as the record's task
 //	process B: receives the record --- gives it to A --^
 
-// lastRecords is how long a closing subscription keeps receiving, for tasks that started before their records were stored.
+// lastRecords is how long a closing subscription keeps receiving records, so that tasks with a head start can still get theirs.
 const lastRecords = time.Second
 
 // recordTimeout applies to a task that started before its record was stored: it is how long the task waits for that record. After

@@ -70,7 +70,7 @@ func (a *Annotations) limit(t *egress.Target) {
 	}
 }
 
-// Annotation parses one annotation of a step.
+// Annotation holds the parser and the fallback value for one annotation of a step.
 type Annotation struct {
 	Read func(text string) error
 	// Careful is the conservative value that a cluster falls back to if the annotation's text is invalid.

@@ -167,13 +167,14 @@ func TestNamespaces_ANoisyOneTakesNothingFromAQuietOne(t *testing.T) {
 		keys := s.keysOf("/film")
 		return len(keys) > 1 && keys[len(keys)-1] == keys[len(keys)-2]
 	})
-	if status, text := ask(http.MethodPost, "http://"+i.listen+"/quiet/film", make([]byte, 15<<20), "Content-Type", "video/mp4"); status != http.StatusAccepted {
-		t.Errorf("the quiet namespace cannot store a payload: %d %s", status, text)
-	}
 
 	view()
 	post(quietRuns-1, "/quiet/echo")
 	awaitHistory("quiet", "echo", quietRuns)
+	// This comes after the runs, because a namespace that has used half of its own quota gets no more answers.
+	if status, text := ask(http.MethodPost, "http://"+i.listen+"/quiet/film", make([]byte, 15<<20), "Content-Type", "video/mp4"); status != http.StatusAccepted {
+		t.Errorf("the quiet namespace cannot store a payload: %d %s", status, text)
+	}
 	if found, err := api.Recorded(t.Context(), adminapi.Choice{Namespace: "quiet", ID: "quiet"}, true); len(found.Runs) == 0 {
 		t.Errorf("the quiet namespace cannot read its runs: %v %s", err, found.Reach.Away)
 	}

@@ -7,6 +7,8 @@ ROUNDS   ?= 10
 FEW_ROUNDS ?= 2
 # Histories of the reference model in simulate. A thousand take about a minute.
 MODEL_SEEDS ?= 10000
+# Histories of the engine with faults in simulate.
+ENGINE_SEEDS ?= 10000
 
 # Tools are run at a fixed version, from source.
 GOFUMPT     := mvdan.cc/gofumpt@v0.12.0
@@ -105,7 +107,7 @@ test-upgrade: ## upgrade a cluster from the first release and take it back, unde
 	hack/upgrade
 
 simulate: ## ten thousand histories each of the engine with faults and of the reference model, and the choice of pods, in simulated time (about 15 minutes)
-	SIDESTEP_SEEDS=10000 $(GO) test -vet=off -count=1 -timeout 40m -run NoEventIsLostInAnySimulated ./channel/
+	SIDESTEP_SEEDS=$(ENGINE_SEEDS) $(GO) test -vet=off -count=1 -timeout 40m -run NoEventIsLostInAnySimulated ./channel/
 	SIDESTEP_SEEDS=$(MODEL_SEEDS) GOGC=400 $(GO) test -vet=off -count=1 -timeout 40m -run FlowsDoWhatTheModelSays ./channel/
 	$(GO) test -vet=off -count=1 -timeout 40m -run ARunTakesOneWayWherever ./channel/internal/workflows/
 	$(GO) test -vet=off -count=1 -timeout 40m -run BetterOfStaying ./colocate/balance/

@@ -78,6 +78,12 @@ func retryAfter(status int, value string, now time.Time) time.Duration {
 	if value == "" || (status != http.StatusTooManyRequests && status != http.StatusServiceUnavailable) {
 		return 0
 	}
+	// A service and its gateway may each send the header, which joins the values with commas. A date has one after its weekday.
+	if end := strings.Index(value, "GMT,"); value[0] <= '9' {
+		value, _, _ = strings.Cut(value, ",")
+	} else if end >= 0 {
+		value = value[:end+len("GMT")]
+	}
 	if seconds, ok := digits(value); ok {
 		return seconds
 	}

@@ -127,10 +127,10 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 	return response, res
 }
 
-// ServerGone reports whether the connection failed, or closed before the response began, as happens during a rollout.
+// ServerGone reports whether the connection failed, or closed before the response was complete, as happens during a rollout.
 func ServerGone(r Result) bool {
 	o := r.outcome()
-	return o == refused || o == hungUp
+	return o == refused || o == hungUp || o == unclear && errors.As(r.Err, new(brokenAnswer))
 }
 
 // callExchange is one attempt at a Call.
@@ -338,8 +338,9 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 	case op != nil && op.Net != "", errors.Is(err, io.EOF), errors.Is(err, net.ErrClosed):
 		return unanswered(err)
 	case err != nil:
-		return err
+		return markBroken(err)
 	}
+	resp.Body = answerBody{resp.Body}
 	defer resp.Body.Close()
 	x.status, x.resent = resp.StatusCode, sent.Load() > 1
 	for _, field := range fullHeader(resp.Header) {

@@ -167,3 +167,36 @@ func TestAHugeErrorKeepsItsStatusWhereAnswersOfAnySizeAreTaken(t *testing.T) {
 		t.Errorf("got %d, %v", res.Status, res.Err)
 	}
 }
+
+func TestServerGone_IsTrueOfAnAnswerThatBreaksOff(t *testing.T) {
+	t.Parallel()
+	for _, start := range []func(http.Handler) *httptest.Server{httptest.NewServer, httptest.NewTLSServer} {
+		server := start(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			conn, _, _ := http.NewResponseController(w).Hijack()
+			defer conn.Close()
+			_, _ = io.WriteString(conn, "HTTP/1.1 200 OK\r\n"+r.URL.Query().Get("rest"))
+		}))
+		defer server.Close()
+		client := clientOf(server)
+		defer client.Close()
+		for _, rest := range []string{"", "Content-Length: 8\r\n\r\nhalf", "Transfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\n"} {
+			u, _ := url.Parse(server.URL + "/?rest=" + url.QueryEscape(rest))
+			_, called := client.Call(t.Context(), &Call{Method: http.MethodGet, URL: u, MaxAnswer: 100}, testTimeout)
+			if sent := send(t, client, &Target{URL: u.String()}); !ServerGone(called) || !ServerGone(sent) {
+				t.Errorf("%s: a call got %v, and an event %v", u, called.Err, sent.Err)
+			}
+		}
+	}
+}
+
+func TestResponse_ObeysTheFirstOfSeveralRetryAfters(t *testing.T) {
+	t.Parallel()
+	const date = "Thu, 01 Jan 1970 00:00:03 GMT"
+	for _, value := range []string{"3, 3", "3," + date, date + ", " + date, date + ", 3"} {
+		r := Response{Header: map[string]string{"retry-after": value}}
+		if got := r.Result(429, func() time.Time { return time.Unix(0, 0) }).RetryAfter; got != 3*time.Second {
+			t.Errorf("%s: got %v", value, got)
+		}
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"errors"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -27,7 +28,7 @@ func zipped(t *testing.T, text string) []byte {
 	return b.Bytes()
 }
 
-// Compressed data is sent with its Content-Encoding in any configured format, and a step's compressed reply is left unchanged.
+// Compressed data is sent with its Content-Encoding, and a step's compressed reply is left unchanged.
 func TestCompressedDataSaysSo(t *testing.T) {
 	t.Parallel()
 	data := zipped(t, `{"a":1}`)
@@ -54,13 +55,42 @@ func TestCompressedDataSaysSo(t *testing.T) {
 			}
 			_, _ = w.Write(data)
 		})
-		for _, f := range []Format{Binary, Structured} {
-			r := newClient(t, Config{}).Send(t.Context(), &Request{Target: target, Event: e}, f, testTimeout)
-			if r.Reply == nil || r.Reply.ContentEncoding() != "gzip" || !bytes.Equal(r.Reply.Data, data) {
-				t.Errorf("reply %+v, error %v", r.Reply, r.Err)
-			}
+		r := newClient(t, Config{}).Send(t.Context(), &Request{Target: target, Event: e}, Binary, testTimeout)
+		if r.Reply == nil || r.Reply.ContentEncoding() != "gzip" || !bytes.Equal(r.Reply.Data, data) {
+			t.Errorf("reply %+v, error %v", r.Reply, r.Err)
 		}
 	})
+}
+
+// sizeLimits is a payload store that stores nothing.
+type sizeLimits struct{ event.PayloadStore }
+
+func (sizeLimits) Threshold() int { return 100 }
+func (sizeLimits) Limit() int64   { return 1000 }
+
+func TestSend_InflatesDataForTheJSONFormat(t *testing.T) {
+	t.Parallel()
+	for size, inflates := range map[int]bool{100: true, 1000: true, 1001: false} {
+		want := strings.Repeat("x", size)
+		e, _ := event.FromHTTP(maps.All(map[string]string{
+			"ce-specversion": "1.0", "ce-id": "1", "ce-source": "/s", "ce-type": "t", "content-encoding": "gzip",
+		}), zipped(t, want))
+		if !inflates {
+			want = string(e.Data)
+		}
+		onBoth(t, func(t *testing.T, tr transport) {
+			target := tr.serve(t, func(_ http.ResponseWriter, r *http.Request) {
+				body, _ := io.ReadAll(r.Body)
+				got, err := event.FromFields(fullHeader(r.Header), body)
+				if err != nil || string(got.Data) != want || (r.Header.Get("Ce-Id") == "") != inflates || (got.ContentEncoding() == "") != inflates {
+					t.Errorf("%d bytes: got %v and %.80q, %v", size, r.Header, body, err)
+				}
+			})
+			if r := newClient(t, Config{Payloads: sizeLimits{}}).Send(t.Context(), &Request{Target: target, Event: e}, Structured, testTimeout); r.Err != nil {
+				t.Error(r.Err)
+			}
+		})
+	}
 }
 
 func TestACompressedReasonCanBeRead(t *testing.T) {

@@ -143,7 +143,7 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 		case errors.Is(err, net.ErrClosed): // net/http closed the connection after a failed read, during a TLS write
 			err = unanswered(err)
 		}
-		return sendFailed(r.Target, err)
+		return sendFailed(r.Target, markBroken(err))
 	}
 	res, read := c.fullResult(ctx, e, r, t, resp)
 	res.Moved, res.Resent = res.Moved+t.sending, sendings.Load() > 1
@@ -224,7 +224,7 @@ func (c *Client) fullResult(ctx context.Context, e *endpoint, r *Request, times 
 		a.body, read, err = readStart(resp.Body, resp.ContentLength, r.wanted(a.status), e.filter)
 	}
 	if err != nil && !resetAfterRefusal(a.status, err) {
-		return sendFailed(r.Target, fmt.Errorf("read response: %w", cause(ctx, err))), false
+		return sendFailed(r.Target, fmt.Errorf("read response: %w", cause(ctx, markBroken(err)))), false
 	}
 	res := result(a, r)
 	res.Fields, res.Before, res.Moved = fields, before, moved

@@ -130,7 +130,7 @@ func (x *exchange) roundTrip(cn *conn) (reusable bool, err error) {
 	// Read the response even if the write failed: a server may answer 413 or 401 and close without reading the whole request.
 	complete, err := x.receive(cn, br)
 	if err != nil {
-		return false, errors.Join(unsent, err)
+		return false, errors.Join(unsent, markBroken(err))
 	}
 	return unsent == nil && complete && br.Buffered() == 0 && !x.in.header.ConnectionClose(), nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/address"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
 )
 
 // Send waits for a slot at the target and makes one attempt. It returns when the response has been read, the timeout expires, or
@@ -93,6 +94,13 @@ func (c *Client) attempt(ctx context.Context, e *endpoint, r *Request, f Format,
 		with, err := c.identified(ctx, r)
 		if err != nil {
 			return sendFailed(r.Target, err)
+		}
+		r = with
+	}
+	if f == Structured && gunzip.Is(r.Event.ContentEncoding()) {
+		with, err := c.inflated(ctx, r, t)
+		if err != nil {
+			return sendFailed(r.Target, fmt.Errorf("%w: %w", ErrPayload, err))
 		}
 		r = with
 	}

@@ -4,9 +4,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/url"
+	"regexp"
 	"strings"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/base/socket"
 )
 
 // sendError is the error of an attempt that had no usable answer.
@@ -20,6 +25,34 @@ func (e *sendError) Unwrap() error { return e.err }
 
 // sendFailed returns the Result of an attempt without an answer.
 func sendFailed(t *Target, err error) Result { return Result{Err: &sendError{t.Display(), err}} }
+
+// brokenAnswer marks the error of a connection that ended in the middle of a response.
+type brokenAnswer struct{ error }
+
+func (b brokenAnswer) Unwrap() error { return b.error }
+
+// http2Ended matches the errors of a reset stream and of a closed connection, whose types net/http does not export.
+var http2Ended = regexp.MustCompile(`stream error: .*received from peer|http2: server sent GOAWAY and closed`)
+
+// markBroken wraps an error from reading a response in brokenAnswer, if the server has cut the response short.
+func markBroken(err error) error {
+	if !errors.Is(err, event.ErrPayloadUnavailable) && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		errors.Is(err, event.ErrPayloadLength) || socket.IsReset(err) || http2Ended.MatchString(err.Error())) {
+		return brokenAnswer{err}
+	}
+	return err
+}
+
+// answerBody marks errors where they arise. Later, a broken connection looks the same as a whole response with damaged gzip.
+type answerBody struct{ io.ReadCloser }
+
+func (b answerBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if err != nil && !errors.Is(err, io.EOF) {
+		err = markBroken(err)
+	}
+	return n, err
+}
 
 // why describes a failed attempt that has no response body, for use in a dead letter. It returns nil if the status is explanation
 // enough. The text omits the URL, which the dead letter carries in a separate attribute.

@@ -42,6 +42,13 @@ func (e *Event) ContentEncoding() string {
 	return e.rare.encoding
 }
 
+// Decoded returns a copy of e without a ContentEncoding. The decoded data is given either in memory or as a Payload.
+func (e *Event) Decoded(data []byte, p Payload) *Event {
+	c := e.withOwnRare()
+	c.rare.encoding, c.Data, c.Payload = "", data, p
+	return c
+}
+
 func (e *Event) literals() string {
 	if e.rare == nil {
 		return ""

@@ -71,6 +71,9 @@ func Connect(ctx context.Context, c command.Cluster) (*command.Fleet, error) {
 	}
 	f.Pause = as.pausing()
 	f.Together = api.together
+	f.Colocate = func(ctx context.Context, of *command.Colocation) error {
+		return colocation{api, of, c.System}.print(ctx)
+	}
 	if c.All {
 		f.Namespace = ""
 	}

@@ -16,6 +16,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/command"
 )
 
 // injectLabel requests a sidecar for a pod. portsAnnotation lists the step ports that the sidecar may call.
@@ -47,6 +49,9 @@ func (c *cluster) together(ctx context.Context, services []string) (string, erro
 		h := &homes[i]
 		if err := c.call(ctx, http.MethodGet, "/api/v1/namespaces/"+url.PathEscape(namespace)+"/services/"+url.PathEscape(name), nil, &h.service); err != nil {
 			return "", fmt.Errorf("get Service %s: %w", name, err)
+		}
+		if h.service.Labels[routeLabel] != "" {
+			return "", command.ErrKnative
 		}
 		if err := h.find(all.Items); err != nil {
 			return "", err

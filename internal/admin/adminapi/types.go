@@ -85,6 +85,12 @@ type Step struct {
 	Shadow string `json:"shadow,omitempty"`
 	// Next is the following step's subscription. It is set only if a pod that runs both steps may pass events on directly.
 	Next string `json:"next,omitempty"`
+	// Apart is why the step cannot run in a pod with other steps, if the dispatcher knows a reason.
+	Apart string `json:"apart,omitempty"`
+	// StandIn is why the Knative Service that should stand in for the step is not used, and what to do about it.
+	StandIn string `json:"standIn,omitempty"`
+	// Proxies is about how many proxies a call of the step passes: Serving's, or a mesh's.
+	Proxies int `json:"proxies,omitempty"`
 	// RoundTrip is the minimum network round-trip time to the step, or 0 if unknown.
 	RoundTrip time.Duration `json:"roundTripNs,omitempty"`
 	// Removed is set if the channel was deleted and is draining.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +21,19 @@ const (
 	worthBytes = 100 << 20
 )
 
+// Dispatchers cannot see how much of a call its proxies take. These costs of one proxy are derived from the times of five Knative
+// Services and of one in docs/performance.md.
+const (
+	proxyPerCall = 700 * time.Microsecond
+	proxyPerMiB  = 2500 * time.Microsecond
+)
+
+// An event has met a cold start if none came for idleToZero before it, and a call took coldStart longer than the step's quickest.
+const (
+	idleToZero = 30 * time.Second
+	coldStart  = 500 * time.Millisecond
+)
+
 // advice recommends running consecutive steps in one pod, and estimates the savings.
 type advice struct {
 	Flow  string   `json:"flow"`
@@ -28,6 +42,12 @@ type advice struct {
 	// summed over the steps.
 	Between time.Duration `json:"betweenNs"`
 	Network time.Duration `json:"networkNs"`
+	// Proxies is the estimated time in the proxies that calls no longer pass. Cold is what an event saves besides if it finds the
+	// steps at zero.
+	Proxies time.Duration `json:"proxiesNs"`
+	Cold    time.Duration `json:"coldStartsNs"`
+	// Copied is the data of an event that the first step gets as a link now, and that would be copied into the pod.
+	Copied int64 `json:"copiedBytes,omitempty"`
 	// Rate is the events per second through these steps. BytesPerHour is the network traffic that would be saved.
 	Rate         float64 `json:"rate"`
 	BytesPerHour int64   `json:"bytesPerHour"`
@@ -36,6 +56,8 @@ type advice struct {
 
 	steps []*flowStep
 }
+
+func (a *advice) gain() time.Duration { return a.Between + a.Network + a.Proxies }
 
 func (a *app) adviseCommand() *cobra.Command {
 	patch := false
@@ -89,7 +111,9 @@ func (a *app) advise(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]a
 type link struct {
 	from, to *flowStep
 	between  []time.Duration
-	bytes    int64 // total size of the measured events
+	took     []time.Duration // of the calls to the second step
+	bytes    int64           // total data that came from the first step, and went to the second
+	linked   int64           // total data that the first step got by reference
 }
 
 // adviceOn finds consecutive steps that could share a pod but do not.
@@ -113,12 +137,13 @@ func adviceOn(steps []flowStep, events []adminapi.Event) []advice {
 	var all []advice
 	for i := range steps {
 		if first := &steps[i]; links[first] != nil && !follows[first] {
-			if one := sumLinks(first, links); one.Between+one.Network >= worthTime || one.BytesPerHour >= worthBytes {
+			if one := sumLinks(first, links); one.gain() >= worthTime || one.BytesPerHour >= worthBytes {
+				one.Cold = coldStartsSaved(one.steps, events)
 				all = append(all, one)
 			}
 		}
 	}
-	slices.SortStableFunc(all, func(a, b advice) int { return int(b.Between + b.Network - a.Between - a.Network) })
+	slices.SortStableFunc(all, func(a, b advice) int { return int(b.gain() - a.gain()) })
 	return all
 }
 
@@ -143,8 +168,7 @@ func measured(from, to *flowStep, events []adminapi.Event) *link {
 					return nil
 				}
 				if answered != nil && h.Travel != adminapi.InPod && !h.Start.Before(answered.End()) {
-					l.between = append(l.between, h.Start.Sub(answered.End()))
-					l.bytes += h.Bytes
+					l.add(answered, h)
 				}
 				answered = nil
 			}
@@ -154,12 +178,68 @@ func measured(from, to *flowStep, events []adminapi.Event) *link {
 		return nil
 	}
 	slices.Sort(l.between)
+	slices.Sort(l.took)
 	return l
+}
+
+// add measures one event by its calls of the two steps.
+func (l *link) add(from, to *adminapi.Hop) {
+	l.between, l.took = append(l.between, to.Start.Sub(from.End())), append(l.took, to.Took)
+	if from.Reference {
+		l.linked += from.Bytes
+	}
+	if !from.Reference || from.Bytes != to.Bytes { // else the step has answered with its link
+		l.bytes += to.Bytes
+	}
+	if !to.Reference {
+		l.bytes += to.Bytes
+	}
+}
+
+// inProxies estimates how long a call of the second step is in proxies. The step itself takes no less than one of them.
+func (l *link) inProxies() time.Duration {
+	n, mib := time.Duration(l.to.Proxies), float64(l.bytes)/float64(2*len(l.took))/(1<<20)
+	return n * min(proxyPerCall+time.Duration(mib*float64(proxyPerMiB)), l.took[len(l.took)/2]/(n+1))
+}
+
+// coldStartsSaved returns the median time that events waited for cold starts, beyond the longest one, which one pod has too.
+func coldStartsSaved(steps []*flowStep, events []adminapi.Event) time.Duration {
+	sum, longest := make([]time.Duration, len(events)), make([]time.Duration, len(events))
+	for _, s := range steps {
+		quickest, cold := time.Duration(math.MaxInt64), make(map[int]time.Duration)
+		var last time.Time
+		for i, e := range slices.Backward(events) {
+			for j := range e.Hops {
+				if h := &e.Hops[j]; s.Proxies > 0 && h.Leg == adminapi.ToStep && !h.Failed() && !h.UnderWay && h.Namespace+"/"+h.Subscription == s.Subscription {
+					// Nothing is known of the time before a full list.
+					if h.Start.Sub(last) > idleToZero && (!last.IsZero() || len(events) < adminapi.MaxListed) {
+						cold[i] = h.Took
+					}
+					quickest, last = min(quickest, h.Took), h.End()
+				}
+			}
+		}
+		for i, took := range cold {
+			if took -= quickest; took > coldStart {
+				sum[i], longest[i] = sum[i]+took, max(longest[i], took)
+			}
+		}
+	}
+	var saved []time.Duration
+	for i := range sum {
+		if sum[i] > 0 {
+			saved = append(saved, sum[i]-longest[i])
+		}
+	}
+	if slices.Sort(saved); len(saved) == 0 {
+		return 0
+	}
+	return saved[len(saved)/2]
 }
 
 // sumLinks returns the advice for the consecutive steps from the given step on, adding up the savings between each pair.
 func sumLinks(first *flowStep, links map[*flowStep]*link) advice {
-	one := advice{Flow: flowName(&first.Step), Rate: first.Rate}
+	one := advice{Flow: flowName(&first.Step), Rate: first.Rate, Copied: links[first].linked / int64(len(links[first].took))}
 	add := func(s *flowStep) {
 		one.steps, one.Steps = append(one.steps, s), append(one.Steps, stepName(&s.Step))
 		one.Busy = append(one.Busy, s.Rate*s.Took.Seconds())
@@ -170,8 +250,8 @@ func sumLinks(first *flowStep, links map[*flowStep]*link) advice {
 		n := int64(len(l.between))
 		one.Between += l.between[n/2]
 		one.Network += l.to.RoundTrip
-		// Count the bytes twice, because an answer travels to the dispatcher and from there to the next step.
-		one.BytesPerHour += int64(2 * float64(l.bytes/n) * l.to.Rate * 3600)
+		one.Proxies += l.inProxies()
+		one.BytesPerHour += int64(float64(l.bytes/n) * l.to.Rate * 3600)
 	}
 	return one
 }
@@ -190,8 +270,17 @@ func (a *app) printAdvice(f *Fleet, all []advice) {
 		flow := terminal.Text(f.short(one.Flow))
 		s.Printf("%s\n", s.Bold(s.Cut(flow+": "+inWords(one.Steps)+" in one pod", s.Width)))
 		s.Printf("  up to %s less for an event: %s between steps, %s of network\n",
-			s.Green(terminal.Brief(one.Between+one.Network)), terminal.Brief(one.Between), terminal.Brief(one.Network))
+			s.Green(terminal.Brief(one.gain())), terminal.Brief(one.Between), terminal.Brief(one.Network))
+		if one.Proxies > 0 {
+			s.Printf("    and an estimated %s in proxies\n", terminal.Brief(one.Proxies))
+		}
+		if one.Cold > 0 {
+			s.Printf("  %s less for an event that finds the steps at zero\n", s.Green(terminal.Brief(one.Cold)))
+		}
 		s.Printf("  %s an hour less on the network, at %.1f events a second\n", terminal.Size(one.BytesPerHour), one.Rate)
+		if one.Copied > 0 {
+			s.Printf("  but %s of each event, now passed as a link, is copied into the pod\n", terminal.Size(one.Copied))
+		}
 		var busy []string
 		for _, n := range one.Busy {
 			busy = append(busy, fmt.Sprintf("%.1f", n))
@@ -216,6 +305,13 @@ func (a *app) printPatches(ctx context.Context, f *Fleet, all []advice) error {
 	}
 	for i := range all {
 		text, err := a.patch(ctx, f, &all[i])
+		if errors.Is(err, ErrKnative) {
+			var steps []string
+			for _, s := range all[i].steps {
+				steps = append(steps, s.Subscription)
+			}
+			err = a.colocate(ctx, f, all[i].Flow, steps)
+		}
 		if err != nil {
 			return fmt.Errorf("%s cannot share a pod yet: %w", inWords(all[i].Steps), err)
 		}

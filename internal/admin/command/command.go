@@ -207,7 +207,7 @@ func (a *app) root() *cobra.Command {
 	section(root, "Send and watch", a.flowsCommand(), a.sendCommand(), a.eventsCommand(), a.whyCommand(), a.runsCommand(), a.joinsCommand(), a.uiCommand())
 	section(root, "Repair", a.cancelCommand(), a.forgetCommand(), a.captureCommand(), a.deadCommand(), a.migrateCommand(), a.replayCommand(), a.pauseCommand(true), a.pauseCommand(false),
 		a.releaseCommand(), a.removedCommand())
-	section(root, "Plan", a.shadowCommand(), a.adviseCommand(), a.capacityCommand())
+	section(root, "Plan", a.shadowCommand(), a.adviseCommand(), a.colocateCommand(), a.capacityCommand())
 	plainUse(root)
 	return root
 }

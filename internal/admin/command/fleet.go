@@ -44,6 +44,8 @@ type Fleet struct {
 	// Together returns commented shell commands that move the steps of the given Services ("namespace/name") into the first
 	// Service's pods. Together is nil if the steps are local processes.
 	Together func(ctx context.Context, services []string) (string, error)
+	// Colocate fills in the objects that run the steps in one pod. It is nil if the steps are local processes.
+	Colocate func(ctx context.Context, c *Colocation) error
 	// Close closes the connections. It may be nil.
 	Close func()
 }

@@ -147,6 +147,10 @@ func (a *app) printFlows(f *Fleet, all []flowStep) {
 	}
 	told := make(map[string]bool)
 	for i := range all {
+		if unused := all[i].StandIn; unused != "" && !told[unused] {
+			told[unused] = true
+			s.Printf("\n%s\n", s.Yellow(fit(terminal.Text(f.short(flowName(&all[i].Step))+": "+unused), s.Width)))
+		}
 		if circle := all[i].Circle; circle != "" && !told[circle] {
 			told[circle] = true
 			s.Printf("\n%s\n", s.Red(terminal.Text("Triggers answer each other in a circle: "+circle)))

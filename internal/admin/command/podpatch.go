@@ -1,10 +1,12 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
 	"net/url"
+	"slices"
 	"strings"
 )
 
@@ -42,16 +44,66 @@ func localPod(one *advice) (string, error) {
 			return "", err
 		}
 		service, _, _ := strings.Cut(s.Name, "/")
-		ip := net.ParseIP(u.Hostname())
 		switch {
 		case service == "":
 			return "", fmt.Errorf("%s is given by its address: declare a Service for it, and have the flow refer to that", one.Steps[i])
-		case u.Port() == "" || u.Hostname() != "localhost" && (ip == nil || !ip.IsLoopback()):
+		case !isHere(u):
 			return "", fmt.Errorf("%s is not on this machine", one.Steps[i])
 		}
 		ports = append(ports, u.Port())
 		fmt.Fprintf(&steps, "  - {service: %s, port: %s}\n", service, u.Port())
 	}
+	return localPodText(namespace, name, strings.Join(ports, ","), steps.String()), nil
+}
+
+func isHere(u *url.URL) bool {
+	return u.Port() != "" && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
+}
+
+// colocateHere is Fleet.Colocate for local processes, which keep their ports. It declares a Service for each step that has none.
+func colocateHere(ctx context.Context, f *Fleet, c *Colocation) error {
+	objects, err := one(f, func(d Dispatcher) ([]map[string]any, error) { return d.Objects(ctx) })
+	if err != nil {
+		return err
+	}
+	names, apart := make(map[string]any), make(map[string]bool) // by host
+	for _, o := range objects {
+		meta, _ := o["metadata"].(map[string]any)
+		said, _ := meta["annotations"].(map[string]any)
+		if u, err := url.Parse(fmt.Sprint(said["sidestep.dev/address"])); err == nil && cmp.Or[any](meta["namespace"], "default") == c.Namespace {
+			names[u.Host], apart[u.Host] = meta["name"], said["sidestep.dev/colocate"] == "false"
+		}
+	}
+	var ports []string
+	var steps, services strings.Builder
+	left := len(c.Steps)
+	for _, s := range c.Steps {
+		switch host, port := s.URL.Host, s.URL.Port(); {
+		case apart[host]:
+			left--
+			c.LeaveOut(s.Name, `it has the annotation sidestep.dev/colocate: "false"`)
+		case !isHere(s.URL) || s.URL.Scheme != "http":
+			left--
+			c.LeaveOut(s.Name, "it takes no plain HTTP on this machine")
+		case !slices.Contains(ports, port):
+			if own := c.Name + "-" + port; names[host] == nil || names[host] == own {
+				names[host] = own
+				fmt.Fprintf(&services, "---\napiVersion: v1\nkind: Service\nmetadata: {name: %s, namespace: %s, annotations: {sidestep.dev/address: %q}}\n",
+					own, c.Namespace, "http://"+host)
+			}
+			ports = append(ports, port)
+			fmt.Fprintf(&steps, "  - {service: %s, port: %s}\n", names[host], port)
+		}
+	}
+	if left < 2 {
+		return ErrTooFewSteps
+	}
+	c.Objects = lines(localPodText(c.Namespace, c.Name, strings.Join(ports, ",")+` --claims "$(mktemp -d)"`, steps.String()) + services.String())
+	return nil
+}
+
+// localPodText returns a LocalPod, and how to start its sidecar. allow is the value of --allow, and any further flags.
+func localPodText(namespace, name, allow, steps string) string {
 	return fmt.Sprintf(`# Run this beside the steps:
 #   sidecar --listen %s --allow %s --trust-keys slip.pem.pub --await-keys
 # Add this to the files, and restart "dispatcher standalone" in the same folder
@@ -63,5 +115,5 @@ metadata: {name: %s, namespace: %s}
 spec:
   sidecar: http://%[1]s
   steps:
-%[5]s`, sidecarAddress, strings.Join(ports, ","), name, namespace, steps.String()), nil
+%[5]s`, sidecarAddress, allow, name, namespace, steps)
 }

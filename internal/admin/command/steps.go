@@ -64,6 +64,7 @@ func (a *app) steps(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]ad
 			all[i].AttemptSince, all[i].AttemptUntil = earlier(all[i].AttemptSince, s.AttemptSince), earlier(all[i].AttemptUntil, s.AttemptUntil)
 			all[i].Oldest = earlier(all[i].Oldest, s.Oldest)
 			all[i].Problem = cmp.Or(all[i].Problem, s.Problem)
+			all[i].StandIn = cmp.Or(all[i].StandIn, s.StandIn)
 			all[i].Full = cmp.Or(all[i].Full, s.Full)
 			all[i].Circle = cmp.Or(all[i].Circle, s.Circle)
 			all[i].RoundTrip = max(all[i].RoundTrip, s.RoundTrip)

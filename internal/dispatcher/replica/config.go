@@ -17,6 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/colocate/balance"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
@@ -144,6 +145,8 @@ type Life struct {
 	Handlers map[string]http.Handler
 	// StepName, if set, returns the display name of the step at an address, or "" if the step has no name.
 	StepName func(address string) string
+	// Describe, if set, adds to a listed step what the cluster says about its address.
+	Describe func(step *adminapi.Step, address string)
 	// Front, if set, is middleware that wraps the admin server's handler.
 	Front func(http.Handler) http.Handler
 }

@@ -63,7 +63,10 @@ func (o *operator) Flows(ctx context.Context, c adminapi.Choice) ([]adminapi.Ste
 			step.Circle = o.Dispatcher.CircleOf(s)
 		}
 		if s := statuses[i].Subscription; s != nil && s.Subscriber != nil && !c.NamesOnly {
-			step.RoundTrip = o.sender.RoundTrip(s.Subscriber)
+			step.RoundTrip, step.Apart = o.sender.RoundTrip(s.Subscriber), whyApart(s)
+			if o.life != nil && o.life.Describe != nil {
+				o.life.Describe(&step, s.Subscriber.URL)
+			}
 		}
 		if !c.NamesOnly {
 			if err := o.Dispatcher.Room(statuses[i].Channel); errors.Is(err, backend.ErrFull) {
@@ -192,6 +195,19 @@ func stepOf(s *channel.Status) adminapi.Step {
 		step.Paused, step.Problem = false, flows.ErrLogMoved.Error()
 	}
 	return step
+}
+
+// whyApart returns why no sidecar may call the step, or "".
+func whyApart(s *channel.Subscription) string {
+	switch {
+	case s.Unrepeatable:
+		return "it is not repeatable"
+	case s.Apart():
+		return "it has a shadow, or answers late"
+	case s.Limited():
+		return "it has a limit, which only dispatchers keep"
+	}
+	return ""
 }
 
 func destination(d *channel.Destination) string {

@@ -15,6 +15,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -41,7 +42,8 @@ func run(ctx context.Context, args []string) error {
 		return errors.New("want answer, refuse, approve, unjoin, collect, post, shop or try")
 	}
 	fs := flag.NewFlagSet(args[0], flag.ContinueOnError)
-	listen := fs.String("listen", ":8080", "`address` to serve on")
+	listen := fs.String("listen", ":"+cmp.Or(os.Getenv("PORT"), "8080"), "`address` to serve on")
+	start := fs.Duration("start", 0, "how long it takes to start")
 	var h http.Handler
 	var play func(context.Context)
 	switch args[0] {
@@ -92,6 +94,7 @@ func run(ctx context.Context, args []string) error {
 	if fs.NArg() > 0 {
 		return fmt.Errorf("unexpected %q", fs.Arg(0))
 	}
+	time.Sleep(*start)
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
 	mux.Handle("/", h)

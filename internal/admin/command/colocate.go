@@ -1,0 +1,148 @@
+package command
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/sequence"
+)
+
+// Colocation is a request to put steps into one pod, and its result.
+type Colocation struct {
+	// Namespace and Name are those of the workload to make.
+	Namespace string          `json:"namespace"`
+	Name      string          `json:"name"`
+	Steps     []ColocatedStep `json:"-"`
+	// Objects is the YAML to apply, and Notes is what the user should know about it.
+	Objects string   `json:"objects"`
+	Notes   []string `json:"notes"`
+}
+
+// ColocatedStep is a step that dispatchers would call within a pod.
+type ColocatedStep struct {
+	Name string
+	URL  *url.URL
+}
+
+// Note adds a note.
+func (c *Colocation) Note(format string, v ...any) {
+	c.Notes = append(c.Notes, fmt.Sprintf(format, v...))
+}
+
+// LeaveOut notes why a step stays where it is.
+func (c *Colocation) LeaveOut(step, why string) { c.Note("%s is left out: %s.", step, why) }
+
+var (
+	// ErrTooFewSteps ends a Colocation that would gain nothing.
+	ErrTooFewSteps = errors.New("no two of these steps can share a pod")
+	// ErrKnative is the answer of Fleet.Together for steps that only Fleet.Colocate can merge.
+	ErrKnative = errors.New("a step is a Knative Service")
+)
+
+// ObjectName makes a DNS label of a name, short enough for the suffixes that Serving adds.
+func ObjectName(name string) string {
+	if len(name) <= 50 && !strings.Contains(name, ".") {
+		return name
+	}
+	return fmt.Sprintf("%.41s-%.4x", strings.ReplaceAll(name, ".", "-"), sha256.Sum256([]byte(name)))
+}
+
+func (a *app) colocateCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "colocate FLOW [STEP...]",
+		Short: "Print the objects that run a flow's steps in one pod",
+		Long: "Prints the objects that run all steps of a flow, or those named, in one pod:\n" +
+			"for \"kubectl apply -f -\", for Git, or for the files of a standalone dispatcher.\n" +
+			"It changes nothing. Steps that cannot share the pod are named, with the reason.",
+		ValidArgsFunction: func(c *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
+			return a.completeSteps(c, args[:min(1, len(args))], word)
+		},
+		RunE: func(c *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return usagef("say which flow: %s", c.UseLine())
+			}
+			f, err := a.connect(c)
+			if err != nil {
+				return err
+			}
+			return a.colocate(c.Context(), f, args[0], args[1:])
+		},
+	}
+}
+
+// colocate prints the objects for the named steps of a flow, or for all its steps.
+func (a *app) colocate(ctx context.Context, f *Fleet, flow string, names []string) error {
+	choice := f.choice()
+	if err := a.chosen(ctx, f, []string{flow}, &choice); err != nil {
+		return err
+	}
+	all, err := a.steps(ctx, f, choice)
+	if err != nil {
+		return err
+	}
+	c, err := colocationOf(all, names)
+	switch {
+	case err != nil:
+		return fmt.Errorf("%s %w", flow, err)
+	case f.Colocate == nil:
+		err = colocateHere(ctx, f, c)
+	default:
+		err = f.Colocate(ctx, c)
+	}
+	if err == nil && a.asJSON() {
+		return printJSON(a, c)
+	}
+	if err == nil {
+		_, err = io.WriteString(a.Stdout, c.Objects)
+	}
+	for _, note := range c.Notes {
+		a.notes.Printf("%s\n", fit(lines(note), a.notes.Width))
+	}
+	return err
+}
+
+// colocationOf returns the request for the named steps of a flow, without those that dispatchers never call within a pod.
+func colocationOf(all []adminapi.Step, names []string) (*Colocation, error) {
+	named := make(map[string]bool)
+	for _, name := range names {
+		s, err := stepNamed(all, name)
+		if err != nil {
+			return nil, err
+		}
+		named[s.Subscription] = true
+	}
+	c := new(Colocation)
+	for i := range all {
+		s := &all[i]
+		if s.Removed || len(names) > 0 && !named[s.Subscription] {
+			continue
+		}
+		if c.Name == "" {
+			if c.Namespace, c.Name, _ = strings.Cut(flowName(s), "/"); i > 0 {
+				c.Name += fmt.Sprint("-from-", i+1) // so a flow can have several pods
+			}
+			c.Name = ObjectName("colocated-" + c.Name)
+		}
+		switch u, err := url.Parse(s.Destination); {
+		case s.Apart != "":
+			c.LeaveOut(stepName(s), s.Apart)
+		case err == nil && u.Host != "":
+			c.Steps = append(c.Steps, ColocatedStep{stepName(s), u})
+		case s.Workflow || s.CallsFlow != "" || len(names) > 0:
+			c.LeaveOut(stepName(s), "it is no Service")
+		}
+	}
+	if len(c.Steps) > 1 && !slices.ContainsFunc(all, func(s adminapi.Step) bool { return s.Next != "" || s.Kind == sequence.BrokerKind }) {
+		c.Note("Events are still stored between these steps, as with ordering PerKey or shortCircuit Never.")
+	}
+	return c, nil
+}

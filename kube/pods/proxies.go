@@ -42,6 +42,8 @@ func keepMesh(p, kept *corev1.Pod) *corev1.Pod {
 type proxies struct {
 	all   bool // this process is in a mesh
 	hosts map[string]bool
+	// routes has the hosts of Knative Services, and meshed the namespaces in which a revision has a Pod in a mesh.
+	routes, meshed map[string]bool
 }
 
 // findProxies records the hosts that are behind a proxy: Knative Services, and Services with a Pod in a mesh.
@@ -53,13 +55,10 @@ func (f *finder) findProxies(o Objects) {
 			meshed[key(p.Namespace, p.Name)] = true
 		}
 	}
-	if found.all = meshed[f.self]; found.all {
-		return
-	}
-	found.hosts = make(map[string]bool)
+	*found = proxies{meshed[f.self], make(map[string]bool), make(map[string]bool), make(map[string]bool)}
 	note := func(s *corev1.Service) {
 		for _, h := range f.hosts(s) {
-			found.hosts[h] = true
+			found.hosts[h], found.routes[h] = true, s.Labels[routeLabel] != ""
 		}
 	}
 	for _, s := range o.Services {
@@ -73,6 +72,9 @@ func (f *finder) findProxies(o Objects) {
 			return e.TargetRef != nil && e.TargetRef.Kind == podKind && meshed[key(s.Namespace, e.TargetRef.Name)]
 		}) {
 			note(service)
+			if service.Labels[revisionLabel] != "" {
+				found.meshed[s.Namespace] = true
+			}
 		}
 	}
 }
@@ -87,6 +89,17 @@ func (f *Found) BehindProxy(address string) bool {
 	return f.proxies.all || err == nil && f.proxies.hosts[strings.ToLower(u.Hostname())]
 }
 
+// IsKnative reports whether a URL names a Knative Service.
+func (f *Found) IsKnative(address string) bool {
+	u, err := url.Parse(address)
+	return f != nil && err == nil && f.proxies.routes[strings.ToLower(u.Hostname())]
+}
+
+// ServingInMesh reports whether this process is in a mesh, or a Pod of one of the namespace's Knative Services is.
+func (f *Found) ServingInMesh(namespace string) bool {
+	return f != nil && (f.proxies.all || f.proxies.meshed[namespace])
+}
+
 // SameProxies reports whether f and g agree on which steps are behind a proxy.
 func (f *Found) SameProxies(g *Found) bool {
 	var a, b proxies
@@ -96,5 +109,5 @@ func (f *Found) SameProxies(g *Found) bool {
 	if g != nil {
 		b = g.proxies
 	}
-	return a.all == b.all && maps.Equal(a.hosts, b.hosts)
+	return a.all == b.all && (a.all || maps.Equal(a.hosts, b.hosts) && maps.Equal(a.meshed, b.meshed))
 }

@@ -22,6 +22,7 @@ import (
 	"os/signal"
 	"runtime"
 	"runtime/debug"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -107,6 +108,7 @@ func parse(args []string, stderr io.Writer) (*options, error) {
 		return err
 	})
 	flags.Func("step", "`NAME=PORT` of a step that may be called, also without a slip by the path /NAME; may be given several times", o.step)
+	flags.Func("ready", "`PORT[/PATH]` of a step that must take a connection, or answer a GET, for the sidecar to be ready; may be given several times", o.ready)
 	flags.Func("trust-keys", "`FILES` of Ed25519 public keys in PEM; read again when they change", func(s string) error {
 		o.keys = strings.Split(s, ",")
 		return nil
@@ -149,6 +151,20 @@ func (o *options) step(s string) error {
 	}
 	o.Names[name] = p.Number
 	o.Allow = append(o.Allow, p)
+	return nil
+}
+
+// ready parses one --ready flag.
+func (o *options) ready(s string) error {
+	port, _, _ := strings.Cut(s, "/")
+	n, err := strconv.ParseUint(port, 10, 16)
+	if err != nil {
+		return errors.New("want PORT or PORT/PATH, such as 9101/healthz")
+	}
+	if o.Ready == nil {
+		o.Ready = make(map[uint16]string)
+	}
+	o.Ready[uint16(n)] = s[len(port):]
 	return nil
 }
 

@@ -214,6 +214,9 @@ func (c *chain) call(ctx context.Context, call *call) (egress.Result, wire.Timin
 	res, link := c.send(ctx, call, start)
 	t.Took = time.Since(start) - res.Waited // exclude time spent waiting for a slot
 	c.outcome.Moved += res.Moved
+	if link != "" {
+		c.outcome.Referred |= 1 << len(c.outcome.Ran)
+	}
 	c.hasSlot = false
 	call.step.leave()
 	if res.Status != 0 {
@@ -242,7 +245,7 @@ func (c *chain) send(ctx context.Context, call *call, now time.Time) (_ egress.R
 		return c.finish(), ""
 	}
 	if call.Reference {
-		e, link, extra = byReference(e, extra)
+		e, link, extra = byReference(e, extra, call.links)
 	}
 	c.relay = relay{Replies: &c.replies, ctx: ctx, c: c, from: c.position, risk: c.risk(now)}
 	r := c.request(&c.relay, e, extra)

@@ -26,6 +26,8 @@ type Config struct {
 	// Names maps step names to ports in Allow. A named step can also be called without a slip, at a path that begins with its
 	// name. This is how the steps of a Knative Service are called.
 	Names map[string]uint16
+	// Ready has ports of Allow that must answer before the sidecar is ready: a GET of the path, or with "" a connection.
+	Ready map[uint16]string
 	// Certificate, if not nil, enables TLS. Plain HTTP is still served on the same port.
 	Certificate *tls.Certificate
 	// MaxInFlight limits the concurrent calls to each step; 64 if zero.
@@ -153,6 +155,11 @@ func (c *Config) Validate() error {
 		}
 		if slices.ContainsFunc(c.Allow[:i], func(q Port) bool { return q.Number == p.Number }) {
 			return fmt.Errorf("port %d is allowed twice", p.Number)
+		}
+	}
+	for port := range c.Ready {
+		if !slices.ContainsFunc(c.Allow, func(p Port) bool { return p.Number == port }) {
+			return fmt.Errorf("readiness of port %d: want a port that is allowed", port)
 		}
 	}
 	for name, port := range c.Names {

@@ -36,8 +36,8 @@
 // # Goroutines
 //
 // A Server runs one fasthttp goroutine per connection, plus a goroutine that watches connections with a running chain
-// (watch.run). Shutdown waits for them. The client that calls steps runs one goroutine, which Close waits for. Keys.Watch runs in
-// the caller's goroutine.
+// (watch.run). Shutdown waits for them. The client that calls steps and the server in links.go run one goroutine each, which Close
+// waits for. Keys.Watch runs in the caller's goroutine.
 //
 // # Decisions
 //
@@ -46,8 +46,8 @@
 //   - A connection carries one event at a time. Multiplexing improved neither throughput nor CPU time.
 //   - A terminating pod refuses chains with the reason "overload", which makes dispatchers of all versions try another pod. A
 //     native sidecar gets SIGTERM last, so it also treats a step that refuses connections as a sign of termination.
-//   - The readiness probe checks the steps only if they have names, as in a Knative Service. A pod that was started for an event
-//     must not receive it before its steps are listening.
+//   - The readiness probe checks the steps only if they have names or are in Config.Ready, as in a Knative Service. A pod that was
+//     started for an event must not receive it before its steps are listening.
 //   - A step may refer only to a regular file beneath the claims folder, with no symbolic link in the path.
 //   - Steps with an https address are called on loopback, with their host name as SNI. Their certificates are not checked,
 //     because the pod is already authenticated and nobody can intercept traffic between its containers.

@@ -20,19 +20,22 @@ import (
 // dataref is the attribute of CloudEvents' Dataref extension.
 const dataref = "dataref"
 
-// link returns the URL of a payload, as the steps see it.
-func (f *file) link() string {
+// link returns the URL of a payload, as the steps see it: beneath base, or with "" as a file.
+func (f *file) link(base string) string {
+	if base != "" {
+		return base + f.name
+	}
 	return (&url.URL{Scheme: "file", Path: filepath.Join(f.spool.dir, f.name)}).String()
 }
 
 // byReference returns a copy of e in which a link replaces the payload, and also returns the link. If the payload has to be
 // handed over by value, it returns e itself and "".
-func byReference(e *event.Event, extra []event.Attribute) (*event.Event, string, []event.Attribute) {
+func byReference(e *event.Event, extra []event.Attribute, base string) (*event.Event, string, []event.Attribute) {
 	f, ok := e.Payload.(*file)
 	if !ok || e.Get(dataref) != "" { // never replace a dataref that the client set
 		return e, "", extra
 	}
-	link := f.link()
+	link := f.link(base)
 	referring := e.With(event.Attribute{Name: dataref, Value: link})
 	referring.Payload = nil
 	claim := event.Attribute{Name: wire.ClaimHeader, Value: fmt.Sprintf("size=%d", f.size)}

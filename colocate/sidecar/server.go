@@ -1,6 +1,7 @@
 package sidecar
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -194,7 +195,7 @@ func (s *Server) serve(ctx *fasthttp.RequestCtx) {
 	case path == readyPath && s.s.draining.Load():
 		respond(ctx, http.StatusServiceUnavailable, "stopping")
 	case path == readyPath:
-		if err := s.s.stepsAnswer(ctx); err != nil {
+		if err := cmp.Or(s.s.stepsAnswer(ctx), s.stepsReady()); err != nil {
 			respond(ctx, http.StatusServiceUnavailable, err.Error())
 			return
 		}
@@ -205,6 +206,33 @@ func (s *Server) serve(ctx *fasthttp.RequestCtx) {
 		respond(ctx, http.StatusNotFound, "want POST for a chain, or GET of "+wire.HandshakePath+", "+healthPath+", "+
 			readyPath+" or "+metricsPath)
 	}
+}
+
+// stepsReady makes the checks of Config.Ready, for steps that Knative Serving does not probe. It judges a status as a kubelet does.
+func (s *Server) stepsReady() error {
+	ctx, cancel := context.WithTimeout(s.base, headerTimeout)
+	defer cancel()
+	for port, path := range s.s.Ready {
+		st := s.s.step(port)
+		if path == "" {
+			if !st.listens(ctx, &s.s.dialer) {
+				return st.errDown()
+			}
+			continue
+		}
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+st.address+path, http.NoBody)
+		if err != nil {
+			return err
+		}
+		res, err := s.passer.once.RoundTrip(req)
+		if err != nil {
+			return err
+		}
+		if res.Body.Close(); res.StatusCode >= http.StatusBadRequest {
+			return fmt.Errorf("the step at port %d answers its probe with %d", port, res.StatusCode)
+		}
+	}
+	return nil
 }
 
 func respond(ctx *fasthttp.RequestCtx, status int, text string) {

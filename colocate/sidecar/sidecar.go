@@ -29,6 +29,7 @@ type Sidecar struct {
 	client   *egress.Client
 	verifier *wire.Verifier[*slip]
 	spool    *spool
+	links    links
 	memory   *budget.Budget
 	steps    []*step // in the order of Config.Allow
 	byName   map[string]*step
@@ -54,6 +55,7 @@ type call struct {
 	target  egress.Target
 	extra   []event.Attribute
 	timeout time.Duration
+	links   string // the base of the step's links; "" if it gets files
 }
 
 // New returns a Sidecar that accepts no slips until Trust is called. The caller must Close it.
@@ -88,6 +90,7 @@ func New(c Config) (*Sidecar, error) {
 // Close frees the Sidecar's resources. No request may be in flight.
 func (s *Sidecar) Close() {
 	s.client.Close()
+	s.links.close()
 	s.spool.close()
 }
 
@@ -125,6 +128,12 @@ func (s *Sidecar) prepare(w *wire.Slip) (*slip, error) {
 		if ws.TLS {
 			c.target.URL = urlWithTLS(ws.Host, ws.Port, ws.Path)
 		}
+		if ws.HTTPLink && s.Claims != "" {
+			var err error
+			if c.links, err = s.links.serve(s.spool); err != nil {
+				return nil, err
+			}
+		}
 		if ws.Authorization != "" {
 			c.extra = []event.Attribute{{Name: "authorization", Value: ws.Authorization}}
 		}
@@ -148,7 +157,7 @@ func (s *Sidecar) step(port uint16) *step {
 func (s *Sidecar) handshake() *wire.Handshake {
 	h := &wire.Handshake{
 		Pod: s.Pod, Namespace: s.Namespace, MinVersion: wire.MinVersion, Version: wire.Version,
-		Claims: s.Claims != "", Chooses: true, Carries: true, Inline: s.Inline, MaxEventBytes: s.MaxEventBytes,
+		Claims: s.Claims != "", Chooses: true, Carries: true, HTTPLinks: true, Inline: s.Inline, MaxEventBytes: s.MaxEventBytes,
 	}
 	for _, p := range s.Allow {
 		h.Ports = append(h.Ports, p.Number)

@@ -89,6 +89,8 @@ type Outcome struct {
 	Ran []Timing
 	// Moved is how much of the steps' time was spent transferring large data, with microsecond precision.
 	Moved time.Duration
+	// Referred has bit n set if the chain's call number n, from 0, got its data by reference.
+	Referred uint64
 	// Order is set only with Slip.Choose. It lists the steps that answered, as indexes into Slip.Steps. For a Spilled chain, the
 	// last entry is the step at which it stopped.
 	Order []uint8
@@ -217,6 +219,9 @@ func (o *Outcome) Append(dst []byte) []byte {
 		}
 		dst = strconv.AppendInt(dst, int64(step), 10)
 	}
+	if o.Referred != 0 {
+		dst = strconv.AppendUint(append(dst, ";referred="...), o.Referred, 16)
+	}
 	if o.Moved > 0 {
 		dst = appendMicros(append(dst, ";moved="...), o.Moved)
 	}
@@ -320,6 +325,9 @@ func (o *Outcome) set(name, v string) (ok bool) {
 		ok = o.setRan(v)
 	case "order":
 		ok = o.setOrder(v)
+	case "referred":
+		bits, err := strconv.ParseUint(v, 16, 64)
+		o.Referred, ok = bits, err == nil
 	case "moved":
 		o.Moved, ok = micros(v)
 	default:

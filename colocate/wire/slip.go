@@ -49,6 +49,8 @@ type Step struct {
 	Timeout time.Duration
 	// Reference means that payloads that are not in memory are passed to the step as files. The step may also answer with a file.
 	Reference bool
+	// HTTPLink makes such a reference an http URL on loopback. It requires Handshake.HTTPLinks.
+	HTTPLink bool
 	// TLS is true if the step's address is https. It is only set for sidecars that are themselves reached over TLS.
 	TLS bool
 	// Format is the content mode in which the event is sent.
@@ -78,7 +80,8 @@ const (
 	flagReference  = 1
 	flagStructured = 2
 	flagTLS        = 4
-	stepFlags      = flagReference | flagStructured | flagTLS
+	flagHTTPLink   = 8
+	stepFlags      = flagReference | flagStructured | flagTLS | flagHTTPLink
 
 	flagNot = 1 << 6 // ORed into a condition's kind to negate the condition
 )
@@ -209,7 +212,7 @@ func (s *Slip) append(dst []byte) []byte {
 		str(p.Namespace)
 		str(p.Authorization)
 		num(uint64(p.Timeout.Microseconds()))
-		num(flag(p.Reference, flagReference) | flag(p.Format == egress.Structured, flagStructured) | flag(p.TLS, flagTLS))
+		num(flag(p.Reference, flagReference) | flag(p.Format == egress.Structured, flagStructured) | flag(p.TLS, flagTLS) | flag(p.HTTPLink, flagHTTPLink))
 		if !s.Choose {
 			continue
 		}
@@ -251,7 +254,7 @@ func parseSlip(b string) (*Slip, error) {
 			Timeout: time.Duration(r.num(uint64(MaxTimeout/time.Microsecond))) * time.Microsecond,
 		}
 		f := r.num(stepFlags)
-		p.Reference, p.TLS = f&flagReference != 0, f&flagTLS != 0
+		p.Reference, p.TLS, p.HTTPLink = f&flagReference != 0, f&flagTLS != 0, f&flagHTTPLink != 0
 		if f&flagStructured != 0 {
 			p.Format = egress.Structured
 		}

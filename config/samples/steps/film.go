@@ -102,12 +102,16 @@ func (f *film) part(ctx context.Context, from, n int64) ([]byte, error) {
 		}
 		return f.data[from:min(from+n, f.size)], nil
 	}
+	client := http.DefaultClient
+	if strings.HasPrefix(f.url, "file:") { // within a pod the link names a file
+		client = &http.Client{Transport: http.NewFileTransport(http.Dir("/"))}
+	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, f.url, http.NoBody)
 	if err != nil {
 		return nil, fmt.Errorf("read film: %w", err)
 	}
 	req.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", from, from+n-1))
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := client.Do(req)
 	if err != nil {
 		return nil, fmt.Errorf("read film: %w", err)
 	}

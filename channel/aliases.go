@@ -8,6 +8,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
+	"github.com/sidestep-dev/sidestep/channel/internal/waking"
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows"
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows/runfiles"
 	"github.com/sidestep-dev/sidestep/claimcheck"
@@ -26,6 +27,15 @@ const (
 	PodCompleted           = engine.PodCompleted
 	PodSpilled             = engine.PodSpilled
 	PodLost                = engine.PodLost
+)
+
+// MinWakeShare is the share of events that must reach a step or a revision for it to be woken.
+const MinWakeShare = waking.MinShare
+
+// These types are documented in package [waking].
+type (
+	Scale   = waking.Scale
+	Wakings = waking.Counts
 )
 
 // These errors are documented in package [engine].

@@ -12,6 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/recording"
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
+	"github.com/sidestep-dev/sidestep/channel/internal/waking"
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows"
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows/runfiles"
 )
@@ -24,6 +25,7 @@ type Dispatcher struct {
 	engine    *engine.Engine
 	links     *waits.Links
 	limits    *limits.Limiter
+	waker     *waking.Waker
 	runs      *runs.Registry
 	waits     *waits.Coordinator
 	recording *recording.Recorder
@@ -53,6 +55,8 @@ func assemble(c Config, hooks func(*Dispatcher) engine.Hooks) (*Dispatcher, erro
 	d := &Dispatcher{Config: c, engine: eng, applied: make(chan struct{}, 1)}
 	d.links = &waits.Links{Claims: c.Claims, Tables: &eng.Tables, Logger: eng.Warner, AnswerBase: eng.AnswerBase}
 	d.limits = limits.New(&eng.Tables, c.Window, workflows.DeclaredLimits)
+	d.waker = waking.New(waking.Deps{Tables: &eng.Tables, Sender: c.Sender, Logger: c.Logger})
+	d.waker.Off.Store(c.Tuning.NoWake)
 	d.runs = runs.New(runs.Deps{
 		Backend: c.Backend, Tables: &eng.Tables, Sides: eng.Sides, Codec: &eng.Codec, Signer: &eng.Signer,
 		Letters: eng.Letters, Names: &eng.Names, Versions: &eng.Versions, Logger: eng.Warner,
@@ -75,7 +79,7 @@ func assemble(c Config, hooks func(*Dispatcher) engine.Hooks) (*Dispatcher, erro
 		Engine: eng, Tables: &eng.Tables, Budget: c.Budget, Observer: c.Observer, Logger: eng.Warner,
 		Sender: c.Sender, Timeout: eng.Timeout, Secrets: c.Secrets, Callers: eng.Callers, Nonces: &eng.Nonces, Limits: d.limits, Links: d.links,
 		Signer: &eng.Signer, Claims: c.Claims, Discards: eng.Discards, CallLogs: callLogs, Mailboxes: d.waits,
-		Runs: d.runs, LearnMigrations: d.canceller.LearnMigrations,
+		Runs: d.runs, LearnMigrations: d.canceller.LearnMigrations, Waker: d.waker,
 	})
 
 	eng.Start(hooks(d))
@@ -103,6 +107,7 @@ func (d *Dispatcher) hooks() engine.Hooks {
 		Links:         d.links,
 		Cancellations: d.runs,
 		Recorder:      d.recording,
+		Waker:         d.waker,
 		Notes:         func(t engine.Task, s *flow.Step, e *event.Event) engine.Notes { return d.recording.Notes(t, s, e) },
 		OfferLink:     func(t engine.Task, s *flow.Step) (engine.StepLink, error) { return d.links.OfferLink(t, s) },
 		Admit: func(t engine.Task, s *flow.Step) (engine.Permit, engine.Outcome) {
@@ -132,5 +137,6 @@ func (d *Dispatcher) Close(ctx context.Context) error {
 	defer d.workflows.Stop()
 	defer d.recording.Stop()
 	defer d.limits.Stop()
+	defer d.waker.Stop()
 	return d.engine.Close(ctx)
 }

@@ -25,6 +25,7 @@ func (d *Dispatcher) AnswersLost() uint64 { return d.engine.AnswersLost() }
 // ones, whose records stay in the backend. On error, the current table is unchanged.
 func (d *Dispatcher) Apply(t *Table) (uint64, error) {
 	epoch, err := d.engine.Apply(t)
+	d.waker.Follow()
 	select {
 	case d.applied <- struct{}{}:
 	default:
@@ -166,7 +167,19 @@ func (d *Dispatcher) CircleOf(s *Subscription) string { return d.engine.CircleOf
 func (d *Dispatcher) Circles() map[string][]string { return d.engine.Circles() }
 
 // Tune changes the settings at run time. Events already in flight use them from their next step. On error, nothing changes.
-func (d *Dispatcher) Tune(t Tuning) error { return d.engine.Tune(t) }
+func (d *Dispatcher) Tune(t Tuning) error {
+	err := d.engine.Tune(t)
+	if err == nil {
+		d.waker.Off.Store(t.NoWake)
+	}
+	return err
+}
+
+// SetScales says which Knative Services have pods, by host names that begin with "name.namespace". The Dispatcher keeps the map.
+func (d *Dispatcher) SetScales(scales map[string]Scale) { d.waker.SetScales(scales) }
+
+// Wakings returns the wakings and cold starts of each server that can scale to zero.
+func (d *Dispatcher) Wakings() []Wakings { return d.waker.Counts() }
 
 // PayloadRoom returns an error if ingress should currently refuse a payload for c. length is negative if unknown. The check does
 // not apply to events that are already in a flow.

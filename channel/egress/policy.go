@@ -81,6 +81,8 @@ type Target struct {
 	IDPerLink bool `json:",omitempty"`
 	// NoKey omits the Idempotency-Key header.
 	NoKey bool `json:",omitempty"`
+	// Wake is the path that gets a GET ahead of an event if the server may be asleep, or NoWake. Knative Services need no path.
+	Wake string `json:",omitempty"`
 }
 
 // KeyLimit applies MaxInFlight and Rate separately to each value of the event attribute By. An empty By disables it.

@@ -140,6 +140,8 @@ type Hop struct {
 	Stores bool
 	Start  time.Time
 	Took   time.Duration
+	// ColdStart is the part of Took that the call waited for a pod to start.
+	ColdStart time.Duration
 	// Attempt counts from 1, including attempts by other processes.
 	Attempt int
 	// Dest is the URL without its password, or "namespace/name" for a channel of ours.

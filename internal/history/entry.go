@@ -158,6 +158,8 @@ type Step struct {
 	Attempt int    `json:"attempt,omitempty"`
 	Status  int    `json:"status,omitempty"`
 	Error   *Error `json:"error,omitempty"`
+	// ColdStart is the part of Took that the call waited for a pod to start.
+	ColdStart time.Duration `json:"coldStartNs,omitempty"`
 	// Pause is the delay until the next automatic retry, if there is one.
 	Pause time.Duration `json:"pauseNs,omitempty"`
 	// Again is set for a retry, even if Attempt is still 1. See Run.NumberAttempts.

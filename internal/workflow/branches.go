@@ -66,6 +66,7 @@ func (t forTask) resume(at *activation) (*value, error) {
 			return nil, expressionError("for.in is %s, want a list", kindOf(in.data))
 		}
 		f.Items = in
+		at.chose(LoopBegins, false)
 	}
 	rounds := len(items(f.Items.data))
 	if t.parallel > 0 {
@@ -88,6 +89,7 @@ func (t forTask) resume(at *activation) (*value, error) {
 			return output, err
 		}
 		*round = frame{Round: round.Round + 1, Raw: output}
+		at.chose(LoopRepeats, false)
 	}
 }
 
@@ -125,6 +127,7 @@ func (t forTask) resumeAtOnce(at *activation, rounds int) (*value, error) {
 			return nil, err
 		default:
 			f.Children = slices.Delete(f.Children, i, i+1)
+			at.chose(LoopRepeats, false)
 			if err := at.collect(f.Outputs, round.Round, output); err != nil {
 				return nil, err
 			}

@@ -42,12 +42,14 @@ func (c *compiler) switchTask(n node, others siblings) (t switchTask) {
 }
 
 func (t switchTask) resume(at *activation) (*value, error) {
-	for _, one := range t.cases {
+	for i, one := range t.cases {
 		if matches, err := at.holds(one.when, at.frame.Input, true); err != nil || matches {
 			at.then = one.then
+			at.chose(i, false)
 			return at.frame.Input, err
 		}
 	}
+	at.chose(len(t.cases), false)
 	return at.frame.Input, nil
 }
 

@@ -43,6 +43,7 @@ type endpoint struct {
 	uri         template
 	credentials *credentialsTemplate // nil if the call has no credentials
 	computed    bool                 // the uri is an expression, or has variables
+	origin      string               // the scheme and host, if the uri names exactly one
 }
 
 func (c *compiler) httpCall(n node) body {
@@ -111,9 +112,13 @@ func (c *compiler) endpoint(n node, compile func(node) template, headers, query 
 	text, _ := uri.data.(string)
 	open := compile(uri)
 	if secret, isExpression := open.(*expression); isExpression && secret.secrets != nil {
-		return endpoint{literal{placeholderOf(secret)}, newCredentials(l, secret, headers, query), true}
+		return endpoint{literal{placeholderOf(secret)}, newCredentials(l, secret, headers, query), true, ""}
 	}
-	return endpoint{open, newCredentials(l, nil, headers, query), isExpression(text) || uriVariable.MatchString(text)}
+	origin := ""
+	if found := writtenOrigin.FindAllStringSubmatch(c.withEnvSpeltOut(text), 2); len(found) == 1 {
+		origin = found[0][1]
+	}
+	return endpoint{open, newCredentials(l, nil, headers, query), isExpression(text) || uriVariable.MatchString(text), origin}
 }
 
 func (c *compiler) allowHostsIn(text string) {

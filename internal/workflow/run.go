@@ -15,6 +15,8 @@ type Run struct {
 	Draining bool
 	// Began, if not nil, is called with the path of each task that starts.
 	Began func(task string)
+	// Chose, if not nil, is called with each decision of an "if", a switch or a loop.
+	Chose func(at StageID, choice int)
 	// Took, if not nil, is called when a task consumes a signal (a late answer or an event).
 	Took func(task string, l *Mail)
 	// Lost, if not nil, is called when a competing branch fails and drops out. That error is not reported anywhere else.
@@ -285,7 +287,11 @@ func (at *activation) begin() (wanted bool, err error) {
 	at.tick()
 	f.Started = momentOf(at.now)
 	if wanted, err := at.holds(t.when, f.Raw, true); err != nil || !wanted {
+		at.chose(1, true)
 		return false, err
+	}
+	if t.when != nil {
+		at.chose(0, true)
 	}
 	if at.Began != nil && t.path != "" {
 		at.Began(t.path)

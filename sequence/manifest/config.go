@@ -108,6 +108,8 @@ type Dispatch struct {
 	Direct bool
 	// PastGuards extends Direct to Services whose ingress authorizes requests, or might do so.
 	PastGuards bool
+	// NoWake is as in channel.Tuning.
+	NoWake bool
 	// AnswerURL is the base URL of links for late answers, without a trailing slash. "" means the dispatchers' own address.
 	AnswerURL string
 }
@@ -180,7 +182,7 @@ func (c *Config) Tuning() channel.Tuning {
 		ByteBudget: c.Dispatch.ByteBudget, DiskBudget: c.Dispatch.DiskBudget, CheckpointAfter: c.Dispatch.CheckpointAfter,
 		Threshold: int(c.ClaimCheck.Threshold), MaxEventBytes: c.ClaimCheck.MaxEventBytes, LinkTTL: c.ClaimCheck.LinkTTL,
 		DeadLetters: c.DeadLetters, RetainBytes: c.RetainBytes,
-		LogQuota: c.Quotas.Log, PayloadQuota: c.Quotas.Payloads, AnswerBase: c.Dispatch.AnswerURL,
+		LogQuota: c.Quotas.Log, PayloadQuota: c.Quotas.Payloads, AnswerBase: c.Dispatch.AnswerURL, NoWake: c.Dispatch.NoWake,
 	}
 }
 
@@ -312,6 +314,7 @@ func dispatch(v value, d *Dispatch) {
 		"partitions":  func(v value) { d.Partitions = int(v.integer(1, maxPartitions)) },
 		"maxBacklog":  func(v value) { d.MaxBacklog = v.integer(0, math.MaxInt64) },
 		"answers":     func(v value) { d.NoAnswers = !v.boolean() },
+		"wake":        func(v value) { d.NoWake = !v.boolean() },
 		"shortCircuit": func(v value) {
 			d.ShortCircuit = tables.ShortCircuit(v.oneOf("Colocated", "Always", "Never"))
 		},

@@ -27,7 +27,7 @@ func (t *task) toStep(s *flow.Step) Outcome {
 	if t.at.Travel == flow.Stored {
 		t.stepsAtHead = s.Steps()
 		if pause := UntilDue(t.at.Event); pause > 0 {
-			return WaitFor(sidelog.NextPause(pause))
+			return WaitFor(sidelog.NextPause(t.r.eng.hooks.Waker.Delayed(s, t.at.Event, pause)))
 		}
 		if run := flow.ContextIn(t.at.Event); run.Returning && run.Returns != "" {
 			return t.returnFrom(s, nil)
@@ -65,6 +65,9 @@ func (t *task) callURL(s *flow.Step) Outcome {
 			return o
 		}
 		defer t.sender.endPermit()
+	}
+	if t.sender.beginVisit(s, flow.ToStep) {
+		defer t.sender.endVisit()
 	}
 	if s.Can(flow.RunInPod) && t.sender.relay.early == nil {
 		if res := t.runInPod(s); res.Outcome != NotRun {
@@ -198,6 +201,9 @@ func (t *task) reply(s *flow.Step, answer *event.Event) Outcome {
 	}
 	o := t.at.BeforeAttempt(s)
 	if o.Verdict == Undecided {
+		if t.sender.beginVisit(s, flow.ToReply) {
+			defer t.sender.endVisit()
+		}
 		o, _ = t.sender.send(s, flow.ToReply, &s.Reply.Target, answer, nil)
 	}
 	return o
@@ -225,7 +231,18 @@ type sender struct {
 	relay   relay
 	local   payload.Local
 	permit  Permit    // permission for the current attempt under the step's per-key limit; usually nil
+	visit   Visit     // the current attempt, if its flow has a step that can sleep
 	intents []*Intent // one for each attempt at an unrepeatable call that may have reached its server
+}
+
+func (snd *sender) beginVisit(s *flow.Step, leg flow.Leg) bool {
+	snd.visit = snd.r.eng.hooks.Waker.Calls(s, leg, snd.at.Event, snd.at.Tried.Attempts > 0, &snd.hops.inFlight.called)
+	return snd.visit != nil
+}
+
+func (snd *sender) endVisit() {
+	snd.visit.End()
+	snd.visit = nil
 }
 
 func (snd *sender) endPermit() {
@@ -298,6 +315,9 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 	res.Attempts = h.Attempt
 	h.Took, h.Result, h.Reference = time.Since(h.Start), &res, referred
 	if !errors.Is(res.Err, ErrCopyFinished) && !errors.Is(res.Err, errCopyInFlight) {
+		if snd.visit != nil {
+			h.ColdStart = snd.visit.Called(h, h.Took, &res)
+		}
 		eng.EndHop(h, span)
 		snd.hops.noteSent(h)
 	} else if span != nil { // only end the span: a duplicate of this event makes the call, and reports it to the Observer

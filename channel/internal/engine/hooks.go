@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"sync/atomic"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -27,6 +28,7 @@ type Hooks struct {
 	Links         Links
 	Cancellations Cancellations
 	Recorder      Recorder
+	Waker         Waker
 
 	// Notes returns the history recorder for a task at step s. If it returns nil, it is called again at the next step.
 	Notes func(t Task, s *flow.Step, e *event.Event) Notes
@@ -133,6 +135,22 @@ type Cancellations interface {
 	Ended(context.Context, *flow.Step, *event.Event)
 }
 
+// Waker starts sleeping steps ahead of their events.
+type Waker interface {
+	// Calls reports that e is about to be sent. called is as in egress.Request. The result is nil if no step of the flow can sleep.
+	Calls(s *flow.Step, leg flow.Leg, e *event.Event, again bool, called *atomic.Int64) Visit
+	// Delayed reports that e is due at s in the time that is left. It returns how soon it wants to see e again, at most left.
+	Delayed(s *flow.Step, e *event.Event, left time.Duration) time.Duration
+}
+
+// Visit is a call that a Waker knows of.
+type Visit interface {
+	// Called reports the result of a step, and returns how long the call waited for a pod. A pod may run several steps in one visit.
+	Called(h *flow.Hop, took time.Duration, res *egress.Result) (coldStart time.Duration)
+	// End is called once, and last.
+	End()
+}
+
 // withDefaults adds the built-in kinds of step, and replaces unset hooks with no-ops.
 func (r Hooks) withDefaults() Hooks {
 	kinds := map[flow.Kind]Work{
@@ -147,6 +165,7 @@ func (r Hooks) withDefaults() Hooks {
 	r.Links = cmp.Or[Links](r.Links, noHooks{})
 	r.Cancellations = cmp.Or[Cancellations](r.Cancellations, noHooks{})
 	r.Recorder = cmp.Or[Recorder](r.Recorder, noHooks{})
+	r.Waker = cmp.Or[Waker](r.Waker, noHooks{})
 	if r.OfferLink == nil {
 		r.OfferLink = func(Task, *flow.Step) (StepLink, error) { return nil, nil }
 	}
@@ -191,6 +210,10 @@ func (noHooks) CloseLink(_ context.Context, _ *flow.Step, e *event.Event) *event
 func (noHooks) CloseFailedLink(_ context.Context, _ *flow.Step, e *event.Event) *event.Event {
 	return e
 }
+
+func (noHooks) Calls(*flow.Step, flow.Leg, *event.Event, bool, *atomic.Int64) Visit { return nil }
+
+func (noHooks) Delayed(_ *flow.Step, _ *event.Event, left time.Duration) time.Duration { return left }
 
 func (noHooks) IsCancelled(*flow.Step, *event.Event) bool       { return false }
 func (noHooks) Ended(context.Context, *flow.Step, *event.Event) {}

@@ -298,8 +298,13 @@ func (t *task) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span Span) {
 	for _, took := range res.Took {
 		beside -= took
 	}
-	at := h.Start.Add(max(0, beside/2))
 	h.Pod = res.Pod
+	visit := t.sender.visit
+	if visit != nil && len(res.Took) > 0 { // the wait for the pod is the first step's, and no overhead
+		h.ColdStart = min(visit.Called(h, beside+res.Took[0], res.seen(0)), max(0, beside))
+		res.Took[0], beside = res.Took[0]+h.ColdStart, beside-h.ColdStart
+	}
+	at := h.Start.Add(max(0, beside/2))
 	for i, took := range res.Took {
 		if i > 0 {
 			s := c[i]
@@ -308,6 +313,9 @@ func (t *task) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span Span) {
 			}
 			h.Travel, h.Channel, h.Subscription, h.Dest = flow.InPod, s.Channel, s.Subscription, s.Address
 			h.Attempt, h.Spilled, h.Identity = 1, flow.NoSpill, s.Identity()
+			if visit != nil {
+				h.ColdStart = visit.Called(h, took, res.seen(i))
+			}
 			if h.Start = at; span != nil {
 				span = span.Then(h)
 			}

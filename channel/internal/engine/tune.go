@@ -37,6 +37,8 @@ type Tuning struct {
 	LogQuota, PayloadQuota int64
 	// AnswerBase is the external base URL for LateAnswerPath, without a trailing slash. It defaults to the base of payload URLs.
 	AnswerBase string
+	// NoWake keeps steps that have scaled to zero from being woken ahead of their events.
+	NoWake bool
 }
 
 // Tune changes the settings at run time. They apply to new events and to the next step of each chain. On error, nothing changes.

@@ -99,6 +99,12 @@ func (c *coder) entry(e *history.Entry) {
 		number(c, &f.Others)
 		c.times(&f.LinkedUntil)
 	}
+	if c.atEnd() {
+		return
+	}
+	for i := range e.Steps {
+		number(c, &e.Steps[i].ColdStart)
+	}
 }
 
 // atEnd reports whether the item being decoded has no more fields. Items in stored format 5 end early: they lack the newer fields.
@@ -108,6 +114,9 @@ func (c *coder) atEnd() bool { return c.reading && c.text == "" }
 func (c *coder) tapedStep(s *history.Step) {
 	if c.step(s); !c.atEnd() {
 		c.texts(&s.Caller)
+	}
+	if !c.atEnd() {
+		number(c, &s.ColdStart)
 	}
 }
 

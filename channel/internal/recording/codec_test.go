@@ -76,15 +76,17 @@ func TestADamagedRecordGivesNoPartOfAnEntry(t *testing.T) {
 	}
 }
 
-func TestDecode_ReadsAnEntryOfStoredFormat5(t *testing.T) {
+func TestDecode_ReadsTheEntriesOfOlderReleases(t *testing.T) {
 	want := []history.Entry{{ID: "1", Steps: []history.Step{{Task: "a"}}}}
-	var c coder
-	c.put(entryTag, func() {
-		c.entry(&want[0])
-		c.data = c.data[:len(c.data)-2] // cut off the newer fields, Step.Caller and Entry.Files
-	})
-	var got history.Batch
-	if err := decode(c.data, "", &got); err != nil || !reflect.DeepEqual(got.Entries, want) {
-		t.Errorf("got %+v, %v", got, err)
+	for _, newer := range []int{1, 3} { // the bytes of Step.ColdStart, and of Step.Caller and Entry.Files before it
+		var c coder
+		c.put(entryTag, func() {
+			c.entry(&want[0])
+			c.data = c.data[:len(c.data)-newer]
+		})
+		var got history.Batch
+		if err := decode(c.data, "", &got); err != nil || !reflect.DeepEqual(got.Entries, want) {
+			t.Errorf("got %+v, %v", got, err)
+		}
 	}
 }

@@ -170,6 +170,9 @@ func (w *activation) open() engine.Outcome {
 	if w.openChain(); w.page != nil {
 		w.page.Open(w.run.Bookmark())
 	}
+	if w.rt.Waker.Knows(w.step, w.run.Program().Text) {
+		w.run.Chose = func(at workflow.StageID, choice int) { w.rt.Waker.Chose(w.step, at, choice) }
+	}
 	if w.run.Began = w.taskBegins; w.At().Event.Type == flow.StoredRunType {
 		w.links = waits.LinksOfRun(w.At().Event)
 		w.restoreAttempts()

@@ -13,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/limits"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
+	"github.com/sidestep-dev/sidestep/channel/internal/waking"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/claimcheck"
@@ -45,6 +46,7 @@ type call struct {
 	fetching context.Context
 
 	attempt   engine.Attempt
+	visit     *waking.Visit     // nil unless the flow has a step that can sleep
 	intent    *engine.Intent    // nil unless the call is unrepeatable
 	queued    *egress.QueueTime // time spent queued for the server; nil unless the workflow task has a timeout
 	cancel    context.CancelFunc
@@ -175,6 +177,9 @@ func (w *activation) newCall(e *workflow.Effect) (c *call, err error) {
 		}
 	}
 	w.givePermit(c)
+	if w.run.Chose != nil {
+		c.visit = w.rt.Waker.TaskCalls(w.step, e.Stage(), w.At().Event, c.again || c.retried > 0, c.attempt.Called())
+	}
 	return c, nil
 }
 
@@ -260,10 +265,21 @@ func (w *activation) emit(effect *workflow.Effect) {
 // make performs the call, and sets c.result and c.outcome.
 func (c *call) make(ctx context.Context) {
 	defer c.endPermit()
+	if c.visit != nil {
+		defer c.endVisit()
+	}
 	if c.effect.AnswersWithin > 0 && c.flow() == "" {
 		c.makeWithLink(ctx)
 	} else {
 		c.dispatch(ctx)
+	}
+}
+
+func (c *call) endVisit() {
+	defer c.visit.End()
+	h := c.attempt.Hop()
+	if h.ColdStart = c.visit.Called(h, time.Since(h.Start), &c.result); c.promise != nil {
+		c.visit.Outlive()
 	}
 }
 

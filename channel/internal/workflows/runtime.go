@@ -17,6 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/limits"
 	"github.com/sidestep-dev/sidestep/channel/internal/runs"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
+	"github.com/sidestep-dev/sidestep/channel/internal/waking"
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows/runfiles"
 	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/channel/payload"
@@ -56,7 +57,7 @@ type Deps struct {
 	Observer flow.Observer
 	Logger   *engine.Warner
 
-	// Dependencies for making calls. Secrets and Callers may be nil.
+	// Dependencies for making calls. Secrets, Callers and Waker may be nil.
 	Sender  egress.Sender
 	Timeout func(*flow.Step) time.Duration
 	Secrets Secrets
@@ -64,6 +65,7 @@ type Deps struct {
 	Nonces  *engine.Nonces
 	Limits  *limits.Limiter
 	Links   *waits.Links
+	Waker   *waking.Waker
 
 	// Dependencies for storing runs and their files. Claims may be nil.
 	Signer    *flow.Signer

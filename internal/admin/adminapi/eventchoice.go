@@ -144,7 +144,7 @@ func (c Choice) AnyEvent() bool {
 
 // Troubled reports whether the hop failed, was a retry, was slow, or sent a dead letter.
 func (h *Hop) Troubled() bool {
-	return h.Failed() || h.Slow || h.Attempt > 1 || h.Leg == ToDeadLetter
+	return h.Failed() || h.Slow || h.ColdStart > 0 || h.Attempt > 1 || h.Leg == ToDeadLetter
 }
 
 // MeansHop reports whether the choice selects a hop.

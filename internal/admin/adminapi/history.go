@@ -52,6 +52,8 @@ type Hop struct {
 	Error   string `json:"error,omitempty"`
 	// Answer is the beginning of a failing step's response.
 	Answer string `json:"answer,omitempty"`
+	// ColdStart is the part of Took that the call waited for a pod to start.
+	ColdStart time.Duration `json:"coldStartNs,omitempty"`
 	// Slow is set if the call took several times longer than usual.
 	Slow bool `json:"slow,omitempty"`
 	// Pause is the delay between this failed attempt and the next one, or 0 if there is none.

@@ -133,6 +133,7 @@ func (r *Replica) Open(e Engine) (err error) {
 	r.history.Watch(r.Dispatcher)
 	telemetry.Gauges(r.Registry, r.Dispatcher, r.Dispatcher.Budget)
 	telemetry.Joins(r.Registry, r.Dispatcher)
+	telemetry.Wakings(r.Registry, r.Dispatcher)
 	telemetry.Shadows(r.Registry, r.Dispatcher)
 	r.standings = telemetry.NewSubscriptionMetrics(r.Registry, r.Dispatcher, r.history)
 	return nil

@@ -3,6 +3,7 @@ package tables
 import (
 	"errors"
 	"fmt"
+	"net/url"
 	"strings"
 	"time"
 
@@ -34,6 +35,8 @@ type Annotations struct {
 	// Shadow is a URL or the name of a Service in the same namespace. ShadowShare is the fraction of events it gets; 0 means all.
 	Shadow      string
 	ShadowShare float64
+	// Wake is copied to egress.Target.
+	Wake string
 }
 
 // Limited reports whether the step has a concurrency limit, a rate limit or per-key queues.
@@ -55,7 +58,7 @@ func (a *Annotations) Apply(t *egress.Target) {
 	} else {
 		t.PerKey, t.LimitKey = egress.KeyLimit{By: a.LimitBy, MaxInFlight: a.MaxInFlight, Rate: a.Rate}, a.LimitKey
 	}
-	t.Reference, t.IDPerLink, t.NoKey = a.Reference, a.IDPerLink, a.NoKey
+	t.Reference, t.IDPerLink, t.NoKey, t.Wake = a.Reference, a.IDPerLink, a.NoKey, a.Wake
 	switch {
 	case a.ReadEarly == "false":
 		t.Early = egress.EarlyNever
@@ -90,6 +93,7 @@ func (a *Annotations) Fields() map[string]Annotation {
 		"sidestep.dev/answers-within":  field(&a.AnswersWithin, join.ParseWithin, "7d"),
 		"sidestep.dev/shadow":          field(&a.Shadow, func(text string) (string, error) { return text, nil }, ""),
 		"sidestep.dev/shadow-share":    field(&a.ShadowShare, sequence.ParseShare, "1%"),
+		"sidestep.dev/wake":            field(&a.Wake, wakePath, egress.NoWake),
 	}
 }
 
@@ -103,6 +107,16 @@ func field[T any](to *T, parse func(string) (T, error), careful string) Annotati
 func attributeName(text string) (string, error) {
 	if text == "" || text == "data" || len(text) > 63 || strings.Trim(text, "abcdefghijklmnopqrstuvwxyz0123456789") != "" {
 		return "", fmt.Errorf("want the name of an attribute in lower case and without ce-, such as subject or customer, got %.80q", text)
+	}
+	return text, nil
+}
+
+func wakePath(text string) (string, error) {
+	if text == "true" {
+		return "", nil
+	}
+	if u, err := url.ParseRequestURI(text); text != egress.NoWake && (err != nil || text[0] != '/' || u.EscapedPath() != text || len(text) > 256) {
+		return "", fmt.Errorf("want true or false in quotes, or a path without a query, such as /healthz, got %.80q", text)
 	}
 	return text, nil
 }

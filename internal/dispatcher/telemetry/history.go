@@ -92,7 +92,7 @@ func (s *History) hop(h *channel.Hop, known *atomic.Pointer[meter]) {
 	}
 	line := lineOf(h)
 	line.Slow = slow
-	troubled := slow || h.Halt == flow.RunFaulted || h.Halt == flow.StepLeftOut || h.Result.Err != nil || h.Attempt > 1 ||
+	troubled := slow || h.ColdStart > 0 || h.Halt == flow.RunFaulted || h.Halt == flow.StepLeftOut || h.Result.Err != nil || h.Attempt > 1 ||
 		h.Leg == channel.ToDeadLetter || h.Leg == channel.ToSpill
 	s.add(&line, troubled)
 }

@@ -228,7 +228,7 @@ func (m *meter) add(h *channel.Hop) (slow bool) {
 	case h.Travel == channel.ShortCircuited:
 		p.direct++
 	}
-	return m.slow(h.Took)
+	return m.slow(h.Took - h.ColdStart)
 }
 
 // A call is slow if it takes more than slowTimes its step's average, and at least minSlow.

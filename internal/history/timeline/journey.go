@@ -43,6 +43,7 @@ func (j *Journey) end() time.Duration {
 type Tally struct {
 	Total  time.Duration
 	Steps  time.Duration // time in which at least one step was working
+	Cold   time.Duration // time spent only waiting for pods to start
 	Pauses time.Duration // time spent only waiting for a retry
 	Waits  time.Duration // time spent only waiting for a person, a join or delayed delivery
 	Hidden time.Duration // time spent in calls that the timeline leaves out
@@ -64,7 +65,7 @@ func (j *Journey) Tally() Tally {
 	begin := j.begin()
 	busy := make([]span, 0, len(j.Hops))
 	pauses := make([]span, 0, len(j.Hops))
-	var hidden []span
+	var hidden, working []span
 	tried := make(map[string]time.Duration) // end of the last failure, by destination
 	for i := range j.Hops {
 		h := &j.Hops[i]
@@ -83,7 +84,7 @@ func (j *Journey) Tally() Tally {
 		if h.Travel == adminapi.ShortCircuited && h.Leg == adminapi.ToStep {
 			t.Short++
 		}
-		busy = append(busy, span{start, start + h.Took})
+		busy, working = append(busy, span{start, start + h.Took}), append(working, span{start + h.ColdStart, start + h.Took})
 		if last, again := tried[h.Leg+h.Dest]; again && h.Attempt > 1 {
 			pauses = append(pauses, span{last, start})
 		}
@@ -99,6 +100,8 @@ func (j *Journey) Tally() Tally {
 	t.Waits = union(slices.Concat(j.waits(), pauses, busy)) - t.Steps - t.Pauses
 	t.Hidden = union(slices.Concat(hidden, j.waits(), pauses, busy)) - t.Steps - t.Pauses - t.Waits
 	t.Rest = t.Total - t.Steps - t.Pauses - t.Waits - t.Hidden
+	t.Cold = t.Steps - union(working)
+	t.Steps -= t.Cold
 	return t
 }
 

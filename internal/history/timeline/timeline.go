@@ -144,6 +144,10 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 		}
 		r.remark, r.short = strings.TrimSpace(r.remark+" failed"), ""
 	}
+	if h.ColdStart > 0 {
+		waited := terminal.Brief(h.ColdStart) + " for a pod"
+		r.remark, r.short = strings.TrimPrefix(r.remark+", waited "+waited, ", "), waited
+	}
 	switch {
 	case h.EndsRun():
 		r.status, r.how, r.remark = "   ", "ends the run", ""
@@ -260,6 +264,9 @@ func IsKept(dest string) bool {
 func (d *Drawer) outcome(b *strings.Builder, t *Tally, recorded bool) {
 	l := d.layout()
 	parts := []string{"steps " + terminal.Brief(t.Steps)}
+	if t.Cold > 0 {
+		parts = append(parts, "cold starts "+terminal.Brief(t.Cold))
+	}
 	if t.Pauses > 0 {
 		parts = append(parts, "pauses "+terminal.Brief(t.Pauses))
 	}

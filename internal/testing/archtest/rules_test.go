@@ -37,7 +37,7 @@ var (
 
 // subsystems lists the engine and its subsystems, lowest layer first.
 var subsystems = []string{
-	"channel/internal/engine", "channel/internal/limits", "channel/internal/waits",
+	"channel/internal/engine", "channel/internal/waking", "channel/internal/limits", "channel/internal/waits",
 	"channel/internal/runs", "channel/internal/recording", "channel/internal/workflows",
 }
 

@@ -24,7 +24,7 @@ const worst = (way, hops) => {
   if (states.size === 1 && states.has("done") && hops.some(hop => hop.ending === "redriven" && hop.leg === "dead-letter")) return "retried"
   if (states.has("dead") || hops.some(hop => hop.leg === "dead-letter") || failed(hops[hops.length - 1])) return states.has("waiting") ? "waiting" : "failed"
   if (states.has("under way")) return "at work"
-  return hops.some((hop, i) => isRetried(hop, hops, i)) ? "retried" : hops.some(hop => hop.slow) ? "slow" : states.has("waiting") ? "waiting" : "fine"
+  return hops.some((hop, i) => isRetried(hop, hops, i)) ? "retried" : hops.some(hop => hop.slow || hop.coldStartNs) ? "slow" : states.has("waiting") ? "waiting" : "fine"
 }
 
 /** @param {Hop} hop */

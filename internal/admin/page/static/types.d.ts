@@ -162,6 +162,7 @@ interface Hop {
   status: number
   error?: string
   answer?: string
+  coldStartNs?: number
   slow?: boolean
   pauseNs?: number
   answered?: boolean

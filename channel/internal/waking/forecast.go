@@ -1,0 +1,208 @@
+package waking
+
+import (
+	"slices"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
+)
+
+const (
+	// MinShare is the share of events that must reach a step or a revision for it to be woken.
+	MinShare = 0.05
+	// A forecast visits at most maxNodes nodes, and maxInRow of one flow or list. This also ends a flow that calls itself.
+	maxNodes, maxInRow = 1024, 128
+	// memory is about how many of a node's latest choices count.
+	memory = 200
+)
+
+// habits is what the events so far have shown of a node. Waker.mu guards it.
+type habits struct {
+	took    samples
+	choices map[int]float64
+	total   float64
+	settled time.Time // when a forecast from here last left nothing to do later
+}
+
+// The choices of a step.
+const (
+	goesOn = iota
+	staysBehind
+)
+
+func (h *habits) chose(choice int) {
+	if h.choices == nil {
+		h.choices = map[int]float64{}
+	}
+	h.choices[choice]++
+	if h.total++; h.total > memory {
+		h.total /= 2
+		for i := range h.choices {
+			h.choices[i] /= 2
+		}
+	}
+}
+
+// odds estimates how likely a choice is. It begins at 1, and falls below MinShare after 20 other choices.
+func (h *habits) odds(choice int) float64 { return (h.choices[choice] + 1) / (h.total + 1) }
+
+// arrival is when an event is expected at a node, and how likely it is to get there.
+type arrival struct {
+	in    time.Duration
+	share float64
+}
+
+// or merges two ways to one node. The earlier one counts, unless it is rare.
+func (a arrival) or(b arrival) arrival {
+	if a.share < MinShare && b.share > a.share || b.share >= MinShare && b.in < a.in {
+		a.in = b.in
+	}
+	return arrival{a.in, min(a.share+b.share, 1)}
+}
+
+// phase is how far an event has come at a node.
+type phase int
+
+const (
+	before phase = iota
+	during
+	after
+)
+
+// forecast follows the ways that one event may take. Waker.mu must be held.
+type forecast struct {
+	view  *flow.View
+	now   time.Time
+	left  int                   // how many more nodes may be visited
+	calls map[*sleeper]expected // the first call of each sleeper; nil while branches are only being measured
+}
+
+type expected struct {
+	*node
+	in time.Duration
+}
+
+// from follows an event from n to the end of its flow, and on through the flows that it returns to.
+func (f *forecast) from(g *graph, n *node, p phase, in time.Duration, returns flow.Returns) {
+	for at := (arrival{in, 1}); ; p = after {
+		if at, _ = f.walk(n, p, at); at.share < MinShare {
+			return
+		}
+		if n.outer != nil {
+			at, n = f.leave(n, at), n.outer
+			continue
+		}
+		if returns == "" {
+			return
+		}
+		var to flow.Return
+		to, returns = returns.Pop()
+		caller := g.nodes[key{uid: to.UID}]
+		if caller == nil || caller.step.Channel.Namespace != n.step.Channel.Namespace || !caller.step.Unedited(to.Steps, to.Way) {
+			return
+		}
+		n = caller
+	}
+}
+
+// leave returns when n.outer ends, given when the branch of n does.
+func (f *forecast) leave(n *node, at arrival) arrival {
+	switch outer := n.outer; {
+	case outer.repeats:
+		at.share *= outer.odds(workflow.LoopBegins)
+	case outer.joins:
+		calls := f.calls
+		f.calls = nil
+		if own, held := f.walk(outer.inner[n.branch], before, arrival{share: 1}); held == 0 { // else the others are long done
+			all, _ := f.inside(outer, arrival{share: 1})
+			at = arrival{at.in + max(all.in-own.in, 0), at.share * all.share}
+		}
+		f.calls = calls
+	}
+	return at
+}
+
+// walk follows an event from first to the end of that node's flow or list. held is the share that waits for an unknown time.
+func (f *forecast) walk(first *node, p phase, start arrival) (end arrival, held float64) {
+	arrivals := map[*node]arrival{first: start}
+	for _, n := range f.inOrder(first) {
+		at := arrivals[n]
+		if at.share < MinShare {
+			continue
+		}
+		if p != after {
+			var here float64
+			at, here = f.pass(n, p, at)
+			held += here
+		}
+		p = before
+		for i, next := range n.next {
+			on := at
+			if n.chooses {
+				on.share *= n.odds(i)
+			}
+			arrivals[next] = arrivals[next].or(on)
+		}
+	}
+	return arrivals[nil], min(held, start.share)
+}
+
+// inOrder returns the nodes that follow from first in topological order, ignoring the edges that close a cycle.
+func (f *forecast) inOrder(first *node) (order []*node) {
+	seen := map[*node]bool{nil: true}
+	var visit func(*node)
+	visit = func(n *node) {
+		if seen[n] || f.left == 0 || len(seen) > maxInRow {
+			return
+		}
+		seen[n], f.left = true, f.left-1
+		for _, next := range n.next {
+			visit(next)
+		}
+		order = append(order, n)
+	}
+	visit(first)
+	slices.Reverse(order)
+	return order
+}
+
+// pass returns when an event leaves n.
+func (f *forecast) pass(n *node, p phase, at arrival) (_ arrival, held float64) {
+	// Ask the current view, because the engine also pauses steps by itself.
+	if s := f.view.Step(n.step.UID); p == before && (n.queued || !n.joins && (s == nil || s.Paused || s.Full() != nil)) {
+		return arrival{}, at.share
+	}
+	if s := n.sleeper; s != nil {
+		if known, is := f.calls[s]; p == before && f.calls != nil && (!is || at.in < known.in) {
+			f.calls[s] = expected{n, at.in}
+		}
+		at.in = max(at.in, s.readyIn(f.now))
+	}
+	if len(n.inner) > 0 {
+		at, held = f.inside(n, at)
+	} else if at.in += n.wait + n.took.least(); !n.chooses && !n.open {
+		at.share *= n.odds(goesOn)
+	}
+	if n.open {
+		return arrival{}, held + at.share
+	}
+	return at, held
+}
+
+// inside returns when the inner flows or lists of n have ended.
+func (f *forecast) inside(n *node, at arrival) (first arrival, held float64) {
+	last := at.in
+	for _, inner := range n.inner {
+		end, stuck := f.walk(inner, before, at)
+		first, last, held = first.or(end), max(last, end.in), max(held, stuck)
+	}
+	switch {
+	case n.detached:
+		return at, 0
+	case n.joins: // a join does not wait for a branch that was filtered out
+		return arrival{last, at.share - held}, held
+	}
+	first.share = min(first.share, at.share)
+	return first, min(held, at.share-first.share)
+}

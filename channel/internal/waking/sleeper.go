@@ -1,0 +1,175 @@
+package waking
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+)
+
+const (
+	// idleAfter is how long after its last request a server with a wake path may be asleep. It is also the least time between two
+	// wakings of a server that does not start.
+	idleAfter = time.Minute
+	// usualStart is assumed until a start has been measured. margin is added to either.
+	usualStart, margin = 10 * time.Second, time.Second
+	// minColdStart is the shortest wait that counts as a cold start.
+	minColdStart = 100 * time.Millisecond
+	// readinessLag is how long a pod may take calls before Kubernetes lists it as ready, because the activator probes it itself.
+	readinessLag = 10 * time.Second
+)
+
+// Scale says which revisions of a Knative Service have pods. It leaves out those with less than MinShare of the traffic.
+type Scale struct {
+	// Host is the Service's full host name.
+	Host string
+	// Awake and Asleep count the revisions with and without a ready pod.
+	Awake, Asleep int
+	// NoWake is set if the Service must not be woken.
+	NoWake bool
+	// Activators returns one activator for each revision that is asleep, or none if calls go through the gateway. It may be nil.
+	Activators func() []egress.Activator
+}
+
+// Counts holds the totals of one server that can sleep.
+type Counts struct {
+	Namespace, Host string
+	// Unused counts the wakings that no call from this process followed.
+	Wakings, Failed, Unused, ColdStarts int64
+	// Waited is the sum of the cold starts.
+	Waited time.Duration
+}
+
+type sleeperKey struct{ namespace, host, path string }
+
+// sleeper is a server that can scale to zero. Waker.mu guards it.
+type sleeper struct {
+	sleeperKey
+	scale  Scale // zero unless it is a Knative Service
+	starts samples
+
+	calls    int       // calls in flight
+	waking   bool      // a waking is in flight
+	asked    time.Time // when a waking or a call began the current start; zero once it is ready
+	ready    time.Time // when its last start ended
+	answered time.Time // when it last answered
+	unusedAt time.Time // when the last waking counts as unused; zero once a call has begun
+	counts   Counts
+}
+
+// samples holds the latest few measurements of a duration.
+type samples []time.Duration
+
+func (s *samples) add(d time.Duration) {
+	const kept = 8
+	*s = append(slices.Delete(*s, 0, len(*s)/kept), d)
+}
+
+func (s *samples) least() time.Duration {
+	if len(*s) == 0 {
+		return 0
+	}
+	return slices.Min(*s)
+}
+
+// lead returns how long before an event the sleeper is woken. All estimates err on the early side.
+func (s *sleeper) lead() time.Duration {
+	if len(s.starts) == 0 {
+		return usualStart + margin
+	}
+	return slices.Max(s.starts)*5/4 + margin
+}
+
+// atZero reports whether a Knative Service has no pod at all.
+func (s *sleeper) atZero() bool { return s.scale.Asleep > 0 && s.scale.Awake == 0 }
+
+func (s *sleeper) isStarting(now time.Time) bool {
+	return s.waking || now.Sub(s.asked) < max(idleAfter, s.lead())
+}
+
+// readyIn returns the least time until the sleeper can take a call.
+func (s *sleeper) readyIn(now time.Time) time.Duration {
+	switch {
+	case !s.atZero():
+		return 0
+	case s.isStarting(now):
+		return s.starts.least() - now.Sub(s.asked)
+	}
+	return s.starts.least()
+}
+
+func (s *sleeper) needsWaking(now time.Time) bool {
+	switch {
+	case s.scale.NoWake, s.isStarting(now), s.calls > 0 && s.scale.Awake == 0:
+		return false
+	case s.scale.Host != "":
+		return s.scale.Asleep > 0
+	}
+	return now.Sub(s.answered) >= idleAfter
+}
+
+func (s *sleeper) setScale(scale Scale, now time.Time) {
+	if scale.Asleep < s.scale.Asleep {
+		if s.ready = now; scale.Asleep == 0 {
+			s.started(now)
+		}
+	}
+	if scale.Awake < s.scale.Awake {
+		s.answered = time.Time{} // the pod that answered is gone
+	}
+	s.scale = scale
+}
+
+func (s *sleeper) started(now time.Time) {
+	if !s.asked.IsZero() && (s.isStarting(now) || s.calls > 0) { // else somebody else has started it
+		s.starts.add(now.Sub(s.asked))
+	}
+	s.ready, s.asked = now, time.Time{}
+}
+
+func (s *sleeper) countUnused(now time.Time) {
+	if !s.unusedAt.IsZero() && !now.Before(s.unusedAt) {
+		s.counts.Unused, s.unusedAt = s.counts.Unused+1, time.Time{}
+	}
+}
+
+func (s *sleeper) callBegins(now time.Time) {
+	if s.countUnused(now); s.atZero() && s.calls == 0 && !s.isStarting(now) {
+		s.asked = now
+	}
+	s.calls, s.unusedAt = s.calls+1, time.Time{}
+}
+
+// callEnded returns how much of a call was spent waiting for a pod. usual is how long the call takes otherwise, if that is known.
+func (s *sleeper) callEnded(began time.Time, took, usual time.Duration, succeeded bool) (waited time.Duration) {
+	ended := began.Add(took)
+	switch sinceAnswer := began.Sub(s.answered); {
+	case sinceAnswer >= 0 && sinceAnswer < readinessLag && s.atZero():
+	case s.atZero(), s.waking && s.scale.Host == "":
+		waited = took - usual
+	case s.ready.After(began):
+		waited = min(s.ready.Sub(began), took-usual)
+	}
+	if succeeded {
+		s.answered = ended
+	}
+	if waited < minColdStart {
+		return 0
+	}
+	s.counts.ColdStarts, s.counts.Waited = s.counts.ColdStarts+1, s.counts.Waited+waited
+	return waited
+}
+
+// Counts returns the totals of each server that can sleep.
+func (w *Waker) Counts() (all []Counts) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, s := range w.graph.Load().sleepers {
+		s.countUnused(time.Now())
+		s.counts.Namespace, s.counts.Host = s.namespace, s.host+s.path
+		all = append(all, s.counts)
+	}
+	slices.SortFunc(all, func(a, b Counts) int { return cmp.Compare(a.Host, b.Host) })
+	return all
+}

@@ -1,0 +1,131 @@
+package waking
+
+import (
+	"maps"
+	"sync/atomic"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+)
+
+// Visit is one call. While it lasts, it wakes the sleepers after it as they become due.
+type Visit struct {
+	w       *Waker
+	key     key
+	node    *node
+	returns flow.Returns
+	queue   *atomic.Int64 // is 0 while the call waits in a limit's queue; nil afterwards
+
+	began    time.Time
+	later    map[*sleeper]expected // the sleepers that are not due yet; nil before the first forecast
+	timer    *time.Timer           // nil if there is nothing more to do
+	outlives bool
+}
+
+func (w *Waker) visit(k key, e *event.Event, again bool, called *atomic.Int64) *Visit {
+	n := w.graph.Load().nodes[k]
+	if n == nil {
+		return nil
+	}
+	v, now := &Visit{w: w, key: k, node: n, returns: flow.ContextIn(e).Returns}, time.Now()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if n.sleeper != nil {
+		n.sleeper.callBegins(now)
+	}
+	switch {
+	case again: // a step that keeps failing must not keep the others awake
+	case w.Off.Load(), !n.step.Unedited("", flow.WayOf(e)):
+	case n.queued:
+		v.queue, v.timer = called, time.AfterFunc(tick, v.ring)
+	case v.returns != "" || now.Sub(n.settled) >= tick:
+		if v.look(); v.timer == nil {
+			n.settled = now
+		}
+	}
+	return v
+}
+
+// look wakes what is due, and sets the timer for the rest. Each look makes a new forecast, because steps may have been paused.
+func (v *Visit) look() {
+	f, g := v.w.newForecast(), v.w.graph.Load()
+	if n := g.nodes[v.key]; n != nil {
+		f.from(g, n, during, 0, v.returns)
+	}
+	if v.later == nil {
+		v.later, v.began = f.calls, f.now
+	}
+	maps.DeleteFunc(v.later, func(s *sleeper, _ expected) bool { return f.calls[s].node == nil })
+	if next := v.w.wakeDue(v.later, f.now.Sub(v.began)); len(v.later) > 0 {
+		v.timer = time.AfterFunc(next, v.ring)
+	} else if v.timer = nil; v.outlives {
+		v.w.outliving[v.node.step.Channel.Namespace]--
+	}
+}
+
+func (v *Visit) ring() {
+	v.w.mu.Lock()
+	defer v.w.mu.Unlock()
+	switch {
+	case v.timer == nil || v.w.cancels == nil:
+	case v.queue != nil && v.queue.Load() == 0:
+		v.timer.Reset(tick)
+	default:
+		v.queue = nil
+		_ = panics.Contain(v.w.Logger, func() error { v.look(); return nil }) // a panic is logged
+	}
+}
+
+// Called implements engine.Visit.
+func (v *Visit) Called(h *flow.Hop, took time.Duration, res *egress.Result) (coldStart time.Duration) {
+	n := v.node
+	if h.Subscription.UID != v.key.uid { // a later step in the same pod
+		n = v.w.graph.Load().nodes[key{uid: h.Subscription.UID}]
+	}
+	if n == nil || egress.FoundNoPlace(res) {
+		return 0
+	}
+	v.w.mu.Lock()
+	defer v.w.mu.Unlock()
+	if took -= res.Waited; n.sleeper != nil && n == v.node {
+		coldStart = n.sleeper.callEnded(h.Start.Add(res.Waited), took, n.took.least(), res.Err == nil)
+	}
+	if res.Err == nil && coldStart < took {
+		n.took.add(took - coldStart)
+	}
+	switch {
+	case v.key.leg != flow.ToStep, res.Err != nil && !h.Final:
+	case res.Reply != nil && engine.UntilDue(res.Reply) == 0, res.Err == nil && h.Pod != "" && n.step.NextInPod() != nil:
+		n.chose(goesOn) // a pod does not report the answers between its steps
+	default:
+		n.chose(staysBehind)
+	}
+	return coldStart
+}
+
+// Outlive lets the visit go on after End, for a run that waits in the log for the flow that it has called.
+func (v *Visit) Outlive() {
+	v.w.mu.Lock()
+	defer v.w.mu.Unlock()
+	if namespace := v.node.step.Channel.Namespace; v.timer != nil && v.queue == nil && v.w.outliving[namespace] < maxOutliving {
+		v.outlives = true
+		v.w.outliving[namespace]++
+	}
+}
+
+// End implements engine.Visit.
+func (v *Visit) End() {
+	v.w.mu.Lock()
+	defer v.w.mu.Unlock()
+	if s := v.node.sleeper; s != nil {
+		s.calls--
+	}
+	if v.timer != nil && !v.outlives {
+		v.timer.Stop()
+		v.timer = nil
+	}
+}

@@ -1,0 +1,224 @@
+package waking
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
+)
+
+const (
+	// One forecast serves all events that pass a node within tick. A call in a limit's queue is looked at as often.
+	tick = 100 * time.Millisecond
+	// wakeTimeout limits a waking, which waits for the server to start if it is a GET.
+	wakeTimeout = 5 * time.Minute
+	// maxOutliving limits the timers of each namespace's runs that have left memory to wait for another flow.
+	maxOutliving = 1024
+)
+
+// Deps are what a Waker uses. Nothing is woken unless the Sender is an egress.Waker.
+type Deps struct {
+	Tables *flow.Tables
+	Sender egress.Sender
+	Logger *slog.Logger
+}
+
+// Waker wakes steps ahead of their events. It is safe for concurrent use.
+type Waker struct {
+	Deps
+	// Off turns waking off. Cold starts are still measured.
+	Off   atomic.Bool
+	graph atomic.Pointer[graph]
+
+	building sync.Mutex // guards scales, and is locked before mu
+	scales   map[string]Scale
+
+	mu        sync.Mutex // guards the fields below, and all habits, sleepers and visits
+	outliving map[string]int
+	cancels   map[*sleeper]context.CancelFunc // of the wakings in flight; nil after Stop
+	running   sync.WaitGroup
+}
+
+// New returns a Waker that knows no flows. The caller must Stop it.
+func New(deps Deps) *Waker {
+	w := &Waker{Deps: deps, outliving: map[string]int{}, cancels: map[*sleeper]context.CancelFunc{}}
+	w.graph.Store(new(graph))
+	return w
+}
+
+// Stop cancels the wakings in flight, and waits for them.
+func (w *Waker) Stop() {
+	w.mu.Lock()
+	for _, cancel := range w.cancels {
+		cancel()
+	}
+	w.cancels = nil
+	w.mu.Unlock()
+	w.running.Wait()
+}
+
+// Follow reads the current table.
+func (w *Waker) Follow() {
+	w.building.Lock()
+	defer w.building.Unlock()
+	w.rebuild()
+}
+
+func (w *Waker) rebuild() {
+	_ = panics.Contain(w.Logger, func() error { // after a panic, which is logged, the former graph stays
+		w.graph.Store(build(w.Tables.Current(), w.graph.Load(), w.scales))
+		return nil
+	})
+}
+
+// SetScales replaces what is known of Knative Services, by host names that begin with "name.namespace". The Waker keeps the map.
+func (w *Waker) SetScales(scales map[string]Scale) {
+	w.building.Lock()
+	defer w.building.Unlock()
+	same := maps.EqualFunc(scales, w.scales, func(a, b Scale) bool { return a.Host == b.Host })
+	if w.scales = scales; !same {
+		w.rebuild()
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, s := range w.graph.Load().sleepers {
+		s.setScale(scales[s.host], time.Now())
+	}
+}
+
+// Calls implements engine.Waker.
+func (w *Waker) Calls(s *flow.Step, leg flow.Leg, e *event.Event, again bool, called *atomic.Int64) engine.Visit {
+	if nodes := w.graph.Load().nodes; len(nodes) > 0 {
+		if v := w.visit(key{uid: s.UID, leg: leg}, e, again, called); v != nil {
+			return v
+		}
+	}
+	return nil
+}
+
+// Knows reports whether runs of the definition at s must be reported with TaskCalls and Chose. w may be nil.
+func (w *Waker) Knows(s *flow.Step, definition string) bool {
+	if w == nil {
+		return false
+	}
+	n := w.graph.Load().nodes[key{uid: s.UID}]
+	return n != nil && definitionOf(n.step) == definition
+}
+
+// TaskCalls is Calls for a call of a workflow. The result may be nil.
+func (w *Waker) TaskCalls(s *flow.Step, stage workflow.StageID, e *event.Event, again bool, called *atomic.Int64) *Visit {
+	return w.visit(key{s.UID, inWorkflow, stage}, e, again, called)
+}
+
+// Chose learns from a decision of a workflow: see workflow.Run.Chose.
+func (w *Waker) Chose(s *flow.Step, stage workflow.StageID, choice int) {
+	if n := w.graph.Load().nodes[key{s.UID, inWorkflow, stage}]; n != nil {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		n.chose(choice)
+	}
+}
+
+// Delayed implements engine.Waker. It needs no timer, so it also works after a restart, and not for a run that was cancelled.
+func (w *Waker) Delayed(s *flow.Step, e *event.Event, left time.Duration) time.Duration {
+	g := w.graph.Load()
+	whole := g.nodes[key{uid: s.UID}]
+	if whole == nil || w.Off.Load() || !s.Unedited("", flow.WayOf(e)) {
+		return left
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f, returns := w.newForecast(), flow.ContextIn(e).Returns
+	if e.Type != flow.StoredRunType {
+		f.from(g, whole, before, left, returns)
+	}
+	for _, path := range flow.TasksOf(e) {
+		switch n := g.nodes[sleepsAt(s, path)]; {
+		case n == nil:
+		case len(n.inner) > 0: // a try waits for its next attempt
+			f.from(g, n, before, left, returns)
+		default:
+			f.from(g, n, after, left, returns)
+		}
+	}
+	if next := w.wakeDue(f.calls, 0); len(f.calls) > 0 {
+		return min(left, max(next, margin))
+	}
+	return left
+}
+
+func (w *Waker) newForecast() *forecast {
+	return &forecast{view: w.Tables.Current(), now: time.Now(), left: maxNodes, calls: map[*sleeper]expected{}}
+}
+
+// wakeDue wakes the sleepers that are due when a forecast has the given age, and removes them. It returns when the next one is due.
+func (w *Waker) wakeDue(calls map[*sleeper]expected, age time.Duration) (next time.Duration) {
+	for s, call := range calls {
+		if due := call.in - s.lead() - age; due <= 0 {
+			w.wake(call.node)
+			delete(calls, s)
+		} else if next == 0 || due < next {
+			next = due
+		}
+	}
+	return next
+}
+
+// wake starts the sleeper of n, if that is asleep. w.mu must be held.
+func (w *Waker) wake(n *node) {
+	s, now := n.sleeper, time.Now()
+	sender, able := w.Sender.(egress.Waker)
+	if !able || w.cancels == nil || w.Off.Load() || n.target.Wake == egress.NoWake || !s.needsWaking(now) {
+		return
+	}
+	if !s.unusedAt.IsZero() {
+		s.counts.Unused++
+	}
+	s.waking, s.asked, s.unusedAt = true, now, now.Add(s.lead()+idleAfter)
+	s.counts.Wakings++
+	var ways []egress.Activator
+	if s.scale.Activators != nil && !n.byURL {
+		ways = s.scale.Activators()
+	}
+	if len(ways) == 0 {
+		ways = []egress.Activator{{}}
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), wakeTimeout)
+	w.cancels[s] = cancel
+	w.running.Go(func() {
+		defer cancel()
+		w.woken(s, panics.Contain(w.Logger, func() (err error) {
+			for _, via := range ways {
+				err = errors.Join(err, sender.Wake(ctx, n.target, via))
+			}
+			return err
+		}))
+	})
+}
+
+func (w *Waker) woken(s *sleeper, err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case err != nil && w.cancels != nil:
+		if s.counts.Failed++; s.counts.Failed == 1 {
+			w.Logger.Warn("a step could not be woken ahead of its event; further failures are only counted", "namespace", s.namespace, "host", s.host, "error", err)
+		}
+	case s.scale.Host == "":
+		if s.answered = time.Now(); s.answered.Sub(s.asked) >= minColdStart { // else it was awake, which says nothing of its start
+			s.started(s.answered)
+		}
+	}
+	s.waking = false
+	delete(w.cancels, s)
+}

@@ -1,0 +1,132 @@
+package workflow
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// Stage is a node of a workflow's control flow graph, from which a run's next calls can be predicted.
+type Stage struct {
+	StageID
+	// Target is the target or flow that the stage calls. Origin is the scheme and host of a "call: http", if they are fixed.
+	Target, Origin string
+	// Wait is the length of a fixed wait. Open is set if nobody knows when the stage ends, and Limited if it begins with a queue.
+	Wait          time.Duration
+	Open, Limited bool
+	// Inner holds the first stages of the lists that run inside this stage, side by side. The stage ends with the last of them, or
+	// with the first if they Compete, or at once if it is Detached. A stage that Repeats runs its list once for each item.
+	Inner                      []*Stage
+	Compete, Detached, Repeats bool
+	// Next holds the stages that may follow, of which a run takes one. nil stands for the end of the list.
+	Next []*Stage
+	// Outer is the stage that this one is inside of, and Branch its index in Outer.Inner. A catch has the Branch of its try.
+	Outer  *Stage
+	Branch int
+}
+
+// StageID identifies a task, or its "if". Path tells apart the calls of one function.
+type StageID struct {
+	Path, Pointer string
+	If            bool
+}
+
+// The choices that Run.Chose reports for a loop. For other stages, the choice is an index into Stage.Next.
+const (
+	LoopBegins = iota
+	LoopRepeats
+)
+
+// maxStages limits the graph, which has a copy of a function for each call of it.
+const maxStages = 4096
+
+// Stage returns the stage that makes the call.
+func (e *Effect) Stage() StageID { return StageID{Path: e.Task, Pointer: e.pointer} }
+
+func (at *activation) chose(choice int, atIf bool) {
+	if at.Chose != nil {
+		at.Chose(StageID{at.scope.task, at.task.pointer, atIf}, choice)
+	}
+}
+
+// Stages returns the control flow graph, beginning with its root. No edge leads into a catch, because failures are not expected.
+func (p *Program) Stages() []*Stage {
+	var all stages
+	all.addList(list{p.root}, nil, 0)
+	return all
+}
+
+type stages []*Stage
+
+// addList adds the stages of tasks, and returns the first one.
+func (all *stages) addList(tasks list, outer *Stage, branch int) *Stage {
+	if len(*all) > maxStages {
+		return nil
+	}
+	first := make([]*Stage, len(tasks)+1)
+	for i, t := range tasks {
+		first[i] = &Stage{StageID: StageID{Path: t.path, Pointer: t.pointer}, Outer: outer, Branch: branch}
+		if t.path == "" && outer != nil {
+			first[i].Path = outer.Path
+		}
+	}
+	*all = append(*all, first[:len(tasks)]...)
+	for i, t := range tasks {
+		s := first[i]
+		if t.when != nil {
+			s = new(*s)
+			first[i].If, first[i].Next, *all = true, []*Stage{s, first[i+1]}, append(*all, s)
+		}
+		choice, _ := t.body.(switchTask)
+		for _, one := range append(slices.Clone(choice.cases), switchCase{}) {
+			var next *Stage
+			switch then := cmp.Or(one.then, t.then, thenContinue); {
+			case then == thenContinue:
+				next = first[i+1]
+			case then == thenEnd && outer != (*all)[0]:
+				next = &Stage{Open: true} // nothing follows in the outer lists either
+				*all = append(*all, next)
+			case then != thenEnd && then != thenExit:
+				next = first[slices.IndexFunc(tasks, func(t *task) bool { return t.name == string(then) })]
+			}
+			if s.Next = append(s.Next, next); one.when == nil {
+				break
+			}
+		}
+		all.addBody(s, t)
+	}
+	return first[0]
+}
+
+func (all *stages) addBody(s *Stage, t *task) {
+	var inner []list
+	switch b := t.body.(type) {
+	case setTask, switchTask:
+	case doTask:
+		inner = []list{b.tasks}
+	case functionCall:
+		inner = []list{b.function}
+	case forTask:
+		inner, s.Repeats = []list{b.tasks}, true
+	case forkTask:
+		inner, s.Compete = b.branches, b.compete
+	case tryTask:
+		inner = []list{b.tasks}
+		all.addList(b.handlers, s, 0)
+	case waitTask:
+		s.Wait, s.Open = b.length.fixed, b.length.computed != nil
+	case effectBody:
+		s.Open, s.Limited = t.answersWithin > 0, t.limit != nil
+		switch call := b.task.(type) {
+		case eventTask:
+			s.Target, s.Detached = call.target, call.detached
+		case httpCall:
+			s.Origin = call.endpoint.origin
+		}
+	default: // listen and raise
+		s.Open = true
+	}
+	for branch, tasks := range inner {
+		s.Inner = append(s.Inner, all.addList(tasks, s, branch))
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
@@ -27,9 +28,10 @@ type posted struct {
 
 type collected struct {
 	Came map[string]struct {
-		Times int    `json:"times"`
-		Way   string `json:"way"`
-		Link  string `json:"link"`
+		Times int           `json:"times"`
+		Way   string        `json:"way"`
+		Link  string        `json:"link"`
+		Took  time.Duration `json:"took"`
 	} `json:"came"`
 	Wrong []string `json:"wrong"`
 }

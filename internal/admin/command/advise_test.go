@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -12,7 +13,7 @@ import (
 )
 
 // measuredFlow returns a fake dispatcher that reports 20 events, sent one second apart through a flow of three steps.
-func measuredFlow(t *testing.T, edit func(steps []adminapi.Step, active []adminapi.Activity)) *Fleet {
+func measuredFlow(t *testing.T, edit func(steps []adminapi.Step, active []adminapi.Activity), editHop ...func(*adminapi.Hop)) *Fleet {
 	t.Helper()
 	names := []string{"resize", "caption", "frame"}
 	steps := make([]adminapi.Step, 3)
@@ -39,11 +40,17 @@ func measuredFlow(t *testing.T, edit func(steps []adminapi.Step, active []admina
 				Start: at, Took: 100 * time.Millisecond, ID: fmt.Sprint(i), Leg: adminapi.ToStep, Travel: adminapi.Stored, Attempt: 1, Status: 200,
 				Namespace: "shop", Channel: "c" + name, Subscription: name, Bytes: 1 << 20,
 			})
-			at = at.Add(102 * time.Millisecond)
+			h := &e.Hops[len(e.Hops)-1]
+			for _, edit := range editHop {
+				edit(h)
+			}
+			at = h.End().Add(2 * time.Millisecond)
 		}
-		events = append(events, e)
+		events = slices.Insert(events, 0, e)
 	}
-	answers := map[string][]any{adminapi.EventsPath: {adminapi.Seen{Events: events}}}
+	answers := map[string][]any{adminapi.EventsPath: {adminapi.Seen{Events: events}}, adminapi.ObjectsPath: {
+		json.RawMessage(`{"metadata": {"name": "small", "namespace": "shop", "annotations": {"sidestep.dev/address": "http://127.0.0.1:9100"}}}`),
+	}}
 	for i := range steps {
 		answers[adminapi.FlowsPath] = append(answers[adminapi.FlowsPath], steps[i])
 		answers[adminapi.ActivityPath] = append(answers[adminapi.ActivityPath], active[i])
@@ -110,5 +117,44 @@ func TestAPatchIsTheClustersOrALocalPod(t *testing.T) {
 	}
 	if _, notes, status := run(t, "kubectl-sidestep", local, "advise", "--patch"); status != exitUsage || !strings.Contains(notes, "say which flow") {
 		t.Errorf("without a flow it says %d, %s", status, notes)
+	}
+}
+
+func TestAdvise_CountsProxiesAndColdStartsButNoLinkedData(t *testing.T) {
+	t.Parallel()
+	f := measuredFlow(t, func(steps []adminapi.Step, _ []adminapi.Activity) {
+		steps[0].Proxies, steps[1].Proxies, steps[2].Proxies = 2, 2, 1
+	}, func(h *adminapi.Hop) {
+		if h.Reference = true; h.ID == "0" {
+			h.Took += 3 * time.Second
+		}
+	})
+	f.Together = func(context.Context, []string) (string, error) { return "", ErrKnative }
+	f.Colocate = func(_ context.Context, c *Colocation) error {
+		c.Objects = fmt.Sprintln(c.Name, len(c.Steps))
+		return nil
+	}
+	out, _, _ := run(t, "kubectl-sidestep", f, "advise")
+	patch, _, _ := run(t, "kubectl-sidestep", f, "advise", "photos", "--patch")
+	for _, want := range []string{"up to 6.7 ms", "2.1 ms in proxies", "6.0 s less for an event that finds", " 0 B an hour", "copied into the pod", "colocated-photos 3"} {
+		if !strings.Contains(out+patch, want) {
+			t.Errorf("%q is not in\n%s%s", want, out, patch)
+		}
+	}
+}
+
+func TestColocate_PrintsALocalPodOfTheStepsThatFit(t *testing.T) {
+	t.Parallel()
+	f := measuredFlow(t, func(steps []adminapi.Step, _ []adminapi.Activity) {
+		steps[0].Destination, steps[1].Destination, steps[2].Apart = "http://127.0.0.1:9100", "http://127.0.0.1:9101/x", "it is not repeatable"
+	})
+	out, notes, _ := run(t, "kubectl-sidestep", f, "colocate", "photos")
+	for _, want := range []string{"--allow 9100,9101 --claims ", "{service: small, port: 9100}", "{name: colocated-photos-9101,", "frame is left out: it is not repeatable"} {
+		if !strings.Contains(out+notes, want) {
+			t.Errorf("%q is not in\n%s%s", want, out, notes)
+		}
+	}
+	if out, _, status := run(t, "kubectl-sidestep", f, "colocate", "photos", "2", "frame"); status != exitError || out != "" {
+		t.Errorf("with one step that fits: %d, %s", status, out)
 	}
 }

@@ -68,9 +68,10 @@ func (s *step) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // arrival records that an event reached the end of its flow.
 type arrival struct {
-	Times int    `json:"times"`
-	Way   string `json:"way"`            // names of the steps that the event passed, as of its latest arrival
-	Link  string `json:"link,omitempty"` // URL of the data, if it was passed by reference
+	Times int           `json:"times"`
+	Way   string        `json:"way"`            // names of the steps that the event passed, as of its latest arrival
+	Link  string        `json:"link,omitempty"` // URL of the data, if it was passed by reference
+	Took  time.Duration `json:"took"`           // from the post to the latest arrival
 }
 
 type collector struct {
@@ -104,6 +105,9 @@ func (c *collector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		c.came[id] = a
 	}
 	a.Times++
+	if sent, err := time.Parse(time.RFC3339Nano, r.Header.Get("Ce-Time")); err == nil {
+		a.Took = time.Since(sent)
+	}
 	a.Way = r.Header.Get(wayHeader)
 	if via == byLink {
 		a.Link = r.Header.Get(referenceHeader)
@@ -186,7 +190,7 @@ func (c *client) post(ctx context.Context, to, id string, data []byte, sum strin
 			return err.Error()
 		}
 		for name, v := range map[string]string{
-			"Ce-Id": id, "Ce-Source": "/actor", "Ce-Type": "test", "Ce-Specversion": "1.0",
+			"Ce-Id": id, "Ce-Source": "/actor", "Ce-Type": "test", "Ce-Specversion": "1.0", "Ce-Time": time.Now().Format(time.RFC3339Nano),
 			sumHeader: sum, "Content-Type": "application/octet-stream",
 		} {
 			r.Header.Set(name, v)

@@ -133,7 +133,7 @@ func (a *attempt) done(r balance.Result, got *egress.Result) {
 // result returns the outcome for the engine. The second result is false if nothing was run.
 func (a *attempt) result(got *egress.Result) (channel.PodResult, bool) {
 	o := &a.outcome
-	res := channel.PodResult{Pod: a.pod.ID, Ran: len(o.Ran), Event: got.Reply, Discarded: o.Discarded, Moved: got.Moved + o.Moved}
+	res := channel.PodResult{Pod: a.pod.ID, Ran: len(o.Ran), Event: got.Reply, Discarded: o.Discarded, Moved: got.Moved + o.Moved, Referred: o.Referred}
 	if o.Kind != wire.Busy && o.Reason != wire.NotMine {
 		res.Order = a.order()
 	}

@@ -88,6 +88,8 @@ type PodResult struct {
 	Took []time.Duration
 	// Moved is the time spent transferring large data to, within and from the pod.
 	Moved time.Duration
+	// Referred has bit n set if the step of Took[n] got its data by reference.
+	Referred uint64
 	// Reason is why the pod stopped early, if Outcome is PodSpilled.
 	Reason flow.SpillReason
 	// Seen is the result of the failed step. It is set if Reason says that a step was called and failed.
@@ -320,7 +322,7 @@ func (t *task) observe(c []*flow.Step, h *flow.Hop, res *PodResult, span Span) {
 				span = span.Then(h)
 			}
 		}
-		h.Start, h.Took, h.Result = at, took, res.seen(i)
+		h.Start, h.Took, h.Result, h.Reference = at, took, res.seen(i), res.Referred>>i&1 != 0
 		h.Result.Attempts = h.Attempt
 		rep.r.eng.EndHop(h, span)
 		rep.noteSent(h)

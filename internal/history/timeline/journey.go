@@ -52,6 +52,7 @@ type Tally struct {
 	Writes      int // writes to the log
 	Calls       int // attempts to hand the event to a step or a sink
 	Short       int // calls that bypassed the log
+	InPod       int // calls that came from the step before, within a pod
 	Failures    int // calls that failed
 	DeadLetters int // dead letters that a sink accepted
 }
@@ -83,6 +84,8 @@ func (j *Journey) Tally() Tally {
 		t.Calls++
 		if h.Travel == adminapi.ShortCircuited && h.Leg == adminapi.ToStep {
 			t.Short++
+		} else if h.Travel == adminapi.InPod && h.Leg == adminapi.ToStep {
+			t.InPod++
 		}
 		busy, working = append(busy, span{start, start + h.Took}), append(working, span{start + h.ColdStart, start + h.Took})
 		if last, again := tried[h.Leg+h.Dest]; again && h.Attempt > 1 {

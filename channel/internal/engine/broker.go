@@ -283,6 +283,14 @@ func (in *input) triggers() (wanted []*flow.Step) {
 	v := in.r.eng.Tables.Hold()
 	defer v.Release()
 	names := flow.HeaderValue(&in.rec.Record, triggersHeader)
+	if names == "" && isUnreadable(in.head) { // no filter can tell whom the record was meant for
+		for _, c := range v.Table().Channels {
+			if c.Trigger != nil && c.Trigger.Broker == in.r.log && !c.Draining && len(c.Subscriptions) > 0 {
+				wanted = append(wanted, v.Step(c.Subscriptions[0].UID))
+			}
+		}
+		return wanted
+	}
 	if names == "" {
 		if r := v.Broker(in.r.log); r != nil {
 			return slices.DeleteFunc(r.Wanted(in.head), func(s *flow.Step) bool { return s.Workflow != nil })

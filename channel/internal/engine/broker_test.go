@@ -632,3 +632,31 @@ func TestBroker_MovedRecordsReachTheirTriggersFromASideLog(t *testing.T) {
 		}
 	})
 }
+
+func TestEngine_MakesADeadLetterOfARecordThatIsNoEvent(t *testing.T) {
+	for log, want := range map[string]int{"ns/one": 1, "ns/b": 2} {
+		Bubble(t, log, func(t *testing.T) {
+			w := NewWorld(t)
+			defer w.Stop()
+			w.Step("http://sink", Accept)
+			table := func() []*channel.Channel {
+				return Broker(t, channel.Always, [2]string{"one", "a"}, [2]string{"two", "b"})
+			}
+			w.Apply(table()...)
+			Check(w.Backend.Publish(t.Context(), log, &backend.Record{Header: []backend.Header{{Name: "ce-id", Value: "7"}}, Data: []byte("junk")}))
+			time.Sleep(time.Minute)
+			if l := w.AllLetters(); len(l) != want {
+				t.Fatalf("dead letters: %+v", l)
+			}
+			withSink := table()
+			withSink[1].Subscriptions[0].DeadLetter = ToURL("sink")
+			w.Apply(withSink...)
+			w.RedriveAll()
+			time.Sleep(time.Minute)
+			got := w.Called("http://sink")
+			if len(w.Called("http://one")) > 0 || len(got) != 1 || string(got[0].Event.Data) != "junk" || got[0].Event.Get("recordheaders") != "ce-id=7" {
+				t.Errorf("after a redrive the sink got %+v, and the step %+v", got, w.Called("http://one"))
+			}
+		})
+	}
+}

@@ -22,6 +22,7 @@ var (
 	lastChecks = []Check{
 		{"is an answer owed to the caller?", asWork((*task).storeOwedAnswer)},
 		{"has one of our keys signed it?", asWork((*task).checkKey)},
+		{"was its record an event?", asWork((*task).checkReadable)},
 		{"is it of a newer version than this process has?", asWork((*task).awaitVersion)},
 		{"does an edit send it elsewhere?", asWork((*task).leaveAfterEdit)},
 		{"is the step of another namespace?", asWork((*task).leaveNamespace)},

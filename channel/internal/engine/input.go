@@ -58,8 +58,10 @@ func (in *input) open() error {
 		}
 	}
 	e, err := event.FromRecord(rec)
-	if err != nil {
+	if err != nil && in.job != nil {
 		return err
+	} else if err != nil {
+		e = wrapUnreadable(in.rec, in.r.log, err)
 	}
 	if in.progress, err = eng.Signer.Progress(rec, e, in.r.uid); err != nil {
 		eng.Logger.Warn("ignoring what was tried before",

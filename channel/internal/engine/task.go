@@ -216,7 +216,7 @@ func (t *task) report(ending flow.Ending, log, uid string) {
 // work decodes the record and processes its event until the task ends.
 func (t *task) work() flow.Ending {
 	if err := t.in.open(); err != nil {
-		// Another program wrote this record, and it is not a valid event, so retrying cannot help.
+		// One of our own records, such as a part of a join, is damaged, so retrying cannot help.
 		t.r.eng.Logger.Error("record is not an event; dropped",
 			"log", t.r.log, "subscription", t.r.uid, "offset", t.in.rec.Offset, "error", err)
 		return flow.Poisoned

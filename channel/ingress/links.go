@@ -13,6 +13,7 @@ import (
 
 	"github.com/valyala/fasthttp"
 
+	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 )
 
@@ -45,16 +46,21 @@ func (s *Server) HandleLinks(prefix string, h http.Handler) {
 // to the events handler.
 func WithLinks(events http.Handler, prefix string, links http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if asksForLink(r.Method, r.URL.Path, prefix) {
+		if !asksForLink(r.Method, r.URL.Path, prefix) {
+			events.ServeHTTP(w, r)
+		} else if strings.HasPrefix(r.URL.Path, prefix) {
 			links.ServeHTTP(w, r)
-			return
+		} else {
+			http.StripPrefix(publicPath, links).ServeHTTP(w, r)
 		}
-		events.ServeHTTP(w, r)
 	})
 }
 
+// publicPath may precede the path of a link, because it is the only one that dispatch.answerURL routes to the dispatchers.
+var publicPath = strings.TrimSuffix(channel.LateAnswerPath, "/")
+
 func asksForLink(method, path, prefix string) bool {
-	return (method == http.MethodGet || method == http.MethodHead) && strings.HasPrefix(path, prefix)
+	return (method == http.MethodGet || method == http.MethodHead) && strings.HasPrefix(strings.TrimPrefix(path, publicPath), prefix)
 }
 
 // chunked is fasthttp's length of a body whose length was not announced.

@@ -26,7 +26,7 @@ func serveLinks(t *testing.T, text string) (f *fixture, address string) {
 	}
 	s := ingress.NewServer(f.handler, nil)
 	s.HandleLinks("/claims/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/claims/cut" {
+		if r.URL.Path == "/claims/cut" || !strings.HasPrefix(r.URL.Path, "/claims/") {
 			_, _ = io.WriteString(w, "half")
 			panic(http.ErrAbortHandler)
 		}
@@ -42,6 +42,16 @@ func serveLinks(t *testing.T, text string) (f *fixture, address string) {
 		}
 	})
 	return f, l.Addr().String()
+}
+
+func TestServer_ServesPayloadsBeneathThePathOfLateAnswers(t *testing.T) {
+	t.Parallel()
+	_, address := serveLinks(t, "film")
+	res, err := client.Get("http://" + address + "/_answer/claims/x")
+	if err != nil {
+		t.Fatal(err)
+	}
+	read(t, res).want(t, http.StatusOK, "", "film")
 }
 
 // One connection asks for a link, posts an event, and asks again.

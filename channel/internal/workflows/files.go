@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"path"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
+	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/channel/internal/workflows/runfiles"
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/internal/base/gunzip"
@@ -31,7 +33,11 @@ func (c *call) files() runfiles.Store       { return c.rt.filesAt(c.step, c.memo
 type activationFiles activation
 
 func (w *activationFiles) SignedURL(f *workflow.File, from time.Time, life time.Duration) (string, time.Time, error) {
-	return (*activation)(w).files().SignedURL(f, from, life)
+	base := w.rt.Links.AnswerBase()
+	if base != "" { // the public address routes only this path to the dispatchers
+		base += path.Clean(waits.LateAnswerPath)
+	}
+	return (*activation)(w).files().SignedURL(base, f, from, life)
 }
 
 func (w *activationFiles) StoresEvents(target string) bool {

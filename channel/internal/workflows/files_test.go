@@ -332,3 +332,14 @@ func TestQuota_ThrottlesSmallEventsWithLargeAnswers(t *testing.T) {
 		})
 	}
 }
+
+func TestSignedURL_BeginsWithTheAnswerURL(t *testing.T) {
+	Bubble(t, "", func(t *testing.T) {
+		w := newFilmWorld(t, "a: {set: signed_url}, b: {call: event, with: {target: show, event: {type: t}}}",
+			func(c *channel.Config) { c.Tuning.AnswerBase = "https://flows.example" })
+		defer w.Stop()
+		if w.begin(); len(w.shown) != 1 || !bytes.Contains(w.shown[0], []byte("https://flows.example/_answer/claims/")) {
+			t.Errorf("the step got %q", w.shown)
+		}
+	})
+}

@@ -232,15 +232,15 @@ func (s Store) Is(f *workflow.File, p event.Payload) bool {
 	return err == nil && claim.Object == payload.Object(p)
 }
 
-// SignedURL implements workflow.FileStore.SignedURL. If the URL outlives the run, KeepLinked keeps the data available.
-func (s Store) SignedURL(f *workflow.File, from time.Time, life time.Duration) (url string, until time.Time, _ error) {
+// SignedURL returns a URL under base, or under our own address if base is "". If the URL outlives the run, KeepLinked keeps the data available.
+func (s Store) SignedURL(base string, f *workflow.File, from time.Time, life time.Duration) (url string, until time.Time, _ error) {
 	claim, err := s.claimOf(f)
 	switch {
 	case err != nil:
 		return "", until, err
-	case s.Claims.LinkBase() == "":
+	case cmp.Or(base, s.Claims.LinkBase()) == "":
 		return "", until, errors.New("this program serves no links to payloads")
 	}
 	until = from.Add(cmp.Or(life, s.Claims.LinkTTL()))
-	return s.Claims.LinkBase() + s.Claims.Room().SignLink(claim, until), until, nil
+	return cmp.Or(base, s.Claims.LinkBase()) + s.Claims.Room().SignLink(claim, until), until, nil
 }

@@ -166,7 +166,7 @@ func (a *Access) FetchToken(send func(*Request) (*Outcome, error)) (Token, error
 	}
 	token, _ := answer["access_token"].(string)
 	kind, _ := answer["token_type"].(string)
-	if token == "" || len(token) > maxToken || checkField("authorization", token) != nil || !strings.EqualFold(cmp.Or(kind, "bearer"), "bearer") {
+	if token == "" || len(token) > maxToken || checkField("authorization", token) != nil || !isBearer(kind) {
 		return Token{}, authenticationError("the answer of the token endpoint has no access_token of the type Bearer")
 	}
 	if issuer, known := c.issuerOf(token); known && c.fields["issuers"] != "" && !c.lists(issuer) {
@@ -261,4 +261,10 @@ func (a *Access) callAuthority(send func(*Request) (*Outcome, error), arguments 
 
 func authenticationError(format string, args ...any) *Error {
 	return newError(standardTypes+"authentication", 401, noToken, format, args...)
+}
+
+// isBearer reports whether a token_type means a bearer token. Apigee and eBay have names of their own for it.
+func isBearer(kind string) bool {
+	kind = strings.ToLower(kind)
+	return kind == "" || kind == "bearer" || kind == "bearertoken" || strings.HasSuffix(kind, " access token")
 }

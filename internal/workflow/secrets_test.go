@@ -198,6 +198,9 @@ func TestTokensAreAskedForAsTheLoginSays(t *testing.T) {
 	for _, c := range []struct{ login, discovery, answer, asked, want string }{
 		{"oauth2: {use: my-idp}", "", `{"access_token":"t","expires_in":3600}`, "https://idp/realm/oauth2/token  " + form, "t 59m30s"},
 		{"oidc: {use: my-idp}", "https://other/t", `{"access_token":"t","token_type":"Bearer","expires_in":"10"}`, "https://other/t  " + form, "t 5s"},
+		{"oauth2: {use: my-idp}", "", `{"access_token":"t","token_type":"BearerToken"}`, "https://idp/realm/oauth2/token  " + form, "t 4m30s"},
+		{"oauth2: {use: my-idp}", "", `{"access_token":"t","token_type":"Application Access Token"}`, "https://idp/realm/oauth2/token  " + form, "t 4m30s"},
+		{"oauth2: {use: my-idp}", "", `{"access_token":"t","token_type":"DPoP"}`, "https://idp/realm/oauth2/token  " + form, "of the type Bearer"},
 		{"oidc: {use: my-idp}", "http://idp/t", "", "", "the authority has TLS, and names a token_endpoint without"},
 		{
 			"oauth2: {" + inline + "endpoints: {token: /t}, client: {id: a, secret: 'b c', authentication: client_secret_basic}, audiences: [x, y]}", "",

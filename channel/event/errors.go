@@ -10,8 +10,8 @@ var (
 	// ErrNotCloudEvent: the message is in none of the CloudEvents modes.
 	ErrNotCloudEvent = errors.New("not a CloudEvent: neither a ce-specversion header " +
 		"(binary mode) nor Content-Type: " + StructuredContentType + " (structured mode)")
-	// ErrBatch: the message uses batched mode, which channels do not support.
-	ErrBatch = errors.New("batched CloudEvents are not supported: send one event per request")
+	// ErrBatch: the message uses batched mode, and must be split first.
+	ErrBatch = errors.New("batched CloudEvents are not supported here: send one event per request")
 	// ErrEncoding: a message in structured mode is compressed.
 	ErrEncoding = errors.New("a compressed event in structured mode cannot be read: " +
 		"send it uncompressed, or in binary mode, where data may have any Content-Encoding")

@@ -34,6 +34,20 @@ func members(body []byte, f func(name string, value json.RawMessage) error) erro
 	return nil
 }
 
+// SplitBatch returns the first n events of a body in batched mode, undecoded. They alias body. The error wraps ErrInvalid.
+func SplitBatch(body []byte, n int) (events [][]byte, _ error) {
+	s := scanner{bytes.TrimPrefix(body, byteOrderMark), 0}
+	if !json.Valid(s.body) || s.next() != '[' {
+		return nil, invalid("batch: want a JSON array of events")
+	}
+	for s.at++; s.next() != ']' && len(events) < n; {
+		if events = append(events, s.value()); s.next() == ',' {
+			s.at++
+		}
+	}
+	return events, nil
+}
+
 // scanner walks through JSON that is known to be valid.
 type scanner struct {
 	body []byte

@@ -52,7 +52,7 @@ func TestEveryRefusalIsPreciseAndStoresNothing(t *testing.T) {
 		{"bad time", "", with("ce-time", "yesterday"), 400, []string{"time", "RFC 3339"}},
 		{"bad attribute name", "", with("ce-a_b", "x"), 400, []string{`"a_b"`}},
 		{"attribute twice", "", func(r *http.Request) { r.Header.Add("ce-id", "2") }, 400, []string{"id is given twice"}},
-		{"batched", "[]", with("Content-Type", "application/cloudevents-batch+json"), 400, []string{"one event per request"}},
+		{"batched", "{}", with("Content-Type", "application/cloudevents-batch+json"), 400, []string{"want a JSON array"}},
 		{"structured, not JSON", "{", with("Content-Type", json), 400, []string{"invalid CloudEvent"}},
 		{"structured, without id", `{"specversion":"1.0","source":"/s","type":"t"}`, with("Content-Type", json), 400, []string{"id is missing"}},
 		{"structured, in a format unknown", "x", with("Content-Type", "application/cloudevents+avro"), 400, []string{json}},

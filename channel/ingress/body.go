@@ -39,6 +39,7 @@ type body struct {
 	stream      bool // a body over maxInMemory is streamed to the payload store
 	more        bool // more of the body is still unread
 
+	forStoring int64  // bytes charged for the payload store's buffers, which the events of a batch use in turn
 	endStoring func() // called by free(); nil unless the payload is stored in the background
 }
 
@@ -209,10 +210,11 @@ func (x *exchange) store(e *event.Event, b *body) error {
 		defer metered.Close()
 		in.Rest = metered
 	}
-	if s, ok := x.Payloads.(event.Buffering); ok {
-		if err := b.charge(s.Memory(in.Length)); err != nil {
+	if s, ok := x.Payloads.(event.Buffering); ok && s.Memory(in.Length) > b.forStoring {
+		if err := b.charge(s.Memory(in.Length) - b.forStoring); err != nil {
 			return err
 		}
+		b.forStoring = s.Memory(in.Length)
 	}
 	p, err := x.beginStoring(e, b, in)
 	x.bytes = len(b.bytes) + int(rest.n)
@@ -240,7 +242,7 @@ func (x *exchange) store(e *event.Event, b *body) error {
 // has been read, and the write finishes in the background.
 func (x *exchange) beginStoring(e *event.Event, b *body, in event.Incoming) (p event.Payload, err error) {
 	claims, ok := x.Payloads.(*channel.Claims)
-	if !ok || x.atLink || !x.Dispatcher.BeginsEarly(x.channel, e) || !b.upload.Take(disk.PartSize) {
+	if !ok || x.atLink || x.inBatch || !x.Dispatcher.BeginsEarly(x.channel, e) || !b.upload.Take(disk.PartSize) {
 		return x.Payloads.Store(x.request.Context(), in)
 	}
 	p, b.endStoring, err = claims.Begin(x.request.Context(), in)

@@ -9,7 +9,7 @@
 //	          +-- 400 404 405
 //
 // The body of every error response explains the problem and states the limit, if one was exceeded. A 503 carries Retry-After. A
-// refused request has no effect.
+// refused request has no effect, except that a batch (batch.go) may be stored in part before a 503.
 //
 // A client may wait for the answer of the flow instead of a 202: see callers.go.
 //

@@ -175,6 +175,7 @@ type exchange struct {
 	bytes   int              // body bytes read so far
 	unread  bool             // too much of the body is unread to drain it
 	atLink  bool             // the request is for a step's callback link
+	inBatch bool             // the request has several events
 	waiter  *waiter          // nil unless the client wants the flow's answer
 	remark  string           // tells the client why "Prefer: wait" was ignored
 	repeat  bool             // the event has been accepted before
@@ -238,6 +239,9 @@ func (x *exchange) serve() (a answer) {
 		a.repeat = x.repeat
 		return a
 	}
+	if x.wantsOK() {
+		return answer{status: http.StatusOK, repeat: x.repeat, run: x.run}
+	}
 	return answer{status: http.StatusAccepted, text: x.remark, repeat: x.repeat, run: x.run, waiter: x.waiter}
 }
 
@@ -270,6 +274,9 @@ func (x *exchange) accept() error {
 		return err
 	}
 	e, err := x.event(b)
+	if errors.Is(err, event.ErrBatch) {
+		return x.acceptBatch(b, allows)
+	}
 	if err != nil {
 		return err
 	}
@@ -309,14 +316,23 @@ func (x *exchange) findChannel() error {
 	return err
 }
 
-// fit makes e fit in a log record by moving large data to the payload store.
-func (x *exchange) fit(e *event.Event, b *body) error {
-	size, large := event.RecordSize(e), x.Payloads != nil && (b.more || len(e.Data) > x.Payloads.Threshold())
+// measure reports whether e's data belongs in the payload store, and fails if the rest is too large for a log record.
+func (x *exchange) measure(e *event.Event, dataUnread bool) (large bool, _ error) {
+	size, large := event.RecordSize(e), x.Payloads != nil && (dataUnread || len(e.Data) > x.Payloads.Threshold())
 	if large {
 		size -= len(e.Data)
 	}
 	if size > x.MaxEventBytes {
-		return tooLarge(int64(size), int64(x.MaxEventBytes))
+		return false, tooLarge(int64(size), int64(x.MaxEventBytes))
+	}
+	return large, nil
+}
+
+// fit makes e fit in a log record by moving large data to the payload store.
+func (x *exchange) fit(e *event.Event, b *body) error {
+	large, err := x.measure(e, b.more)
+	if err != nil {
+		return err
 	}
 	if large {
 		return x.store(e, b)
@@ -364,10 +380,13 @@ func (x *exchange) limits() (memory int, all int64) {
 
 // event decodes the request's event from b. If the body has not been read in full yet, the event has no data.
 func (x *exchange) event(b *body) (*event.Event, error) {
-	data := b.bytes
 	if b.more {
-		data = nil
+		return x.decode(nil)
 	}
+	return x.decode(b.bytes)
+}
+
+func (x *exchange) decode(data []byte) (*event.Event, error) {
 	if x.channel.IsWorkflow() && !x.atLink {
 		return x.workflowEvent(data)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/internal/webhook"
+	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 // challenge is returned as an error for a webhook provider's URL verification request. Its value is the response body.
@@ -19,6 +20,9 @@ func (challenge) Error() string { return "the post is a challenge" }
 func (x *exchange) acceptWebhook(allows func(*event.Event) error) error {
 	signature, err := webhook.Parse(x.channel.Webhook.Scheme, x.request.Field, x.start)
 	if err != nil {
+		if x.isCertificateCheck() {
+			return challenge("")
+		}
 		return refusal{status: http.StatusUnauthorized, text: err.Error()}
 	}
 	b, err := x.read()
@@ -39,7 +43,7 @@ func (x *exchange) acceptWebhook(allows func(*event.Event) error) error {
 	switch {
 	case err != nil:
 		return refusal{status: http.StatusBadRequest, text: err.Error()}
-	case delivery.Challenge != "":
+	case delivery.Probe:
 		return challenge(delivery.Challenge)
 	}
 	if err := x.Dispatcher.Room(x.channel); err != nil {
@@ -55,7 +59,25 @@ func (x *exchange) acceptWebhook(allows func(*event.Event) error) error {
 	if err != nil {
 		return err
 	}
-	return x.enter(e, b, wish, allows)
+	return x.enter(e.With(event.Attribute{Name: workflow.HeadersAttribute, Value: webhook.Headers(x.request.Fields)}), b, wish, allows)
+}
+
+// isCertificateCheck reads the body of an unsigned request, if that is short enough to be Slack's check.
+func (x *exchange) isCertificateCheck() bool {
+	if n := x.request.Length(); x.channel.Webhook.Scheme != webhook.Slack || n <= 0 || n > webhook.MaxCertificateCheck {
+		return false
+	}
+	b, err := x.read()
+	if err != nil {
+		return false
+	}
+	defer b.free()
+	return webhook.IsCertificateCheck(b.bytes)
+}
+
+// wantsOK reports whether the sender is Slack, which shows its user an error for a 202, and a message for any body.
+func (x *exchange) wantsOK() bool {
+	return x.channel.Webhook != nil && x.channel.Webhook.Scheme == webhook.Slack && x.waiter == nil
 }
 
 var errNoSecrets = errors.New("this process has no secrets; give it a folder of them with --secrets")
@@ -66,7 +88,7 @@ func (x *exchange) verify(signature *webhook.Signature, body []byte) error {
 	if read := x.Dispatcher.Secrets; read != nil {
 		var keys map[string]string
 		if keys, err = read(x.request.Context(), x.channel.Namespace, name); err == nil {
-			err = signature.Verify(keys[webhook.SecretKey], body)
+			err = signature.Verify(keys, body)
 		}
 	}
 	switch {

@@ -20,17 +20,21 @@ import (
 
 // echoWorkflow makes ns/a a workflow that deduplicates, and answers with its input.
 func echoWorkflow(t *testing.T, hook *flow.Webhook) *fixture {
+	return serveWorkflow(t, hook, `{"a": {"set": "${ . }"}}`)
+}
+
+func serveWorkflow(t *testing.T, hook *flow.Webhook, tasks string) *fixture {
 	f, c := newFixture(t, func(s *setup) { s.payloads = true }), aChannel()
 	f.dispatcher.Secrets = func(_ context.Context, namespace, name string) (map[string]string, error) {
 		if namespace != "ns" || name != "granted" {
 			return nil, errors.New("not granted")
 		}
-		return map[string]string{"secret": "right"}, nil
+		return map[string]string{"secret": "\ufeffright\r\n", "previous": "old"}, nil
 	}
 	f.makeGroup("ns/a", "w")
 	c.Webhook, c.Deduplicate = hook, time.Hour
 	c.Subscriptions = []*channel.Subscription{{UID: "w", Namespace: "ns", Name: "a", Workflow: &flow.Workflow{
-		Definition: `{"document": {"dsl": "1.0.3", "namespace": "ns", "name": "a", "version": "1"}, "do": [{"a": {"set": "${ . }"}}]}`,
+		Definition: `{"document": {"dsl": "1.0.3", "namespace": "ns", "name": "a", "version": "1"}, "do": [` + tasks + `]}`,
 	}}}
 	f.apply(c)
 	return f.serve()
@@ -73,13 +77,15 @@ func TestAWebhookStoresOnlyWhatIsSigned(t *testing.T) {
 	if a := f.postAsSlack("right", challenge); a.status != http.StatusOK || a.text != "abc" || a.header.Get("Content-Length") != "3" {
 		t.Errorf("the challenge gets %+v", a)
 	}
+	f.postWith("ssl_check=1&token=t").want(t, http.StatusOK, "")
+	f.postAsSlack("old", "ssl_check=1&command=x", "Content-Type", "application/x-www-form-urlencoded").want(t, http.StatusOK, "")
 	f.postAsSlack("right", "{").want(t, http.StatusBadRequest, "")
 	if f.wantStored(0); f.objects() != 0 {
 		t.Error("a refused body is in the payload store")
 	}
 	for _, repeat := range []string{"", "true"} {
 		a := f.postAsSlack("right", `{"event_id": "Ev1"}`, "Idempotency-Key", "k"+repeat, "Ce-Specversion", "1.0", "Ce-Id", "i"+repeat)
-		if a.status != http.StatusAccepted || a.header.Get(ingress.RunHeader) != "Ev1" || a.header.Get(ingress.RepeatHeader) != repeat {
+		if a.status != http.StatusOK || a.header.Get("Content-Length") != "0" || a.header.Get(ingress.RunHeader) != "Ev1" || a.header.Get(ingress.RepeatHeader) != repeat {
 			t.Errorf("got %+v, want the run Ev1 with the repeat %q", a, repeat)
 		}
 	}

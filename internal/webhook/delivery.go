@@ -15,13 +15,14 @@ type Delivery struct {
 	ID string
 	// Data is the body, or for a form its fields as a JSON object.
 	Data []byte
-	// Challenge is set for Slack's URL verification request, and must be echoed in the response.
+	// Probe means that the provider only tests the address. It gets 200, with Challenge as the body.
+	Probe     bool
 	Challenge string
 }
 
 // Open parses a body that Verify has accepted. Errors are safe to show to the sender.
 func (s *Signature) Open(contentType string, body []byte) (d Delivery, err error) {
-	d = Delivery{ID: s.id, Data: body}
+	d = Delivery{ID: s.id, Data: body, Probe: s.ping || s.scheme == Slack && IsCertificateCheck(body)}
 	// Never parse valid JSON as a form. Content-Type is not signed, so an attacker could set it to change the body's meaning.
 	if mediaType, _, _ := mime.ParseMediaType(contentType); mediaType == "application/x-www-form-urlencoded" && !json.Valid(body) {
 		if d.Data, err = formAsJSON(string(body)); err != nil {
@@ -34,10 +35,18 @@ func (s *Signature) Open(contentType string, body []byte) (d Delivery, err error
 	case Slack:
 		n := namesIn(d.Data)
 		if d.ID = cmp.Or(n.EventID, n.TriggerID, namesIn([]byte(n.Payload)).TriggerID); n.Type == "url_verification" {
-			d.Challenge = n.Challenge
+			d.Probe, d.Challenge = true, n.Challenge
 		}
 	}
 	return d, nil
+}
+
+// MaxCertificateCheck limits the body of Slack's certificate check, in bytes.
+const MaxCertificateCheck = 1 << 10
+
+// IsCertificateCheck reports whether body is the form with which Slack tests the TLS of an address. Slack does not sign it.
+func IsCertificateCheck(body []byte) bool {
+	return len(body) <= MaxCertificateCheck && !json.Valid(body) && strings.Contains("&"+string(body)+"&", "&ssl_check=1&")
 }
 
 // names holds the body fields that identify a delivery.

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 )
 
 // Tolerance is how far a signature's timestamp may be from the current time. It matches the providers' own libraries.
@@ -28,6 +30,7 @@ type Signature struct {
 	prefix string // prepended to the body for signing
 	sums   [][]byte
 	id     string // the delivery ID, if the scheme sends it in a header
+	ping   bool
 }
 
 // Parse reads the signature from a request's headers and checks its age. Errors are safe to show to the sender.
@@ -37,14 +40,19 @@ func Parse(scheme string, header func(name string) string, now time.Time) (*Sign
 	switch scheme {
 	case GitHub:
 		want, s.id = "the header X-Hub-Signature-256", header("X-GitHub-Delivery")
+		s.ping = header("X-GitHub-Event") == "ping"
 		s.add(header("X-Hub-Signature-256"), "sha256=", hex.DecodeString)
 	case Slack:
 		want, at = "the headers X-Slack-Signature and X-Slack-Request-Timestamp", header("X-Slack-Request-Timestamp")
 		s.add(header("X-Slack-Signature"), "v0=", hex.DecodeString)
 		s.prefix = "v0:" + at + ":"
 	case Standard:
-		want, at, s.id = "the headers webhook-id, webhook-timestamp and webhook-signature (v1)", header("Webhook-Timestamp"), header("Webhook-Id")
-		for item := range strings.FieldsSeq(header("Webhook-Signature")) {
+		family := "Webhook-"
+		if header("Webhook-Signature") == "" {
+			family = "Svix-"
+		}
+		want, at, s.id = "the headers webhook-id, webhook-timestamp and webhook-signature (v1)", header(family+"Timestamp"), header(family+"Id")
+		for item := range strings.FieldsSeq(header(family + "Signature")) {
 			s.add(item, "v1,", base64.StdEncoding.DecodeString)
 		}
 		s.prefix = s.id + "." + at + "."
@@ -79,16 +87,23 @@ func (s *Signature) add(item, version string, decode func(string) ([]byte, error
 }
 
 // Verify checks the signature of the raw body. Any error but ErrMismatch means an unusable secret. Errors never quote the secret.
-func (s *Signature) Verify(secret string, body []byte) (err error) {
-	secret = strings.TrimRight(secret, "\r\n") // editors and echo add a trailing newline to secret files
+func (s *Signature) Verify(keys map[string]string, body []byte) error {
+	err := s.verifyWith(SecretKey, notation.Secret(keys[SecretKey]), body)
+	if previous := notation.Secret(keys[PreviousKey]); previous != "" && errors.Is(err, ErrMismatch) {
+		return s.verifyWith(PreviousKey, previous, body)
+	}
+	return err
+}
+
+func (s *Signature) verifyWith(name, secret string, body []byte) (err error) {
 	key := []byte(secret)
 	if s.scheme == Standard {
 		if key, err = base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(secret, "whsec_"), "=")); err != nil {
-			return fmt.Errorf("its key %q is not in base64: want whsec_..., as the provider shows it", SecretKey)
+			return fmt.Errorf("its key %q is not in base64: want whsec_..., as the provider shows it", name)
 		}
 	}
 	if len(key) == 0 { // anyone could sign with an empty key
-		return fmt.Errorf("its key %q is missing or empty", SecretKey)
+		return fmt.Errorf("its key %q is missing or empty", name)
 	}
 	mac := hmac.New(sha256.New, key)
 	mac.Write([]byte(s.prefix))

@@ -14,6 +14,9 @@ const MetadataKey = "sidestep.dev/webhook"
 // SecretKey is the entry within a Secret that holds the signing key.
 const SecretKey = "secret"
 
+// PreviousKey is the optional entry that holds a second signing key, while one replaces the other.
+const PreviousKey = "previous"
+
 // The supported signature schemes.
 const (
 	GitHub   = "github"

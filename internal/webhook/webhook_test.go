@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -40,7 +41,7 @@ func (p post) take(secret string, age time.Duration, replace ...string) (Deliver
 		return ""
 	}, signedAt.Add(age))
 	if err == nil {
-		err = s.Verify(secret, []byte(p.Body))
+		err = s.Verify(map[string]string{SecretKey: secret}, []byte(p.Body))
 	}
 	if err != nil {
 		return Delivery{}, err
@@ -53,9 +54,21 @@ func TestWhatProvidersHaveSignedIsTaken(t *testing.T) {
 	for _, p := range signedPosts(t) {
 		for _, replace := range [][]string{nil, twoSecrets} {
 			if d, err := p.take(secret+"\n", Tolerance, replace...); err != nil || d.ID != p.ID || string(d.Data) != p.Data {
-				t.Errorf("%+v: got %q, %v", p, d, err)
+				t.Errorf("%+v: got %+v, %v", p, d, err)
 			}
 		}
+	}
+}
+
+func TestParse_TakesTheHeadersOfSvix(t *testing.T) {
+	all, renamed := signedPosts(t), map[string]string{}
+	p := all[slices.IndexFunc(all, func(p post) bool { return p.Scheme == Standard })]
+	for name, value := range p.Header {
+		renamed[strings.Replace(strings.ToLower(name), "webhook-", "svix-", 1)] = value
+	}
+	p.Header = renamed
+	if d, err := p.take(secret, 0); err != nil || d.ID != p.ID {
+		t.Errorf("got %v, %v", d, err)
 	}
 }
 

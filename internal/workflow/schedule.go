@@ -110,6 +110,9 @@ func (s *Schedule) Next(t time.Time) (next time.Time) {
 	return next
 }
 
+// HeadersAttribute is the attribute of a run's event that holds $workflow.headers, as a JSON object.
+const HeadersAttribute = "webhookheaders"
+
 func (s *Schedule) input(m Message) (any, error) {
 	if s.On == nil {
 		return m.content("the input")

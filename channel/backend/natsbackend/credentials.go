@@ -143,7 +143,7 @@ func secretIn(file string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("read secret: %w", err)
 	}
-	s := strings.TrimSpace(string(content))
+	s := strings.TrimSpace(strings.TrimPrefix(string(content), "\ufeff"))
 	if s == "" {
 		return "", fmt.Errorf("secret file %s is empty", file)
 	}

@@ -96,5 +96,5 @@ func secretIn(what, file string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("kafka: read %s: %w", what, err)
 	}
-	return strings.TrimSpace(string(b)), nil
+	return strings.TrimSpace(strings.TrimPrefix(string(b), "\ufeff")), nil
 }

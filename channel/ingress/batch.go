@@ -1,0 +1,95 @@
+package ingress
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+)
+
+// maxBatch limits the events in one request. Handler.MaxBodyBytes limits their bytes.
+const maxBatch = 1000
+
+// acceptBatch checks all events of a body in batched mode, and then stores them one by one, in their order. Each event is decoded
+// twice, so that only one at a time takes memory.
+func (x *exchange) acceptBatch(b *body, allows func(*event.Event) error) error {
+	if w, _ := wishOf(x.request); w.any() {
+		return Refuse(http.StatusBadRequest, "a batch has no answer: leave out Prefer: wait and "+TokenHeader+", or post one event")
+	}
+	if x.request.Field(flow.ContextHeader) != "" { // the header opens channels behind an approval, and is signed for one event
+		return Refuse(http.StatusBadRequest, "a batch cannot have the header "+flow.ContextHeader)
+	}
+	events, err := event.SplitBatch(b.bytes, maxBatch+1)
+	if err != nil {
+		return err
+	}
+	if len(events) > maxBatch {
+		return Refuse(http.StatusRequestEntityTooLarge, fmt.Sprintf("a batch has %d events at most: split it", maxBatch))
+	}
+	x.request, x.inBatch = batchItem{x.request}, true
+	refuse := func(i int, e *event.Event, result string, err error) refusal {
+		r, id := classify(err, x.MaxEventBytes), ""
+		if e != nil {
+			id = fmt.Sprintf(" (id %.64q)", e.ID)
+		}
+		r.text = fmt.Sprintf("event %d of %d%s: %s; %s", i+1, len(events), id, r.text, result)
+		return r
+	}
+	for i, text := range events {
+		e, err := x.decode(text)
+		if err == nil {
+			err = x.checkInBatch(e, allows)
+		}
+		if err != nil {
+			return refuse(i, e, "no event of the batch is stored", err)
+		}
+	}
+	allRepeats := len(events) > 0
+	for i, text := range events {
+		e, err := x.decode(text)
+		if err = cmp.Or(err, x.Dispatcher.Room(x.channel)); err == nil {
+			err = x.enter(e, b, wish{wait: -1}, nil)
+		}
+		allRepeats, x.repeat, x.run = allRepeats && x.repeat, false, ""
+		if err != nil {
+			r := refuse(i, e, "the events before it are stored", err)
+			r.status, r.retryAfter = http.StatusServiceUnavailable, cmp.Or(r.retryAfter, retryAfter)
+			return r
+		}
+	}
+	x.repeat = allRepeats
+	return nil
+}
+
+// checkInBatch makes the checks that depend on the event itself, and stores nothing.
+func (x *exchange) checkInBatch(e *event.Event, allows func(*event.Event) error) error {
+	if allows != nil {
+		if err := allows(e); err != nil {
+			return err
+		}
+	}
+	if n, err := strconv.Atoi(e.Get("knativebrokerttl")); err == nil && n <= 1 && x.channel.Broker {
+		return Refuse(http.StatusBadRequest, "knativebrokerttl is used up: the event went through Brokers too often")
+	}
+	large, err := x.measure(e, false)
+	if large && e.Size() > x.Payloads.Limit() {
+		return tooLarge(e.Size(), x.Payloads.Limit())
+	}
+	return err
+}
+
+// batchItem makes a request in batched mode look like one in structured mode, so that each event gets its tracing headers.
+type batchItem struct{ request }
+
+func (b batchItem) Fields(yield func(name, value string) bool) {
+	b.request.Fields(func(name, value string) bool {
+		if strings.EqualFold(name, "content-type") {
+			value = event.StructuredContentType
+		}
+		return yield(name, value)
+	})
+}

@@ -1,0 +1,66 @@
+package ingress_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/ingress"
+)
+
+// fullAtThird refuses events with the data 3.
+type fullAtThird struct{ backend.Backend }
+
+func (b fullAtThird) Publish(ctx context.Context, log string, r *backend.Record) error {
+	if string(r.Data) == "3" {
+		return backend.ErrTooLarge
+	}
+	return b.Backend.Publish(ctx, log, r)
+}
+
+func TestBatch_IsCheckedWholeAndStoredEventByEvent(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, func(s *setup) {
+		s.payloads, s.wrap = true, func(b backend.Backend) backend.Backend { return fullAtThird{b} }
+	})
+	f.handler.Admit = func(context.Context, *channel.Channel, string) (func(*event.Event) error, error) {
+		return func(e *event.Event) error {
+			return map[string]error{"bad": ingress.Refuse(http.StatusForbidden, "not this one")}[e.ID]
+		}, nil
+	}
+	f.serve()
+	one := func(id, data string) string {
+		return fmt.Sprintf(`{"specversion": "1.0", "id": %q, "source": "/s", "type": "t", "data": %s}`, id, data)
+	}
+	post := func(rest string, pairs ...string) answer {
+		return f.postWith(" ["+one("a", "1")+" , "+rest+"]", append(pairs, "Content-Type", "application/cloudevents-batch+json")...)
+	}
+	post(one("", "2")).want(t, http.StatusBadRequest, "", "event 2 of 2", "id is missing")
+	post(one("bad", "2")).want(t, http.StatusForbidden, "", `event 2 of 2 (id "bad")`)
+	post(one(strings.Repeat("i", limit), "2")).want(t, http.StatusRequestEntityTooLarge, "", "event 2")
+	post(strings.Repeat("0,", 999)+"0").want(t, http.StatusRequestEntityTooLarge, "", "1000 events")
+	post(one("b", "2"), "Prefer", "wait=1").want(t, http.StatusBadRequest, "", "Prefer")
+	post(one("b", "2"), flow.ContextHeader, "x").want(t, http.StatusBadRequest, "", flow.ContextHeader)
+	f.wantStored(0)
+
+	large := `"` + strings.Repeat("x", threshold) + `"`
+	post(one("b", large)+","+one("c", large)).want(t, http.StatusAccepted, "")
+	post(one("d", "3")+","+one("e", "4")).want(t, http.StatusServiceUnavailable, "1", "event 2 of 3")
+	f.wantStored(4)
+	f.wantBudgetFree()
+	step, got, keys := f.subscribe(), []string{}, map[string]bool{}
+	for range 4 {
+		d := step.next(t)
+		got, keys[d.header.Get("Idempotency-Key")] = append(got, d.header.Get("Ce-Id")+d.body), true
+	}
+	if slices.Sort(got); !slices.Equal(got, []string{"a1", "a1", "b" + large, "c" + large}) || len(keys) != 3 {
+		t.Errorf("the step got %.20q with the keys %v", got, keys)
+	}
+}

@@ -1,0 +1,35 @@
+package notation
+
+import (
+	"regexp"
+	"strings"
+)
+
+// Secret returns the content of a secret's file without what editors add: a byte order mark and a final line break.
+func Secret(content string) string {
+	return strings.TrimRight(strings.TrimPrefix(content, "\ufeff"), "\r\n")
+}
+
+var calendarUnit = regexp.MustCompile(`^P[^T]*[1-9][0-9.,]*[YM]`)
+
+// MonthWarning returns a warning if text is a duration with months or years, and otherwise "".
+func MonthWarning(text string) string {
+	if _, err := ParseISODuration(text); err != nil || !calendarUnit.MatchString(text) {
+		return ""
+	}
+	return "counts a month as 30.44 days and a year as 365.24, whatever the calendar says: write days, such as P30D or P365D; a minute is PT1M"
+}
+
+// PrefixWarning returns a warning if the prefix of a key looks like a misspelt "sidestep.dev/", and otherwise "".
+func PrefixWarning(key string) string {
+	const own = "sidestep.dev"
+	prefix, name, found := strings.Cut(key, "/")
+	if !found {
+		prefix, name, found = strings.Cut(key, ".dev.")
+	}
+	low := strings.ToLower(prefix)
+	if product, _, _ := strings.Cut(low, "."); !found || prefix == own || product != "sidestep" && fewEdits(low, own, 2) > 2 {
+		return ""
+	}
+	return "has no effect with this prefix: write " + own + "/" + name
+}

@@ -9,17 +9,14 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The Knative Service in docs/pods.md must start a sidecar for the steps in its annotation, and have the metadata that
+// The Knative Service that docs/pods.md links to must start a sidecar for the steps in its annotation, and have the metadata that
 // dispatchers expect.
 func TestDocumentedKnativeServiceHasASidecar(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/pods.md")
+	text, err := os.ReadFile("testdata/service.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, rest, _ := strings.Cut(string(page), "\n## Knative Services\n")
-	_, rest, _ = strings.Cut(rest, "```yaml\n")
-	text, _, _ := strings.Cut(rest, "```")
 	var s struct {
 		Metadata struct {
 			Name        string
@@ -39,7 +36,7 @@ func TestDocumentedKnativeServiceHasASidecar(t *testing.T) {
 			}
 		}
 	}
-	if err := yaml.Unmarshal([]byte(text), &s); err != nil {
+	if err := yaml.Unmarshal(text, &s); err != nil {
 		t.Fatal(err)
 	}
 	if len(s.Spec.Template.Spec.Containers) != 3 {

@@ -52,7 +52,7 @@ func TestAdviceCanBeFollowed(t *testing.T) {
 	page := openPage(t, "../../docs/pods.md")
 	w.prints(strings.TrimPrefix(strings.TrimSpace(page.block("sh")), "sidestep "), page.block(""))
 
-	patch, err := exec.Command(w.sidestep, append(strings.Fields(page.block("sh"))[1:], "--address", w.admin)...).Output()
+	patch, err := exec.Command(w.sidestep, "advise", "photos", "--patch", "--address", w.admin).Output()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"image/jpeg"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -68,7 +69,12 @@ func TestAPosterIsMadeOfTheFrameInTheMiddle(t *testing.T) {
 	link, read := serveFilm(t)
 	byReference := filmEvent(t, nil)
 	byReference.SetExtension(dataref, link)
-	for name, in := range map[string]cloudevents.Event{"by value": filmEvent(t, aFilm()), "by reference": byReference} {
+	inPod, file := filmEvent(t, nil), t.TempDir()+"/film"
+	inPod.SetExtension(dataref, "file://"+file)
+	if err := os.WriteFile(file, aFilm(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for name, in := range map[string]cloudevents.Event{"by value": filmEvent(t, aFilm()), "as a file": inPod, "by reference": byReference} {
 		ctx := withClaim(context.Background(), true)
 		probed, err := probe(ctx, "", in)
 		if err != nil {

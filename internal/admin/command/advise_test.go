@@ -126,7 +126,7 @@ func TestAdvise_CountsProxiesAndColdStartsButNoLinkedData(t *testing.T) {
 		steps[0].Proxies, steps[1].Proxies, steps[2].Proxies = 2, 2, 1
 	}, func(h *adminapi.Hop) {
 		if h.Reference = true; h.ID == "0" {
-			h.Took += 3 * time.Second
+			h.Took, h.ColdStart = h.Took+3*time.Second, 3*time.Second
 		}
 	})
 	f.Together = func(context.Context, []string) (string, error) { return "", ErrKnative }

@@ -1,6 +1,7 @@
 package colocate
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -30,7 +31,9 @@ type Config struct {
 	Token func(ctx context.Context, identity, audience string) (string, error)
 	// Balance says how replicas are chosen, see balance.Config.
 	Balance balance.Config
-	Logger  *slog.Logger
+	// Balancer, if set, replaces Balance, so that chains and other calls count towards the same load of a pod.
+	Balancer *balance.Balancer
+	Logger   *slog.Logger
 }
 
 // Pods runs chains in pods. It is safe for concurrent use.
@@ -94,7 +97,7 @@ func New(c Config) (*Pods, error) {
 		return nil, fmt.Errorf("configure pods: %w", err)
 	}
 	p := &Pods{
-		sender: c.Sender, token: c.Token, balancer: b, shaker: newHandshaker(), logger: c.Logger,
+		sender: c.Sender, token: c.Token, balancer: cmp.Or(c.Balancer, b), shaker: newHandshaker(), logger: c.Logger,
 		quiet: defaultQuiet, maxWait: defaultMaxWait,
 		mapped: new(Map), pods: make(map[string]*pod), sets: make(map[string]*set),
 	}

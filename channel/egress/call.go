@@ -39,7 +39,7 @@ type Call struct {
 	// Lane names the source of the call, such as a workflow task. A server's concurrency limit is shared among URL paths, but one
 	// Lane gets the shares of only a few paths, no matter how many paths its calls use. See paths.go.
 	Lane string
-	// Request supplies the options Once, BeforeSend, Called, Extra, IdempotencyKey, Ticket and Queue. Other fields are ignored.
+	// Request supplies the options Once, BeforeSend, Called, Pod, Extra, IdempotencyKey, Ticket and Queue. Other fields are ignored.
 	Request
 	// MaxAnswer limits the response body, in bytes, both before and after decompression.
 	// Reserve, if set, is called before reading a body over 64 KiB, with the body's length, or MaxAnswer if that is unknown. It
@@ -86,12 +86,13 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 	if call.Queue != nil {
 		queue = call.Queue
 	}
-	l, waited, err := e.acquire(queue, &call.Request, call.URL.Path, 0)
+	w := c.routeTo(e, 0)
+	s, err := e.acquire(queue, &call.Request, w, call.URL.Path, 0)
 	if leave(); err != nil {
-		return nil, Result{Err: err, Busy: true, Waited: waited}
+		return nil, Result{Err: err, Busy: true, Waited: s.waited}
 	}
 	began, o := time.Now(), unclear
-	defer func() { res.Busy, res.Waited = e.pool.limiter.release(l, began, o), waited }() // runs even after a panic
+	defer func() { e.release(&s, began, o, &res) }() // runs even after a panic
 	if call.BeforeSend != nil {
 		if err := call.BeforeSend(ctx); err != nil {
 			return nil, Result{Err: err}
@@ -101,8 +102,22 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 	if call.Called != nil {
 		call.Called.Store(began.UnixNano())
 	}
+	res = c.reach(ctx, e, &call.Request, w, &s, func(at *endpoint, _ []event.Attribute) (res Result) {
+		response, res = c.callAt(ctx, at, call, timeout)
+		return res
+	})
+	// Let the outcome adjust the server's concurrency limit, unless the caller cancelled the call before a response arrived.
+	if res.Status != 0 || ctx.Err() == nil {
+		o = call.outcomeOf(&res)
+	}
+	return response, res
+}
+
+// callAt sends a Call to one server.
+func (c *Client) callAt(ctx context.Context, e *endpoint, call *Call, timeout time.Duration) (response *Response, res Result) {
+	var err error
 	x := callExchange{Call: call, Response: Response{Header: map[string]string{}}}
-	if t := (clock{began: began, timeout: timeout}); e.lean && len(call.Body) <= maxLean && call.Payload == nil && call.TakeAnswer == nil {
+	if t := (clock{began: time.Now(), timeout: timeout}); e.lean && len(call.Body) <= maxLean && call.Payload == nil && call.TakeAnswer == nil {
 		err = c.callLean(ctx, e, &x, t)
 	} else {
 		err = x.callFull(ctx, e, t)
@@ -119,10 +134,6 @@ func (c *Client) Call(ctx context.Context, call *Call, timeout time.Duration) (r
 	} else {
 		res.Err = err
 		res.Body = res.why(timeout)
-	}
-	// Let the outcome adjust the server's concurrency limit, unless the caller cancelled the call before a response arrived.
-	if res.Status != 0 || ctx.Err() == nil {
-		o = call.outcomeOf(&res)
 	}
 	return response, res
 }
@@ -326,11 +337,10 @@ func (x *callExchange) callFull(ctx context.Context, e *endpoint, t clock) error
 		return err
 	}
 	x.fields(req.Header.Add)
-	transport := e.standard.kept
-	if x.Once {
-		transport = e.standard.once
+	if e.server != "" {
+		req.Host, req.URL.Host = e.host, e.server
 	}
-	resp, err := transport.RoundTrip(req)
+	resp, err := e.transport(x.Once).RoundTrip(req)
 	switch op := (*net.OpError)(nil); {
 	case errors.As(err, &op) && op.Op == "dial":
 		return fmt.Errorf("%w: %w", ErrDial, err)

@@ -27,6 +27,8 @@ type Request struct {
 	PreferReply bool
 	// Called, if non-nil, receives the time at which the attempt acquired a slot at the target, in Unix nanoseconds.
 	Called *atomic.Int64
+	// Pod, if non-nil, receives the name of the pod that is being called.
+	Pod *atomic.Pointer[string]
 	// IdempotencyKey, if not empty, is sent in the Idempotency-Key header.
 	IdempotencyKey string
 	// Extra holds additional headers, with lower-case names.
@@ -99,6 +101,8 @@ type Result struct {
 	Resent bool
 	// Discarded means that a successful response could have carried a reply, but its body was not an event.
 	Discarded bool
+	// Pod names the pod that the Client chose. It is "" if the URL was called.
+	Pod string
 	// Waited is how long the attempt waited for a slot at the target.
 	Waited time.Duration
 	// Moved is the time that the attempt spent transferring large data, in either direction.
@@ -182,6 +186,9 @@ type Config struct {
 	// behind the URL. host is the URL's host. Direct is called only for plain http without a proxy, and must not block. If it is
 	// nil or returns nil, the event is sent to the URL.
 	Direct func(host string, e *event.Event) Server
+	// Replicas returns the pods of a service, or nil if its URL is to be called. It takes precedence over Direct, and also covers
+	// https and Calls. limited says whether the target has MaxInFlightPerPod. It is not asked behind a proxy, and must not block.
+	Replicas func(o Origin, limited bool) Replicas
 }
 
 func (c Config) withDefaults() Config {
@@ -228,6 +235,9 @@ type Client struct {
 type endpoint struct {
 	host, path string
 	server     string // host:port to call instead of the URL's, or ""
+	origin     Origin
+	tlsName    string // the name that the certificate of a chosen server must have
+	proxied    bool
 	pool       *pool
 	lane       *lane     // this endpoint's share of the server's concurrency limit
 	firstOfKey *lane     // a separate share for keys (Target.PerKey) with nothing in flight, so busy keys cannot starve them
@@ -265,7 +275,7 @@ func (c *Client) Close() {
 		p.close()
 	}
 	for _, t := range c.transports {
-		t.kept.CloseIdleConnections()
+		t.closeIdle()
 	}
 	c.mu.Unlock()
 	close(c.stop)
@@ -278,7 +288,7 @@ func (c *Client) Forget() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, t := range c.transports {
-		t.kept.CloseIdleConnections()
+		t.closeIdle()
 	}
 	c.transports = make(map[string]*standard)
 	clear(c.endpoints)
@@ -318,7 +328,10 @@ func (c *Client) addEndpoint(t Target) *endpoint {
 	if e.err == nil {
 		e.host, e.path, e.filter = cmp.Or(t.Host, u.Host), u.RequestURI(), isFilter(u)
 		proxy, err := c.Proxy(&http.Request{URL: u})
-		e.lean = u.Scheme == "http" && proxy == nil && err == nil && u.User == nil
+		if e.origin, e.proxied = t.Origin(), proxy != nil || err != nil; u.Scheme == "https" {
+			e.tlsName = u.Hostname()
+		}
+		e.lean = u.Scheme == "http" && !e.proxied && u.User == nil
 		if t.LimitKey == forCalls && proxy == nil {
 			e.standard, e.err = c.callTransports()
 		} else {
@@ -384,7 +397,7 @@ func (c *Client) reapBefore(t time.Time) {
 	}
 	for caCerts, s := range c.transports {
 		if !used[s] {
-			s.kept.CloseIdleConnections()
+			s.closeIdle()
 			delete(c.transports, caCerts)
 		}
 	}

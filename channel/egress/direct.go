@@ -1,11 +1,13 @@
 package egress
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
 	"net/url"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
@@ -30,50 +32,108 @@ const (
 	directDial = time.Second
 )
 
-// reach sends r to the server that Config.Direct picks. If none is picked or reachable, it sends to the URL, with a new timeout.
-func (c *Client) reach(ctx context.Context, e *endpoint, r *Request, f Format, timeout time.Duration) (res Result) {
-	resent := false
-	defer func() { res.Resent = res.Resent || resent }()
+// sendFunc sends a request to one server, with a new timeout. It must not keep the endpoint.
+type sendFunc func(at *endpoint, headers []event.Attribute) Result
+
+// reach sends r to a server that w chooses. If there is none, or none can be reached, it sends r to the URL. Under a limit for
+// each pod it returns ErrNoPod instead, because the URL might lead to a busy pod.
+func (c *Client) reach(ctx context.Context, e *endpoint, r *Request, w route, held *slot, send sendFunc) (res Result) {
+	var cutOff error // from a server that may have seen the request before it went away
+	defer func() { res.Resent = res.Resent || cutOff != nil }()
 	for range maxLost {
-		s := c.Direct(e.host, r.Event)
+		s := c.choose(e, r, w, held)
 		if s == nil {
 			break
 		}
-		there, sent := c.attemptAt(ctx, e, s, r, f, timeout)
-		if sent {
+		there, h := c.sendAt(ctx, e, s, r, send)
+		if h != Unreachable {
 			return there
 		}
-		resent = resent || errors.Is(there.Err, errStale)
+		if errors.Is(there.Err, errStale) {
+			cutOff = there.Err
+		}
 	}
-	return c.attempt(ctx, e, r, f, clock{began: time.Now(), timeout: timeout})
+	if w.limit > 0 {
+		return Result{Err: cmp.Or(cutOff, sendFailed(r.Target, ErrNoPod).Err)}
+	}
+	if res = send(e, nil); cutOff != nil && errors.Is(res.Err, ErrDial) {
+		res.Err = cutOff // ErrDial would claim that nothing was sent
+	}
+	return res
 }
 
-// attemptAt sends r to server s. sent is false if s could not be reached.
-func (c *Client) attemptAt(
-	ctx context.Context, e *endpoint, s Server, r *Request, f Format, timeout time.Duration,
-) (res Result, sent bool) {
-	lost := false
-	defer func() { s.Done(lost) }()
-	at := *e
-	at.server = s.Address()
-	if at.pool = c.poolOf(at.server); at.pool == nil || r.Event.Payload != nil && c.proxied(at.server) {
-		return res, false
+// choose reserves the next server to try, or returns nil.
+func (c *Client) choose(e *endpoint, r *Request, w route, held *slot) (s Server) {
+	switch {
+	case held.pod != nil:
+		s, held.pod = held.pod, nil
+	case w.replicas != nil:
+		s = w.replicas.Take(w.key, w.limit)
+	case w.direct:
+		if s = c.Direct(e.host, r.Event); s != nil && r.Event.Payload != nil && c.proxied(s.Address()) {
+			s.Done(false)
+			return nil
+		}
 	}
-	res = c.attempt(ctx, &at, withHeaders(r, s.Headers()), f, clock{began: time.Now(), timeout: timeout})
-	// If the caller cancelled, do not blame this server or try another. Otherwise try another if connecting failed. That includes
-	// errStale, which here means that a pooled connection was closed and reconnecting failed.
-	if ctx.Err() != nil {
-		return res, true
-	}
-	unsent := errors.Is(res.Err, ErrDial) || errors.Is(res.Err, errStale)
-	lost = unsent || errors.Is(res.Err, ErrHungUp)
-	return res, !unsent
+	return s
 }
 
-// poolOf returns the connection pool for host:port, or nil if the Client is closed.
-func (c *Client) poolOf(addr string) *pool {
+// endpointCopies saves an allocation for each request to a chosen server.
+var endpointCopies = sync.Pool{New: func() any { return new(endpoint) }}
+
+// sendAt sends r to s, and releases s.
+func (c *Client) sendAt(ctx context.Context, e *endpoint, s Server, r *Request, send sendFunc) (res Result, h Health) {
+	at := endpointCopies.Get().(*endpoint)
+	defer endpointCopies.Put(at)
+	*at = *e
+	if pod, ok := s.(Replica); ok {
+		defer func() { res.Pod = *pod.Name(); pod.End(h) }()
+		if at.host = cmp.Or(pod.Host(), e.host); pod.Host() != "" && e.tlsName != "" {
+			at.tlsName = (&url.URL{Host: at.host}).Hostname()
+		}
+		if r.Pod != nil {
+			r.Pod.Store(pod.Name())
+			defer r.Pod.Store(nil)
+		}
+	} else {
+		defer func() { s.Done(h == Unreachable || h == HungUp) }()
+	}
+	if at.server = s.Address(); at.server != "" {
+		if at.pool = c.poolOf(at.server, e.pool.forCalls); at.pool == nil {
+			return Result{Err: ErrClosed}, HealthUnknown
+		}
+		e.pool.chosen.Store(at.pool)
+	}
+	if res = send(at, s.Headers()); ctx.Err() != nil { // if the caller cancelled, do not blame this server or try another
+		return res, HealthUnknown
+	}
+	return res, r.healthOf(&res)
+}
+
+func (r *Request) healthOf(res *Result) Health {
+	switch o := r.outcomeOf(res); {
+	case o == answered, o == keyPaused:
+		return Healthy
+	case o == crowded:
+		return Overloaded
+	case o == refused, errors.Is(res.Err, errStale): // here errStale means that a kept connection was closed, and dialing failed
+		return Unreachable
+	case o == hungUp:
+		return HungUp
+	case errors.Is(res.Err, ErrPayload), errors.Is(res.Err, ErrAnswerTooLarge), errors.Is(res.Err, ErrForbidden):
+		return HealthUnknown
+	}
+	return Failing
+}
+
+// poolOf returns the connection pool for events or Calls to host:port, or nil if the Client is closed.
+func (c *Client) poolOf(addr string, calls bool) *pool {
+	key, limitKey := addr, ""
+	if calls {
+		key, limitKey = addr+" "+forCalls, forCalls
+	}
 	c.mu.RLock()
-	p, closed := c.pools[addr], c.closed
+	p, closed := c.pools[key], c.closed
 	c.mu.RUnlock()
 	if p != nil || closed {
 		return p
@@ -83,7 +143,7 @@ func (c *Client) poolOf(addr string) *pool {
 	if c.closed {
 		return nil
 	}
-	return c.pool(addr)
+	return c.poolFor(addr, limitKey)
 }
 
 // proxied reports whether net/http would use a proxy to reach host:port.

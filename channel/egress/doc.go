@@ -6,7 +6,7 @@
 //	   v
 //	limiter.go       waits for a slot: concurrency adapts to what the server can handle
 //	   |
-//	direct.go        chooses a server behind the URL, if Config.Direct knows one
+//	direct.go        chooses a server behind the URL, if Config.Replicas (replicas.go) or Config.Direct knows one
 //	   |
 //	   +-- lean.go   plain http, on pooled connections (pool.go)
 //	   +-- full.go   https, proxies, and data that is not in memory, with net/http
@@ -20,7 +20,7 @@
 //
 //   - Caller.Call (call.go) makes arbitrary HTTP requests for workflows, through the same limiter. forbidden.go lists the
 //     addresses that such requests must not reach.
-//   - Pacer.Turn (pacer.go) waits until a rate-limited step may receive another event.
+//   - Pacer.Turn (pacer.go) waits until a rate-limited step may receive another event, or a step without pods has one.
 //   - Request.Ticket (ticket.go) makes a request wait for its turn under a per-key limit.
 //   - Retryable and Policy.Pause (backoff.go) decide whether to retry, and after what delay.
 //   - DeadLetter (deadletter.go) adds the reason for a failure to an event.

@@ -84,7 +84,7 @@ func (c *Client) callTransports() (*standard, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &standard{usual.kept.Clone(), usual.once.Clone()}
+	t := usual.clone()
 	t.kept.DialContext, t.once.DialContext = dialForCalls(c.dialFull), dialForCalls(c.dialOnce)
 	c.transports[forCalls] = t
 	return t, nil

@@ -19,12 +19,6 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 )
 
-// standard holds the net/http transports for one set of CACerts.
-type standard struct {
-	kept *http.Transport // reuses connections
-	once *http.Transport // opens a new connection for each request
-}
-
 // transportsFor returns the net/http transports that trust caCerts. c.mu must be held.
 func (c *Client) transportsFor(caCerts string) (*standard, error) {
 	if t := c.transports[caCerts]; t != nil {
@@ -52,7 +46,7 @@ func (c *Client) transportsFor(caCerts string) (*standard, error) {
 	}
 	once := kept.Clone()
 	once.DisableKeepAlives, once.DialContext = true, c.dialOnce
-	t := &standard{kept, once}
+	t := &standard{kept: kept, once: once, made: time.Now()}
 	c.transports[caCerts] = t
 	return t, nil
 }
@@ -82,11 +76,11 @@ func (c *Client) sendFull(ctx context.Context, e *endpoint, r *Request, f Format
 	ctx, heard := withQuietTimeout(ctx, r.Quiet)
 	defer heard()
 	header := make(http.Header, 8+len(r.Event.Attributes)+len(r.Event.Transport))
-	transport, limit := e.standard.kept, maxSends
+	transport, limit := e.transport(r.Once), maxSends
 	switch {
 	case r.Once:
-		// Use a new connection, because on a reused one net/http may resend a request that has an Idempotency-Key.
-		transport, limit = e.standard.once, 1
+		// The connection is new, because on a reused one net/http may resend a request that has an Idempotency-Key.
+		limit = 1
 	case r.Quiet <= 0:
 		// A header with a nil value is not sent, but lets net/http resend the request on a stale connection. See errStale.
 		header["Idempotency-Key"] = nil

@@ -73,8 +73,7 @@ type exchange struct {
 var errStale = errors.New("kept connection was closed")
 
 func (x *exchange) run(fresh bool) (err error) {
-	p := x.endpoint.pool
-	cn, err := p.take(x.ctx, x.endpoint.dialBy(x.clock.deadline()), fresh, x.request.Quiet > 0)
+	cn, err := x.connect(fresh)
 	if err != nil {
 		return err
 	}
@@ -88,13 +87,25 @@ func (x *exchange) run(fresh bool) (err error) {
 	return err
 }
 
+// connect returns a connection for the request. Under a limit for each pod it always checks a kept one, so that a pod that ended
+// while it was idle is known not to have seen the event, and costs no attempt.
+func (x *exchange) connect(fresh bool) (*conn, error) {
+	for {
+		cn, err := x.endpoint.pool.take(x.ctx, x.endpoint.dialBy(x.clock.deadline()), fresh, x.request.Quiet > 0)
+		if err != nil || !cn.used || x.call != nil || x.request.Target.MaxInFlightPerPod == 0 || known(cn.Conn).open {
+			return cn, err
+		}
+		cn.Close()
+	}
+}
+
 func (x *exchange) giveBack(cn *conn, reusable bool) {
 	x.aborts.unregister(cn)
 	switch {
 	case x.request.Once:
 		resetOnClose(cn.Conn)
 		cn.Close()
-	case reusable && x.ctx.Err() == nil:
+	case reusable && x.ctx.Err() == nil && (x.endpoint.server != "" || time.Since(cn.made) < renewLean):
 		x.endpoint.pool.put(cn)
 	default:
 		cn.Close()

@@ -14,6 +14,7 @@ import (
 // docs/design/payloads-and-http.md for the rationale.
 type limiter struct {
 	asked     atomic.Int64 // copy of maxActive, readable without the lock
+	pods      atomic.Int64 // lower bound on the limit
 	maxActive int          // upper bound on attempts in flight
 
 	mu      sync.Mutex
@@ -78,6 +79,18 @@ func (g *limiter) limitTo(maxActive int) {
 	defer g.mu.Unlock()
 	g.asked.Store(int64(maxActive))
 	g.maxActive = maxActive
+	g.raise(g.limit)
+	g.admitWaiting()
+}
+
+// atLeast keeps a slot for each pod behind the host. It is called for each attempt, and rarely changes anything.
+func (g *limiter) atLeast(pods int) {
+	if g.pods.Load() == int64(pods) {
+		return
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.pods.Store(int64(pods))
 	g.raise(g.limit)
 	g.admitWaiting()
 }
@@ -196,7 +209,9 @@ func (g *limiter) raiseAfter(l *lane, now time.Time, took time.Duration) {
 	}
 }
 
-func (g *limiter) raise(limit float64) { g.limit = min(limit, float64(g.maxActive)) }
+func (g *limiter) raise(limit float64) {
+	g.limit = min(max(limit, float64(g.pods.Load())), float64(g.maxActive))
+}
 
 // lower reduces the limit. It ignores attempts that began before the last reduction, so a burst of failures counts once.
 func (g *limiter) lower(began, now time.Time) {
@@ -204,7 +219,7 @@ func (g *limiter) lower(began, now time.Time) {
 		return
 	}
 	g.lowered = now
-	g.limit = max(1, afterRefusal*min(g.limit, float64(g.active)))
+	g.raise(max(1, afterRefusal*min(g.limit, float64(g.active))))
 }
 
 // watch raises the limit while no answers arrive. Some steps are simply slow, and if a step never answers, its events must still

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Pacer is a Sender that can enforce Target.Rate.
+// Pacer is a Sender that can enforce Target.Rate, and wait for a target with MaxInFlightPerPod to have a pod.
 type Pacer interface {
 	Sender
 	// Turn waits until one more event may be sent to t, and then returns true. It gives up and returns false after a few seconds,
@@ -43,7 +43,16 @@ func (c *Client) Turn(ctx context.Context, t *Target) bool {
 	if err != nil {
 		return true // Send will report the error
 	}
-	return e.pool.pacer.turn(ctx, e.paced, t.Rate)
+	if w := c.routeTo(e, t.MaxInFlightPerPod); w.limit > 0 {
+		select {
+		case <-w.replicas.Present():
+		case <-time.After(turnWait):
+			return false
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return t.Rate <= 0 || e.pool.pacer.turn(ctx, e.paced, t.Rate)
 }
 
 // turn waits for an event's turn at the given rate per second, and reports whether the turn came within turnWait. The given queue

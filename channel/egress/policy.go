@@ -70,6 +70,10 @@ type Target struct {
 	// MaxInFlight limits the events in flight to this step, across all users of the same Client. 0 means as many as the step can
 	// handle.
 	MaxInFlight int `json:",omitempty"`
+	// MaxInFlightPerPod limits the events in flight to each of Config.Replicas. PerPodIgnored is set in its place for a Knative
+	// Service, whose autoscaler has to see the demand.
+	MaxInFlightPerPod int  `json:",omitempty"`
+	PerPodIgnored     bool `json:",omitempty"`
 	// Rate limits the events per second, across all users of the same Client. 0 means no limit.
 	Rate float64 `json:",omitempty"`
 	// LimitKey separates steps on one server: targets share MaxInFlight and Rate only if host, port and key are equal.
@@ -93,4 +97,6 @@ type KeyLimit struct {
 }
 
 // Limited reports whether the target has a limit of any kind.
-func (t *Target) Limited() bool { return t.MaxInFlight > 0 || t.Rate > 0 || t.PerKey.By != "" }
+func (t *Target) Limited() bool {
+	return t.MaxInFlight > 0 || t.MaxInFlightPerPod > 0 || t.Rate > 0 || t.PerKey.By != ""
+}

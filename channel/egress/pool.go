@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unsafe"
 
@@ -19,7 +20,8 @@ import (
 // one attempt.
 type conn struct {
 	net.Conn
-	used     bool      // the connection was pooled, so the server may have closed it while it was idle
+	used     bool // the connection was pooled, so the server may have closed it while it was idle
+	made     time.Time
 	since    time.Time // when the connection became idle
 	deadline socket.Deadline
 
@@ -31,10 +33,12 @@ type conn struct {
 // pool holds the idle connections of our own HTTP client (lean.go) to one host:port. All URLs there share it, and it survives
 // routing table changes. Requests sent with net/http use other connections, but count against the same limiter.
 type pool struct {
-	addr    string
-	dial    dialFunc
-	limiter *limiter
-	pacer   *pacer
+	addr     string
+	dial     dialFunc
+	limiter  *limiter
+	pacer    *pacer
+	forCalls bool
+	chosen   atomic.Pointer[pool] // the pool of the server that was last called in place of addr
 
 	mu     sync.Mutex
 	idle   []*conn // most recently used last
@@ -62,7 +66,7 @@ func (c *Client) poolFor(addr, limitKey string) *pool {
 		p = newPool(addr, c.Dial, c.MaxConnsPerHost)
 		// HTTP calls from workflows get their own connections, but share the server's concurrency limit with events.
 		if limitKey == forCalls {
-			p.dial, p.limiter = dialForCalls(c.Dial), c.pool(addr).limiter
+			p.dial, p.limiter, p.forCalls = dialForCalls(c.Dial), c.pool(addr).limiter, true
 		}
 		c.pools[key] = p
 	}
@@ -92,7 +96,7 @@ func (p *pool) take(ctx context.Context, deadline time.Time, fresh, open bool) (
 	if tcp, ok := nc.(*net.TCPConn); ok {
 		nc = socket.Of(tcp)
 	}
-	return &conn{Conn: nc}, nil
+	return &conn{Conn: nc, made: time.Now()}, nil
 }
 
 // trusted is how long an idle connection is assumed to be open without checking with the OS.

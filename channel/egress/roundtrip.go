@@ -1,6 +1,7 @@
 package egress
 
 import (
+	"cmp"
 	"net"
 	"syscall"
 	"time"
@@ -15,7 +16,7 @@ func (c *Client) RoundTrip(t *Target) time.Duration {
 	if e == nil || e.pool == nil {
 		return 0
 	}
-	p := e.pool
+	p := cmp.Or(e.pool.chosen.Load(), e.pool)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.idle) == 0 {

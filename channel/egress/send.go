@@ -3,6 +3,7 @@ package egress
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -19,22 +20,22 @@ func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Du
 	if err != nil {
 		return Result{Err: err}
 	}
-	g := e.pool.limiter
 	if r.PreferReply {
-		g.limitTo(cmp.Or(r.Target.MaxInFlight, c.MaxConnsPerHost))
+		e.pool.limiter.limitTo(cmp.Or(r.Target.MaxInFlight, c.MaxConnsPerHost))
 	}
 	queue := ctx
 	if r.Queue != nil {
 		queue = r.Queue
 	}
-	l, waited, err := e.acquire(queue, r, "", r.Target.Rate)
+	w := c.routeOf(e, r)
+	s, err := e.acquire(queue, r, w, "", r.Target.Rate)
 	if err != nil {
 		res = sendFailed(r.Target, fmt.Errorf("wait for a place: %w", err))
-		res.Waited = waited
+		res.Waited, res.Busy = s.waited, errors.Is(err, ErrNoPod)
 		return res
 	}
 	began, o := time.Now(), unclear
-	defer func() { res.Busy, res.Waited = g.release(l, began, o), waited }() // deferred, so that a panic also frees the slot
+	defer func() { e.release(&s, began, o, &res) }() // deferred, so that a panic also frees the slot
 	if r.BeforeSend != nil {
 		if err := r.BeforeSend(ctx); err != nil {
 			return Result{Err: err}
@@ -44,10 +45,10 @@ func (c *Client) Send(ctx context.Context, r *Request, f Format, timeout time.Du
 	if r.Called != nil {
 		r.Called.Store(began.UnixNano())
 	}
-	// Try to bypass the load balancer and send straight to a pod. Requests with Once set cannot be resent, so they stay with the
-	// load balancer, which remains reachable when a pod goes away.
-	if c.Direct != nil && e.lean && (r.PreferReply || r.Quiet > 0) && !r.Once {
-		res = c.reach(ctx, e, r, f, timeout)
+	if w.direct || w.replicas != nil {
+		res = c.reach(ctx, e, r, w, &s, func(at *endpoint, headers []event.Attribute) Result {
+			return c.attempt(ctx, at, withHeaders(r, headers), f, clock{began: time.Now(), timeout: timeout})
+		})
 	} else {
 		res = c.attempt(ctx, e, r, f, clock{began: began, timeout: timeout})
 	}

@@ -3,6 +3,7 @@ package egress
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"time"
 )
@@ -14,16 +15,44 @@ type Ticket interface {
 	Await(ctx context.Context, acquire func(alone bool) error) error
 }
 
-// acquire waits for a concurrency slot for r, and returns the slot's lane and the time waited. Only a workflow's HTTP calls pass
-// a path, and only events pass a rate (Target.Rate).
-func (e *endpoint) acquire(ctx context.Context, r *Request, path string, rate float64) (*lane, time.Duration, error) {
-	if r.Ticket != nil {
-		return e.acquireWith(ctx, r.Ticket, path, rate)
-	}
-	return e.pool.limiter.acquireAt(ctx, e.lane, path, r.Quiet > 0)
+// slot is what a request holds while it is in flight.
+type slot struct {
+	lane   *lane
+	pod    Replica // reserved in advance under a limit for each pod; nil once it is called
+	waited time.Duration
 }
 
-func (e *endpoint) acquireWith(ctx context.Context, t Ticket, path string, rate float64) (*lane, time.Duration, error) {
+// release frees the slot of a request that began at the given time, and completes its result.
+func (e *endpoint) release(s *slot, began time.Time, o outcome, res *Result) {
+	if s.pod != nil {
+		s.pod.End(HealthUnknown)
+	}
+	res.Busy, res.Waited = e.pool.limiter.release(s.lane, began, o) || errors.Is(res.Err, ErrNoPod), s.waited
+}
+
+// acquire waits for a concurrency slot for r. Only a workflow's HTTP calls pass a path, and only events pass a rate (Target.Rate).
+func (e *endpoint) acquire(ctx context.Context, r *Request, w route, path string, rate float64) (slot, error) {
+	free := r.Quiet > 0 || w.limit > 0 && r.Target.MaxInFlight == 0 // there is no need to guess what such servers can take
+	if r.Ticket != nil {
+		return e.acquireWith(ctx, r.Ticket, w, path, rate, free)
+	}
+	return e.enter(ctx, e.lane, w, path, free)
+}
+
+// enter waits for a slot on l, and then, under a limit for each pod, for a pod.
+func (e *endpoint) enter(ctx context.Context, l *lane, w route, path string, free bool) (s slot, err error) {
+	if s.lane, s.waited, err = e.pool.limiter.acquireAt(ctx, l, path, free); err != nil || w.limit == 0 {
+		return s, err
+	}
+	since := time.Now()
+	if s.pod, err = w.replicas.Await(ctx, w.key, w.limit); err != nil {
+		e.pool.limiter.release(s.lane, since, unclear)
+	}
+	s.waited += cmp.Or(time.Since(since), 1)
+	return s, err
+}
+
+func (e *endpoint) acquireWith(ctx context.Context, t Ticket, w route, path string, rate float64, free bool) (s slot, _ error) {
 	l, since := e.lane, time.Now()
 	if q, measured := ctx.Value(queueTimeKey{}).(*QueueTime); measured {
 		q.start(since)
@@ -40,10 +69,11 @@ func (e *endpoint) acquireWith(ctx context.Context, t Ticket, path string, rate 
 		if alone {
 			l = e.firstOfKey
 		}
-		l, _, err = e.pool.limiter.acquireAt(ctx, l, path, false)
+		s, err = e.enter(ctx, l, w, path, free)
 		return err
 	})
-	return l, cmp.Or(time.Since(since), 1), err // report at least 1ns, because FoundNoPlace ignores a zero wait
+	s.waited = cmp.Or(time.Since(since), 1) // report at least 1ns, because FoundNoPlace ignores a zero wait
+	return s, err
 }
 
 // outcomeOf classifies res for the limiter. If r is under a per-key limit, a 429 with Retry-After pauses only that key, and does

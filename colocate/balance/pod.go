@@ -24,12 +24,22 @@ type pod struct {
 	steps   []Load
 	elapsed average // seconds that a chain takes, network included
 	link    link
+	rate    float64 // calls per second, as of the time in rated
+	rated   time.Duration
+}
+
+// rateFades is the time constant of a pod's rate.
+const rateFades = 10 * time.Second
+
+func (p *pod) rateAt(now time.Duration) float64 {
+	return p.rate * math.Exp(float64(p.rated-now)/float64(rateFades))
 }
 
 // learn updates the statistics with the outcome of one chain.
 func (p *pod) learn(now, elapsed time.Duration, o *Outcome) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.rate, p.rated = p.rateAt(now)+1/rateFades.Seconds(), now
 	if o.Result == Succeeded {
 		p.elapsed.add(elapsed.Seconds())
 		p.fades.Store(int64(min(max(time.Duration(fadesAfter*p.elapsed.v*float64(time.Second)), minFade), maxFade)))

@@ -111,6 +111,30 @@ func (s *Set) Pick(key string, exclude ...string) (Choice, bool) {
 	return q.choose(m)
 }
 
+// PickAmong is like Pick, for replicas that send no load reports. It ignores zones, and picks only a replica that is allowed.
+// With anyway, that may be an ejected one.
+func (s *Set) PickAmong(key string, allowed func(replica string) bool, anyway bool) (Choice, bool) {
+	q := query{set: s, now: s.b.now(), allowed: allowed, panics: anyway}
+	return q.choose(s.state.Load().all.pick(Policy(s.b.policy.Load()), key, &q))
+}
+
+// Ejected reports whether a replica is left out because it has failed.
+func (s *Set) Ejected(replica string) bool {
+	m := s.state.Load().all.find(replica)
+	return m != nil && m.health.ejected(s.b.now())
+}
+
+// Activity returns this process's calls under way at a replica, and its recent calls per second, in all sets together.
+func (s *Set) Activity(replica string) (calls int, rate float64) {
+	m := s.state.Load().all.find(replica)
+	if m == nil {
+		return 0, 0
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return int(m.own.Load()), m.rateAt(s.b.now())
+}
+
 // NextFree returns the time until the first saturated replica can be picked again, or 0 if none is saturated.
 func (s *Set) NextFree() time.Duration {
 	st, now := s.state.Load(), s.b.now()
@@ -135,13 +159,15 @@ type query struct {
 	set     *Set
 	now     time.Duration
 	exclude []string
-	panics  bool // whether replicas that were ejected for failing may be picked anyway; see Set.panics
+	allowed func(replica string) bool // set by PickAmong
+	panics  bool                      // whether replicas that were ejected for failing may be picked anyway; see Set.panics
 }
 
 // allows reports whether a member may be picked.
 func (q *query) allows(m *member) bool {
 	return m.saturated.Load() <= int64(q.now) &&
 		(q.panics || !m.health.ejected(q.now)) &&
+		(q.allowed == nil || q.allowed(m.id)) &&
 		(len(q.exclude) == 0 || !slices.Contains(q.exclude, m.id))
 }
 

@@ -69,11 +69,31 @@ func (t *tier) scan(i int, q *query) *member {
 // only if the chosen member would make the chain wait.
 func (t *tier) leastRequest(q *query) *member {
 	m := t.leastOfTwo(q)
+	if m != nil && q.allowed != nil {
+		return t.leastOfAll(m, q)
+	}
 	if m == nil || m.wait("", q.now) == 0 {
 		return m
 	}
 	first, _ := q.soonest(t, nil, "", 0)
 	return first
+}
+
+// leastOfAll returns the member with the least load for its weight, or m if that is idle. Without load reports, any call under way
+// may make the next one wait. The search starts at a random member, so that processes break ties differently.
+func (t *tier) leastOfAll(m *member, q *query) *member {
+	if m.own.Load() == 0 {
+		return m
+	}
+	n := uint64(len(t.candidates))
+	from := q.set.b.cfg.Rand() % n
+	var best *candidate
+	for k := range n {
+		if c := &t.candidates[(from+k)%n]; (best == nil || q.less(c, best)) && q.allows(c.member) {
+			best, m = c, c.member
+		}
+	}
+	return m
 }
 
 func (t *tier) leastOfTwo(q *query) *member {

@@ -1,10 +1,12 @@
 package direct
 
 import (
+	"log/slog"
 	"math"
 	"testing"
 
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/servers"
 )
 
 // peerAt returns a peer that has already passed its probe.
@@ -15,15 +17,18 @@ func peerAt(address string) *peer {
 }
 
 // shared returns a table for one host, with one revision per percentage and the given number of servers per revision.
-func shared(servers int, percent ...int) (table, [][]*server) {
+func shared(each int, percent ...int) (table, [][]*peer) {
 	p := path{}
-	var all [][]*server
+	var all [][]*peer
 	for i, n := range percent {
 		p.total += n
-		s := share{upTo: p.total}
-		for j := range servers {
-			s.servers = append(s.servers, &server{peer: peerAt(string(rune('a'+i)) + string(rune('0'+j)))})
+		s := share{upTo: p.total, groups: []*servers.Group{servers.NewView(slog.Default()).NewGroup()}}
+		var pods []servers.Pod
+		for j := range each {
+			at := peerAt(string(rune('a'+i)) + string(rune('0'+j)))
+			s.servers, pods = append(s.servers, at), append(pods, servers.Pod{ID: at.address, Address: at.address, Probe: at})
 		}
+		s.groups[0].Update(pods)
 		p.shares = append(p.shares, s)
 		all = append(all, s.servers)
 	}
@@ -54,7 +59,7 @@ func TestRevisionsGetTheirShareOfTenThousandEvents(t *testing.T) {
 		got := make(map[string]int)
 		for range events {
 			s := table.choose(greetHost, new(event.Event))
-			got[s.address[:1]]++
+			got[s.Address()[:1]]++
 			s.Done(false)
 		}
 		ingress := make([]int, len(percent)) // Envoy's picks per revision over all possible draws
@@ -74,21 +79,20 @@ func TestServersGetEventsEvenlyAndSlowOnesFewer(t *testing.T) {
 	t.Parallel()
 	const events = 10_000
 	table, all := shared(4, 100)
-	got := make(map[*server]int)
+	got := make(map[string]int)
 	for range events {
 		s := table.choose(greetHost, new(event.Event))
-		got[s]++
+		got[s.Address()]++
 		s.Done(false)
 	}
 	for _, s := range all[0] {
-		if !near(got[s], events, 0.25) {
-			t.Errorf("%s got %d events of %d", s.address, got[s], events)
+		if !near(got[s.address], events, 0.25) {
+			t.Errorf("%s got %d events of %d", s.address, got[s.address], events)
 		}
 	}
-	slow := all[0][0]
-	slow.inFlight.Add(10)
+	slow := table.choose(greetHost, new(event.Event)).Address()
 	for range events {
-		if s := table.choose(greetHost, new(event.Event)); s == slow {
+		if s := table.choose(greetHost, new(event.Event)); s.Address() == slow {
 			t.Fatal("one that is busy got an event, while others were not")
 		} else {
 			s.Done(false)
@@ -102,20 +106,18 @@ func TestARevisionThatCannotBeCalledLeavesAllToTheURL(t *testing.T) {
 	t.Parallel()
 	table, all := shared(3, 50, 50)
 	for _, s := range all[1][:2] {
-		s.inFlight.Add(1)
-		s.Done(true)
+		s.Lost()
 	}
 	for range 1000 {
 		s := table.choose(greetHost, new(event.Event))
-		if s == nil || s == all[1][0] || s == all[1][1] {
+		if s == nil || s.Address() == "b0" || s.Address() == "b1" {
 			t.Fatalf("two of a revision's three servers are lost, and %v was chosen", s)
 		}
 		s.Done(false)
 	}
-	all[1][2].inFlight.Add(1)
-	all[1][2].Done(true)
+	all[1][2].Lost()
 	if s := table.choose(greetHost, new(event.Event)); s != nil {
-		t.Errorf("%s was chosen", s.address)
+		t.Errorf("%s was chosen", s.Address())
 	}
 	if table.choose("other", new(event.Event)) != nil {
 		t.Error("an unknown host has a server")
@@ -134,7 +136,7 @@ func TestAHeaderChoosesTheTaggedRevision(t *testing.T) {
 		if value != "" {
 			e.Transport = append(e.Transport, event.Attribute{Name: "knative-serving-tag", Value: value})
 		}
-		if s := table.choose(greetHost, e); s == nil || s.address != want {
+		if s := table.choose(greetHost, e); s == nil || s.Address() != want {
 			t.Errorf("tag %q: got %v, want %s", value, s, want)
 		}
 	}

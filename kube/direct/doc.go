@@ -1,5 +1,5 @@
 // Package direct sends events straight to the servers of Knative Services. It routes like the cluster's ingress, but bypasses the
-// ingress gateway.
+// ingress gateway. It draws the revision, and internal/dispatcher/servers chooses among the revision's servers.
 //
 //	KIngresses -----------+
 //	EndpointSlices of ----+--> informers --> find (pure) --> table of hosts <-- Choose, for each event

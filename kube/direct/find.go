@@ -27,6 +27,7 @@ type endpoints struct {
 	service   string // "namespace/name" of the Service that KIngresses name
 	pods      bool   // the addresses are the revision's pods, never activators
 	addresses []string
+	names     map[string]string // of the pods, by IP address
 }
 
 // httpPortName is the name of the port for HTTP/1.1 in the EndpointSlices of revisions.

@@ -106,7 +106,7 @@ func keepSlice(object any) (any, error) {
 	for i := range s.Endpoints {
 		e := &s.Endpoints[i]
 		out.Endpoints = append(out.Endpoints, discoveryv1.Endpoint{
-			Addresses: e.Addresses, Conditions: discoveryv1.EndpointConditions{Ready: e.Conditions.Ready},
+			Addresses: e.Addresses, Conditions: discoveryv1.EndpointConditions{Ready: e.Conditions.Ready}, TargetRef: e.TargetRef,
 		})
 	}
 	return out, nil

@@ -1,6 +1,7 @@
 package direct
 
 import (
+	"maps"
 	"reflect"
 	"slices"
 	"sync"
@@ -60,6 +61,12 @@ func (o *objects) setSlice(key string, object any) (news bool) {
 	var now *endpoints
 	if s, ok := object.(*discoveryv1.EndpointSlice); ok {
 		now = endpointsOf(s)
+		now.names = make(map[string]string)
+		for _, e := range s.Endpoints {
+			if e.TargetRef != nil && len(e.Addresses) > 0 {
+				now.names[e.Addresses[0]] = e.TargetRef.Name
+			}
+		}
 	}
 	return set(&o.mu, o.slices, key, now)
 }
@@ -102,6 +109,17 @@ func set[T any](mu *sync.Mutex, all map[string]*T, key string, now *T) (news boo
 		all[key] = now
 	}
 	return !reflect.DeepEqual(was, now)
+}
+
+// podNames returns the names of all pods and activators, by IP address.
+func (o *objects) podNames() map[string]string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	all := make(map[string]string)
+	for _, s := range o.slices {
+		maps.Copy(all, s.names)
+	}
+	return all
 }
 
 // addresses lists a revision's servers.

@@ -1,15 +1,21 @@
 package direct
 
 import (
+	"cmp"
 	"context"
 	"maps"
+	"net"
 	"sync"
+
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/servers"
 )
 
 // peers holds the addresses in use, and runs a probing goroutine for each.
 type peers struct {
 	prober    *prober
 	byAddress map[string]*peer
+	view      *servers.View
+	groups    map[string]*servers.Group // by name
 	running   sync.WaitGroup
 }
 
@@ -25,8 +31,31 @@ func (p *peers) at(ctx context.Context, address string) *peer {
 	return s
 }
 
-// keep stops probing and removes every peer whose address is not in the given set.
+// group updates the named group to have the peers at the given addresses. It marks the name and the addresses as used.
+func (p *peers) group(ctx context.Context, name string, addresses []string, podNames map[string]string, used map[string]bool) (_ *servers.Group, all []*peer) {
+	var pods []servers.Pod
+	for _, address := range addresses {
+		s := p.at(ctx, address)
+		ip, _, _ := net.SplitHostPort(address)
+		// The ID includes the group, so that an activator does not show the calls of other namespaces.
+		pods = append(pods, servers.Pod{ID: name + " " + address, Name: cmp.Or(podNames[ip], address), Address: address, Probe: s})
+		all, used[address] = append(all, s), true
+	}
+	if used[name] = true; p.groups[name] == nil {
+		p.groups[name] = p.view.NewGroup()
+	}
+	p.groups[name].Update(pods)
+	return p.groups[name], all
+}
+
+// keep removes every group and peer whose name or address is not in the given set, and stops probing those peers.
 func (p *peers) keep(used map[string]bool) {
+	for name, g := range p.groups {
+		if !used[name] {
+			g.Update(nil)
+			delete(p.groups, name)
+		}
+	}
 	maps.DeleteFunc(p.byAddress, func(address string, s *peer) bool {
 		if !used[address] {
 			s.stop()

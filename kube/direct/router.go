@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,6 +22,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
 	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/servers"
 )
 
 // The Router pauses between updates, because scaling causes bursts of changes. It pauses nine times as long as the last update
@@ -35,6 +37,7 @@ type Router struct {
 	domain string
 	logger *slog.Logger
 	prober *prober
+	view   *servers.View
 
 	guard atomic.Pointer[Guard]
 	steps atomic.Pointer[channel.Table]
@@ -49,7 +52,7 @@ type Router struct {
 func New(domain string, logger *slog.Logger) *Router {
 	r := &Router{
 		domain: strings.ToLower(cmp.Or(domain, "cluster.local")), logger: logger,
-		dirty: make(chan struct{}, 1), logged: make(map[string]bool),
+		dirty: make(chan struct{}, 1), logged: make(map[string]bool), view: servers.NewView(logger),
 	}
 	r.prober = newProber(func(err error) {
 		r.logOnce("a server of a Knative Service cannot be called directly; the Service is called by its URL, unless others can be", "why", err.Error())
@@ -57,16 +60,16 @@ func New(domain string, logger *slog.Logger) *Router {
 	return r
 }
 
+// View returns the view that the Router keeps its servers in. The rest of the dispatcher should use it too.
+func (r *Router) View() *servers.View { return r.view }
+
 // Choose implements egress.Config.Direct: it picks the server that gets e.
 func (r *Router) Choose(host string, e *event.Event) egress.Server {
 	t := r.table.Load()
 	if t == nil {
 		return nil
 	}
-	if s := t.choose(host, e); s != nil {
-		return s
-	}
-	return nil // a nil interface, not a nil *server
+	return t.choose(host, e)
 }
 
 // Steps returns how many Knative Services are called directly now.
@@ -134,9 +137,10 @@ func (r *Router) contained(set func(key string, object any) bool) func(key strin
 
 // route rebuilds the routing table whenever the objects change, until ctx ends.
 func (r *Router) route(ctx context.Context, all *objects) {
-	known := &peers{prober: r.prober, byAddress: make(map[string]*peer)}
+	known := &peers{prober: r.prober, view: r.view, byAddress: make(map[string]*peer), groups: make(map[string]*servers.Group)}
 	defer known.forget()
 	defer r.table.Store(nil)
+	defer r.view.SetRoutes(nil)
 	for {
 		began := time.Now()
 		if panics.Contain(r.logger, func() error { r.apply(ctx, all, known); return nil }) != nil {
@@ -168,21 +172,24 @@ func (r *Router) apply(ctx context.Context, all *objects, known *peers) {
 	}
 	routes, at, barred := all.find(hostsOf(r.steps.Load()), r.domain, g)
 	t, used := make(table, len(routes)), make(map[string]bool)
+	names, shown := all.podNames(), make(map[string]servers.Route)
 	for host, all := range routes {
 		for _, w := range all {
 			p := path{match: w.match}
 			for _, s := range w.splits {
 				p.total += s.percent
-				servers := func(addresses []string) (all []*server) {
-					for _, address := range addresses {
-						used[address] = true
-						all = append(all, &server{known.at(ctx, address), s.headers})
+				part := share{upTo: p.total, headers: s.headers}
+				add := func(kind string, addresses []string) []*peer {
+					g, members := known.group(ctx, s.service+kind, addresses, names, used)
+					if part.groups = append(part.groups, g); !slices.Contains(shown[host].Groups, g) {
+						shown[host] = servers.Route{Groups: append(shown[host].Groups, g)}
 					}
-					return all
+					return members
 				}
-				part := share{upTo: p.total, servers: servers(at[s.service].public)}
-				if pods := servers(at[s.service].pods); len(pods) > 0 {
-					part.servers, part.activators = pods, part.servers
+				if of := at[s.service]; len(of.pods) > 0 {
+					part.servers, part.activators = add(" pods", of.pods), add("", of.public)
+				} else {
+					part.servers = add("", of.public)
 				}
 				p.shares = append(p.shares, part)
 			}
@@ -191,7 +198,9 @@ func (r *Router) apply(ctx context.Context, all *objects, known *peers) {
 	}
 	r.table.Store(&t)
 	known.keep(used)
+	defer r.view.SetRoutes(shown)
 	for host, why := range barred {
+		shown[host] = servers.Route{ByURL: why.Error()}
 		if !errors.Is(why, errNotReady) && !errors.Is(why, errOptedOut) { // do not log transient or intended causes
 			r.logOnce("a step is called by its URL", "host", host, "why", why.Error())
 		}

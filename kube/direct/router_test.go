@@ -180,7 +180,7 @@ func (w *fixture) probed(n int) {
 		for _, p := range (*w.router.table.Load())[greetHost] {
 			for _, sh := range p.shares {
 				for _, s := range slices.Concat(sh.servers, sh.activators) {
-					if s.isUsable() {
+					if s.Usable() {
 						usable[s.address] = true
 					}
 				}

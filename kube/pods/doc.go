@@ -1,5 +1,6 @@
 // Package pods discovers which steps share a pod, so that chains of steps can run inside it. It needs no configuration, because
-// it looks at the pods that Services select.
+// it looks at the pods that Services select. It also lists the pods behind every Service, for single calls: servers.go has the
+// conditions for those.
 //
 //	Services ----------+
 //	EndpointSlices ----+--> informers --> Watcher --> Find (pure) --> Found

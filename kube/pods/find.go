@@ -39,6 +39,7 @@ func Find(o Objects, domain, self string) *Found {
 		f.slice(s)
 	}
 	f.findProxies(o)
+	f.findServers(o)
 	return f.finish()
 }
 
@@ -282,25 +283,26 @@ func (f *finder) wanted(service *corev1.Service) bool {
 	}
 }
 
-// port records the pod port that a Service port maps to.
-func (f *finder) port(c *carrier, service *corev1.Service, p *corev1.ServicePort, s *discoveryv1.EndpointSlice) {
-	if !tcp(&p.Protocol) {
-		return
-	}
+// portsOf returns the port that URLs name for a Service port, and the port that it maps to in the pods of s, if they expose it.
+func portsOf(service *corev1.Service, p *corev1.ServicePort, s *discoveryv1.EndpointSlice) (outside, inside int32, ok bool) {
 	i := slices.IndexFunc(s.Ports, func(q discoveryv1.EndpointPort) bool {
 		return q.Name != nil && *q.Name == p.Name && tcp(q.Protocol)
 	})
-	if i < 0 || s.Ports[i].Port == nil {
-		return // no pod in this slice exposes the port
-	}
-	number := *s.Ports[i].Port
-	if number < 1 || number > 65535 || number == c.sidecar {
-		return
+	if !tcp(&p.Protocol) || i < 0 || s.Ports[i].Port == nil {
+		return 0, 0, false
 	}
 	// A headless Service resolves directly to its pods, so URLs contain the pod's port and not the Service's.
-	outside := p.Port
-	if service.Spec.ClusterIP == corev1.ClusterIPNone {
-		outside = number
+	if outside, inside = p.Port, *s.Ports[i].Port; service.Spec.ClusterIP == corev1.ClusterIPNone {
+		outside = inside
+	}
+	return outside, inside, inside >= 1 && inside <= 65535
+}
+
+// port records the pod port that a Service port maps to.
+func (f *finder) port(c *carrier, service *corev1.Service, p *corev1.ServicePort, s *discoveryv1.EndpointSlice) {
+	outside, number, ok := portsOf(service, p, s)
+	if !ok || number == c.sidecar {
+		return
 	}
 	name := key(service.Namespace, service.Name) + ":" + strconv.Itoa(int(outside))
 	if was, twice := c.out.Ports[name]; twice && was != uint16(number) {

@@ -9,6 +9,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/sidestep-dev/sidestep/colocate"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/servers"
 )
 
 // These names identify the sidecar in a Pod.
@@ -52,6 +53,8 @@ type Objects struct {
 	Services []*corev1.Service
 	Slices   []*discoveryv1.EndpointSlice
 	Pods     []*corev1.Pod
+	// NoPods is set if Slices and Pods were not read.
+	NoPods bool
 }
 
 // Found is the result of Find. It is immutable and contains no Kubernetes types.
@@ -59,6 +62,8 @@ type Found struct {
 	// Map says which steps may be called in which pods. The zone of a pod, and of the process, is its
 	// node's zone.
 	Map *colocate.Map
+	// Servers lists the pods behind all Services, with or without a sidecar.
+	Servers []servers.Service
 	// Refusals explains why pods with a sidecar were left out of Map, and lists invalid annotations.
 	Refusals []Refusal
 

@@ -146,7 +146,7 @@ func FuzzWhatIsFoundIsTrue(f *testing.F) {
 }
 
 func reversed(o Objects) Objects {
-	out := Objects{slices.Clone(o.Services), slices.Clone(o.Slices), slices.Clone(o.Pods)}
+	out := Objects{Services: slices.Clone(o.Services), Slices: slices.Clone(o.Slices), Pods: slices.Clone(o.Pods)}
 	slices.Reverse(out.Services)
 	slices.Reverse(out.Slices)
 	slices.Reverse(out.Pods)

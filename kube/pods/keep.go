@@ -68,8 +68,10 @@ func keepService(object any) (any, error) {
 	if !ok {
 		return object, nil // tombstone of a deleted object
 	}
-	out := &corev1.Service{ObjectMeta: meta(&s.ObjectMeta, []string{ColocateAnnotation, PayloadAnnotation, StepsAnnotation}, []string{routeLabel, revisionLabel})}
+	out := &corev1.Service{ObjectMeta: meta(&s.ObjectMeta, []string{ColocateAnnotation, directAnnotation, PayloadAnnotation, StepsAnnotation}, []string{routeLabel, revisionLabel})}
 	out.Spec.Type, out.Spec.ClusterIP = s.Spec.Type, s.Spec.ClusterIP
+	out.Spec.SessionAffinity, out.Spec.InternalTrafficPolicy = s.Spec.SessionAffinity, s.Spec.InternalTrafficPolicy
+	out.Spec.TrafficDistribution = s.Spec.TrafficDistribution
 	if len(s.Spec.Selector) > 0 {
 		out.Spec.Selector = hasSelector
 	}
@@ -101,13 +103,14 @@ func keepSlice(object any) (any, error) {
 			Conditions: discoveryv1.EndpointConditions{Ready: e.Conditions.Ready, Terminating: e.Conditions.Terminating},
 			TargetRef:  &corev1.ObjectReference{Kind: t.Kind, Namespace: t.Namespace, Name: t.Name, UID: t.UID},
 			Zone:       e.Zone,
+			Hints:      e.Hints,
 		})
 	}
 	return out, nil
 }
 
-// keepPod is a cache transform that drops a Pod's unused fields. For a Pod without a sidecar, it keeps only the name and whether
-// the Pod is in a mesh.
+// keepPod is a cache transform that drops a Pod's unused fields. For a Pod without a sidecar, it keeps only the name, the weight,
+// and whether the Pod is in a mesh or on its host's network.
 func keepPod(object any) (any, error) {
 	p, ok := object.(*corev1.Pod)
 	if !ok {
@@ -115,7 +118,7 @@ func keepPod(object any) (any, error) {
 	}
 	c, native := sidecarOf(p)
 	if c == nil {
-		return keepMesh(p, &corev1.Pod{ObjectMeta: meta(&p.ObjectMeta, nil, nil)}), nil
+		return keepMesh(p, &corev1.Pod{ObjectMeta: meta(&p.ObjectMeta, []string{WeightAnnotation}, nil), Spec: corev1.PodSpec{HostNetwork: p.Spec.HostNetwork}}), nil
 	}
 	out := &corev1.Pod{ObjectMeta: meta(&p.ObjectMeta, []string{WeightAnnotation}, []string{revisionLabel})}
 	out.Spec.HostNetwork = p.Spec.HostNetwork

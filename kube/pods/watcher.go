@@ -119,7 +119,7 @@ func (w *Watcher) handler(kind string) toolscache.ResourceEventHandler {
 // set stores an object, or removes it for nil.
 func (w *Watcher) set(name string, o client.Object) {
 	if p, ok := o.(*corev1.Pod); ok {
-		if c, _ := sidecarOf(p); c == nil && !inMesh(p) {
+		if c, _ := sidecarOf(p); c == nil && !inMesh(p) && !p.Spec.HostNetwork && p.Annotations[WeightAnnotation] == "" {
 			o = nil // treat this irrelevant pod as deleted, in case it replaces a tracked pod of the same name
 		}
 	}
@@ -175,6 +175,7 @@ func (w *Watcher) find() {
 func (w *Watcher) objects() (o Objects) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	o.NoPods = w.NoPods
 	for _, k := range w.known {
 		switch k := k.(type) {
 		case *corev1.Service:

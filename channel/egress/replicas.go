@@ -1,0 +1,101 @@
+package egress
+
+import (
+	"context"
+	"net"
+	"net/url"
+	"strings"
+)
+
+// Origin identifies a service: the host and port of its URL, and Target.LimitKey.
+type Origin struct{ Host, Port, LimitKey string }
+
+// Origin returns the service that t belongs to. It has no Host if the URL is invalid.
+func (t *Target) Origin() (o Origin) {
+	if u, err := url.Parse(t.URL); err == nil {
+		o.Host, o.Port, _ = net.SplitHostPort(strings.ToLower(hostPort(u))) // cannot fail, as hostPort has just joined them
+	}
+	if o.Host = strings.TrimSuffix(o.Host, "."); t.LimitKey != forCalls {
+		o.LimitKey = t.LimitKey
+	}
+	return o
+}
+
+// Replicas are the pods behind one Origin. key is the event's partition key, and limit is Target.MaxInFlightPerPod.
+type Replicas interface {
+	// Len returns the number of pods.
+	Len() int
+	// Take reserves a pod without waiting. It returns nil if none can take a call now.
+	Take(key string, limit int) Replica
+	// Await reserves the first pod that becomes free. It returns ErrNoPod after at most PlaceWait without any pod.
+	Await(ctx context.Context, key string, limit int) (Replica, error)
+	// Present returns a channel that is closed once there is a pod, free or not.
+	Present() <-chan struct{}
+}
+
+// Replica is a Server that learns how its calls end. It speaks the URL's scheme. If its Address is "", it stands for the URL.
+type Replica interface {
+	Server
+	// Name returns the pod's name. The string never changes.
+	Name() *string
+	// Host replaces the URL's host in the Host header and in the check of the certificate, unless it is "".
+	Host() string
+	// End releases the Replica, in place of Done. No method may be called afterwards.
+	End(Health)
+}
+
+// Health is what a call shows about a Replica.
+type Health uint8
+
+// The values of Health.
+const (
+	HealthUnknown Health = iota // the call was cancelled, or failed on our side
+	Healthy
+	Overloaded // 429 or 503
+	Failing    // another 5xx, a timeout, or a broken answer
+	HungUp
+	Unreachable
+)
+
+// ErrNoPod means that a request under Target.MaxInFlightPerPod found no pod. It matches ErrNoPlace, and ErrDial, as nothing was sent.
+var ErrNoPod error = noPodError{}
+
+type noPodError struct{}
+
+func (noPodError) Error() string   { return ErrDial.Error() + ": waiting for a pod" }
+func (noPodError) Unwrap() []error { return []error{ErrNoPlace, ErrDial} }
+
+// route says how one request chooses its server. The zero value means the URL.
+type route struct {
+	direct   bool // ask Config.Direct
+	replicas Replicas
+	key      string
+	limit    int
+}
+
+// routeTo returns the route to e's pods, if they are known.
+func (c *Client) routeTo(e *endpoint, limit int) (w route) {
+	if c.Replicas == nil || e.proxied {
+		return w
+	}
+	if w.replicas = c.Replicas(e.origin, limit > 0); w.replicas != nil {
+		w.limit = limit
+		e.pool.limiter.atLeast(w.replicas.Len())
+	}
+	return w
+}
+
+// routeOf returns the route of an event.
+func (c *Client) routeOf(e *endpoint, r *Request) (w route) {
+	if r.PreferReply {
+		w = c.routeTo(e, r.Target.MaxInFlightPerPod)
+	} else if r.Quiet <= 0 {
+		w = c.routeTo(e, 0)
+	}
+	if w.replicas != nil {
+		w.key = r.Event.Get("partitionkey")
+		return w
+	}
+	// Requests with Once set cannot be resent, so they stay with a gateway, which remains reachable when a pod goes away.
+	return route{direct: c.Direct != nil && e.lean && (r.PreferReply || r.Quiet > 0) && !r.Once}
+}

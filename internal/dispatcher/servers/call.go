@@ -1,0 +1,138 @@
+package servers
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/colocate/balance"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// The first and the longest pause of a pod that fails, and between the dials to a pod that cannot be reached.
+const (
+	firstRest, maxRest     = 10 * time.Millisecond, time.Second
+	firstRedial, maxRedial = 100 * time.Millisecond, 2 * time.Second
+)
+
+// call is a pod that is reserved for one call. It implements egress.Replica.
+type call struct {
+	group   *Group
+	member  *member
+	pod     *Pod // member.Pod, readable without the lock
+	choice  balance.Choice
+	headers []event.Attribute
+}
+
+var calls = sync.Pool{New: func() any { return new(call) }}
+
+func (g *Group) begin(m *member, choice balance.Choice) *call {
+	m.calls++
+	c := calls.Get().(*call)
+	*c = call{group: g, member: m, pod: m.Pod, choice: choice}
+	return c
+}
+
+func (c *call) Name() *string              { return &c.pod.Name }
+func (c *call) Host() string               { return c.pod.Host }
+func (c *call) Headers() []event.Attribute { return c.headers }
+
+func (c *call) Address() string {
+	if c.member == &c.group.url {
+		return ""
+	}
+	return c.pod.Address
+}
+
+func (c *call) Done(lost bool) {
+	if lost {
+		c.End(egress.Unreachable)
+	} else {
+		c.End(egress.HealthUnknown)
+	}
+}
+
+func (c *call) End(h egress.Health) {
+	g, m, choice := c.group, c.member, c.choice
+	*c = call{}
+	calls.Put(c)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	m.calls--
+	if result := g.learn(m, h); m != &g.url {
+		choice.Done(balance.Outcome{Result: result})
+	}
+	g.serve()
+}
+
+// learn records what a call has shown about m, and returns what the balancer should count.
+func (g *Group) learn(m *member, h egress.Health) balance.Result {
+	switch {
+	case h == egress.HealthUnknown, m.gone:
+	case h == egress.Healthy:
+		m.failures = 0
+		return balance.Succeeded
+	case m.Probe != nil && (h == egress.Unreachable || h == egress.HungUp):
+		m.Probe.Lost()
+	case h == egress.Unreachable:
+		g.redial(m)
+	default:
+		m.failures++
+		if !slices.ContainsFunc(g.listed, func(other *member) bool { return other.failures == 0 && other.reachable() }) {
+			break
+		}
+		if g.rest(m); h != egress.Overloaded {
+			return balance.Failed
+		}
+	}
+	return balance.Abandoned
+}
+
+// rest leaves m out for a moment from its second failure in a row on. A pod that fails quickly looks idle, and would attract all
+// calls. The balancer does not prevent that alone, as it ejects at most half of the pods, and none that is merely overloaded.
+func (g *Group) rest(m *member) {
+	if m.resting || m.failures < 2 {
+		return
+	}
+	m.resting = true
+	time.AfterFunc(sleep.Doubled(firstRest, m.failures-2, maxRest), func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		m.resting = false
+		g.serve()
+	})
+}
+
+// redial leaves m out until it accepts a connection.
+func (g *Group) redial(m *member) {
+	if m.redial != nil {
+		return
+	}
+	ctx, stop := context.WithCancel(context.Background()) // it outlives the call, and ends when the pod is removed
+	m.redial = stop
+	address := m.Address
+	g.view.dialing.Go(func() {
+		for pauses := (sleep.Backoff{First: firstRedial, Max: maxRedial}); pauses.Wait(ctx); {
+			if c, err := g.view.dial(ctx, "tcp", address); err == nil {
+				c.Close()
+				break
+			}
+		}
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if ctx.Err() == nil {
+			m.stopDialing()
+			g.serve()
+		}
+	})
+}
+
+func (m *member) stopDialing() {
+	if m.redial != nil {
+		m.redial()
+		m.redial = nil
+	}
+}

@@ -1,0 +1,241 @@
+package servers
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/colocate/balance"
+)
+
+// Group is the pods behind one address, and the calls that wait for them. It implements egress.Replicas.
+type Group struct {
+	view    *View
+	set     *balance.Set
+	allowed func(id string) bool // g.allows, bound once so that a pick does not allocate
+	size    atomic.Int64
+
+	mu      sync.Mutex
+	listed  []*member
+	byID    map[string]*member // the listed pods, and former ones that still have calls
+	url     member             // stands in for pods that cannot be reached
+	alone   bool               // nothing is known but the URL
+	limit   int                // the limit that the newest waiting call has brought
+	waiting []*waiter
+	present chan struct{} // closed when a pod appears; nil if nobody waits for that
+	picking struct {      // the arguments of allows
+		limit  int
+		anyway bool
+	}
+}
+
+// member is the state of a pod in one Group. Group.mu guards it.
+type member struct {
+	*Pod
+	gone     bool
+	calls    int
+	failures int                // in a row
+	resting  bool               // see Group.rest
+	redial   context.CancelFunc // set while the pod accepts no connections
+}
+
+func (m *member) reachable() bool { return m.redial == nil && (m.Probe == nil || m.Probe.Usable()) }
+
+type waiter struct {
+	key     string
+	granted chan *call // capacity 1
+}
+
+// NewGroup returns a Group without pods. Update(nil) releases it.
+func (v *View) NewGroup() *Group {
+	g := &Group{view: v, set: v.Balancer.NewSet(), byID: map[string]*member{}, url: member{Pod: new(Pod)}}
+	g.allowed = g.allows
+	return g
+}
+
+// Update replaces the pods, which must have distinct IDs. The Group keeps the slice.
+func (g *Group) Update(pods []Pod) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.alone && slices.EqualFunc(g.listed, pods, func(m *member, p Pod) bool { return *m.Pod == p }) {
+		return
+	}
+	for _, m := range g.listed {
+		m.gone = true
+	}
+	g.alone, g.listed = false, make([]*member, len(pods))
+	replicas := make([]balance.Replica, len(pods))
+	for i, p := range pods {
+		m := g.byID[p.ID]
+		if m == nil {
+			m = new(member)
+		} else if m.Address != p.Address {
+			m.stopDialing()
+		}
+		m.Pod, m.gone = &pods[i], false
+		g.byID[p.ID], g.listed[i], replicas[i] = m, m, balance.Replica{ID: p.ID, Weight: p.Weight}
+	}
+	maps.DeleteFunc(g.byID, func(_ string, m *member) bool {
+		if m.gone {
+			m.stopDialing()
+		}
+		return m.gone && m.calls == 0
+	})
+	g.url.stopDialing()
+	g.url.gone = len(pods) == 0
+	g.size.Store(int64(len(pods)))
+	g.set.Update(replicas)
+	g.serve()
+}
+
+func (g *Group) isBusyAlone() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.alone && g.url.calls > 0
+}
+
+// Len implements egress.Replicas.
+func (g *Group) Len() int { return int(g.size.Load()) }
+
+// Take implements egress.Replicas.
+func (g *Group) Take(key string, limit int) egress.Replica { return g.TakeWith(key, limit, nil) }
+
+// TakeWith is like Take, for a call with extra headers.
+func (g *Group) TakeWith(key string, limit int, headers []event.Attribute) egress.Replica {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	c := g.take(key, limit)
+	if c == nil {
+		return nil
+	}
+	c.headers = headers
+	return c
+}
+
+// take reserves a pod. It takes one that is left out only if no pod is well, because trying is then better than waiting.
+func (g *Group) take(key string, limit int) *call {
+	g.picking.limit, g.picking.anyway = limit, false
+	choice, ok := g.set.PickAmong(key, g.allowed, false)
+	if !ok && !slices.ContainsFunc(g.listed, func(m *member) bool { return g.leftOut(m) == "" }) {
+		g.picking.anyway = true
+		choice, ok = g.set.PickAmong(key, g.allowed, true)
+	}
+	switch {
+	case ok:
+		return g.begin(g.byID[choice.Replica()], choice)
+	case g.url.calls < limit && g.urlStandsIn() && !slices.ContainsFunc(g.listed, func(m *member) bool { return m.calls+g.url.calls >= limit }):
+		return g.begin(&g.url, choice)
+	}
+	return nil
+}
+
+func (g *Group) allows(id string) bool {
+	m, p := g.byID[id], g.picking
+	return (p.limit == 0 || m.calls+g.url.calls < p.limit) && m.reachable() && (p.anyway || !m.resting)
+}
+
+func (g *Group) reachesPod() bool { return slices.ContainsFunc(g.listed, (*member).reachable) }
+
+func (g *Group) urlStandsIn() bool {
+	return (g.alone || len(g.listed) > 0) && g.url.reachable() && !g.reachesPod()
+}
+
+func (g *Group) hasPod() bool { return g.reachesPod() || g.urlStandsIn() }
+
+// serve gives free pods to the calls that have waited longest. Call it after each change that may free a pod.
+func (g *Group) serve() {
+	for len(g.waiting) > 0 {
+		c := g.take(g.waiting[0].key, g.limit)
+		if c == nil {
+			break
+		}
+		g.waiting[0].granted <- c
+		g.waiting[0], g.waiting = nil, g.waiting[1:]
+	}
+	if g.present != nil && g.hasPod() {
+		close(g.present)
+		g.present = nil
+	}
+}
+
+// Present implements egress.Replicas.
+func (g *Group) Present() <-chan struct{} {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.present == nil {
+		g.present = make(chan struct{})
+	}
+	defer g.serve()
+	return g.present
+}
+
+// Await implements egress.Replicas.
+func (g *Group) Await(ctx context.Context, key string, limit int) (egress.Replica, error) {
+	w := &waiter{key, make(chan *call, 1)}
+	g.mu.Lock()
+	g.limit, g.waiting = limit, append(g.waiting, w)
+	g.serve()
+	g.mu.Unlock()
+	for {
+		select {
+		case c := <-w.granted:
+			return c, nil
+		case <-ctx.Done():
+		case <-time.After(egress.PlaceWait): // nothing announces the end of an ejection
+		}
+		if err := g.recheck(w, context.Cause(ctx)); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// recheck takes w out of the queue and returns why, if its context has ended or there is no pod. A waiter that has a pod stays.
+func (g *Group) recheck(w *waiter, ended error) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.serve(); len(w.granted) > 0 || ended == nil && g.hasPod() {
+		return nil
+	}
+	g.waiting = slices.DeleteFunc(g.waiting, func(other *waiter) bool { return other == w })
+	return cmp.Or(ended, egress.ErrNoPod)
+}
+
+// State is a pod as operators see it. Calls and Rate cover all of the pod's steps.
+type State struct {
+	Name    string
+	Calls   int
+	Rate    float64
+	LeftOut string // why the pod gets no calls, or ""
+}
+
+func (g *Group) leftOut(m *member) string {
+	switch {
+	case !m.reachable():
+		return "it cannot be reached"
+	case g.set.Ejected(m.ID):
+		return "it failed again and again"
+	case m.resting:
+		return "its last calls failed"
+	}
+	return ""
+}
+
+func (g *Group) describe() Description {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	d := Description{Chosen: !g.alone}
+	for _, m := range g.listed {
+		calls, rate := g.set.Activity(m.ID)
+		d.Pods = append(d.Pods, State{m.Name, max(calls, m.calls), rate, g.leftOut(m)})
+	}
+	if len(g.listed) > 0 && g.urlStandsIn() {
+		d.ByURL = "none of its pods can be reached"
+	}
+	return d
+}

@@ -1,0 +1,209 @@
+package servers
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/url"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/colocate/balance"
+)
+
+// Service is one port of a Service. It must not change once a View has it.
+type Service struct {
+	// Origins are the names of the Service, the usual one first. With ByURL, an Origin that has only a Host covers all ports.
+	Origins []egress.Origin
+	Pods    []Pod
+	// ByURL, unless empty, is why the pods must not be chosen.
+	ByURL string
+}
+
+// Pod is a server behind an address.
+type Pod struct {
+	// ID is shared by all Services and chains that the pod serves. Name is for people.
+	ID, Name string
+	// Address and Host are those of egress.Replica.
+	Address, Host string
+	Weight        int
+	// Probe is set if the pod's owner finds out whether it can be reached.
+	Probe Probe
+}
+
+// Probe knows whether a pod can be reached. Its methods must not block.
+type Probe interface {
+	Usable() bool
+	// Lost reports that the pod could not be reached, or hung up.
+	Lost()
+}
+
+// Route is how a Knative Service is called: at the servers of its revisions, or by its URL for a reason.
+type Route struct {
+	Groups []*Group
+	ByURL  string
+}
+
+// View knows the servers behind all addresses. It is safe for concurrent use.
+type View struct {
+	// Balancer has the load of all pods.
+	Balancer *balance.Balancer
+
+	dial    func(ctx context.Context, network, address string) (net.Conn, error)
+	dialing sync.WaitGroup
+	off     atomic.Bool
+
+	mu     sync.RWMutex
+	groups map[egress.Origin]*Group
+	byURL  map[egress.Origin]string
+	routes map[string]Route
+}
+
+// NewView returns an empty View. The caller must Close it if it calls Set or Replicas.
+func NewView(logger *slog.Logger) *View {
+	b, _ := balance.New(balance.Config{Ejected: func(id string, d time.Duration) { // the defaults are valid
+		logger.Warn("a pod failed again and again; it is left out", "pod", id, "for", d)
+	}})
+	return &View{Balancer: b, dial: (&net.Dialer{Timeout: 5 * time.Second}).DialContext, groups: map[egress.Origin]*Group{}}
+}
+
+// Close forgets all Services, and waits for the View's goroutines.
+func (v *View) Close() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, g := range v.groups {
+		g.Update(nil)
+	}
+	v.dialing.Wait()
+}
+
+// Use sets how pods are chosen. With off, the Services of Set are called by their URLs.
+func (v *View) Use(p balance.Policy, off bool) error {
+	v.off.Store(off)
+	return v.Balancer.SetPolicy(p)
+}
+
+// Set replaces the Services. Pods that remain keep their state. Of two Services with one Origin, the first counts.
+func (v *View) Set(all []Service) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	old := v.groups
+	v.groups, v.byURL = make(map[egress.Origin]*Group, len(old)), map[egress.Origin]string{}
+	for _, s := range all {
+		if first := s.Origins[0]; s.ByURL != "" {
+			for _, o := range s.Origins {
+				v.byURL[o] = s.ByURL
+			}
+		} else if v.groups[first] == nil {
+			g := old[first]
+			if g == nil {
+				g = v.groupAt(first)
+			}
+			g.Update(s.Pods)
+			for _, o := range s.Origins {
+				v.groups[o] = g
+			}
+		}
+	}
+	for o, g := range old {
+		if now, why := v.find(o); now == nil && why == "" && g.isBusyAlone() {
+			v.groups[o] = g
+		} else if now != g {
+			g.Update(nil)
+		}
+	}
+}
+
+// SetRoutes replaces the Knative Services that Describe knows, keyed by host.
+func (v *View) SetRoutes(all map[string]Route) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.routes = all
+}
+
+func (v *View) groupAt(o egress.Origin) *Group {
+	g := v.NewGroup()
+	g.url.Address = net.JoinHostPort(o.Host, o.Port)
+	return g
+}
+
+// find returns the pods at o, or the reason why its URL is called, or neither if o is unknown. v.mu must be held.
+func (v *View) find(o egress.Origin) (*Group, string) {
+	if g := v.groups[o]; g != nil {
+		return g, ""
+	}
+	if why := cmp.Or(v.byURL[o], v.byURL[egress.Origin{Host: o.Host}]); why != "" || o.LimitKey == "" {
+		return nil, why
+	}
+	return v.find(egress.Origin{Host: o.Host, Port: o.Port})
+}
+
+// Replicas implements egress.Config.Replicas. Under a limit, an unknown origin counts as one pod. That also keeps the limit while
+// the table already has a Service that the View has not heard of.
+func (v *View) Replicas(o egress.Origin, limited bool) egress.Replicas {
+	if v.off.Load() {
+		return nil
+	}
+	v.mu.RLock()
+	g, why := v.find(o)
+	v.mu.RUnlock()
+	if g == nil && why == "" && limited {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		if g = v.groups[o]; g == nil {
+			g = v.groupAt(o)
+			g.alone, v.groups[o] = true, g
+		}
+	}
+	if g == nil {
+		return nil // a nil interface, not a nil *Group
+	}
+	return g
+}
+
+// Description says how a target is called.
+type Description struct {
+	// Chosen is set if Sidestep chooses among Pods, even if there is none. ByURL is why the URL is called, unless the target is
+	// simply a single server.
+	Chosen bool
+	ByURL  string
+	Pods   []State
+}
+
+// Describe returns how t is called now.
+func (v *View) Describe(t *egress.Target) Description {
+	o := t.Origin()
+	v.mu.RLock()
+	g, why := v.find(o)
+	route, knative := v.routes[o.Host]
+	v.mu.RUnlock()
+	switch {
+	case !knative && g == nil && (why != "" || t.MaxInFlightPerPod == 0):
+		return Description{ByURL: why}
+	case isProxied(t.URL):
+		return Description{ByURL: "HTTP_PROXY or HTTPS_PROXY covers it; add it to NO_PROXY"}
+	case knative:
+		d := Description{Chosen: route.ByURL == "", ByURL: route.ByURL}
+		for _, g := range route.Groups {
+			d.Pods = append(d.Pods, g.describe().Pods...)
+		}
+		return d
+	case v.off.Load():
+		return Description{ByURL: "dispatch.choosePods is false"}
+	case g == nil:
+		return Description{}
+	}
+	return g.describe()
+}
+
+func isProxied(address string) bool {
+	u, err := url.Parse(address)
+	if err == nil {
+		u, err = http.ProxyFromEnvironment(&http.Request{URL: u})
+	}
+	return u != nil || err != nil
+}

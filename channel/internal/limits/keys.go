@@ -50,6 +50,7 @@ type key struct {
 	caller          unique.Handle[string] // the namespace that the key is charged to
 	waiters         []waiter
 	sent, paused    moment // when the last call was sent, and when the pause ends; 0 means never
+	inherited       moment // when the key was taken over from another process, or 0: see Limiter.Enqueue
 	permits, unsent int32
 	// gate is a lock that a call holds while it waits to be sent. Only one call per key can thus compete for a server's slots,
 	// which makes the keys share them fairly.
@@ -105,7 +106,7 @@ func (l *limit) key(hash uint64, caller string) *key {
 		k := &key{hash: hash, caller: unique.Make(caller), at: -1}
 		// This key's earlier calls may have gone through a shared overflow queue, so start from that queue's send time and pause.
 		if shared := cmp.Or(l.keys[hash%overflowKeys], l.keys[lastKey]); shared != nil {
-			k.sent, k.paused = shared.sent, shared.paused
+			k.sent, k.paused, k.inherited = shared.sent, shared.paused, shared.inherited
 		}
 		l.keys[hash] = k
 		l.lim.count(k, 1)
@@ -146,6 +147,9 @@ func (l *limit) interval() time.Duration {
 
 // next returns when the next call of a key may be sent.
 func (l *limit) next(k *key) moment {
+	if k.sent == 0 && k.inherited != 0 {
+		return max(k.inherited+min(l.interval(), maxInheritedPause), k.paused)
+	}
 	if k.sent == 0 {
 		return k.paused
 	}

@@ -163,7 +163,7 @@ func (lim *Limiter) Enqueue(queue Queue, o Owner, r Ref, since time.Time, inheri
 	defer lim.mu.Unlock()
 	l, k := lim.find(queue)
 	if inherited && k.sent == 0 && len(k.waiters) == 0 {
-		k.paused = max(k.paused, lim.now()+min(l.interval(), maxInheritedPause))
+		k.inherited = lim.now()
 	}
 	if !queue.Paused.IsZero() {
 		k.paused = max(k.paused, lim.now()+time.Until(queue.Paused))

@@ -114,6 +114,16 @@ func TestWhichTimesHaveRuns(t *testing.T) {
 			s.run(45, 46)
 			s.run(47, 51)
 		}, []int{40, 50}},
+		"a resumed workflow makes up only its latest time": {func(s *site) {
+			scheduler, paused := New(slog.New(slog.DiscardHandler)), s.table()
+			scheduler.Use(s.table())
+			paused.Channels[0].Subscriptions[0].Paused = true
+			s.dispatch(1, 41, func(ctx context.Context, d *channel.Dispatcher) {
+				must(d.Apply(paused))
+				time.AfterFunc(34*time.Minute, func() { must(d.Apply(s.table())) })
+				scheduler.Run(ctx, d)
+			})
+		}, []int{30, 40}},
 		"a time is made up for an hour": {func(s *site) {
 			s.define("a", "", "cron: '0 3 * * *'", quick)
 			s.run(0, 1)

@@ -37,11 +37,12 @@ func (v *version) log() string { return v.namespace + "/" + v.name }
 type Scheduler struct {
 	logger *slog.Logger
 	edited chan map[string]version // passes the latest versions, keyed by log name, from Use to Run
+	paused func(uid string) bool
 }
 
 // New creates a Scheduler without schedules.
 func New(logger *slog.Logger) *Scheduler {
-	return &Scheduler{logger: logger, edited: make(chan map[string]version, 1)}
+	return &Scheduler{logger: logger, edited: make(chan map[string]version, 1), paused: func(string) bool { return false }}
 }
 
 // Use replaces the schedules with those of a newly applied table. It must not be called concurrently.
@@ -61,6 +62,7 @@ func (s *Scheduler) Use(t *channel.Table) {
 
 var (
 	errEdited  = errors.New("the workflow was edited")
+	errPaused  = errors.New("the workflow is paused")
 	errRemoved = fmt.Errorf("%w: it is removed", errEdited)
 )
 
@@ -69,6 +71,7 @@ type follower struct {
 	version
 	schedule workflow.Schedule
 	engine   engine
+	paused   func(uid string) bool
 	notes    *claimcheck.Checkroom // nil if there is no payload store
 	logger   *slog.Logger
 	stop     context.CancelCauseFunc
@@ -82,6 +85,11 @@ func (s *Scheduler) Run(ctx context.Context, d *channel.Dispatcher) {
 	var notes *claimcheck.Checkroom
 	if d.Claims != nil {
 		notes = d.Claims.Room()
+	}
+	s.paused = func(uid string) bool {
+		v := d.Hold()
+		defer v.Release()
+		return v.Step(uid) != nil && v.Step(uid).Paused
 	}
 	s.run(ctx, d, notes)
 }
@@ -111,7 +119,7 @@ func (s *Scheduler) run(ctx context.Context, e engine, notes *claimcheck.Checkro
 				continue
 			}
 			current, stop := context.WithCancelCause(ctx)
-			f := &follower{version: v, engine: e, notes: notes, logger: s.logger.With("workflow", log), stop: stop, handled: make(chan time.Time, 1)}
+			f := &follower{version: v, engine: e, paused: s.paused, notes: notes, logger: s.logger.With("workflow", log), stop: stop, handled: make(chan time.Time, 1)}
 			followers[log] = f
 			following.Go(func() { f.handled <- f.takeOver(current, former) })
 		}

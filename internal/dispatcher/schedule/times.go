@@ -46,6 +46,9 @@ func (f *follower) followTimes(ctx context.Context, since time.Time) (handled ti
 }
 
 func (f *follower) startOrSkip(ctx context.Context, due time.Time) (err error) {
+	if f.paused(f.uid) {
+		return errPaused // store nothing, or all the times of the pause would run at once after it
+	}
 	next, overlaps := f.schedule.Next(due), false
 	if f.schedule.SkipsOverlap {
 		if overlaps, err = f.lasts(ctx, due); err != nil {
@@ -64,6 +67,7 @@ func (f *follower) startOrSkip(ctx context.Context, due time.Time) (err error) {
 // follow starts a run at each due time after the given time. A run that cannot be stored is retried until the next run is due.
 func follow(ctx context.Context, logger *slog.Logger, since time.Time, next func(time.Time) time.Time, start func(due time.Time) error) (handled time.Time) {
 	var failed time.Time
+	var err error
 	for due := next(since); !due.IsZero(); {
 		if now := time.Now(); ctx.Err() != nil && now.Before(due) {
 			return now
@@ -81,18 +85,19 @@ func follow(ctx context.Context, logger *slog.Logger, since time.Time, next func
 		for later := next(due); !later.IsZero() && !later.After(time.Now()); later = next(due) {
 			due, skipped = later, skipped+1
 		}
-		if skipped > 0 {
+		if skipped > 0 && errors.Is(err, errPaused) {
+			logger.Info("a scheduled run is skipped, as the workflow is paused", "due", first)
+		} else if skipped > 0 {
 			logger.Error("scheduled runs are skipped, as a later one is due", "runs", skipped, "first", first)
 		}
-		err := start(due)
-		if err == nil {
+		if err = start(due); err == nil {
 			due = next(due)
 			continue
 		}
-		if !failed.Equal(due) {
+		if !failed.Equal(due) && !errors.Is(err, errPaused) {
 			logger.Warn("a scheduled run cannot be stored, and is tried again until the next one is due", "due", due, "error", err)
+			failed = due
 		}
-		failed = due
 		sleep.For(ctx, time.Second)
 	}
 	return time.Time{}

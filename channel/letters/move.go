@@ -17,7 +17,7 @@ import (
 // step that flow.Step.Home returns, and retained events to the flow's first step.
 func (st *Store) Move(s *flow.Step) {
 	l := &letterLog{name: sidelog.Name(s, sidelog.DeadLetters), channel: s.Channel.LogName(), sub: s.Subscription, step: s}
-	err := st.Sides.Carry(st.Fetching, l.name, records.Options{AtOnce: lettersAtOnce}, func(_ context.Context, rec *backend.Delivery) error {
+	err := st.Sides.Carry(st.Fetching, l.name, records.Options{AtOnce: lettersAtOnce, ByKey: s.Channel.Ordered}, func(_ context.Context, rec *backend.Delivery) error {
 		run, _ := flow.StoredRun(&rec.Record)
 		to, steps, way := s.Home(flow.RecordedSteps(&rec.Record), run.Way)
 		if to == s {

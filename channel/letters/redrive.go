@@ -22,7 +22,8 @@ import (
 //	<log>//<uid>/dead-letters --> publish to <log>//<uid>/retry-redriven --> ack in dead-letters
 //
 // The event is always in one of the two side logs, and briefly in both. A crash at that moment leaves a dead letter that may be
-// redriven a second time. The engine reads retry-redriven like any other side log of waiting events.
+// redriven a second time. The engine reads retry-redriven like any other side log of waiting events. On an ordered channel, an
+// event with a key goes to the end of its key's queue instead.
 
 // lettersAtOnce limits how many events are moved between side logs concurrently.
 const lettersAtOnce = 256
@@ -34,15 +35,19 @@ const lettersAtOnce = 256
 // Redrive returns when all letters have been examined. If an error occurs or ctx ends, it finishes the letters in flight, leaves
 // the rest unchanged, and returns the error. report is called for each letter, never concurrently.
 func (st *Store) Redrive(ctx context.Context, c LetterChoice, rate float64, report func(LetterProgress)) error {
-	act := func(l *letterLog, rec *backend.Delivery, letter *Letter) error {
-		return st.sendAgain(l, rec, *letter, &c)
+	all := &clearing{choice: c, pace: paceOf(rate), progress: progressReporter{report: report}, ending: flow.Redriven}
+	all.act = func(l *letterLog, rec *backend.Delivery, letter *Letter) error {
+		return st.sendAgain(l, rec, *letter, &c, &all.late)
 	}
-	return st.clear(ctx, &clearing{choice: c, pace: paceOf(rate), progress: progressReporter{report: report}, ending: flow.Redriven, act: act})
+	return st.clear(ctx, all)
 }
 
 // DropLetters deletes stored dead letters. It reports progress and errors like Redrive.
 func (st *Store) DropLetters(ctx context.Context, c LetterChoice, report func(LetterProgress)) error {
-	return st.clear(ctx, &clearing{choice: c, pace: paceOf(0), progress: progressReporter{report: report}, ending: flow.Discarded, act: func(*letterLog, *backend.Delivery, *Letter) error {
+	return st.clear(ctx, &clearing{choice: c, pace: paceOf(0), progress: progressReporter{report: report}, ending: flow.Discarded, act: func(l *letterLog, _ *backend.Delivery, letter *Letter) error {
+		if engine, ok := st.Engine.(dropper); ok && l.step != nil && letter.Event != nil && !letter.Answered {
+			engine.Dropped(l.step, letter.Event)
+		}
 		return nil
 	}})
 }
@@ -55,6 +60,7 @@ type clearing struct {
 	act      func(l *letterLog, rec *backend.Delivery, letter *Letter) error
 	ending   flow.Ending
 	progress progressReporter
+	late     lateBranches // of the current log
 }
 
 func (st *Store) clear(ctx context.Context, c *clearing) error {
@@ -97,18 +103,24 @@ func (st *Store) clear(ctx context.Context, c *clearing) error {
 // limit. A limit of 0 means no limit.
 func (st *Store) clearLog(ctx context.Context, c *clearing, l *letterLog, count int64, limit int) (chosen int, _ error) {
 	o := records.Options{AtOnce: lettersAtOnce, Most: count}
-	if c.choice.Fits != nil || l.called != nil || l.chooses != nil || limit > 0 {
+	redrives := c.ending == flow.Redriven && l.step != nil
+	joins := redrives && l.step.Join != nil && l.step.IsBranch()
+	o.ByKey, c.late = redrives && l.step.Channel.Ordered, lateBranches{}
+	if joins || c.choice.Fits != nil || l.called != nil || l.chooses != nil || limit > 0 {
 		o.Only = make(map[backend.Position]bool)
-		looked := int64(0)
+		looked, previous := int64(0), backend.Position{}
 		for rec, err := range records.All(ctx, st.Backend, l.name, backend.Position{}) {
 			if err != nil {
 				return 0, err
 			}
 			if letter := st.letterOf(rec, l); l.has(&c.choice, &letter) {
-				o.Only[rec.Position()] = true
+				if o.Only[rec.Position()] = true; joins && c.late.add(&letter, previous, rec.Position()) {
+					o.AtOnce = 0 // a late answer may be removed only once the joined event before it is stored
+				}
 			} else {
 				c.progress.note(func(p *LetterProgress) { p.Looked++ })
 			}
+			previous = rec.Position()
 			if looked++; looked == count || len(o.Only) == limit && limit > 0 {
 				break
 			}
@@ -143,7 +155,11 @@ func (st *Store) clearLetter(c *clearing, l *letterLog, rec *backend.Delivery) e
 			end.For = letter.For.Subscription
 		}
 		st.Observer.End(&end)
-		st.record(l.step, rec, c.ending, began)
+		if c.late.joined[rec.Position()] {
+			st.record(l.step, rec, flow.Completed, began)
+		} else {
+			st.record(l.step, rec, c.ending, began)
+		}
 	case errors.Is(err, errStays), errors.Is(err, event.ErrPayloadGone), errors.Is(err, backend.ErrTooLarge):
 		c.progress.note(func(p *LetterProgress) {
 			p.Looked, p.Failed = p.Looked+1, p.Failed+1
@@ -159,6 +175,16 @@ func (st *Store) clearLetter(c *clearing, l *letterLog, rec *backend.Delivery) e
 // canceller detects cancelled runs. It is an optional extension of Engine, because a new Engine method would break the released API.
 type canceller interface {
 	IsCancelled(s *flow.Step, e *event.Event) bool
+}
+
+// dropper is an optional Engine extension that deletes the files of a dropped run.
+type dropper interface {
+	Dropped(s *flow.Step, e *event.Event)
+}
+
+// queuer is an optional Engine extension that chooses the side log for a redriven record, and prepares the record for it.
+type queuer interface {
+	QueueRedriven(s *flow.Step, r *backend.Record) (purpose string)
 }
 
 // renewer is an optional Engine extension that switches a run to its workflow's newest definition.
@@ -194,8 +220,10 @@ func (st *Store) record(s *flow.Step, rec *backend.Delivery, how flow.Ending, at
 var errStays = errors.New("it stays among the dead letters")
 
 // sendAgain publishes a dead letter to its subscription's redrive log.
-func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c *LetterChoice) (err error) {
+func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c *LetterChoice, late *lateBranches) (err error) {
 	switch {
+	case late.joined[rec.Position()]:
+		return nil
 	case l.step == nil:
 		return fmt.Errorf("%w: its subscription is gone; make it again, with the same name", errStays)
 	case letter.Event == nil:
@@ -214,7 +242,11 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 			return fmt.Errorf("%w: %w", errStays, err)
 		}
 	}
-	r, err := st.revived(st.Working, l, &rec.Record, &letter)
+	added, err := st.addLate(l, rec.Position(), &letter, late)
+	if err != nil {
+		return err
+	}
+	r, err := st.revived(st.Working, l, &rec.Record, &letter, added != nil)
 	if err != nil {
 		return err
 	}
@@ -226,8 +258,15 @@ func (st *Store) sendAgain(l *letterLog, rec *backend.Delivery, letter Letter, c
 	if engine, ok := st.Engine.(reopener); ok && !letter.InJoin {
 		undo = engine.Reopen(st.Working, letter.Event)
 	}
-	if err = st.enterAgain(l.step, &r); err != nil {
+	purpose := sidelog.Redriven
+	if engine, ok := st.Engine.(queuer); ok {
+		purpose = engine.QueueRedriven(l.step, &r)
+	}
+	if err = st.publish(l.step, purpose, &r); err != nil {
 		undo()
+	}
+	for _, at := range added {
+		late.joined[at] = err == nil
 	}
 	return err
 }
@@ -256,16 +295,20 @@ const (
 
 // enterAgain publishes a record to a step's redrive log, bypassing the channel's log.
 func (st *Store) enterAgain(s *flow.Step, r *backend.Record) error {
+	return st.publish(s, sidelog.Redriven, r)
+}
+
+func (st *Store) publish(s *flow.Step, purpose string, r *backend.Record) error {
 	for end := time.Now().Add(storeHorizon); ; {
-		err := st.Sides.Publish(st.Working, s, sidelog.Redriven, r)
+		err := st.Sides.Publish(st.Working, s, purpose, r)
 		if !backend.Transient(err) || time.Now().After(end) || !sleep.For(st.Working, storePause) {
 			return err
 		}
 	}
 }
 
-// revived returns the record with which a dead letter resumes at the point where it failed.
-func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record, letter *Letter) (backend.Record, error) {
+// revived returns the record with which a dead letter resumes at the point where it failed. Set rejoined if addLate has changed it.
+func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record, letter *Letter, rejoined bool) (backend.Record, error) {
 	e := letter.redriven(egress.Revive(letter.Event))
 	if !letter.Answered {
 		return st.letterRecord(ctx, l, e)
@@ -274,6 +317,9 @@ func (st *Store) revived(ctx context.Context, l *letterLog, kept *backend.Record
 	reply, err := st.Codec.Decode(&rec, l.channel)
 	if err != nil {
 		return backend.Record{}, fmt.Errorf("%w: the step's answer cannot be read: %w", errStays, err)
+	}
+	if rejoined {
+		reply = flow.ContextOf(reply).On(e)
 	}
 	answer, err := st.letterRecord(ctx, l, letter.redriven(reply))
 	if err != nil {

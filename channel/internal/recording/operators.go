@@ -61,6 +61,9 @@ func (recorder *Recorder) LetterLeft(s *flow.Step, e *event.Event, kept time.Tim
 		case flow.Redriven:
 			p.Add("", history.Step{Kind: history.Redriven, At: at})
 			p.setStatus(history.Unfinished, seqOfDeath(kept)+1)
+		case flow.Completed: // a late branch, which goes on within its join's event
+			p.Add("", history.Step{Kind: history.Redriven, At: at})
+			p.setStatus(history.Completed, seqEnded)
 		case flow.Forgotten:
 			p.drop(history.Expired, nil)
 		default:

@@ -370,3 +370,28 @@ func TestJoin_DistinguishesItsOwnJoinedEventsFromLookalikes(t *testing.T) {
 		})
 	})
 }
+
+func TestJoin_ARedriveUnitesLateBranchesWithTheirJoin(t *testing.T) {
+	for _, size := range []int{1, 2 * Threshold} {
+		Bubble(t, fmt.Sprint(size), func(t *testing.T) {
+			w := NewPayloadWorld(t)
+			defer w.Stop()
+			for i, name := range []string{"b0", "b1", "b2"} {
+				w.World.Step("http://"+name, After(time.Duration(i)*2*time.Minute, Reply(func(*event.Event) *event.Event {
+					return InputOf(name, `"`+strings.Repeat("x", size)+`"`)
+				})))
+			}
+			var got [][]byte
+			w.Step("http://reply", Keeping(&got))
+			w.Apply(Joining(3, &join.Spec{Within: time.Minute})...)
+			w.Publish("p", NewEvent("1"))
+			w.Sleep(time.Hour)
+			w.RedriveAll()
+			w.Sleep(time.Minute)
+			if len(got) != 1 || strings.Count(string(got[0]), `"arrived"`) != 3 || w.Called("http://reply")[0].Event.Get(join.CompleteAttribute) != "true" {
+				t.Errorf("the reply has got %.300s, want one complete event", got)
+			}
+			w.WantLetters()
+		})
+	}
+}

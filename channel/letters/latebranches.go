@@ -1,0 +1,130 @@
+package letters
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/backend/records"
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/join"
+)
+
+// A join whose time is up leaves a dead letter with the parts that it had, and one more for each branch that answers later. They
+// are all joined events in one log. A redrive fills the gaps of the first with the parts of the others.
+
+// maxRejoined limits the data of the letters that become one event, because it is held in memory.
+const maxRejoined = 16 << 20
+
+// lateBranches indexes the chosen dead letters of late branches in one log.
+type lateBranches struct {
+	of     map[string][]lateLetter   // by the key of their join
+	joined map[backend.Position]bool // the letters that have gone on within another
+}
+
+// lateLetter has the positions of a letter and of the one before it, because a log can only be read after a position.
+type lateLetter struct{ previous, at backend.Position }
+
+// joinKey returns the key of the incomplete join that l comes from, or "".
+func (l *Letter) joinKey() string {
+	if l.Event == nil || flow.ContextIn(l.Event).Joined != l.ID {
+		return ""
+	}
+	return flow.RunOf(l.Event).LastWait
+}
+
+// add indexes l if it is the answer of a late branch, and reports whether it is.
+func (b *lateBranches) add(l *Letter, previous, at backend.Position) bool {
+	key := l.joinKey()
+	if key == "" || !strings.HasSuffix(l.Reason, "came after its join had ended") { // see join.IncompleteError
+		return false
+	}
+	if b.of == nil {
+		b.of, b.joined = map[string][]lateLetter{}, map[backend.Position]bool{}
+	}
+	b.of[key] = append(b.of[key], lateLetter{previous, at})
+	return true
+}
+
+// addLate adds the late answers of its join to the letter at the given position, and returns the positions of their letters.
+func (st *Store) addLate(l *letterLog, at backend.Position, letter *Letter, late *lateBranches) (added []backend.Position, _ error) {
+	others, room := late.of[letter.joinKey()], int64(maxRejoined)
+	if len(others) == 0 {
+		return nil, nil
+	}
+	parts, err := st.partsOf(letter.Event, &room)
+	if parts == nil {
+		return nil, err
+	}
+	for _, other := range others {
+		var more []joinedPart
+		for rec, err := range records.All(st.Working, st.Backend, l.name, other.previous) {
+			if err == nil && rec.Position() == other.at && other.at.Offset > at.Offset && !late.joined[other.at] {
+				more, err = st.partsOf(st.letterOf(rec, l).Event, &room)
+			}
+			if err != nil {
+				return nil, err
+			}
+			break
+		}
+		if len(more) != len(parts) {
+			continue
+		}
+		for i, p := range more {
+			if p.outcome != join.Missing && parts[i].outcome != join.Arrived {
+				parts[i] = p
+			}
+		}
+		added = append(added, other.at)
+	}
+	if added == nil {
+		return nil, nil
+	}
+	texts, complete := make([][]byte, len(parts)), true
+	for i, p := range parts {
+		texts[i], complete = p.text, complete && p.outcome != join.Missing
+	}
+	e := *letter.Event.With(event.Attribute{Name: join.CompleteAttribute, Value: strconv.FormatBool(complete)})
+	e.Payload, e.Data = nil, slices.Concat([]byte(`{"parts":[`), bytes.Join(texts, []byte(",")), []byte("]}"))
+	letter.Event, err = st.Codec.Claims.Rehome(st.Working, l.step.Channel, &e, nil)
+	return added, err
+}
+
+// joinedPart is an entry in the data of a joined event.
+type joinedPart struct {
+	text    []byte
+	outcome join.Outcome
+}
+
+func (p *joinedPart) UnmarshalJSON(text []byte) error {
+	var head struct{ Outcome join.Outcome }
+	err := json.Unmarshal(text, &head)
+	p.text, p.outcome = bytes.Clone(text), head.Outcome
+	return err
+}
+
+// partsOf reads a joined event, and subtracts its size from room. It returns no parts if the data is too large or lost.
+func (st *Store) partsOf(e *event.Event, room *int64) (_ []joinedPart, err error) {
+	if *room -= e.Size(); *room < 0 {
+		return nil, nil
+	}
+	from := io.NopCloser(bytes.NewReader(e.Data))
+	if e.Payload != nil {
+		from, err = e.Payload.Open(st.Working)
+	}
+	var whole struct{ Parts []joinedPart }
+	if err == nil {
+		defer from.Close()
+		err = json.NewDecoder(from).Decode(&whole)
+	}
+	if errors.Is(err, event.ErrPayloadUnavailable) {
+		return nil, err
+	}
+	return whole.Parts, nil
+}

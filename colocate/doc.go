@@ -16,7 +16,8 @@
 //
 // The caller supplies a [Map] that says which steps share a pod. A pod becomes usable after a successful handshake with its
 // sidecar, and stays so until a request to it fails. Without a usable pod, the engine calls the steps at their own addresses. A
-// single step is also called directly, since a sidecar would only add a request, unless a busy pod has handed the event back.
+// single step is also called directly, since a sidecar would only add a request, unless a busy pod has handed the event back, or the
+// pod is a [Pod.StandIn].
 //
 // # Goroutines
 //

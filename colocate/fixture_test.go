@@ -310,6 +310,9 @@ func (w *fixture) Hop(h *channel.Hop) {
 		where = "plain"
 	}
 	line := fmt.Sprint(h.Leg, " ", h.Subscription.Name, " ", where, " ", h.Travel, " ", h.Result.Status)
+	if h.Reference {
+		line += " by reference"
+	}
 	if h.Spilled != channel.NoSpill {
 		line += " after " + h.Spilled.String()
 	}

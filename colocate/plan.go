@@ -26,6 +26,7 @@ type plan struct {
 	calls      []call        // the chain's steps, up to the first that matches no Service
 	chooses    bool          // whether each step's response selects the next step, as with a Broker's Triggers
 	runs       []run         // sorted longest first
+	standIn    *pod          // the stand-in of the first step, if any, even if it is not usable
 	alone      atomic.Int32  // consecutive requests in which only one step ran in the pod
 	skipped    atomic.Uint32 // events since the field alone reached aloneRuns; used to retry the sidecar now and then
 	maxSteps   atomic.Int32  // number of steps that fit in a routing slip; 0 until a slip has turned out too large
@@ -45,15 +46,16 @@ type run struct {
 	calls []call
 	set   *set
 	// holders[i] is the set of pods that can take over if a sidecar stops the chain before calls[i].
-	holders  []*set
-	keys     []string // keys[n-1] is the signer's cache key for a slip of n steps
-	keySteps string   // the calls, encoded for wire.KeysHeader
+	holders   []*set
+	keys      []string // keys[n-1] is the signer's cache key for a slip of n steps
+	httpLinks bool     // whether a step needs wire.Handshake.HTTPLinks
+	keySteps  string   // the calls, encoded for wire.KeysHeader
 }
 
 // Holds implements channel.PodPlanner.
 func (p *Pods) Holds(c *channel.Chain, attemptTimeout time.Duration) bool {
 	l := p.plan(c, attemptTimeout)
-	return len(l.runs) > 0 && len(l.runs[0].calls) > 1
+	return l.standIn != nil || len(l.runs) > 0 && len(l.runs[0].calls) > 1
 }
 
 // plan returns the chain's cached plan, or builds a new one.
@@ -67,6 +69,11 @@ func (p *Pods) plan(c *channel.Chain, timeout time.Duration) *plan {
 	if len(l.calls) > 0 {
 		p.wakeOnDemand(x, l)
 		l.findRuns(x)
+		for _, d := range slices.Concat(x.holders[l.calls[0].service], x.sleeping[l.calls[0].service]) {
+			if d.StandIn {
+				l.standIn = d
+			}
+		}
 	}
 	c.Memo.Store(l)
 	return l
@@ -86,6 +93,7 @@ func (l *plan) findRuns(x *index) {
 		r := run{calls: calls, set: l.of.set(services)}
 		number := strconv.FormatUint(l.of.plans.Add(1), 36)
 		for n := range calls {
+			r.httpLinks = r.httpLinks || calls[n].wire.HTTPLink
 			r.keySteps += calls[n].key.String()
 			r.keys = append(r.keys, number+"/"+strconv.Itoa(n+1))
 			s := r.set
@@ -154,6 +162,7 @@ func (l *plan) call(x *index, s *flow.Step) (call, bool) {
 		UID: s.UID, Path: path, Host: u.Host, Namespace: s.Namespace, Timeout: s.Policy.Timeout,
 		Reference: s.Subscriber.Reference, Format: s.Policy.Format, TLS: u.Scheme == "https",
 	}
+	w.HTTPLink = w.Reference && s.Subscriber.HTTPLink
 	if w.TLS && service != "" {
 		service = withTLS(service)
 	}
@@ -240,7 +249,7 @@ const (
 
 // leavesPod reports whether to bypass the sidecar, because the first step's recent answers all went to steps outside the pod.
 func (l *plan) leavesPod() bool {
-	return l.chooses && l.alone.Load() >= aloneRuns && l.skipped.Add(1)%tryAgain != 0
+	return l.chooses && l.standIn == nil && l.alone.Load() >= aloneRuns && l.skipped.Add(1)%tryAgain != 0
 }
 
 // learn counts consecutive sidecar requests that ran only one step, so that leavesPod can decide to bypass the sidecar.

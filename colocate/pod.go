@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -28,6 +29,8 @@ const (
 	handshakesAtOnce  = 32
 	// onDemand is how long the handshake with an OnDemand pod is retried. The pod may have to start first.
 	onDemand = time.Minute
+	// askAgainAfter is the pause between handshakes with a sidecar that lacks something that events need.
+	askAgainAfter = 10 * time.Second
 )
 
 // pod is a Pod with the result of its handshake.
@@ -45,10 +48,16 @@ type pod struct {
 	vacated     atomic.Uint64             // counts slots freed while nobody was waiting, to detect a missed wake-up
 	proxied     atomic.Bool               // whether the last successful handshake went through an HTTP proxy
 	heard       atomic.Pointer[time.Time] // time of the last successful handshake
+	askedAgain  atomic.Int64              // time of the last askAgain, in Unix ns
+	// asked is closed by endAsking when the first handshake has succeeded or failed, or the pod has left the Map.
+	asked     chan struct{}
+	endAsking func()
 }
 
 func newPod(p Pod) *pod {
 	d := &pod{Pod: p, ports: maps.Clone(p.Ports), steps: make(map[string]string, len(p.Ports))}
+	d.asked = make(chan struct{})
+	d.endAsking = sync.OnceFunc(func() { close(d.asked) })
 	d.target = egress.Target{URL: strings.TrimSuffix(p.Sidecar, "/") + wire.ChainPath, CACerts: p.Certificate}
 	if p.Certificate != "" {
 		for name, port := range p.Ports {
@@ -64,7 +73,7 @@ func newPod(p Pod) *pod {
 // same reports whether nothing about the Pod has changed.
 func (p *pod) same(q *Pod) bool {
 	return p.ID == q.ID && p.UID == q.UID && p.Namespace == q.Namespace && p.Sidecar == q.Sidecar && p.Certificate == q.Certificate &&
-		p.Zone == q.Zone && p.Weight == q.Weight && p.OnDemand == q.OnDemand && maps.Equal(p.Ports, q.Ports)
+		p.Zone == q.Zone && p.Weight == q.Weight && p.OnDemand == q.OnDemand && p.StandIn == q.StandIn && maps.Equal(p.Ports, q.Ports)
 }
 
 // pauseHandshake backs off before the next handshake with a pod that keeps passing handshakes but failing chains. Otherwise every
@@ -104,13 +113,7 @@ func (h *handshaker) untilUsable(ctx context.Context, p *pod, onError func(error
 	last := ""
 	backoff := sleep.Backoff{First: handshakePause, Max: handshakePauseMax}
 	for {
-		select {
-		case h.slots <- struct{}{}:
-		case <-ctx.Done():
-			return nil, false
-		}
-		shake, err := h.ask(ctx, p, handshakeTimeout)
-		<-h.slots
+		shake, err := h.askInTurn(ctx, p)
 		if err == nil {
 			return shake, true
 		}
@@ -124,6 +127,20 @@ func (h *handshaker) untilUsable(ctx context.Context, p *pod, onError func(error
 		if !sleepAbout(ctx, backoff.Next()) {
 			return nil, false
 		}
+	}
+}
+
+// askInTurn makes one handshake, within the limit on their number. A stand-in may have to start first, so it holds up no others.
+func (h *handshaker) askInTurn(ctx context.Context, p *pod) (*wire.Handshake, error) {
+	if p.StandIn {
+		return h.ask(ctx, p, onDemand)
+	}
+	select {
+	case h.slots <- struct{}{}:
+		defer func() { <-h.slots }()
+		return h.ask(ctx, p, handshakeTimeout)
+	case <-ctx.Done():
+		return nil, ctx.Err()
 	}
 }
 

@@ -189,16 +189,18 @@ func (p *Pods) keepPods() {
 
 // stop cancels the pod's handshake, if one is in progress.
 func (p *pod) stop() {
+	p.endAsking()
 	if p.cancel != nil {
 		p.cancel()
 		p.cancel = nil
 	}
 }
 
-// wakeOnDemand starts handshakes with the OnDemand pods that host at least two of l's steps. One step needs no sidecar.
+// wakeOnDemand starts handshakes with the OnDemand pods that host at least two of l's steps. One step needs no sidecar, unless
+// the pod is a stand-in.
 func (p *Pods) wakeOnDemand(x *index, l *plan) {
 	for _, d := range x.sleeping[l.calls[0].service] {
-		if len(l.in(d)) < 2 {
+		if len(l.in(d)) < 2 && !d.StandIn {
 			continue
 		}
 		p.mu.Lock()
@@ -219,6 +221,7 @@ func (p *Pods) startHandshake(d *pod) {
 	d.cancel = cancel
 	p.shake.Go(func() {
 		defer cancel()
+		defer d.endAsking()
 		if d.OnDemand {
 			defer p.resetOnDemand(d)
 		}
@@ -226,6 +229,7 @@ func (p *Pods) startHandshake(d *pod) {
 			return
 		}
 		shake, ok := p.shaker.untilUsable(ctx, d, func(err error) {
+			d.endAsking()
 			p.logger.Warn("a pod's sidecar cannot be used; its steps are called by their addresses",
 				"pod", d.ID, "sidecar", d.Sidecar, "error", err)
 		})
@@ -242,6 +246,24 @@ func (p *Pods) startHandshake(d *pod) {
 		p.logger.Info("a pod's sidecar is used", "pod", d.ID, "sidecar", d.Sidecar)
 		p.publish()
 	})
+}
+
+// askAgain repeats the handshake with a sidecar that an event had to pass by. If it is restarted with other flags, no request to
+// it would fail, so nothing else would notice.
+func (p *Pods) askAgain(d *pod, was *wire.Handshake) {
+	last, now := d.askedAgain.Load(), time.Now().UnixNano()
+	if now-last < int64(askAgainAfter) || !d.askedAgain.CompareAndSwap(last, now) {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.closed {
+		p.shake.Go(func() {
+			if shake, err := p.shaker.askInTurn(p.life, d); err == nil {
+				d.usable.CompareAndSwap(was, shake)
+			}
+		})
+	}
 }
 
 // resetOnDemand resets an OnDemand pod after a failed handshake, so that the next chain starts a new handshake.

@@ -27,14 +27,21 @@ const (
 
 // Run implements channel.Pods.
 func (p *Pods) Run(ctx context.Context, r *channel.PodRun) channel.PodResult {
+	l := p.plan(r.Chain, r.AttemptTimeout)
+	if l.standIn != nil && len(l.runs) == 0 {
+		select {
+		case <-l.standIn.asked:
+		case <-ctx.Done():
+		}
+		l = p.plan(r.Chain, r.AttemptTimeout)
+	}
 	minSteps := 2 // a single step gains nothing from a sidecar
-	if r.Spilled != "" {
+	if r.Spilled != "" || l.standIn != nil {
 		minSteps = 1
 	}
 	if r.Most < minSteps {
 		return channel.PodResult{}
 	}
-	l := p.plan(r.Chain, r.AttemptTimeout)
 	if len(l.runs) == 0 || len(l.runs[0].calls) < minSteps || r.Spilled == "" && l.leavesPod() {
 		return channel.PodResult{}
 	}
@@ -136,9 +143,14 @@ func (a *attempt) choose() bool {
 			d := (*r.set.holders.Load())[c.Replica()]
 			if d != nil {
 				handshake := d.usable.Load()
-				if handshake != nil && !fits(handshake, a.run.Event) {
+				switch {
+				case handshake == nil:
+				case !fits(handshake, a.run.Event):
 					a.pods.logTooLarge(d, handshake, size)
-				} else if handshake != nil && (handshake.Chooses || !a.plan.chooses) && (handshake.Carries || a.run.Carry == "") {
+					a.pods.askAgain(d, handshake)
+				case a.plan.chooses && !handshake.Chooses, a.run.Carry != "" && !handshake.Carries, r.httpLinks && !handshake.HTTPLinks:
+					a.pods.askAgain(d, handshake)
+				default:
 					a.pod, a.handshake, a.choice, a.vacated, a.given = d, handshake, c, d.vacated.Load(), nil
 					a.take(r)
 					return true

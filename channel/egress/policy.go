@@ -65,6 +65,8 @@ type Target struct {
 	Audience, Identity string
 	// Reference makes the target receive a download URL instead of the data, for payloads stored outside the log.
 	Reference bool
+	// HTTPLink makes that an http URL even within a pod, where it is otherwise a file URL.
+	HTTPLink bool `json:",omitempty"`
 	// Early controls when an event that is not yet complete may be streamed to this step.
 	Early Early `json:",omitempty"`
 	// MaxInFlight limits the events in flight to this step, across all users of the same Client. 0 means as many as the step can

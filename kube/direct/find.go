@@ -20,6 +20,7 @@ type ingress struct {
 	class           string
 	rules           []rule
 	barred          error // why the hosts cannot be called directly, or nil
+	standInFacts
 }
 
 // endpoints holds an EndpointSlice's addresses that accept plain HTTP/1.1, as host:port.

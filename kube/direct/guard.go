@@ -113,7 +113,7 @@ func guarded(all map[string]*ingress, g Guard) map[string]*ingress {
 			known[in.class] = why
 		}
 		if why != nil && in.barred == nil {
-			in = &ingress{namespace: in.namespace, name: in.name, class: in.class, barred: why}
+			in = &ingress{namespace: in.namespace, name: in.name, class: in.class, barred: why, standInFacts: in.standInFacts}
 		}
 		out[key] = in
 	}

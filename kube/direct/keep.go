@@ -9,6 +9,9 @@ import (
 	toolscache "k8s.io/client-go/tools/cache"
 	"sigs.k8s.io/controller-runtime/pkg/cache"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/kube/internal/standin"
+	"github.com/sidestep-dev/sidestep/kube/pods"
 )
 
 // Labels of the objects that belong to the Services of revisions. Each revision has two Services: a
@@ -73,8 +76,9 @@ func keepIngress(object any) (any, error) {
 	out := bareObject(u)
 	out.Object["spec"], out.Object["status"] = u.Object["spec"], u.Object["status"]
 	out.SetGeneration(u.GetGeneration())
+	out.SetOwnerReferences(u.GetOwnerReferences())
 	annotations := make(map[string]string)
-	for _, name := range []string{Annotation, classAnnotation} {
+	for _, name := range []string{Annotation, classAnnotation, standin.Annotation, pods.ColocateAnnotation} {
 		if v, ok := u.GetAnnotations()[name]; ok {
 			annotations[name] = v
 		}

@@ -50,7 +50,7 @@ func (o *objects) handler(set func(key string, object any) (news bool)) toolscac
 func (o *objects) setIngress(key string, object any) (news bool) {
 	var now *ingress
 	if u, ok := object.(*unstructured.Unstructured); ok {
-		now = &ingress{namespace: u.GetNamespace(), name: u.GetName(), class: u.GetAnnotations()[classAnnotation]}
+		now = &ingress{namespace: u.GetNamespace(), name: u.GetName(), class: u.GetAnnotations()[classAnnotation], standInFacts: standInFactsOf(u)}
 		now.rules, now.barred = read(u)
 	}
 	return set(&o.mu, o.ingresses, key, now)

@@ -44,6 +44,10 @@ type Router struct {
 	table atomic.Pointer[table] // nil unless Run is running
 	dirty chan struct{}         // requests an update; capacity 1
 
+	standIns        atomic.Pointer[StandIns]
+	meshed          func(namespace string) bool
+	standInsChanged func(was, now *StandIns)
+
 	mu     sync.Mutex // guards the fields below
 	logged map[string]bool
 }
@@ -140,11 +144,13 @@ func (r *Router) route(ctx context.Context, all *objects) {
 	known := &peers{prober: r.prober, view: r.view, byAddress: make(map[string]*peer), groups: make(map[string]*servers.Group)}
 	defer known.forget()
 	defer r.table.Store(nil)
+	defer r.setStandIns(noStandIns)
 	defer r.view.SetRoutes(nil)
 	for {
 		began := time.Now()
 		if panics.Contain(r.logger, func() error { r.apply(ctx, all, known); return nil }) != nil {
 			r.table.Store(nil) // fall back to calling steps by their URLs
+			r.setStandIns(noStandIns)
 		}
 		if !sleep.For(ctx, max(minPause, idleness*time.Since(began))) {
 			return
@@ -170,7 +176,7 @@ func (r *Router) apply(ctx context.Context, all *objects, known *peers) {
 	if set := r.guard.Load(); set != nil {
 		g = *set
 	}
-	routes, at, barred := all.find(hostsOf(r.steps.Load()), r.domain, g)
+	routes, at, barred := all.find(r.withStandIns(all, g, hostsOf(r.steps.Load())), r.domain, g)
 	t, used := make(table, len(routes)), make(map[string]bool)
 	names, shown := all.podNames(), make(map[string]servers.Route)
 	for host, all := range routes {

@@ -105,6 +105,9 @@ func isOurGroup(prefix, group string) bool {
 		return false
 	}
 	id := rest[dot+1:]
+	if first, partition := parsePartitionGroupID(id); partition > 0 && len(id) == len(partitionGroupID(first, partition)) {
+		id = first
+	}
 	return len(id) == len(newID()) && strings.Trim(id, "abcdefghijklmnopqrstuvwxyz234567") == ""
 }
 

@@ -161,3 +161,12 @@ func TestSideLogsOutliveATopicDeletedBehindOurBack(t *testing.T) {
 		t.Errorf("side logs are %q, %v", all, err)
 	}
 }
+
+func TestIsOurGroup_KnowsTheGroupsOfPartitions(t *testing.T) {
+	t.Parallel()
+	for id, want := range map[string]bool{partitionGroupID(newID(), 10): true, newID() + "-1-copy": false} {
+		if got := isOurGroup("s", "s.g."+id); got != want {
+			t.Errorf("group %s: ours %v", id, got)
+		}
+	}
+}

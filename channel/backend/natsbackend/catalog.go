@@ -224,10 +224,8 @@ func (c *catalog) fetch(ctx context.Context, log string) (entry, error) {
 // read fetches a log's entry from the broker, whatever its state. A log without an entry is reported as deleted.
 func (c *catalog) read(ctx context.Context, log string) (entry, error) {
 	before, seen := c.lastSeen(log)
-	m, err := ask(ctx, c.requests, c.limit, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
-		return c.stream.GetLastMsgForSubject(ctx, c.names.logEntry(log))
-	})
-	if errors.Is(err, jetstream.ErrMsgNotFound) {
+	m, err := c.last(ctx, c.names.logEntry(log))
+	if err == nil && m.Sequence == 0 {
 		if seen {
 			if err := c.renew(ctx); err != nil {
 				return entry{}, err
@@ -268,16 +266,22 @@ func (c *catalog) read(ctx context.Context, log string) (entry, error) {
 
 // revisionOf returns the revision of a subject of the catalog, 0 if it has no message.
 func (c *catalog) revisionOf(ctx context.Context, subject string) (uint64, error) {
+	m, err := c.last(ctx, subject)
+	return m.Sequence, adminError("read catalog", err)
+}
+
+// last returns the message of a subject of the catalog, or the zero value if there is none.
+func (c *catalog) last(ctx context.Context, subject string) (jetstream.RawStreamMsg, error) {
 	m, err := ask(ctx, c.requests, c.limit, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
 		return c.stream.GetLastMsgForSubject(ctx, subject)
 	})
+	if err == nil {
+		return *m, nil
+	}
 	if errors.Is(err, jetstream.ErrMsgNotFound) {
-		return 0, nil
+		err = nil
 	}
-	if err != nil {
-		return 0, adminError("read catalog", err)
-	}
-	return m.Sequence, nil
+	return jetstream.RawStreamMsg{}, err
 }
 
 func (c *catalog) remember(e entry) {

@@ -17,8 +17,8 @@
 //   - publishing: publish.go; encoding a record as a message: binding.go, packed.go
 //   - delivery: subscription.go implements backend.Subscription, pulls.go requests records, ordered.go elects the leader of an
 //     ordered log, giving.go forwards a record to another group member, members.go tracks the members
-//   - creating, sealing and deleting logs and groups: catalog.go, admin.go, shard.go; fences: remover.go; consumers that are
-//     created lazily: lategroups.go
+//   - creating, sealing and deleting logs and groups: catalog.go, logs.go, groups.go, shard.go; fences: remover.go; consumers
+//     that are created lazily: lategroups.go; counting unacked records: lag.go
 //   - replicated streams: why and when they use limits retention: retention.go, olderprocesses.go; removing their acked records:
 //     trim.go, deletions.go
 //   - connections and authentication: dial.go, credentials.go

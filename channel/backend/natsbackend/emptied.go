@@ -69,16 +69,8 @@ func (c *catalog) foundedAt(ctx context.Context) (time.Time, error) {
 	if c.replicas <= 1 {
 		return time.Time{}, nil
 	}
-	m, err := ask(ctx, c.requests, c.limit, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
-		return c.stream.GetLastMsgForSubject(ctx, c.names.streamsNote())
-	})
-	if errors.Is(err, jetstream.ErrMsgNotFound) {
-		return time.Time{}, nil
-	}
-	if err != nil {
-		return time.Time{}, adminError("read catalog", err)
-	}
-	return m.Time, nil
+	m, err := c.last(ctx, c.names.streamsNote())
+	return m.Time, adminError("read catalog", err)
 }
 
 // isElecting returns an error if the catalog has been missing for less than electionTime: the cluster may just be electing a leader.

@@ -2,7 +2,6 @@ package natsbackend
 
 import (
 	"context"
-	"encoding/json"
 	"strings"
 	"time"
 
@@ -38,7 +37,6 @@ func (b *Backend) isProvenEmpty(ctx context.Context, log string) bool {
 	if err != nil {
 		return false
 	}
-	answer, err := b.nc.RequestWithContext(ctx, b.config.api()+".STREAM.INFO."+stream, []byte(`{"subjects_filter":"`+subject+`"}`))
-	var i jetstream.StreamInfo
-	return err == nil && json.Unmarshal(answer.Data, &i) == nil && i.State.LastSeq >= written.Sequence && i.State.Subjects[subject] == 0
+	i, err := b.streamInfo(ahead(ctx), stream, subject)
+	return err == nil && i.State.LastSeq >= written.Sequence && i.State.Subjects[subject] == 0
 }

@@ -41,15 +41,12 @@ func (b *Backend) olderHold() time.Duration { return 3 * b.config.AckWait }
 
 // wantedRetention returns the retention policy that replicated streams should currently use.
 func (b *Backend) wantedRetention(ctx context.Context) (jetstream.RetentionPolicy, error) {
-	c := b.catalog
-	m, err := ask(ctx, c.requests, c.limit, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
-		return c.stream.GetLastMsgForSubject(ctx, b.names.olderNote())
-	})
-	if err != nil && !errors.Is(err, jetstream.ErrMsgNotFound) {
+	m, err := b.catalog.last(ctx, b.names.olderNote())
+	if err != nil {
 		return 0, adminError("read catalog", err)
 	}
 	var until time.Time
-	if err == nil && until.UnmarshalText(m.Data) == nil && time.Now().Before(until) {
+	if until.UnmarshalText(m.Data) == nil && time.Now().Before(until) {
 		return jetstream.InterestPolicy, nil
 	}
 	return jetstream.LimitsPolicy, nil

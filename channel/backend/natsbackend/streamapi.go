@@ -17,12 +17,16 @@ type fields map[string]any
 
 // request calls an idempotent JetStream API operation on the shard's stream. API errors are returned as *jetstream.APIError.
 func (s *shard) request(ctx context.Context, operation string, question fields, answer any) error {
+	return s.b.request(ctx, s.api(operation), question, answer)
+}
+
+func (b *Backend) request(ctx context.Context, subject string, question fields, answer any) error {
 	data, err := json.Marshal(question)
 	if err != nil {
 		return err
 	}
-	data, err = ask(ctx, s.b.catalog.requests, s.b.config.RequestTimeout, func(ctx context.Context) ([]byte, error) {
-		m, err := s.b.nc.RequestWithContext(ctx, s.api(operation), data)
+	data, err = ask(ctx, b.catalog.requests, b.config.RequestTimeout, func(ctx context.Context) ([]byte, error) {
+		m, err := b.nc.RequestWithContext(ctx, subject, data)
 		if err != nil {
 			return nil, err
 		}
@@ -49,8 +53,12 @@ func refusal(answer []byte) error {
 
 // info returns the stream's state, with the number of records of each subject that matches a filter.
 func (s *shard) info(ctx context.Context, filter string) (*jetstream.StreamInfo, error) {
+	return s.b.streamInfo(ctx, s.b.names.shardStream(s.number), filter)
+}
+
+func (b *Backend) streamInfo(ctx context.Context, stream, filter string) (*jetstream.StreamInfo, error) {
 	i := new(jetstream.StreamInfo)
-	return i, s.request(ctx, "STREAM.INFO", fields{"subjects_filter": filter}, i)
+	return i, b.request(ctx, b.config.api()+".STREAM.INFO."+stream, fields{"subjects_filter": filter}, i)
 }
 
 // find returns the ID of the message that matches a STREAM.MSG.GET query, or the zero recordID if there is none.

@@ -76,10 +76,8 @@ func (o *overdue) check(ctx context.Context, c *catalog, subject string) uint64 
 	if time.Now().Before(o.until) {
 		return 0
 	}
-	m, err := ask(ctx, c.requests, c.limit, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
-		return c.stream.GetLastMsgForSubject(ctx, subject)
-	})
-	if err != nil {
+	m, err := c.last(ctx, subject)
+	if err != nil || m.Sequence == 0 {
 		return 0
 	}
 	if m.Sequence == o.revision {

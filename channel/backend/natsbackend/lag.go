@@ -1,0 +1,54 @@
+package natsbackend
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
+)
+
+// Lag implements backend.Admin.
+func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, error) {
+	lag, err := b.readLag(ctx, log, group)
+	if lag.Records > 0 || backend.IgnoreNotFound(err) != nil || !b.needsFence(log) || b.isProvenEmpty(ctx, log) {
+		return lag, err
+	}
+	if !sleep.For(ctx, stepDownPause) {
+		return lag, contextError(ctx)
+	}
+	return b.readLag(ctx, log, group)
+}
+
+// readLag queries a group's lag once. In a cluster, the answer may come from a node with stale state.
+func (b *Backend) readLag(ctx context.Context, log, group string) (backend.Lag, error) {
+	e, err := b.entryOf(ctx, log)
+	if err != nil {
+		return backend.Lag{}, fmt.Errorf("lag: %w", err)
+	}
+	name := consumer(e.Incarnation, group)
+	if b.late.has(e.Incarnation, name) {
+		return backend.Lag{}, nil
+	}
+	i, err := b.groupInfo(ctx, &e, name, group)
+	if err != nil {
+		return backend.Lag{}, fmt.Errorf("lag of group %s of log %q: %w", group, log, err)
+	}
+	lag := backend.Lag{Records: int64(i.NumPending) + int64(i.NumAckPending)}
+	// The oldest unacked record is the log's first record above the ack floor.
+	floor := ackFloor(i)
+	if lag.Records == 0 {
+		// Do not trust a count of 0, because the server updates the count only after confirming a publish. A false 0 could make
+		// the caller delete a log that is not empty. Assume that there is one record, and look for it below.
+		lag.Records, floor = 1, max(floor, i.Delivered.Stream)
+	}
+	oldest, err := b.nextRecord(ctx, &e, floor+1)
+	if err != nil {
+		return lag, fmt.Errorf("see the oldest record: %w", err)
+	}
+	if oldest == nil {
+		return backend.Lag{}, nil // no unacked record is left
+	}
+	lag.Oldest = oldest.Stored
+	return lag, nil
+}

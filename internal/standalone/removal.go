@@ -278,7 +278,7 @@ func (l *reconciler) left(ctx context.Context, r removal, foreign []string, list
 	if left > 0 || len(groups) == 0 {
 		return left, nil
 	}
-	all, err := channel.BacklogOf(ctx, l.backend, groups...)
+	all, err := channel.BacklogOf(backend.ConfirmEmptySideLogs(ctx), l.backend, groups...)
 	if errors.Is(err, backend.ErrNotFound) {
 		return 0, nil // Nothing is left: an earlier, interrupted attempt has already deleted the log or group.
 	}
@@ -390,7 +390,7 @@ func (l *reconciler) delete(ctx context.Context, r removal, drop bool) (gone boo
 		err := l.backend.DeleteGroup(ctx, r.channel.LogName(), r.sub.UID)
 		return err == nil, nil, err
 	}
-	log := remover.Log{Name: r.channel.LogName(), Left: func(groups []string) (int64, error) {
+	log := remover.Log{Name: r.channel.LogName(), Left: func(ctx context.Context, groups []string) (int64, error) {
 		foreign = slices.DeleteFunc(groups, func(uid string) bool { return has(r.channel, uid) })
 		return l.left(ctx, r, foreign, func() ([]string, error) {
 			if r.state() != remover.Held {

@@ -21,7 +21,7 @@ func (w *work) backlog(ctx context.Context, p *v1alpha1.Position) (channel.Backl
 // left counts the unacked events and dead letters in p's consumer group. A missing group counts as 0. If p's step was removed
 // from the end of its flow, events retained for replay count too, because they must be moved before the group is deleted.
 func (w *work) left(ctx context.Context, p *v1alpha1.Position) (int64, error) {
-	all, err := w.backlog(ctx, p)
+	all, err := w.backlog(backend.ConfirmEmptySideLogs(ctx), p)
 	if isNotFound(err) {
 		return 0, nil
 	}

@@ -186,7 +186,7 @@ func (w *work) deleteLog(ctx context.Context) (bool, error) {
 			return false, err
 		}
 	}
-	log := remover.Log{Name: w.log(), Left: func([]string) (int64, error) { return w.leftToDeliver(ctx) }}
+	log := remover.Log{Name: w.log(), Left: func(ctx context.Context, _ []string) (int64, error) { return w.leftToDeliver(ctx) }}
 	if ends || late && w.holdTime() == 0 {
 		log.Drop = func() { w.notifyDropped(ctx) }
 	} else if done, err := w.holdAll(ctx, late); err != nil || !done {

@@ -2,7 +2,6 @@ package natsbackend
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -17,11 +16,9 @@ import (
 // stepDownPause is the delay before a possibly stale read is repeated. It lets a former leader notice that it was replaced.
 const stepDownPause = time.Second
 
-// needsFence reports whether a quorum must confirm that the log is empty. That applies to replicated, ordered retry logs: if such
-// a log were wrongly taken for empty, newer events would overtake those that wait in it.
-func (b *Backend) needsFence(log string) bool {
-	_, _, purpose, _ := backend.ParseSideLog(log)
-	return b.config.Replicas > 1 && b.catalog.supportsTTL.Load() && strings.HasPrefix(purpose, "retry") && strings.HasSuffix(purpose, backend.OrderedSuffix)
+// needsFence reports whether a quorum must confirm that the log is empty.
+func (b *Backend) needsFence(ctx context.Context, log string) bool {
+	return b.config.Replicas > 1 && b.catalog.supportsTTL.Load() && backend.MustConfirmEmpty(ctx, log)
 }
 
 // isProvenEmpty reports whether a log is certainly empty or missing. To rule out a stale answer, it first writes a message to the

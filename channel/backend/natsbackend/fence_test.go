@@ -30,7 +30,7 @@ func TestLag_DoesNotTrustADeposedLeaderAboutWaitingEvents(t *testing.T) {
 	t.Parallel()
 	config := oneStream(brokertest.StartCluster(t))
 	b := connectTo(t, config)
-	side := backend.SideLog(makeLog(t, b, true, "g"), "g", "retry"+backend.OrderedSuffix)
+	side := backend.SideLog(makeLog(t, b, true, "g"), "g", "dead-letters")
 	await.For(t, "proof that the log is missing", func() bool { return b.isProvenEmpty(ctxOf(t), side) })
 	await.For(t, "the side log", func() error { return backend.EnsureSideLog(ctxOf(t), b, side) })
 	await.For(t, "proof that the log is empty", func() bool { return b.isProvenEmpty(ctxOf(t), side) })
@@ -41,7 +41,7 @@ func TestLag_DoesNotTrustADeposedLeaderAboutWaitingEvents(t *testing.T) {
 	next.catalog.stream = &deposedLeader{Stream: next.catalog.stream, subject: next.names.logEntry(side)}
 	var lag backend.Lag
 	await.Through(t, backend.ErrUnavailable, "the lag", func() (err error) {
-		lag, err = next.Lag(ctxOf(t), side, "g")
+		lag, err = next.Lag(backend.ConfirmEmptySideLogs(ctxOf(t)), side, "g")
 		return err
 	})
 	if lag.Records == 0 {

@@ -11,7 +11,7 @@ import (
 // Lag implements backend.Admin.
 func (b *Backend) Lag(ctx context.Context, log, group string) (backend.Lag, error) {
 	lag, err := b.readLag(ctx, log, group)
-	if lag.Records > 0 || backend.IgnoreNotFound(err) != nil || !b.needsFence(log) || b.isProvenEmpty(ctx, log) {
+	if lag.Records > 0 || backend.IgnoreNotFound(err) != nil || !b.needsFence(ctx, log) || b.isProvenEmpty(ctx, log) {
 		return lag, err
 	}
 	if !sleep.For(ctx, stepDownPause) {

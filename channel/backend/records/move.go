@@ -36,6 +36,7 @@ type Move struct {
 
 // Run returns nil once all records have been moved. After an error, calling it again resumes the move.
 func (m *Move) Run(ctx context.Context, b backend.Backend) error {
+	ctx = backend.ConfirmEmptySideLogs(ctx)
 	to := m.To.Log
 	if m.Purpose != "" {
 		to = backend.SideLog(m.To.Log, m.To.Name, m.Purpose)

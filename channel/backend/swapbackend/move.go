@@ -76,10 +76,14 @@ func (b *Backend) same(ctx context.Context, l backend.Log, members ...string) (b
 // side logs are moved first, because an ordered log's reader may need an entire side log before it can ack anything.
 func (b *Backend) release(ctx context.Context, l backend.Log, groups []string, p Place) (Place, error) {
 	oldest := p.Former[0]
-	if carried, err := b.carrySideLogs(ctx, l.Name, oldest); err != nil || !carried {
+	if carried, err := b.carrySideLogs(backend.ConfirmEmpty(ctx), l.Name, oldest); err != nil || !carried {
 		return p, err
 	}
 	if drained, err := b.Drained(ctx, l.Name, groups, oldest); err != nil || !drained {
+		return p, err
+	}
+	// Ask for the costly confirmation only now that all groups seem to be drained.
+	if drained, err := b.Drained(backend.ConfirmEmpty(ctx), l.Name, groups, oldest); err != nil || !drained {
 		return p, err
 	}
 	if gone, err := b.deleteFormer(ctx, l.Name, oldest); err != nil || !gone {

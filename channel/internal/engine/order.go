@@ -215,7 +215,7 @@ func (o *order) load(ctx context.Context) (*keyQueues, error) {
 			return now
 		}
 		var lag backend.Lag
-		lag, err = o.main.eng.Backend.Lag(ctx, o.log(), o.main.uid)
+		lag, err = o.main.eng.Backend.Lag(backend.ConfirmEmpty(ctx), o.log(), o.main.uid)
 		if err = backend.IgnoreNotFound(err); err != nil {
 			return now
 		}

@@ -112,7 +112,7 @@ func (o *order) trackLoading(side *runner, at *scan, own bool) {
 
 // checkIdle is called when Receive times out. It ends the scan if the side log is empty.
 func (o *order) checkIdle(side *runner, at *scan) error {
-	lag, err := o.main.eng.Backend.Lag(side.session, o.log(), side.uid)
+	lag, err := o.main.eng.Backend.Lag(backend.ConfirmEmpty(side.session), o.log(), side.uid)
 	if err != nil || lag.Records > 0 {
 		return backend.IgnoreNotFound(err)
 	}

@@ -38,6 +38,7 @@ type Rollback struct {
 // RollBack empties the side logs for a downgrade, and returns the numbers of waiting events moved and dead letters exported. Call
 // SetBesideOlderRelease on running Dispatchers first. After an error, calling RollBack again resumes the work.
 func (eng *Engine) RollBack(ctx context.Context, to Rollback) (waited, letters int, err error) {
+	ctx = backend.ConfirmEmptySideLogs(ctx)
 	names, err := eng.Sides.List(ctx)
 	if errors.Is(err, errors.ErrUnsupported) {
 		return 0, 0, nil

@@ -10,7 +10,7 @@ import (
 type Log struct {
 	Name string
 	// Left counts the log's events that are still needed. Any such event prevents deletion. groups are the log's known consumer groups.
-	Left func(groups []string) (int64, error)
+	Left func(ctx context.Context, groups []string) (int64, error)
 	// Drop, if set, forces deletion even if events remain. It is called first, to notify anyone who waits for those events.
 	Drop func()
 }
@@ -23,7 +23,7 @@ func Delete(ctx context.Context, b backend.Admin, l Log) (gone bool, err error) 
 		return err == nil, err
 	}
 	return backend.DeleteIf(ctx, b, l.Name, func(groups []string) (bool, error) {
-		left, err := l.Left(groups)
+		left, err := l.Left(backend.ConfirmEmpty(ctx), groups)
 		return left == 0, err
 	})
 }

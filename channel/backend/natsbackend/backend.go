@@ -59,6 +59,8 @@ type Backend struct {
 
 	storeFull  atomic.Bool // whether the store's disk is full; set by watchStoreDisk
 	mayNotList atomic.Bool // set if the NATS user is not permitted to list connections
+
+	warnedOfVersion atomic.Bool
 }
 
 var _ backend.SideKeeper = (*Backend)(nil)
@@ -347,6 +349,7 @@ func (b *Backend) checkServer() {
 	if !b.catalog.supportsTTL.Load() && b.ctx.Err() == nil {
 		b.config.Logger.Warn("the NATS server is older than 2.11, or one of its cluster is", "error", errNoTTL)
 	}
+	b.warnIfUntested(b.nc.ConnectedClusterName(), b.nc.ConnectedServerVersion())
 	b.secureLastMessages()
 }
 

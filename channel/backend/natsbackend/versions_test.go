@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"os/exec"
@@ -216,5 +217,17 @@ func TestVersions(t *testing.T) {
 		if got := tooOld(version) != nil; got != want {
 			t.Errorf("%q is too old: %v, want %v", version, got, want)
 		}
+	}
+}
+
+func TestWarnIfUntested_WarnsOnceAndOnlyOfClusters(t *testing.T) {
+	t.Parallel()
+	var log strings.Builder
+	b := &Backend{config: Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}}
+	for _, s := range [][2]string{{"", "2.11.0"}, {"c", trialVersions[0]}, {"c", "2.11.17"}, {"c", "2.12.0"}} {
+		b.warnIfUntested(s[0], s[1])
+	}
+	if strings.Count(log.String(), "\n") != 1 || !strings.Contains(log.String(), "version=2.11.17") {
+		t.Errorf("logged %q, want one warning of 2.11.17", &log)
 	}
 }

@@ -32,8 +32,11 @@ func ParsePartition(name string) (log string, n int, ok bool) {
 	if !side {
 		return name, 0, true
 	}
+	if group != partitions {
+		return log, 0, false
+	}
 	n, err := strconv.Atoi(number)
-	return log, n, group == partitions && err == nil
+	return log, n, err == nil
 }
 
 // IsPartition reports whether a log is a partition of another one.

@@ -2,6 +2,7 @@ package backend
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 )
@@ -29,12 +30,23 @@ type SideKeeper interface {
 	SideLogs(ctx context.Context) ([]string, error)
 }
 
-// SideFinder is a SideKeeper that combines several backends, some of which may be down.
+// SideFinder is a SideKeeper that finds the side logs of some logs without listing all others.
 type SideFinder interface {
 	SideKeeper
 	// SideLogsOf returns the side logs of the given logs, querying only the backends that may hold them. On error it also returns
 	// the partial result, which is nil if no backend answered.
 	SideLogsOf(ctx context.Context, logs []string) ([]string, error)
+}
+
+// SideLogsOf returns the side logs of the given logs, and perhaps others. It returns errors.ErrUnsupported if a keeps no side logs.
+func SideLogsOf(ctx context.Context, a Admin, logs ...string) ([]string, error) {
+	switch a := a.(type) {
+	case SideFinder:
+		return a.SideLogsOf(ctx, logs)
+	case SideKeeper:
+		return a.SideLogs(ctx)
+	}
+	return nil, errors.ErrUnsupported
 }
 
 // Position locates a record in its log. The zero value precedes all records.

@@ -34,7 +34,7 @@ func (b *Backlog) Oldest() time.Time {
 type Group struct{ Log, UID string }
 
 // BacklogOf returns the total backlog of the groups. A missing group counts as empty, but if all are missing the error is
-// ErrNotFound. Each call lists all side logs, so pass many groups at once.
+// ErrNotFound.
 //
 // The main logs are counted first, because an event is written to a side log before its original record is acked. If the total is
 // zero, the side logs are counted again, since an event moving between two of them could have been missed in both.
@@ -66,11 +66,7 @@ func BacklogOf(ctx context.Context, b backend.Admin, groups ...Group) (Backlog, 
 }
 
 func inSideLogs(ctx context.Context, b backend.Admin, groups []Group) (Lags, error) {
-	keeper, ok := b.(backend.SideKeeper)
-	if !ok {
-		return Lags{}, nil
-	}
-	names, err := sideLogsOf(ctx, keeper, groups)
+	names, err := sideLogsOf(ctx, b, groups)
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		return Lags{}, err
 	}
@@ -117,16 +113,12 @@ func LagsOf(ctx context.Context, b backend.Admin, names []string) (all Lags, _ e
 }
 
 // sideLogsOf returns the side logs of the groups' logs, and perhaps others.
-func sideLogsOf(ctx context.Context, keeper backend.SideKeeper, groups []Group) ([]string, error) {
-	finder, ok := keeper.(backend.SideFinder)
-	if !ok {
-		return keeper.SideLogs(ctx)
-	}
+func sideLogsOf(ctx context.Context, b backend.Admin, groups []Group) ([]string, error) {
 	logs := make([]string, len(groups))
 	for i := range groups {
 		logs[i] = groups[i].Log
 	}
-	return finder.SideLogsOf(ctx, logs)
+	return backend.SideLogsOf(ctx, b, logs...)
 }
 
 // Sum returns the lag of two logs together.

@@ -104,10 +104,7 @@ func (s *Logs) List(ctx context.Context) ([]string, error) {
 
 // ListOf is like List, for the logs of the given groups. It may return other side logs too.
 func (s *Logs) ListOf(ctx context.Context, groups []Group) ([]string, error) {
-	if s.keeper == nil {
-		return nil, errors.ErrUnsupported
-	}
-	return sideLogsOf(ctx, s.keeper, groups)
+	return sideLogsOf(ctx, s.backend, groups)
 }
 
 // Publish stores r in a step's side log, creating the log if needed. It returns errors.ErrUnsupported if the backend does not

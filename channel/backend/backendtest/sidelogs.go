@@ -62,6 +62,12 @@ func (f *fixture) sideLogsOf(b backend.SideKeeper, log string) []string {
 func (f *fixture) wantSideLogs(b backend.SideKeeper, log string, want ...string) {
 	f.Helper()
 	slices.Sort(want)
+	if finder, ok := b.(backend.SideFinder); ok {
+		got, err := finder.SideLogsOf(f.ctx(), []string{log, log})
+		if slices.Sort(got); err != nil || !slices.Equal(got, want) {
+			f.Errorf("SideLogsOf: %q, %v; want %q", got, err, want)
+		}
+	}
 	if got := f.sideLogsOf(b, log); !slices.Equal(got, want) {
 		f.Errorf("side logs are\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}

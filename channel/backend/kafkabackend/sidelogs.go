@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
 )
@@ -18,10 +19,30 @@ import (
 // without side logs. The deleting process cleans up the leftover topics and entries. If it does not, the next process that checks
 // for orphans does.
 
-var _ backend.SideKeeper = (*Backend)(nil)
+var _ backend.SideFinder = (*Backend)(nil)
 
 // SideLogs implements backend.SideKeeper. It is cheap: it only catches up with the catalog topic.
 func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
+	return b.listSideLogs(ctx, b.catalog.sideLogs)
+}
+
+// SideLogsOf implements backend.SideFinder.
+func (b *Backend) SideLogsOf(ctx context.Context, logs []string) ([]string, error) {
+	return b.listSideLogs(ctx, func() (names []string) {
+		b.catalog.mu.Lock()
+		defer b.catalog.mu.Unlock()
+		for _, log := range slices.Compact(slices.Sorted(slices.Values(logs))) {
+			if main, ok := b.catalog.lookupLocked(log); ok {
+				for _, e := range b.catalog.sidesOf(main.Incarnation, "") {
+					names = append(names, string(e.Name))
+				}
+			}
+		}
+		return names
+	})
+}
+
+func (b *Backend) listSideLogs(ctx context.Context, list func() []string) ([]string, error) {
 	const what = "list side logs"
 	if err := b.check(ctx); err != nil {
 		return nil, failure(what, err)
@@ -29,7 +50,7 @@ func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
 	if err := b.catalog.reader.Sync(ctx); err != nil {
 		return nil, failure(what, err)
 	}
-	return b.catalog.sideLogs(), nil
+	return list(), nil
 }
 
 // owner identifies the log and group that a side log belongs to.

@@ -63,7 +63,7 @@ type Backend struct {
 	warnedOfVersion atomic.Bool
 }
 
-var _ backend.SideKeeper = (*Backend)(nil)
+var _ backend.SideFinder = (*Backend)(nil)
 
 const (
 	// deliveryQueue is the capacity of the deliveries channel, where messages normally wait for microseconds. If it is full, the

@@ -26,10 +26,11 @@ type sideLogs struct {
 	doubt atomic.Bool
 
 	// turn is the lock held while the catalog is read. It is a channel so that waiting can be canceled, as a read may take seconds.
-	turn chan struct{}
-	all  map[string]entry
-	seen uint64    // the last revision that was read
-	read time.Time // when the last successful read began
+	turn  chan struct{}
+	all   map[string]entry
+	byLog map[string][]string // the names in all, by main log
+	seen  uint64              // the last revision that was read
+	read  time.Time           // when the last successful read began
 }
 
 // lock waits until nobody else reads the catalog.
@@ -46,6 +47,21 @@ func (s *sideLogs) unlock() { <-s.turn }
 
 // SideLogs implements backend.SideKeeper.
 func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
+	return b.listSideLogs(ctx, func() []string { return slices.Collect(maps.Keys(b.side.all)) })
+}
+
+// SideLogsOf implements backend.SideFinder.
+func (b *Backend) SideLogsOf(ctx context.Context, logs []string) ([]string, error) {
+	return b.listSideLogs(ctx, func() (names []string) {
+		for log := range set(logs) {
+			names = append(names, b.side.byLog[log]...)
+		}
+		return names
+	})
+}
+
+// listSideLogs updates the cache, and calls list while the cache is locked.
+func (b *Backend) listSideLogs(ctx context.Context, list func() []string) ([]string, error) {
 	s := &b.side
 	if err := s.lock(ctx); err != nil {
 		return nil, fmt.Errorf("list side logs: %w", err)
@@ -54,14 +70,20 @@ func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
 	began := time.Now()
 	// Discard a suspect or old cache. The catalog remembers a deletion only for forgetAfter, so an old cache could miss one.
 	if s.doubt.Swap(false) || began.Sub(s.read) > forgetAfter/2 {
-		s.all, s.seen = make(map[string]entry), 0
+		s.all, s.byLog, s.seen = make(map[string]entry), make(map[string][]string), 0
 	}
 	err := b.catalog.since(ctx, b.names.sideEntries(), s.seen, func(e entry) error {
-		if e.State == deleted {
+		if main := backend.MainLog(e.Name); e.State == deleted {
 			delete(s.all, e.Name)
+			if s.byLog[main] = slices.DeleteFunc(s.byLog[main], func(name string) bool { return name == e.Name }); len(s.byLog[main]) == 0 {
+				delete(s.byLog, main)
+			}
 		} else if there, err := b.belongs(ctx, e); err != nil {
 			return err
 		} else if there {
+			if _, known := s.all[e.Name]; !known {
+				s.byLog[main] = append(s.byLog[main], e.Name)
+			}
 			s.all[e.Name] = e
 		}
 		s.seen = e.revision
@@ -71,7 +93,7 @@ func (b *Backend) SideLogs(ctx context.Context) ([]string, error) {
 		return nil, fmt.Errorf("list side logs: %w", err)
 	}
 	s.read = began
-	return slices.Collect(maps.Keys(s.all)), nil
+	return list(), nil
 }
 
 // belongs reports whether a side log's main log exists, and deletes the side log if not. Such orphans have two causes. Either the

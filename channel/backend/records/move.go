@@ -47,8 +47,8 @@ func (m *Move) Run(ctx context.Context, b backend.Backend) error {
 	if err := m.one(ctx, b, m.From, to, m.Growing); err != nil {
 		return err
 	}
-	sides, err := sideLogsOf(ctx, b, m.From.Log)
-	if err != nil {
+	sides, err := backend.SideLogsOf(ctx, b, m.From.Log)
+	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		return err
 	}
 	for _, name := range sides {
@@ -104,18 +104,4 @@ func (m *Move) one(ctx context.Context, b backend.Backend, from Group, to string
 			return err
 		}
 	}
-}
-
-// sideLogsOf returns the side logs of the given log. The result may also include side logs that belong to other logs.
-func sideLogsOf(ctx context.Context, b backend.Backend, log string) (names []string, err error) {
-	switch keeper := b.(type) {
-	case backend.SideFinder:
-		names, err = keeper.SideLogsOf(ctx, []string{log})
-	case backend.SideKeeper:
-		names, err = keeper.SideLogs(ctx)
-	}
-	if errors.Is(err, errors.ErrUnsupported) {
-		return nil, nil
-	}
-	return names, err
 }

@@ -103,7 +103,7 @@ func (b *Backend) deleteFormer(ctx context.Context, log, member string) (gone bo
 		return false, err
 	}
 	return backend.DeleteIf(ctx, m, log, func([]string) (bool, error) {
-		sides, err := b.sideLogsOn(ctx, member)
+		sides, err := b.sideLogsOn(ctx, member, log)
 		if errors.Is(err, errors.ErrUnsupported) {
 			return true, nil
 		}

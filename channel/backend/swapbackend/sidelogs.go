@@ -33,7 +33,7 @@ func (b *Backend) SideLogsOf(ctx context.Context, logs []string) ([]string, erro
 		members = append(members, b.Place(log).All()...)
 	}
 	slices.Sort(members)
-	all, err := b.sideLogsOnAll(ctx, slices.Compact(members))
+	all, err := b.sideLogsOnAll(ctx, slices.Compact(members), logs...)
 	wanted := make(map[string]bool, len(logs))
 	for _, log := range logs {
 		wanted[log] = true
@@ -41,12 +41,12 @@ func (b *Backend) SideLogsOf(ctx context.Context, logs []string) ([]string, erro
 	return slices.DeleteFunc(all, func(side string) bool { return !wanted[backend.MainLog(side)] }), err
 }
 
-func (b *Backend) sideLogsOnAll(ctx context.Context, members []string) ([]string, error) {
+func (b *Backend) sideLogsOnAll(ctx context.Context, members []string, of ...string) ([]string, error) {
 	var all []string
 	var errs []error
 	known := false
 	for _, name := range members {
-		logs, err := b.sideLogsOn(ctx, name)
+		logs, err := b.sideLogsOn(ctx, name, of...)
 		if errors.Is(err, errors.ErrUnsupported) {
 			continue
 		}
@@ -63,7 +63,8 @@ func (b *Backend) sideLogsOnAll(ctx context.Context, members []string) ([]string
 	return slices.Compact(all), errors.Join(errs...)
 }
 
-func (b *Backend) sideLogsOn(ctx context.Context, member string) ([]string, error) {
+// sideLogsOn returns the side logs on one backend. If logs are given, it may leave out the side logs of all others.
+func (b *Backend) sideLogsOn(ctx context.Context, member string, of ...string) (logs []string, _ error) {
 	m, err := b.open(member)
 	if err != nil {
 		return nil, err
@@ -72,7 +73,11 @@ func (b *Backend) sideLogsOn(ctx context.Context, member string) ([]string, erro
 	if !ok {
 		return nil, errors.ErrUnsupported
 	}
-	logs, err := keeper.SideLogs(ctx)
+	if len(of) > 0 {
+		logs, err = backend.SideLogsOf(ctx, m, of...)
+	} else {
+		logs, err = keeper.SideLogs(ctx)
+	}
 	logs = slices.DeleteFunc(logs, backend.IsPartition) // callers do not see partitions as side logs
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		err = fmt.Errorf("list the side logs on backend %s: %w", member, err)
@@ -119,7 +124,7 @@ func (b *Backend) ensureAtHome(ctx context.Context, side string) error {
 
 // carrySideLogs moves a log's side logs off a former backend by copying and then deleting them. It reports whether it has finished.
 func (b *Backend) carrySideLogs(ctx context.Context, log, member string) (done bool, err error) {
-	logs, err := b.sideLogsOn(ctx, member)
+	logs, err := b.sideLogsOn(ctx, member, log)
 	if errors.Is(err, errors.ErrUnsupported) {
 		return true, nil
 	}

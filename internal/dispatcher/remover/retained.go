@@ -14,14 +14,7 @@ import (
 // Retained counts the delivered events that the consumer group g keeps for replay. A group that was removed from a flow must not
 // be deleted until the dispatchers have moved these events to the flow's first step.
 func Retained(ctx context.Context, b backend.Backend, g channel.Group) (int64, error) {
-	var names []string
-	var err error
-	switch b := b.(type) {
-	case backend.SideFinder:
-		names, err = b.SideLogsOf(ctx, []string{g.Log})
-	case backend.SideKeeper:
-		names, err = b.SideLogs(ctx)
-	}
+	names, err := backend.SideLogsOf(ctx, b, g.Log)
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		return 0, err
 	}

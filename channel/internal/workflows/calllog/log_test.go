@@ -191,3 +191,29 @@ func TestShareMarks_ShortensOnlyThoseOfTheNamespaceThatHasTooMany(t *testing.T) 
 		}
 	})
 }
+
+// countingBrowser counts the reads of a log.
+type countingBrowser struct {
+	backend.Browser
+	reads int
+}
+
+func (c *countingBrowser) Browse(ctx context.Context, log string, after backend.Position, show func(*backend.Delivery) bool) error {
+	c.reads++
+	return c.Browser.Browse(ctx, log, after, show)
+}
+
+func TestTrim_RestsUntilAMarkerCanExpire(t *testing.T) {
+	withBroker(t, func(b *broker) {
+		l, counted := b.process(), &countingBrowser{Browser: b.backend}
+		l.Backend = counted
+		b.must(l.Finish(b.Context(), Activation{Key{1}, 1}, time.Now()))
+		b.trimFor(l, Remember-Linger)
+		if _, err := b.read(chainOf(l, 1)); !errors.Is(err, ErrDone) || counted.reads > 20 {
+			b.Errorf("after %d reads in an hour, a stale copy of the run gets %v", counted.reads, err)
+		}
+		if b.trimFor(l, Linger+2*TrimInterval); b.records() > 0 {
+			b.Errorf("%d records are left", b.records())
+		}
+	})
+}

@@ -17,8 +17,10 @@ import (
 const (
 	// TrimInterval is how often Trim is to be called.
 	TrimInterval = 10 * time.Second
-	// idlePollInterval is how often an empty log is read, in case another process crashed and left entries in it.
+	// idlePollInterval is how often an idle log is read, in case another process crashed and left entries in it.
 	idlePollInterval = 10 * time.Minute
+	// maxIdleMarks limits the markers of a log that counts as idle, because the first run after a pause has to read them all again.
+	maxIdleMarks = 1000
 	// orphanAge is the age at which a run's entries are dropped if the run was never marked as finished. That happens if the
 	// run's record expired, or was acked by an older release.
 	orphanAge = 24 * time.Hour
@@ -57,9 +59,9 @@ func ShareMarks(logs []*Log) {
 // expires until Trim has run regularly for Linger, so a pause or outage cannot expire a marker before its record is redelivered.
 func (l *Log) Trim(ctx context.Context) error {
 	t := &l.trimming
-	var empty, expires bool
-	l.locked(func(x *index) { t.marks, empty = len(x.marks), x.bytes == 0 && len(x.marks)+len(x.runs) == 0 })
-	if empty && time.Since(t.last) < idlePollInterval {
+	var idle, expires bool
+	l.locked(func(x *index) { t.marks, idle = len(x.marks), x.isIdle(t.crowded) })
+	if idle && time.Since(t.last) < idlePollInterval {
 		return nil
 	}
 	front := t.front
@@ -81,6 +83,20 @@ func (l *Log) Trim(ctx context.Context) error {
 		l.locked(func(x *index) { x.expire(t.last, oldest, t.crowded) })
 	}
 	return l.ackUpTo(ctx, front)
+}
+
+// isIdle reports whether Trim has nothing to free now, and nothing to expire within Linger.
+func (x *index) isIdle(crowded bool) bool {
+	if len(x.runs) > 0 || len(x.marks) > maxIdleMarks || x.bytes > 2*x.neededBytes() {
+		return false
+	}
+	expiring := time.Now().Add(Linger - Remember).UnixMilli()
+	for _, m := range x.marks {
+		if crowded || m.number == 0 || m.at < expiring {
+			return false
+		}
+	}
+	return true
 }
 
 func (l *Log) locked(f func(*index)) {

@@ -65,6 +65,9 @@ type Server struct {
 	fresh  sync.Once
 	late   *lateLogs
 	acks   *ackFiles
+
+	// creating is read-locked from the check of a new side log's main log until its catalog entry is written; see spares.go.
+	creating sync.RWMutex
 }
 
 // StartServer starts a server and waits, without a timeout, until it has recovered all records in Dir. Call Close to stop it.

@@ -143,6 +143,7 @@ func (r *natsTrial) locked(f func()) {
 func (r *natsTrial) drain(f *natsFlow) {
 	f.stop()
 	f.sending.Wait()
+	defer r.logStreamsIfFailed()
 	await.For(r, "the accepted events", func() error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -155,6 +156,18 @@ func (r *natsTrial) drain(f *natsFlow) {
 		}
 		return nil
 	})
+}
+
+// logStreamsIfFailed shows whether missing events are still stored, and whether their consumer knows of them.
+func (r *natsTrial) logStreamsIfFailed() {
+	for n := 0; n < natsStreams && r.Failed(); n++ {
+		nc := r.cluster.Connect(r).Conn()
+		for operation, question := range map[string]string{"STREAM.INFO": `{"subjects_filter":">"}`, "CONSUMER.LIST": ""} {
+			if m, err := nc.Request(fmt.Sprintf("$JS.API.%s.sidestep-%02x", operation, n), []byte(question), 10*time.Second); err == nil {
+				r.Logf("%s", m.Data)
+			}
+		}
+	}
 }
 
 // round injects a random fault into one NATS node, and adds a flow meanwhile. That flow's step rejects all events until the node

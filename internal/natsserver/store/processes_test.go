@@ -120,6 +120,11 @@ type client struct {
 
 func clientOf(t testing.TB, replicas int, members ...*process) *client {
 	t.Helper()
+	return connectClient(t, replicas, true, members)
+}
+
+func connectClient(t testing.TB, replicas int, ownStore bool, members []*process) *client {
+	t.Helper()
 	var urls []string
 	for _, p := range members {
 		urls = append(urls, "nats://"+p.Listen)
@@ -128,7 +133,7 @@ func clientOf(t testing.TB, replicas int, members ...*process) *client {
 	await.For(t, "the store", func() (err error) {
 		c.Backend, err = natsbackend.Connect(t.Context(), natsbackend.Config{
 			URL: strings.Join(urls, ","), User: "sidestep", Password: password, Streams: 2, AckWait: 5 * time.Second,
-			Replicas: replicas, AccountLimits: true, OwnStore: true, OnlyURL: true,
+			Replicas: replicas, AccountLimits: true, OwnStore: ownStore, OnlyURL: true,
 		})
 		return err
 	})

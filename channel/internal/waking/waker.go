@@ -151,8 +151,8 @@ func (w *Waker) Delayed(s *flow.Step, e *event.Event, left time.Duration) time.D
 			f.from(g, n, after, left, returns)
 		}
 	}
-	if next := w.wakeDue(f.calls, 0); len(f.calls) > 0 {
-		return min(left, max(next, margin))
+	if next := w.wakeDue(f.calls, tick); len(f.calls) > 0 {
+		return min(left, max(next+tick, margin)) // each look costs a write, so there is at most one a second
 	}
 	return left
 }

@@ -205,7 +205,7 @@ func TestWaker_WakesWhatTheEventWillCallInTime(t *testing.T) {
 		"a known switch":    {tasks(choice), 20, 0, "c@0s a=4s"},
 		"if":                {tasks("A, d: {if: .rare, do: [B]}, C"), 20, 0, "c@0s a=4s"},
 		"catch":             {tasks("t: {try: [A], catch: {do: [B]}}, C"), 0, 0, "c@0s a=4s"},
-		"a long loop":       {tasks("l: {for: {in: '[range(50)]'}, do: [A]}, C"), 1, 0, "a=4s c=4s"},
+		"a long loop":       {tasks("l: {for: {in: '[range(100)]'}, do: [A]}, C"), 1, 0, "a=4s c=4s"},
 		"a flow in itself":  {tasks("A, d: {if: .rare, do: [w: " + ct.CallOf("w") + "]}, C"), 0, 0, "c@0s a=4s"},
 	} {
 		t.Run(name, func(t *testing.T) {

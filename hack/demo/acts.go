@@ -103,7 +103,10 @@ func (st *stage) play(ctx context.Context) error {
 	if err := st.playWorkflow(ctx, len(acts())+1, run); err != nil {
 		return err
 	}
-	return st.playCrash(ctx, len(acts())+2, run)
+	if err := st.playSleepers(ctx, len(acts())+2, run); err != nil {
+		return err
+	}
+	return st.playCrash(ctx, len(acts())+3, run)
 }
 
 // show posts one event, waits until it has passed all its steps, and draws its timeline.

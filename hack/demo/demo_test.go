@@ -44,6 +44,7 @@ func TestTheDemoSeesEveryEventArrive(t *testing.T) {
 		`{"refunded":"refund-1"}`,
 		"the shop has counted 1 charge\n",
 		"attempt 3",
+		"-> file-woken",
 		"dead letter: lost/harbour-",
 	} {
 		if !strings.Contains(out.String(), want) {

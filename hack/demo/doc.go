@@ -10,7 +10,7 @@
 //	                                            v
 //	                                         journal --> internal/history/timeline
 //
-//	go run ./hack/demo                   six acts, and it ends
+//	go run ./hack/demo                   seven acts, and it ends
 //	go run ./hack/demo --stay            the same, and then stays up
 //	go run ./hack/demo --data DIR        keep the log and the pictures in DIR
 //	go run ./hack/demo --plain           no colour, nothing that moves, ASCII
@@ -20,5 +20,5 @@
 // arrive.
 //
 // The demo runs one goroutine per child process (child.stop waits for it), plus those of os/exec. Others read the stream of hops
-// (watchHops), serve the workflow's calls (from openShop until strike), and animate a terminal.Task.
+// (watchHops), serve the workflow's calls and the sleeping steps (until strike), and animate a terminal.Task.
 package main

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -25,6 +26,7 @@ type stage struct {
 
 	steps, dispatcher *child
 	shop              *shop
+	sleepers          []*httptest.Server
 	stopWatching      func()
 	urls              map[string]string // URLs that accept events, by Kind/name
 	admin             string            // URL of the admin server
@@ -47,7 +49,7 @@ func raise(ctx context.Context, fail func(error), s *terminal.Screen, root strin
 	if err := rewriteAll(filepath.Join(root, "config", "samples"), f.samples, addresses); err != nil {
 		return st, err
 	}
-	if err := st.openShop(); err != nil {
+	if err := errors.Join(st.openShop(), st.openSleepers()); err != nil {
 		return st, err
 	}
 	return st, st.raiseDispatcher(ctx)
@@ -71,6 +73,9 @@ func (st *stage) strike() error {
 	}
 	st.client.CloseIdleConnections()
 	err := errors.Join(st.dispatcher.stop(), st.steps.stop())
+	for _, s := range st.sleepers {
+		s.Close()
+	}
 	if st.shop != nil {
 		err = errors.Join(err, st.shop.server.Close())
 	}
@@ -147,7 +152,7 @@ func (st *stage) startSteps(ctx context.Context) (addresses map[string]string, e
 
 func (st *stage) startDispatcher(ctx context.Context) (err error) {
 	const adminKey = "admin"
-	ready := await(6) // the five flows (pics, prints, studio, films, order) and the admin server
+	ready := await(8) // the seven flows (pics, prints, studio, films, order, asleep, woken) and the admin server
 	out := func(line string) {
 		var l struct{ Kind, Name, URL string }
 		if json.Unmarshal([]byte(line), &l) == nil && l.URL != "" {

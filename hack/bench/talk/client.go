@@ -87,24 +87,53 @@ func readOrder(r *http.Request) (order, error) {
 	return o, errors.Join(wrong[:]...)
 }
 
-// send sends an event and waits until the last step has it.
-func (c *client) send(ctx context.Context, o *order) (sample, error) {
-	ctx, cancel := context.WithTimeout(ctx, o.patience)
+// fromZero sends one event, wakes the given steps at the same moment, and answers with the seconds until the last step has the event.
+func (c *client) fromZero(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), 3*time.Minute)
 	defer cancel()
+	h, wait, forget := c.expect()
+	defer forget()
+	h.Set("Content-Type", "application/json")
+	began, data := time.Now(), fmt.Sprintf(`{"id": %q}`, h.Get("Ce-Id"))
+	for _, step := range r.URL.Query()["wake"] {
+		go func() { _ = post(ctx, step, http.Header{"User-Agent": {"Knative-Activator-Probe"}}, http.NoBody, 0) }() // queue-proxy answers 400
+	}
+	if err := post(ctx, r.FormValue("to"), h, strings.NewReader(data), int64(len(data))); err != nil {
+		http.Error(w, err.Error(), http.StatusBadGateway)
+		return
+	}
+	select {
+	case <-wait:
+		fmt.Fprint(w, time.Since(began).Seconds())
+	case <-ctx.Done():
+		http.Error(w, errLate.Error(), http.StatusGatewayTimeout)
+	}
+}
+
+// expect returns the headers of a new event, and where the last step's report of it arrives.
+func (c *client) expect() (_ http.Header, _ <-chan http.Header, forget func()) {
 	id := strconv.FormatInt(time.Now().UnixNano(), 36)
 	wait := make(chan http.Header, 1)
 	c.mu.Lock()
 	c.waits[id] = wait
 	c.mu.Unlock()
-	defer func() {
+	forget = func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		delete(c.waits, id)
-	}()
-	h := http.Header{
+	}
+	return http.Header{
 		"Ce-Specversion": {"1.0"}, "Ce-Id": {id}, "Ce-Source": {"/bench"}, "Ce-Type": {"dev.sidestep.bench"},
 		"Content-Type": {"application/octet-stream"},
-	}
+	}, wait, forget
+}
+
+// send sends an event and waits until the last step has it.
+func (c *client) send(ctx context.Context, o *order) (sample, error) {
+	ctx, cancel := context.WithTimeout(ctx, o.patience)
+	defer cancel()
+	h, wait, forget := c.expect()
+	defer forget()
 	if o.calls {
 		h.Set(callsHeader, "true")
 	}

@@ -1,7 +1,7 @@
 // Command talk compares ways to run five steps on a cluster, with payloads of 1 KiB to 512 MiB. The steps are plain Services or
 // Knative Services. They call each other directly, or form a Sequence over InMemoryChannel or Sidestep. The command writes a
 // section of hack/bench/RESULTS.md, and its charts. It writes a different section if Sidestep runs in Istio (mesh.go), or if
-// config/serving/autoscalers.yaml is applied (autoscalers.go).
+// config/serving/autoscalers.yaml is applied (autoscalers.go). A further section has flows whose steps start from zero (zero.go).
 //
 //	this process --> kubectl: makes the objects, and has the client send a round
 //

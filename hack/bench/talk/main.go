@@ -32,6 +32,9 @@ type options struct {
 	mesh                   bool // Sidestep runs in an Istio mesh
 	autoscalers            bool // dispatchers call the pods of Knative Services directly, not through the activator
 	most                   time.Duration
+	zeroRounds             int
+	zeroFlows              string
+	onlyZero               bool
 	part                   part
 }
 
@@ -42,6 +45,10 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	f.IntVar(&o.rounds, "rounds", 25, "`NUMBER` of rounds with small payloads, each with every way in a shuffled order; there are fewer with large ones")
 	f.DurationVar(&o.most, "most", 150*time.Second, "begin no more rounds with payloads of a size after this `TIME`; there are six sizes")
 	f.IntVar(&o.largest, "largest", 512, "leave out payloads of more `MIB`")
+	f.IntVar(&o.zeroRounds, "zero-rounds", 3, "`NUMBER` of rounds with steps that start from zero; 0 leaves them out")
+	f.StringVar(&o.zeroFlows, "zero-flows", "", "measure only these `FLOWS` from zero, out of quick,five,ten,workflow")
+	f.BoolVar(&o.onlyZero, "only-zero", false, "measure only the flows from zero")
+	f.DurationVar(&o.part.start, "start", 0, "as a step, need this `TIME` to start")
 	f.StringVar(&o.namespace, "namespace", "bench-talk", "`NAME` of the namespace that is made, and deleted at the end")
 	f.BoolVar(&o.keep, "keep", false, "do not delete it, and use the pods that an earlier run has kept")
 	f.StringVar(&o.load, "load", "../cluster load", "`PROGRAM` that puts an image into the cluster, given NAME=PROGRAM")
@@ -79,6 +86,19 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", o.write, err)
+		}
+	}
+	if o.zeroRounds > 0 && (o.onlyZero || name == sectionName) {
+		text, err := measureFromZero(ctx, &o, stderr)
+		if err != nil {
+			return err
+		}
+		text += fmt.Sprintf("\nMeasured on %s. Rounds: %d, of which the table has the medians.\n", machine.Describe(os.TempDir()), o.zeroRounds)
+		if fmt.Fprint(stdout, text); o.write != "" {
+			err = section.Write(o.write, zeroSection, text)
+		}
+		if err != nil || o.onlyZero {
+			return err
 		}
 	}
 	r, err := measure(ctx, &o, stderr)

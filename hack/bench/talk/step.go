@@ -26,9 +26,11 @@ const (
 type part struct {
 	listen, next string
 	step         int // step number, or 0 for the client
+	start        time.Duration
 }
 
 func (p part) serve(ctx context.Context) error {
+	time.Sleep(p.start)
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
 	if p.step > 0 {
@@ -37,6 +39,7 @@ func (p part) serve(ctx context.Context) error {
 		c := newClient()
 		mux.HandleFunc("POST /arrived", c.arrived)
 		mux.HandleFunc("GET /round", c.round)
+		mux.HandleFunc("GET /zero", c.fromZero)
 	}
 	server := &http.Server{Addr: p.listen, Handler: mux, ReadHeaderTimeout: 10 * time.Second}
 	defer context.AfterFunc(ctx, func() { server.Close() })()
@@ -54,6 +57,9 @@ func (p part) take(w http.ResponseWriter, r *http.Request) {
 	}
 	read := time.Now()
 	h := http.Header{"Content-Type": r.Header["Content-Type"]}
+	if h.Get("Content-Type") == "application/json" { // the answer is no JSON, and a workflow would try to parse it
+		h.Set("Content-Type", "text/plain")
+	}
 	for name, values := range r.Header {
 		if strings.HasPrefix(name, "Ce-") {
 			h[name] = values

@@ -4,6 +4,7 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -140,6 +141,16 @@ func TestNoTimeIsCountedTwice(t *testing.T) {
 	}
 	if got := union([]span{{5, 9}, {0, 2}, {1, 3}, {6, 7}}); got != 7 {
 		t.Errorf("the union is %d long, want 7", got)
+	}
+}
+
+func TestDraw_TellsAColdStartFromASlowStep(t *testing.T) {
+	t.Parallel()
+	h := seen(0, 4_000_000, "step", adminapi.Stored, "http://a", 1, 200)
+	h.ColdStart = 3 * time.Second
+	got, cold := new(Drawer).Draw(&Journey{Hops: []adminapi.Hop{h}}), terminal.Brief(h.ColdStart)
+	if !strings.Contains(got, "waited "+cold+" for a pod") || !strings.Contains(got, "steps "+terminal.Brief(time.Second)+" + cold starts "+cold) {
+		t.Errorf("got\n%s", got)
 	}
 }
 

@@ -5,9 +5,11 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/stdlib"
 )
 
@@ -39,6 +41,10 @@ func (login connector) Connect(ctx context.Context) (driver.Conn, error) {
 	}
 	if c.RuntimeParams["application_name"] == "" {
 		c.RuntimeParams["application_name"] = "sidestep"
+	}
+	// Of several hosts, take the one that can write. A single host is used even while it is read-only, so that it can be searched.
+	if c.ValidateConnect == nil && slices.ContainsFunc(c.Fallbacks, func(f *pgconn.FallbackConfig) bool { return f.Host != c.Host || f.Port != c.Port }) {
+		c.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 	}
 	// Avoid cached query plans, because the best plan depends on the parameters: a label may match three runs or a million.
 	c.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe

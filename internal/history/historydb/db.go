@@ -64,9 +64,14 @@ func SQLite(open func(file string) (*sql.DB, error), file string, logger *slog.L
 	})
 }
 
-// PostgreSQL returns a DB backed by a server, which many processes may share.
-func PostgreSQL(connect func() (*sql.DB, error), logger *slog.Logger) *DB {
-	return newDB(postgres, "", logger, connect)
+// PostgreSQL returns a DB backed by a server, which many processes may share. An empty searchPath means that of the connection.
+func PostgreSQL(connect func() (*sql.DB, error), searchPath string, logger *slog.Logger) *DB {
+	d := *postgres
+	if searchPath != "" {
+		d.setPath = "SELECT set_config('search_path', E'" + strings.NewReplacer(`\`, `\\`, "'", "''").Replace(searchPath) + "', true)"
+		d.begin += "; " + d.setPath
+	}
+	return newDB(&d, "", logger, connect)
 }
 
 func newDB(d *dialect, file string, logger *slog.Logger, connect func() (*sql.DB, error)) *DB {
@@ -197,6 +202,11 @@ func (db *DB) view(ctx context.Context, f func(*reader) error) error {
 		return failure(err)
 	}
 	defer snapshot.Rollback()
+	if db.setPath != "" {
+		if _, err := snapshot.ExecContext(ctx, db.setPath); err != nil {
+			return failure(err)
+		}
+	}
 	return failure(f(&reader{db.dialect, func(query string, args ...any) (*sql.Rows, error) {
 		return snapshot.QueryContext(ctx, db.bind(query), args...)
 	}}))

@@ -13,6 +13,11 @@ type dialect struct {
 	types *strings.Replacer
 	// begin starts a write transaction. lockSchema blocks other migrations until the transaction ends.
 	begin, lockSchema string
+	// setPath, if not empty, chooses the schema until the transaction ends.
+	setPath string
+	// prepares is set if the writer keeps prepared statements. It cannot in PostgreSQL, where a pooler such as PgBouncer may give
+	// each transaction another session.
+	prepares bool
 	// forUpdate makes a query lock its rows.
 	forUpdate string
 	// snapshot lets several queries see the same state.
@@ -31,14 +36,12 @@ type dialect struct {
 var (
 	sqlite = &dialect{
 		types: strings.NewReplacer("{rowid}", "INTEGER", "{clustered}", "WITHOUT ROWID", "{, n}", ""),
-		begin: "BEGIN IMMEDIATE", insert: "INSERT OR FAIL", rows: 1, hints: true,
+		begin: "BEGIN IMMEDIATE", insert: "INSERT OR FAIL", rows: 1, hints: true, prepares: true,
 	}
 	postgres = &dialect{
 		types: strings.NewReplacer("{rowid}", "BIGINT", "{clustered}", "", "{, n}", ", n"),
-		// The timeout keeps a frozen process from holding the write lock. Plans are not cached, because a plan made for an empty
-		// table would keep scanning the entire table as it grows.
-		begin: "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '20s'; " +
-			"SET LOCAL plan_cache_mode = force_custom_plan; SET LOCAL jit = off",
+		// The timeout keeps a frozen process from holding the write lock.
+		begin:      "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '20s'; SET LOCAL jit = off",
 		lockSchema: "SELECT pg_advisory_xact_lock(hashtext('sidestep_schema'))",
 		snapshot:   sql.LevelRepeatableRead, insert: "INSERT", rows: 64, numbered: true, forUpdate: " FOR UPDATE",
 	}

@@ -30,7 +30,7 @@ func onSQLite(t testing.TB) fixture {
 
 func onPostgres(t testing.TB, server *postgrestest.Server) fixture {
 	url := server.URL(t)
-	return newFixture(t, PostgreSQL(func() (*sql.DB, error) { return postgrestest.Open(url), nil }, quiet))
+	return newFixture(t, PostgreSQL(func() (*sql.DB, error) { return postgrestest.Open(url), nil }, "", quiet))
 }
 
 func newFixture(t testing.TB, db *DB) fixture {

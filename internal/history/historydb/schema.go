@@ -2,6 +2,7 @@ package historydb
 
 import (
 	"context"
+	"errors"
 	"fmt"
 )
 
@@ -69,7 +70,11 @@ func (w *writer) migrate(ctx context.Context) error {
 	read := func() error {
 		return w.conn.QueryRowContext(ctx, "SELECT version, compatible FROM sidestep_schema").Scan(&version, &compatible)
 	}
-	if read() == nil && version >= len(w.migrations) { // Up to date: write nothing, so that this works on a full disk.
+	peek := read
+	if w.setPath != "" {
+		peek = func() error { return errors.Join(w.script(ctx, w.begin), read(), w.script(ctx, "ROLLBACK")) }
+	}
+	if peek() == nil && version >= len(w.migrations) { // Up to date: write nothing, so that this works on a full disk.
 		return w.understands(compatible)
 	}
 	if err := w.script(ctx, w.begin, w.lockSchema, versionTable); err != nil {

@@ -119,6 +119,9 @@ type tx struct {
 func (w *writer) transact(ctx context.Context, f func(*tx) error) error {
 	t := &tx{ctx: ctx, writer: w, counts: make(map[group]int64), sizes: make(map[flowName]int64)}
 	t.reader = reader{w.dialect, func(query string, args ...any) (*sql.Rows, error) {
+		if !w.prepares {
+			return w.conn.QueryContext(ctx, w.bind(query), args...)
+		}
 		s, err := w.prepare(ctx, query)
 		if err != nil {
 			return nil, err
@@ -145,6 +148,10 @@ func (w *writer) transact(ctx context.Context, f func(*tx) error) error {
 }
 
 func (t *tx) exec(statement string, args ...any) error {
+	if !t.prepares {
+		_, err := t.writer.conn.ExecContext(t.ctx, t.bind(statement), args...)
+		return err
+	}
 	s, err := t.writer.prepare(t.ctx, statement)
 	if err == nil {
 		_, err = s.ExecContext(t.ctx, args...)

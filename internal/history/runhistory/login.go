@@ -2,16 +2,31 @@ package runhistory
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 
+	"github.com/sidestep-dev/sidestep/internal/history/historydb"
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
 // tlsParameters maps the keys of a Secret to the PostgreSQL URL parameters that take those files.
 var tlsParameters = map[string]string{"ca.crt": "sslrootcert", "tls.crt": "sslcert", "tls.key": "sslkey"}
+
+// openPostgres takes search_path out of the URL, and has each transaction set it. A pooler refuses it as a connection's parameter.
+func (k *Keeper) openPostgres(p manifest.Postgres) *historydb.DB {
+	address, query, _ := strings.Cut(p.URL, "?")
+	parameters, searchPath := strings.Split(query, "&"), ""
+	if i := slices.IndexFunc(parameters, func(s string) bool { return strings.HasPrefix(s, "search_path=") }); i >= 0 {
+		if path, err := url.PathUnescape(strings.TrimPrefix(parameters[i], "search_path=")); err == nil { // else the driver reports it
+			searchPath, p.URL = path, strings.TrimSuffix(address+"?"+strings.Join(slices.Delete(parameters, i, i+1), "&"), "?")
+		}
+	}
+	return historydb.PostgreSQL(func() (*sql.DB, error) { return k.Postgres(k.login(p)), nil }, searchPath, k.Logger)
+}
 
 // login returns a function that reads the present credentials.
 func (k *Keeper) login(settings manifest.Postgres) func(context.Context) (url, password string, err error) {

@@ -78,7 +78,7 @@ func (k *Keeper) Use(c *manifest.Config, off string) {
 	case was.db != nil && p == was.config.RunHistory.Postgres:
 		next.db = was.db
 	default:
-		next.db = historydb.PostgreSQL(func() (*sql.DB, error) { return k.Postgres(k.login(p)), nil }, k.Logger)
+		next.db = k.openPostgres(p)
 	}
 	if next.db != nil {
 		next.db.SetMaxBytes(cmp.Or(c.RunHistory.MaxBytes, historydb.DefaultMaxBytes))

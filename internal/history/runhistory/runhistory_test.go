@@ -98,6 +98,35 @@ func TestPostgreSQLIsUsedOnceItsPasswordIsRight(t *testing.T) {
 	}
 }
 
+func TestKeeper_UsesPostgreSQLAsItIsHosted(t *testing.T) {
+	server := postgrestest.New(t)
+	t.Setenv("PGPASSWORD", postgrestest.Password)
+	for name, hosts := range map[string]func(*testing.T) string{
+		"behind PgBouncer": func(t *testing.T) string { return server.PgBouncer(t).Address() },
+		"a standby first":  func(t *testing.T) string { return server.Standby(t).Address() + "," + server.Address() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			url, hosts, k := server.URL(t), hosts(t), keeper(t)
+			k.Postgres = postgres.Open
+			use(t, k, `postgres: {url: "`+strings.Replace(url, server.Address(), hosts, 1)+`"}`)
+			db, _ := k.Source("shop")
+			for _, key := range []history.Key{{Run: "1"}, {Run: "2"}} {
+				err := db.Write(t.Context(), &history.Batch{Entries: []history.Entry{{Key: key, Ended: time.Now()}}})
+				_, unread := db.Run(t.Context(), key)
+				k.sweep(t.Context())
+				if err := errors.Join(err, unread, k.health.Load().err); err != nil {
+					t.Fatal(err)
+				}
+			}
+			direct, runs := postgrestest.Open(url), 0
+			defer direct.Close()
+			if err := direct.QueryRow("SELECT count(*) FROM sidestep_runs").Scan(&runs); runs != 2 {
+				t.Errorf("the schema of search_path has %d runs, want 2: %v", runs, err)
+			}
+		})
+	}
+}
+
 func TestACertificateAuthorityInTheSecretIsChecked(t *testing.T) {
 	k := &Keeper{Secrets: func(context.Context, string, string) (map[string]string, error) {
 		return map[string]string{"password": "p", "ca.crt": "ca"}, nil

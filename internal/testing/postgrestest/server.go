@@ -36,12 +36,23 @@ func New(t testing.TB) *Server {
 	}
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	if path, err := exec.LookPath("initdb"); err == nil {
-		found = append(found, path)
+		found = append([]string{path}, found...) // the last choice: it may be a link without the other programs beside it
 	}
 	if len(found) == 0 {
 		t.Skip("needs PostgreSQL's initdb: apt-get install postgresql")
 	}
-	s := &Server{bin: filepath.Dir(found[len(found)-1])}
+	s := newServer(t, filepath.Dir(found[len(found)-1]))
+	must(t, os.WriteFile(filepath.Join(s.dir, "password"), []byte(Password), 0o644))
+	out, err := s.command(t, "initdb", "-D", "data", "-U", "sidestep", "--pwfile=password", "-A", "scram-sha-256", "-E", "UTF8", "--no-locale", "--no-sync").CombinedOutput()
+	if err != nil {
+		t.Fatalf("initdb: %v\n%s", err, out)
+	}
+	s.Start(t)
+	return s
+}
+
+func newServer(t testing.TB, bin string) *Server {
+	s := &Server{bin: bin}
 	var err error
 	s.dir, err = os.MkdirTemp("", "postgres") // not t.TempDir, which a server that runs as user "nobody" cannot access
 	must(t, err)
@@ -49,14 +60,8 @@ func New(t testing.TB) *Server {
 		s.Stop()
 		os.RemoveAll(s.dir)
 	})
-	must(t, os.WriteFile(filepath.Join(s.dir, "password"), []byte(Password), 0o644))
-	out, err := s.command(t, "initdb", "-D", "data", "-U", "sidestep", "--pwfile=password", "-A", "scram-sha-256", "-E", "UTF8", "--no-locale", "--no-sync").CombinedOutput()
-	if err != nil {
-		t.Fatalf("initdb: %v\n%s", err, out)
-	}
 	s.address, err = freeport.Address()
 	must(t, err)
-	s.Start(t)
 	return s
 }
 
@@ -71,7 +76,43 @@ func (s *Server) command(t testing.TB, name string, args ...string) *exec.Cmd {
 func (s *Server) Start(t testing.TB) {
 	t.Helper()
 	host, port, _ := net.SplitHostPort(s.address)
-	cmd, log := s.command(t, "postgres", "-D", "data", "-h", host, "-p", port, "-k", "", "-c", "fsync=off"), new(testlog.Buffer)
+	s.serve(t, s.command(t, "postgres", "-D", "data", "-h", host, "-p", port, "-k", "", "-c", "fsync=off"))
+}
+
+// Address returns the server's HOST:PORT.
+func (s *Server) Address() string { return s.address }
+
+// Standby starts a read-only replica of s.
+func (s *Server) Standby(t testing.TB) *Server {
+	t.Helper()
+	standby := newServer(t, s.bin)
+	backup := standby.command(t, "pg_basebackup", "-D", "data", "-d", s.url(), "--write-recovery-conf", "--checkpoint=fast", "--no-sync")
+	backup.Env = []string{"PGPASSWORD=" + Password}
+	must(t, backup.Run())
+	standby.Start(t)
+	return standby
+}
+
+// PgBouncer starts a pooler in front of s. It is in transaction mode, and resets the session after each transaction.
+func (s *Server) PgBouncer(t testing.TB) *Server {
+	t.Helper()
+	path, err := exec.LookPath("pgbouncer")
+	if err != nil {
+		t.Skip("needs pgbouncer on PATH: apt-get install pgbouncer")
+	}
+	pooler := newServer(t, filepath.Dir(path))
+	host, upstream, _ := net.SplitHostPort(s.address)
+	_, port, _ := net.SplitHostPort(pooler.address)
+	const settings = "[databases]\npostgres = host=%s port=%s user=sidestep password='%s'\n[pgbouncer]\nlisten_addr = %[1]s\nlisten_port = %[4]s\n" +
+		"unix_socket_dir =\nauth_type = any\npool_mode = transaction\nserver_reset_query_always = 1\n"
+	must(t, os.WriteFile(filepath.Join(pooler.dir, "ini"), fmt.Appendf(nil, settings, host, upstream, Password, port), 0o644))
+	pooler.serve(t, pooler.command(t, "pgbouncer", "ini"))
+	return pooler
+}
+
+func (s *Server) serve(t testing.TB, cmd *exec.Cmd) {
+	t.Helper()
+	log := new(testlog.Buffer)
 	cmd.Stderr = log
 	must(t, cmd.Start())
 	s.process = cmd

@@ -81,6 +81,7 @@ func assemble(c Config, hooks func(*Dispatcher) engine.Hooks) (*Dispatcher, erro
 		Signer: &eng.Signer, Claims: c.Claims, Discards: eng.Discards, CallLogs: callLogs, Mailboxes: d.waits,
 		Runs: d.runs, LearnMigrations: d.canceller.LearnMigrations, Waker: d.waker,
 	})
+	d.recording.Labeller = d.workflows
 
 	eng.Start(hooks(d))
 	eng.Loop("cancellations", d.canceller.Load)

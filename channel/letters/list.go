@@ -267,5 +267,6 @@ func (st *Store) letterOf(rec *backend.Delivery, log *letterLog) Letter {
 		}
 	}
 	l.Cause = keptCause(&entered, l.Status, l.Reason)
+	l.StepRemoved = log.step != nil && l.wouldSkipStep()
 	return l
 }

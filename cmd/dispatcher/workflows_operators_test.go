@@ -26,8 +26,8 @@ func TestOperatorsFindAndCancelRunsOfWorkflows(t *testing.T) {
 	other := startPlainServer(t, nil) // serves the task "first", so that calls hanging on s cannot delay it
 	first := "first: {" + other.post("ok", "1") + "}, "
 	cases := []struct{ name, tasks, want string }{
-		{"pure", "a: {set: '1'}", "done: nothing is left to do"},
-		{"caught", "a: {try: [b: {" + s.post("broken", "1") + "}], catch: {}}", "done: nothing is left to do"},
+		{"pure", "a: {set: '1'}", "done: it has reached its end"},
+		{"caught", "a: {try: [b: {" + s.post("broken", "1") + "}], catch: {}}", "done: it has reached its end"},
 		{"raises", first + "a: {raise: {error: {type: mine, status: 409, title: Mine}}}", "faulted: raises has ended with an error; task /do/1/a: Mine"},
 		{"sleeps", first + "rest ü: {wait: PT1H}", "; it sleeps in its task rest ü"},
 		{"retries", "a: {try: [b: {" + s.post("broken", "1") + "}], catch: {retry: {delay: PT1H}}}", "; it sleeps in its task a"},

@@ -145,7 +145,7 @@ func (w *session) tells(line string, texts ...string) {
 // takesEachBranch posts an order for each of several branches, and waits until each run has ended or is waiting.
 func (w *session) takesEachBranch() {
 	w.t.Helper()
-	for branch, end := range map[string]string{"many": "is done", "decline": "is faulted", "sleep": "  until  ", "fail": "dead redrive", "insist": "dead redrive"} {
+	for branch, end := range map[string]string{"many": "is completed", "decline": "is faulted", "sleep": "  until  ", "fail": "dead redrive", "insist": "dead redrive"} {
 		w.order(branch, http.StatusAccepted)
 		w.until(end, "why "+branch)
 	}
@@ -153,8 +153,8 @@ func (w *session) takesEachBranch() {
 
 func (w *session) tellsTheTruth() {
 	w.t.Helper()
-	w.tells("why many", "many is done", "!is at", "1100 calls", "calls not shown")
-	w.tells("why decline", "decline is faulted", "Declined", "!is done")
+	w.tells("why many", "many is completed", "!is at", "1100 calls", "calls not shown")
+	w.tells("why decline", "decline is faulted", "Declined", "!is completed")
 	w.tells("why sleep", "sleep is waiting", "when it goes on by itself", "!timeout")
 	w.tells("why fail", "dead letter at task ship", "after 3 attempts", " 4 calls")
 	w.tells("why insist", "dead letter at task insist/ship", "after 3 attempts", " 4 calls")
@@ -180,11 +180,14 @@ func TestHistoryTellsRunsAfterARestart(t *testing.T) {
 	w.tells("why plain", "default/order 1.0.0, completed after", "way=plain", "!r-77")
 	w.tells("why plain --data", "charge gave 200", `{"receipt":"r-77"}`)
 	w.tells("why plain -o json", `"state":"done"`, `"status":"completed"`, `"task":"charge"`)
-	w.tells("why hello --data", "hello is done", "print got", `{"hello":"world"}`)
+	w.tells("why hello --data", "hello is completed", "print got", `{"hello":"world"}`)
 	w.tells("runs order --status faulted,dead --since yesterday", "decline: Declined", "way=fail", "!plain")
 	w.tells("runs --label way=plain", "plain", "!decline")
 	w.tells("runs greet --status all", "hello", "!plain")
 	w.tells("runs --slower-than 1h", "no such run")
+	w.tells("runs --ended-since 1h", "plain", "!sleep")
+	w.tells("runs --ended-until 1h", "no such run")
+	w.tells("runs --caught", "no such run") // the catch of insist only retries
 	w.tells("runs --until 1h", "no such run")
 	w.tells("runs", "sleep", "!plain")
 

@@ -31,7 +31,7 @@ func TestWaitsOfJoinsAreShownAndEnded(t *testing.T) {
 	w.until("in the join of quote, for stock", "why q-1")
 	w.until("sidestep joins release default/quote --id q-1", "why q-1")
 	w.until("goes on", "resume quote")
-	w.until("q-1 is done", "why q-1")
+	w.until("q-1 is completed", "why q-1")
 	w.until("/offer", "why q-1")
 
 	w.url = events + "shop-kn-broker"
@@ -46,7 +46,7 @@ func TestWaitsOfJoinsAreShownAndEnded(t *testing.T) {
 		line, _, _ := strings.Cut(strings.TrimPrefix(commands[i], "sidestep "), "#")
 		w.until(says, line)
 	}
-	w.until("paid-4711 is done", "why paid-4711")
+	w.until("paid-4711 is completed", "why paid-4711")
 	w.until("1 wait is dropped", "joins drop default/shop ship --id paid-4712")
 	w.until("ship joins order.paid, order.packed by orderid within 24 h; 0 keys wait", "joins list shop")
 }

@@ -131,7 +131,7 @@ func TestAnOrderIsFoundAndCancelledByItsOwnIDAfterARestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	resp.Body.Close()
-	w.until("order-2 is done", "why order-2")
+	w.until("order-2 is completed", "why order-2")
 	w.transcript.Reset()
 	if w.types("why order-2"); strings.Count(w.transcript.String(), "order-2 is ") != 1 {
 		t.Errorf("an approved order is more than one run:\n%s", &w.transcript)

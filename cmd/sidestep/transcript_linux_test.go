@@ -288,7 +288,7 @@ func TestADayWithAFlow(t *testing.T) {
 	}
 	w := newSession(t)
 	w.post("order-1")
-	w.until("is done", "why order-1")
+	w.until("is completed", "why order-1")
 	w.types("why order-1")
 
 	w.broken.Store(true)
@@ -302,7 +302,7 @@ func TestADayWithAFlow(t *testing.T) {
 
 	w.broken.Store(false)
 	w.types("dead redrive greet")
-	w.until("is done", "why order-2")
+	w.until("is completed", "why order-2")
 	w.types("dead list")
 
 	w.types("pause greet 2")
@@ -311,7 +311,7 @@ func TestADayWithAFlow(t *testing.T) {
 	w.types("why order-3")
 	w.types("flows greet 2")
 	w.types("resume greet 2")
-	w.until("is done", "why order-3")
+	w.until("is completed", "why order-3")
 
 	w.broken.Store(true)
 	w.post("order-4")

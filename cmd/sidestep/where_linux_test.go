@@ -108,7 +108,7 @@ func TestWhereAnEventIsIsTrueAtEachMoment(t *testing.T) {
 	w.types("pause order charge")
 	w.types("resume order charge")
 	close(charge)
-	w.until("is done", "why order-1")
+	w.until("is completed", "why order-1")
 
 	send("refund-kn-sequence-0", "refund-1")
 	w.until("is a dead letter", "why refund-1")
@@ -129,7 +129,7 @@ func TestWhereAnEventIsIsTrueAtEachMoment(t *testing.T) {
 	w.until(", in 49 h", "why later-1")
 
 	send("shop-kn-broker", "paid-1")
-	w.until("is done", "why paid-1")
+	w.until("is completed", "why paid-1")
 	w.types("why paid-1")
 	w.types("why nobody")
 	w.compare("where.txt")

@@ -38,6 +38,10 @@ func TestFinishedRunsAreFoundAndDrawnOnTheirOwnDefinition(t *testing.T) {
 		click(`[data-status="faulted"]`), lists("order-2"), says(".runs li", "Card declined"),
 		until(`!document.querySelector(".chart .completed")`), click(".chart a"), until(`location.hash.includes("until=")`), lists("order-2"),
 		filter("slower-than", "1h"), says("#title", "No such run"),
+		goTo("#runs"), says(".heads", "State"), filter("ended", "hour"), lists("order-1 order-2 order-4"), filter("caught", "true"), lists("order-2"),
+		click(".runs .id"), says(".fates", "Caught at task pay/charge: Answered 402"), until(`document.querySelector(".lanes ~ .recorded")`),
+		goTo("#flows"), says(".flow", "backend embedded"), chromedp.SendKeys("#find", "order-3", chromedp.ByQuery), lists("order-3"),
+		goTo("#flows?find=customer%3D7"), lists("order-1 order-2"), goTo("#flows?find=unrecorded"), lists("unrecorded"),
 		goTo("#events?find=order-2"), says(".event.faulted .state", "faulted"))
 
 	text, err := os.ReadFile(s.flowsFile())
@@ -52,6 +56,6 @@ func TestFinishedRunsAreFoundAndDrawnOnTheirOwnDefinition(t *testing.T) {
 		says(".attempts pre", `"card": "debit"`), says(".attempts pre", "9007199254740993"),
 		goTo("#event?id=order-2&task=pay/charge"), says(".fate.faulted", "faulted"), says(".attempts pre", "<b>expired</b>"),
 		goTo("#event?id=order-4"), says(".remedy", "Input of tax"), says(".remedy pre", `"total": null`),
-		click(".remedy [data-newest]"), says(".fate", "done"), says(".facts", "checkout 1.1.0"), has(".lit", "check pay pay/charge tax send"),
+		click(".remedy [data-newest]"), says(".fate", "completed"), says(".facts", "checkout 1.1.0"), has(".lit", "check pay pay/charge tax send"),
 		chromedp.EmulateViewport(360, 800), goTo("#runs"), says(`[data-status="completed"]`, "2"), until(`document.documentElement.scrollWidth <= innerWidth`))
 }

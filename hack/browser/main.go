@@ -42,7 +42,7 @@ var pictures = []picture{
 
 // historyPictures are taken from a separate dispatcher.
 var historyPictures = []picture{
-	{"page-run.png", "#event?id=order-1234&task=pay/charge", ".attempts", 1180, 890, "light"},
+	{"page-run.png", "#event?id=order-1234&task=pay/charge", ".attempts", 1180, 1280, "light"},
 	{"page-runs.png", "#runs", ".chart", 1180, 780, "light"},
 }
 

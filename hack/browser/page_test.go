@@ -158,7 +158,7 @@ func TestFollowAnEvent(t *testing.T) {
 		click(`nav a[href="#events"]`), says(".event", "order-1"),
 		chromedp.SendKeys("#find", "order-1", chromedp.ByQuery), says("h1", "1 event found"),
 		click(`[data-do="troubled"]`), says("h1", "0 events found"), click(`[data-do="troubled"]`), says("h1", "1 event found"),
-		click(".event"), says("h1", "order-1"), says(".fate", "done"),
+		click(".event"), says("h1", "order-1"), says(".fate", "completed"),
 		says(".timeline li:nth-child(2)", "check"), says(".timeline li:nth-child(3)", "called directly"),
 		says(".timeline li:nth-child(4)", "answered 202"))
 }
@@ -218,7 +218,7 @@ func TestSendADeadLetterAgain(t *testing.T) {
 	do(t, tab, says("#dead-count", "2"), click(`nav a[href="#dead"]`), says(".letters", "answered 422"), says("h1", "2 dead letters"))
 	s.broken.Store(false)
 	do(t, tab,
-		click(".letters li:first-child input"), says(".acts", "Send 1 again"), click(`[data-do="redrive"]`),
+		click(".letters .heads + li input"), says(".acts", "Send 1 again"), click(`[data-do="redrive"]`),
 		says("#note", "1 sent again."), says("h1", "1 dead letter"))
 	wantCalls(t, s, "ship", 1) // only the selected dead letter was sent again
 	do(t, tab,                 // the user can decline the confirmation

@@ -75,7 +75,7 @@ func TestAStepShowsWhatItWorksOn(t *testing.T) {
 	defer s.hangs.Store(false)
 	post(t, s, "order-1", "a lamp")
 	ship := boxOf("shop/orders-kn-sequence-2")
-	do(t, tab, says(ship, "at work for"), click(ship), says(".running li", "order-1 for"), says(".running li", "its timeout ends in"))
+	do(t, tab, says(ship, "under way for"), click(ship), says(".running li", "order-1 for"), says(".running li", "its timeout ends in"))
 	// The page must count the event at the step that is processing it, not at the first step, where it is stored.
 	do(t, tab, says(".details dd", "1 event, the oldest for"), click(boxOf("shop/orders-kn-sequence-0")), says(".details dd", "1/min"),
 		until(`!document.querySelector(".details").textContent.includes("1 event")`), click(ship), says(".running li", "order-1 for"))

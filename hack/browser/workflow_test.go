@@ -107,7 +107,7 @@ func TestAWorkflowIsDrawnWithItsRuns(t *testing.T) {
 	do(t, tab, click(taskBox("approval/expire")), says("#title", "2 unfinished runs"), says(".runs li", "its time at tasks approval/remind/patience, approval/expire"),
 		click(".runs a"), says(".fate", "waiting"), has(".has-runs", "approval/remind/patience approval/expire"), line(2, 3, true), line(3, 4, false))
 
-	do(t, tab, goTo("#event?id=small"), says(".fate", "done"), has(".has-runs", ""), says(taskBox("price/quote"), "3 times"), says(taskBox("track"), "twice"),
+	do(t, tab, goTo("#event?id=small"), says(".fate", "completed"), has(".has-runs", ""), says(taskBox("price/quote"), "3 times"), says(taskBox("track"), "twice"),
 		has(`.lit[data-task$="notify"]`, "deliver/prepare/notify"), has(`:not(.lit)[data-task^="price"]`, "price/discount"),
 		line(2, 4, true), line(2, 3, false), line(2, 6, false), line(9, 7, true), line(12, 13, true))
 

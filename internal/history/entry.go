@@ -43,6 +43,10 @@ func Statuses() []Status { return []Status{Completed, Faulted, Unknown, Unfinish
 // MaxLabels is how many labels a run may have.
 const MaxLabels = 8
 
+// CaughtLabel is "true" for a run with a Caught step. It is a label so that the index of labels finds such runs. It does not count
+// towards MaxLabels, and no label of a user can have its name.
+const CaughtLabel = "sidestep.dev/caught"
+
 // OtherBranches is the Entry.Branch value that stands for all unfinished branches of the run.
 const OtherBranches = "*"
 
@@ -77,6 +81,8 @@ type Entry struct {
 	Version    string `json:"version,omitempty"`
 	// Labels need to be in only one entry of the run.
 	Labels map[string]string `json:"labels,omitempty"`
+	// Labelled is when a task last set one of Labels, or zero. Of two values for a label, the later one counts.
+	Labelled time.Time `json:"labelled,omitzero"`
 	// Keep is how long the run is kept after its end.
 	Keep time.Duration `json:"keepNs,omitempty"`
 
@@ -119,6 +125,7 @@ const (
 	Answer     StepKind = "answer"      // a late answer arrived
 	Heard      StepKind = "heard"       // an event that the run was listening for arrived
 	Failed     StepKind = "failed"      // an expression failed in one of several racing branches; the others continue
+	Caught     StepKind = "caught"      // a catch took the task's error, and did not retry
 	Recovered  StepKind = "recovered"   // the run resumed after a crash, which may have interrupted the task's call
 	Redriven   StepKind = "redriven"    // the run was resumed from its dead letter
 	Reply      StepKind = "reply"       // one attempt to post the flow's answer to its reply destination

@@ -76,6 +76,8 @@ func (s *Summary) Took() (_ time.Duration, known bool) {
 // Progress is the per-branch state that Summary.Add needs between calls. A Store saves it as JSON.
 type Progress struct {
 	Branches map[string]Standing `json:"b,omitempty"`
+	// Labelled has Entry.Labelled, in Unix microseconds, for the labels that have one.
+	Labelled map[string]int64 `json:"l,omitempty"`
 }
 
 // Standing is the latest known state of one branch of a run.
@@ -108,7 +110,15 @@ func (s *Summary) Add(e *Entry) {
 		if s.Labels == nil {
 			s.Labels = make(map[string]string, len(e.Labels))
 		}
-		s.Labels[name] = max(s.Labels[name], value)
+		switch at, known := max(0, e.Labelled.UnixMicro()), s.Progress.Labelled[name]; {
+		case at == known:
+			s.Labels[name] = max(s.Labels[name], value)
+		case at > known:
+			if s.Progress.Labelled == nil {
+				s.Progress.Labelled = make(map[string]int64)
+			}
+			s.Labels[name], s.Progress.Labelled[name] = value, at
+		}
 	}
 	for i := range e.Steps {
 		if step := &e.Steps[i]; step.Kind == Call || step.Kind == Emit {

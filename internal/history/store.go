@@ -60,7 +60,10 @@ type Query struct {
 	// Since (inclusive) and Until (exclusive) bound the run's start time.
 	Since time.Time `json:"since,omitzero"`
 	Until time.Time `json:"until,omitzero"`
-	// Labels must all match.
+	// EndedSince and EndedUntil bound the run's end in the same way. An unfinished run matches neither.
+	EndedSince time.Time `json:"endedSince,omitzero"`
+	EndedUntil time.Time `json:"endedUntil,omitzero"`
+	// Labels must all match. If no run has a value such as 19.90, it is tried as the number 19.9.
 	Labels map[string]string `json:"labels,omitempty"`
 	// SlowerThan selects finished runs that took longer than this.
 	SlowerThan time.Duration `json:"slowerThanNs,omitempty"`

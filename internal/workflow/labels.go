@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// LabelsKey is the key in document.metadata that defines labels, by which users can search for runs.
+// LabelsKey is the key in the metadata of the document or of a task that defines labels, by which users can search for runs.
 const LabelsKey = "sidestep.dev/labels"
 
 const maxLabels = 8
@@ -35,23 +35,32 @@ func (c *compiler) labels(n node) (all []label) {
 	return all
 }
 
-// HasLabels reports whether the workflow defines any labels.
+// HasLabels reports whether the workflow defines labels on its input.
 func (p *Program) HasLabels() bool { return len(p.labels) > 0 }
 
-// Labels evaluates the run's labels on its raw input and calls set for each. A label must never fail a run, so it is skipped if
-// its expression fails or does not return a string, number or boolean.
+// MayHaveLabels reports whether a definition in JSON (Program.Text) mentions labels. It does not compile the text.
+func MayHaveLabels(text string) bool { return strings.Contains(text, `"`+LabelsKey+`":`) }
+
+// Labels evaluates the run's labels on its raw input and calls set for each.
 func (r *Run) Labels(clock func() time.Time, set func(name, value string)) {
 	r.startMeter(clock)
 	defer r.meter.leaveGate()
 	root := activation{Run: r, task: r.program.root, frame: r.state.Root}
-	for _, l := range r.program.labels {
-		data, err := root.fill(l.value, r.state.Root.Raw)
-		if text, isScalar := scalarText(data); err == nil && isScalar {
+	root.label(r.program.labels, r.state.Root.Raw, set)
+}
+
+// label evaluates labels, even if set is nil, so that a run takes the same steps with and without history. A label must never fail
+// a run, so it is skipped if its expression fails or does not return a string, number or boolean.
+func (at *activation) label(labels []label, of *value, set func(name, value string)) {
+	for _, l := range labels {
+		made, exceeded := at.meter.made, at.meter.exceeded
+		data, err := at.fill(l.value, of)
+		if text, isScalar := scalarText(data); err == nil && isScalar && set != nil {
 			if _, isText := data.(string); !isText && strings.Contains(text, ".") && !strings.ContainsAny(text, "eE") {
 				text = strings.TrimSuffix(strings.TrimRight(text, "0"), ".") // a search for 1042 must also find 1042.0
 			}
 			set(l.name, text)
 		}
-		r.meter.made = 0 // the result is temporary, so do not count it as the run's memory
+		at.meter.made, at.meter.exceeded = made, exceeded // neither the result's memory nor a limit that it hit outlasts the label
 	}
 }

@@ -21,6 +21,10 @@ type Run struct {
 	Took func(task string, l *Mail)
 	// Lost, if not nil, is called when a competing branch fails and drops out. That error is not reported anywhere else.
 	Lost func(task string, fault *Error)
+	// Caught, if not nil, is called when a catch takes a task's error and does not retry.
+	Caught func(task string, fault *Error)
+	// Labelled, if not nil, is called with each label of a task that completes.
+	Labelled func(name, value string)
 	// Gate is a semaphore that Advance and Save acquire when they find that they need a lot of memory.
 	Gate Gate
 	// GiveWay, if not nil, is called every 50 ms during Advance to yield the CPU, and also to wait for the Gate.

@@ -151,7 +151,9 @@ func (t tryTask) catch(outer *activation, fault *Error) error {
 	case t.onlyRetries():
 		return fault
 	default:
-		f.Caught = fault
+		if f.Caught = fault; at.Caught != nil {
+			at.Caught(cmp.Or(fault.task, at.scope.task), fault)
+		}
 	}
 	f.Children[0] = next
 	return nil

@@ -52,6 +52,18 @@ func (p Place) read() []string {
 // Moving reports whether a move is in progress.
 func (p Place) Moving() bool { return p.Next != "" || len(p.Former) > 0 }
 
+// Location names the backend that has a log's oldest records. If the log is moving, or has yet to, it also names the target.
+func (b *Backend) Location(log string) (at, target string) {
+	all := b.Place(log).All()
+	if len(all) > 1 {
+		return all[0], all[len(all)-1]
+	}
+	if home := b.home(log); home != all[0] {
+		target = home
+	}
+	return all[0], target
+}
+
 // Equal reports whether p and q have the same backends in the same roles, and the same ordering and partition counts.
 func (p Place) Equal(q Place) bool {
 	return p.Home == q.Home && p.Next == q.Next && p.Ordered == q.Ordered && slices.Equal(p.Former, q.Former) &&

@@ -33,6 +33,9 @@ func (a *arrivals) put(p *Page) bool {
 	if a.pages == nil {
 		a.pages = map[runName]*Page{}
 	}
+	if repeated := a.pages[p.run]; repeated != nil {
+		repeated.releaseInput(false)
+	}
 	a.pages[p.run] = p
 	return true
 }
@@ -77,7 +80,7 @@ func (recorder *Recorder) Entered(from *flow.Step, c *flow.Channel, e *event.Eve
 	if p.entry.Branch, p.entry.Ended = "", p.entry.Began; !inside {
 		p.enter(e)
 	}
-	if f.kind != kindWorkflow && f.kind != kindSequence {
+	if p.keepInput(e); f.kind != kindWorkflow && f.kind != kindSequence {
 		for _, s := range recorder.takers(c, e) {
 			p.entry.Opens = append(p.entry.Opens, f.branchOf(s, e))
 		}
@@ -89,6 +92,7 @@ func (recorder *Recorder) Entered(from *flow.Step, c *flow.Channel, e *event.Eve
 	// several branches, ends the run, or records the event that a step sent to a Broker. Also write it now if the buffer is full.
 	if len(p.entry.Opens) > 1 || p.entry.Status != "" || c.Broker && from != nil || !recorder.arrivals.put(p) {
 		p.write()
+		p.releaseInput(true)
 	}
 }
 

@@ -105,6 +105,9 @@ func (c *coder) entry(e *history.Entry) {
 	for i := range e.Steps {
 		number(c, &e.Steps[i].ColdStart)
 	}
+	if !c.atEnd() {
+		c.times(&e.Labelled)
+	}
 }
 
 // atEnd reports whether the item being decoded has no more fields. Items in stored format 5 end early: they lack the newer fields.

@@ -7,7 +7,7 @@
 //	flows.go      which flows are recorded, and how their runs and branches are named
 //	notes.go      follows a task from leg to leg, and sets the status of its runs when it ends
 //	page.go       one activation of one run; data.go: its data and errors; replay.go: an activation replayed after a crash
-//	arrivals.go   runs that are accepted but have no activation yet
+//	arrivals.go   runs that are accepted but have no activation yet; labels.go: their labels
 //	operators.go  cancelled, redriven, dropped and expired runs; removed.go: runs of a removed flow
 //	vanished.go   runs whose end was never recorded
 //	outbox.go     a size-limited side log that the Recorder writes and consumes
@@ -19,5 +19,6 @@
 // # Goroutines
 //
 // Each outbox has a reader goroutine, and a writer goroutine while writes are pending. Once any flow is recorded, three more
-// goroutines handle arrivals, outbox sizes, gaps and vanished runs. Stop waits for all of them.
+// goroutines handle arrivals, outbox sizes, gaps and vanished runs, and one labels each run that is slow to start.
+// Stop waits for all of them.
 package recording

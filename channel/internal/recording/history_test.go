@@ -129,13 +129,14 @@ func TestHistory_RecordsTheTimelineOfAWorkflow(t *testing.T) {
 		"a raised error":     {"a: " + CallOf("ok") + ", r: " + raisesDeclined, "a#1=200, faulted 402 at r"},
 		"a sleep":            {"s: {wait: PT10M}, a: " + CallOf("ok"), "wait s time, a#1=200, completed"},
 		"a sleep that lasts": {"s: {wait: P1D}", "wait s time, unfinished"},
+		"catches in a loop":  {"l: {for: {in: '[range(500)]'}, do: [t: {try: [r: " + raisesDeclined + "], catch: {}}]}", "caught l/t/r, completed"},
 		"attempts": {
 			"a: " + WithFields("metadata: {sidestep.dev/retry: {retry: 2, backoffDelay: PT5S}}", CallOf("down")),
 			"a#1=500, a#2=500, a#3=500, dead-letter a, dead 500 at a",
 		},
 		"the attempts of a catch": {
 			"t: {try: [a: " + CallOf("no") + "], catch: {retry: {delay: PT5S, limit: {attempt: {count: 1}}}, do: [b: {set: {}}]}}",
-			"t/a#1=400, wait t time, t/a#2=400, completed",
+			"t/a#1=400, wait t time, t/a#2=400, caught t/a, completed",
 		},
 	} {
 		historyTest(t, name, orderWorkflow("", tt.tasks), func(w *historyWorld) {
@@ -179,6 +180,12 @@ func TestHistory_RecordsTheTimelineOfAWorkflow(t *testing.T) {
 			w.T.Errorf("the event has become a run: %+v", all)
 		}
 	})
+	const correlates = "s: {wait: PT1H}, l: {listen: {to: {one: {with: {type: paid}, correlate: {c: {from: .id, expect: '2'}}}}}}"
+	historyTest(t, "an early event is no run", orderWorkflow("", correlates), func(w *historyWorld) {
+		w.Publish("b-kn-broker", Typed("2", "paid"))
+		(&PayloadWorld{World: w.World}).WantRuns(channel.RunChoice{Distinct: true, ID: "2"}, "2 order join a run that listens")
+		(&PayloadWorld{World: w.World}).WantRuns(channel.RunChoice{Distinct: true})
+	})
 	historyTest(t, "off", orderWorkflow("sidestep.dev/channel: {history: {keep: 0s}}", "a: "+CallOf("ok")), func(w *historyWorld) {
 		w.order("1")
 		time.Sleep(time.Minute)
@@ -205,6 +212,24 @@ func TestHistory_RecordsDataOnlyIfEnabled(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestHistory_LabelsARunFromItsAcceptanceAndByItsTasks(t *testing.T) {
+	const tasks = `s: {wait: PT1M}, t: {try: [r: ` + raisesDeclined + `], catch: {do: [refund: {set: {is: back}}]}}`
+	historyTest(t, "paused", orderWorkflow("sidestep.dev/labels: {customer: '${ .customer }', money: paid}", tasks), func(w *historyWorld) {
+		i := slices.IndexFunc(w.channels, (*channel.Channel).IsWorkflow)
+		paused, step := *w.channels[i], *w.channels[i].Subscriptions[0]
+		step.Paused, paused.Subscriptions = true, []*channel.Subscription{&step}
+		w.Apply(slices.Replace(slices.Clone(w.channels), i, i+1, &paused)...)
+		w.order("1")
+		if r := w.wantStory(time.Minute, "unfinished"); fmt.Sprint(r.Labels) != "map[customer:7 money:paid]" {
+			w.T.Errorf("in its queue it has the labels %v", r.Labels)
+		}
+		w.Apply(w.channels...)
+		if r := w.wantStory(time.Hour, "wait s time, caught t/r, completed"); fmt.Sprint(r.Labels) != "map[customer:7 money:paid sidestep.dev/caught:true]" {
+			w.T.Errorf("in the end it has the labels %v", r.Labels)
+		}
+	})
 }
 
 func TestHistory_FollowsWhatOperatorsDo(t *testing.T) {

@@ -160,7 +160,7 @@ func (n *notes) End(ending flow.Ending) flow.Ending {
 	for _, p := range n.pages {
 		// Write only pages with something to report. Otherwise an event that waits long would add an empty entry for each side
 		// log that it passes through.
-		if p.entry.Status != history.Unfinished || len(p.entry.Steps) > 0 || p.part == 0 && !n.task.Input().SideLog {
+		if p.entry.Status != history.Unfinished || len(p.entry.Steps) > 0 || !p.entry.Labelled.IsZero() || p.part == 0 && !n.task.Input().SideLog {
 			p.close()
 		}
 	}

@@ -54,6 +54,8 @@ type Page struct {
 	// identity is the entry's ID, a hash of its steps. Times are left out, so that work repeated after a crash gets the same ID.
 	identity uint64
 	answer   *event.Event // the run's most recent answer
+	input    *event.Event // see keepInput
+	started  bool         // Start was called, so this page has the labels of the input
 	raisedAt string
 	endedAt  time.Time // when the run originally ended; set only if it is replayed after a crash
 
@@ -88,13 +90,14 @@ func (p *Page) beginsWith(s *flow.Step, e *event.Event) bool {
 func (p *Page) enter(e *event.Event) {
 	p.entry.Type, p.entry.Input, p.entry.Caller = e.Type, p.DataOf(e), flow.ContextIn(e).Caller.ID
 	p.entry.WorkflowID = p.flow.first.WorkflowID(p.of)
-	for _, name := range p.flow.labels {
+	for _, name := range p.flow.labels[:min(len(p.flow.labels), history.MaxLabels)] {
 		p.Label(name, plain.Attribute(e, name))
 	}
 }
 
 // Start records the start of a workflow run. input is the data of e, possibly loaded from the payload store.
 func (p *Page) Start(e *event.Event, input []byte) {
+	p.started = true
 	// Record input as the run's data. If the data is in the payload store and was not loaded, only its size is recorded.
 	if p.enter(e); p.entry.Input != nil && (input != nil || e.Payload == nil) {
 		p.entry.Input = p.Data(e.DataContentType, input, p.entry.Input.Attributes)
@@ -114,24 +117,42 @@ func (p *Page) Follows(digest, version, text string) {
 
 // Label gives the run a label, unless its value is "".
 func (p *Page) Label(name, value string) {
-	if value == "" || len(p.entry.Labels) >= history.MaxLabels {
+	if value == "" {
 		return
 	}
 	if p.entry.Labels == nil {
 		p.entry.Labels = map[string]string{}
 	}
-	p.entry.Labels[name] = cut(value, maxLabelBytes)
+	p.entry.Labels[name] = history.Fit(value)
 }
 
-// Began records the start of a workflow task. In a loop that makes no calls, repeated starts only increment a counter.
+// Relabel is like Label for the label of a task, which replaces any earlier value.
+func (p *Page) Relabel(name, value string, at time.Time) {
+	p.Label(name, value)
+	p.entry.Labelled = at
+}
+
+// Began records the start of a workflow task.
 func (p *Page) Began(task string, at time.Time) {
-	for i := len(p.entry.Steps) - 1; i >= 0 && p.entry.Steps[i].Kind == history.Task; i-- {
-		if step := &p.entry.Steps[i]; step.Task == task {
+	p.addOrCount(history.Step{Kind: history.Task, Task: task, At: at})
+}
+
+// Caught records that a catch took the error of a task.
+func (p *Page) Caught(task string, at time.Time, failure *history.Error) {
+	p.addOrCount(history.Step{Kind: history.Caught, Task: task, At: at, Error: failure})
+	p.Label(history.CaughtLabel, "true")
+}
+
+// addOrCount records a step. In a loop that makes no calls, a repeated step only increments a counter.
+func (p *Page) addOrCount(next history.Step) {
+	steps := p.entry.Steps
+	for i := len(steps) - 1; i >= 0 && (steps[i].Kind == history.Task || steps[i].Kind == history.Caught); i-- {
+		if step := &steps[i]; step.Task == next.Task && step.Kind == next.Kind {
 			step.Times = max(step.Times, 1) + 1
 			return
 		}
 	}
-	p.Add("", history.Step{Kind: history.Task, Task: task, At: at})
+	p.Add("", next)
 }
 
 // Wait records that the run starts waiting.
@@ -178,7 +199,7 @@ func (p *Page) writePartial() {
 	e := &p.entry
 	e.Status = ""
 	p.write()
-	e.Began, e.Ended, e.Steps, e.Input, e.Labels, p.dataBytes = e.Ended, time.Time{}, e.Steps[:0], nil, nil, 0
+	e.Began, e.Ended, e.Labelled, e.Steps, e.Input, e.Labels, p.dataBytes = e.Ended, time.Time{}, time.Time{}, e.Steps[:0], nil, nil, 0
 	p.part++
 }
 
@@ -246,8 +267,9 @@ func (p *Page) write() {
 	p.identify(e.Branch, string(e.Status))
 	p.identify(p.origin()...)
 	e.Activation, e.Ended, e.Error = strconv.FormatUint(p.identity, 36), cmp.Or(e.Ended, time.Now()), p.shown(e.Error)
-	if accepted := p.recorder.arrivals.take(p.run); accepted != nil && e.Accepted.IsZero() {
-		e.Accepted = accepted.entry.Began
+	if accepted := p.recorder.arrivals.take(p.run); accepted != nil {
+		e.Accepted = cmp.Or(e.Accepted, accepted.entry.Began)
+		accepted.releaseInput(!p.started)
 	}
 	if stored := p.recorder.queue(p.flow, e, p.definition); stored != nil && !slices.Contains(p.stored, stored) {
 		p.stored = append(p.stored, stored)

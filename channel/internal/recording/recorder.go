@@ -31,6 +31,7 @@ type Recorder struct {
 	entries, events usage
 	queued          budget.Usage // bytes of entries that wait to be written
 	sending         budget.Usage // bytes of lifecycle events that were read, and wait for their sinks
+	inputs          budget.Usage // bytes of inputs that are kept for their labels
 	firstFit        sync.Once
 	writeErrors     atomic.Uint64
 
@@ -56,6 +57,8 @@ type Deps struct {
 	OwnerOf func(channel string) (name, kind string)
 	// Vanished takes a set of run IDs, and returns those whose runs are neither executing nor waiting.
 	Vanished func(ctx context.Context, entries map[string]bool) (map[string]bool, error)
+
+	Labeller Labeller
 
 	// Signer, Sender and Engine deliver lifecycle events.
 	Signer *flow.Signer
@@ -97,7 +100,7 @@ func (recorder *Recorder) Stop() {
 	ctx, cancel := context.WithTimeout(recorder.life, stopTimeout)
 	defer cancel()
 	recorder.writeArrivals(time.Now())
-	for recorder.queued.Total() > 0 && ctx.Err() == nil {
+	for recorder.inputs.Total()+recorder.queued.Total() > 0 && ctx.Err() == nil {
 		sleep.For(ctx, time.Millisecond)
 	}
 	recorder.writeGaps(ctx)

@@ -24,7 +24,7 @@ func (p *Page) MustFlush() bool { return p.activation != "" }
 
 // Flush blocks until the steps recorded so far are durable.
 func (p *Page) Flush(ctx context.Context) error {
-	if len(p.entry.Steps) > 0 {
+	if len(p.entry.Steps) > 0 || len(p.entry.Labels) > 0 {
 		p.writePartial()
 	}
 	return p.await(ctx)

@@ -43,6 +43,11 @@ type RunChoice struct {
 	After string
 	// Events keeps the events in the result, with their data.
 	Events bool
+	// Distinct asks for a list for people. It omits a record that a newer one has replaced, and, unless ID or Entry is set, events
+	// that wait for a run to listen.
+	Distinct bool
+	// Cancelled selects the records that cancelled runs have left in backlogs, instead of all other records.
+	Cancelled bool
 
 	entries map[string]bool // if not nil, only runs whose flow.Run.Entry is in this set match
 }
@@ -86,11 +91,47 @@ func parseRunCursor(text string) (c runCursor, _ error) {
 func (reg *Registry) Runs(ctx context.Context, c RunChoice) ([]StoredRun, error) {
 	fits := c.Fits
 	c.Fits = func(r *StoredRun) bool {
-		return (r.Waits == AsDeadLetter || reg.known.of(r.Run.Entry, r.Step, r.context) == nil) && (fits == nil || fits(r))
+		cancelled := r.Waits != AsDeadLetter && reg.known.of(r.Run.Entry, r.Step, r.context) != nil
+		hidden := r.early && c.Distinct && c.ID+c.Entry == ""
+		return cancelled == c.Cancelled && !hidden && (fits == nil || fits(r))
 	}
-	all, err := (&runSearch{reg: reg, RunChoice: c}).find(ctx)
-	reg.addLatestDeadlines(ctx, all)
-	return all, err
+	var all []StoredRun
+	for limit := c.Limit; ; {
+		some, err := (&runSearch{reg: reg, RunChoice: c}).find(ctx)
+		if all = append(all, some...); c.Distinct {
+			all = withoutReplaced(all)
+		}
+		if err != nil || len(some) < c.Limit || len(all) >= limit {
+			reg.addLatestDeadlines(ctx, all)
+			return all, err
+		}
+		c.Limit, c.After = limit-len(all), some[len(some)-1].Cursor // fill the page, because a short page means the end of the list
+	}
+}
+
+// withoutReplaced keeps the newest record of each run in each branch. A run is stored anew before its old record is acked, so it
+// has two records until the ack has reached the broker.
+func withoutReplaced(all []StoredRun) []StoredRun {
+	branchOf := func(r *StoredRun) [4]string {
+		place := r.Step.UID
+		if r.Waits == AsDeadLetter || r.Waits == ForParts || r.Waits == ForFlow || r.Run.Entry == "" { // a run may have several of these
+			place = r.Cursor
+		} else if part := r.Step.Part; part.Flow != "" && !part.Parallel {
+			place = part.Flow
+		}
+		return [4]string{r.Run.Entry, r.Run.Scope, r.Step.Namespace, place}
+	}
+	newest := make(map[[4]string]int, len(all))
+	for i := range all {
+		if other, known := newest[branchOf(&all[i])]; !known || !all[i].stored.Before(all[other].stored) {
+			newest[branchOf(&all[i])] = i
+		}
+	}
+	kept := all[:0]
+	for _, i := range slices.Sorted(maps.Values(newest)) {
+		kept = append(kept, all[i])
+	}
+	return kept
 }
 
 // IsStored reports whether any log in the namespace holds a record of the run with the given entry ID.
@@ -267,6 +308,9 @@ func (q *runSearch) listLogs(ctx context.Context) (logs []*runLog, _ error) {
 func (q *runSearch) chooses(s *flow.Step) bool { return q.Of == nil || q.Of(s.Channel, s.Subscription) }
 
 func (q *runSearch) readLog(ctx context.Context, l *runLog) (all []StoredRun, _ error) {
+	if q.Cancelled && (sidelog.IsJoin(l.Purpose) || l.Purpose == sidelog.DeadLetters || !q.chooses(l.step)) {
+		return nil, nil
+	}
 	if err := q.reg.readAnswered(ctx, l); err != nil {
 		return nil, err
 	}
@@ -387,6 +431,8 @@ type StoredRun struct {
 	Tasks  []string
 	Cursor string
 
+	stored  time.Time
+	early   bool // the record is an event that waits for a run to listen
 	context flow.Context
 	links   join.Keys // the keys of a workflow run's callback links
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/backend/faultbackend"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
 )
 
@@ -54,6 +55,25 @@ func TestSearch_TheDeadLettersOfAFlowIncludeThoseOfItsRunsInAnInnerFlow(t *testi
 			t.Errorf("the redrive says %+v, and the caller has %q", p, answer())
 		}
 		w.WantRuns(channel.RunChoice{}, "direct s4 dead-letter")
+	})
+}
+
+func TestSearch_ListsARunOnceWhileItsAckIsOnTheWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := NewPayloadWorld(t)
+		w.Stop()
+		w.Start(func(c *channel.Config) {
+			slow := faultbackend.Rule{Op: faultbackend.Ack, First: 1, Last: -1, Fault: faultbackend.Fault{Do: faultbackend.Drop}}
+			c.Backend = faultbackend.New(c.Backend, faultbackend.Script(slow))
+		})
+		defer w.Stop()
+		table := Nested(w, channel.Never)
+		table[4].Subscriptions[0].Paused = true
+		w.Apply(table...)
+		w.Publish("c3", NewEvent("1"))
+		w.WantRuns(channel.RunChoice{}, "1 s3 turn", "1 s4 pause")
+		w.Publish("c3", NewEvent("2"))
+		w.WantRuns(channel.RunChoice{Distinct: true, Limit: 3}, "1 s4 pause", "2 s4 pause")
 	})
 }
 

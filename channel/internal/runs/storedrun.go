@@ -28,6 +28,7 @@ func (reg *Registry) storedRun(l *runLog, rec *backend.Delivery) (StoredRun, boo
 	}
 	steps := flow.RecordedSteps(&entered)
 	part, isPart := join.PartOf(&rec.Record)
+	r.stored, r.early = rec.Stored, part.Role == join.EventRole
 	if part.Role == join.RunRole {
 		r.links = waits.LinksOfRun(e)
 	}

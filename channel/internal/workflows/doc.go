@@ -11,7 +11,7 @@
 //	waits.go       parks a run in its mailbox and wakes it; events.go: matches events against its filters
 //	compute.go     CPU work, scheduled in turns by cpuqueue.go; crashwatch.go: detects runs that crash the process
 //	memory.go      memory accounting; breadth.go: limits runs that start each other
-//	history.go     records a run's history
+//	history.go     records a run's history; labels.go: the labels of a run that has not started
 //	schedule.go    starts scheduled runs; dryrun.go: simulates calls for "sidestep test"
 //	newest.go      inspects a stored run or updates its definition; overdue.go: events that a dead-lettered run missed
 //	migrate.go     decides which waiting runs get the newest definition; migration.go: applies that decision to a run

@@ -24,6 +24,7 @@ func (w *activation) recordOpening(e *event.Event, data []byte, file *workflow.F
 		return
 	}
 	w.recordDefinition()
+	w.run.Caught, w.run.Labelled = w.recordCatch, w.recordLabel
 	if w.run.Took, w.run.Lost = w.recordSignal, w.recordLoss; e.Type == flow.StoredRunType {
 		return
 	}
@@ -187,6 +188,12 @@ func (w *activation) recordLoss(task string, fault *workflow.Error) {
 		w.page.Add("", history.Step{Kind: history.Failed, Task: task, At: w.now(), Error: w.page.ErrorOf(&egress.Result{Err: fault})})
 	}
 }
+
+func (w *activation) recordCatch(task string, fault *workflow.Error) {
+	w.page.Caught(task, w.now(), w.page.ErrorOf(&egress.Result{Err: fault}))
+}
+
+func (w *activation) recordLabel(name, value string) { w.page.Relabel(name, value, w.now()) }
 
 // recordStep records in history where the run has stopped: at its end, at a fault, or at tasks that wait.
 func (w *activation) recordStep(step *workflow.Step) {

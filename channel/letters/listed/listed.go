@@ -28,4 +28,6 @@ type DeadLetter struct {
 	Answer   string `json:"answer,omitempty"`
 	// Destination is the address that failed: the step's, or the reply address, as egress.Display shows it.
 	Destination string `json:"destination"`
+	// StepRemoved is set if the step that failed is no longer in the flow. A redrive must then be told to skip it.
+	StepRemoved bool `json:"stepRemoved,omitempty"`
 }

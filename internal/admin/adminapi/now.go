@@ -35,13 +35,17 @@ type Now struct {
 	// Letter and LetterSource are the id and source of the stored dead letter. A step may have changed them from the original.
 	Letter       string `json:"letter,omitempty"`
 	LetterSource string `json:"letterSource,omitempty"`
-	// Seen lists the steps that have answered, in order.
+	// StepRemoved is set if a redrive of the dead letter needs Choice.SkipRemoved.
+	StepRemoved bool `json:"stepRemoved,omitempty"`
+	// Caught describes the first few errors that the run's catches took, if it is in history.
+	Caught []string `json:"caught,omitempty"`
+	// Seen lists the steps that have answered, in order. A step that failed is listed once it has been removed.
 	Seen []string `json:"seenBy"`
 	// LeftOut lists the steps that the event skipped because they were removed. One RemovedStep stands for all unknown names.
 	LeftOut []string `json:"leftOut,omitempty"`
 }
 
-// Values of Now.State. Faulted is also a valid state.
+// Values of Now.State. Faulted is also a valid state. People see Done as "completed" and NotKnown as "unknown", as in history.
 const (
 	Waiting   = "waiting"   // stored, and not yet sent to its step
 	AtStep    = "under way" // a step is processing the event

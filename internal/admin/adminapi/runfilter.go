@@ -13,11 +13,12 @@ import (
 
 // RunFilter adds filters for runs in history to a Choice. Its fields are documented on history.Query.
 type RunFilter struct {
-	Statuses     []history.Status
-	Since, Until time.Time
-	Labels       map[string]string
-	SlowerThan   time.Duration
-	Definition   string
+	Statuses               []history.Status
+	Since, Until           time.Time
+	EndedSince, EndedUntil time.Time
+	Labels                 map[string]string
+	SlowerThan             time.Duration
+	Definition             string
 }
 
 const (
@@ -26,7 +27,7 @@ const (
 )
 
 func filterParameters() []string {
-	return []string{"status", "since", "until", labelParameter, "slower-than", "definition"}
+	return []string{"status", "since", "until", "ended-since", "ended-until", "caught", labelParameter, "slower-than", "definition"}
 }
 
 // RunStatuses returns the valid values of the "status" parameter.
@@ -46,14 +47,11 @@ func ParseRunFilter(q url.Values) (f RunFilter, err error) {
 			}
 		}
 	}
-	if f.Since, err = parseMoment(q, "since"); err != nil {
+	if f.Since, f.Until, err = parsePeriod(q, "", "started"); err != nil {
 		return f, err
 	}
-	if f.Until, err = parseMoment(q, "until"); err != nil {
+	if f.EndedSince, f.EndedUntil, err = parsePeriod(q, "ended-", "ended"); err != nil {
 		return f, err
-	}
-	if !f.Until.IsZero() && !f.Until.After(f.Since) {
-		return f, bad("until is not after since: no run can have started between them")
 	}
 	if text := q.Get("slower-than"); text != "" {
 		if f.SlowerThan, err = notation.ParseDuration(text); err != nil || f.SlowerThan < 0 {
@@ -61,8 +59,23 @@ func ParseRunFilter(q url.Values) (f RunFilter, err error) {
 		}
 	}
 	f.Definition = q.Get("definition")
-	f.Labels, err = parseLabels(q[labelParameter])
-	return f, err
+	if f.Labels, err = parseLabels(q[labelParameter]); err != nil || !q.Has("caught") {
+		return f, err
+	}
+	if f.Labels[history.CaughtLabel] = "true"; q.Get("caught") != "true" {
+		return f, bad("caught is %.32q: want true, or leave it out", q.Get("caught"))
+	}
+	return f, nil
+}
+
+func parsePeriod(q url.Values, prefix, verb string) (since, until time.Time, err error) {
+	if since, err = parseMoment(q, prefix+"since"); err == nil {
+		until, err = parseMoment(q, prefix+"until")
+	}
+	if err == nil && !until.IsZero() && !until.After(since) {
+		err = bad("%[1]suntil is not after %[1]ssince: no run can have %s between them", prefix, verb)
+	}
+	return since, until, err
 }
 
 // parseMoment is like ParseTime, but also accepts "today", "yesterday", and dates and times in the local zone.
@@ -108,13 +121,17 @@ func (f *RunFilter) addTo(q url.Values) url.Values {
 	for _, s := range f.Statuses {
 		q.Set("status", strings.TrimPrefix(q.Get("status")+","+string(s), ","))
 	}
-	for name, t := range map[string]time.Time{"since": f.Since, "until": f.Until} {
+	for name, t := range map[string]time.Time{"since": f.Since, "until": f.Until, "ended-since": f.EndedSince, "ended-until": f.EndedUntil} {
 		if !t.IsZero() {
 			q.Set(name, t.Format(time.RFC3339Nano))
 		}
 	}
 	for name, value := range f.Labels {
-		q.Add(labelParameter, name+"="+value)
+		if name == history.CaughtLabel { // so that an older release refuses the question, instead of finding no run
+			q.Set("caught", value)
+		} else {
+			q.Add(labelParameter, name+"="+value)
+		}
 	}
 	if f.SlowerThan != 0 {
 		q.Set("slower-than", f.SlowerThan.String())
@@ -148,6 +165,7 @@ func (c *Choice) HistoryQuery(f RunFilter) history.Query {
 	q := history.Query{
 		Flow: flow[strings.IndexByte(flow, '/')+1:], ID: c.ID, Source: c.Source, Limit: c.Limit, After: c.After,
 		Statuses: f.Statuses, Since: f.Since, Until: f.Until, Labels: f.Labels, SlowerThan: f.SlowerThan, Definition: f.Definition,
+		EndedSince: f.EndedSince, EndedUntil: f.EndedUntil,
 	}
 	if c.Namespace != "" {
 		q.Namespaces = []string{c.Namespace}

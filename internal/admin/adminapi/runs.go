@@ -35,6 +35,8 @@ type Run struct {
 	// Reason is why the run is waiting, one of RunReasons. Because describes its last failure.
 	Reason  string `json:"reason"`
 	Because string `json:"because,omitempty"`
+	// StepRemoved is as in DeadLetter.
+	StepRemoved bool `json:"stepRemoved,omitempty"`
 	// NewerVersion is set if the run needs a newer version of its flow than the queried process has.
 	NewerVersion bool `json:"newerVersion,omitempty"`
 	// Since is when the wait began. Until is when it ends by itself, or nil if it has no known end.

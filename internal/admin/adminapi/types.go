@@ -43,6 +43,9 @@ type Step struct {
 	DeadLetterSink string `json:"deadLetterSink,omitempty"`
 	// URL is where senders post events. It is empty if the channel accepts no outside events, as with a Trigger's channel.
 	URL string `json:"url,omitempty"`
+	// Backend is the ID of the backend that stores the channel. MovesTo is the target of a move that is not complete yet.
+	Backend string `json:"backend,omitempty"`
+	MovesTo string `json:"movesTo,omitempty"`
 	// History is set if the flow's runs are recorded.
 	History bool `json:"history,omitempty"`
 	// PerKey is set if the channel delivers the events of each key in order.

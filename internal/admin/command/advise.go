@@ -315,7 +315,7 @@ func (a *app) printPatches(ctx context.Context, f *Fleet, all []advice) error {
 		if err != nil {
 			return fmt.Errorf("%s cannot share a pod yet: %w", inWords(all[i].Steps), err)
 		}
-		a.screen.Printf("%s", lines(text))
+		a.screen.Printf("%s", terminal.Lines(text))
 	}
 	return nil
 }

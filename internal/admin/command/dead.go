@@ -217,12 +217,12 @@ func (a *app) printLetter(f *Fleet, l *adminapi.DeadLetter) {
 	if l.DataError != "" {
 		field("", "cannot be read: "+terminal.Text(l.DataError))
 	} else if state := l.State; state != nil && state.Error == "" {
-		s.Printf("\n%s\n%s\n\n%s\n%s\n", s.Bold("input of "+terminal.Text(cmp.Or(l.Task, "the run"))), lines(state.Input), s.Bold("$context"), lines(state.Context))
+		s.Printf("\n%s\n%s\n\n%s\n%s\n", s.Bold("input of "+terminal.Text(cmp.Or(l.Task, "the run"))), terminal.Lines(state.Input), s.Bold("$context"), terminal.Lines(state.Context))
 		if state.Cut {
 			s.Printf("%s\n", s.Dim("... and more than is shown"))
 		}
 	} else if isText(l) {
-		s.Printf("\n%s\n", lines(strings.TrimRight(string(l.Data), "\n")))
+		s.Printf("\n%s\n", terminal.Lines(strings.TrimRight(string(l.Data), "\n")))
 		if int64(len(l.Data)) < l.Bytes {
 			s.Printf("%s\n", s.Dim(fmt.Sprintf("... and %s more", terminal.Size(l.Bytes-int64(len(l.Data))))))
 		}
@@ -230,7 +230,7 @@ func (a *app) printLetter(f *Fleet, l *adminapi.DeadLetter) {
 	if l.InJoin {
 		s.Printf("\nIt is of a Parallel's branch. %s\n", inJoinNote)
 	}
-	s.Printf("\n%s\n", s.Dim("Send it again:  "+a.next("dead redrive --id "+words(l.ID))))
+	s.Printf("\n%s\n", s.Dim("Send it again:  "+a.redriveHint(l.ID, l.StepRemoved)))
 	if l.State != nil {
 		s.Printf("%s\n", s.Dim("After an edit:  "+a.next("dead redrive --newest --id "+words(l.ID))))
 	}

@@ -120,7 +120,7 @@ func (a *app) printFlows(f *Fleet, all []flowStep) {
 		step := &all[i]
 		if flow := flowName(&step.Step); flow != last {
 			last = flow
-			s.Printf("%s\n", s.Bold(terminal.Text(f.short(flow)))+s.Dim(strings.TrimRight("  "+step.Kind, " ")))
+			s.Printf("%s\n", s.Bold(terminal.Text(f.short(flow)))+s.Dim(strings.TrimRight("  "+strings.TrimPrefix(step.Kind+backendOf(all[i:]), ", "), " ")))
 		}
 		if step.Subscription == "" {
 			s.Printf("  %s\n", s.Dim("no step: its events are done at once"))
@@ -167,6 +167,19 @@ func (a *app) printFlows(f *Fleet, all []flowStep) {
 	if shared != "" {
 		s.Printf("\n%s\n", s.Red(terminal.Text("problem of all steps: "+shared)))
 	}
+}
+
+// backendOf names the backend of the first step's flow. The flow is moving as long as one of its channels is.
+func backendOf(steps []flowStep) string {
+	for i := 0; i < len(steps) && flowName(&steps[i].Step) == flowName(&steps[0].Step); i++ {
+		if s := &steps[i]; s.MovesTo != "" {
+			return terminal.Text(", backend " + s.Backend + ", moving to " + s.MovesTo)
+		}
+	}
+	if steps[0].Backend == "" {
+		return ""
+	}
+	return terminal.Text(", backend " + steps[0].Backend)
 }
 
 // onlyHandsOut reports whether s merely fans events out to a Parallel's branches or a Broker's Triggers, and is neither paused

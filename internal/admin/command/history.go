@@ -19,8 +19,8 @@ import (
 
 // historyFlags holds the flags that make "runs" query history. Each maps to the query parameter of the same name.
 type historyFlags struct {
-	given url.Values
-	count bool
+	given         url.Values
+	count, caught bool
 }
 
 func addHistoryFlags(c *cobra.Command) *historyFlags {
@@ -29,6 +29,8 @@ func addHistoryFlags(c *cobra.Command) *historyFlags {
 		"status":      "runs in history with this `status`: " + strings.Join(adminapi.RunStatuses(), ", "),
 		"since":       "only runs that started since this `time`: 2h, today, yesterday, 2026-01-31",
 		"until":       "only runs that started before this `time`",
+		"ended-since": "only runs that ended since this `time`, whenever they started",
+		"ended-until": "only runs that ended before this `time`",
 		"label":       "only runs with this label, as `NAME=VALUE`; may be repeated",
 		"slower-than": "only runs that took longer than this `duration`",
 	} {
@@ -37,18 +39,22 @@ func addHistoryFlags(c *cobra.Command) *historyFlags {
 			return nil
 		})
 	}
+	c.Flags().BoolVar(&h.caught, "caught", false, "only runs in which a catch took an error")
 	c.Flags().BoolVar(&h.count, "count", false, "count the runs in history by status")
 	_ = c.RegisterFlagCompletionFunc("status", cobra.FixedCompletions(adminapi.RunStatuses(), cobra.ShellCompDirectiveNoFileComp))
 	return h
 }
 
-func (h *historyFlags) any() bool { return h.count || len(h.given) > 0 }
+func (h *historyFlags) any() bool { return h.count || h.caught || len(h.given) > 0 }
 
 // runsInHistory implements the "runs" command when a history flag is given.
 func (a *app) runsInHistory(ctx context.Context, f *Fleet, args []string, c adminapi.Choice, h *historyFlags) error {
 	if len(args) > 1 || c.Reason+c.Task+c.Type != "" || c.OlderThan != 0 {
 		return usagef("a step, --reason, --task, --type and --older-than choose among waiting runs; " +
-			"they do not go with --status, --since, --until, --label, --slower-than or --count")
+			"they do not go with a search of history, such as --status, --since, --label or --count")
+	}
+	if h.caught {
+		h.given.Set("caught", "true")
 	}
 	h.given.Set("status", strings.Join(h.given["status"], ","))
 	filter, err := adminapi.ParseRunFilter(h.given)
@@ -93,7 +99,7 @@ func lacks(r *adminapi.Reach, f *adminapi.RunFilter) (all []string) {
 		all = append(all, fmt.Sprintf("history is capped at %s: runs that started before %s may be deleted", terminal.Size(r.MaxBytes), clock(r.Trimmed)))
 	}
 	gaps := slices.DeleteFunc(slices.Clone(r.Gaps), func(g history.Gap) bool {
-		return g.Until.Before(f.Since) || !f.Until.IsZero() && g.From.After(f.Until)
+		return g.Until.Before(f.Since) || g.Until.Before(f.EndedSince) || !f.Until.IsZero() && g.From.After(f.Until)
 	})
 	for _, g := range gaps[:min(len(gaps), maxGaps)] {
 		from := "before"
@@ -197,6 +203,8 @@ func (a *app) printSummaries(all []history.Summary, heading bool) {
 		about := s.Cut(terminal.Text(labelsOf(r)), 80)
 		if r.Error != nil {
 			about += "  " + strings.TrimPrefix(r.Error.Task+": "+timeline.Failure(r.Error), ": ")
+		} else if r.Labels[history.CaughtLabel] != "" {
+			about += "  caught an error"
 		}
 		s.Printf("%s\n", strings.TrimSpace(fmt.Sprintf("%-12s  %s  %s  %s  %8s  %s", clock(r.Started), s.Pad(terminal.Text(r.ID), id),
 			s.Pad(a.flowOfRun(r), flow), paint(s.Pad(terminal.Text(string(r.Status)), 10)), took, terminal.Text(strings.TrimSpace(about)))))
@@ -210,7 +218,9 @@ func (a *app) flowOfRun(r *history.Summary) string {
 func labelsOf(r *history.Summary) string {
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(r.Labels)) {
-		all = append(all, name+"="+r.Labels[name])
+		if name != history.CaughtLabel {
+			all = append(all, name+"="+r.Labels[name])
+		}
 	}
 	return strings.Join(all, " ")
 }

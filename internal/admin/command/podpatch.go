@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
 )
 
 // patch returns the change that puts the advised steps into one pod.
@@ -98,7 +100,7 @@ func colocateHere(ctx context.Context, f *Fleet, c *Colocation) error {
 	if left < 2 {
 		return ErrTooFewSteps
 	}
-	c.Objects = lines(localPodText(c.Namespace, c.Name, strings.Join(ports, ",")+` --claims "$(mktemp -d)"`, steps.String()) + services.String())
+	c.Objects = terminal.Lines(localPodText(c.Namespace, c.Name, strings.Join(ports, ",")+` --claims "$(mktemp -d)"`, steps.String()) + services.String())
 	return nil
 }
 

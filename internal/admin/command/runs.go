@@ -25,8 +25,9 @@ func (a *app) runsCommand() *cobra.Command {
 		Short: "List the runs that wait and why, or those in history",
 		Long: "Lists the unfinished runs by the ids that their senders gave them, step by step,\n" +
 			"the oldest first. A run that is in several branches has a line for each.\n\n" +
-			"With --status, --since, --until, --label, --slower-than or --count it lists the\n" +
-			"runs in history, finished or not, the latest first.",
+			"With --status, --since, --until, --ended-since, --ended-until, --caught,\n" +
+			"--label, --slower-than or --count it lists the runs in history, finished or\n" +
+			"not, the latest start first.",
 		Args:              cobra.MaximumNArgs(2),
 		ValidArgsFunction: a.completeSteps,
 		RunE: func(c *cobra.Command, args []string) error {

@@ -21,7 +21,7 @@ func (a *app) whyCommand() *cobra.Command {
 	var data, all bool
 	c := &cobra.Command{
 		Use:   "why ID",
-		Short: "Say what became of an event: done, waiting, or dead, and why",
+		Short: "Say what became of an event: completed, waiting, or dead, and why",
 		Args: func(c *cobra.Command, args []string) error {
 			if len(args) != 1 {
 				return usagef("say which event: %s; \"%s\" lists the last ones", c.UseLine(), a.next("events"))
@@ -210,13 +210,21 @@ func (a *app) command(n *adminapi.Now) string {
 	}
 	switch {
 	case n.Letter != "":
-		return a.next("dead redrive --id " + words(n.Letter))
+		return a.redriveHint(n.Letter, n.StepRemoved)
 	case n.Wait != "":
 		return a.next("joins release " + where + " --id " + words(n.Wait))
 	case n.Paused:
 		return a.next("resume " + where)
 	}
 	return ""
+}
+
+// redriveHint returns the command that sends one dead letter again.
+func (a *app) redriveHint(id string, stepRemoved bool) string {
+	if stepRemoved {
+		return a.next("dead redrive --skip-removed --id " + words(id))
+	}
+	return a.next("dead redrive --id " + words(id))
 }
 
 // headline returns the first line of the "why" output, "ID is STATE ...", with the state coloured.
@@ -251,11 +259,13 @@ func (a *app) inWords(n *adminapi.Now) (state, rest string, paint func(string) s
 	case adminapi.AtStep:
 		state, rest, paint = terminal.Text(n.Text), "", s.Blue
 	case adminapi.NotKnown:
-		rest, paint = " "+terminal.Text(n.Text), s.Yellow
+		state, rest, paint = "unknown", " "+terminal.Text(n.Text), s.Yellow
 	case adminapi.Waiting:
 		paint = s.Yellow
 	case adminapi.Done:
-		paint = s.Green
+		if state, paint = adminapi.Completed, s.Green; len(n.Caught) > 0 {
+			paint = s.Yellow
+		}
 	}
 	return state, rest, paint
 }
@@ -287,6 +297,9 @@ func (a *app) printNow(all []adminapi.Now, e *adminapi.Event) error {
 	for i := range all {
 		n := &all[i]
 		s.Printf("%s\n", a.headline(n))
+		for _, failure := range n.Caught {
+			field("caught", failure)
+		}
 		if n.State != adminapi.AtStep && n.State != adminapi.NotKnown {
 			field("since", clock(n.Since)+", "+terminal.Age(time.Since(n.Since))+" ago")
 		}

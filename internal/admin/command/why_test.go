@@ -48,9 +48,10 @@ func TestWhySaysWhichRemovedStepsWereLeftOut(t *testing.T) {
 func TestHintsDoNotNameARemovedStep(t *testing.T) {
 	t.Parallel()
 	for want, n := range map[string]adminapi.Now{
-		"sidestep joins release n/f --id 1":   {Flow: "n/f", Step: adminapi.RemovedStep, Wait: "1"},
-		"sidestep joins release n/f b --id 1": {Flow: "n/f", Step: "b", Wait: "1"},
-		"sidestep resume n/f":                 {Flow: "n/f", Step: adminapi.RemovedStep, Paused: true},
+		"sidestep joins release n/f --id 1":           {Flow: "n/f", Step: adminapi.RemovedStep, Wait: "1"},
+		"sidestep joins release n/f b --id 1":         {Flow: "n/f", Step: "b", Wait: "1"},
+		"sidestep dead redrive --skip-removed --id 1": {Letter: "1", StepRemoved: true},
+		"sidestep resume n/f":                         {Flow: "n/f", Step: adminapi.RemovedStep, Paused: true},
 	} {
 		if got := (&app{flags: new(cobra.Command).Flags()}).command(&n); got != want {
 			t.Errorf("the hint is %q, want %q", got, want)
@@ -69,5 +70,13 @@ func TestTheWaitOfARemovedStepIsNotSaidToBeThatOfItsHost(t *testing.T) {
 	got := remarks(&flowStep{Step: adminapi.Step{Unanswered: 1, UnansweredFormer: true}})
 	if len(got) != 1 || !strings.Contains(got[0], "from before an edit") {
 		t.Errorf("flows says %q", got)
+	}
+}
+
+func TestFlows_NamesAMoveOfAnyChannelOfTheFlow(t *testing.T) {
+	t.Parallel()
+	all := []flowStep{{Step: adminapi.Step{Flow: "f", Backend: "b"}}, {Step: adminapi.Step{Flow: "g", Backend: "b"}}, {Step: adminapi.Step{Flow: "g", Backend: "a", MovesTo: "b"}}}
+	if got := backendOf(all) + backendOf(all[1:]); got != ", backend b, backend a, moving to b" {
+		t.Error(got)
 	}
 }

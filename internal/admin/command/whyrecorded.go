@@ -128,7 +128,7 @@ func (a *app) printDatum(name string, d *history.Data) {
 	if !utf8.Valid(body) {
 		s.Printf("    It is no text: -o json has it in base64.\n")
 	} else if len(body) > 0 {
-		s.Printf("    %s\n", strings.ReplaceAll(lines(strings.TrimRight(string(body), "\n")), "\n", "\n    "))
+		s.Printf("    %s\n", strings.ReplaceAll(terminal.Lines(strings.TrimRight(string(body), "\n")), "\n", "\n    "))
 	}
 }
 

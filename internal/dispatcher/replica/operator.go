@@ -22,6 +22,11 @@ type operator struct {
 	life *Life
 }
 
+// locator is a backend that is made of several. See swapbackend.Backend.Location.
+type locator interface {
+	Location(log string) (at, target string)
+}
+
 // guardAPI returns the guard of the admin API's routes.
 func guardAPI(life *Life) adminapi.Guard {
 	if life.Guard == nil {
@@ -50,10 +55,14 @@ func (o *operator) Flows(ctx context.Context, c adminapi.Choice) ([]adminapi.Ste
 		return wanted && !c.NamesOnly
 	})
 	o.countMovedLetters(ctx, statuses)
+	o.uncountCancelled(ctx, statuses)
 	statuses = append(statuses, names...)
 	steps := make([]adminapi.Step, 0, len(statuses))
 	for i := range statuses {
 		step := stepOf(&statuses[i])
+		if b, is := o.engine.Backend.(locator); is {
+			step.Backend, step.MovesTo = b.Location(step.Channel)
+		}
 		step.History = o.Dispatcher.HasHistory(statuses[i].Channel)
 		if s := statuses[i].Subscription; s != nil {
 			edits := o.Dispatcher.Edits(s.UID)

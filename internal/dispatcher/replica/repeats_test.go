@@ -78,6 +78,6 @@ func TestWhyTellsOfRepeatsBesideTheirRun(t *testing.T) {
 	}
 	apply(false)
 	for _, id := range orders {
-		says(id, "done")
+		says(id, "completed")
 	}
 }

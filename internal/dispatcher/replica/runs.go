@@ -37,6 +37,7 @@ func (o *operator) Runs(ctx context.Context, c adminapi.Choice, data bool) (all 
 	}
 	choice := runChoice(&c)
 	choice.Limit, choice.After, choice.Events = c.Limit, c.After, data
+	choice.Distinct = true
 	choice.Of = func(ch *channel.Channel, s *channel.Subscription) bool { return chosen(&c, ch, s) }
 	choice.Fits = func(r *channel.StoredRun) bool {
 		return (c.Reason+c.Task == "" || waitsAsChosen(r)) && (c.Type == "" || c.Type == r.Event.Type) &&
@@ -58,6 +59,7 @@ func (o *operator) Runs(ctx context.Context, c adminapi.Choice, data bool) (all 
 		if l := stored[i].Letter; l != nil {
 			letter := adminapi.DeadLetter{DeadLetter: l.DeadLetter, Cause: string(l.Cause)}
 			all[i].Step, all[i].Because = timeline.StepName(names.of(l)), timeline.OfLetter(&letter).Because
+			all[i].StepRemoved = l.StepRemoved
 		}
 		if data {
 			var l adminapi.DeadLetter
@@ -109,8 +111,8 @@ func runOf(r *channel.StoredRun) adminapi.Run {
 		}
 	}
 	if r.Waits == channel.ForLimit {
-		if out.Limit, out.Key, out.Because = r.Limit, r.LimitKey, r.Limit; r.LimitKey != "" {
-			out.Because = fmt.Sprintf("%s %q", r.Limit, r.LimitKey)
+		if out.Limit, out.Key, out.Because = r.Limit, r.LimitKey, "limit "+r.Limit; r.LimitKey != "" {
+			out.Because += fmt.Sprintf(", key %q", r.LimitKey)
 		}
 	}
 	if r.Waits == channel.ForResume && r.Key != "" && r.Limit == "" {
@@ -140,6 +142,42 @@ func (o *operator) cancelled(c *adminapi.Choice) (all []adminapi.Run) {
 		behind = behind || r.Cursor == c.After
 	}
 	return all
+}
+
+// runsRecounted is the maximum number of waiting events that one call of uncountCancelled reads.
+const runsRecounted = 1000
+
+// uncountCancelled takes cancelled runs out of the backlogs in statuses, as their records stay until they are due. It is best effort.
+func (o *operator) uncountCancelled(ctx context.Context, statuses []channel.Status) {
+	affected, recounted, remaining := make(map[string]bool), make(map[string]*channel.Status), int64(runsRecounted)
+	for _, c := range o.Dispatcher.Cancellations() {
+		affected[c.Channel] = true
+	}
+	for i := range statuses {
+		s := &statuses[i]
+		if n := s.Unsettled.Records + s.Later; n > 0 && n <= remaining && affected[s.Channel.LogName()] {
+			recounted[s.Subscription.UID], remaining = s, remaining-n
+		}
+	}
+	if len(recounted) == 0 {
+		return
+	}
+	found, _ := o.Dispatcher.Runs(ctx, channel.RunChoice{
+		Cancelled: true, Of: func(_ *channel.Channel, s *channel.Subscription) bool { return recounted[s.UID] != nil },
+	})
+	for i := range found {
+		switch s := recounted[found[i].Step.UID]; {
+		case s == nil:
+		case found[i].Waits == channel.ForDelay && s.Later > 0:
+			s.Later--
+		case s.Unsettled.Records > 1:
+			if s.Unsettled.Records--; found[i].Progress != nil {
+				s.Waiting = max(0, s.Waiting-1)
+			}
+		default:
+			s.Unsettled.Records, s.Unsettled.Oldest, s.Waiting = 0, time.Time{}, 0
+		}
+	}
 }
 
 func cancelledRun(c *channel.Cancellation) adminapi.Run {

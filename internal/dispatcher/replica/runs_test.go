@@ -125,6 +125,7 @@ func TestAllDispatchersKnowOfACancellationWhenItReturns(t *testing.T) {
 	known(0)
 	says("operator", "cancel order-1 --yes", 0, "order-1 is cancelled")
 	known(1)
+	says("viewer", "flows -o json", 0, `"lag":3,`)
 	says("viewer", "why order-1", 0, "order-1 is cancelled")
 	says("viewer", "runs --reason cancelled -o json", 0, `"id":"order-1"`)
 	says("viewer", "runs --id order-2 --type other", 0, "Found no unfinished run")

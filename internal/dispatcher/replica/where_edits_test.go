@@ -10,6 +10,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/history/timeline"
 )
 
 // withSequence posts the event "e" to a Sequence of the steps "a" to "d", and runs the given test once step "a" has replied. atB
@@ -90,7 +91,7 @@ func TestAnEventIsSaidToLeaveARemovedStepOut(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		way, now := h.onlyLocation()
-		if now.State != adminapi.Done || !slices.Equal(now.LeftOut, []string{"b"}) || !slices.Equal(now.Seen, []string{"a", "c", "d"}) {
+		if now.State != adminapi.Done || !slices.Equal(now.LeftOut, []string{"b"}) || !slices.Equal(now.Seen, []string{"a", "b", "c", "d"}) {
 			t.Errorf("in the end it is %+v", now)
 		}
 		at := slices.IndexFunc(way.Hops, func(hop adminapi.Hop) bool { return hop.Ending == adminapi.LeftOut })
@@ -124,12 +125,23 @@ func TestADeadLetterIsNotSaidToBeAtTheStepThatHasItsNumberNow(t *testing.T) {
 }
 
 func TestARedrivenDeadLetterIsSaidToLeaveItsRemovedStepOut(t *testing.T) {
-	withSequence(t, answering(http.StatusBadRequest), func(t *testing.T, h *simulation) {
-		h.editTo("a", "c", "d")
-		h.must(h.Redrive(t.Context(), adminapi.Choice{SkipRemoved: true}, 0, func(adminapi.Progress) {}))
-		time.Sleep(time.Minute)
-		if _, now := h.onlyLocation(); now.State != adminapi.Done || len(now.LeftOut) != 1 || !slices.Equal(now.Seen, []string{"a", "c", "d"}) {
-			t.Errorf("it is %+v", now)
-		}
-	})
+	for _, steps := range [][]string{{"a", "c", "d"}, {"a"}} {
+		withSequence(t, answering(http.StatusBadRequest), func(t *testing.T, h *simulation) {
+			h.editTo(steps...)
+			time.Sleep(time.Minute)
+			runs, err := h.Runs(t.Context(), adminapi.Choice{}, false)
+			if _, now := h.onlyLocation(); !now.StepRemoved || err != nil || !timeline.OfRun(&runs[0], time.Now()).StepRemoved {
+				t.Errorf("%v: nothing says that its redrive must skip a step: %+v, %+v, %v", steps, now, runs, err)
+			}
+			h.must(h.Redrive(t.Context(), adminapi.Choice{SkipRemoved: true}, 0, func(adminapi.Progress) {}))
+			time.Sleep(time.Minute)
+			way, now := h.onlyLocation()
+			if now.State != adminapi.Done || len(now.LeftOut) != 1 || !slices.Equal(now.Seen, slices.Insert(slices.Clone(steps), 1, "b")) {
+				t.Errorf("%v: it is %+v", steps, now)
+			}
+			if times := (&timeline.Journey{Hops: way.Hops}).Tally(); times.Waits < time.Minute {
+				t.Errorf("%v: its minute as a dead letter is no wait: %+v", steps, times)
+			}
+		})
+	}
 }

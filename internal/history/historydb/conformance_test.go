@@ -20,6 +20,7 @@ var properties = map[string]func(fixture){
 	"lists and counts are as in the model": agreesWithTheModel,
 	"a run is found by either id":          findsByEitherID,
 	"any text can be stored and found":     takesAnyText,
+	"a number is found as it was sent":     findsNumbers,
 	"a large run has its two ends":         cutsLargeRuns,
 	"a forgotten run stays forgotten":      forgets,
 	"runs expire with all that is theirs":  expires,
@@ -135,6 +136,15 @@ func takesAnyText(f fixture) {
 		f.same("definitions", len(f.run(f.run(e.Key).Key).Definitions), 1)
 	}
 	f.write(history.Entry{})
+}
+
+func findsNumbers(f fixture) {
+	all := orders(0, 3, 0)
+	all[0].Labels["x"], all[1].Labels["x"], all[2].Labels["x"] = "100", "1.1", "1.10"
+	f.write(all...)
+	for i, value := range []string{"100.00", "1.100", "1.10"} {
+		f.same(value, f.ids(history.Query{Labels: map[string]string{"x": value}}), []string{all[i].ID})
+	}
 }
 
 func cutsLargeRuns(f fixture) {

@@ -18,7 +18,7 @@ func (f fixture) inManual(pattern string) [][]string {
 
 func answersGrafana(f fixture) {
 	failed := order(3)
-	failed.Status, failed.Error = history.Faulted, &history.Error{Task: "charge"}
+	failed.Status, failed.Error = history.Faulted, &history.Error{Task: "charge", Title: "a\x00b \\u0000"}
 	f.write(order(-1), order(1), order(2), failed)
 	grafana := strings.NewReplacer("${__from}", fmt.Sprint(noon.UnixMilli()), "${__to}", fmt.Sprint(noon.Add(time.Hour).UnixMilli()))
 	var firstRows [][3]string

@@ -27,6 +27,7 @@ func agreesWithTheModel(f fixture) {
 		activations := []history.Entry{e}
 		for j := range r.IntN(3) {
 			activations = append(activations, next(activations[j], history.Unfinished))
+			activations[j+1].Labels, activations[j+1].Labelled = seldom(r, map[string]string{"land": pick(r, "de", "fr")}), activations[j+1].Ended
 		}
 		activations[len(activations)-1].Status = pick(r, history.Statuses()...)
 		var s history.Summary
@@ -44,7 +45,7 @@ func agreesWithTheModel(f fixture) {
 		q := history.Query{
 			Namespaces: seldom(r, []string{"shop"}, []string{"zoo", "bank"}, []string{"none"}), Flow: seldom(r, "order"),
 			ID: seldom(r, "", "14"), Source: seldom(r, "", "", "/shop", "/other"), Definition: seldom(r, "d2"),
-			Statuses: seldom(r, history.Statuses()[:2], history.Statuses()[2:]), Since: moment(), Until: moment(),
+			Statuses: seldom(r, history.Statuses()[:2], history.Statuses()[2:]), Since: moment(), Until: moment(), EndedSince: moment(), EndedUntil: moment(),
 			Labels:     seldom(r, map[string]string{"land": "de"}, map[string]string{"land": "fr", "customer": "0"}),
 			SlowerThan: seldom(r, time.Millisecond, time.Second-1, time.Second, 90*time.Second), Limit: pick(r, 0, 11),
 		}
@@ -60,6 +61,7 @@ func chooses(q *history.Query, s *history.Summary) bool {
 		is(q.Labels["land"], s.Labels["land"]) && is(q.Labels["customer"], s.Labels["customer"]) &&
 		(q.Namespaces == nil || slices.Contains(q.Namespaces, s.Namespace)) && (q.Statuses == nil || slices.Contains(q.Statuses, s.Status)) &&
 		!s.Started.Before(q.Since) && (q.Until.IsZero() || s.Started.Before(q.Until)) &&
+		!s.Ended.Before(q.EndedSince) && (q.EndedUntil.IsZero() || !s.Ended.IsZero() && s.Ended.Before(q.EndedUntil)) &&
 		(q.SlowerThan == 0 || s.Ended.Sub(s.Started) > q.SlowerThan)
 }
 

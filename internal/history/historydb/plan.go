@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -132,6 +133,12 @@ func (d *dialect) choose(p span, q history.Query) *selection {
 	if q.SlowerThan > 0 {
 		s.and("r.took > ?", q.SlowerThan.Microseconds())
 	}
+	if !q.EndedSince.IsZero() {
+		s.and("r.started + r.took >= ?", q.EndedSince.UnixMicro())
+	}
+	if until := q.EndedUntil.UnixMicro(); !q.EndedUntil.IsZero() {
+		s.and(s.order+".started < ? AND r.started + r.took < ?", until, until) // the first term narrows the index range
+	}
 	return s
 }
 
@@ -149,6 +156,9 @@ func (s *selection) withLabels(p span, q *history.Query) *selection {
 // plan chooses an index for q, and returns the ranges of it to scan. It picks the most selective index by counting rows, because
 // SQLite has no statistics, and one label value may match three runs while another matches a million.
 func (r *reader) plan(q *history.Query) ([]span, error) {
+	if err := r.resolveNumbers(q); err != nil {
+		return nil, err
+	}
 	if q.ID != "" {
 		return r.spansOfID(q.ID)
 	}
@@ -172,7 +182,40 @@ func (r *reader) plan(q *history.Query) ([]span, error) {
 	return best, err
 }
 
-// plansOf returns one candidate plan for each indexed filter in q: the statuses, the duration, and each label.
+var trailingZeros = regexp.MustCompile(`^-?\d+\.\d*0$`)
+
+// resolveNumbers changes a label such as 19.90 in q to 19.9, which is how a number is recorded. It leaves the label alone if a run
+// has exactly that text, because version 1.10 is not version 1.1.
+func (r *reader) resolveNumbers(q *history.Query) error {
+	q.Labels = maps.Clone(q.Labels)
+	for name, value := range q.Labels {
+		if !trailingZeros.MatchString(value) {
+			continue
+		}
+		s, isText := ofFlows("sidestep_labels r", q), false
+		s.and("r.name = ? AND r.value = ?", fit(name), fit(value))
+		if err := r.one("SELECT 1 FROM "+s.String()+" LIMIT 1", s.args, &isText); err != nil {
+			return err
+		}
+		if !isText {
+			q.Labels[name] = strings.TrimSuffix(strings.TrimRight(value, "0"), ".")
+		}
+	}
+	return nil
+}
+
+// spansEndedSince returns the ranges in which runs can have ended since a time. Ends have no index, but a run's pace says how long
+// before its end it can have started.
+func spansEndedSince(since time.Time) []span {
+	recent := since.Add(-paces[0]).UnixMicro()
+	spans := []span{{"started", "r.started >= ?", []any{recent}}}
+	for pace := 1; pace < len(paces); pace++ {
+		spans = append(spans, span{"pace", "r.pace = ? AND r.started >= ? AND r.started < ?", []any{pace, since.Add(-paces[pace]).UnixMicro(), recent}})
+	}
+	return append(spans, span{"pace", "r.pace = ? AND r.started < ?", []any{len(paces), recent}})
+}
+
+// plansOf returns one candidate plan for each indexed filter in q: the statuses, the duration, the end, and each label.
 func plansOf(q *history.Query) (plans [][]span) {
 	if len(q.Statuses) > 0 && !slices.Contains(q.Statuses, history.Completed) {
 		var spans []span
@@ -189,6 +232,9 @@ func plansOf(q *history.Query) (plans [][]span) {
 			spans = append(spans, span{"pace", "r.pace = ?", []any{pace}})
 		}
 		plans = append(plans, spans)
+	}
+	if !q.EndedSince.IsZero() {
+		plans = append(plans, spansEndedSince(q.EndedSince))
 	}
 	for _, name := range slices.Sorted(maps.Keys(q.Labels)) {
 		plans = append(plans, []span{{byLabel, "l.name = ? AND l.value = ?", []any{fit(name), fit(q.Labels[name])}}})

@@ -20,7 +20,7 @@ func validate(q *history.Query) error {
 			return fmt.Errorf("%w: the status is %q: want one of %v", history.ErrQuery, status, history.Statuses())
 		}
 	}
-	if len(q.Labels) > history.MaxLabels {
+	if len(q.Labels) > history.MaxLabels+1 { // one more for history.CaughtLabel
 		return fmt.Errorf("%w: %d labels: want at most %d", history.ErrQuery, len(q.Labels), history.MaxLabels)
 	}
 	return nil
@@ -118,12 +118,17 @@ func (db *DB) Count(ctx context.Context, q history.Query, by history.Grouping) (
 	return counts, nil
 }
 
+// asksAboutEnd reports whether q filters by the end of runs, which neither sidestep_counts nor sidestep_labels has.
+func asksAboutEnd(q *history.Query) bool {
+	return q.SlowerThan > 0 || !q.EndedSince.IsZero() || !q.EndedUntil.IsZero()
+}
+
 // wholeMinutes splits q by time range. The first result, which may be nil, can be answered from the per-minute totals in
 // sidestep_counts. The remaining queries must be answered by counting the runs' rows.
 func wholeMinutes(q history.Query, by history.Grouping) (minutes *history.Query, rest []history.Query) {
 	inner, before, after := q, q, q
 	inner.Since, inner.Until = q.Since.Add(time.Minute-1).Truncate(time.Minute), q.Until.Truncate(time.Minute)
-	if q.ID != "" || q.Source != "" || len(q.Labels) > 0 || q.SlowerThan > 0 || by.Every%time.Minute != 0 ||
+	if q.ID != "" || q.Source != "" || len(q.Labels) > 0 || asksAboutEnd(&q) || by.Every%time.Minute != 0 ||
 		!q.Until.IsZero() && !inner.Since.Before(inner.Until) {
 		return nil, []history.Query{q}
 	}
@@ -144,7 +149,7 @@ func (r *reader) count(sums map[history.Count]int64, q history.Query, by history
 	}
 	for _, p := range spans {
 		withCompleted := len(q.Statuses) == 0 || slices.Contains(q.Statuses, history.Completed)
-		if p.index == byLabel && withCompleted && q.Source+q.Definition == "" && q.SlowerThan <= 0 && !by.Version {
+		if p.index == byLabel && withCompleted && q.Source+q.Definition == "" && !asksAboutEnd(&q) && !by.Version {
 			return r.countLabelled(sums, p, q, by)
 		}
 		if err := r.sum(sums, "count(*)", r.choose(p, q), by); err != nil {

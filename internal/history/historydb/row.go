@@ -2,9 +2,7 @@ package historydb
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"database/sql"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
@@ -24,8 +21,6 @@ const (
 	// longestSilence is added to the retention of an unfinished run. Such a run must still expire, as its final entry may have
 	// been lost.
 	longestSilence = 366 * 24 * time.Hour
-	// longestText is the maximum size of a text column in bytes. Four such columns must fit in one PostgreSQL index entry.
-	longestText = 512
 )
 
 // Approximate bytes that a row and its indexes take in PostgreSQL, excluding text columns.
@@ -85,7 +80,7 @@ func (r *row) addTo(l *load) {
 		hash = hashOf(r.workflowID.String)
 	}
 	if r.Error != nil {
-		failure = toJSON(r.Error)
+		failure = withoutNUL(toJSON(r.Error))
 	}
 	if len(r.Labels) > 0 {
 		labels = toJSON(r.Labels)
@@ -97,7 +92,7 @@ func (r *row) addTo(l *load) {
 
 // progress encodes r.Progress as JSON. For a completed run with one branch it returns just the Seq, as other columns hold the rest.
 func (r *row) progress() string {
-	if b := r.Progress.Branches[""]; len(r.Progress.Branches) == 1 && b == r.completedWith(b.Seq) {
+	if b := r.Progress.Branches[""]; len(r.Progress.Branches) == 1 && r.Progress.Labelled == nil && b == r.completedWith(b.Seq) {
 		return strconv.FormatInt(b.Seq, 10)
 	}
 	return toJSON(&r.Progress)
@@ -159,6 +154,14 @@ func toJSON(v any) string {
 	return string(b)
 }
 
+// withoutNUL replaces each NUL in a JSON text. PostgreSQL's JSON operators fail a whole query if one row has a NUL.
+func withoutNUL(text string) string {
+	if !strings.Contains(text, `\u0000`) {
+		return text
+	}
+	return strings.NewReplacer(`\\`, `\\`, `\u0000`, "?").Replace(text)
+}
+
 func fromJSON(text []byte, v any) error {
 	if text == nil {
 		return nil
@@ -166,19 +169,7 @@ func fromJSON(text []byte, v any) error {
 	return json.Unmarshal(text, v)
 }
 
-// fit returns a version of s that both databases can store and index. Distinct strings stay distinct. Queries also pass their
-// arguments through fit, so a run can still be found by the original string.
-func fit(s string) string {
-	if len(s) <= longestText && utf8.ValidString(s) && strings.IndexByte(s, 0) < 0 {
-		return s
-	}
-	sum := sha256.Sum256([]byte(s))
-	end := "…" + hex.EncodeToString(sum[:16])
-	return storable(s[:min(len(s), longestText-len(end))]) + end
-}
-
-// storable replaces the bytes that PostgreSQL refuses in a text.
-func storable(s string) string { return strings.ReplaceAll(strings.ToValidUTF8(s, "?"), "\x00", "?") }
+func fit(s string) string { return history.Fit(s) }
 
 func fitKey(k history.Key) history.Key {
 	return history.Key{Namespace: fit(k.Namespace), Flow: fit(k.Flow), Run: fit(k.Run)}

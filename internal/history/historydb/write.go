@@ -82,7 +82,7 @@ func gather(entries []history.Entry) (runs [][]*activation) {
 			seen[id] = true
 			bare := s.Entry // omit the fields that have their own columns
 			bare.Key, bare.Activation, bare.ID, bare.Source, bare.Type, bare.Kind = history.Key{}, "", "", "", "", ""
-			s.text = toJSON(&bare)
+			s.text = withoutNUL(toJSON(&bare))
 			runs[place] = append(runs[place], s)
 		}
 	}
@@ -290,7 +290,7 @@ func (t *tx) writeTotals() error {
 func (t *tx) addDefinition(d *history.Definition, now time.Time) error {
 	return t.exec(`INSERT INTO sidestep_definitions (namespace, flow, definition, written, text) VALUES (?, ?, ?, ?, ?)
 		ON CONFLICT (namespace, flow, definition) DO UPDATE SET written = excluded.written`,
-		fit(d.Namespace), fit(d.Flow), fit(d.Digest), now.UnixMicro(), storable(d.Text))
+		fit(d.Namespace), fit(d.Flow), fit(d.Digest), now.UnixMicro(), history.Storable(d.Text))
 }
 
 func (t *tx) addGap(g *history.Gap) error {

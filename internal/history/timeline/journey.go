@@ -111,12 +111,14 @@ func (j *Journey) Tally() Tally {
 // waits returns the periods that the event spent in a join, awaiting a late answer or delayed delivery, or as a dead letter.
 func (j *Journey) waits() (all []span) {
 	begin, end := j.begin(), j.end()
-	began := make(map[string]time.Duration) // start of each wait, keyed by join key or a dead letter's subscription
+	began := make(map[string]time.Duration) // start of each wait, keyed by join key or a dead letter's subscription or Sequence
 	for i := range j.Hops {
 		h := &j.Hops[i]
 		start, key := h.Start.Sub(begin), h.For
 		if !isJoin(h.Dest) {
-			key = subscriptionOf(h)
+			if key = subscriptionOf(h); isSequence(channelOf(h)) { // an edit may move a dead letter to another subscription
+				key, _ = adminapi.FlowOf(channelOf(h))
+			}
 		}
 		since, waits := began[key]
 		switch {

@@ -51,7 +51,7 @@ func OfLetter(l *adminapi.DeadLetter) adminapi.Now {
 	}
 	n := adminapi.Now{
 		ID: cmp.Or(l.RunID, l.ID), State: adminapi.Dead, Since: l.Time, Step: l.Step, Subscription: l.Subscription, Because: why,
-		Letter: l.ID, LetterSource: l.Source, Text: "at " + cmp.Or(terminal.Text(l.Step), Place(l.Destination)),
+		Letter: l.ID, LetterSource: l.Source, StepRemoved: l.StepRemoved, Text: "at " + cmp.Or(terminal.Text(l.Step), Place(l.Destination)),
 	}
 	if l.Task != "" {
 		n.Tasks, n.Text = []string{l.Task}, "at "+withTasks(terminal.Text(l.Step), l.Task)

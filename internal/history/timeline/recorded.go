@@ -155,7 +155,7 @@ func (t *hopBuilder) step(s *history.Step) {
 		h.Error, h.Answer = cmp.Or(s.Error.Title, s.Error.Type, "failed"), s.Error.Detail
 	}
 	h.Why = adminapi.Why(h.Status, h.Error, "")
-	if s.Kind == history.Failed {
+	if s.Kind == history.Failed || s.Kind == history.Caught {
 		h.Status, h.Why = 0, Failure(s.Error)
 	}
 	t.add(h)
@@ -194,7 +194,7 @@ func (t *hopBuilder) end(e *history.Entry) {
 func (t *hopBuilder) now() adminapi.Now {
 	r := t.run
 	flow := terminal.Text(r.Flow)
-	n := adminapi.Now{ID: r.ID, State: string(r.Status), Since: r.Ended, Flow: r.Namespace + "/" + r.Flow, Because: Failure(r.Error), Seen: t.seenBy()}
+	n := adminapi.Now{ID: r.ID, State: string(r.Status), Since: r.Ended, Flow: r.Namespace + "/" + r.Flow, Because: Failure(r.Error), Seen: t.seenBy(), Caught: t.caught()}
 	at := flow
 	if r.Error != nil && r.Error.Task != "" {
 		if at = terminal.Text(r.Error.Task); r.Kind == WorkflowKind {
@@ -203,7 +203,9 @@ func (t *hopBuilder) now() adminapi.Now {
 	}
 	switch r.Status {
 	case history.Completed:
-		n.State, n.Text = adminapi.Done, "nothing is left to do"
+		if n.State, n.Text = adminapi.Done, flow+" has reached its end"; r.Labels[history.CaughtLabel] != "" {
+			n.Text += ", but caught an error"
+		}
 	case history.Faulted:
 		if n.Text = flow + " has ended with an error"; n.Tasks != nil {
 			n.Text += " at its " + TaskNames(n.Tasks...)
@@ -218,11 +220,24 @@ func (t *hopBuilder) now() adminapi.Now {
 	case history.Cancelled:
 		n.Text = "it goes on no further"
 	case history.Unknown:
-		n.State, n.Text = adminapi.NotKnown, "any further: it no longer works or waits in "+flow
+		n.State, n.Text = adminapi.NotKnown, "since its last record: it no longer works or waits in "+flow
 	default:
 		n.Since, n.Text = r.Updated, "history has no end of its run in "+flow
 	}
 	return n
+}
+
+// caught describes the first distinct errors that catches took. The timeline has the others.
+func (t *hopBuilder) caught() (all []string) {
+	const most = 3
+	for i := 0; i < len(t.hops) && len(all) < most; i++ {
+		if h := &t.hops[i]; h.Ending == string(history.Caught) {
+			if text := "at task " + h.Task + ": " + h.Why; !slices.Contains(all, text) {
+				all = append(all, text)
+			}
+		}
+	}
+	return all
 }
 
 func (t *hopBuilder) seenBy() (steps []string) {
@@ -230,7 +245,9 @@ func (t *hopBuilder) seenBy() (steps []string) {
 		return []string{t.run.Flow}
 	}
 	for i := range t.hops {
-		if h := &t.hops[i]; h.IsCall() && h.Leg == adminapi.ToStep && !h.Failed() && !slices.Contains(steps, h.Task) {
+		h := &t.hops[i]
+		passed := !h.Failed() || h.Status != 0 && t.run.Status == history.Completed // a step that only failed was removed
+		if h.IsCall() && h.Leg == adminapi.ToStep && passed && !slices.Contains(steps, h.Task) {
 			steps = append(steps, h.Task)
 		}
 	}

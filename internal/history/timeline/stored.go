@@ -49,7 +49,7 @@ func OfRun(r *adminapi.Run, now time.Time) adminapi.Now {
 		}
 	case adminapi.AsDeadLetter:
 		if n.State, n.Text = adminapi.Dead, "at "+step; r.Event != nil {
-			n.Letter, n.LetterSource = r.Event.ID, r.Event.Source
+			n.Letter, n.LetterSource, n.StepRemoved = r.Event.ID, r.Event.Source, r.StepRemoved
 		}
 	case adminapi.Cancelled:
 		n.State, n.Text = adminapi.Cancelled, "it was stored for "+step+", and goes on no further"

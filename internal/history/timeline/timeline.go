@@ -11,6 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/address"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/internal/admin/terminal"
+	"github.com/sidestep-dev/sidestep/internal/history"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -149,6 +150,8 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 		r.remark, r.short = strings.TrimPrefix(r.remark+", waited "+waited, ", "), waited
 	}
 	switch {
+	case h.Ending == string(history.Caught):
+		r.status, r.remark, r.paint = "   ", "", d.Yellow
 	case h.EndsRun():
 		r.status, r.how, r.remark = "   ", "ends the run", ""
 	case h.Abandoned:

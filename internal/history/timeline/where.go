@@ -131,6 +131,9 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 		if h.Leg == adminapi.ToDeadLetter && before != nil && before.failed != nil {
 			return // Sending the dead letter failed too. Keep the step's own failure, which is more informative.
 		}
+		if h.Leg == adminapi.ToStep && h.Status != 0 && !w.hasStep(channelOf(h), stepOf(h)) {
+			w.see(h)
+		}
 		w.at[at] = &stay{since: h.End(), failed: h}
 		return
 	case h.Ending == adminapi.Unwanted:
@@ -172,9 +175,7 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 		}
 		return
 	case adminapi.ToStep:
-		if step := stepOf(h); !slices.Contains(w.seen, step) {
-			w.seen = append(w.seen, step)
-		}
+		w.see(h)
 		if h.Onward {
 			w.at[at] = &stay{since: h.End(), onward: h}
 			return
@@ -183,6 +184,13 @@ func (w *whereabouts) follow(h *adminapi.Hop) {
 	}
 	delete(w.at, at)
 	w.enter(h)
+}
+
+// see notes that the step of h has seen the event.
+func (w *whereabouts) see(h *adminapi.Hop) {
+	if step := stepOf(h); !slices.Contains(w.seen, step) {
+		w.seen = append(w.seen, step)
+	}
 }
 
 // meetsEdit reports whether h records that a change to the flow made the event skip a step or end early.
@@ -224,7 +232,7 @@ func (w *whereabouts) enter(h *adminapi.Hop) {
 	case h.For != "":
 		for name := range strings.SplitSeq(h.For, ",") {
 			if name == "..." {
-				w.ends = append(w.ends, adminapi.Now{State: adminapi.NotKnown, Since: h.End(), Text: "of more Triggers than are remembered"})
+				w.ends = append(w.ends, adminapi.Now{State: adminapi.NotKnown, Since: h.End(), Text: "at more Triggers than are remembered"})
 				continue
 			}
 			if w.at[name] != nil {
@@ -326,7 +334,7 @@ func (w *whereabouts) unwanted(h *adminapi.Hop) string {
 
 // done describes an event that has nothing left to do.
 func (w *whereabouts) done() adminapi.Now {
-	now := adminapi.Now{State: adminapi.Done, Since: w.event.Last(), Text: "nothing is left to do"}
+	now := adminapi.Now{State: adminapi.Done, Since: w.event.Last(), Text: "it has reached its end"}
 	// If the event came from another flow, it may still be active there. So name the flow in which it is done.
 	if first := w.first(); first.Leg != adminapi.FromOutside {
 		if s := w.stepIn(channelOf(first)); s != nil {

@@ -76,7 +76,7 @@ func TestWhereAnEventIsFollowsFromItsHops(t *testing.T) {
 		want    []string // formatted as "state: text; because"
 	}{
 		{"ended by a step that others follow", eventWith(now, in, call), idle, nil, []string{"done: price answered without an event, which ends the flow; "}},
-		{"done", eventWith(now, in, onward, charged), idle, nil, []string{"done: nothing is left to do; "}},
+		{"done", eventWith(now, in, onward, charged), idle, nil, []string{"done: it has reached its end; "}},
 		{"between two steps", eventWith(now, in, onward), idle, nil, []string{"under way: the answer of price goes on; "}},
 		{"in a circle", eventWith(now, in, onward), circling, nil, []string{"under way: the answer of price goes on; Triggers answer each other in a circle: n/s, n/t"}},
 		{"not called yet", eventWith(now, in), idle, nil, []string{"waiting: for price; 7 events wait there"}},
@@ -153,7 +153,7 @@ func TestAnEventIsAtTheStepThatHasIt(t *testing.T) {
 	over := has // Report the same attempt as both in flight and finished, as happens if it ends between two queries.
 	over.UnderWay, over.Took, over.Status = false, 12*time.Second, 202
 	e.Hops = append(e.Hops, over)
-	if got := where(has); got != "done: nothing is left to do" {
+	if got := where(has); got != "done: it has reached its end" {
 		t.Error(got)
 	}
 }

@@ -204,7 +204,7 @@ func (r *joined) event() adminapi.Event {
 		}
 	}
 	if len(positions) > 0 {
-		r.Now = positions
+		r.Now, positions[0].Caught = positions, end.Caught
 	}
 	if !r.whole {
 		r.Shorten()

@@ -21,9 +21,7 @@ func (w *whereabouts) followWorkflow(h *adminapi.Hop) bool {
 	if !isTaskCall(h) && h.Ending != adminapi.Sleeps {
 		return false
 	}
-	if step := stepOf(h); !slices.Contains(w.seen, step) {
-		w.seen = append(w.seen, step)
-	}
+	w.see(h)
 	switch before := w.at[at]; {
 	case h.Ending == adminapi.Sleeps:
 		w.at[at] = &stay{since: h.End(), stored: h}

@@ -35,6 +35,7 @@ const now = {
   /** @type {DeadLetter[]} */ letters: [],
   /** @type {Session} */ session: { token: "", payloads: false, place: "" },
   /** @type {import("./card.js").More} */ more: { subscription: "", shadows: [], joins: [] }, // details of the selected step
+  /** @type {{text: string, rows: import("./runlist.js").Row[]}} */ found: { text: "", rows: [] }, // the runs that the start page's search found
   dead: -1, // the dead letter count when the list was last fetched
   asked: "", // the filter with which the dead letters were last fetched
   shown: more,
@@ -54,7 +55,7 @@ const tasksShown = new Map()
 // ---- routing
 
 const pages = {
-  flows: { title: "Flows", find: "Find a flow, step or pod", load: loadFlows, draw: drawFlows },
+  flows: { title: "Flows", find: "Find a flow, step, pod, run id or label=value", load: loadFlows, draw: drawFlows },
   events: { title: "Events", find: "Find by id, type, source or trace", load: loadEvents, draw: drawEvents },
   event: { title: "Event", find: "Find by id, type, source or trace", load: loadEvent, draw: drawEvent },
   runs: { title: "Runs", find: "The whole id of a run", load: loadRuns, draw: drawRuns },
@@ -92,6 +93,10 @@ function look(changes) {
   if (page !== "flows") return arrive()
   draw()
   if (changes.step) refresh()
+  else if (changes.find) { // search for runs once the typing pauses
+    clearTimeout(timer)
+    timer = setTimeout(refresh, 300)
+  }
 }
 
 /** The subscription of the step whose details are shown, "" if none is. */
@@ -171,6 +176,8 @@ async function loadFlows() {
     loadSteps(),
   ])
   now.more = { subscription, hour: hours[0], shadows, joins }
+  const text = here().query.get("find") ?? ""
+  if (text) now.found = { text, rows: await runlist.search(text, !foundFlows().length).catch(() => []) } // flows are found even without history
   await Promise.all(drawnWorkflows().map(one => workflow.load(one, true)))
 }
 
@@ -297,14 +304,18 @@ function drawFlows() {
   const step = chosen()
   const its = step ? flows.findIndex(flow => flow.steps.some(s => s.subscription === step)) : -1
   now.shown = Math.max(now.shown, its + 1)
+  const text = here().query.get("find") ?? ""
+  const rows = now.found.text === text ? now.found.rows : []
   show(view,
+    rows.length > 0 && [runlist.list(rows), h("p", { class: "hint" }, "The latest runs that match. ", h("a", { href: "#runs" }, "Runs"), " has more filters.")],
     flows.length > 0 && now.counted && totals(flows.flatMap(flow => flow.steps)),
     flows.slice(0, now.shown).map((flow, i) => card(flow, {
       width, chosen: step, more: now.more, opened: opened.has(flow.kind + flow.name), full: flows.length <= few || flow.level > 0 || i === its,
       posting: posting.has(flow.kind + flow.name), cluster: now.session.place, tasks: flow.steps.some(s => drawn.includes(s.subscription ?? "")),
     })),
     flows.length > now.shown && h("button", { type: "button", class: "more", "data-key": "more", "data-do": "more" }, `${flows.length - now.shown} more`),
-    !flows.length && now.flows.length > 0 && h("p", { class: "empty" }, "No flow has such a name, step or pod."),
+    !flows.length && !rows.length && now.flows.length > 0 && h("p", { class: "empty" }, "No flow has such a name, step or pod. ",
+      now.found.text === text && "No run was found by this id or label. ", h("a", { href: `#events?${new URLSearchParams({ find: text })}` }, "Search the recent events")),
     flows.length > 0 && legend())
   sparkle()
   if (now.known && !now.scrolled) {
@@ -436,9 +447,9 @@ function note(text, button = "Close") {
 /**
  * Redrives or drops the checked dead letters or, if none is checked, all that match the filter.
  * @param {"redrive" | "drop"} what
- * @param {HTMLElement} from the button; its dataset may name one dead letter and request the newest definition
+ * @param {HTMLElement} from the button; its dataset may name one dead letter and request the newest definition or to skip a removed step
  */
-async function settle(what, { dataset: { letter, newest } }) {
+async function settle(what, { dataset: { letter, newest, skip } }) {
   if (work) return
   const chosen = now.letters.filter(l => (letter ? letter === letters.keyOf(l) : picked.has(letters.keyOf(l))))
   if (letter && !chosen.length) return
@@ -454,7 +465,7 @@ async function settle(what, { dataset: { letter, newest } }) {
   try {
     for (const choice of choices) {
       let last = 0
-      await act(`dead-letters/${what}`, { ...choice, newest }, work.signal, /** @param {Progress} p */ p => {
+      await act(`dead-letters/${what}`, { ...choice, newest, "skip-removed": skip }, work.signal, /** @param {Progress} p */ p => {
         last = p.done
         why ||= p.error || p.why || ""
         note(`${sum + last} ${done} ...`, "Stop")

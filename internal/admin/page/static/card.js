@@ -26,12 +26,13 @@ export function card(flow, how) {
   const key = flow.kind + flow.name
   const chosen = flow.steps.find(s => s.subscription && s.subscription === how.chosen)
   const name = lastName(flow.name)
+  const { backend, movesTo } = flow.steps.find(s => s.movesTo) ?? flow.steps[0]
   const whole = how.full || how.opened
   const workflow = flow.steps.find(s => s.workflow)?.subscription
   return h("section", { class: `flow level${flow.level}${whole ? "" : " line"}`, "data-key": key, "aria-label": `${flow.kind} ${flow.name}` },
     h("header", null,
       h("h2", null, how.full ? name : h("button", { type: "button", "data-do": "open", "data-flow": key, "aria-expanded": String(how.opened) }, name)),
-      h("span", { class: "about" }, `${workflow ? "Workflow" : flow.kind} in ${flow.namespace}`),
+      h("span", { class: "about" }, `${workflow ? "Workflow" : flow.kind} in ${flow.namespace}`, backend && `, backend ${backend}`, movesTo && h("span", { class: "warn" }, `, moving to ${movesTo}`)),
       whole && h("button", { type: "button", class: "plain", "data-do": "post", "data-flow": key, "aria-expanded": String(how.posting) }, "Send an event"),
       !whole && h("span", { class: "dots", "aria-hidden": "true" }, flow.steps.slice(0, 12).map(s => h("i", { class: `level${state(s).level}` }))),
       h("span", { class: "numbers" },

@@ -2,7 +2,7 @@
 
 import { withQuery } from "./address.js"
 import { h } from "./dom.js"
-import { brief, clock, short } from "./words.js"
+import { brief, clock, short, stateName } from "./words.js"
 
 const statuses = ["completed", "faulted", "dead", "cancelled", "unfinished", "unknown"]
 
@@ -35,7 +35,7 @@ export const total = (counts, status) => counts.reduce((sum, n) => sum + (!statu
 export const tiles = (counts, chosen) => h("div", { class: "tiles", role: "group", "aria-label": "Runs by status" }, ["", ...statuses].map(status =>
   (status !== "unknown" || total(counts ?? [], status) > 0) &&
   h("a", { href: withQuery({ status, after: "" }), "data-status": status || "all", "aria-current": chosen.split(",").includes(status) && "true" },
-    h("span", { class: status && `status ${status}` }, status || "all"), h("b", null, counts ? short(total(counts, status)) : "…"))))
+    h("span", { class: status && `status ${status}` }, stateName(status) || "all"), h("b", null, counts ? short(total(counts, status)) : "…"))))
 
 /**
  * Draws one bar per period, which links to that period's runs.

@@ -29,6 +29,12 @@ export function h(tag, attributes, ...children) {
   return element
 }
 
+/**
+ * Makes the row of column heads for a list.
+ * @param {string[]} names
+ */
+export const heads = (...names) => h("li", { class: "heads", "data-key": "heads" }, names.map(name => h("span", null, name)))
+
 /** @param {Node | null | undefined} node */
 const keyOf = node => (node instanceof Element ? node.getAttribute("data-key") : null)
 

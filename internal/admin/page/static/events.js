@@ -1,9 +1,9 @@
 // The list of recent events, each with a miniature timeline, and its filters.
 
-import { h } from "./dom.js"
+import { h, heads } from "./dom.js"
 import { ended, failed, hopsOf, isCall } from "./fate.js"
 import { kind, scale } from "./timeline.js"
-import { brief, clock, lastName, local, percent, size, ways as travels } from "./words.js"
+import { brief, clock, lastName, local, percent, size, stateName, ways as travels } from "./words.js"
 
 /**
  * Whether a failed attempt was retried. A workflow may instead catch the failure and take another path.
@@ -22,8 +22,10 @@ const worst = (way, hops) => {
   if (states.has("cancelled")) return "cancelled"
   if (states.has("faulted")) return "faulted"
   if (states.size === 1 && states.has("done") && hops.some(hop => hop.ending === "redriven" && hop.leg === "dead-letter")) return "retried"
+  if (states.has("dead") && !states.has("waiting")) return "dead"
+  if (states.has("dropped")) return "dropped"
   if (states.has("dead") || hops.some(hop => hop.leg === "dead-letter") || failed(hops[hops.length - 1])) return states.has("waiting") ? "waiting" : "failed"
-  if (states.has("under way")) return "at work"
+  if (states.has("under way")) return "under way"
   return hops.some((hop, i) => isRetried(hop, hops, i)) ? "retried" : hops.some(hop => hop.slow || hop.coldStartNs) ? "slow" : states.has("waiting") ? "waiting" : "fine"
 }
 
@@ -60,7 +62,7 @@ export const legend = () => h("ul", { class: "legend", "aria-label": "What the c
  */
 export function list(ways, steps) {
   const flows = new Map(steps.map(s => [s.channel, s.flow || s.channel]))
-  return h("ul", { class: "events" }, ways.map(way => {
+  return h("ul", { class: "events" }, heads("Came", "Id", "Flow", "Type and source", "Timeline", "State", "Took"), ways.map(way => {
     const hops = hopsOf(way)
     const first = hops[0]
     const total = Math.max(...hops.map(ended)) - Date.parse(first.start)
@@ -76,7 +78,7 @@ export function list(ways, steps) {
           const from = at(Date.parse(hop.start))
           return h("i", { class: `bar ${kind(hop)}`, style: { left: `${from}%`, width: `${Math.max(1.5, at(ended(hop)) - from)}%` } })
         })),
-        h("span", { class: "state" }, state === "fine" ? "" : state),
+        h("span", { class: "state" }, stateName(state === "fine" ? way.now?.[0]?.state ?? "" : state)),
         h("span", { class: "took" }, brief(total))))
   }))
 }

@@ -68,7 +68,7 @@ const compare = (a, b) => (a < b ? -1 : a > b ? 1 : 0)
 export function atWork({ attempts }) {
   if (!attempts.length) return ""
   const longest = age(since(attempts[0].since))
-  return attempts.length === 1 ? `at work for ${longest}` : `${attempts.length} at work, for up to ${longest}`
+  return attempts.length === 1 ? `under way for ${longest}` : `${attempts.length} under way, for up to ${longest}`
 }
 
 /**

@@ -1,7 +1,7 @@
 // The list of dead letters, with their failure reasons and actions.
 
 import { block, decoded } from "./data.js"
-import { h } from "./dom.js"
+import { h, heads } from "./dom.js"
 import { ageOf, reason } from "./fate.js"
 import { clock, count, lastName, place, size } from "./words.js"
 
@@ -14,7 +14,7 @@ export const keyOf = l => [l.subscription, l.source, l.id, l.time].join(" ")
  * @param {boolean} payloads whether payloads may be shown
  */
 export function list(letters, picked, payloads) {
-  return h("ul", { class: "letters" }, letters.map(l => {
+  return h("ul", { class: "letters" }, heads("Id", "Reason", "Step", "Failed"), letters.map(l => {
     const key = keyOf(l)
     return h("li", { "data-key": key },
       h("input", { type: "checkbox", "data-do": "pick", "data-letter": key, checked: picked.has(key), "aria-label": `Choose ${l.id}` }),
@@ -76,4 +76,5 @@ export const newestButton = letter => h("button", {
  * @param {DeadLetter} l
  */
 export const remedy = l => h("section", { class: "remedy", "data-key": keyOf(l) }, l.data && payload(l),
-  h("p", { class: "acts" }, h("button", { type: "button", class: "main", "data-do": "redrive", "data-letter": keyOf(l) }, "Send again"), l.task && newestButton(keyOf(l))))
+  h("p", { class: "acts" }, h("button", { type: "button", class: "main", "data-do": "redrive", "data-letter": keyOf(l), "data-skip": l.stepRemoved && "true" },
+    l.stepRemoved ? "Send on without the removed step" : "Send again"), l.task && newestButton(keyOf(l))))

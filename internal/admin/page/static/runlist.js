@@ -3,12 +3,13 @@
 import { here, withQuery } from "./address.js"
 import { get } from "./api.js"
 import { chart, periodsOf, tiles, total, versions } from "./counts.js"
-import { h } from "./dom.js"
+import { h, heads } from "./dom.js"
 import { extent, warning, warnings } from "./reach.js"
 import { cancelButton, reasons, waitsFor } from "./runs.js"
-import { age, brief, clock, count, lastName, local, since } from "./words.js"
+import { age, brief, clock, count, lastName, local, since, stateName } from "./words.js"
 
 const pageSize = 100
+const caughtLabel = "sidestep.dev/caught"
 
 /** @param {number} daysAgo */
 function midnight(daysAgo) {
@@ -49,7 +50,11 @@ export async function load() {
   const [reach] = await get("history", where)
   if (address !== location.hash) return
   const [from, to] = span()
-  const choice = { ...where, ...pick("slower-than", "definition"), id: asked("find"), label: here().query.getAll("label"), since: iso(from), until: iso(to) }
+  const [endedFrom, endedTo] = periods.get(asked("ended"))?.span() ?? []
+  const choice = {
+    ...where, ...pick("slower-than", "definition", "caught"), id: asked("find"), label: here().query.getAll("label"),
+    since: iso(from), until: iso(to), "ended-since": iso(endedFrom), "ended-until": iso(endedTo),
+  }
   const inHistory = reach.oldest && !Object.values(waiting).some(Boolean)
   let problem = ""
   /** @param {Error} error */
@@ -121,7 +126,7 @@ function merged(recorded, steps) {
   // If this is only part of history, a stored run of a recorded flow may be on another page, so do not add it here.
   const whole = recorded.length < pageSize && !["status", "after", "period", "since", "until"].some(asked)
   const kept = new Set(steps.filter(s => s.history && !whole).map(s => s.flow || s.channel))
-  const others = ["label", "slower-than", "definition"].some(asked) ? [] : rowsOf(found.stored.filter(place =>
+  const others = ["label", "slower-than", "definition", "caught", "ended"].some(asked) ? [] : rowsOf(found.stored.filter(place =>
     !kept.has(flowOf(place)) && Date.parse(place.since) >= from && Date.parse(place.since) < to && !rows.some(row => row.places.includes(place))))
   const listed = asked("after") ? [] : others.filter(({ run }) => !asked("status") || asked("status").split(",").includes(run.status))
   return {
@@ -150,7 +155,7 @@ export function draw(flows, steps) {
       ...warnings(reach, ...span()),
       recorded && h("section", { class: "counts", "data-key": "counts" }, tiles(counts, status),
         counted.periods && chart(counted.counts ?? [], counted.periods, status, reach?.gaps ?? []), versions(counted.versions ?? [])),
-      rows.length > 0 && h("ul", { class: "events runs", "data-key": "runs" }, rows.map(line)),
+      rows.length > 0 && list(rows),
       h("p", { class: "pages" },
         asked("after") && h("a", { href: withQuery({ after: "" }) }, "First page"),
         next && h("a", { href: withQuery({ after: next }) }, "Next page"),
@@ -178,8 +183,10 @@ function filters(flows) {
     select("reason", "What it waits for", asked("reason"), [
       ["", found.reach?.oldest ? "Waiting or not" : "All unfinished"], ["any", "Waiting for anything"], ...Object.entries(reasons)]),
     found.recorded && [
-      select("period", "When it started", between ? "between" : asked("period"), [["", "Any time"], ...[...periods].map(([value, { name }]) => [value, name]), ["between", "Between ..."]]),
+      select("period", "When it started", between ? "between" : asked("period"), [["", "Started any time"], ...[...periods].map(([value, { name }]) => [value, name]), ["between", "Between ..."]]),
       ...(between ? ["since", "until"] : []).map(name => input(name, `Started ${name}`, { type: "datetime-local", value: Date.parse(asked(name)) ? local(asked(name)) : "" })),
+      select("ended", "When it ended", asked("ended"), [["", "Ended or not"], ...[...periods].map(([value, { name }]) => [value, `Ended ${name.toLowerCase()}`])]),
+      select("caught", "Caught errors", asked("caught"), [["", "Caught or not"], ["true", "Caught an error"]]),
       input("label", "Label", { placeholder: "Label: customer=7" }),
       input("slower-than", "Slower than", { placeholder: "Slower than: 2s", value: asked("slower-than") }),
     ],
@@ -194,7 +201,7 @@ function filters(flows) {
  * @param {Summary} run
  */
 export const labelsOf = run => h("span", { class: "chips" }, Object.entries(run.labels ?? {}).map(([name, value]) =>
-  h("a", { href: `#runs?${new URLSearchParams({ label: `${name}=${value}` })}` }, `${name}=${value}`)))
+  name === caughtLabel ? h("a", { href: "#runs?caught=true", class: "caught" }, "caught an error") : h("a", { href: `#runs?${new URLSearchParams({ label: `${name}=${value}` })}` }, `${name}=${value}`)))
 
 /**
  * The time from a run's start to its end; "" unless history has both. history.Summary.Took has the same rule.
@@ -202,6 +209,23 @@ export const labelsOf = run => h("span", { class: "chips" }, Object.entries(run.
  */
 export const took = run => run.ended && run.status !== "unknown" && (run.type || (run.kind !== "Workflow" && run.calls > 0))
   ? brief(Date.parse(run.ended) - Date.parse(run.started)) : ""
+
+/** @param {Row[]} rows */
+export const list = rows => h("ul", { class: "events runs", "data-key": "runs" }, heads("Started", "Id", "Flow", "State", "About", "Took"), rows.map(line))
+
+/**
+ * Finds runs for the start page, by their id or by a label such as customer=7.
+ * @param {string} text
+ * @param {boolean} inStore whether to search the store too, which reads all waiting runs
+ * @returns {Promise<Row[]>}
+ */
+export async function search(text, inStore) {
+  const where = { ...pick("namespace"), limit: 20 }
+  const [reach] = await get("history", pick("namespace"))
+  let recorded = reach.oldest ? await get("history/runs", { ...where, id: text }) : []
+  if (reach.oldest && !recorded.length && text.indexOf("=") > 0) recorded = await get("history/runs", { ...where, label: text })
+  return recorded.length || !inStore ? recorded.map(run => ({ run, places: [] })) : rowsOf(await get("runs", { ...where, id: text }))
+}
 
 /** @param {Row} row */
 function line({ run, places, unrecorded }) {
@@ -211,7 +235,7 @@ function line({ run, places, unrecorded }) {
     h("time", { datetime: run.started, title: unrecorded ? "when its wait began" : "when it started" }, clock(run.started)),
     h("a", { class: "id", href: `#event?${new URLSearchParams({ id, source, ...(unrecorded ? {} : { run: run.run }) })}`, title: `${id} from ${source}` }, id),
     h("span", { class: "in", title: `${namespace}/${run.flow}` }, run.flow, " ", h("small", null, run.version)),
-    h("span", { class: `status ${status}` }, status),
+    h("span", { class: `status ${status}` }, stateName(status)),
     h("span", { class: "what" }, labelsOf(run),
       error && h("span", { class: "why" }, [error.task, error.title ?? error.type].filter(Boolean).join(": ")),
       Boolean(run.retries) && h("span", null, count(run.retries ?? 0, "retry", "retries")),

@@ -5,7 +5,7 @@ import { ended, failed, further, hopsOf, isCall, isKept, meetsEdit, stores } fro
 import { remedy } from "./letters.js"
 import { panel } from "./panel.js"
 import { labelsOf, took } from "./runlist.js"
-import { brief, clock, count, exact, size, target, times, ways } from "./words.js"
+import { brief, clock, count, exact, size, stateName, target, times, ways } from "./words.js"
 import { oneRun, waysOf } from "./workflow.js"
 
 /** @typedef {"failed" | "dead" | "log" | "direct" | "pod" | "stored"} Kind */
@@ -116,9 +116,10 @@ export function thinOut(within) {
  * @param {Now[]} all
  */
 export const fates = all => h("ul", { class: "fates", "aria-label": "Where it is now" }, all.map(now => h("li", null,
-  h("strong", { class: `fate ${now.state.replace(" ", "-")}` }, now.state === "dead" ? "dead letter" : now.state),
+  h("strong", { class: `fate ${now.state.replace(" ", "-")}${now.caught ? " caught" : ""}` }, stateName(now.state)),
   h("span", null, now.state === "cancelled" && `at ${clock(now.since)}: `, now.text, further(now),
-    now.letter && ". ", now.letter && h("a", { href: `#dead?${new URLSearchParams({ id: now.letter })}` }, "See the dead letter")))))
+    now.letter && ". ", now.letter && h("a", { href: `#dead?${new URLSearchParams({ id: now.letter })}` }, "See the dead letter"),
+    now.caught?.map(text => h("p", { class: "warn" }, `Caught ${text}`))))))
 
 /**
  * @typedef {object} How options for drawing a timeline
@@ -173,7 +174,6 @@ export function timeline(way, how) {
       ["error", [run?.error?.type, run?.error?.status].filter(Boolean).join(", status ")], ["trace", trace],
     ].filter(([, value]) => value).map(([name, value]) => h("div", null, h("dt", null, name), h("dd", { title: value }, value))),
     run?.labels && h("div", null, h("dt", null, "labels"), h("dd", null, labelsOf(run)))),
-    run ? recorded(way, how) : waysOf(hops, way.now ?? [], how.width),
     h("div", { class: "lanes" },
       h("p", { class: "axis", "aria-hidden": "true" }, h("span", null,
         marks.map(t => h("i", { style: { left: `${t.x}%` } }, t.text)),
@@ -191,7 +191,8 @@ export function timeline(way, how) {
     way.cut && !omitted && h("p", { class: "about" }, "... and more hops than are shown"),
     h("p", { class: "about" }, count(calls.length + omitted, "call") +
       (run || omitted ? "" : `, ${direct} of them directly from the step before; stored ${times(hops.filter(stores).length)}`) +
-      (cut.length ? `. Striped: ${cut.length === 1 ? "a pause, drawn" : "pauses, drawn"} short.` : ".")))
+      (cut.length ? `. Striped: ${cut.length === 1 ? "a pause, drawn" : "pauses, drawn"} short.` : ".")),
+    run ? recorded(way, how) : waysOf(hops, way.now ?? [], how.width))
 }
 
 /**
@@ -218,7 +219,8 @@ function where(hop, run) {
  */
 function said(hop) {
   if (meetsEdit(hop)) return hop.ending?.replace("-", " ")
-  if (hop.ending && hop.leg === "step") return hop.ending + (hop.due ? ` until ${clock(hop.due)}${hop.ending === "waits" ? " at most" : ""}` : "") // a workflow run ended or began to wait
+  if (hop.ending === "caught") return `caught: ${hop.error}`
+  if (hop.ending && hop.leg === "step") return stateName(hop.ending) + (hop.due ? ` until ${clock(hop.due)}${hop.ending === "waits" ? " at most" : ""}` : "") // a workflow run ended or began to wait
   if (hop.abandoned) return "cut off"
   return [
     hop.attempt > 1 && `attempt ${hop.attempt}`,

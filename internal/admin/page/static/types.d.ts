@@ -16,6 +16,8 @@ interface Step {
   shadow?: string
   url?: string
   perKey?: boolean
+  backend?: string
+  movesTo?: string
   lag: number
   oldest?: string
   attempts?: number
@@ -202,6 +204,7 @@ interface Now {
   letterSource?: string
   wakes?: boolean
   leftOut?: string[]
+  caught?: string[]
 }
 
 interface Way {
@@ -324,6 +327,7 @@ interface DeadLetter {
   bytes?: number
   data?: string
   dataError?: string
+  stepRemoved?: boolean
   runSource?: string
   state?: { input: string, context: string, cut?: boolean, error?: string }
 }

@@ -140,6 +140,12 @@ export function place(dest) {
  */
 export const ways = { direct: "called directly", pod: "in the same pod", stored: "stored first" }
 
+/**
+ * Returns the one name of a state. The API has other words for recent events than for runs in history.
+ * @param {string} state
+ */
+export const stateName = state => ({ done: "completed", dead: "dead letter", "not known": "unknown" })[state] ?? state
+
 /** @param {string} full */
 export const lastName = full => full.slice(full.indexOf("/") + 1)
 

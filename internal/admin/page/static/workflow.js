@@ -54,7 +54,7 @@ export function allRuns(subscription, room) {
     const { begun = 0, calls = 0, failed = 0, tookNs = 0, faults = 0, underWay = 0 } = activity.get(path) ?? {}
     const { waiting = 0, deadLetters = 0 } = stored.get(path) ?? {}
     const rate = calls || begun
-    const badge = [underWay && `${short(underWay)} at work`, waiting && count(waiting, "waits", "wait"), deadLetters && count(deadLetters, "dead letter")].filter(Boolean).join(", ")
+    const badge = [underWay && `${short(underWay)} under way`, waiting && count(waiting, "waits", "wait"), deadLetters && count(deadLetters, "dead letter")].filter(Boolean).join(", ")
     return {
       lit: rate + faults + underWay > 0, level: deadLetters || failed ? (calls && faults / calls >= 0.05 ? 2 : 1) : 0, badge,
       link: badge ? `#runs?${new URLSearchParams({ subscription, task: path })}` : undefined,
@@ -129,7 +129,7 @@ export function oneRun(w, hops, places, room, chosen) {
     const last = own.findLast(hop => !hop.underWay)
     const bad = Boolean(last && failed(last) && !last.abandoned)
     const facts = [often > 1 ? times(often) : "", !last ? "" : last.abandoned ? "cut off" : bad ? last.why ?? "" : brief(last.tookNs / 1e6)]
-    return [path, { lit: often > 0 || open.has(path), level: bad ? 1 : 0, facts, ...(atWork.has(path) ? { badge: "at work" } : stands(standing.get(path))) }]
+    return [path, { lit: often > 0 || open.has(path), level: bad ? 1 : 0, facts, ...(atWork.has(path) ? { badge: "under way" } : stands(standing.get(path))) }]
   }))
   /** @type {Set<string>} the tasks that an error has ended */
   const broken = new Set()
@@ -163,6 +163,6 @@ export function oneRun(w, hops, places, room, chosen) {
  */
 function stands(now) {
   if (!now) return {}
-  if (now.state === "waiting" || now.state === "under way") return { badge: now.state === "waiting" ? "waits here" : "at work" }
+  if (now.state === "waiting" || now.state === "under way") return { badge: now.state === "waiting" ? "waits here" : "under way" }
   return { level: 2, badge: now.state === "dead" ? "dead letter" : "ended here", error: now.because?.replace(/^task \/\S*: /, "") }
 }

@@ -1,0 +1,65 @@
+package recording
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/base/panics"
+)
+
+// A workflow's labels are expressions on its input, and the run's first activation records them. If that has not happened when the
+// "accepted" entry leaves its buffer, they are computed from a copy of the input. So a quick run does not decode its input twice,
+// and no sender waits for an expression.
+
+// Labeller computes the labels of the run that e will start at the workflow s. CanLabel is cheap.
+type Labeller interface {
+	CanLabel(s *flow.Step, e *event.Event) bool
+	Label(ctx context.Context, s *flow.Step, e *event.Event, set func(name, value string))
+}
+
+const (
+	// maxInputs bounds the memory of the copies. Each is charged inputOverhead for its attributes and its goroutine.
+	maxInputs     = 32 << 20
+	inputOverhead = 8 << 10
+	labelTimeout  = time.Minute
+)
+
+// keepInput copies e into the page of its acceptance, if it has labels. The sender's buffer is about to be reused.
+func (p *Page) keepInput(e *event.Event) {
+	r, f := p.recorder, p.flow
+	if f.kind == kindWorkflow && r.Labeller.CanLabel(f.first, e) && r.inputs.Take(f.namespace, e.Size()+inputOverhead, maxInputs) {
+		p.input = new(*e)
+		p.input.Data = bytes.Clone(e.Data)
+	}
+}
+
+// releaseInput must be called once after keepInput. If label is set, it first writes an entry with the labels, in the background.
+func (p *Page) releaseInput(label bool) {
+	r, f, e := p.recorder, p.flow, p.input
+	if e == nil {
+		return
+	}
+	release := func() { r.inputs.Add(f.namespace, -e.Size()-inputOverhead) }
+	if !label {
+		release()
+		return
+	}
+	r.spawn("labels", func(ctx context.Context) {
+		defer release()
+		ctx, cancel := context.WithTimeout(ctx, labelTimeout)
+		defer cancel()
+		_ = panics.Contain(r.Logger.Logger, func() error { // spawn would try the same input again
+			if labels := r.newPage(f, f.first, e); labels != nil {
+				labels.entry.Began, labels.entry.Ended = p.entry.Began, p.entry.Began
+				labels.identify("labels")
+				if r.Labeller.Label(ctx, f.first, e, labels.Label); labels.entry.Labels != nil {
+					labels.write()
+				}
+			}
+			return nil
+		})
+	})
+}

@@ -19,6 +19,7 @@ type ingress struct {
 	namespace, name string
 	class           string
 	rules           []rule
+	traffic         []traffic
 	barred          error // why the hosts cannot be called directly, or nil
 	standInFacts
 }
@@ -27,6 +28,7 @@ type ingress struct {
 type endpoints struct {
 	service   string // "namespace/name" of the Service that KIngresses name
 	pods      bool   // the addresses are the revision's pods, never activators
+	ready     bool   // an endpoint is ready, with whatever protocol
 	addresses []string
 	names     map[string]string // of the pods, by IP address
 }
@@ -36,7 +38,7 @@ const httpPortName = "http"
 
 // endpointsOf reads an EndpointSlice as an ingress does: only ready endpoints count.
 func endpointsOf(s *discoveryv1.EndpointSlice) *endpoints {
-	out := &endpoints{service: s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName]}
+	out := &endpoints{service: s.Namespace + "/" + s.Labels[discoveryv1.LabelServiceName], ready: hasReady(s)}
 	if s.Labels[serviceTypeLabel] == privateType {
 		out.service, out.pods = s.Namespace+"/"+s.Labels[revisionLabel], true
 	}

@@ -145,7 +145,7 @@ func TestAnEndpointSliceSaysWhoIsReady(t *testing.T) {
 	} {
 		s := slices[0].DeepCopy()
 		tt.change(s)
-		if got := endpointsOf(s); !reflect.DeepEqual(got, &endpoints{service: "default/greet-00001", addresses: tt.want}) {
+		if got := endpointsOf(s); !reflect.DeepEqual(got, &endpoints{service: "default/greet-00001", ready: true, addresses: tt.want}) {
 			t.Errorf("%s: got %+v, want %v", tt.name, got, tt.want)
 		}
 	}

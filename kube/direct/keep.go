@@ -78,7 +78,7 @@ func keepIngress(object any) (any, error) {
 	out.SetGeneration(u.GetGeneration())
 	out.SetOwnerReferences(u.GetOwnerReferences())
 	annotations := make(map[string]string)
-	for _, name := range []string{Annotation, classAnnotation, standin.Annotation, pods.ColocateAnnotation} {
+	for _, name := range []string{Annotation, wakeAnnotation, classAnnotation, standin.Annotation, pods.ColocateAnnotation} {
 		if v, ok := u.GetAnnotations()[name]; ok {
 			annotations[name] = v
 		}

@@ -52,6 +52,7 @@ func (o *objects) setIngress(key string, object any) (news bool) {
 	if u, ok := object.(*unstructured.Unstructured); ok {
 		now = &ingress{namespace: u.GetNamespace(), name: u.GetName(), class: u.GetAnnotations()[classAnnotation], standInFacts: standInFactsOf(u)}
 		now.rules, now.barred = read(u)
+		now.traffic = trafficOf(u)
 	}
 	return set(&o.mu, o.ingresses, key, now)
 }

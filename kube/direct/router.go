@@ -34,6 +34,9 @@ const (
 
 // Router picks the server to which the ingress would send a step's event. It is safe for concurrent use.
 type Router struct {
+	// Scaled is told which Knative Services have pods, after each change. It may be replaced before Run.
+	Scaled func(map[string]channel.Scale)
+
 	domain string
 	logger *slog.Logger
 	prober *prober
@@ -55,7 +58,7 @@ type Router struct {
 // New returns a Router without routes. domain is the cluster's DNS suffix, and defaults to cluster.local.
 func New(domain string, logger *slog.Logger) *Router {
 	r := &Router{
-		domain: strings.ToLower(cmp.Or(domain, "cluster.local")), logger: logger,
+		domain: strings.ToLower(cmp.Or(domain, "cluster.local")), logger: logger, Scaled: func(map[string]channel.Scale) {},
 		dirty: make(chan struct{}, 1), logged: make(map[string]bool), view: servers.NewView(logger),
 	}
 	r.prober = newProber(func(err error) {
@@ -143,6 +146,7 @@ func (r *Router) contained(set func(key string, object any) bool) func(key strin
 func (r *Router) route(ctx context.Context, all *objects) {
 	known := &peers{prober: r.prober, view: r.view, byAddress: make(map[string]*peer), groups: make(map[string]*servers.Group)}
 	defer known.forget()
+	defer r.Scaled(nil)
 	defer r.table.Store(nil)
 	defer r.setStandIns(noStandIns)
 	defer r.view.SetRoutes(nil)
@@ -203,6 +207,7 @@ func (r *Router) apply(ctx context.Context, all *objects, known *peers) {
 		}
 	}
 	r.table.Store(&t)
+	r.Scaled(r.scales(all))
 	known.keep(used)
 	defer r.view.SetRoutes(shown)
 	for host, why := range barred {

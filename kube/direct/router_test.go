@@ -289,6 +289,37 @@ func TestAnActivatorStepsInForPodsThatCannotBeCalled(t *testing.T) {
 	}
 }
 
+func TestRouter_ReportsSleepingRevisionsAndWakesNoneAroundAGuard(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.traffic(96, 4)
+	activator := w.pod("", nil)
+	pods := func(revision string, n int) {
+		_, all := recorded(t)
+		all[1].Labels, all[1].Endpoints = map[string]string{serviceTypeLabel: privateType, revisionLabel: revision}, all[1].Endpoints[:n]
+		w.objects.setSlice("default/private-"+revision, all[1])
+		w.stand(revision, activator)
+	}
+	want := func(awake, asleep, activators int) {
+		t.Helper()
+		if s := w.router.scales(w.objects)["greet.default"]; s.Host != greetHost || s.Awake != awake || s.Asleep != asleep || len(s.Activators(greetHost)) != activators {
+			t.Errorf("got %+v by %v, want %d awake, %d asleep, %d activators", s, s.Activators(greetHost), awake, asleep, activators)
+		}
+	}
+	pods("greet-00001", 0)
+	pods("greet-00002", 0)
+	w.route()
+	w.probed(1)
+	want(0, 1, 1)
+	w.traffic(95, 5)
+	want(0, 2, 2)
+	pods("greet-00001", 1)
+	want(1, 1, 1)
+	w.router.Respect(func(string) error { return errAuthorizes })
+	w.direct(false)
+	want(1, 1, 0)
+}
+
 // If a server is unreachable, events use the gateway and the problem is logged once.
 func TestABarredServerLeavesAllToTheGateway(t *testing.T) {
 	t.Parallel()

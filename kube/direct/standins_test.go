@@ -49,7 +49,7 @@ func TestStandIns_AreUsedOnlyForTheCodeThatHasTheTraffic(t *testing.T) {
 		hosts := r.withStandIns(all, func(string) error { return map[string]error{"guard": errAuthorizes}[tt.with] }, map[string]bool{greetHost: true})
 		got, used := r.StandIns(), tt.want == ""
 		if (len(got.Map.Pods) > 0) != used || hosts["one.default.svc.cluster.local"] != used || !strings.Contains(fmt.Sprint(got.Unused), tt.want) ||
-			got.Map.Validate() != nil || tt.with == "stranger" && got.Steps[greetHost] != (KnativeStep{}) {
+			(r.scales(all)[greetHost].StandIn != "") != used || got.Map.Validate() != nil || tt.with == "stranger" && got.Steps[greetHost] != (KnativeStep{}) {
 			t.Errorf("%v: got %+v", tt, got)
 		}
 	}

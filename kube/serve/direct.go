@@ -47,7 +47,7 @@ func (f followed) Apply(t *channel.Table) (uint64, error) {
 	return epoch, err
 }
 
-// callDirectly calls run() whenever direct calls to Knative Services are enabled and possible, until ctx ends. That function
+// callDirectly calls run() whenever direct calls or waking are enabled and possible, until ctx ends. That function
 // should watch Serving's objects until its context ends or the watch fails.
 func (p *process) callDirectly(ctx context.Context, api kubernetes.Interface, wanted func() bool, run func(context.Context) error) {
 	var asked time.Time
@@ -68,7 +68,7 @@ func (p *process) callDirectly(ctx context.Context, api kubernetes.Interface, wa
 		}
 		if err != nil && ctx.Err() == nil && err.Error() != told {
 			told = err.Error()
-			p.Logger.Warn("Knative Services are called by their URLs", "why", err)
+			p.Logger.Warn("Knative Services are called by their URLs, and are not woken ahead of events", "why", err)
 		}
 	}
 }
@@ -113,10 +113,19 @@ func runWhile(ctx context.Context, wanted func() bool, run func(context.Context)
 	return run(ctx)
 }
 
+var errGatewayWanted = errors.New("dispatch.knativeServices is gateway")
+
 // respectGuards calls run(), and meanwhile polls whether the cluster's ingress checks authorization. If so, the Router is told
 // not to bypass the ingress. The Dispatch.PastGuards setting turns this safeguard off.
 func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, run func(context.Context) error) error {
+	bypass := func() bool { return p.resources.now().Config.Dispatch.Direct }
+	var bypassed bool
+	var looked time.Time
 	look := func() error {
+		if bypassed, looked = bypass(), time.Now(); !bypassed { // Serving is watched only to wake its Services
+			p.router.Respect(func(string) error { return errGatewayWanted })
+			return nil
+		}
 		if p.resources.now().Config.Dispatch.PastGuards {
 			p.router.Respect(nil)
 			return nil
@@ -140,8 +149,10 @@ func (p *process) respectGuards(ctx context.Context, api kubernetes.Interface, r
 	defer looking.Wait()
 	defer stop()
 	looking.Go(func() {
-		for sleep.For(ctx, guardPoll) {
-			_ = look() // on error keep the last result; the ingress cannot change while the API server is down
+		for sleep.For(ctx, settingPoll) {
+			if bypass() != bypassed || time.Since(looked) >= guardPoll {
+				_ = look() // on error keep the last result; the ingress cannot change while the API server is down
+			}
 		}
 	})
 	return run(ctx)

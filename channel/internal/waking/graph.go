@@ -136,8 +136,24 @@ func definitionOf(s *flow.Step) string {
 	return s.Workflow.Definition
 }
 
+// serverOf returns the target that gets the events of s: its subscriber, or the Knative Service that stands in for that.
+func (b *builder) serverOf(s *flow.Step) *egress.Target {
+	if !s.Can(flow.RunInPod) {
+		return s.Subscriber
+	}
+	u, err := url.Parse(s.Subscriber.URL)
+	if err != nil || u.Scheme != "http" || b.scales[u.Host].StandIn == "" {
+		return s.Subscriber
+	}
+	standIn := &egress.Target{URL: "http://" + b.scales[u.Host].StandIn}
+	if s.Subscriber.Wake == egress.NoWake {
+		standIn.Wake = egress.NoWake
+	}
+	return standIn
+}
+
 func (b *builder) addStep(s *flow.Step) *node {
-	n := b.add(s, key{uid: s.UID}, s.Subscriber)
+	n := b.add(s, key{uid: s.UID}, b.serverOf(s))
 	n.open, n.byURL = s.AnswersWithin > 0, s.Unrepeatable
 	if s.IsBranch() && !s.Removed() {
 		b.branches[branchKey{s.JoinSource(), s.Part.Number}] = n

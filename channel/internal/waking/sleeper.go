@@ -22,14 +22,14 @@ const (
 
 // Scale says which revisions of a Knative Service have pods. It leaves out those with less than MinShare of the traffic.
 type Scale struct {
-	// Host is the Service's full host name.
-	Host string
+	// Host is the Service's full host name. StandIn is that of a Knative Service that gets its chains instead, if there is one.
+	Host, StandIn string
 	// Awake and Asleep count the revisions with and without a ready pod.
 	Awake, Asleep int
 	// NoWake is set if the Service must not be woken.
 	NoWake bool
-	// Activators returns one activator for each revision that is asleep, or none if calls go through the gateway. It may be nil.
-	Activators func() []egress.Activator
+	// Activators returns one activator for each revision that is asleep, or none if calls to host use the gateway. It may be nil.
+	Activators func(host string) []egress.Activator
 }
 
 // Counts holds the totals of one server that can sleep.

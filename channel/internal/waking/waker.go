@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"net/url"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -85,7 +86,7 @@ func (w *Waker) rebuild() {
 func (w *Waker) SetScales(scales map[string]Scale) {
 	w.building.Lock()
 	defer w.building.Unlock()
-	same := maps.EqualFunc(scales, w.scales, func(a, b Scale) bool { return a.Host == b.Host })
+	same := maps.EqualFunc(scales, w.scales, func(a, b Scale) bool { return a.Host == b.Host && a.StandIn == b.StandIn })
 	if w.scales = scales; !same {
 		w.rebuild()
 	}
@@ -187,8 +188,8 @@ func (w *Waker) wake(n *node) {
 	s.waking, s.asked, s.unusedAt = true, now, now.Add(s.lead()+idleAfter)
 	s.counts.Wakings++
 	var ways []egress.Activator
-	if s.scale.Activators != nil && !n.byURL {
-		ways = s.scale.Activators()
+	if u, err := url.Parse(n.target.URL); err == nil && s.scale.Activators != nil && !n.byURL {
+		ways = s.scale.Activators(u.Host)
 	}
 	if len(ways) == 0 {
 		ways = []egress.Activator{{}}

@@ -33,7 +33,7 @@ type serving struct {
 
 func newServing(t *testing.T, table []*channel.Channel) *serving {
 	s := &serving{scales: map[string]channel.Scale{}}
-	s.World = ct.NewWorld(t, func(c *channel.Config) { c.Sender, c.Observer = s, s })
+	s.World = ct.NewWorld(t, func(c *channel.Config) { c.Sender, c.Observer, c.Pods = s, s, s })
 	t.Cleanup(s.Stop)
 	add := func(to *egress.Target) {
 		if to == nil || to.URL == "" || strings.HasPrefix(to.Wake, "/") {
@@ -115,6 +115,18 @@ func (s *serving) Send(_ context.Context, r *egress.Request, _ egress.Format, _ 
 	return res
 }
 
+// Run runs two steps in the stand-in one.ns, if the first has one.
+func (s *serving) Run(_ context.Context, r *channel.PodRun) channel.PodResult {
+	s.mu.Lock()
+	standIn := s.scales[r.Chain.Steps[0].Subscriber.URL[len("http://"):]].StandIn
+	s.mu.Unlock()
+	if standIn == "" {
+		return channel.PodResult{}
+	}
+	time.Sleep(s.start(&egress.Target{URL: "http://" + standIn}))
+	return channel.PodResult{Outcome: channel.PodCompleted, Pod: standIn, Ran: 2, Event: r.Event, Took: make([]time.Duration, 2)}
+}
+
 func (s *serving) Hop(h *channel.Hop) {
 	if h.ColdStart > 0 {
 		s.note(&s.cold, h.Dest, "=", h.ColdStart)
@@ -125,7 +137,7 @@ func (s *serving) Hop(h *channel.Hop) {
 func (s *serving) fromZero(to string, events int, delay time.Duration) string {
 	s.mu.Lock()
 	for host := range s.scales {
-		s.scales[host] = channel.Scale{Host: host, Asleep: 1}
+		s.scales[host] = channel.Scale{Host: host, Asleep: 1, StandIn: s.scales[host].StandIn}
 	}
 	s.Dispatcher.SetScales(maps.Clone(s.scales))
 	s.began, s.ready, s.woken, s.cold = time.Now(), map[string]time.Time{}, nil, nil
@@ -220,6 +232,19 @@ func TestWaker_WakesWhatTheEventWillCallInTime(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestWaker_WakesAStandInAndNotItsSteps(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newServing(t, sleepingSteps("a b c d"))
+		s.scales["one.ns"], s.scales["b.ns"], s.scales["c.ns"] = channel.Scale{}, channel.Scale{StandIn: "one.ns"}, channel.Scale{StandIn: "one.ns"}
+		for to, want := range map[string]string{"c0": "d@0s one@0s a=4s", "c1": "d@0s b=4s"} {
+			if got := s.fromZero(to, 1, 0); got != want {
+				t.Errorf("from %s: got %q, want %q", to, got, want)
+			}
+		}
+	})
 }
 
 func TestWaker_WakesOnceCountsAndCanBeTurnedOff(t *testing.T) {

@@ -1,0 +1,104 @@
+package direct
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/sidestep-dev/sidestep/channel"
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/channel/event"
+)
+
+// wakeAnnotation is read from the KIngress too, because a workflow's "call: http" has no annotations of its own.
+const wakeAnnotation = "sidestep.dev/wake"
+
+// traffic lists the revisions that are worth waking for a set of hosts.
+type traffic struct {
+	hosts, revisions []string
+	noWake           bool
+}
+
+// trafficOf reads any KIngress, also one whose hosts must be called through the gateway. It skips the routes for tag headers.
+func trafficOf(u *unstructured.Unstructured) (all []traffic) {
+	var s spec
+	if text, err := json.Marshal(u.Object["spec"]); err != nil || json.Unmarshal(text, &s) != nil {
+		return nil
+	}
+	for _, r := range s.Rules {
+		t := traffic{hosts: r.Hosts, noWake: u.GetAnnotations()[wakeAnnotation] == egress.NoWake}
+		for _, p := range r.HTTP.Paths {
+			for _, to := range p.Splits {
+				if len(p.Headers) == 0 && to.ServiceNamespace == u.GetNamespace() && (len(p.Splits) == 1 || to.Percent >= 100*channel.MinWakeShare) {
+					t.revisions = append(t.revisions, to.ServiceName)
+				}
+			}
+		}
+		all = append(all, t)
+	}
+	return all
+}
+
+func hasReady(s *discoveryv1.EndpointSlice) bool {
+	return slices.ContainsFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool { return e.Conditions.Ready == nil || *e.Conditions.Ready })
+}
+
+// scales returns which Knative Services have pods, by their cluster-local hosts.
+func (r *Router) scales(o *objects) map[string]channel.Scale {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	hasPod := make(map[string]bool)
+	for _, s := range o.slices {
+		if s.pods {
+			hasPod[s.service] = hasPod[s.service] || s.ready
+		}
+	}
+	all := make(map[string]channel.Scale)
+	for _, in := range o.ingresses {
+		for _, t := range in.traffic {
+			scale := channel.Scale{NoWake: t.noWake}
+			var asleep []string
+			for _, revision := range t.revisions {
+				if has, isRevision := hasPod[in.namespace+"/"+revision]; has {
+					scale.Awake++
+				} else if isRevision {
+					asleep = append(asleep, revision)
+				}
+			}
+			scale.Asleep, scale.Activators = len(asleep), func(host string) []egress.Activator { return r.activators(host, asleep) }
+			for _, host := range t.hosts {
+				if name, _, _ := strings.Cut(host, "."); within(host, in.namespace, r.domain) {
+					scale.Host, scale.StandIn = name+"."+in.namespace+".svc."+r.domain, r.StandIns().Steps[host].StandIn
+					all[host] = scale
+				}
+			}
+		}
+	}
+	return all
+}
+
+// activators returns an activator for each of the revisions, or none if events for the host go through the gateway. All dispatchers
+// pick the same one, because the autoscaler would add up the first requests of two activators.
+func (r *Router) activators(host string, revisions []string) (all []egress.Activator) {
+	t := r.table.Load()
+	if t == nil {
+		return nil
+	}
+	for _, p := range (*t)[host] {
+		if len(p.match) > 0 || !p.callable() {
+			continue
+		}
+		for _, s := range p.shares {
+			wanted := slices.ContainsFunc(s.headers, func(h event.Attribute) bool {
+				return h.Name == servingHeaders+"revision" && slices.Contains(revisions, h.Value)
+			})
+			if i := slices.IndexFunc(s.servers, (*peer).Usable); wanted && i >= 0 {
+				all = append(all, egress.Activator{Address: s.servers[i].address, Headers: s.headers})
+			}
+		}
+	}
+	return all
+}

@@ -45,7 +45,7 @@ func (c *Client) reach(ctx context.Context, e *endpoint, r *Request, w route, he
 		if s == nil {
 			break
 		}
-		there, h := c.sendAt(ctx, e, s, r, send)
+		there, h := c.sendAt(ctx, e, s, r, held, send)
 		if h != Unreachable {
 			return there
 		}
@@ -82,12 +82,12 @@ func (c *Client) choose(e *endpoint, r *Request, w route, held *slot) (s Server)
 var endpointCopies = sync.Pool{New: func() any { return new(endpoint) }}
 
 // sendAt sends r to s, and releases s.
-func (c *Client) sendAt(ctx context.Context, e *endpoint, s Server, r *Request, send sendFunc) (res Result, h Health) {
+func (c *Client) sendAt(ctx context.Context, e *endpoint, s Server, r *Request, held *slot, send sendFunc) (res Result, h Health) {
 	at := endpointCopies.Get().(*endpoint)
 	defer endpointCopies.Put(at)
 	*at = *e
 	if pod, ok := s.(Replica); ok {
-		defer func() { res.Pod = *pod.Name(); pod.End(h) }()
+		defer func() { res.Pod = *pod.Name(); held.outlier = pod.End(h) }()
 		if at.host = cmp.Or(pod.Host(), e.host); pod.Host() != "" && e.tlsName != "" {
 			at.tlsName = (&url.URL{Host: at.host}).Hostname()
 		}

@@ -40,8 +40,9 @@ type Replica interface {
 	Name() *string
 	// Host replaces the URL's host in the Host header and in the check of the certificate, unless it is "".
 	Host() string
-	// End releases the Replica, in place of Done. No method may be called afterwards.
-	End(Health)
+	// End releases the Replica, in place of Done. No method may be called afterwards. It reports whether this pod keeps failing
+	// while another is well.
+	End(Health) (outlier bool)
 }
 
 // Health is what a call shows about a Replica.

@@ -17,15 +17,19 @@ type Ticket interface {
 
 // slot is what a request holds while it is in flight.
 type slot struct {
-	lane   *lane
-	pod    Replica // reserved in advance under a limit for each pod; nil once it is called
-	waited time.Duration
+	lane    *lane
+	pod     Replica // reserved in advance under a limit for each pod; nil once it is called
+	waited  time.Duration
+	outlier bool // see Replica.End
 }
 
 // release frees the slot of a request that began at the given time, and completes its result.
 func (e *endpoint) release(s *slot, began time.Time, o outcome, res *Result) {
 	if s.pod != nil {
 		s.pod.End(HealthUnknown)
+	}
+	if s.outlier && (o == crowded || o == hungUp) {
+		o = keyPaused // like one key, one bad pod must not lower the limit for all
 	}
 	res.Busy, res.Waited = e.pool.limiter.release(s.lane, began, o) || errors.Is(res.Err, ErrNoPod), s.waited
 }

@@ -132,6 +132,7 @@ func (w *trigger) reconcile(ctx context.Context, b *eventingv1.Broker) error {
 		return err
 	}
 	w.Status.PropagateSubscriptionCondition(subscribed(c))
+	followWarnings(w.GetConditionSet().Manage(&w.Status), c.Conditions(), v1alpha1.ConditionLimitsKept)
 	return nil
 }
 

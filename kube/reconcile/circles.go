@@ -28,44 +28,55 @@ func (r *Dispatchers) watchCircles(ctx context.Context) {
 	}
 }
 
-// pollCircles enqueues the channel of each Broker in which a Trigger cycle has appeared, changed or ended.
+// pollCircles enqueues the channel of each Broker in which a Trigger cycle has appeared, changed or ended. It does the same for
+// channels with a limit that is not kept, which also only dispatchers know of.
 func (r *Dispatchers) pollCircles(ctx context.Context) {
 	replicas, err := r.replicas(ctx)
 	if err != nil {
 		r.Logger.Error("list dispatchers", "error", err)
 		return
 	}
-	is := circlesIn(r.ask(ctx, replicas, nil))
+	replies := r.ask(ctx, replicas, nil)
+	r.replace(ctx, &r.circles, circlesIn(replies))
+	r.replace(ctx, &r.notKept, listsIn(replies, func(a *dispatcherstatus.Answer) map[string][]string { return a.LimitsNotKept }))
+}
+
+// replace stores lists that are keyed by channel, and enqueues each channel whose list has changed.
+func (r *Dispatchers) replace(ctx context.Context, lists *map[string][]string, is map[string][]string) {
 	r.mu.Lock()
-	was := r.circles
-	r.circles = is
+	was := *lists
+	*lists = is
 	r.mu.Unlock()
-	changed := func(broker string) {
-		namespace, name, _ := strings.Cut(broker, "/")
+	changed := func(key string) {
+		namespace, name, _ := strings.Cut(key, "/")
 		r.enqueue(ctx, types.NamespacedName{Namespace: namespace, Name: name})
 	}
-	for broker, triggers := range is {
-		if !slices.Equal(triggers, was[broker]) {
-			changed(broker)
+	for key, list := range is {
+		if !slices.Equal(list, was[key]) {
+			changed(key)
 		}
 	}
-	for broker := range was {
-		if is[broker] == nil {
-			changed(broker)
+	for key := range was {
+		if is[key] == nil {
+			changed(key)
 		}
 	}
 }
 
 // circlesIn merges the Trigger cycles that the dispatchers report, because each may see only some of the Triggers.
 func circlesIn(replies []reply) map[string][]string {
+	return listsIn(replies, func(a *dispatcherstatus.Answer) map[string][]string { return a.Circles })
+}
+
+func listsIn(replies []reply, of func(*dispatcherstatus.Answer) map[string][]string) map[string][]string {
 	all := make(map[string][]string)
 	for _, r := range replies {
 		if r.err != nil {
 			continue
 		}
-		for broker, triggers := range r.answer.Circles {
-			merged := slices.Compact(slices.Sorted(slices.Values(slices.Concat(all[broker], triggers))))
-			all[broker] = merged[:min(len(merged), circleNames)]
+		for key, list := range of(r.answer) {
+			merged := slices.Compact(slices.Sorted(slices.Values(slices.Concat(all[key], list))))
+			all[key] = merged[:min(len(merged), circleNames)]
 		}
 	}
 	return all
@@ -89,4 +100,16 @@ func (w *work) circle() {
 		return
 	}
 	w.c.Conditions().MarkFalse(v1alpha1.ConditionCircleFree, dispatcherstatus.CircleReason, "%s", dispatcherstatus.CircleMessage(triggers))
+}
+
+// limitsKept sets a warning condition on a channel if a step's limit for each pod has no effect.
+func (w *work) limitsKept() {
+	w.Dispatchers.mu.Lock()
+	warnings := w.Dispatchers.notKept[w.log()]
+	w.Dispatchers.mu.Unlock()
+	if len(warnings) == 0 {
+		_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionLimitsKept) // cannot fail, as Ready does not depend on it
+		return
+	}
+	w.c.Conditions().MarkFalse(v1alpha1.ConditionLimitsKept, "PodsNotChosen", "%s", strings.Join(warnings, ". "))
 }

@@ -166,6 +166,7 @@ type Dispatchers struct {
 	mu      sync.Mutex
 	waiting map[types.NamespacedName]*waiting
 	circles map[string][]string // Trigger cycles, keyed by the Broker's channel
+	notKept map[string][]string // see dispatcherstatus.Answer.LimitsNotKept
 	fresh   chan struct{}       // signals a new entry in waiting; capacity 1
 	changed chan event.TypedGenericEvent[*v1alpha1.SidestepChannel]
 }

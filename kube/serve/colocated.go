@@ -135,6 +135,7 @@ func (p *process) podsWatcher(r *replica.Replica, changed func()) *pods.Watcher 
 	return &pods.Watcher{
 		Cache: p.cache, ClusterDomain: p.ClusterDomain, Self: p.Namespace + "/" + p.Pod, Logger: p.Logger,
 		Apply: func(f *pods.Found) error {
+			p.router.View().Set(f.Servers)
 			if err := r.SetPods(f.Map); err != nil {
 				return err
 			}

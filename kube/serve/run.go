@@ -435,6 +435,7 @@ func (p *process) engine() (replica.Engine, error) {
 		SlipKey:    slips,
 		Secrets:    p.granted.Read,
 		Egress:     p.egress(),
+		Servers:    p.router.View(),
 		RunHistory: p.history.Source,
 		Settings:   settings.Of(&p.resources.now().Config),
 		Circle:     p.failures.circle,

@@ -99,6 +99,8 @@ type Dispatch struct {
 	NoAnswers bool
 	// Routing is the load balancing policy among pods that run the same steps.
 	Routing balance.Policy
+	// ByURL turns off the choice among the pods of a Service.
+	ByURL bool
 	// DrainOnDelete is how long a removed channel or subscription may drain.
 	DrainOnDelete time.Duration
 	// WaitForStore delays a flow's steps until the event is stored. If it is false, steps may start while the event is being
@@ -311,6 +313,7 @@ func dispatch(v value, d *Dispatch) {
 		"diskBudget":  func(v value) { d.DiskBudget = cmp.Or(byteCount(v, 0), -1) },
 		"byteBudget":  func(v value) { d.ByteBudget = byteCount(v, 1<<20) },
 		"routing":     func(v value) { d.Routing = routing(v) },
+		"choosePods":  func(v value) { d.ByURL = !v.boolean() },
 		"partitions":  func(v value) { d.Partitions = int(v.integer(1, maxPartitions)) },
 		"maxBacklog":  func(v value) { d.MaxBacklog = v.integer(0, math.MaxInt64) },
 		"answers":     func(v value) { d.NoAnswers = !v.boolean() },

@@ -95,9 +95,11 @@ func (s *Set) index(o TableOptions) *index {
 	for _, svc := range s.services {
 		sharing[svc.server()]++
 	}
+	local := s.localReplicas()
 	for key, svc := range s.services {
 		if sharing[svc.server()] > 1 {
 			svc.annotations.LimitKey = key.namespace + "/" + key.name
+			svc.annotations.OwnPods = len(svc.more) > 0 || local[key] != nil
 		}
 		ix.referents[key] = svc.referent(key)
 	}

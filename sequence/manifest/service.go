@@ -15,6 +15,7 @@ const (
 	annotationPrefix   = "sidestep.dev/"
 	addressAnnotation  = annotationPrefix + "address"
 	colocateAnnotation = annotationPrefix + "colocate"
+	directAnnotation   = annotationPrefix + "direct"
 	stepsAnnotation    = annotationPrefix + "steps"
 	shadowAnnotation   = annotationPrefix + "shadow"
 )
@@ -36,9 +37,11 @@ func (d *document) decodeService(root value) {
 	}}))
 	// Call an ExternalName Service on port 80 and ignore its spec.ports, as Knative does.
 	if kind == "ExternalName" && external != "" {
-		out.address = checkedAddress(externalAt, "http://"+external)
+		out.address, out.external = checkedAddress(externalAt, "http://"+external), true
 	}
-	d.annotations(&out)
+	if d.annotations(&out); out.knative {
+		out.annotations.OfKnativeService()
+	}
 	key := objectKey{serviceKind, d.meta.namespace, d.meta.name}
 	if _, twice := d.load.set.services[key]; !twice {
 		out.broken = d.broken
@@ -57,12 +60,15 @@ func (d *document) annotations(s *service) {
 				at.problem("%v", err)
 			}
 		case key == addressAnnotation:
-			s.address = checkedAddress(at, text)
+			s.address, s.more = checkedAddresses(at, text)
+			s.external = false
+		case key == directAnnotation:
+			s.byURL = parsed(at, text, tables.Choice("false", "true"))
 		case key == colocateAnnotation:
 			s.apart = parsed(at, text, tables.Choice("false", "true"))
 		case key == stepsAnnotation: // accept and ignore it; only the sidecar in a Knative Service's pods uses it
 		case strings.HasPrefix(key, annotationPrefix):
-			all := append(slices.Collect(maps.Keys(known)), addressAnnotation, colocateAnnotation)
+			all := append(slices.Collect(maps.Keys(known)), addressAnnotation, colocateAnnotation, directAnnotation)
 			slices.Sort(all)
 			at.problem("unknown annotation; Sidestep knows %s", strings.ReplaceAll(wordList(all, "and"), annotationPrefix, ""))
 		}

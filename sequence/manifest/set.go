@@ -41,6 +41,9 @@ type Set struct {
 type service struct {
 	address string
 	broken  bool
+	// more holds the further addresses. external is set if the address is an externalName, and byURL if no pod may be chosen.
+	more            []string
+	external, byURL bool
 	// knative is set for a Knative Service, which also implies a v1 Service of the same name.
 	knative bool
 	// apart is set if the Service's steps must never be called through a sidecar.

@@ -127,10 +127,10 @@ func UntilDue(e *event.Event) time.Duration {
 	return max(0, time.Until(at))
 }
 
-// wantsTurn reports whether the event must first wait for the step's rate limiter.
+// wantsTurn reports whether the event must first wait for the step's rate limiter, or for it to have a pod.
 func (t *task) wantsTurn(s *flow.Step) bool {
 	_, paced := t.r.eng.Sender.(egress.Pacer)
-	return paced && s.Subscriber.Rate > 0 && !t.turn
+	return paced && (s.Subscriber.Rate > 0 || s.Subscriber.MaxInFlightPerPod > 0) && !t.turn
 }
 
 // call sends the event to the step. If the reply or dead letter goes to a Broker, the task releases its view of the table during
@@ -311,7 +311,7 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 		o = snd.at.AfterAttempt(s, res)
 		h.Pause, h.Final = o.Retry.Pause, o.Retry.Final
 	}
-	intent.End(&res, o.Verdict == StoreAway || o.Retry != nil && o.Retry.Tried.Attempts == snd.at.Tried.Attempts)
+	intent.End(&res, o.Verdict == StoreAway || egress.FoundNoPlace(&res) || o.Retry != nil && o.Retry.Tried.Attempts == snd.at.Tried.Attempts)
 	res.Attempts = h.Attempt
 	h.Took, h.Result, h.Reference = time.Since(h.Start), &res, referred
 	if !errors.Is(res.Err, ErrCopyFinished) && !errors.Is(res.Err, errCopyInFlight) {
@@ -372,7 +372,7 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 
 // send sends the request of the current attempt, on behalf of a step or a subsystem. The Sender chooses the server.
 func (rep *reporter) send(ctx context.Context, s *flow.Step, req *egress.Request, link Link) egress.Result {
-	req.Namespace, req.Called = s.Namespace, &rep.inFlight.called
+	req.Namespace, req.Called, req.Pod = s.Namespace, &rep.inFlight.called, &rep.inFlight.pod
 	if req.Target.NoKey {
 		req.IdempotencyKey = ""
 	}

@@ -55,6 +55,8 @@ type UnderWay struct {
 	Start        time.Time
 	// Called is when the request was sent. It is zero while the attempt waits for a slot.
 	Called time.Time
+	// Pod is the pod that the Sender has chosen, if any.
+	Pod string
 	// Timeout limits the attempt, counting from Called. 0 means no limit.
 	Timeout time.Duration
 	// Steps is how many steps a pod may run in this attempt, starting with Subscription. It is 0 for a direct call.
@@ -78,6 +80,7 @@ type attempts struct {
 type attemptInFlight struct {
 	UnderWay
 	called         atomic.Int64 // UnderWay.Called, in Unix nanoseconds
+	pod            atomic.Pointer[string]
 	shard          uint32
 	listed         bool
 	previous, next *attemptInFlight
@@ -122,6 +125,9 @@ func (eng *Engine) UnderWay(f func(*UnderWay)) {
 			u := one.UnderWay
 			if at := one.called.Load(); at != 0 {
 				u.Called = time.Unix(0, at)
+			}
+			if pod := one.pod.Load(); pod != nil {
+				u.Pod = *pod
 			}
 			f(&u)
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/event"
 	"github.com/sidestep-dev/sidestep/colocate/balance"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/servers"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 	"github.com/sidestep-dev/sidestep/internal/history"
 )
@@ -65,6 +66,8 @@ type Engine struct {
 	SlipKey ed25519.PrivateKey
 	// Egress configures the client that calls steps. Its MaxReplyBytes and Payloads are derived from the other fields.
 	Egress egress.Config
+	// Servers knows the pods behind addresses; nil means an empty View. The replica closes it.
+	Servers *servers.View
 	// Secrets is passed on to channel.Config.
 	Secrets channel.Secrets
 	// RunHistory provides the run history database. If it is nil, run history is off.
@@ -92,6 +95,8 @@ type Settings struct {
 	Tuning channel.Tuning
 	// Routing is the policy for balancing calls across pods.
 	Routing balance.Policy
+	// ByURL turns off the choice among the pods of a Service.
+	ByURL bool
 	// History limits the in-memory history of recent events.
 	History telemetry.HistoryLimits
 

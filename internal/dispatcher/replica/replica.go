@@ -14,7 +14,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/colocate"
-	"github.com/sidestep-dev/sidestep/colocate/balance"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/servers"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
@@ -84,6 +84,13 @@ func (r *Replica) Open(e Engine) (err error) {
 	}
 	set := &e.Settings
 	set.MaxStructuredBytes = cmp.Or(set.MaxStructuredBytes, e.Backend.Limits().MaxRecordBytes)
+	if e.Servers == nil {
+		e.Servers = servers.NewView(r.Logger)
+	}
+	if err := e.Servers.Use(set.Routing, set.ByURL); err != nil {
+		return err
+	}
+	e.Egress.Replicas = e.Servers.Replicas
 	r.engine = e
 	client := e.Egress
 	if r.admin != nil { // simulations have no listeners
@@ -97,7 +104,7 @@ func (r *Replica) Open(e Engine) (err error) {
 	var pods channel.Pods // declared as the interface type, so that it is really nil without a SlipKey
 	if e.SlipKey != nil {
 		r.pods, err = colocate.New(colocate.Config{
-			Key: e.SlipKey, Sender: r.sender, Balance: balance.Config{Policy: set.Routing}, Logger: r.Logger,
+			Key: e.SlipKey, Sender: r.sender, Balancer: e.Servers.Balancer, Logger: r.Logger,
 		})
 		if err != nil {
 			return err
@@ -156,6 +163,7 @@ func (r *Replica) Close() error {
 	if r.sender != nil {
 		r.sender.Close()
 		r.toShadows.Close()
+		r.engine.Servers.Close()
 	}
 	for _, l := range []net.Listener{r.events, r.eventsTLS, r.admin} {
 		if l == nil {
@@ -182,10 +190,7 @@ func (r *Replica) Use(s Settings) error {
 		return err
 	}
 	r.history.SetLimits(s.History)
-	if r.pods == nil {
-		return nil
-	}
-	return r.pods.SetPolicy(s.Routing)
+	return r.engine.Servers.Use(s.Routing, s.ByURL)
 }
 
 // SetSlipKey changes the key that signs routing slips.

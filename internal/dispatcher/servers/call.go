@@ -55,7 +55,7 @@ func (c *call) Done(lost bool) {
 	}
 }
 
-func (c *call) End(h egress.Health) {
+func (c *call) End(h egress.Health) (outlier bool) {
 	g, m, choice := c.group, c.member, c.choice
 	*c = call{}
 	calls.Put(c)
@@ -66,6 +66,7 @@ func (c *call) End(h egress.Health) {
 		choice.Done(balance.Outcome{Result: result})
 	}
 	g.serve()
+	return m.resting
 }
 
 // learn records what a call has shown about m, and returns what the balancer should count.

@@ -3,7 +3,7 @@
 //
 //	YAML --> manifest.Config --> Of --> replica.Settings --> Replica.Open, and later Replica.Use
 //	                                                                 |
-//	                                               channel.Dispatcher.Tune, colocate.Pods.SetPolicy,
+//	                                               channel.Dispatcher.Tune, servers.View.Use,
 //	                                               telemetry.History.SetLimits
 //
 // Backends and payload stores are configured separately, by the packages backends and payloadstores.
@@ -20,6 +20,7 @@ func Of(c *manifest.Config) replica.Settings {
 	return replica.Settings{
 		Tuning:             c.Tuning(),
 		Routing:            c.Dispatch.Routing,
+		ByURL:              c.Dispatch.ByURL,
 		History:            telemetry.HistoryLimits{MaxBytes: c.History.MaxBytes, Sample: c.History.Sample},
 		Window:             c.Dispatch.MaxInFlight,
 		MaxStructuredBytes: int(c.ClaimCheck.MaxStructuredBytes),

@@ -19,6 +19,11 @@ type Annotations struct {
 	NoKey       bool
 	MaxInFlight int
 	Rate        float64
+	// PerPod and PerPodIgnored are egress.Target.MaxInFlightPerPod and PerPodIgnored.
+	PerPod        int
+	PerPodIgnored bool
+	// OwnPods is not an annotation. It makes LimitKey apply without a limit too, to tell the pods of Services at one URL apart.
+	OwnPods bool
 	// LimitBy, if set, names an event attribute. MaxInFlight and Rate then apply separately to each value of that attribute.
 	LimitBy string
 	// ReadEarly is "true", "false", or "" to let BehindProxy decide. BehindProxy is not an annotation: the caller sets it for a
@@ -40,7 +45,12 @@ type Annotations struct {
 }
 
 // Limited reports whether the step has a concurrency limit, a rate limit or per-key queues.
-func (a *Annotations) Limited() bool { return a.MaxInFlight > 0 || a.Rate > 0 || a.LimitBy != "" }
+func (a *Annotations) Limited() bool {
+	return a.MaxInFlight > 0 || a.PerPod > 0 || a.Rate > 0 || a.LimitBy != ""
+}
+
+// OfKnativeService turns a limit for each pod into a warning. Serving scales on the requests that it sees, so none may be held back.
+func (a *Annotations) OfKnativeService() { a.PerPod, a.PerPodIgnored = 0, a.PerPod > 0 }
 
 // CheckTarget returns an error if the step cannot be the target of a workflow.
 func (a *Annotations) CheckTarget() error {
@@ -58,6 +68,7 @@ func (a *Annotations) Apply(t *egress.Target) {
 	} else {
 		t.PerKey, t.LimitKey = egress.KeyLimit{By: a.LimitBy, MaxInFlight: a.MaxInFlight, Rate: a.Rate}, a.LimitKey
 	}
+	t.MaxInFlightPerPod, t.PerPodIgnored = a.PerPod, a.PerPodIgnored
 	t.Reference, t.IDPerLink, t.NoKey, t.Wake = a.Reference, a.IDPerLink, a.NoKey, a.Wake
 	switch {
 	case a.ReadEarly == "false":
@@ -68,8 +79,8 @@ func (a *Annotations) Apply(t *egress.Target) {
 }
 
 func (a *Annotations) limit(t *egress.Target) {
-	if a.Limited() {
-		t.MaxInFlight, t.Rate, t.LimitKey = a.MaxInFlight, a.Rate, a.LimitKey
+	if a.Limited() || a.OwnPods {
+		t.MaxInFlight, t.MaxInFlightPerPod, t.Rate, t.LimitKey = a.MaxInFlight, a.PerPod, a.Rate, a.LimitKey
 	}
 }
 
@@ -83,17 +94,18 @@ type Annotation struct {
 // Fields returns the parsers of a step's annotations, keyed by annotation name. Each parser stores its result in a.
 func (a *Annotations) Fields() map[string]Annotation {
 	return map[string]Annotation{
-		"sidestep.dev/payload":         field(&a.Reference, Choice("reference", "value"), "value"),
-		"sidestep.dev/max-in-flight":   field(&a.MaxInFlight, sequence.ParsePlaces, "1"),
-		"sidestep.dev/rate":            field(&a.Rate, sequence.ParseRate, "1/s"),
-		"sidestep.dev/limit-by":        field(&a.LimitBy, attributeName, "specversion"), // all events have the same specversion, so this fallback is one shared limit
-		"sidestep.dev/read-early":      field(&a.ReadEarly, trueOrFalse, "false"),
-		"sidestep.dev/repeatable":      field(&a.Unrepeatable, Choice("false", "true"), "false"),
-		"sidestep.dev/idempotency-key": field(&a.NoKey, Choice("false", "true"), "true"),
-		"sidestep.dev/answers-within":  field(&a.AnswersWithin, join.ParseWithin, "7d"),
-		"sidestep.dev/shadow":          field(&a.Shadow, func(text string) (string, error) { return text, nil }, ""),
-		"sidestep.dev/shadow-share":    field(&a.ShadowShare, sequence.ParseShare, "1%"),
-		"sidestep.dev/wake":            field(&a.Wake, wakePath, egress.NoWake),
+		"sidestep.dev/payload":               field(&a.Reference, Choice("reference", "value"), "value"),
+		"sidestep.dev/max-in-flight":         field(&a.MaxInFlight, sequence.ParsePlaces, "1"),
+		"sidestep.dev/max-in-flight-per-pod": field(&a.PerPod, sequence.ParsePlaces, "1"),
+		"sidestep.dev/rate":                  field(&a.Rate, sequence.ParseRate, "1/s"),
+		"sidestep.dev/limit-by":              field(&a.LimitBy, attributeName, "specversion"), // all events have the same specversion, so this fallback is one shared limit
+		"sidestep.dev/read-early":            field(&a.ReadEarly, trueOrFalse, "false"),
+		"sidestep.dev/repeatable":            field(&a.Unrepeatable, Choice("false", "true"), "false"),
+		"sidestep.dev/idempotency-key":       field(&a.NoKey, Choice("false", "true"), "true"),
+		"sidestep.dev/answers-within":        field(&a.AnswersWithin, join.ParseWithin, "7d"),
+		"sidestep.dev/shadow":                field(&a.Shadow, func(text string) (string, error) { return text, nil }, ""),
+		"sidestep.dev/shadow-share":          field(&a.ShadowShare, sequence.ParseShare, "1%"),
+		"sidestep.dev/wake":                  field(&a.Wake, wakePath, egress.NoWake),
 	}
 }
 

@@ -191,7 +191,7 @@ func (s *History) attempts(namespace string) (all []adminapi.Hop) {
 			Start: u.Start.UTC(), Took: time.Since(u.Start), ID: u.Event.ID, Source: u.Event.Source, Type: u.Event.Type, Trace: traceID(u.Event),
 			Bytes: u.Event.Size(), Leg: u.Leg.String(), Travel: u.Travel.String(), Namespace: u.Channel.Namespace, Channel: u.Channel.Name,
 			Subscription: u.Subscription.Name, Step: u.Subscription.StepName(), Task: u.Task, Began: begunOf(u.Began),
-			Dest: u.Dest, Attempt: u.Attempt, UnderWay: true, Timeout: u.Timeout, Steps: u.Steps,
+			Dest: u.Dest, Attempt: u.Attempt, UnderWay: true, Timeout: u.Timeout, Steps: u.Steps, Pod: u.Pod,
 		}
 		nameRun(&h, u.Subscription, u.Event)
 		if !u.Called.IsZero() {

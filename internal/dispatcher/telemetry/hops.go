@@ -1,6 +1,7 @@
 package telemetry
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -48,7 +49,7 @@ func lineOf(h *channel.Hop) adminapi.Hop {
 		Leg: h.Leg.String(), Travel: h.Travel.String(),
 		Namespace: h.Channel.Namespace, Channel: h.Channel.Name, Subscription: h.Subscription.Name, Step: h.Subscription.StepName(),
 		Task: h.Task, Began: begunOf(h.Began), Dest: h.Dest, Attempt: h.Result.Attempts, Status: h.Result.Status,
-		Pod: h.Pod, Spilled: h.Spilled.String(), Final: h.Final, For: wholeNames(h.For), Ending: string(h.Halt),
+		Pod: cmp.Or(h.Pod, h.Result.Pod), Spilled: h.Spilled.String(), Final: h.Final, For: wholeNames(h.For), Ending: string(h.Halt),
 	}
 	nameRun(&l, h.Subscription, h.Event)
 	// No step was called in these cases, so report success. Use a fixed label, because the subscription may now serve another step.

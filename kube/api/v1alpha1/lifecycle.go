@@ -55,6 +55,8 @@ const (
 	// ConditionWithinQuota is False while the channel refuses new events, or only large ones, because its namespace has used up a
 	// quota. It is not part of Ready.
 	ConditionWithinQuota apis.ConditionType = "WithinQuota"
+	// ConditionLimitsKept is False while a step's limit for each pod has no effect. It is not part of Ready.
+	ConditionLimitsKept apis.ConditionType = "LimitsKept"
 	// ConditionCircleFree is False on a Broker and its channel while the Broker's Triggers form a reply loop. It is not part of Ready.
 	ConditionCircleFree apis.ConditionType = "CircleFree"
 	// ConditionConfigured is False while config-sidestep has an unusable setting, such as an unreachable backend. The last good

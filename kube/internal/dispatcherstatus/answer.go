@@ -55,6 +55,8 @@ type Answer struct {
 	NotBesideFormer *string `json:"notBesideFormer,omitempty"`
 	// Circles lists the Triggers whose replies currently form a cycle, keyed by their Broker's channel.
 	Circles map[string][]string `json:"circles,omitempty"`
+	// LimitsNotKept has a warning for each step whose limit for each pod has no effect, keyed by channel.
+	LimitsNotKept map[string][]string `json:"limitsNotKept,omitempty"`
 	// Secrets maps each requested Secret to instructions for granting it, or to "" if it is granted. Unknown ones are omitted.
 	Secrets map[string]string `json:"secrets,omitempty"`
 	// Load is set if the call requested it. Older releases omit it.

@@ -45,8 +45,8 @@ type Handler struct {
 	Former func() string
 	// Load, if not nil, supplies Answer.Load. Its argument says whether to include the backlog. Set it before using the Handler.
 	Load func(waiting bool) *Load
-	// Circles, if not nil, supplies Answer.Circles. Set it before using the Handler.
-	Circles func() map[string][]string
+	// Circles and LimitsNotKept, if not nil, supply the Answer fields of those names. Set them before using the Handler.
+	Circles, LimitsNotKept func() map[string][]string
 	// Grants, if not nil, supplies Answer.Secrets. Set it before using the Handler.
 	Grants func(ctx context.Context, channel string, names []string) map[string]string
 
@@ -135,6 +135,9 @@ func (r *Handler) Answer(c *Call) *Answer {
 	}
 	if r.Circles != nil {
 		a.Circles = r.Circles()
+	}
+	if r.LimitsNotKept != nil {
+		a.LimitsNotKept = r.LimitsNotKept()
 	}
 	if c.Load && r.Load != nil {
 		a.Load = r.Load(c.Waiting)

@@ -1,0 +1,73 @@
+package manifest
+
+import (
+	"cmp"
+	"maps"
+	"net"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/servers"
+)
+
+// nextAddress matches the start of each further address. A comma alone is no separator, as a host may contain one.
+var nextAddress = regexp.MustCompile(`\s*,\s*(https?://)`)
+
+// checkedAddresses returns the first address in text, which is the Service's URL, and the others.
+func checkedAddresses(v value, text string) (first string, more []string) {
+	all := strings.Split(nextAddress.ReplaceAllString(strings.TrimSpace(text), "\n$1"), "\n")
+	for i := range all {
+		if all[i] = checkedAddress(v, all[i]); all[i] == "" {
+			return "", nil
+		}
+		if strings.HasPrefix(all[i], "https:") != strings.HasPrefix(all[0], "https:") {
+			v.problem("want http in all addresses or https in all, got %s and %s", all[0], all[i])
+		}
+	}
+	return all[0], all[1:]
+}
+
+func originOf(address string) egress.Origin { return (&egress.Target{URL: address}).Origin() }
+
+// localReplicas returns the LocalPods of each Service that has several.
+func (s *Set) localReplicas() map[objectKey][]servers.Pod {
+	all := make(map[objectKey][]servers.Pod)
+	for _, p := range s.LocalPods() {
+		for _, step := range p.Steps {
+			key, name := objectKey{serviceKind, p.Namespace, step.Service}, p.Namespace+"/"+p.Name
+			address := net.JoinHostPort(originOf(p.Sidecar).Host, strconv.Itoa(int(step.Port)))
+			all[key] = append(all[key], servers.Pod{ID: name, Name: name, Address: address, Weight: p.Weight})
+		}
+	}
+	maps.DeleteFunc(all, func(_ objectKey, pods []servers.Pod) bool { return len(pods) < 2 })
+	return all
+}
+
+// Servers returns the pods of the Services: their LocalPods and their addresses.
+func (s *Set) Servers() (all []servers.Declared) {
+	ix, local := s.index(TableOptions{}), s.localReplicas()
+	for _, key := range slices.SortedFunc(maps.Keys(s.services), func(a, b objectKey) int { return cmp.Compare(a.String(), b.String()) }) {
+		svc := s.services[key]
+		if svc.address == "" || svc.external && local[key] == nil {
+			continue
+		}
+		t, annotations := egress.Target{URL: svc.address}, ix.referents[key].annotations
+		annotations.Apply(&t)
+		d := servers.Declared{Service: servers.Service{Origins: []egress.Origin{t.Origin()}, Pods: local[key]}, Limited: t.MaxInFlightPerPod > 0}
+		if svc.apart || svc.byURL {
+			d.ByURL = "its annotation " + directAnnotation + " or " + colocateAnnotation + " says so"
+		}
+		if d.Pods == nil || len(svc.more) > 0 { // beside LocalPods, a single address is one of them, or stands in front of them
+			for _, address := range append([]string{svc.address}, svc.more...) {
+				_, host, _ := strings.Cut(address, "://")
+				o := originOf(address)
+				d.Pods = append(d.Pods, servers.Pod{Address: net.JoinHostPort(o.Host, o.Port), Host: host})
+			}
+		}
+		all = append(all, d)
+	}
+	return all
+}

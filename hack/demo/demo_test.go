@@ -39,7 +39,7 @@ func TestTheDemoSeesEveryEventArrive(t *testing.T) {
 	}
 	for _, want := range []string{
 		"9 events posted, 9 arrived: 8 pictures and 1 dead letter",
-		"by reference",
+		"stored, reference",
 		`{"invoice":"invoice-1","parcel":"ship-1"}`,
 		`{"refunded":"refund-1"}`,
 		"the shop has counted 1 charge\n",

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"time"
@@ -26,12 +25,6 @@ const (
 const (
 	proxyPerCall = 700 * time.Microsecond
 	proxyPerMiB  = 2500 * time.Microsecond
-)
-
-// An event has met a cold start if none came for idleToZero before it, and a call took coldStart longer than the step's quickest.
-const (
-	idleToZero = 30 * time.Second
-	coldStart  = 500 * time.Millisecond
 )
 
 // advice recommends running consecutive steps in one pod, and estimates the savings.
@@ -184,7 +177,7 @@ func measured(from, to *flowStep, events []adminapi.Event) *link {
 
 // add measures one event by its calls of the two steps.
 func (l *link) add(from, to *adminapi.Hop) {
-	l.between, l.took = append(l.between, to.Start.Sub(from.End())), append(l.took, to.Took)
+	l.between, l.took = append(l.between, to.Start.Sub(from.End())), append(l.took, to.Took-to.ColdStart)
 	if from.Reference {
 		l.linked += from.Bytes
 	}
@@ -204,31 +197,17 @@ func (l *link) inProxies() time.Duration {
 
 // coldStartsSaved returns the median time that events waited for cold starts, beyond the longest one, which one pod has too.
 func coldStartsSaved(steps []*flowStep, events []adminapi.Event) time.Duration {
-	sum, longest := make([]time.Duration, len(events)), make([]time.Duration, len(events))
-	for _, s := range steps {
-		quickest, cold := time.Duration(math.MaxInt64), make(map[int]time.Duration)
-		var last time.Time
-		for i, e := range slices.Backward(events) {
-			for j := range e.Hops {
-				if h := &e.Hops[j]; s.Proxies > 0 && h.Leg == adminapi.ToStep && !h.Failed() && !h.UnderWay && h.Namespace+"/"+h.Subscription == s.Subscription {
-					// Nothing is known of the time before a full list.
-					if h.Start.Sub(last) > idleToZero && (!last.IsZero() || len(events) < adminapi.MaxListed) {
-						cold[i] = h.Took
-					}
-					quickest, last = min(quickest, h.Took), h.End()
-				}
-			}
-		}
-		for i, took := range cold {
-			if took -= quickest; took > coldStart {
-				sum[i], longest[i] = sum[i]+took, max(longest[i], took)
-			}
-		}
-	}
 	var saved []time.Duration
-	for i := range sum {
-		if sum[i] > 0 {
-			saved = append(saved, sum[i]-longest[i])
+	for _, e := range events {
+		var sum, longest time.Duration
+		for i := range e.Hops {
+			h := &e.Hops[i]
+			if h.Leg == adminapi.ToStep && slices.ContainsFunc(steps, func(s *flowStep) bool { return s.Subscription == h.Namespace+"/"+h.Subscription }) {
+				sum, longest = sum+h.ColdStart, max(longest, h.ColdStart)
+			}
+		}
+		if sum > 0 {
+			saved = append(saved, sum-longest)
 		}
 	}
 	if slices.Sort(saved); len(saved) == 0 {

@@ -132,9 +132,6 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 		arrow = d.Sign("▸ ", "> ")
 	}
 	r.to = arrow + r.to
-	if h.Reference {
-		r.remark, r.short = terminal.Size(h.Bytes)+" by reference", "by reference"
-	}
 	if h.Attempt > 1 {
 		r.remark, r.short = fmt.Sprintf("attempt %d", h.Attempt), ""
 	}
@@ -144,6 +141,9 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 			r.status = "---"
 		}
 		r.remark, r.short = strings.TrimSpace(r.remark+" failed"), ""
+	}
+	if h.Reference {
+		r.byReference(h)
 	}
 	if h.ColdStart > 0 {
 		waited := terminal.Brief(h.ColdStart) + " for a pod"
@@ -160,6 +160,22 @@ func (d *Drawer) rowOf(h *adminapi.Hop, later []adminapi.Hop) row {
 		r.paint = d.Red
 	}
 	return r
+}
+
+// byReference adds how the data came, without hiding how the event came.
+func (r *row) byReference(h *adminapi.Hop) {
+	came, data := "stored", terminal.Size(h.Bytes)+" by reference"
+	switch h.Travel {
+	case adminapi.ShortCircuited:
+		came = "direct"
+	case adminapi.InPod:
+		came, data = "in pod", "by reference" // only the size of what entered the pod is known
+	}
+	if h.Attempt > 1 || h.Failed() || h.ColdStart > 0 {
+		r.remark, r.short = r.remark+", "+data, cmp.Or(r.short, r.remark)
+	} else {
+		r.remark, r.short = data, came+", reference"
+	}
 }
 
 func (d *Drawer) row(b *strings.Builder, total time.Duration, r row) {
@@ -282,6 +298,9 @@ func (d *Drawer) outcome(b *strings.Builder, t *Tally, recorded bool) {
 	parts = append(parts, "Sidestep "+terminal.Brief(t.Rest))
 	counts := fmt.Sprintf("%s to the log, %s, %d short-circuited",
 		terminal.Count(t.Writes, "write"), terminal.Count(t.Calls, "call"), t.Short)
+	if t.InPod > 0 {
+		counts += fmt.Sprintf(", %d in a pod", t.InPod)
+	}
 	if recorded {
 		if counts = terminal.Count(t.Calls, "call"); t.Failures > 0 && t.Hidden == 0 {
 			counts += fmt.Sprintf(", %d failed", t.Failures)

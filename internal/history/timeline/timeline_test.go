@@ -167,3 +167,16 @@ func TestABarStaysWithinItsRoom(t *testing.T) {
 		}
 	}
 }
+
+func TestDraw_SaysHowTheEventAndItsDataCame(t *testing.T) {
+	var j Journey
+	for _, travel := range []string{adminapi.Stored, adminapi.ShortCircuited, adminapi.InPod} {
+		j.Hops = append(j.Hops, adminapi.Hop{Leg: adminapi.ToStep, Dest: "http://step", Status: 200, Travel: travel, Reference: true})
+	}
+	got := (&Drawer{Width: 80}).Draw(&j)
+	for _, want := range []string{"stored, reference", "direct, reference", "in pod, reference", "3 calls, 1 short-circuited, 1 in a pod"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("%q is not in\n%s", want, got)
+		}
+	}
+}

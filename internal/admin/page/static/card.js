@@ -63,6 +63,7 @@ function details(flow, s, more) {
     ["failed", s.failed ? `${percent(s.failed, s.calls)}: ${s.lastFailure || "the last one did not"}` : ""],
     ["came", travels(s)],
     ["shares a pod", s.inPod ? `${s.pod}, with ${others(flow, s)}` : ""],
+    ["stand-in", s.standIn ?? ""],
     ["lag", s.lag ? count(s.lag, "event") + (s.oldest ? `, the oldest for ${age(since(s.oldest))}` : "") : ""],
     ["waiting", s.waiting ? `${count(s.waiting, "event")} for the next attempt` : ""],
     ["in a circle", s.circle ? `of ${s.circle}: have a step answer with another type, or narrow a filter` : ""],

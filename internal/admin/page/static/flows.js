@@ -99,6 +99,7 @@ export function state(s) {
   if (s.attempts.length && since(s.attempts[0].since) > late) return { level: 2, note: "hangs" }
   if (s.deadLetters) return { level: 1, note: count(s.deadLetters, "dead letter") }
   if (s.failed) return { level: 1, note: `${percent(s.failed, s.calls)} failed` }
+  if (s.standIn) return { level: 1, note: "run colocate again" }
   if (openWaits(s)) return { level: 0, note: openWaits(s) }
   return { level: 0, note: s.lag > 1 ? `${count(s.lag, "waits", "wait")}` : "" }
 }

@@ -159,6 +159,7 @@ export function timeline(way, how) {
   const calls = hops.filter(isCall)
   const omitted = hops.reduce((sum, hop) => sum + (hop.omitted ?? 0), 0)
   const direct = calls.filter(hop => hop.travel !== "stored").length
+  const inPod = calls.filter(hop => hop.travel === "colocated" && hop.leg === "step").length
   const marks = ticks(begin, on)
   const ground = [
     ...marks.map(t => h("i", { class: "grid", style: { left: `${t.x}%` } })),
@@ -190,7 +191,7 @@ export function timeline(way, how) {
       }))),
     way.cut && !omitted && h("p", { class: "about" }, "... and more hops than are shown"),
     h("p", { class: "about" }, count(calls.length + omitted, "call") +
-      (run || omitted ? "" : `, ${direct} of them directly from the step before; stored ${times(hops.filter(stores).length)}`) +
+      (run || omitted ? "" : `, ${direct} of them directly from the step before${inPod ? `, ${inPod} in a pod` : ""}; stored ${times(hops.filter(stores).length)}`) +
       (cut.length ? `. Striped: ${cut.length === 1 ? "a pause, drawn" : "pauses, drawn"} short.` : ".")),
     run ? recorded(way, how) : waysOf(hops, way.now ?? [], how.width))
 }
@@ -229,7 +230,7 @@ function said(hop) {
     hop.answered && !hop.late && "with an event",
     hop.coldStartNs && `waited ${brief(hop.coldStartNs / 1e6)} for a pod`,
     hop.slow && "slower than usual",
-    hop.reference && `${size(hop.bytes)} by reference`,
+    hop.reference && (hop.travel === "colocated" ? "by reference" : `${size(hop.bytes)} by reference`),
     !hop.why && hop.error && !hop.status && hop.error,
     hop.pauseNs && `next attempt after ${brief(hop.pauseNs / 1e6)}`,
     hop.spilled && `${stores(hop) ? "" : "came back from the pod, "}${reasons[hop.spilled] ?? hop.spilled}`,

@@ -32,6 +32,7 @@ interface Step {
   deadLetters: number
   paused: boolean
   circle?: string
+  standIn?: string
   problem?: string
 }
 

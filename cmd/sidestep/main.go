@@ -34,7 +34,7 @@ func run() int {
 
 func local(commands ...cli.Command) (all []command.Local) {
 	for _, c := range commands {
-		all = append(all, command.Local{Name: c.Name, About: c.About, Run: func(ctx context.Context, program string, args []string) int {
+		all = append(all, command.Local{Name: c.Name, About: c.About, Describe: c.Describe, Run: func(ctx context.Context, program string, args []string) int {
 			return cli.Program{Name: program, Clients: clients.All, Stdout: os.Stdout, Stderr: os.Stderr}.Run(ctx, c, args)
 		}})
 	}

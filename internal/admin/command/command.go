@@ -43,18 +43,12 @@ type Program struct {
 	Local   []Local
 }
 
-// Local is a subcommand that works on local files. It is passed in, so that this package need not import the engine.
-type Local struct {
-	Name, About string
-	// Run reads its own flags, prints its errors under the program's name, and returns the exit status.
-	Run func(ctx context.Context, program string, args []string) int
-}
-
 // Run runs the command in the arguments, and returns the exit status.
 func Run(ctx context.Context, p Program) int {
 	a := &app{Program: p, status: exitOK, screen: terminal.New(p.Stdout, false), notes: terminal.New(p.Stderr, false)}
 	a.plugin = strings.HasPrefix(filepath.Base(p.Name), "kubectl-")
 	root := a.root()
+	a.describeLocal(ctx, root)
 	root.SetArgs(p.Args)
 	root.SetIn(p.In)
 	root.SetOut(p.Stdout)
@@ -219,16 +213,6 @@ func section(root *cobra.Command, title string, commands ...*cobra.Command) {
 		c.GroupID = title
 		root.AddCommand(c)
 	}
-}
-
-func (a *app) localCommands() (all []*cobra.Command) {
-	for _, l := range a.Local {
-		run := func(c *cobra.Command, args []string) { a.status = l.Run(c.Root().Context(), a.name(), args) }
-		c := &cobra.Command{Use: l.Name, Short: strings.ToUpper(l.About[:1]) + l.About[1:], DisableFlagParsing: true, Run: run}
-		c.SetHelpFunc(func(c *cobra.Command, _ []string) { run(c, []string{"--help"}) })
-		all = append(all, c)
-	}
-	return all
 }
 
 // plainUse removes "[flags]" from every usage line, since all commands have flags.

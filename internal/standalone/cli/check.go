@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"slices"
 
@@ -19,12 +18,8 @@ var Check = Command{
 
 func runCheck(_ context.Context, p Program, args []string) error {
 	var paths []string
-	flags := flag.NewFlagSet("check", flag.ContinueOnError)
-	flags.Usage = func() {
-		fmt.Fprint(p.Stderr, "Usage: "+p.Name+" check [-f] PATH ... [FLAGS]\n\n"+
-			"Reads files as standalone does. The exit status is 2 if they cannot be used; warnings do not change it.\n\nFlags:\n")
-		flags.PrintDefaults()
-	}
+	flags := p.flagSet("check", "[-f] PATH ... [FLAGS]",
+		"Reads files as standalone does. The exit status is 2 if they cannot be used;\nwarnings do not change it.")
 	pathFlag(flags, &paths)
 	env := envFlag(flags)
 	more, err := p.parseArguments(flags, args)

@@ -25,12 +25,21 @@ type Program struct {
 	Name           string
 	Clients        standalone.Clients
 	Stdout, Stderr io.Writer
+
+	describe func(use, about string, flags *flag.FlagSet) // if set, gets the help in place of Stderr
 }
 
 // Command is a subcommand, named by the first argument.
 type Command struct {
 	Name, About string
 	Run         func(ctx context.Context, p Program, args []string) error
+}
+
+// Describe returns the parts of the help that c gives with these arguments.
+func (c Command) Describe(ctx context.Context, args []string) (use, about string, flags *flag.FlagSet) {
+	p := Program{describe: func(u, a string, f *flag.FlagSet) { use, about, flags = u, a, f }}
+	_ = c.Run(ctx, p, append([]string{"--help"}, args...)) // always flag.ErrHelp
+	return use, about, flags
 }
 
 // Run runs a command, prints its error, and returns the exit status.

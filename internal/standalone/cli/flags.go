@@ -16,6 +16,20 @@ import (
 	"github.com/sidestep-dev/sidestep/sequence/manifest"
 )
 
+// flagSet returns an empty set of flags for a command, with its help.
+func (p Program) flagSet(name, arguments, about string) *flag.FlagSet {
+	f := flag.NewFlagSet(name, flag.ContinueOnError)
+	f.Usage = func() {
+		if p.describe != nil {
+			p.describe(name+" "+arguments, about, f)
+			return
+		}
+		fmt.Fprintf(p.Stderr, "Usage: %s %s %s\n\n%s\n\nFlags:\n", p.Name, name, arguments, about)
+		f.PrintDefaults()
+	}
+	return f
+}
+
 // parseFlags parses a command's flags. On an error it suppresses the usage text, which would scroll the error out of view.
 func (p Program) parseFlags(f *flag.FlagSet, args []string) error {
 	usage := f.Usage

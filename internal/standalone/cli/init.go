@@ -4,13 +4,13 @@ import (
 	"context"
 	"embed"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/sidestep-dev/sidestep/internal/workflow/schemas"
 )
@@ -34,8 +34,8 @@ var starter embed.FS
 
 // onlyArgument returns the single optional argument of a command that has no flags. The parameter "usual" is the default.
 func (p Program) onlyArgument(name, usage, usual string, args []string) (string, error) {
-	flags := flag.NewFlagSet(name, flag.ContinueOnError)
-	flags.Usage = func() { fmt.Fprintf(p.Stderr, "Usage: %s %s %s\n", p.Name, name, usage) }
+	arguments, about, _ := strings.Cut(usage, "\n\n")
+	flags := p.flagSet(name, arguments, about)
 	switch args, err := p.parseArguments(flags, args); {
 	case err != nil || len(args) == 0:
 		return usual, err

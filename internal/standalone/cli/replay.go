@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"slices"
 	"strings"
@@ -48,14 +47,10 @@ func runReplay(ctx context.Context, p Program, args []string) error {
 }
 
 func (p Program) replayFlags(args []string) (c replay.Config, err error) {
-	flags := flag.NewFlagSet("standalone --replay FILE", flag.ContinueOnError)
-	flags.Usage = func() {
-		fmt.Fprint(p.Stderr, "Usage: "+p.Name+" standalone --replay FILE [-f PATH ...] [FLAGS]\n\n"+
-			"Runs a captured event through its flow again, each step once, in a process of its\n"+
-			"own. Steps are called on this machine alone. The exit status is 0 if the event went\n"+
-			"through, 1 if it failed again, and 2 if a step has no address here.\n\nFlags:\n")
-		flags.PrintDefaults()
-	}
+	flags := p.flagSet("standalone --replay FILE", "[-f PATH ...] [FLAGS]",
+		"Runs a captured event through its flow again, each step once, in a process of\n"+
+			"its own. Steps are called on this machine alone. The exit status is 0 if the\n"+
+			"event went through, 1 if it failed again, and 2 if a step has no address here.")
 	flags.StringVar(&c.File, replayFlag, "", "`FILE` that \"sidestep capture\" has written, or - for the standard input")
 	flags.Func("f", "`PATH` of a YAML file, or of a folder of them, whose objects take the place of those in FILE; may be given several times",
 		func(path string) error {

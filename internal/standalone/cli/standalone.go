@@ -49,13 +49,9 @@ func pathFlag(flags *flag.FlagSet, paths *[]string) {
 
 func (p Program) standaloneFlags(args []string) (standalone.Config, error) {
 	c := standalone.Config{Drain: 30 * time.Second, Clients: p.Clients}
-	flags := flag.NewFlagSet("standalone", flag.ContinueOnError)
-	flags.Usage = func() {
-		fmt.Fprint(p.Stderr, "Usage: "+p.Name+" standalone -f PATH [-f PATH ...] [FLAGS]\n\n"+
-			"Runs the flows in the files until SIGTERM or SIGINT. Edits to the files apply\n"+
-			"while it runs. A second signal ends it at once; nothing stored is lost.\n\nFlags:\n")
-		flags.PrintDefaults()
-	}
+	flags := p.flagSet("standalone", "-f PATH [-f PATH ...] [FLAGS]",
+		"Runs the flows in the files until SIGTERM or SIGINT. Edits to the files apply\n"+
+			"while it runs. A second signal ends it at once; nothing stored is lost.")
 	pathFlag(flags, &c.Paths)
 	c.Env = envFlag(flags)
 	flags.StringVar(&c.Listen, "listen", "127.0.0.1:8080", "`ADDRESS` that takes events; port 0 chooses a free one")

@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -21,13 +20,9 @@ var Test = Command{
 }
 
 func runTest(ctx context.Context, p Program, args []string) error {
-	flags := flag.NewFlagSet("test", flag.ContinueOnError)
-	flags.Usage = func() {
-		fmt.Fprint(p.Stderr, "Usage: "+p.Name+" test [PATH ...] [FLAGS]\n\n"+
-			"Runs the files *.test.yaml in and beneath each PATH, or this folder. The exit\n"+
-			"status is 1 if a case fails, and 2 if a file cannot be used.\n\nFlags:\n")
-		flags.PrintDefaults()
-	}
+	flags := p.flagSet("test", "[PATH ...] [FLAGS]",
+		"Runs the files *.test.yaml in and beneath each PATH, or this folder. The exit\n"+
+			"status is 1 if a case fails, and 2 if a file cannot be used.")
 	names := regexp.MustCompile("")
 	flags.Func("run", "only the cases whose names match this `REGEXP`", func(s string) (err error) {
 		names, err = regexp.Compile(s)

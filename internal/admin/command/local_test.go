@@ -1,0 +1,23 @@
+package command
+
+import (
+	"context"
+	"flag"
+	"strings"
+	"testing"
+)
+
+func TestLocal_HelpsWithAndCompletesItsOwnFlagsOnly(t *testing.T) {
+	check := Local{Name: "check", About: "check", Describe: func(context.Context, []string) (string, string, *flag.FlagSet) {
+		f := new(flag.FlagSet)
+		f.String("output", "", "its own")
+		return "check PATH", "Checks.", f
+	}}
+	for _, line := range []string{"check a.yaml -h", "help check", "__complete check --"} {
+		var out strings.Builder
+		Run(t.Context(), Program{Args: strings.Fields(line), Stdout: &out, Stderr: &out, Local: []Local{check}})
+		if got := out.String(); !strings.Contains(got, "--output") || !strings.Contains(got, "its own") || strings.Contains(got, "--address") {
+			t.Errorf("%s:\n%s", line, got)
+		}
+	}
+}

@@ -39,7 +39,7 @@ func (k *Keeper) login(settings manifest.Postgres) func(context.Context) (url, p
 		if err != nil {
 			return "", "", fmt.Errorf("run-history.postgres: %w", err)
 		}
-		return p.URL, strings.TrimRight(string(password), "\r\n"), nil
+		return p.URL, strings.TrimRight(strings.TrimPrefix(string(password), "\ufeff"), "\r\n"), nil
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/sidestep-dev/sidestep/colocate"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/replica"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 	"github.com/sidestep-dev/sidestep/kube/pods"
@@ -27,6 +28,9 @@ type colocation struct {
 	keyFile string
 	content []byte // last contents read from keyFile
 	found   atomic.Pointer[pods.Found]
+
+	mu   sync.Mutex // guards pods, and orders the calls of setPods
+	pods colocate.Map
 }
 
 // key reads the key that signs routing slips, which let steps in one pod pass an event directly to each other. It returns nil if
@@ -136,7 +140,7 @@ func (p *process) podsWatcher(r *replica.Replica, changed func()) *pods.Watcher 
 		Cache: p.cache, ClusterDomain: p.ClusterDomain, Self: p.Namespace + "/" + p.Pod, Logger: p.Logger,
 		Apply: func(f *pods.Found) error {
 			p.router.View().Set(f.Servers)
-			if err := r.SetPods(f.Map); err != nil {
+			if err := p.setPods(r, f.Map); err != nil {
 				return err
 			}
 			if was := p.colocation.found.Swap(f); !f.SameReferences(was) || !f.SameProxies(was) {

@@ -227,6 +227,7 @@ func (p *process) serve(ctx context.Context) error {
 	schedules := schedule.New(p.Logger)
 	w.Applier, w.Status = followed{scheduled{r.Dispatcher, schedules}, p.router}, status
 	w.Trust, w.Places, w.Leads = r.Forget, p.resources.pool.Swap, leads.Of
+	p.router.TellStandIns(func(namespace string) bool { return p.colocation.found.Load().ServingInMesh(namespace) }, p.standInsChanged)
 	p.running.Go(func() { p.failed <- w.Run(p.work) })
 	p.running.Go(func() {
 		p.failed <- p.watchPods(p.work, p.kube, func() *pods.Watcher { return p.podsWatcher(r, w.Mark) })
@@ -252,7 +253,7 @@ func (p *process) serve(ctx context.Context) error {
 	})
 	who := &viewers{api: p.kube, namespace: p.Namespace, pod: p.Pod}
 	err := r.Serve(serving, replica.Life{
-		Begin: p.begin,
+		Begin: p.begin, Describe: p.describe,
 		Ready: p.ready, Guard: who.admit, Actors: who.admitActors, Handlers: map[string]http.Handler{dispatcherstatus.Path: status},
 		Run: []func(context.Context){
 			p.mirror.Run,

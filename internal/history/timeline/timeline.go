@@ -171,8 +171,8 @@ func (r *row) byReference(h *adminapi.Hop) {
 	case adminapi.InPod:
 		came, data = "in pod", "by reference" // only the size of what entered the pod is known
 	}
-	if h.Attempt > 1 || h.Failed() || h.ColdStart > 0 {
-		r.remark, r.short = r.remark+", "+data, cmp.Or(r.short, r.remark)
+	if h.Attempt > 1 || h.Failed() {
+		r.remark, r.short = r.remark+", "+data, r.remark
 	} else {
 		r.remark, r.short = data, came+", reference"
 	}

@@ -19,12 +19,15 @@ const (
 	BodyDiscarded Kind = "BodyDiscarded"
 	StepsNeverRun Kind = "StepsNeverRun"
 	ChoiceLost    Kind = "ChoiceLost"
+	// AnnotationUnreadable occurs only on a cluster. In files it is an error.
+	AnnotationUnreadable Kind = "AnnotationUnreadable"
 )
 
-// Traps that are detected from the responses to a workflow's calls.
+// Traps that are detected during a workflow's calls.
 const (
 	UnlistedServer Kind = "UnlistedServer"
 	OtherIssuer    Kind = "OtherIssuer"
+	EmptySecret    Kind = "EmptySecret"
 )
 
 // choiceAttribute must equal channel.ChoiceAttribute.

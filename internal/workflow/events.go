@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
+	"fmt"
 	"maps"
 	"regexp"
 	"strings"
@@ -59,7 +60,27 @@ func (c *compiler) runTask(n node) body {
 		name.problem("is empty")
 	}
 	c.program.Flows = append(c.program.Flows, name.place(t.target))
+	version, _ := scalarText(inner.get("version").data)
+	c.program.FlowVersions = append(c.program.FlowVersions, inner.get("version").place(version))
 	return effectBody{t}
+}
+
+// OtherVersions returns a warning for each "run" task that asks for a version that is not deployed. The callback returns the
+// Program.Text of a deployed workflow, or "".
+func (p *Program) OtherVersions(deployed func(name string) string) (all []Place) {
+	versions := map[string]string{}
+	for i, asked := range p.FlowVersions {
+		name := p.Flows[i].Name
+		if _, known := versions[name]; !known {
+			definition, _ := decode([]byte(deployed(name))) // a missing workflow has no version
+			versions[name] = (&Program{definition: definition}).Version()
+		}
+		if is := versions[name]; is != "" && asked.Name != is && asked.Name != "" && asked.Name != "latest" {
+			asked.Name = fmt.Sprintf("is not deployed: the workflow %s has the version %.40q, which runs instead; write that, or latest", name, is)
+			all = append(all, asked)
+		}
+	}
+	return all
 }
 
 var attributeName = regexp.MustCompile(`^[a-z0-9]+$`)

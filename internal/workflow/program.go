@@ -28,6 +28,8 @@ type Program struct {
 	// the same namespace that "run" tasks start; each is called as a target with the workflow's name.
 	Listens, Flows []Place
 	Filters        []*Filter
+	// FlowVersions has the version that each of Flows asks for.
+	FlowVersions []Place
 	// Literals locates strings that seem to embed an expression but are used verbatim.
 	Literals []Place
 	// BadPatterns locates event filter values that look like regular expressions but do not compile. Each Name holds the reason.

@@ -78,7 +78,7 @@ func (w *workflow) reconcile(ctx context.Context) error {
 		return nil // retrying is pointless until the definition is edited
 	}
 	manage.MarkTrue(v1alpha1.ConditionDefinitionValid)
-	w.notices()
+	w.notices(ctx)
 	want, broker, missing := w.resolve(ctx)
 	if missing != nil {
 		manage.MarkFalse(v1alpha1.ConditionReferencesResolved, "ReferenceUnresolved", "%v%s", missing, goesOn)
@@ -162,7 +162,14 @@ func (w *workflow) apply(ctx context.Context, want *v1alpha1.SidestepChannel, fr
 }
 
 // notices uses the TrapFree condition to report likely mistakes in the definition. That condition does not affect Ready.
-func (w *workflow) notices() {
+func (w *workflow) notices(ctx context.Context) {
+	w.file.Notices = append(w.file.Notices, w.file.OtherVersions(func(name string) string {
+		c := new(v1alpha1.SidestepChannel)
+		if w.Client.Get(ctx, client.ObjectKey{Namespace: w.Namespace, Name: name}, c) != nil || c.Spec.Workflow == nil {
+			return "" // w.resolve reports a missing workflow
+		}
+		return c.Spec.Workflow.Definition
+	})...)
 	if len(w.file.Notices) == 0 {
 		_ = w.Conditions().ClearCondition(v1alpha1.ConditionTrapFree) // cannot fail, as Ready does not depend on it
 		return

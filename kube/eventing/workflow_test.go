@@ -1,6 +1,7 @@
 package eventing
 
 import (
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -55,5 +56,20 @@ func TestOlderDispatchersGetNoDefinitionThatTheyWouldMisread(t *testing.T) {
 		if answer.Store(`{"workflows": true, "webhooks": true}`); !applied() {
 			t.Errorf("%s waits after the upgrade: %+v", word, w.Status)
 		}
+	}
+}
+
+func TestWorkflow_WarnsOfAVersionThatIsNotDeployed(t *testing.T) {
+	const head = "document: {dsl: 1.0.3, namespace: %s, name: w, version: 2.0.0}\ndo: "
+	inner, outer := &v1alpha1.SidestepWorkflow{ObjectMeta: meta("inner")}, &v1alpha1.SidestepWorkflow{ObjectMeta: meta("outer")}
+	inner.Spec.Definition = fmt.Sprintf(head+"[a: {wait: PT1S}]", inner.Namespace)
+	outer.Spec.Definition = fmt.Sprintf(head+"[a: {run: {workflow: {namespace: %[1]s, name: inner, version: 1.0.0}}}]", inner.Namespace)
+	c := newCluster(t, inner, outer)
+	r := &workflows{Shared: c.brokers.Shared}
+	c.run(r, "inner")
+	c.run(r, "outer")
+	c.get(outer, "outer")
+	if got := outer.Conditions().GetCondition(v1alpha1.ConditionTrapFree).GetMessage(); !strings.Contains(got, `has the version "2.0.0"`) {
+		t.Errorf("the condition says %q", got)
 	}
 }

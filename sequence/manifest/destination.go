@@ -79,9 +79,13 @@ func (d *document) destination(v value, mixed fields) *sequence.Destination {
 				ref.ref.Namespace = d.meta.namespace
 			}
 		},
-		"uri":      func(v value) { uri, dest.URI = v, d.uri(v) },
-		"CACerts":  func(v value) { dest.CACerts = certificates(v) },
-		"audience": func(v value) { dest.Audience = v.str() },
+		"uri":     func(v value) { uri, dest.URI = v, d.uri(v) },
+		"CACerts": func(v value) { dest.CACerts = certificates(v) },
+		"audience": func(v value) {
+			if dest.Audience = v.str(); dest.Audience != "" && d.load.places == nil { // places is set only on a cluster
+				d.pass(v, "has no effect outside a cluster: the call gets no token")
+			}
+		},
 	}
 	for k, f := range mixed {
 		all[k] = f

@@ -96,6 +96,12 @@ func (d *document) decodeWorkflow(root value) {
 	for _, inner := range p.Flows {
 		d.innerWorkflow(d.placeIn(root, inner), w, inner.Name)
 	}
+	origin := value{offset: root.offset} // the check must not keep the YAML tree in memory
+	d.load.checks = append(d.load.checks, func(*index) {
+		for _, other := range p.OtherVersions(d.definitionOf) {
+			d.pass(d.placeIn(origin, other), "%s", other.Name)
+		}
+	})
 	for _, value := range p.BadPatterns {
 		d.pass(d.placeIn(root, value), "matches only itself: %s", value.Name)
 	}
@@ -113,6 +119,14 @@ func (d *document) decodeWorkflow(root value) {
 	}
 	w.notices = slices.Clone(d.load.set.Notices[noticed:])
 	d.load.set.workflows = append(d.load.set.workflows, w)
+}
+
+// definitionOf returns the text of a workflow in d's namespace, or "".
+func (d *document) definitionOf(name string) string {
+	if at, declared := d.load.declared[objectKey{WorkflowKind, d.meta.namespace, name}]; declared && at.doc.workflow != nil {
+		return at.doc.workflow.Text
+	}
+	return ""
 }
 
 func checkLabel(v value, name string) {

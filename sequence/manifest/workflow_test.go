@@ -89,3 +89,21 @@ func TestMistakesInAWebhook(t *testing.T) {
 		}
 	}
 }
+
+func TestNotices_NameAVersionThatIsNotDeployedAndAnAudience(t *testing.T) {
+	t.Parallel()
+	set, err := Parse("f", []byte(`document: {dsl: 1.0.3, namespace: n, name: outer, version: 1.0.0}
+do:
+- a: {run: {workflow: {namespace: n, name: inner, version: 1.0.0}}}
+- b: {run: {workflow: {namespace: n, name: inner, version: 2.0.0}}}
+- c: {run: {workflow: {namespace: n, name: inner, version: latest}}}
+---
+document: {dsl: 1.0.3, namespace: n, name: inner, version: 2.0.0, metadata: {sidestep.dev/reply: {uri: 'http://a', audience: a}}}
+do: [a: {wait: PT1S}]`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := set.Notices.Error(); len(set.Notices) != 2 || !strings.Contains(got, "f:3: do[0].a.run.workflow.version") || !strings.Contains(got, "audience: has no effect") {
+		t.Errorf("the notices are %s", got)
+	}
+}

@@ -74,6 +74,7 @@ type Workflow struct {
 	// Notices lists the parts of the definition that are probably mistakes.
 	Notices Problems
 
+	file     *workflowFile
 	brokerAt Problem
 	places   map[*sequence.Destination]Problem
 }
@@ -108,7 +109,7 @@ func (o Loader) ParseWorkflow(namespace, name, definition string) (*Workflow, er
 	w := set.workflows[0]
 	out := &Workflow{
 		Definition: w.Text, Hosts: slices.Concat(w.Hosts, w.hosts), Channel: w.spec, Targets: w.targets, Reply: w.reply,
-		Listens: w.listens(), Triggers: w.triggers, Notices: w.notices, brokerAt: w.brokerAt.place(), places: l.places,
+		Listens: w.listens(), Triggers: w.triggers, Notices: w.notices, brokerAt: w.brokerAt.place(), places: l.places, file: w,
 	}
 	if w.broker != nil {
 		out.Broker = w.broker.name
@@ -118,6 +119,15 @@ func (o Loader) ParseWorkflow(namespace, name, definition string) (*Workflow, er
 		out.Targets[inner.Name], out.places[to] = to, Problem{File: d.file, Line: inner.Line, Field: inner.Field}
 	}
 	return out, nil
+}
+
+// OtherVersions returns a notice for each "run" task that asks for a version that is not deployed. The callback returns the
+// Definition of a deployed workflow, or "".
+func (w *Workflow) OtherVersions(deployed func(name string) string) (all Problems) {
+	for _, p := range w.file.OtherVersions(deployed) {
+		all = append(all, &Problem{File: "spec.definition", Line: p.Line, Field: p.Field, Message: p.Name})
+	}
+	return all
 }
 
 // ProblemAt returns why as a Problem at the source position of the destination d, or of the Broker's name if d is nil.

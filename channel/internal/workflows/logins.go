@@ -54,6 +54,13 @@ func (c *call) resolve(ctx context.Context, credentials *workflow.Credentials) (
 			return nil, err
 		}
 	}
+	for name, keys := range secrets {
+		for key, value := range keys {
+			if value == "" {
+				c.logTrap(trap.EmptySecret, fmt.Sprintf("the task %s reads the secret %s, whose key %s is empty: give that key a value", c.effect.Task, name, key))
+			}
+		}
+	}
 	c.compute(func() { access, err = credentials.Resolve(secrets, c.rt.now) })
 	return access, err
 }

@@ -56,6 +56,23 @@ func FollowPauses(former, next *Table, paused func(*Subscription) bool) map[*Sub
 	return all
 }
 
+// PausedAfter applies the rules of FollowPauses to a Sequence whose steps change from s to now. It takes and returns the numbers
+// of the paused steps.
+func (s Steps) PausedAfter(paused []int, now Steps) (numbers []int) {
+	whole := s != ""
+	for n, f := range s.fatesInSequence(now) {
+		if slices.Contains(paused, n) {
+			numbers = append(numbers, f.now...)
+		} else {
+			whole = false
+		}
+	}
+	if whole {
+		return span{0, now.Len()}.numbers()
+	}
+	return slices.Compact(slices.Sorted(slices.Values(numbers)))
+}
+
 // membersOf returns the subscriptions of a table's Sequences and Parallels.
 func membersOf(t *Table) map[rowKey]*members {
 	all := make(map[rowKey]*members)

@@ -52,6 +52,11 @@ func (w *work) holdEdit(ctx context.Context, next []v1alpha1.Position) {
 		}
 		if why == "" {
 			w.endEdit(key)
+			if err := w.movePauses(ctx); err != nil {
+				log.FromContext(ctx).Info("an edit waits until its pauses have moved", "flow", part.Flow, "error", err.Error())
+				next[i] = was[i]
+				w.soon(editPoll)
+			}
 			continue
 		}
 		if !w.mayWait(key) {

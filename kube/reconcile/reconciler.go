@@ -194,6 +194,9 @@ func (w *work) keep(ctx context.Context) error {
 	if err := w.adopt(ctx); err != nil {
 		return err
 	}
+	if err := w.recordPauses(ctx); err != nil {
+		return err
+	}
 	w.c.Conditions().InitializeConditions()
 	if w.c.Status.ObservedGeneration == 0 {
 		// Set the default only on new channels, so that existing ones keep the default that they were created with.
@@ -219,7 +222,7 @@ func (w *work) keep(ctx context.Context) error {
 	w.template(ctx)
 	w.join(ctx)
 	w.branch(ctx)
-	w.traps()
+	w.traps(ctx)
 	if err = errors.Join(err, w.save(ctx)); err != nil {
 		return err
 	}

@@ -1,8 +1,13 @@
 package reconcile
 
 import (
+	"context"
+	"fmt"
 	"net/url"
 	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
@@ -18,7 +23,7 @@ const maxTraps = 4
 // traps sets a warning condition on the channel for likely configuration mistakes, such as a step without retries. It finds only
 // the mistakes that are visible in this one channel. Dispatchers log all mistakes, but flow authors rarely have access to those
 // logs.
-func (w *work) traps() {
+func (w *work) traps(ctx context.Context) {
 	var reason trap.Kind
 	var texts []string
 	add := func(k trap.Kind, text string) {
@@ -39,12 +44,31 @@ func (w *work) traps() {
 			}
 		}
 	}
+	for i := range w.c.Status.Positions {
+		object, annotations := w.annotationsOf(ctx, &w.c.Status.Positions[i])
+		if err := watch.CheckAnnotations(annotations); err != nil {
+			add(trap.AnnotationUnreadable, fmt.Sprintf("%s: %.1000v", object, err))
+		}
+	}
 	if len(texts) == 0 {
 		// Ignore the error: ClearCondition fails only for a condition that Ready depends on, and this is not one.
 		_ = w.c.Conditions().ClearCondition(v1alpha1.ConditionTrapFree)
 		return
 	}
 	w.c.Conditions().MarkFalse(v1alpha1.ConditionTrapFree, string(reason), "%s", strings.Join(texts[:min(len(texts), maxTraps)], ". "))
+}
+
+// annotationsOf returns the object of the channel's namespace that configures p's step, if any, and its annotations.
+func (w *work) annotationsOf(ctx context.Context, p *v1alpha1.Position) (object string, _ map[string]string) {
+	if s := p.Step; s != nil && s.Ref != nil {
+		return s.Ref.Kind + " " + s.Ref.Name, s.Annotations
+	}
+	o := &metav1.PartialObjectMetadata{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Service"}}
+	namespace, name := sequence.ServiceAt(p.Subscriber.SubscriberURI.URL().Hostname())
+	if namespace != w.c.Namespace || !w.stepObjects.get(ctx, client.ObjectKey{Namespace: namespace, Name: name}, o) {
+		return "", nil
+	}
+	return "Service " + name, o.Annotations
 }
 
 // channelAt returns the name of the channel that t's URL points to, or "". t may be nil.

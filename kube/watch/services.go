@@ -119,6 +119,12 @@ func readAnnotations(says map[string]string) (s service, bad error) {
 	return s, bad
 }
 
+// CheckAnnotations returns an error that names a step's invalid annotations, and the values that are used instead.
+func CheckAnnotations(all map[string]string) error {
+	_, err := readAnnotations(all)
+	return err
+}
+
 // isShadow reports whether a text names a Service, or is a URL that can be called.
 func isShadow(text string) bool {
 	if !strings.Contains(text, "://") {

@@ -1,0 +1,142 @@
+package reconcile
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/kube/api/v1alpha1"
+	"github.com/sidestep-dev/sidestep/kube/watch"
+	"github.com/sidestep-dev/sidestep/sequence"
+)
+
+// A pause is an annotation on the channel of a step's number, so an edit of the Sequence has to move it. By then Knative may have
+// deleted that channel. The controller therefore records the pauses on the first channel beforehand. It moves them while
+// dispatchers still pause the whole flow for the edit (see holdEdit), so that a paused step gets no call in between.
+
+// pausesAnnotation holds a pauseRecord as JSON, while a step of the Sequence is paused.
+const pausesAnnotation = "sidestep.dev/paused-steps"
+
+type pauseRecord struct {
+	Steps  flow.Steps `json:"steps"`
+	Paused []int      `json:"paused"`
+}
+
+func (r pauseRecord) annotation() string {
+	if len(r.Paused) == 0 || r.Steps == "" {
+		return ""
+	}
+	text, _ := json.Marshal(r) // cannot fail: only a string and numbers
+	return string(text)
+}
+
+// recordPauses updates the pauseRecord of w.c's Sequence, unless the Sequence is being edited.
+func (w *work) recordPauses(ctx context.Context) error {
+	first, err := w.stepChannel(ctx, 0)
+	if first == nil || first.Annotations[pausesAnnotation]+w.c.Annotations[adminapi.PausedAnnotation] == "" {
+		return err
+	}
+	now, editing, err := w.readPauses(ctx)
+	if now == nil || editing {
+		return err
+	}
+	return w.annotate(ctx, first, pausesAnnotation, now.annotation())
+}
+
+// movePauses moves the recorded pauses to the new numbers of their steps. It updates the record last, so it can be repeated.
+func (w *work) movePauses(ctx context.Context) error {
+	var was pauseRecord
+	first, err := w.stepChannel(ctx, 0)
+	if first == nil || json.Unmarshal([]byte(first.Annotations[pausesAnnotation]), &was) != nil || was.Steps.Len() > maxPausedSteps {
+		return err
+	}
+	now, _, err := w.readPauses(ctx)
+	if now == nil || now.Steps == was.Steps || now.Steps == "" {
+		return err
+	}
+	now.Paused = was.Steps.PausedAfter(was.Paused, now.Steps)
+	for n := range max(was.Steps.Len(), now.Steps.Len()) {
+		c, paused := first, slices.Contains(now.Paused, n)
+		if paused == slices.Contains(was.Paused, n) {
+			continue // keep any change that a user has made during the edit
+		}
+		if n > 0 {
+			c, err = w.stepChannel(ctx, n)
+		}
+		if c != nil {
+			var all []string
+			for i := range c.Status.Positions {
+				all = append(all, nameOf(&c.Status.Positions[i].Subscriber))
+			}
+			err = w.annotate(ctx, c, adminapi.PausedAnnotation, adminapi.SetPaused(c.Annotations[adminapi.PausedAnnotation], all, []string{c.Name}, paused))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return w.annotate(ctx, first, pausesAnnotation, now.annotation())
+}
+
+// maxPausedSteps bounds a record, which users can overwrite. The engine does not match the steps of longer flows either.
+const maxPausedSteps = 128
+
+// readPauses follows the replies from the first step of w.c's Sequence to its last. The record is nil if a step is missing.
+func (w *work) readPauses(ctx context.Context) (_ *pauseRecord, editing bool, _ error) {
+	var r pauseRecord
+	var addresses []string
+	for n := 0; ; n++ {
+		c, err := w.stepChannel(ctx, n)
+		if c == nil || !c.DeletionTimestamp.IsZero() {
+			return nil, false, err
+		}
+		i := slices.IndexFunc(c.Status.Positions, func(p v1alpha1.Position) bool { return p.State == v1alpha1.Active && nameOf(&p.Subscriber) == c.Name })
+		if i < 0 {
+			return nil, false, nil
+		}
+		s := watch.Current(c, &c.Status.Positions[i])
+		editing = editing || s.Generation != c.Status.Positions[i].Subscriber.Generation
+		if addresses = append(addresses, s.SubscriberURI.String()); watch.Paused(c, s) {
+			r.Paused = append(r.Paused, n)
+		}
+		next := adminapi.NextChannel(c.Name, c.Name)
+		if to := s.ReplyURI; to == nil || to.Host != sequence.Host(c.Namespace, next, w.ClusterDomain) && to.Path != "/"+watch.Key(c.Namespace, next) {
+			r.Steps = flow.StepsAt(addresses...)
+			return &r, editing, nil
+		}
+	}
+}
+
+// stepChannel returns the cached channel of step n of w.c's Sequence, or nil if there is none.
+func (w *work) stepChannel(ctx context.Context, n int) (*v1alpha1.SidestepChannel, error) {
+	part := sequence.PartOf(w.c.Name, w.c.Name)
+	if part.Flow == "" || part.Parallel {
+		return nil, nil
+	}
+	c := new(v1alpha1.SidestepChannel)
+	if err := w.Client.Get(ctx, client.ObjectKey{Namespace: w.c.Namespace, Name: fmt.Sprintf("%s-%d", part.Flow, n)}, c); err != nil {
+		return nil, client.IgnoreNotFound(err)
+	}
+	return c, nil
+}
+
+// annotate sets an annotation of c, or deletes it if the value is empty.
+func (w *work) annotate(ctx context.Context, c *v1alpha1.SidestepChannel, key, value string) error {
+	was := c.DeepCopy()
+	if metav1.SetMetaDataAnnotation(&c.ObjectMeta, key, value); value == "" {
+		delete(c.Annotations, key)
+	}
+	if maps.Equal(was.Annotations, c.Annotations) {
+		return nil
+	}
+	if err := w.Client.Patch(ctx, c, client.MergeFromWithOptions(was, client.MergeFromWithOptimisticLock{})); err != nil {
+		return fmt.Errorf("annotate channel %s: %w", c.Name, err)
+	}
+	return nil
+}

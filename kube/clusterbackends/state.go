@@ -30,6 +30,8 @@ type State struct {
 	Config manifest.Config `json:"config"`
 	// Homes names the backends on which new logs are created, and to which existing logs move.
 	Homes backends.Homes `json:"homes"`
+	// Wanted has the Homes of a newer config-sidestep, while that cannot be put into effect. Only a metric uses it.
+	Wanted *backends.Homes `json:"wanted,omitempty"`
 	// Backends holds the backends in Config and any earlier ones that still have logs, keyed by ID.
 	Backends map[string]backends.Spec `json:"backends"`
 	// ClaimStores are the URLs of the stores that payloads may be in, the current store first.

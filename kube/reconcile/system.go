@@ -218,6 +218,9 @@ func (s *System) applyConfig(ctx context.Context) error {
 		was := s.state
 		s.mu.Unlock()
 		if err := s.accept(ctx, &c); err != nil {
+			if !was.Empty() {
+				err = errors.Join(err, s.update(ctx, func(state *clusterbackends.State) { state.Wanted = new(backends.HomesOf(&c)) }))
+			}
 			return err
 		}
 		s.warnRestartNeeded(was, &c, config)
@@ -298,7 +301,7 @@ func (s *System) accept(ctx context.Context, c *manifest.Config) error {
 	}
 	s.setQuotas(c.Quotas)
 	return s.update(ctx, func(state *clusterbackends.State) {
-		state.Config, state.Homes = *c, backends.HomesOf(c)
+		state.Config, state.Homes, state.Wanted = *c, backends.HomesOf(c), nil
 		if state.Backends == nil {
 			state.Backends = make(map[string]backends.Spec)
 		}

@@ -257,11 +257,14 @@ func TestWhatCannotBeUsedLeavesWhatIsInEffect(t *testing.T) {
 		t.Error(err)
 	}
 	o.want("embedded", "embedded")
+	if wanted := o.System.state.Wanted; wanted == nil || wanted.Default != nats1ID {
+		t.Errorf("dispatchers count the logs that have to move to %v", wanted)
+	}
 	o.servers.down = nil
 	if err := o.lookIn(); err != nil {
 		t.Fatal(err)
 	}
-	if got := o.problem(); got != "" {
+	if got := o.problem(); got != "" || o.System.state.Wanted != nil {
 		t.Errorf("the problem is still %q", got)
 	}
 	o.want(nats1ID, "embedded", nats1ID)

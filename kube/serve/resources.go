@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -236,7 +237,11 @@ func (s *resources) Place(log string) (dispatcherstatus.Place, bool) {
 
 // gauges registers the metrics that are read at each scrape.
 func (s *resources) gauges(reg prometheus.Registerer) {
-	telemetry.Backends(reg, s.pool.Swap.Moving, func() bool {
+	moving := func() int {
+		state := s.now()
+		return s.pool.Swap.MovingTo(cmp.Or(state.Wanted, &state.Homes).OfLog)
+	}
+	telemetry.Backends(reg, moving, func() bool {
 		away := s.pool.AnyAway()
 		s.mu.Lock()
 		defer s.mu.Unlock()

@@ -228,8 +228,13 @@ var wakeUpName = join.KeyOf("", "wake up")
 
 // WakeUp wakes the run in a mailbox of workflow s without satisfying any of its waits. id becomes the signal's event ID.
 func (co *Coordinator) WakeUp(ctx context.Context, s *flow.Step, mailbox join.Key, id string) error {
-	now, e := time.Now(), noAnswer(wakeUpName)
-	p := join.PartFor(mailbox, join.AnswerRole, wakeUpName, "", id, now, now.Add(time.Minute))
+	return co.sendEmpty(ctx, s, mailbox, wakeUpName, id, time.Minute)
+}
+
+// sendEmpty sends a signal without data to the named wait of the run in a mailbox.
+func (co *Coordinator) sendEmpty(ctx context.Context, s *flow.Step, mailbox, name join.Key, id string, ttl time.Duration) error {
+	now, e := time.Now(), noAnswer(name)
+	p := join.PartFor(mailbox, join.AnswerRole, name, "", id, now, now.Add(ttl))
 	e.ID, p.Outcome = id, join.Empty
 	rec := event.ToRecord(e)
 	rec.Header = append(rec.Header, p.Header())

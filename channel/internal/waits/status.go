@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/backend"
@@ -185,18 +186,47 @@ func (s *JoinStatus) Waits(ctx context.Context, c WaitChoice) (all []*join.Whole
 }
 
 // End ends the selected waits asynchronously, and returns their number. why is join.Released or join.Dropped. End does nothing
-// unless this process is the leader. A workflow run cannot be released, because its waiting task would have no output.
+// unless this process is the leader.
 func (s *JoinStatus) End(ctx context.Context, c WaitChoice, why join.Reason) (n int, err error) {
-	if s.term == nil || why == join.Released && s.Host.Workflow != nil {
+	if s.term == nil {
 		return 0, nil
 	}
-	err = c.each(ctx, s.Host, s.term, func(k join.Key) bool {
-		if s.term.EndByHand(k, why) {
+	failed := c.each(ctx, s.Host, s.term, func(k join.Key) bool {
+		var ended bool
+		if why == join.Released && s.Host.Workflow != nil {
+			ended, err = s.releaseRun(ctx, k, c.ID != "")
+		} else {
+			ended = s.term.EndByHand(k, why)
+		}
+		if ended {
 			n++
 		}
-		return c.Limit == 0 || n < c.Limit
+		return err == nil && (c.Limit == 0 || n < c.Limit)
 	})
-	return n, err
+	return n, errors.Join(err, failed)
+}
+
+// releaseRun gives an empty answer to each waiting call of the workflow run in a mailbox. A run that only listens gets one empty
+// event, but only if it was chosen by its id, because it may be listening for a cancellation.
+func (s *JoinStatus) releaseRun(ctx context.Context, mailbox join.Key, byID bool) (released bool, _ error) {
+	recs, err := s.term.PartHeaders(ctx, mailbox)
+	for _, r := range slices.Backward(recs) {
+		run := s.co.pieceFor(s.Host, r)
+		if run.Role != join.RunRole || run.Event == nil {
+			continue
+		}
+		names := slices.Collect(LinksOfRun(run.Event).All())
+		if len(names) == 0 && byID && run.Keys != "" {
+			names = slices.Collect(run.Keys.All())[:1]
+		}
+		for _, name := range names {
+			if err := s.co.sendEmpty(ctx, s.Host, mailbox, name, fmt.Sprint("released-", WakesOf(run.Event)), signalTTL); err != nil {
+				return false, err
+			}
+		}
+		return len(names) > 0, nil
+	}
+	return false, err
 }
 
 // WaitingParts returns how many parts wait in a group's journal. It scans the entire journal.

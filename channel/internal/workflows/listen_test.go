@@ -13,6 +13,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	. "github.com/sidestep-dev/sidestep/channel/internal/channeltest"
+	"github.com/sidestep-dev/sidestep/channel/join"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
@@ -158,4 +159,25 @@ func TestListen_ADeadLetteredRunReceivesItsEventAfterARedrive(t *testing.T) {
 		w.RedriveAll()
 		w.wantHeard("paid")
 	})
+}
+
+func TestRelease_EndsTheWaitOfAWorkflow(t *testing.T) {
+	for name, wait := range map[string]string{
+		"an answer": WithFields("metadata: {sidestep.dev/answers-within: 1d}", CallOf("flaky")),
+		"an event":  "{listen: {to: {any: [with: {type: x}, with: {type: y}]}}}",
+	} {
+		listeningTest(t, name, "a: "+wait+", b: "+CallOf("end")+", c: "+wait+", d: "+CallOf("end"), func(w *listeningWorld) {
+			w.order("w", "1", "7")
+			want := 0
+			for _, id := range []string{"1", "other", ""} {
+				if id == "1" || id == "" && name == "an answer" {
+					want++
+				}
+				_, err := w.Dispatcher.Joins(EveryStep)[0].End(w.World.T.Context(), channel.WaitChoice{ID: id}, join.Released)
+				if time.Sleep(time.Minute); err != nil || len(w.Called("http://end")) != want {
+					w.World.T.Fatalf("after releasing %q, %d waits have ended, want %d: %v", id, len(w.Called("http://end")), want, err)
+				}
+			}
+		})
+	}
 }

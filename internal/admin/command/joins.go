@@ -144,7 +144,7 @@ func (a *app) noSuchWait(ctx context.Context, f *Fleet, c adminapi.WaitChoice) e
 				". Resume the step, or give each dispatcher's --address in turn")
 		}
 	}
-	return errors.New("no such wait was found; \"" + a.next("joins list") + "\" shows those that there are")
+	return errors.New("no such wait was found; \"" + a.next("joins list") + "\" shows those that there are. A workflow's listen is released only by --id")
 }
 
 // joins lists the chosen joins. It queries all dispatchers, because only a join's leader knows what is waiting in it.

@@ -17,6 +17,8 @@ type LetterProgress struct {
 	Why    error
 	// OrderLost is true if some events belong to ordered channels, and will now arrive after newer events with the same key.
 	OrderLost bool
+	// Resume is the token with which an unfinished replay can be continued: see ReplayChoice.
+	Resume string
 }
 
 type progressReporter struct {

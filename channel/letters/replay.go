@@ -43,6 +43,8 @@ type ReplayChoice struct {
 	Fits func(*event.Event) bool
 	// Limit is the maximum number of events per subscription, oldest first. 0 means no limit.
 	Limit int
+	// Resume, if set, is the last LetterProgress.Resume of an interrupted replay of the same choice. It overrides Since and Until.
+	Resume string
 }
 
 // Delivered summarizes the retained events of one subscription.
@@ -57,6 +59,10 @@ type Delivered struct {
 
 // Delivered sums up the events that a choice selects, for each subscription whose channel has Retain.
 func (st *Store) Delivered(ctx context.Context, c ReplayChoice) ([]Delivered, error) {
+	cursor, err := c.cursor()
+	if err != nil {
+		return nil, err
+	}
 	flows, err := st.retainedFlows(ctx, &c)
 	if err != nil {
 		return nil, err
@@ -68,6 +74,9 @@ func (st *Store) Delivered(ctx context.Context, c ReplayChoice) ([]Delivered, er
 			sums[i].Channel, sums[i].Subscription = s.Channel, s.Subscription
 		}
 		err := st.eachDelivered(ctx, &c, f, func(to *flow.Step, e *event.Event, at time.Time) error {
+			if skip, err := cursor.skips(to, e); skip {
+				return err
+			}
 			sum := &sums[slices.Index(f.chosen, to)]
 			sum.Events, sum.Bytes = sum.Events+1, sum.Bytes+e.Size()
 			if sum.First.IsZero() || at.Before(sum.First) {
@@ -83,7 +92,7 @@ func (st *Store) Delivered(ctx context.Context, c ReplayChoice) ([]Delivered, er
 		}
 		all = append(all, sums...)
 	}
-	return all, ctx.Err()
+	return all, cmp.Or(ctx.Err(), cursor.checkEnd())
 }
 
 // postsAtOnce limits the concurrent requests when replaying to a URL.
@@ -98,14 +107,15 @@ func (st *Store) Replay(ctx context.Context, c ReplayChoice, to *egress.Target, 
 	ctx, stop := st.untilStopped(ctx)
 	defer stop()
 	began := time.Now()
-	if c.Until.IsZero() || c.Until.After(began) {
-		c.Until = began
+	cursor, err := c.cursor()
+	if err != nil {
+		return err
 	}
 	flows, err := st.retainedFlows(ctx, &c)
 	if err != nil {
 		return err
 	}
-	r := replay{store: st, to: to, nonce: rand.Text(), mark: event.Attribute{Name: ReplayAttribute, Value: began.UTC().Format(time.RFC3339)}, pace: paceOf(rate), progress: progressReporter{report: report}}
+	r := replay{store: st, to: to, cursor: cursor, mark: event.Attribute{Name: ReplayAttribute, Value: began.UTC().Format(time.RFC3339)}, pace: paceOf(rate), progress: progressReporter{report: report}}
 	var kept int64
 	for _, f := range flows {
 		n, err := st.countRetained(ctx, f)
@@ -114,7 +124,7 @@ func (st *Store) Replay(ctx context.Context, c ReplayChoice, to *egress.Target, 
 		}
 		kept += n
 	}
-	r.progress.note(func(p *LetterProgress) { p.Of = kept })
+	r.progress.note(func(p *LetterProgress) { p.Of, p.Resume = kept, c.Resume })
 	looked := c.Fits
 	c.Fits = func(e *event.Event) bool {
 		r.progress.note(func(p *LetterProgress) { p.Looked++ })
@@ -125,14 +135,17 @@ func (st *Store) Replay(ctx context.Context, c ReplayChoice, to *egress.Target, 
 			return err
 		}
 	}
-	return context.Cause(ctx)
+	if err = cmp.Or(context.Cause(ctx), cursor.checkEnd()); err == nil {
+		r.progress.note(func(p *LetterProgress) { p.Resume = "" })
+	}
+	return err
 }
 
 type replay struct {
 	store    *Store
 	to       *egress.Target
 	mark     event.Attribute
-	nonce    string // mixed into each run's identity, so that replayed events start new runs
+	cursor   *replayCursor
 	pace     *pace
 	progress progressReporter
 }
@@ -144,11 +157,15 @@ func (r *replay) flow(ctx context.Context, c *ReplayChoice, f *deliveredFlow) er
 		all.SetLimit(postsAtOnce)
 	}
 	err := r.store.eachDelivered(stop, c, f, func(s *flow.Step, e *event.Event, _ time.Time) error {
+		if skip, err := r.cursor.skips(s, e); skip {
+			return err
+		}
+		at := r.cursor.read
 		if !r.pace.wait(stop) {
 			return context.Cause(stop)
 		}
 		all.Go(func() error {
-			return panics.Contain(r.store.Logger, func() error { return r.one(stop, s, e) }, "event", e.ID)
+			return panics.Contain(r.store.Logger, func() error { return r.one(stop, s, e, at) }, "event", e.ID)
 		})
 		return nil
 	})
@@ -159,11 +176,11 @@ func (r *replay) flow(ctx context.Context, c *ReplayChoice, f *deliveredFlow) er
 }
 
 // one replays a single event. It returns an error only if the failure would also affect other events.
-func (r *replay) one(ctx context.Context, s *flow.Step, e *event.Event) error {
-	run := flow.ContextOf(e)
+func (r *replay) one(ctx context.Context, s *flow.Step, e *event.Event, at replayPosition) error {
+	run, nonce := flow.ContextOf(e), fmt.Sprint(r.cursor.nonce)
 	run.Caller, run.Late = flow.Caller{}, flow.LateAnswer{} // clear these: the original delivery already used them to answer
-	run.Run = run.Run.Within(r.nonce)                       // new idempotency keys, so that steps really run again
-	run.Run.Entry = scope.Of(cmp.Or(run.Run.Entry, rand.Text()), r.nonce)
+	run.Run = run.Run.Within(nonce)                         // new idempotency keys, so that steps really run again
+	run.Run.Entry = scope.Of(cmp.Or(run.Run.Entry, rand.Text()), nonce)
 	run.Run.SenderReplay = false
 	e = run.On(e.With(r.mark))
 	var err error
@@ -175,11 +192,13 @@ func (r *replay) one(ctx context.Context, s *flow.Step, e *event.Event) error {
 	switch {
 	case err == nil:
 		r.progress.note(func(p *LetterProgress) {
+			r.cursor.handled(at, p)
 			p.Done++
 			p.OrderLost = p.OrderLost || r.to == nil && s.Channel.Ordered && e.Get("partitionkey") != ""
 		})
 	case errors.Is(err, errRefused), errors.Is(err, event.ErrPayloadGone), errors.Is(err, egress.ErrPayload), errors.Is(err, backend.ErrTooLarge):
 		r.progress.note(func(p *LetterProgress) {
+			r.cursor.handled(at, p)
 			if p.Failed++; p.Why == nil {
 				p.Why = fmt.Errorf("event %s: %w", e.ID, err)
 			}

@@ -162,6 +162,14 @@ func TestReplay_ObeysItsRateAndCanBeStopped(t *testing.T) {
 		if n := len(w.Called("http://s0")) - 1000; n != int(last.Done) {
 			t.Errorf("%d arrived, after %d were sent", n, last.Done)
 		}
+		other := channel.ReplayChoice{Resume: last.Resume, Fits: func(e *event.Event) bool { return e.ID != "5" }}
+		if _, err := w.Dispatcher.Delivered(t.Context(), other); !errors.Is(err, letters.ErrResume) {
+			t.Errorf("resuming with other events: %v", err)
+		}
+		rest := channel.ReplayChoice{Resume: last.Resume, Since: time.Now()} // the token has the original time range
+		if shown, p := w.Delivered(rest), w.Replay(rest, nil, 0); p.Done != 1000-last.Done || shown.Events != p.Done || p.Resume != "" {
+			t.Errorf("resuming after %d events shows %d, and ends with %+v", last.Done, shown.Events, p)
+		}
 		if p := w.Replay(channel.ReplayChoice{Limit: 7, Fits: func(e *event.Event) bool { return strings.HasSuffix(e.ID, "3") }}, nil, 0); p.Done != 7 {
 			t.Errorf("with a limit: %+v", p)
 		}

@@ -1,0 +1,75 @@
+package letters
+
+import (
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"math/rand/v2"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+)
+
+// ErrResume means that ReplayChoice.Resume does not fit the selected events. Nothing was sent.
+var ErrResume = errors.New("cannot resume, as the token or the selected events have changed: leave out --resume, and choose the rest by --since")
+
+// replayPosition is a place among the events of a replay: the number of events before it, and their checksum. Without the
+// checksum, a resumed replay would skip unsent events after older ones have expired.
+type replayPosition struct {
+	events int64
+	sum    uint32
+}
+
+// replayCursor skips the events that an interrupted replay has sent, and tracks how far this replay has come.
+type replayCursor struct {
+	since, until int64  // in Unix microseconds
+	nonce        uint64 // mixed into each run's identity, so that a replay starts new runs, and keeps their keys when it is resumed
+	start, read  replayPosition
+
+	// All events before sent have been handled. ahead has the later events that finished early. progressReporter guards both.
+	sent  replayPosition
+	ahead map[int64]replayPosition
+}
+
+const resumeFormat = "%d.%x.%x.%x.%x"
+
+// cursor returns the cursor at which c begins. It fixes c's time range, which a resumed replay takes from its token.
+func (c *ReplayChoice) cursor() (*replayCursor, error) {
+	if now := time.Now(); c.Until.IsZero() || c.Until.After(now) {
+		c.Until = now
+	}
+	k := &replayCursor{since: max(0, c.Since.UnixMicro()), until: c.Until.UnixMicro(), nonce: rand.Uint64(), ahead: map[int64]replayPosition{}}
+	if c.Resume != "" {
+		if _, err := fmt.Sscanf(c.Resume, resumeFormat, &k.start.events, &k.start.sum, &k.since, &k.until, &k.nonce); err != nil || k.start.events <= 0 {
+			return nil, ErrResume
+		}
+	}
+	k.sent, c.Since, c.Until = k.start, time.UnixMicro(k.since), time.UnixMicro(k.until)
+	return k, nil
+}
+
+// skips advances the cursor by one event, and reports whether that event was sent before the interruption.
+func (k *replayCursor) skips(to *flow.Step, e *event.Event) (bool, error) {
+	k.read = replayPosition{k.read.events + 1, k.read.sum + crc32.ChecksumIEEE(fmt.Appendln(nil, to.UID, e.Source, e.ID))}
+	if k.read.events == k.start.events && k.read != k.start {
+		return true, ErrResume
+	}
+	return k.read.events <= k.start.events, nil
+}
+
+// checkEnd returns an error if the events have ended before the cursor's start.
+func (k *replayCursor) checkEnd() error {
+	if k.read.events < k.start.events {
+		return ErrResume
+	}
+	return nil
+}
+
+// handled notes that the event before the given position needs no further attempt, and updates p.Resume.
+func (k *replayCursor) handled(at replayPosition, p *LetterProgress) {
+	for k.ahead[at.events] = at; k.ahead[k.sent.events+1].events > 0; delete(k.ahead, k.sent.events) {
+		k.sent = k.ahead[k.sent.events+1]
+		p.Resume = fmt.Sprintf(resumeFormat, k.sent.events, k.sent.sum, k.since, k.until, k.nonce)
+	}
+}

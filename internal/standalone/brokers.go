@@ -72,6 +72,8 @@ type brokers struct {
 	// behind mirrors len(state.behind) for the metrics: the number of namespaces that other processes have moved to another backend.
 	behind  atomic.Int64
 	leaving singleflight.Group // deduplicates concurrent calls of leaveTombstone
+	// complained is when run last logged a failed move.
+	complained time.Time
 }
 
 func newBrokers(s *state, embedded backends.Open, kafka backends.Kafka, logger *slog.Logger) *brokers {
@@ -96,7 +98,11 @@ func newBrokers(s *state, embedded backends.Open, kafka backends.Kafka, logger *
 func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 	b.wanted.Store(c)
 	if err := b.openWanted(ctx); err != nil {
-		return err
+		// Stay on the former backends while a new one is away, as a running process does.
+		former := b.state.withFormerBackends(c)
+		if former == nil || !errors.Is(err, backend.ErrUnavailable) || b.activate(ctx, former) != nil {
+			return err
+		}
 	}
 	failed := make(map[string]error)
 	for log, p := range b.state.Places {
@@ -122,6 +128,27 @@ func (b *brokers) open(ctx context.Context, c *manifest.Config) error {
 	}
 	b.formerDown.Store(len(b.absent) > 0)
 	return b.openPayloadServer(ctx, c)
+}
+
+// withFormerBackends returns a copy of c with the backends that were last in use, or nil if c names no new backend.
+func (s *state) withFormerBackends(c *manifest.Config) *manifest.Config {
+	ids, wanted := s.Homes.IDs(), backends.HomesOf(c)
+	if s.Homes.Default == "" || !slices.ContainsFunc(wanted.IDs(), func(id string) bool { return !slices.Contains(ids, id) }) {
+		return nil
+	}
+	former := *c
+	former.Backend, former.Namespaces = s.Brokers[s.Homes.Default].Kind, make(map[string]string)
+	for namespace, id := range s.Homes.Namespaces {
+		former.Namespaces[namespace] = s.Brokers[id].Kind
+	}
+	for _, id := range ids {
+		if spec := s.Brokers[id]; spec.Kind == manifest.BackendKafka {
+			former.Kafka = spec.Kafka
+		} else {
+			former.NATS = spec.NATS
+		}
+	}
+	return &former
 }
 
 var errNoAddress = errors.New("the state file lacks its address")
@@ -170,7 +197,11 @@ func (b *brokers) openWanted(ctx context.Context) (err error) {
 	b.opening.Lock()
 	defer b.opening.Unlock()
 	defer func() { b.unreachable.Store(err != nil) }()
-	c := b.wanted.Load()
+	return b.activate(ctx, b.wanted.Load())
+}
+
+// activate opens the backends of c, and makes c the active configuration. After startup, the caller holds b.opening.
+func (b *brokers) activate(ctx context.Context, c *manifest.Config) error {
 	for _, kind := range c.Backends() {
 		if err := b.pool.Add(ctx, backends.SpecOf(c, kind), c.ClaimCheck.Threshold); err != nil {
 			if key := addressKeys[kind]; key != "" {
@@ -266,7 +297,8 @@ func (b *brokers) grown(t *channel.Table) error {
 
 // describe records in the state how to connect to each backend in use.
 func (b *brokers) describe() {
-	specs := backends.Specs(b.active.Load())
+	active := b.active.Load()
+	specs := backends.Specs(active)
 	for _, p := range b.state.Places {
 		for _, id := range p.All() {
 			if _, known := specs[id]; !known {
@@ -274,7 +306,7 @@ func (b *brokers) describe() {
 			}
 		}
 	}
-	b.state.Brokers = specs
+	b.state.Brokers, b.state.Homes = specs, backends.HomesOf(active)
 }
 
 // run moves logs to their configured backends until ctx ends.
@@ -319,6 +351,7 @@ type move struct {
 	err    error
 
 	namespace string
+	stores    []string // state.ClaimStores
 	// waitsToReturn is set if the move must wait, because other logs of the namespace are still moving off the target backend.
 	waitsToReturn bool
 }
@@ -340,7 +373,10 @@ func (b *brokers) round(ctx context.Context) bool {
 	}
 	_ = g.Wait()
 	if err := b.savePlaces(ctx, moves); err != nil && ctx.Err() == nil {
-		b.logger.Error("moving logs between backends; trying again", "error", err)
+		if time.Since(b.complained) >= time.Minute {
+			b.complained = time.Now()
+			b.logger.Error("moving logs between backends; trying again", "error", err)
+		}
 		return slices.ContainsFunc(moves, func(m *move) bool { return m.err == nil })
 	}
 	return true
@@ -364,7 +400,7 @@ func (b *brokers) moves() []*move {
 			continue
 		}
 		l.Groups = b.state.groupsToCreate(c) // Create the groups with the log, as another process may publish to it at once.
-		m := &move{log: l, to: to, namespace: c.Namespace}
+		m := &move{log: l, to: to, namespace: c.Namespace, stores: b.state.ClaimStores}
 		for _, s := range c.Subscriptions {
 			m.groups = append(m.groups, s.UID)
 			if b.state.isPaused(s) {

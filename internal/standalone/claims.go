@@ -3,6 +3,7 @@ package standalone
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -62,10 +63,14 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 		return nil, err
 	}
 	var natsDir string
-	if p.set.Config.Backend == manifest.BackendEmbedded && p.state.PayloadServer == nil {
+	if p.brokers.active.Load().Backend == manifest.BackendEmbedded && p.state.PayloadServer == nil {
 		natsDir = p.Data
 	}
-	p.claims, err = payloadstores.Open(ctx, p.claimURL(c.Store), payloadstores.Config{
+	url := p.claimURL(c.Store)
+	if err := p.brokers.checkPayloadServer(ctx, url); err != nil {
+		return nil, err
+	}
+	config := payloadstores.Config{
 		Ledger: newClaimLedger(p.state, &p.reconciler.mu), Keys: &p.claimKeys, TTL: c.TTL, Observer: telemetry.NewClaims(p.replica.Registry),
 		Dial: func() (*nats.Conn, error) { return p.brokers.dial(ctx, "sidestep claims") }, Logger: p.Logger, Sync: syncsPayloads(&p.set.Config),
 		Buckets: p.Clients.Buckets, MayBeAway: true, MayLackLedger: onExternalBackend(&p.set.Config), NATSDir: natsDir,
@@ -75,7 +80,13 @@ func (p *process) openClaims(ctx context.Context, undo *closers) (*channel.Claim
 			}
 			return url, nil
 		},
-	})
+	}
+	p.claims, err = payloadstores.Open(ctx, url, config)
+	// Stay on the former store while a new one is away, as a running process does. p.follow tries again.
+	if known := p.state.ClaimStores; err != nil && !errors.Is(err, payloadstores.ErrURL) && p.files != nil && len(known) > 0 && known[0] != url {
+		p.pending = p.set
+		p.claims, err = payloadstores.Open(ctx, known[0], config)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("claim-check: %w", err)
 	}

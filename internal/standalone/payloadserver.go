@@ -59,6 +59,40 @@ func (b *brokers) notePayloadServer(from, to swapbackend.Place) {
 	}
 }
 
+// payloadsOf returns the name of the tombstone that says that a store is not on a backend. No namespace has such a name.
+func payloadsOf(url string) string {
+	id, _ := payloadstores.ID(url) // NeedsNATS has parsed the URL
+	return "payloads of " + id
+}
+
+// markPayloadsElsewhere leaves a tombstone for each store that stays behind when logs move to the given backend. The old
+// server's address is not stored there, as it may contain a password.
+func (b *brokers) markPayloadsElsewhere(ctx context.Context, to string, stores []string, t *tombstones) (err error) {
+	if id := b.pinned.Load(); id == nil || *id == to || !b.isShared(to) || !b.isShared(*id) {
+		return nil
+	}
+	for _, url := range stores {
+		if err == nil && payloadstores.NeedsNATS(url) && !t.has(to, payloadsOf(url)) {
+			err = b.leaveTombstone(ctx, to, payloadsOf(url))
+		}
+	}
+	return err
+}
+
+// checkPayloadServer keeps a new process from creating an empty bucket on the backend, while the others use the former server.
+func (b *brokers) checkPayloadServer(ctx context.Context, url string) error {
+	id := backends.SpecOf(b.active.Load(), manifest.BackendNATS).ID()
+	if !payloadstores.NeedsNATS(url) || len(b.state.ClaimStores) > 0 || b.swap.Member(id) == nil {
+		return nil
+	}
+	elsewhere, err := b.hasLeft(ctx, payloadsOf(url), id)
+	if elsewhere {
+		return errors.New("claim-check.store is still on the server that the logs have left: start with the former backend and then edit it, " +
+			"or name another store in all processes")
+	}
+	return err
+}
+
 // openPayloadServer opens the recorded payload server at startup, and tolerates an outage. It forgets the server if no payload
 // store uses it any more.
 func (b *brokers) openPayloadServer(ctx context.Context, c *manifest.Config) error {

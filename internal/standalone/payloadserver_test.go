@@ -93,3 +93,31 @@ func TestRun_StartsWhileThePayloadServerIsAway(t *testing.T) {
 		})
 	}
 }
+
+func TestRun_AnAddedProcessDoesNotMissThePayloadServer(t *testing.T) {
+	t.Parallel()
+	f, links := newFleet(t), make(chan string, 8)
+	flow := approvalYAML(t, links)(f.step("ship"))
+	onNewServer := func() string {
+		url := startServer(t, server.Options{}).ClientURL()
+		return configDataYAML("  claim-check: 'store: nats://claims'\n  backend: nats\n  nats: 'url: "+url+"'\n") + "---\n" + flow
+	}
+	from, to := onNewServer(), onNewServer()
+	first := f.add(from)
+	first.accept(orders, "1")
+	await.For(t, "the link", func() bool { return len(links) > 0 })
+	link := strings.Split(<-links, first.base)[1]
+	first.editAll(1, to)
+
+	s, withKey := newSite(t), func(c *Config) { c.Key = f.key }
+	s.write("all.yaml", to)
+	if err := s.begin(withKey).end(); err == nil || !strings.Contains(err.Error(), "start with the former backend") {
+		t.Fatalf("the start ended with: %v", err)
+	}
+	s.write("all.yaml", from)
+	added := s.start(withKey)
+	added.editAll(1, to)
+	added.finish()
+	added = s.start(withKey)
+	await.For(t, "the link to work", func() bool { return added.post(link, "approved") == http.StatusAccepted })
+}

@@ -72,6 +72,7 @@ func (p *process) parseSnapshots(ctx context.Context) {
 		case <-ctx.Done():
 		case files := <-p.unparsed:
 			if err := p.parseEdit(files); err != nil {
+				p.broken.Store(true)
 				sendNewest(p.invalid, err)
 			}
 		}
@@ -92,6 +93,7 @@ func (p *process) parseEdit(files *manifest.Snapshot) error {
 	}
 	p.filled = withContent(files)
 	p.noteVersions(set)
+	p.broken.Store(false)
 	sendNewest(p.edited, set)
 	return nil
 }
@@ -118,8 +120,10 @@ func (p *process) noteVersions(set *manifest.Set) {
 
 // follow applies the newest files that were read, until ctx ends. Invalid files change nothing.
 func (p *process) follow(ctx context.Context) {
-	var last *manifest.Set     // the last valid files, until they are applied
 	var again <-chan time.Time // retry timer; nil if no retry is pending
+	if p.pending != nil {
+		again = time.After(0)
+	}
 	pauses := sleep.Backoff{First: minApplyPause, Max: maxApplyPause}
 	for {
 		select {
@@ -129,14 +133,14 @@ func (p *process) follow(ctx context.Context) {
 		case err := <-p.invalid:
 			p.notApplied("the files were changed, but not applied; going on as before", err)
 			continue
-		case last = <-p.edited:
-			p.warnRestart(last)
+		case p.pending = <-p.edited:
+			p.warnRestart(p.pending)
 			pauses.Reset()
 		}
-		if p.applyEdit(ctx, last) {
+		if p.applyEdit(ctx, p.pending) {
 			again = time.After(pauses.Next())
 		} else {
-			last, again = nil, nil
+			p.pending, again = nil, nil
 		}
 	}
 }
@@ -155,7 +159,11 @@ func (p *process) applyEdit(ctx context.Context, set *manifest.Set) (again bool)
 	if storageErr != nil {
 		return p.notApplied("the flows were applied, but the new storage was not applied; going on with the former storage", storageErr)
 	}
-	p.Logger.Info("applied the changed files", "content", set.String())
+	text := "applied the changed files"
+	if p.broken.Load() {
+		text = "applied an earlier edit; the newest files are still refused"
+	}
+	p.Logger.Info(text, "content", set.String())
 	p.reloads.WithLabelValues(reloadApplied).Inc()
 	return false
 }

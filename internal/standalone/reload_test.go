@@ -55,6 +55,9 @@ func TestAnEditIsAppliedOnceItsPayloadStoreCanBeOpened(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.applied(1)
+	if line := r.logs.find("applied the changed files"); line != "" {
+		t.Errorf("the files are broken, and the log says: %s", line)
+	}
 	if _, err := os.Stat(store); err != nil {
 		t.Error(err)
 	}
@@ -85,6 +88,11 @@ func TestAFlowThatIsAppliedWithoutItsNewStorageIsAnnounced(t *testing.T) {
 			if !strings.Contains(r.stdout.String(), "/default/added-kn-sequence-0") {
 				t.Errorf("the new flow's address was not printed:\n%s", r.stdout)
 			}
+			r.finish()
+			r = s.start()
+			r.accept("/"+flowLog, "restarted")
+			s.wantDelivered("one", "restarted")
+			r.awaitLog("the new storage was not applied")
 		})
 	}
 }

@@ -88,6 +88,9 @@ func (b *brokers) step(ctx context.Context, m *move, t *tombstones) (swapbackend
 	if err := t.err(p.All()...); err != nil {
 		return p, err
 	}
+	if err := b.markPayloadsElsewhere(ctx, p.Next, m.stores, t); err != nil {
+		return p, err
+	}
 	left := t.has(p.Home, m.namespace)
 	switch {
 	case len(p.Former) > 0 && left && !t.has(p.Former[0], m.namespace):

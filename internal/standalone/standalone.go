@@ -60,6 +60,8 @@ type process struct {
 	files      *watcher // nil if the files are not watched
 	watchErr   error    // why the files cannot be watched
 
+	pending  *manifest.Set // the last valid files, until all of them are applied
+	broken   atomic.Bool   // the newest files are invalid
 	unparsed chan *manifest.Snapshot
 	edited   chan *manifest.Set // the newest valid files, queued for p.follow
 	invalid  chan error         // the newest parse error, queued for p.follow
@@ -248,12 +250,15 @@ func (p *process) openStores(ctx context.Context, undo *closers) (*channel.Claim
 	if err := p.brokers.open(ctx, &p.set.Config); err != nil {
 		return nil, err
 	}
+	if p.brokers.unreachable.Load() {
+		p.pending = p.set
+	}
 	p.reconciler = &reconciler{
 		backend: p.brokers.swap, brokers: p.brokers, logger: p.Logger, state: p.state, ensuring: p.progress.ensuring,
 		discard: p.DiscardRemoved, discarded: telemetry.NewDiscarded(), tally: newTally(), moves: make(map[string]chan bool),
 	}
 	p.brokers.reconciler = p.reconciler
-	p.Logger.Info("opened the backends", "data", p.Data, "backend", p.set.Config.Backend)
+	p.Logger.Info("opened the backends", "data", p.Data, "backend", p.brokers.active.Load().Backend)
 	claims, err := p.openClaims(ctx, undo)
 	if err == nil {
 		p.brokers.payloads.Store(claims.Room())

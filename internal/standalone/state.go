@@ -58,6 +58,8 @@ type state struct {
 	// those backends.
 	Places  map[string]swapbackend.Place `json:"places,omitempty"`
 	Brokers map[string]backends.Spec     `json:"brokers,omitempty"`
+	// Homes names the last configured backends that could be opened.
+	Homes backends.Homes `json:"homes,omitzero"`
 
 	// StateLog is the log on an external broker that stores a copy of the state, or nil if there is none yet.
 	StateLog *stateLogRef `json:"stateLog,omitempty"`

@@ -101,6 +101,9 @@ func TestAFolderOfSomethingElseIsLeftAlone(t *testing.T) {
 	if err := os.WriteFile(mine, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+	if err := os.WriteFile(filepath.Join(dir, sums), []byte("0  mine.txt\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	if err := renew(dir); err == nil || !strings.Contains(err.Error(), "no release has left there") {
 		t.Errorf("got %v", err)
 	}

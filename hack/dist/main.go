@@ -192,14 +192,17 @@ func (r *release) schemas() error {
 	return nil
 }
 
-// renew recreates dir as an empty directory. To protect unrelated files, it deletes dir only if dir has a release's checksum file.
+// renew recreates dir as an empty directory. To protect unrelated files, it deletes dir only if dir holds a release and nothing else.
 func renew(dir string) error {
 	files, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	if len(files) > 0 {
-		if _, err := os.Stat(filepath.Join(dir, sums)); err != nil {
+	listed, _ := os.ReadFile(filepath.Join(dir, sums)) // without it, no file counts as a release's
+	for _, f := range files {
+		name := f.Name()
+		ours := name == sums || name == "release-notes.md" || strings.HasPrefix(name, "sidestep") && strings.Contains(string(listed), " "+name+"\n")
+		if !ours || !strings.Contains(string(listed), " sidestep-") {
 			return fmt.Errorf("%s has files that no release has left there: remove them, or give another folder", dir)
 		}
 	}

@@ -230,7 +230,7 @@ func (v *validation) object(s *jsonschema.Schema, members map[string]any, seen e
 		}
 		return nil
 	}
-	_ = v.spend((len(s.Dependencies)+len(s.DependentRequired)+len(s.DependentSchemas))/4, 0)
+	_ = v.spend((len(s.Dependencies) + len(s.DependentRequired) + len(s.DependentSchemas)), 0)
 	return cmp.Or(eachEntry(s.Dependencies, depends), eachEntry(s.DependentRequired, depends), eachEntry(s.DependentSchemas, depends))
 }
 
@@ -238,8 +238,11 @@ func (v *validation) object(s *jsonschema.Schema, members map[string]any, seen e
 const maxNamed = 16
 
 func eachEntry[V any](entries map[string]V, check func(string, any) *mismatch) *mismatch {
-	for name, entry := range entries {
-		if wrong := check(name, entry); wrong != nil {
+	if len(entries) == 0 {
+		return nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(entries)) {
+		if wrong := check(name, entries[name]); wrong != nil {
 			return wrong
 		}
 	}
@@ -283,6 +286,7 @@ func (v *validation) members(s *jsonschema.Schema, members map[string]any, seen 
 		if len(schemas) == 0 && s.AdditionalProperties == false && len(surplus) < maxNamed {
 			surplus = append(surplus, clip(name))
 		}
+		slices.SortFunc(schemas, func(a, b *jsonschema.Schema) int { return strings.Compare(b.Location, a.Location) }) // patterns come in map order
 		if len(schemas) > 0 || s.AdditionalProperties != nil {
 			seen.add(i)
 		}

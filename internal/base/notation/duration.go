@@ -32,14 +32,16 @@ func ParseDuration(s string) (time.Duration, error) {
 	for i, days := range []int64{7, 1} {
 		if m[i+1] != "" {
 			n, _ := new(big.Int).SetString(m[i+1], 10)
-			total += time.Duration(n.Int64()*days) * 24 * time.Hour
+			if total += time.Duration(n.Int64()*days) * 24 * time.Hour; total < 0 { // overflow
+				return 0, ErrGoDuration
+			}
 		}
 	}
 	if m[3] == "" && m[1]+m[2] != "" {
 		return total, nil
 	}
 	rest, err := time.ParseDuration(m[3])
-	if err != nil {
+	if err != nil || rest > 0 && total+rest < 0 {
 		return 0, ErrGoDuration
 	}
 	return total + rest, nil

@@ -19,7 +19,7 @@ func TestDurationsAreReadAsPeopleWriteThem(t *testing.T) {
 			t.Errorf("%q: %v, %v; want %v", s, got, err, want)
 		}
 	}
-	for _, s := range []string{"", "30", "soon", "1:30", "PT", "P", "5 minutes", "1h2", "99999999999999999999d"} {
+	for _, s := range []string{"", "30", "soon", "1:30", "PT", "P", "5 minutes", "1h2", "99999999999999999999d", "9999w99999d", "99999d2000000h"} {
 		if got, err := notation.ParseDuration(s); err == nil {
 			t.Errorf("%q is taken for %v", s, got)
 		}

@@ -133,7 +133,10 @@ func (m Move) find(was *task, from, to list) int {
 // keys that identify its calls stay the same.
 func (m mover) position(f *frame, was *task, from, to list) (int, error) {
 	at, path, began := m.find(was, from, to), cmp.Or(was.path, was.name), cmp.Or(f.FormerName, was.name)
-	switch {
+	switch asked := cmp.Or(m.Renames[was.path], m.Renames[was.name]); {
+	case at < 0 && asked != "":
+		return 0, fmt.Errorf("the newest definition has no task %s, at which the run stands, and --task %[1]s=%.120s is rejected: "+
+			"want a task of the same list, with a name that the run's definition does not have there", path, asked)
 	case at < 0:
 		return 0, fmt.Errorf("the newest definition has no task %s, at which the run stands: "+
 			"give a task there that name, or say --task %[1]s=NEW with a name that is new in the same list", path)

@@ -113,7 +113,7 @@ func TestAWaitingRunKeepsWhatItWaitsFor(t *testing.T) {
 		{"its events would be lost", hears("with: {type: x}, with: {type: y}"), hears("with: {type: z}"), "", hearsOne, "", "has some of the events"},
 		{"its link would be lost", "a: " + call, "a: {wait: PT1S}", "", promises, "", "another kind"},
 		{"a key would be used twice", "a: " + call, "b: " + call + ", a: " + other, "a=b", nil, "", "would get its keys"},
-		{"the name is another task's", "a: " + call + ", b: " + other, "b: " + other, "a=b", nil, "", "has no task a"},
+		{"the name is another task's", "a: " + call + ", b: " + other, "b: " + other, "a=b", nil, "", "--task a=b is rejected"},
 	} {
 		now := epoch
 		clock := func() time.Time { return now }

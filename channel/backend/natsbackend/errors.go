@@ -51,6 +51,9 @@ var advice = map[int]string{
 // temporary, so a starting process should wait. It wraps backend.ErrUnavailable.
 var ErrNoLeader = fmt.Errorf("%w", backend.ErrUnavailable)
 
+// errDisconnected replaces the client's "outbound buffer limit exceeded", which it returns during any outage, as it has no buffer.
+var errDisconnected = fmt.Errorf("no connection to NATS: %w", backend.ErrUnavailable)
+
 // errManyRecords means that a log has reached its stream's per-subject message limit.
 var errManyRecords = fmt.Errorf("too many records in one log: %w", backend.ErrFull)
 
@@ -91,6 +94,8 @@ func adminError(what string, err error) error {
 		return fmt.Errorf("%s: %w", what, err)
 	case errors.As(err, &api):
 		return fmt.Errorf("%s: %w", what, apiError(int(api.ErrorCode), api.Description))
+	case errors.Is(err, nats.ErrReconnectBufExceeded):
+		return fmt.Errorf("%s: %w", what, errDisconnected)
 	case errors.Is(err, nats.ErrConnectionClosed):
 		return fmt.Errorf("%s: %w", what, backend.ErrClosed)
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, jetstream.ErrNoStreamResponse):

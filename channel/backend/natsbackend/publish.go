@@ -219,6 +219,9 @@ func (w *pending) recycle() {
 }
 
 func sendError(err error) error {
+	if errors.Is(err, nats.ErrReconnectBufExceeded) {
+		return fmt.Errorf("publish: %w", errDisconnected)
+	}
 	if errors.Is(err, nats.ErrMaxPayload) {
 		return fmt.Errorf("publish: %w", backend.ErrTooLarge)
 	}

@@ -22,6 +22,8 @@ type flowAnswer struct {
 	// ID is the id of the event that was sent.
 	ID     string `json:"id"`
 	Status int    `json:"status"`
+	// Repeat is set if an event with this source and id was accepted before, so that this one starts no run.
+	Repeat bool `json:"repeat,omitempty"`
 	// Location is where the answer can be fetched later, relative to the flow's address.
 	Location   string            `json:"location,omitempty"`
 	Attributes map[string]string `json:"attributes,omitempty"`
@@ -35,6 +37,9 @@ type flowAnswer struct {
 // event was refused, the flow failed, or an expected answer did not arrive in time.
 func (a *app) showAnswer(s *sending, res *http.Response, took time.Duration) error {
 	answer := flowAnswer{ID: s.id, Status: res.StatusCode, Location: res.Header.Get("Location"), Attributes: attributesOf(res.Header)}
+	if answer.Repeat = res.Header.Get("Sidestep-Repeat") != ""; answer.Repeat {
+		a.notes.Printf("%s is a repeat, and starts no new run\n", terminal.Text(s.id))
+	}
 	if res.StatusCode == http.StatusOK {
 		return a.showEvent(&answer, res.Body, took)
 	}

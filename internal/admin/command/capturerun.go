@@ -79,7 +79,11 @@ func (a *app) captureRun(ctx context.Context, run *adminapi.RecordedRun, o *capt
 	s.Printf("%s\n\n", fit(strings.Join(comments, "\n"), s.Width))
 	test := slices.IndexFunc(a.Local, func(l Local) bool { return l.Name == "test" })
 	if test >= 0 && missing == nil && a.Local[test].Run(ctx, a.name(), []string{name}) != exitOK {
-		s.Printf("\n%s\n", fit("The case does not pass: the file differs from the one that ran, or the run depended on headers, exact times or an outage.", s.Width))
+		why := "the file differs from the one that ran, or the run depended on headers, exact times or an outage."
+		if len(doubts) > 0 {
+			why = "see the notes above."
+		}
+		s.Printf("\n%s\n", fit("The case does not pass: "+why, s.Width))
 	}
 	return nil
 }

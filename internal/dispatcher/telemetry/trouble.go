@@ -79,6 +79,7 @@ type failingTarget struct {
 	since     time.Time // when the trouble began
 	last      time.Time // time of the latest failure
 	succeeded bool      // the last attempt succeeded
+	replaced  bool      // that attempt went to another address, as the flow was edited
 
 	waiting map[uint64]time.Time // next retry time, keyed by event hash
 
@@ -180,7 +181,7 @@ func (t *trouble) add(at target, namespace string) *failingTarget {
 
 // passed records a successful attempt.
 func (t *trouble) passed(s *failingTarget, h *channel.Hop) {
-	s.succeeded = true
+	s.succeeded, s.replaced = true, h.Dest != s.dest && h.Leg == channel.ToStep && h.Subscription.Workflow == nil
 	if t.forget(s, t.id(h)) {
 		s.passed++
 	}

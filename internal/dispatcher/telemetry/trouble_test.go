@@ -203,7 +203,7 @@ func TestAStepThatFailsWithItsSinkDownIsTold(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		got := r.log()
 		for _, want := range []string{
-			"step caption of default/pics answers 500; no event waits",
+			"step caption of default/pics answers 500; this process knows of no retry",
 			"dead letter sink caption of default/pics refuses connections; 1 event waits; next try in 29s",
 		} {
 			if !strings.Contains(got, want) {
@@ -300,5 +300,21 @@ func TestTheLogGivesWholeReasons(t *testing.T) {
 			"at=5m1s msg=1 event failed for good, as step frame of default/pics gives no answer within 1 s"+sink,
 			"at=10m1s msg=1 event failed for good, as the step was removed from default/pics"+sink,
 		)
+	})
+}
+
+func TestTrouble_DoesNotCallAReplacedStepWell(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := tell(t)
+		r.attempt(1, channel.ToStep, refusal, time.Second)
+		time.Sleep(2 * time.Second)
+		r.Hop(&channel.Hop{
+			Leg: channel.ToStep, Channel: new(channel.Channel), Subscription: &channel.Subscription{UID: "u"},
+			Event: &event.Event{ID: "1", Source: "/s"}, Dest: "http://next", Result: &fine,
+		})
+		if time.Sleep(2 * time.Second); !strings.Contains(r.log(), "caption of default/pics was changed") {
+			t.Error(r.log())
+		}
 	})
 }

@@ -91,8 +91,12 @@ func (s *failingTarget) old(now time.Time) bool {
 func (t *trouble) logState(s *failingTarget, now time.Time) {
 	switch over := s.over(); {
 	case over && s.logged:
+		state := "is well again"
+		if s.replaced {
+			state = "was changed, moved or removed"
+		}
 		if t.allowLine() {
-			t.logger.Info(fmt.Sprintf("%s is well again after %s: %s", s.what, brief(now.Sub(s.since)), s.outcome()), s.attrs...)
+			t.logger.Info(fmt.Sprintf("%s %s after %s: %s", s.what, state, brief(now.Sub(s.since)), s.outcome()), s.attrs...)
 		}
 		// Postpone logAt, so that a new failure is logged only if it persists.
 		s.pause, s.logAt = 0, now.Add(remembered)
@@ -145,7 +149,7 @@ func (t *trouble) waits(s *failingTarget, now time.Time) string {
 	}
 	n := len(s.waiting)
 	if n == 0 {
-		return "no event waits"
+		return "this process knows of no retry"
 	}
 	at := "now"
 	if wait := first.Sub(now); wait > 0 {
@@ -161,6 +165,9 @@ func (t *trouble) waits(s *failingTarget, now time.Time) string {
 // outcome summarizes what happened to the affected events, for the recovery message.
 func (s *failingTarget) outcome() string {
 	parts := []string{events(s.passed) + " got through"}
+	if s.passed == 0 { // only retries that this process has planned are counted
+		parts[0] = "events get through"
+	}
 	for i, n := range s.final.all {
 		if n > 0 {
 			parts = append(parts, fmt.Sprintf("%d %s", n, outcomes[i].short))

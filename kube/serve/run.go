@@ -233,7 +233,11 @@ func (p *process) serve(ctx context.Context) error {
 		p.failed <- p.watchPods(p.work, p.kube, func() *pods.Watcher { return p.podsWatcher(r, w.Mark) })
 	})
 	p.running.Go(func() {
-		wanted := func() bool { return p.resources.now().Config.Dispatch.Direct }
+		p.router.Scaled = r.Dispatcher.SetScales
+		wanted := func() bool {
+			d := &p.resources.now().Config.Dispatch
+			return d.Direct || !d.NoWake
+		}
 		p.callDirectly(p.work, p.kube, wanted, func(ctx context.Context) error {
 			return p.respectGuards(ctx, p.kube, func(ctx context.Context) error {
 				return p.withAutoscalers(ctx, p.kube, func(ctx context.Context, autoscalers bool) error {

@@ -52,7 +52,7 @@ func (a *app) showAnswer(s *sending, res *http.Response, took time.Duration) err
 	_ = json.Unmarshal(body, &said) // the body may be plain text instead
 	switch {
 	case res.StatusCode == http.StatusNoContent:
-		a.notes.Printf("%s is done after %s, without an answer\n", terminal.Text(s.id), terminal.Brief(took))
+		a.notes.Printf("%s is completed after %s, without an answer\n", terminal.Text(s.id), terminal.Brief(took))
 	case res.StatusCode == http.StatusAccepted && answer.Location != "":
 		err = fmt.Errorf("%s is accepted, and has no answer after %s; where it is:\n  %s", s.id, terminal.Brief(took), why)
 	case res.StatusCode == http.StatusAccepted:
@@ -96,7 +96,7 @@ func (a *app) showEvent(answer *flowAnswer, data io.Reader, took time.Duration) 
 	case len(head) > shownBytes || !utf8.Valid(head):
 		a.notes.Printf("Its data is too long for a terminal, or no text: \"> FILE\" saves it.\n")
 	default:
-		a.screen.Printf("%s\n", lines(strings.TrimRight(strings.ReplaceAll(string(head), "\r\n", "\n"), "\n")))
+		a.screen.Printf("%s\n", terminal.Lines(strings.TrimRight(strings.ReplaceAll(string(head), "\r\n", "\n"), "\n")))
 	}
 	return err
 }

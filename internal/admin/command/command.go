@@ -72,18 +72,9 @@ func Run(ctx context.Context, p Program) int {
 	return exitError
 }
 
-// lines escapes the control characters in s, except for line breaks.
-func lines(s string) string {
-	all := strings.Split(s, "\n")
-	for i := range all {
-		all[i] = terminal.Text(all[i])
-	}
-	return strings.Join(all, "\n")
-}
-
 // fail prints an error.
 func (a *app) fail(text string) {
-	a.notes.Printf("%s\n", fit(a.name()+": "+lines(text), a.notes.Width))
+	a.notes.Printf("%s\n", fit(a.name()+": "+terminal.Lines(text), a.notes.Width))
 }
 
 // fit wraps long lines, preferably after a semicolon and otherwise between words. It leaves indented lines alone, because they

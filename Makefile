@@ -24,7 +24,7 @@ TESTED := hack/bench hack/conformance hack/dist hack/monitoring hack/browser
 CLUSTER := hack/k8s/knative hack/k8s/tools hack/k8s/tools/coredns hack/k8s/certmanager hack/rekt
 
 .DEFAULT_GOAL := help
-.PHONY: help demo run build test check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-limits test-nats test-upgrade test-store e2e test-long lint audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-workflows bench-history bench generate release clean
+.PHONY: help demo run build test check check-plain check-race check-modules simulate test-cluster test-helm test-workflows test-bounds test-limits test-nats test-upgrade test-store e2e test-long lint audit lint-cluster fuzz bench-hop bench-disk bench-tails bench-broker bench-cascade bench-against bench-colocate bench-scale bench-scale-brokers bench-payload bench-failover bench-capacity bench-talk bench-replicas bench-workflows bench-history bench generate release clean
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sort | awk -F ':.*## ' '{printf "  make %-19s %s\n", $$1, $$2}'
@@ -192,6 +192,9 @@ bench-capacity: ## measure what an event costs dispatchers and brokers (about 8 
 
 bench-talk: ## compare ways to run five steps, on hack/cluster with Sidestep and Knative Serving (about 15 minutes); writes hack/bench/RESULTS.md
 	CGO_ENABLED=0 $(GO) -C hack/bench run ./talk -write $(CURDIR)/hack/bench/RESULTS.md $(BENCHFLAGS)
+
+bench-replicas: ## measure whether events wait while a pod is free, on hack/cluster with Sidestep (about 15 minutes)
+	CGO_ENABLED=0 $(GO) -C hack/bench run ./replicas $(BENCHFLAGS)
 
 bench-workflows: ## compare a workflow with the same calls as a Sequence, and let a million runs sleep (about 8 minutes); writes hack/bench/RESULTS.md
 	$(GO) -C hack/bench run ./workflows -rounds $(ROUNDS) -sleepers 1000000 -write $(CURDIR)/hack/bench/RESULTS.md $(BENCHFLAGS)

@@ -1,4 +1,4 @@
-# Which steps share a pod, so that they are called there. Without this file dispatchers read no
+# Which pods each step has, so that it is called at a free one. Without this file dispatchers read no
 # Pods, and call each step by its address.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

@@ -165,6 +165,8 @@ type Step struct {
 	Attempt int    `json:"attempt,omitempty"`
 	Status  int    `json:"status,omitempty"`
 	Error   *Error `json:"error,omitempty"`
+	// Pod is the pod that got the call, if Sidestep chose it.
+	Pod string `json:"pod,omitempty"`
 	// ColdStart is the part of Took that the call waited for a pod to start.
 	ColdStart time.Duration `json:"coldStartNs,omitempty"`
 	// Pause is the delay until the next automatic retry, if there is one.

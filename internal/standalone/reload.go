@@ -210,6 +210,7 @@ func (p *process) reload(ctx context.Context, set *manifest.Set) error {
 		return err
 	}
 	p.useHistory(&set.Config)
+	p.resolver.Set(set.Servers())
 	var table *channel.Table
 	err := p.reconciler.apply(ctx, set.Config.Dispatch.DrainOnDelete,
 		func(uid func(kind, namespace, name string) string) (_ *channel.Table, err error) {

@@ -24,6 +24,7 @@ import (
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/payloadstores"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/replica"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/schedule"
+	"github.com/sidestep-dev/sidestep/internal/dispatcher/servers"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/settings"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/signing"
 	"github.com/sidestep-dev/sidestep/internal/dispatcher/telemetry"
@@ -38,6 +39,7 @@ const shutdownGrace = 5 * time.Second
 type process struct {
 	Config
 	replica    *replica.Replica
+	resolver   *servers.Resolver
 	set        *manifest.Set
 	state      *state
 	brokers    *brokers
@@ -338,10 +340,13 @@ func (p *process) openEngine(payloads *channel.Claims) error {
 	if err != nil {
 		return err
 	}
+	view := servers.NewView(p.replica.Logger)
+	p.resolver = servers.NewResolver(view)
 	err = p.replica.Open(replica.Engine{
 		Backend: p.brokers.swap, Key: keys[0].Bytes,
 		Claims: payloads, Links: p.claims.Room().Handler(),
 		SlipKey:    p.slipKey,
+		Servers:    view,
 		Secrets:    secretsIn(p.Secrets),
 		RunHistory: p.history.Source,
 		Settings:   settings.Of(&p.set.Config),
@@ -377,7 +382,7 @@ func (p *process) useKeys(keys []signing.Key) error {
 func (p *process) life() replica.Life {
 	life := replica.Life{
 		Run: []func(context.Context){
-			p.reconciler.run, p.brokers.run, p.history.Run,
+			p.reconciler.run, p.brokers.run, p.history.Run, p.resolver.Run,
 			func(ctx context.Context) { p.brokers.pool.Watch(ctx, func() {}) },
 			func(ctx context.Context) { p.scheduler.Run(ctx, p.replica.Dispatcher) },
 			func(ctx context.Context) { p.claims.Run(ctx, p.reconciler.oldest) },

@@ -19,6 +19,7 @@ const (
 	BodyDiscarded Kind = "BodyDiscarded"
 	StepsNeverRun Kind = "StepsNeverRun"
 	ChoiceLost    Kind = "ChoiceLost"
+	PerPodIgnored Kind = "PerPodIgnored"
 	// AnnotationUnreadable occurs only on a cluster. In files it is an error.
 	AnnotationUnreadable Kind = "AnnotationUnreadable"
 )
@@ -34,13 +35,15 @@ const (
 const choiceAttribute = "answer"
 
 // InTable returns the kinds of trap that the configuration alone reveals, which are those that Has can detect.
-func InTable() []Kind { return []Kind{NoRetries, StepsNeverRun, ChoiceLost} }
+func InTable() []Kind { return []Kind{NoRetries, StepsNeverRun, ChoiceLost, PerPodIgnored} }
 
 // Has reports whether the configuration of s has a trap of kind k.
 func Has(s *flow.Step, k Kind) bool {
 	switch k {
 	case NoRetries:
 		return s.RetryOmitted
+	case PerPodIgnored:
+		return s.Subscriber != nil && s.Subscriber.PerPodIgnored
 	case StepsNeverRun:
 		next, handsOver := s.HandsOver()
 		return handsOver && next != nil
@@ -61,6 +64,8 @@ func Text(s *flow.Step, k Kind) string {
 	switch k {
 	case NoRetries:
 		return NoRetriesText(s.StepName())
+	case PerPodIgnored:
+		return PerPodIgnoredText
 	case StepsNeverRun:
 		return StepsNeverRunText(s.Successor().StepName(), s.ReplyChannel.Answers())
 	case ChoiceLost:
@@ -71,6 +76,9 @@ func Text(s *flow.Step, k Kind) string {
 	return fmt.Sprintf("%s has answered with a body that is no CloudEvent, so the body is thrown away and the flow ends there: "+
 		"add the headers ce-specversion, ce-id, ce-source and ce-type to pass it on, or answer 204 to end the flow", s.StepName())
 }
+
+// PerPodIgnoredText describes PerPodIgnored.
+const PerPodIgnoredText = "sidestep.dev/max-in-flight-per-pod has no effect on a Knative Service, as Serving has to see the demand: set containerConcurrency"
 
 // NoRetriesText returns the message for NoRetries.
 func NoRetriesText(step string) string {

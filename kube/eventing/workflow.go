@@ -185,7 +185,7 @@ func (w *workflow) followChannel(c *v1alpha1.SidestepChannel) {
 	for _, t := range []apis.ConditionType{v1alpha1.ConditionAddressable, v1alpha1.ConditionEventPoliciesReady} {
 		follow(w.Conditions(), t, c.Conditions().GetCondition(t))
 	}
-	followWarnings(w.Conditions(), c.Conditions(), v1alpha1.ConditionRunsOnce, v1alpha1.ConditionRestored, v1alpha1.ConditionWithinQuota)
+	followWarnings(w.Conditions(), c.Conditions(), v1alpha1.ConditionLimitsKept, v1alpha1.ConditionRunsOnce, v1alpha1.ConditionRestored, v1alpha1.ConditionWithinQuota)
 	w.Status.AddressStatus = *c.Status.AddressStatus.DeepCopy()
 	w.Status.AppliedEventPoliciesStatus = *c.Status.AppliedEventPoliciesStatus.DeepCopy()
 }

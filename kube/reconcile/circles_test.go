@@ -50,3 +50,16 @@ func TestTheConditionOfACircleGoesWhenItHasEnded(t *testing.T) {
 		t.Error("the channel is reconciled though nothing has changed")
 	}
 }
+
+func TestLimitsKept_IsFalseWhileADispatcherSaysSo(t *testing.T) {
+	d := NewDispatchers(fake.NewClientBuilder().Build(), "sys", nil, "1", slog.New(slog.DiscardHandler))
+	d.notKept = map[string][]string{"ns/c": {"not kept"}}
+	w := &work{Reconciler: &Reconciler{Dispatchers: d}, c: new(v1alpha1.SidestepChannel)}
+	w.c.Namespace, w.c.Name = "ns", "c"
+	for _, want := range []bool{true, false} {
+		w.limitsKept()
+		if d.pollCircles(t.Context()); w.c.Conditions().GetCondition(v1alpha1.ConditionLimitsKept).IsFalse() != want || len(d.changed) != 1 {
+			t.Errorf("%d reconciliations, conditions %+v", len(d.changed), w.c.Status.Conditions)
+		}
+	}
+}

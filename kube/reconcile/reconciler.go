@@ -206,6 +206,7 @@ func (w *work) keep(ctx context.Context) error {
 	w.configured()
 	w.quota()
 	w.circle()
+	w.limitsKept()
 	w.runsOnce()
 	var err error
 	if !w.backendIsDown() {

@@ -90,7 +90,7 @@ func (p *process) watchPods(ctx context.Context, api kubernetes.Interface, watch
 		if may {
 			return watcher().Run(ctx)
 		}
-		p.Logger.Warn("steps that share a pod are called by their addresses, as this dispatcher may not read Pods: "+
+		p.Logger.Warn("steps are called by their addresses, as this dispatcher may not read Pods: "+
 			"set dispatcher.readPods in the Helm chart, or apply config/200-roles-pods.yaml from Sidestep's repository", "answer", reason(err))
 	}
 	without, stop := context.WithCancel(ctx)

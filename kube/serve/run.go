@@ -226,6 +226,8 @@ func (p *process) serve(ctx context.Context) error {
 	w := p.watcher
 	schedules := schedule.New(p.Logger)
 	w.Applier, w.Status = followed{scheduled{r.Dispatcher, schedules}, p.router}, status
+	limits := &perPodLimits{Applier: w.Applier, replica: r}
+	w.Applier, status.LimitsNotKept = limits, limits.notKept
 	w.Trust, w.Places, w.Leads = r.Forget, p.resources.pool.Swap, leads.Of
 	p.router.TellStandIns(func(namespace string) bool { return p.colocation.found.Load().ServingInMesh(namespace) }, p.standInsChanged)
 	p.running.Go(func() { p.failed <- w.Run(p.work) })

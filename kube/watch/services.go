@@ -83,6 +83,9 @@ func (w *Watcher) setService(key string, object any) (news bool) {
 		if now, err = readAnnotations(s.Annotations); err != nil {
 			w.Logger.Warn("an annotation cannot be used", "service", key, "error", err)
 		}
+		if s.Labels["serving.knative.dev/route"] != "" {
+			now.OfKnativeService()
+		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -182,6 +185,9 @@ func (all *services) stepOf(namespace string, object *v1alpha1.Step) (tables.Ste
 	a, err := readAnnotations(object.Annotations)
 	if in, name := sequence.ServiceAt(parseURL(object.URL).Hostname()); in != namespace || name != object.Ref.Name {
 		a.LimitKey = Key(namespace, object.Ref.Name) // key the limit by the object's name, as the URL's host does not identify the object
+	}
+	if strings.HasPrefix(object.Ref.APIVersion, "serving.knative.dev/") {
+		a.OfKnativeService()
 	}
 	a.IDPerLink = a.AnswersWithin > 0 && object.Ref.Kind == "JobSink"
 	return all.withShadow(all.step(namespace, object.Ref.Name, a), object.URL), err

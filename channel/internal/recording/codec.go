@@ -104,6 +104,7 @@ func (c *coder) entry(e *history.Entry) {
 	}
 	for i := range e.Steps {
 		number(c, &e.Steps[i].ColdStart)
+		c.texts(&e.Steps[i].Pod)
 	}
 	if !c.atEnd() {
 		c.times(&e.Labelled)
@@ -120,6 +121,7 @@ func (c *coder) tapedStep(s *history.Step) {
 	}
 	if !c.atEnd() {
 		number(c, &s.ColdStart)
+		c.texts(&s.Pod)
 	}
 }
 

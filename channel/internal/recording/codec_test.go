@@ -78,7 +78,7 @@ func TestADamagedRecordGivesNoPartOfAnEntry(t *testing.T) {
 
 func TestDecode_ReadsTheEntriesOfOlderReleases(t *testing.T) {
 	want := []history.Entry{{ID: "1", Steps: []history.Step{{Task: "a"}}}}
-	for _, newer := range []int{2, 4} { // the bytes of Step.ColdStart and Entry.Labelled, and of Step.Caller and Entry.Files before them
+	for _, newer := range []int{3, 5} { // the bytes of Step.ColdStart, Step.Pod and Entry.Labelled, and of Step.Caller and Entry.Files before them
 		var c coder
 		c.put(entryTag, func() {
 			c.entry(&want[0])

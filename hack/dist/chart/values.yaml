@@ -28,7 +28,7 @@ controller:
 dispatcher:
   minReplicas: 2
   maxReplicas: 10               # the controller chooses the number: docs/capacity.md
-  readPods: true                # to call steps that share a pod there, not by their addresses
+  readPods: true                # to choose among a step's pods, and to use sidecars
   readIngresses: true           # to call Knative Services without their ingress' gateway
   readAutoscalers: false        # to call them without an activator, too
   resources: {}

@@ -154,7 +154,7 @@ func TestView_ChoosesAsTheSettingsSay(t *testing.T) {
 }
 
 func TestView_LeavesOutAPodThatFailsQuicklyUnlessAllDo(t *testing.T) {
-	for status, most := range map[int]int{500: 5, 503: 22} {
+	for status, most := range map[int]int{500: 5, 503: 25} { // 503: nine while the pause doubles, and then one a second
 		inWorld(t, 0, "abc", func(w *world) {
 			w.add(w.status, "a", status)
 			w.start(100, 100*time.Millisecond)

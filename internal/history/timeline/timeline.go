@@ -65,6 +65,9 @@ func (d *Drawer) Draw(j *Journey) string {
 		r := d.rowOf(&j.Hops[i], j.Hops[i+1:])
 		r.at = j.Hops[i].Start.Sub(begin)
 		d.row(&b, t.Total, r)
+		if h := &j.Hops[i]; h.Pod != "" && (h.Travel != adminapi.InPod || i == 0 || j.Hops[i-1].Pod != h.Pod) {
+			fmt.Fprintf(&b, "  %*s    %s\n", d.layout().clock, "", d.Dim("in pod "+terminal.Text(h.Pod)))
+		}
 		if h := &j.Hops[i]; j.Recorded && h.Status == 0 && h.Failed() && !h.Abandoned && (i == 0 || j.Hops[i-1].Why != h.Why) {
 			fmt.Fprintf(&b, "  %*s    %s\n", d.layout().clock, "", d.Dim(terminal.Text(h.Why))) // there is no HTTP status, so print the reason
 		}

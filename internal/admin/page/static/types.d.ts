@@ -32,6 +32,7 @@ interface Step {
   deadLetters: number
   paused: boolean
   circle?: string
+  servers?: { target?: string, byUrl?: string, warning?: string, pods?: { name: string, calls: number, rate: number, leftOut?: string }[] }[]
   standIn?: string
   problem?: string
 }

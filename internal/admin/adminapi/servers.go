@@ -1,0 +1,52 @@
+package adminapi
+
+import (
+	"cmp"
+	"slices"
+)
+
+// Servers describes the pods behind a step, or behind one target of a workflow, as the queried process sees them.
+type Servers struct {
+	Target string `json:"target,omitempty"`
+	Pods   []Pod  `json:"pods,omitempty"`
+	// ByURL is why the URL is called instead of a pod. Warning says that a limit for each pod is not kept, and why.
+	ByURL   string `json:"byUrl,omitempty"`
+	Warning string `json:"warning,omitempty"`
+}
+
+// Pod is one of the Servers. Calls are those under way, and Rate is the recent calls per second; both cover all steps of the pod.
+type Pod struct {
+	Name  string  `json:"name"`
+	Calls int     `json:"calls"`
+	Rate  float64 `json:"rate"`
+	// LeftOut is why the pod gets no calls for now.
+	LeftOut string `json:"leftOut,omitempty"`
+}
+
+// AddServers adds to all what another process says about the same step.
+func AddServers(all, more []Servers) []Servers {
+	for _, other := range more {
+		i := slices.IndexFunc(all, func(own Servers) bool { return own.Target == other.Target })
+		if i < 0 {
+			all = append(all, other)
+			continue
+		}
+		own := &all[i]
+		own.ByURL, own.Warning = cmp.Or(own.ByURL, other.ByURL), cmp.Or(own.Warning, other.Warning)
+		for _, p := range other.Pods {
+			own.Add(p)
+		}
+	}
+	return all
+}
+
+// Add lists a pod, or adds to its figures if it is listed already.
+func (s *Servers) Add(p Pod) {
+	i := slices.IndexFunc(s.Pods, func(own Pod) bool { return own.Name == p.Name })
+	if i < 0 {
+		s.Pods = append(s.Pods, p)
+		return
+	}
+	own := &s.Pods[i]
+	own.Calls, own.Rate, own.LeftOut = own.Calls+p.Calls, own.Rate+p.Rate, cmp.Or(own.LeftOut, p.LeftOut)
+}

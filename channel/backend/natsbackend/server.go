@@ -297,8 +297,14 @@ func (l *logger) Fatalf(format string, v ...any) {
 	l.log.Error(text)
 }
 
+// Warnf logs a warning, unless it only says that an index is rebuilt, as after any crash.
+func (l *logger) Warnf(format string, v ...any) {
+	if text := fmt.Sprintf(format, v...); !strings.Contains(text, "state is outdated; attempting to recover") {
+		l.log.Warn(text)
+	}
+}
+
 func (l *logger) Noticef(format string, v ...any) { l.log.Debug(fmt.Sprintf(format, v...)) }
-func (l *logger) Warnf(format string, v ...any)   { l.log.Warn(fmt.Sprintf(format, v...)) }
 func (l *logger) Errorf(format string, v ...any)  { l.log.Error(fmt.Sprintf(format, v...)) }
 func (l *logger) Debugf(string, ...any)           {}
 func (l *logger) Tracef(string, ...any)           {}

@@ -44,6 +44,8 @@ type Replay struct {
 	Since, Until time.Time
 	// To is a URL that receives the events instead of the flow's steps. If it is empty, the events go through the flow.
 	To string
+	// Resume, if set, is the last Progress.Resume of the same replay, which then continues from there.
+	Resume string
 }
 
 // Replayer resends delivered events. An *Error that it returns sets the response status.
@@ -59,6 +61,9 @@ func (r *Replay) query(q url.Values) {
 		if !at.IsZero() {
 			q.Set(name, at.Format(time.RFC3339Nano))
 		}
+	}
+	if r.Resume != "" {
+		q.Set("resume", r.Resume)
 	}
 	if r.To != "" {
 		q.Set("to", r.To)
@@ -77,6 +82,7 @@ func parseReplay(q url.Values) (r Replay, err error) {
 	if !r.Since.IsZero() && !r.Until.IsZero() && r.Until.Before(r.Since) {
 		return r, bad("until is before since: nothing was delivered between them")
 	}
+	r.Resume = q.Get("resume")
 	if r.To = q.Get("to"); r.To != "" {
 		at, err := url.Parse(r.To)
 		if err != nil || at.Host == "" || at.Scheme != "http" && at.Scheme != "https" {
@@ -108,7 +114,7 @@ func ReplayHandler(of Replayer, guard Guard) http.Handler {
 			lines(w, all)
 		}
 		return err
-	}, "since", "until"))
+	}, "since", "until", "resume"))
 	mux.HandleFunc("POST "+ReplayPath, h.act(func(w http.ResponseWriter, req *http.Request, c Choice) error {
 		q := req.URL.Query()
 		r, err := parseReplay(q)
@@ -121,7 +127,7 @@ func ReplayHandler(of Replayer, guard Guard) http.Handler {
 		}
 		follow(w, req, func(ctx context.Context, report func(Progress)) error { return of.Replay(ctx, c, r, rate, report) })
 		return nil
-	}, "since", "until", "to", "rate"))
+	}, "since", "until", "resume", "to", "rate"))
 	return mux
 }
 

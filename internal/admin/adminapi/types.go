@@ -80,6 +80,8 @@ type Step struct {
 	Arrived int64 `json:"arrived,omitempty"`
 	// DeadLetters counts the dead letters that are stored because the step has no dead letter sink.
 	DeadLetters int64 `json:"deadLetters"`
+	// DeadOfRemoved counts those DeadLetters that belong to a removed step, and are only stored at this one.
+	DeadOfRemoved int64 `json:"deadOfRemoved,omitempty"`
 	// Paused is set while events are stored but not delivered.
 	Paused bool `json:"paused"`
 	// Limit is the step's limit on events, or nil if it has none.
@@ -186,6 +188,8 @@ type Progress struct {
 	Why    string `json:"why,omitempty"`
 	// OrderLost is set if events of a PerKey channel were resent. They arrive after newer events with the same key.
 	OrderLost bool `json:"orderLost,omitempty"`
+	// Resume is the value for Replay.Resume that continues an unfinished replay.
+	Resume string `json:"resume,omitempty"`
 	// Over marks the final progress update. Error says why the action stopped early, and what to do. Ending is set if it stopped
 	// because the process is shutting down; another process can then continue.
 	Over   bool   `json:"over,omitempty"`

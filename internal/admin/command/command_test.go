@@ -437,3 +437,16 @@ func TestCommandsToTypeAreQuotedForShells(t *testing.T) {
 		}
 	}
 }
+
+func TestSend_SaysThatAnEventIsARepeat(t *testing.T) {
+	t.Parallel()
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Sidestep-Repeat", "true")
+		json.NewEncoder(w).Encode(adminapi.Step{Channel: "shop/orders", Subscription: "shop/s"})
+	}))
+	defer s.Close()
+	f := &Fleet{Dispatchers: []Dispatcher{{Client: &adminapi.Client{URL: s.URL}}}}
+	if _, notes, _ := run(t, "kubectl-sidestep", f, "send", "orders", "--id", "7"); !strings.Contains(notes, "7 is a repeat") {
+		t.Error(notes)
+	}
+}

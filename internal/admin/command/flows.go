@@ -129,6 +129,10 @@ func (a *app) printFlows(f *Fleet, all []flowStep) {
 		if onlyHandsOut(&step.Step) && step.Problem == shared {
 			continue
 		}
+		if n := step.DeadOfRemoved; n > 0 {
+			step.DeadLetters -= n
+			s.Printf("%s\n", a.flowRow(&flowStep{Step: adminapi.Step{Name: "(removed steps)", DeadLetters: n}}, name))
+		}
 		s.Printf("%s\n", strings.TrimRight(a.flowRow(step, name), " "))
 		if step.Paused {
 			resume := a.next("resume " + words(f.short(flowName(&step.Step)), stepName(&step.Step)))

@@ -78,6 +78,7 @@ func (a *app) replayCommand() *cobra.Command {
 	f.IntVar(&r.choice.Limit, "limit", 0, "how many at most, the oldest first")
 	f.StringVar(&r.step, "step", "", "begin with this `step`, with what came to it from the store")
 	f.StringVar(&r.to.To, "to", "", "`URL` that gets the events, and no step does")
+	f.StringVar(&r.to.Resume, "resume", "", "continue the interrupted replay that printed this `token`")
 	f.StringVar(&r.rate, "rate", r.rate, "how many a second at most, or unlimited")
 	f.BoolVar(&r.dry, "dry-run", false, "only show what would be sent")
 	f.BoolVarP(&r.yes, "yes", "y", false, "do not ask")
@@ -183,7 +184,7 @@ func (a *app) sendDelivered(ctx context.Context, f *Fleet, r *replaying, rate fl
 	})
 	b.End()
 	if errors.Is(err, adminapi.ErrBroken) {
-		err = errors.New("the dispatcher ended before all were sent; the same command begins anew")
+		err = errors.New("the dispatcher ended before all were sent")
 	}
 	if a.asJSON() {
 		return cmp.Or(printJSON(a, last), err, notDone(last, "sent again"))
@@ -196,6 +197,9 @@ func (a *app) sendDelivered(ctx context.Context, f *Fleet, r *replaying, rate fl
 	a.screen.Printf("%s sent again\n", plural(last.Done, "event", "events"))
 	if last.Failed > 0 {
 		a.screen.Printf("%d could not be sent: %s\n", last.Failed, terminal.Text(last.Why))
+	}
+	if last.Resume != "" {
+		a.screen.Printf("To send the rest, repeat the command with\n  --resume %s\n", words(last.Resume))
 	}
 	if last.OrderLost {
 		a.screen.Printf("Their channels keep the order of each key: these came after later ones of their key.\n")

@@ -3,6 +3,7 @@ package command
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 )
@@ -27,5 +28,17 @@ func TestAFlowThatKeepsNothingIsToldHowToKeep(t *testing.T) {
 	_, notes, status = run(t, "kubectl-sidestep", cluster, "replay", "hub")
 	if status != exitError || !strings.Contains(notes, "what Brokers deliver is not kept") {
 		t.Errorf("of a Broker: %d, %s", status, notes)
+	}
+}
+
+func TestReplay_SaysHowToResume(t *testing.T) {
+	t.Parallel()
+	d := served(t, "", map[string][]any{
+		adminapi.DeliveredPath: {adminapi.Delivered{Events: 2, First: new(time.Now()), Last: new(time.Now())}},
+		adminapi.FlowsPath:     {adminapi.Step{Channel: "shop/photos", Subscription: "shop/s"}},
+		adminapi.ReplayPath:    {adminapi.Progress{Done: 1, Resume: "here"}},
+	})
+	if out, notes, _ := run(t, "kubectl-sidestep", &Fleet{Dispatchers: []Dispatcher{d}}, "replay", "photos"); !strings.Contains(out, "--resume here") {
+		t.Error(out, notes)
 	}
 }

@@ -88,8 +88,9 @@ func (o *operator) DeadLetters(ctx context.Context, c adminapi.Choice, data bool
 const lettersRecounted = 2000
 
 // countMovedLetters corrects the dead letter counts in statuses. After a flow's steps change, a step's dead letters may be stored
-// under another step's subscription, so it reads them and counts each for its own step. It is best effort.
-func (o *operator) countMovedLetters(ctx context.Context, statuses []channel.Status) {
+// under another step's subscription, so it reads them and counts each for its own step. It is best effort. It
+// returns how many letters of removed steps each subscription stores.
+func (o *operator) countMovedLetters(ctx context.Context, statuses []channel.Status) map[string]int64 {
 	v := o.Dispatcher.Hold()
 	byName, edited, remaining := make(map[string]*channel.Status), make(map[string]bool), int64(lettersRecounted)
 	for i := range statuses {
@@ -103,13 +104,15 @@ func (o *operator) countMovedLetters(ctx context.Context, statuses []channel.Sta
 		}
 	}
 	if v.Release(); len(edited) == 0 {
-		return
+		return nil
 	}
+	ofRemoved := make(map[string]int64)
 	_, _ = o.Dispatcher.Letters(ctx, channel.LetterChoice{
 		Of:     func(_ string, s *channel.Subscription) bool { return edited[s.UID] },
 		Stored: true,
 		Fits: func(l *channel.Letter) bool {
 			if l.For == nil {
+				ofRemoved[l.Subscription]++
 				return false
 			}
 			if from, to := byName[l.Subscription], byName[l.For.FullName()]; from != nil && to != nil && from.Kept.Records > 0 {
@@ -119,6 +122,7 @@ func (o *operator) countMovedLetters(ctx context.Context, statuses []channel.Sta
 			return false // count the dead letter without collecting it
 		},
 	})
+	return ofRemoved
 }
 
 // stepNames looks up the display names of steps.
@@ -201,7 +205,7 @@ func (o *operator) Drop(ctx context.Context, c adminapi.Choice, tell func(admina
 
 func progressOf(tell func(adminapi.Progress)) func(channel.LetterProgress) {
 	return func(p channel.LetterProgress) {
-		out := adminapi.Progress{Of: p.Of, Looked: p.Looked, Done: p.Done, Failed: p.Failed, OrderLost: p.OrderLost}
+		out := adminapi.Progress{Of: p.Of, Looked: p.Looked, Done: p.Done, Failed: p.Failed, OrderLost: p.OrderLost, Resume: p.Resume}
 		if p.Why != nil {
 			out.Why = p.Why.Error()
 		}

@@ -160,6 +160,16 @@ func TestWhyTellsOfAnAnswerThatWaitsForAResume(t *testing.T) {
 	o.says("why o1", "sidestep resume")
 }
 
+func TestFlows_ShowsTheDeadLetterOfARemovedStepApart(t *testing.T) {
+	t.Parallel()
+	o := newEditedOrder(t)
+	o.apply("check ship bill", false)
+	o.post()
+	o.says("why o1", "dead letter at ship")
+	o.apply("check bill", false)
+	o.says("flows", "(removed steps)")
+}
+
 func TestAStepKeepsItsDeadLettersWhenAnEditMovesIt(t *testing.T) {
 	t.Parallel()
 	o := newEditedOrder(t)

@@ -54,7 +54,7 @@ func (o *operator) Flows(ctx context.Context, c adminapi.Choice) ([]adminapi.Ste
 		}
 		return wanted && !c.NamesOnly
 	})
-	o.countMovedLetters(ctx, statuses)
+	ofRemoved := o.countMovedLetters(ctx, statuses)
 	o.uncountCancelled(ctx, statuses)
 	statuses = append(statuses, names...)
 	steps := make([]adminapi.Step, 0, len(statuses))
@@ -63,6 +63,7 @@ func (o *operator) Flows(ctx context.Context, c adminapi.Choice) ([]adminapi.Ste
 		if b, is := o.engine.Backend.(locator); is {
 			step.Backend, step.MovesTo = b.Location(step.Channel)
 		}
+		step.DeadOfRemoved = min(step.DeadLetters, ofRemoved[step.Subscription])
 		step.History = o.Dispatcher.HasHistory(statuses[i].Channel)
 		if s := statuses[i].Subscription; s != nil {
 			edits := o.Dispatcher.Edits(s.UID)

@@ -12,6 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/egress"
 	"github.com/sidestep-dev/sidestep/channel/event"
+	"github.com/sidestep-dev/sidestep/channel/letters"
 	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
@@ -22,7 +23,7 @@ func replayChoice(c *adminapi.Choice, r *adminapi.Replay) (channel.ReplayChoice,
 		return channel.ReplayChoice{}, &adminapi.Error{Status: http.StatusBadRequest, Text: "reason is for dead letters: these events were delivered"}
 	}
 	whole := c.Channel+c.Subscription == ""
-	out := channel.ReplayChoice{Entered: whole, Since: r.Since, Until: r.Until, Limit: c.Limit, Of: func(log string, s *channel.Subscription) bool {
+	out := channel.ReplayChoice{Entered: whole, Since: r.Since, Until: r.Until, Limit: c.Limit, Resume: r.Resume, Of: func(log string, s *channel.Subscription) bool {
 		namespace, name, _ := strings.Cut(log, "/")
 		ch := &channel.Channel{Namespace: namespace, Name: name}
 		return chosen(c, ch, s) && (!whole || begins(ch, s))
@@ -50,7 +51,9 @@ func (o *operator) Delivered(ctx context.Context, c adminapi.Choice, r adminapi.
 		return nil, err
 	}
 	all, err := o.Dispatcher.Delivered(ctx, choice)
-	if err != nil {
+	if errors.Is(err, letters.ErrResume) {
+		return nil, &adminapi.Error{Status: http.StatusBadRequest, Text: err.Error()}
+	} else if err != nil {
 		return nil, err
 	}
 	out := make([]adminapi.Delivered, len(all))
@@ -91,5 +94,5 @@ func (o *operator) Replay(ctx context.Context, c adminapi.Choice, r adminapi.Rep
 	case errors.Is(err, channel.ErrStopped):
 		return adminapi.ErrBroken
 	}
-	return fmt.Errorf("%w; the events are still kept: the same command begins anew", err)
+	return fmt.Errorf("%w; the events are still kept", err)
 }

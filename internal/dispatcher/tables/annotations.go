@@ -14,8 +14,9 @@ import (
 
 // Annotations are the parsed annotations of a step's Service. The zero value means that none are set.
 type Annotations struct {
-	// Reference, NoKey, MaxInFlight and Rate are copied to egress.Target.
+	// Reference, HTTPLink, NoKey, MaxInFlight and Rate are copied to egress.Target.
 	Reference   bool
+	HTTPLink    bool
 	NoKey       bool
 	MaxInFlight int
 	Rate        float64
@@ -69,7 +70,7 @@ func (a *Annotations) Apply(t *egress.Target) {
 		t.PerKey, t.LimitKey = egress.KeyLimit{By: a.LimitBy, MaxInFlight: a.MaxInFlight, Rate: a.Rate}, a.LimitKey
 	}
 	t.MaxInFlightPerPod, t.PerPodIgnored = a.PerPod, a.PerPodIgnored
-	t.Reference, t.IDPerLink, t.NoKey, t.Wake = a.Reference, a.IDPerLink, a.NoKey, a.Wake
+	t.Reference, t.HTTPLink, t.IDPerLink, t.NoKey, t.Wake = a.Reference, a.HTTPLink, a.IDPerLink, a.NoKey, a.Wake
 	switch {
 	case a.ReadEarly == "false":
 		t.Early = egress.EarlyNever
@@ -95,6 +96,7 @@ type Annotation struct {
 func (a *Annotations) Fields() map[string]Annotation {
 	return map[string]Annotation{
 		"sidestep.dev/payload":               field(&a.Reference, Choice("reference", "value"), "value"),
+		"sidestep.dev/link":                  field(&a.HTTPLink, Choice("http", "file"), "http"),
 		"sidestep.dev/max-in-flight":         field(&a.MaxInFlight, sequence.ParsePlaces, "1"),
 		"sidestep.dev/max-in-flight-per-pod": field(&a.PerPod, sequence.ParsePlaces, "1"),
 		"sidestep.dev/rate":                  field(&a.Rate, sequence.ParseRate, "1/s"),

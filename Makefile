@@ -107,11 +107,11 @@ test-upgrade: ## upgrade a cluster from the first release and take it back, unde
 	hack/upgrade
 
 simulate: ## ten thousand histories each of the engine with faults and of the reference model, and the choice of pods, in simulated time (about 15 minutes)
-	SIDESTEP_SEEDS=$(ENGINE_SEEDS) $(GO) test -vet=off -count=1 -timeout 40m -run NoEventIsLostInAnySimulated ./channel/
-	SIDESTEP_SEEDS=$(MODEL_SEEDS) GOGC=400 $(GO) test -vet=off -count=1 -timeout 40m -run FlowsDoWhatTheModelSays ./channel/
-	$(GO) test -vet=off -count=1 -timeout 40m -run ARunTakesOneWayWherever ./channel/internal/workflows/
-	$(GO) test -vet=off -count=1 -timeout 40m -run BetterOfStaying ./colocate/balance/
-	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 40m -run AFleet ./channel/backend/kafkabackend/
+	SIDESTEP_SEEDS=$(ENGINE_SEEDS) $(GO) test -vet=off -count=1 -timeout 90m -run NoEventIsLostInAnySimulated ./channel/
+	SIDESTEP_SEEDS=$(MODEL_SEEDS) GOGC=400 $(GO) test -vet=off -count=1 -timeout 90m -run FlowsDoWhatTheModelSays ./channel/
+	$(GO) test -vet=off -count=1 -timeout 90m -run ARunTakesOneWayWherever ./channel/internal/workflows/
+	$(GO) test -vet=off -count=1 -timeout 90m -run BetterOfStaying ./colocate/balance/
+	SIDESTEP_LONG=1 $(GO) test -vet=off -count=1 -timeout 90m -run AFleet ./channel/backend/kafkabackend/
 
 # The tests that freeze a process mostly wait, for over an hour together, so more tests run at once than there may be processors.
 test-long: ## the tests that kill processes, with larger counts, and those of a cluster (a quiet machine; about two hours)

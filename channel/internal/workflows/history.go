@@ -12,6 +12,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/channel/internal/waits"
 	"github.com/sidestep-dev/sidestep/internal/history"
+	"github.com/sidestep-dev/sidestep/internal/trap"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
@@ -20,12 +21,15 @@ import (
 
 // recordOpening records the definition of a freshly loaded run. For a new run it also records the input: the given data or file.
 func (w *activation) recordOpening(e *event.Event, data []byte, file *workflow.File) {
-	if w.page == nil || w.run == nil {
+	if w.run == nil {
+		return
+	}
+	if w.run.Lost = w.recordLoss; w.page == nil { // a loss is logged even without history
 		return
 	}
 	w.recordDefinition()
 	w.run.Caught, w.run.Labelled = w.recordCatch, w.recordLabel
-	if w.run.Took, w.run.Lost = w.recordSignal, w.recordLoss; e.Type == flow.StoredRunType {
+	if w.run.Took = w.recordSignal; e.Type == flow.StoredRunType {
 		return
 	}
 	if file != nil {
@@ -182,9 +186,13 @@ func (w *activation) recordRecovery(step workflow.Step) {
 	}
 }
 
-// recordLoss records an expression error that made a competing branch lose. Failed calls are recorded by recordCall.
+// recordLoss logs and records an expression error that made a competing branch lose. Failed calls are recorded by recordCall.
 func (w *activation) recordLoss(task string, fault *workflow.Error) {
-	if fault.OfExpression() {
+	if !fault.OfExpression() {
+		return
+	}
+	w.rt.Logger.LogTrap(w.step, task, trap.BranchLost, trap.BranchLostText(task), w.At().Event)
+	if w.page != nil {
 		w.page.Add("", history.Step{Kind: history.Failed, Task: task, At: w.now(), Error: w.page.ErrorOf(&egress.Result{Err: fault})})
 	}
 }

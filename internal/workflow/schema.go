@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
 	"regexp"
 	"slices"
@@ -95,15 +96,24 @@ func lastCause(err error) string {
 	var invalid *jsonschema.SchemaValidationError
 	var cause *jsonschema.ValidationError
 	if errors.As(err, &invalid) && errors.As(invalid.Err, &cause) {
-		for len(cause.Causes) > 0 {
-			cause = cause.Causes[len(cause.Causes)-1]
-		}
+		cause = lastLeaf(cause)
 		if format, is := cause.ErrorKind.(*kind.Format); is {
 			format.Got = clip(fmt.Sprint(format.Got))
 		}
 		err = cause
 	}
 	return shorten(err.Error())
+}
+
+// lastLeaf returns the cause whose location sorts last, because the library lists causes in the order of a map.
+func lastLeaf(e *jsonschema.ValidationError) *jsonschema.ValidationError {
+	last := e
+	for i, cause := range e.Causes {
+		if leaf := lastLeaf(cause); i == 0 || slices.Compare(leaf.InstanceLocation, last.InstanceLocation) >= 0 {
+			last = leaf
+		}
+	}
+	return last
 }
 
 // maxSchemaParts limits the number of values in a schema that could be subschemas. The jsonschema library checks each of them,
@@ -199,14 +209,15 @@ func (r *referenceCheck) walk(data any, depth int) {
 	for _, item := range items(data) {
 		r.walk(item, depth+1)
 	}
-	for keyword, argument := range object(data) {
+	for _, keyword := range slices.Sorted(maps.Keys(object(data))) {
+		argument := object(data)[keyword]
 		switch text, isText := argument.(string); {
 		case r.err != nil:
 			return
 		case keyword == "$defs" || keyword == "definitions" || keyword == "enum" || isText && keyword == "pattern":
 		case keyword == "properties":
-			for _, property := range object(argument) {
-				r.walk(property, depth+1)
+			for _, name := range slices.Sorted(maps.Keys(object(argument))) {
+				r.walk(object(argument)[name], depth+1)
 			}
 		case isText && keyword == "$ref" && strings.HasPrefix(text+"/", "#/"):
 			r.visited += len(text) / 1024

@@ -181,3 +181,24 @@ func TestEachKeywordIsCharged(t *testing.T) {
 		}
 	}
 }
+
+func TestSchema_AlwaysReportsTheSameOfSeveralErrors(t *testing.T) {
+	t.Parallel()
+	for _, schema := range []string{
+		"dependentRequired: {a: [x], b: [y]}", "patternProperties: {a: {type: string}, ^a: {type: array}}",
+		"properties: {a: {$ref: x}, b: {$ref: y}}", "properties: {a: {minimum: x}, b: {minimum: y}}", "minimum: x, maximum: y",
+	} {
+		seen := map[string]bool{}
+		for range 30 {
+			p, err := Parse([]byte(header + "input: {schema: {document: {" + schema + "}}}\ndo: [a: {set: {}}]"))
+			if err == nil {
+				r, _ := p.Start("id", Message{ContentType: "application/json", Data: []byte(`{"a": 1, "b": 1}`)})
+				err = r.Advance(func() time.Time { return epoch }).Fault
+			}
+			seen[err.Error()] = true
+		}
+		if len(seen) != 1 {
+			t.Errorf("%s: got %v", schema, seen)
+		}
+	}
+}

@@ -20,11 +20,13 @@ func (p *Program) findCatchTraps() {
 		return
 	}
 	c := catchTraps{program: p, trial: trialOf(p), exposed: map[*task]*task{}}
+	p.IfUnrepeatable = map[string]Place{}
 	c.exposedCall(p.root)
 	origins := originsOfFields(p)
 	for _, t := range p.tasks {
 		if try, is := t.body.(tryTask); is {
 			c.checkMistakes(t, try)
+			c.checkRepeats(t, try)
 			c.checkFields(t, try, origins)
 		}
 	}
@@ -98,6 +100,40 @@ func (c *catchTraps) exposedCall(t *task) *task {
 	}
 	c.exposed[t] = exposed
 	return exposed
+}
+
+// checkRepeats warns about a catch that retries an unrepeatable call after a failure in which the server may have acted.
+func (c *catchTraps) checkRepeats(t *task, try tryTask) {
+	retries := func(fault *Error) bool { return c.takes(t, try, fault) && c.meets(t, try, try.retry.condition, fault) }
+	unclear := []*Error{(&Outcome{Status: 500}).fault(), (&Outcome{Status: 503}).fault(), timeoutError("no answer")}
+	if try.retry == nil || try.retry.retries == 0 || !slices.ContainsFunc(unclear, retries) {
+		return
+	}
+	const trap = "its retry would make the call of the task %.40s again, which is not repeatable and may have succeeded: move that task out of the try"
+	seen := map[*task]bool{}
+	var find func(tasks list, once bool) bool
+	find = func(tasks list, once bool) bool {
+		return slices.ContainsFunc(tasks, func(inner *task) bool {
+			once := once || inner.unrepeatable
+			if was, known := seen[inner]; known && (was || !once) { // a function may be called from many places
+				return false
+			}
+			seen[inner] = once
+			switch b := inner.body.(type) {
+			case tryTask:
+				return find(slices.Concat(b.tasks, b.handlers), once)
+			case effectBody:
+				if once {
+					c.warn(try, trap, inner.name)
+				} else if call, is := b.task.(eventTask); is {
+					c.program.IfUnrepeatable[call.target] = Place{try.place.Line, try.place.Field, fmt.Sprintf(trap, inner.name)}
+				}
+				return once
+			}
+			return find(tasksWithin(inner, nil), once)
+		})
+	}
+	find(try.tasks, slices.ContainsFunc(c.program.tasks, func(outer *task) bool { return outer.unrepeatable && (outer == t || t.isWithin(outer.pointer)) }))
 }
 
 // checkMistakes warns about a catch that treats a jq error like a server's 400 response.

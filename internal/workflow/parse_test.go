@@ -19,7 +19,7 @@ var mistakes = []struct{ text, want string }{
 	{"do:\n- a: {set: $secrets.a}", `$secrets is only for the authentication, headers and query of a call`},
 	{"do:\n- a: {swich: []}", `line 3: do[0].a.swich: unknown field; did you mean "switch"?`},
 	{"do:\n- a:\n  set: '1'", `line 3: do[0]: want one name, with its fields indented beneath it`},
-	{"do:\n- a: {wait: 30s}", `line 3: do[0].a.wait: want a duration such as PT30S or {seconds: 30}, got "30s"`},
+	{"do:\n- a: {wait: soon}", `line 3: do[0].a.wait: want a duration such as PT30S or {seconds: 30}, got "soon"`},
 	{"do:\n- a: {wait: PT1S, wait: PT2S}", `is given twice`},
 	{"do:\n- a: {listen: {to: {}}}", `line 3: do[0].a.listen.to: want one of one, any and all`},
 	{"do:\n- a: {listen: {to: {any: [], until: 'true'}}}", `line 3: do[0].a.listen.to.until: is not supported: put the listen into a for, or lead back to it with then`},

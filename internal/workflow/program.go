@@ -40,6 +40,10 @@ type Program struct {
 	CatchTraps []Place
 	// EnvTraps locates durations and URLs that are invalid once their $env value is filled in. Each Name holds the reason.
 	EnvTraps []Place
+	// Slips locates other values that are valid but probably mistakes. Each Name holds the reason and a fix.
+	Slips []Place
+	// IfUnrepeatable holds, by target, a trap like those of CatchTraps that applies if the target's calls must not be repeated.
+	IfUnrepeatable map[string]Place
 
 	root       *task
 	tasks      []*task // all tasks, in source order

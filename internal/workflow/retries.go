@@ -49,6 +49,7 @@ func (n node) pause() *time.Duration {
 		return nil
 	}
 	text, _ := scalarText(n.data)
+	n.slip(notation.MonthWarning(text))
 	d, err := notation.ParseISODuration(text)
 	if err != nil || d > MaxLife {
 		n.problem("want a duration such as PT0.5S or PT10M, of 366 days at most")

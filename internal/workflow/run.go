@@ -33,6 +33,8 @@ type Run struct {
 	FileStore FileStore
 	// UnrepeatableTargets names the targets whose calls must not be repeated. It overrides the metadata of the calling tasks.
 	UnrepeatableTargets []string
+	// Headers is the HeadersAttribute of the run's event. Save leaves it out, so it must be set again after Restore.
+	Headers string
 
 	program *Program
 	state   state
@@ -77,7 +79,7 @@ func (ended) Error() string { return "ended" }
 
 // Start creates a run. id must be unique, because the IDs of the run's events are derived from it. The error is an *Error.
 func (p *Program) Start(id string, input Message) (*Run, error) {
-	r := &Run{program: p, state: state{ID: id, Context: &value{data: map[string]any{}}}}
+	r := &Run{Headers: input.Attributes[HeadersAttribute], program: p, state: state{ID: id, Context: &value{data: map[string]any{}}}}
 	if p.root.keeps {
 		_ = r.addFile(&input, "") // cannot fail: the only error is for too many files, and this is the first
 	}

@@ -38,6 +38,8 @@ func (c *compiler) span(n node) *span {
 	if _, fixed := t.(literal); !fixed || len(c.problems) > known {
 		return &span{computed: t}
 	}
+	text, _ := n.data.(string)
+	n.slip(notation.MonthWarning(text))
 	d, err := durationOf(n.data)
 	if err != nil {
 		n.problem("%v", err)
@@ -72,7 +74,7 @@ func signedDuration(data any) (time.Duration, error) {
 		if negativeISO.MatchString(v) {
 			text, sign = strings.ReplaceAll(v, "-", ""), -1
 		}
-		d, err := notation.ParseISODuration(text)
+		d, err := notation.ParseDuration(text)
 		if err != nil {
 			return 0, fmt.Errorf("%w, got %.40q", errDuration, v)
 		}

@@ -183,6 +183,7 @@ func (c *compiler) call(n node) body {
 
 func (c *compiler) metadata(t *task, n node) {
 	for key, entry := range n.get("metadata").members() {
+		entry.slip(notation.PrefixWarning(key))
 		switch {
 		case key == repeatableKey:
 			text, _ := scalarText(entry.data)
@@ -206,6 +207,7 @@ func (c *compiler) metadata(t *task, n node) {
 			t.limit = c.limit(entry)
 		case key == answersKey:
 			text, _ := scalarText(entry.data)
+			entry.slip(notation.MonthWarning(text))
 			var err error
 			if t.answersWithin, err = notation.ParseDuration(text); err != nil || t.answersWithin < time.Second || t.answersWithin > MaxLife {
 				entry.problem("want a time from 1s to 366d, such as 2h or 3d")

@@ -458,6 +458,7 @@ func goDuration(v value, minimum time.Duration) time.Duration {
 		v.problem("%v, got %s", notation.ErrGoDuration, v.kind())
 		return minimum
 	}
+	v.slip(notation.MonthWarning(v.node.Value))
 	d, err := ParseDuration(v.node.Value)
 	switch {
 	case err != nil && strings.Trim(v.node.Value, "0123456789.") == "":

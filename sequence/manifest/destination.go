@@ -6,6 +6,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 	"github.com/sidestep-dev/sidestep/sequence"
 )
 
@@ -176,6 +177,7 @@ func isoDuration(v value) *time.Duration {
 	if !isString(v.node) {
 		return nil
 	}
+	v.slip(notation.MonthWarning(s))
 	d, err := sequence.ParseDuration(s)
 	if err != nil {
 		hint := ""

@@ -270,6 +270,7 @@ func (d *document) decodeMeta(root value, rule nameRule) {
 		field.object(metadataFields(m, rule))
 	})
 	d.warnOfMisplacedAnnotations()
+	d.warnOfSlipsInAnnotations()
 	if m.name == "" {
 		m.nameAt.problem("is required")
 		return

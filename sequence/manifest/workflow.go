@@ -11,6 +11,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel"
 	"github.com/sidestep-dev/sidestep/channel/filter"
 	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 	"github.com/sidestep-dev/sidestep/internal/webhook"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 	"github.com/sidestep-dev/sidestep/sequence"
@@ -111,9 +112,16 @@ func (d *document) decodeWorkflow(root value) {
 	for _, comparison := range p.ErrorComparisons {
 		d.pass(d.placeIn(root, comparison), "%s", workflow.OtherErrorDomain)
 	}
-	for _, trap := range slices.Concat(p.CatchTraps, p.EnvTraps) {
+	for _, trap := range slices.Concat(p.CatchTraps, p.EnvTraps, p.Slips) {
 		d.pass(d.placeIn(root, trap), "%s", trap.Name)
 	}
+	d.load.checks = append(d.load.checks, func(ix *index) {
+		for _, name := range slices.Sorted(maps.Keys(p.IfUnrepeatable)) {
+			if trap, to := p.IfUnrepeatable[name], w.targets[name]; to != nil && ix.step(to.Ref, w.Namespace).Unrepeatable {
+				d.placeIn(origin, trap).slip(trap.Name)
+			}
+		}
+	})
 	if on := p.Schedule.On; on != nil {
 		d.triggerOf(w, d.placeIn(root, *on))
 	}
@@ -198,6 +206,7 @@ func (d *document) workflowMetadata(metadata value, w *workflowFile) {
 		},
 	}
 	metadata.eachFieldQuietly(func(key string, v value) {
+		v.slip(notation.PrefixWarning(key))
 		if read := known[key]; read != nil {
 			read(v)
 		} else if strings.HasPrefix(key, annotationPrefix) {

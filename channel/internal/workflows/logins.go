@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/sidestep-dev/sidestep/channel/egress"
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
 	"github.com/sidestep-dev/sidestep/internal/trap"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
@@ -84,7 +85,7 @@ func (c *call) secret(ctx context.Context, name string) (map[string]string, erro
 	}
 	trimmed := make(map[string]string, len(keys))
 	for key, value := range keys {
-		trimmed[key] = strings.TrimRight(value, "\r\n") // editors and echo add a trailing newline
+		trimmed[key] = notation.Secret(value)
 	}
 	return trimmed, nil
 }

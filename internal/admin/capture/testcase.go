@@ -99,6 +99,7 @@ func (b *caseBuilder) readEntries() {
 	if b.Input = b.content(input, "the input"); input.Attributes["type"] != workflow.InputType {
 		b.Attributes = attributesOf(input)
 	}
+	_ = json.Unmarshal([]byte(input.Attributes[workflow.HeadersAttribute]), &b.Headers) // only a webhook's run has them
 	switch status := b.run.Status; {
 	case status == history.Completed:
 		b.Expect.Output = b.content(output, "the output")

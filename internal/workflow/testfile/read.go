@@ -23,6 +23,7 @@ const maxBytes = 32 << 20
 
 // Read parses one document of a test file, by the same YAML rules as a workflow. The error is of type workflow.Problems.
 func Read(document *yaml.Node) (*File, error) {
+	keepZeros(document)
 	data, lines, err := workflow.DataOf(document, maxBytes)
 	if err != nil {
 		return nil, err
@@ -33,6 +34,16 @@ func Read(document *yaml.Node) (*File, error) {
 		return nil, r.problems
 	}
 	return f, nil
+}
+
+// keepZeros makes a text of each number with a leading zero. Otherwise a case that expects the postal code 01234 would pass for 1234.
+func keepZeros(n *yaml.Node) {
+	if n.Kind == yaml.ScalarNode && n.Style == 0 && len(n.Value) > 1 && n.Value[0] == '0' && strings.Trim(n.Value, "0123456789") == "" {
+		n.Tag = "!!str"
+	}
+	for _, inner := range n.Content {
+		keepZeros(inner)
+	}
 }
 
 // reader fills in a File according to its JSON tags. Unlike encoding/json, it reports the line of each mistake.

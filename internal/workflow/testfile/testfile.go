@@ -35,6 +35,7 @@ type Case struct {
 	Start      time.Time         `json:"start,omitzero"`
 	Input      json.RawMessage   `json:"input,omitzero"`
 	Attributes map[string]string `json:"attributes,omitempty"`
+	Headers    map[string]string `json:"headers,omitempty"`
 	Given
 	Events    []Event   `json:"events,omitzero"`
 	StopAfter *Duration `json:"stopAfter,omitzero"`

@@ -121,6 +121,9 @@ func (w *world) play(ctx context.Context) {
 // input returns the event that starts the run. If the workflow takes a file as input, a string is used as the file's content.
 func (w *world) input(id string) workflow.Message {
 	m := message(id, workflow.InputType, w.Attributes, w.Input)
+	if w.Headers != nil {
+		m.Attributes[workflow.HeadersAttribute] = string(testfile.JSON(lowerKeys(w.Headers)))
+	}
 	if w.suite.tested.channel.KeepsInput && len(w.Input) > 0 {
 		file := response(testfile.Answer{Body: w.Input})
 		m.Data, m.ContentType = file.Data, cmp.Or(w.Attributes["datacontenttype"], file.ContentType)

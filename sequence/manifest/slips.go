@@ -1,0 +1,26 @@
+package manifest
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/sidestep-dev/sidestep/internal/base/notation"
+)
+
+// slip records a warning about v, unless the warning is "".
+func (v value) slip(warning string) {
+	if warning != "" {
+		v.doc.pass(v, "%s", warning)
+	}
+}
+
+// warnOfSlipsInAnnotations warns of misspelt prefixes, and of durations in months.
+func (d *document) warnOfSlipsInAnnotations() {
+	for _, key := range slices.Sorted(maps.Keys(d.meta.annotationAt)) {
+		at := d.meta.annotationAt[key]
+		if at.slip(notation.PrefixWarning(key)); strings.HasPrefix(key, annotationPrefix) {
+			at.slip(notation.MonthWarning(d.meta.annotations[key]))
+		}
+	}
+}

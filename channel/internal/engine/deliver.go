@@ -70,6 +70,7 @@ func (t *task) callURL(s *flow.Step) Outcome {
 		defer t.sender.endVisit()
 	}
 	if s.Can(flow.RunInPod) && t.sender.relay.early == nil {
+		defer t.sender.endOffer()
 		if res := t.runInPod(s); res.Outcome != NotRun {
 			return t.backFromPod(s, &res)
 		}
@@ -229,6 +230,7 @@ type sender struct {
 
 	replies budget.Replies
 	relay   relay
+	offered *earlyAttempt // holds the open span of an offer that no pod took; usually nil
 	local   payload.Local
 	permit  Permit    // permission for the current attempt under the step's per-key limit; usually nil
 	visit   Visit     // the current attempt, if its flow has a step that can sleep
@@ -262,8 +264,8 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 	}
 	h := snd.hops.call(s, leg, dest, e)
 	var span Span
-	if early := snd.relay.early; early != nil {
-		h.Event, span = early.traced(e), early.span
+	if early := cmp.Or(snd.relay.early, snd.offered); early != nil {
+		h.Event, span, snd.offered = early.traced(e), early.span, nil
 	} else {
 		span = eng.BeginHop(h)
 	}

@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"time"
@@ -166,6 +167,9 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 	defer t.hops.ends()
 	res := eng.Pods.Run(t.r.work, &run)
 	t.chain.Started = t.chain.Started.Add(res.Moved)
+	if span != nil && (res.Outcome == NotRun || res.Outcome == PodSpilled && len(res.Took) == 0) {
+		t.sender.offered = &earlyAttempt{hop: *h, span: span}
+	}
 	if res.Outcome == NotRun {
 		return PodResult{}
 	}
@@ -182,6 +186,16 @@ func (t *task) runInPod(s *flow.Step) PodResult {
 		return PodResult{}
 	}
 	return res
+}
+
+var errNoPod = errors.New("no pod took the event")
+
+// endOffer ends the span of an offer that no pod took, unless a direct call has taken the span over.
+func (snd *sender) endOffer() {
+	if o := snd.offered; o != nil {
+		snd.offered, o.hop.Took, o.hop.Result = nil, time.Since(o.hop.Start), &egress.Result{Err: errNoPod}
+		o.span.End(&o.hop)
+	}
 }
 
 // wantsAnswer reports whether a caller or an outer flow wants the last step's answer to e.

@@ -343,3 +343,32 @@ func TestPods_AFailedReplyDeadLettersTheStepsInput(t *testing.T) {
 		}
 	})
 }
+
+// spanCounter counts the spans of calls to steps.
+type spanCounter struct{ begun, ended int }
+
+func (c *spanCounter) Begin(h *channel.Hop) (*event.Event, channel.Span) {
+	if h.Subscription == nil {
+		return h.Event, nil
+	}
+	c.begun++
+	return h.Event, c
+}
+func (c *spanCounter) Then(*channel.Hop) channel.Span { return c }
+func (c *spanCounter) End(*channel.Hop)               { c.ended++ }
+
+func TestPods_ACallThatNoPodTakesHasOneSpan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var spans spanCounter
+		pods := new(Pods)
+		w := NewWorld(t, func(c *channel.Config) { c.Pods, c.Tracer = pods, &spans })
+		defer w.Stop()
+		pods.World = w
+		w.Step("http://s0", Accept)
+		w.Apply(Sequence(1, channel.Colocated, nil)...)
+		w.Publish("c0", NewEvent("1"))
+		if synctest.Wait(); spans != (spanCounter{1, 1}) {
+			t.Errorf("spans: %+v", spans)
+		}
+	})
+}

@@ -31,6 +31,23 @@ func (r *Run) SetAttempts(e *Effect, a Attempts) {
 	}
 }
 
+// tapedAttempts is the operand of opAttempts. A refresh has no opcode of its own, so that older releases can replay the tape.
+type tapedAttempts struct {
+	Attempts
+	Refresh bool `json:"refresh,omitempty"`
+}
+
+// Refresh makes the next Advance compute e again if e contains a time that is over a second old, and reports whether it will. e
+// must not be in flight. A call that a server may have seen stays as it is, because it keeps its idempotency key.
+func (r *Run) Refresh(e *Effect) bool {
+	f := e.frame
+	f.stale = f.Dated != 0 && r.now.Sub(f.Dated.time()) > time.Second && f.Attempts == nil && !f.Unsure
+	if f.stale && r.tapeEffect(opAttempts, e) {
+		r.tape.json(tapedAttempts{Refresh: true})
+	}
+	return f.stale
+}
+
 // AdoptAttempts migrates a run from stored format 4, which kept one retry count for the whole run. It copies the given count to
 // every pending effect. It does nothing if some effect already has its own retry state.
 func (r *Run) AdoptAttempts(a Attempts) {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// Effect is I/O that the caller must perform for a run: sending either a Request or an Event. Its fields are immutable, so any
-// goroutine may read them.
+// Effect is I/O that the caller must perform for a run: sending either a Request or an Event. Once it has started, its fields are
+// immutable, so any goroutine may read them.
 type Effect struct {
 	// Key identifies the effect within its run and stays the same if the run is repeated. Each retry by a try task gets a new key.
 	Key string
@@ -97,11 +97,12 @@ func (b effectBody) resume(at *activation) (*value, error) {
 		return f.Result, nil
 	case f.Promise != nil:
 		return at.awaitAnswer(b.task)
-	case f.Arguments == nil:
+	case f.Arguments == nil, f.stale:
 		var err error
 		if f.LimitKey, err = at.limitKey(); err != nil {
 			return nil, err
 		}
+		at.meter.usedNow = false
 		arguments, err := b.task.arguments(at)
 		if err != nil {
 			return nil, err
@@ -109,9 +110,11 @@ func (b effectBody) resume(at *activation) (*value, error) {
 		if f.Arguments, err = at.keep(arguments, "the call"); err != nil {
 			return nil, err
 		}
-		at.detach(f.Arguments)
+		if at.detach(f.Arguments); at.meter.usedNow {
+			f.Dated = momentOf(at.now)
+		}
 	}
-	if f.effect == nil {
+	if f.effect == nil || f.stale {
 		e := &Effect{
 			Key: at.scope.key, Task: at.scope.task, Once: at.scope.once, Retries: at.scope.retries, OnceWins: at.scope.onceWins,
 			Limit: at.task.limit, LimitKey: f.LimitKey, Keeps: at.task.keeps, files: at.filesOf(f.Arguments.data, deepestReference),
@@ -129,6 +132,10 @@ func (b effectBody) resume(at *activation) (*value, error) {
 		}
 		if e.File != nil && at.FileStore != nil && at.FileStore.StoresEvents(e.Target) {
 			at.file(e.File.ID).Shared = true
+		}
+		if f.stale = false; f.effect != nil { // the caller knows the effect by its pointer
+			*f.effect = *e
+			e = f.effect
 		}
 		f.effect, f.Unsure = e, f.Unsure || momentOf(at.now) < at.state.UnsureUntil
 	}

@@ -287,6 +287,7 @@ func (at *activation) lookUp(name string) any {
 	case meterVariable:
 		return &at.meter
 	case nowVariable:
+		at.meter.usedNow = true
 		return float64(at.now.UnixMilli()) / 1000
 	case envVariable:
 		return at.program.Env

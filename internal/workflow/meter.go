@@ -54,6 +54,8 @@ type meter struct {
 	passed   bool // whether the run holds the Gate
 
 	work
+
+	usedNow bool // an expression has used the time: see frame.Dated
 }
 
 // work is the state of the expression or schema validation that is currently running.

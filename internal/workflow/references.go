@@ -275,6 +275,7 @@ func (m *meter) signedURL(reference, life any) any {
 	case r.FileStore == nil:
 		return "https://sidestep.invalid/claims/" + f.SHA256
 	}
+	r.meter.usedNow = true
 	url, until, err := r.FileStore.SignedURL(f, r.now.UTC(), valid)
 	if err != nil {
 		return err

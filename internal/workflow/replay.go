@@ -51,9 +51,11 @@ func (p *Replayer) Replay(data []byte) error {
 				e.frame.effect, e.frame.Promise = nil, promised
 			}
 		case opAttempts:
-			e, a := p.effect(), Attempts{}
-			if p.json(&a); !p.broken {
-				r.SetAttempts(e, a)
+			e, a := p.effect(), tapedAttempts{}
+			if p.json(&a); !p.broken && a.Refresh {
+				e.frame.stale = true
+			} else if !p.broken {
+				r.SetAttempts(e, a.Attempts)
 			}
 		case opNote:
 			p.Noted(byte(p.number()), p.text())

@@ -529,3 +529,46 @@ func TestLimitByKey_TreatsEqualNumbersAsOneKey(t *testing.T) {
 		}
 	})
 }
+
+func TestLimitByKey_ARaisedRateHoldsAtOnceAfterARestart(t *testing.T) {
+	eachLimitedKind(t, func(t *testing.T, w *limitWorld, kind limitedKind) {
+		w.Apply(kind(t, "c0", 0.001, 0))
+		w.post("c0", "ada", 5)
+		w.Sleep(20 * time.Second)
+		w.Stop()
+		w.startAnother(kind(t, "c0", 0.001, 0))
+		w.Sleep(5 * time.Second)
+		w.Apply(kind(t, "c0", 100, 0))
+		w.Sleep(5 * time.Second)
+		w.want("ada", 5, 5, 0)
+	})
+}
+
+func TestLimitByKey_NowDatesFromAfterTheWaitAndStaysForARepeat(t *testing.T) {
+	const call = "{metadata: {sidestep.dev/limit: {name: api, max-in-flight: 1}}, call: event, with: {target: a, event: {type: t, data: '${ now | floor }'}}}"
+	for runs, task := range map[int]string{2: call, 1: "{fork: {branches: [a: " + call + ", b: " + call + "]}}"} { // a branch waits in memory
+		Bubble(t, fmt.Sprint(runs), func(t *testing.T) {
+			w := NewPayloadWorld(t)
+			defer func() { w.Stop() }()
+			var bodies sync.Map
+			w.World.Step("http://a", func(q *egress.Request) egress.Result {
+				got := string(q.Event.Data)
+				want, _ := bodies.LoadOrStore(q.IdempotencyKey, fmt.Sprint(time.Now().Unix()))
+				if got != want {
+					t.Errorf("now is %s, want %s", got, want)
+				}
+				return After(8*time.Second, Accept)(q)
+			})
+			c := WorkflowChannel(t, "ns", "c0", "t: "+task, "a")
+			w.Apply(c)
+			w.Sleep(time.Minute)
+			for i := range runs {
+				w.Publish("c0", InputOf(fmt.Sprint(i), "{}"))
+			}
+			w.Sleep(12 * time.Second)
+			w.CrashAndStart(c)
+			w.Sleep(5 * time.Minute)
+			w.WantCalls("http://a", 3)
+		})
+	}
+}

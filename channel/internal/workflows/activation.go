@@ -274,6 +274,9 @@ func (w *activation) turn() engine.Outcome {
 		return o
 	}
 	ready := w.reconcile(step.Effects)
+	if w.refresh(ready) {
+		return engine.Outcome{}
+	}
 	if len(w.calls) == 0 {
 		if o := w.interruption(step, ready); o.Verdict != engine.Undecided || len(step.Effects) == 0 {
 			return o

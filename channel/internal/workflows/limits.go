@@ -39,6 +39,7 @@ type limitedCalls struct {
 type limitedCall struct {
 	queue  limits.Queue
 	permit *limits.Permit
+	fresh  bool // refresh has dealt with the call
 }
 
 // queueOf returns the limiter queue in which a call waits. If both the task and its target have a limit, it picks the task's
@@ -84,6 +85,16 @@ func (w *activation) admit(e *workflow.Effect) bool {
 		l.queues = append(l.queues, c.queue)
 	}
 	return c.permit != nil
+}
+
+// refresh updates the time in the calls that have just got their permits. If it returns true, the run must advance before they start.
+func (w *activation) refresh(ready []*workflow.Effect) (stale bool) {
+	for _, e := range ready {
+		if c := w.limited.calls[e]; c != nil && !c.fresh {
+			c.fresh, stale = true, w.run.Refresh(e) || stale
+		}
+	}
+	return stale
 }
 
 // enqueue releases the permits of all calls except the given ones. If "busy" is set, calls without a permit wait for one in memory.

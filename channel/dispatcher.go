@@ -120,6 +120,7 @@ func (d *Dispatcher) hooks() engine.Hooks {
 			return d.waits.WakeCaller(t.Context(), t.Writer(), owed)
 		},
 		WithNewest:     d.workflows.WithNewest,
+		Dropped:        d.workflows.Dropped,
 		LastDeathAfter: d.workflows.LastDeathAfter,
 	}
 }

@@ -172,8 +172,12 @@ func (t *task) followVersion(s *flow.Step) Outcome {
 	if o := t.awaitVersion(s); o.Verdict != Undecided {
 		return o
 	}
+	if o := t.awaitStrays(s); o.Verdict != Undecided {
+		return o
+	}
 	at := t.at
 	p := flow.Place{Step: s, Steps: at.Steps, Way: flow.WayOf(at.Event), Redriven: t.in.view().IsRedriven(), Redelivered: t.in.rec.Redelivered}
+	p.Redelivered = p.Redelivered && !t.keepsOrderAt(s) // in the old order of steps, it could pass older events that took the new one
 	switch {
 	case at.Leg == flow.ToReply && flow.WayOf(at.Reply).Began == "":
 		if o, left := t.followReply(s, p.Way); left {
@@ -331,6 +335,9 @@ func (t *task) moveIfOther(s, to *flow.Step) Outcome {
 
 // moveOrGo transfers the event from s to another step. It normally stores the event at that step, but may just continue in memory.
 func (t *task) moveOrGo(s, to *flow.Step) Outcome {
+	if at := t.at; t.keepsOrderAt(s) && at.legInSideLog() == flow.ToStep && !flow.ContextIn(at.Event).Returning {
+		return Outcome{Verdict: MustBeStored, Retry: &Retry{Tried: at.Tried}}.At(to, at.Position) // see strays.go
+	}
 	if !to.StoppedHere() && t.isOfAnotherTable(s) {
 		// Continue in memory. If the event were stored at the new step, a process with another flow version would move it back.
 		return Outcome{Verdict: StepMoved, Step: to}

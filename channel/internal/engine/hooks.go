@@ -44,6 +44,8 @@ type Hooks struct {
 	WakeCaller func(Task, *callers.Owed) error
 	// WithNewest converts a dead letter so that a redrive uses the newest definition of its workflow.
 	WithNewest func(_ context.Context, _ *flow.Step, _ *event.Event, renames map[string]string) (*event.Event, error)
+	// Dropped is called when an operator drops a dead letter or a waiting event.
+	Dropped func(context.Context, *flow.Step, *event.Event)
 	// LastDeathAfter returns when a process last died, if that was after the given time. Otherwise it returns zero.
 	LastDeathAfter func(time.Time) time.Time
 }

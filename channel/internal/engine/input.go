@@ -164,7 +164,7 @@ func (in Input) Name() string {
 // IsRedriven reports whether an operator has just sent the record's event again.
 func (in Input) IsRedriven() bool {
 	_, _, purpose, _ := backend.ParseSideLog(in.Log)
-	return purpose == sidelog.Redriven
+	return purpose == sidelog.Redriven || sidelog.HasQueues(purpose) && flow.HeaderValue(&in.Record.Record, redrivenHeader) != ""
 }
 
 // Origin says when a record became due, and whether it has been delivered to a process before.

@@ -18,20 +18,23 @@ import (
 
 // keyQueues holds, for each key of an ordered subscription, the sequence numbers of its waiting events. The lowest number goes first.
 type keyQueues struct {
-	term   uint64        // the leadership term in which the queues are valid
-	since  time.Time     // when the queues were created
-	known  atomic.Bool   // true once every event in the side log is in a queue
-	sooner chan struct{} // signals that earliest has decreased; capacity 1
-	moved  atomic.Int64  // records appended to the side log during the current scan
+	term    uint64        // the leadership term in which the queues are valid
+	since   time.Time     // when the queues were created
+	known   atomic.Bool   // true once every event in the side log is in a queue
+	sooner  chan struct{} // signals that earliest has decreased; capacity 1
+	moved   atomic.Int64  // records appended to the side log during the current scan
+	done    atomic.Int64  // events that left their queues during the current scan
+	surplus atomic.Int64  // records in the side log beyond the queued events: see findRedriven
 
-	mu       sync.Mutex
-	label    string // marks the records that this process has stored
-	seed     maphash.Seed
-	keys     map[uint64]keyQueue // keyed by the key's hash; colliding keys share a queue
-	last     uint64              // the highest sequence number so far
-	events   int
-	hurried  bool  // true if hurry has requested an extra scan
-	earliest int64 // a lower bound on the queues' due times, in Unix nanoseconds
+	mu        sync.Mutex
+	label     string // marks the records that this process has stored
+	seed      maphash.Seed
+	keys      map[uint64]keyQueue // keyed by the key's hash; colliding keys share a queue
+	last      uint64              // the highest sequence number so far
+	lastAhead uint64              // the highest sequence number below aheadBelow
+	events    int
+	hurried   bool  // true if hurry has requested an extra scan
+	earliest  int64 // a lower bound on the queues' due times, in Unix nanoseconds
 }
 
 type keyQueue struct {
@@ -61,6 +64,9 @@ func newKeyQueues(term uint64, label string, known bool) *keyQueues {
 // numberHeader holds an event's sequence number and the label of the process that stored it.
 const numberHeader = "sidestep-number"
 
+// redrivenHeader marks a redriven event in a key queue. It is stored without a number, and gets one when the leader reads it.
+const redrivenHeader = "sidestep-redriven"
+
 func (l *keyQueues) header(number uint64) backend.Header {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -77,6 +83,9 @@ func (l *keyQueues) enter(r *backend.Record) (number uint64, own bool) {
 	l.mu.Unlock()
 	if own {
 		return number, true
+	}
+	if number == 0 {
+		l.surplus.Store(0)
 	}
 	return l.put(r.Key, number, flow.Due(r)), false
 }
@@ -95,7 +104,9 @@ func (l *keyQueues) put(key string, number uint64, due time.Time) uint64 {
 	if number == 0 {
 		number = l.next()
 	}
-	l.last = max(l.last, number)
+	if l.last = max(l.last, number); number < aheadBelow {
+		l.lastAhead = max(l.lastAhead, number)
+	}
 	k := maphash.String(l.seed, key)
 	at := l.keys[k]
 	i, there := slices.BinarySearch(at.numbers, number)
@@ -116,6 +127,24 @@ func (l *keyQueues) put(key string, number uint64, due time.Time) uint64 {
 
 // next returns a new sequence number. It is based on the clock, so that different processes do not pick the same number.
 func (l *keyQueues) next() uint64 { return max(l.last+1, uint64(time.Now().UnixNano())) }
+
+// aheadBelow separates the numbers of nextAhead, which count microseconds, from those of next, which count nanoseconds.
+const aheadBelow = 1 << 56
+
+// nextAhead is like next, for an event that goes before all those that next has numbered.
+func (l *keyQueues) nextAhead() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return max(l.lastAhead+1, uint64(time.Now().UnixMicro()))
+}
+
+// isDraining reports whether a key has a queue whose first event is due or in flight.
+func (l *keyQueues) isDraining(key string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	at, ok := l.keys[maphash.String(l.seed, key)]
+	return ok && (at.due == 0 || at.due == neverDue)
+}
 
 func (l *keyQueues) expect(due int64) {
 	if due >= l.earliest {
@@ -142,6 +171,7 @@ func (l *keyQueues) beginScan() {
 	defer l.mu.Unlock()
 	l.hurried = false
 	l.moved.Store(0)
+	l.done.Store(0)
 }
 
 // follow appends a new event to its key's queue and returns its sequence number, or 0 if the key has no queue.

@@ -156,6 +156,20 @@ func (e lettersEngine) IsCancelled(s *flow.Step, of *event.Event) bool {
 	return e.eng.hooks.Cancellations.IsCancelled(s, of)
 }
 
+func (e lettersEngine) Dropped(s *flow.Step, of *event.Event) {
+	if e.eng.hooks.Dropped != nil {
+		e.eng.hooks.Dropped(e.eng.working, s, of)
+	}
+}
+
+func (e lettersEngine) QueueRedriven(s *flow.Step, r *backend.Record) (purpose string) {
+	if !s.Channel.Ordered || s.Channel.Broker || r.Key == "" || e.eng.leaderless.Load() {
+		return sidelog.Redriven
+	}
+	r.Header = append(r.Header, backend.Header{Name: redrivenHeader, Value: "1"})
+	return sidelog.Queues(backend.PartitionOf(r, true, max(s.Channel.Partitions, 1)))
+}
+
 // Reopen clears the failure stored for the event's caller, unless the caller is a workflow, which has already handled the failure.
 func (e lettersEngine) Reopen(ctx context.Context, of *event.Event) (undo func()) {
 	caller := flow.ContextIn(of).Caller

@@ -34,6 +34,9 @@ type order struct {
 	// lostAt is when this process lost the leadership, in Unix nanoseconds; 0 while it leads.
 	lostAt atomic.Int64
 
+	direct keyTasks // the keys whose event is being delivered without a queue
+	strays strays
+
 	loading sync.Mutex // held by the task that is loading the queues
 
 	mu        sync.Mutex
@@ -44,7 +47,7 @@ type order struct {
 }
 
 func newOrder(main *runner, purpose string) *order {
-	o := &order{main: main, purpose: purpose}
+	o := &order{main: main, purpose: purpose, strays: strays{turn: make(chan struct{}, 1)}}
 	o.changed.L = &o.mu
 	return o
 }
@@ -64,6 +67,11 @@ const (
 	// After a scan, the reader pauses for readRest times the time spent requeueing. Each record counts as at least minReadCost.
 	readRest    = 3
 	minReadCost = 50 * time.Microsecond
+	// A scan that requeues fewer than maxRequeued records for each delivered event has spent its time on calls. That time must not
+	// count, or a key could never catch up with its sender.
+	maxRequeued = 32
+	// keyPoll is how often an event checks whether the other runner is done with its key.
+	keyPoll = 20 * time.Millisecond
 )
 
 var (
@@ -80,6 +88,8 @@ func (o *order) opened(sub backend.Subscription) {
 	o.leader.Store(nil)
 	if l, ok := sub.(backend.Leader); ok {
 		o.leader.Store(&l)
+	} else if sub != nil {
+		o.main.eng.leaderless.Store(true)
 	}
 }
 
@@ -311,6 +321,13 @@ func (k *keyTasks) enter(key string, t *task) bool {
 	return true
 }
 
+func (k *keyTasks) has(key string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	_, busy := k.waiting[key]
+	return busy
+}
+
 // leave ends the running task of a key and returns the task to run next, if any.
 func (k *keyTasks) leave(key string) *task {
 	k.mu.Lock()
@@ -342,7 +359,19 @@ func (t *task) enterKeyQueue() (e flow.Ending, ended bool) {
 		if l == nil {
 			return flow.GivenBack, true
 		}
+		// While the window has room, wait in memory for a queue that is draining. If new events kept joining it, it would never end.
+		if !r.sideLog && l.isDraining(t.in.rec.Key) && !t.in.holdsUp() {
+			r.order.end()
+			sleep.For(r.session, keyPoll)
+			pauses--
+			continue
+		}
 		first, err := t.queue.enter(l)
+		for first && r.sideLog && r.order.direct.has(t.in.rec.Key) { // a redrive has begun this queue during a call for its key
+			if !sleep.For(r.session, keyPoll) {
+				return flow.GivenBack, true
+			}
+		}
 		if first {
 			return 0, false
 		}
@@ -391,9 +420,17 @@ func (q *queueEntry) rankIn(l *keyQueues) keyRank {
 	if q.r.sideLog {
 		return l.rankOf(q.in.rec.Key, q.number)
 	}
-	if q.number = l.follow(q.in.rec.Key); q.number == 0 {
+	key, o := q.in.rec.Key, q.r.order
+	if isAhead(&q.in.rec.Record) {
+		q.number = l.put(key, l.nextAhead(), time.Time{})
+		o.wake()
+		return rankBehind
+	}
+	o.direct.enter(key, nil)
+	if q.number = l.follow(key); q.number == 0 {
 		return rankFirst
 	}
+	o.direct.leave(key)
 	return rankBehind
 }
 
@@ -406,7 +443,11 @@ func (q *queueEntry) storeLast(l *keyQueues) error {
 		return backend.ErrNotFound
 	}
 	l.moved.Add(1)
-	err := q.storeInQueue(s, l, q.in.head, q.in.answer, q.in.progress)
+	var extra []backend.Header
+	if q.in.view().IsRedriven() {
+		extra = append(extra, backend.Header{Name: redrivenHeader, Value: "1"})
+	}
+	err := q.storeInQueue(s, l, q.in.head, q.in.answer, q.in.progress, extra...)
 	if err != nil && !q.r.sideLog {
 		l.remove(q.in.rec.Key, q.number)
 	}
@@ -442,8 +483,8 @@ func (q *queueEntry) storeFirst(s *flow.Step, e, answer *event.Event, p *flow.Pr
 	return err
 }
 
-func (q *queueEntry) storeInQueue(s *flow.Step, l *keyQueues, e, answer *event.Event, p *flow.Progress) error {
-	err := q.out.storeInSideLog(s, q.r.order.purpose, e, answer, p, l.header(q.number))
+func (q *queueEntry) storeInQueue(s *flow.Step, l *keyQueues, e, answer *event.Event, p *flow.Progress, extra ...backend.Header) error {
+	err := q.out.storeInSideLog(s, q.r.order.purpose, e, answer, p, append(extra, l.header(q.number))...)
 	if err == nil && !q.r.order.holds(l) {
 		// Leadership was lost, and the new leader may have missed the copy. Fail, so that the original stays unacked.
 		return ErrNotOurs
@@ -455,6 +496,9 @@ func (q *queueEntry) storeInQueue(s *flow.Step, l *keyQueues, e, answer *event.E
 // leaveQueue updates the key's queue after the task has ended with e.
 func (q *queueEntry) leaveQueue(e flow.Ending) {
 	r, key := q.r, q.in.rec.Key
+	if !r.sideLog {
+		r.order.direct.leave(key)
+	}
 	switch {
 	case key == "":
 	case e == flow.GivenBack:
@@ -463,6 +507,7 @@ func (q *queueEntry) leaveQueue(e flow.Ending) {
 		}
 		r.reopen()
 	case r.sideLog && !q.queued:
+		r.keyQueues.done.Add(1)
 		r.keyQueues.remove(key, q.number)
 	}
 }

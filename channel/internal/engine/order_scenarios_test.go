@@ -3,6 +3,7 @@ package engine_test
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -419,6 +420,121 @@ func TestOrder_EventsOfOneKeyStartInLogOrderAndOthersPassThem(t *testing.T) {
 		}
 		if !last["quick"].Before(last["slow"].Add(-3 * time.Second)) {
 			t.Error("the quick key waited for the slow one")
+		}
+	})
+}
+
+// wantInOrder checks that a step got each key's events in the order of their numbers, and returns how many events it got.
+func wantInOrder(w *World, step string, skip int) (n int) {
+	w.T.Helper()
+	last := map[string]string{}
+	for _, c := range w.Called("http://" + step)[skip:] {
+		key, id := c.Event.Get("partitionkey"), c.Event.ID
+		if id < last[key] {
+			w.T.Errorf("%s got event %s of key %s after %s", step, id, key, last[key])
+		} else if id > last[key] {
+			last[key], n = id, n+1
+		}
+	}
+	return n
+}
+
+func TestOrder_SurvivesEdits(t *testing.T) {
+	edits := []string{"xabc", "axbc", "abxc", "bc", "ac", "ab", "c", "axc", "acb", "cab", "bac", "cba", "xabc abc", "xabc yxabc", "bc c", "bc abc"}
+	Simulate(t, uint64(2*len(edits)), func(t *testing.T, seed uint64) {
+		w, r, n := NewEditWorld(t, 500), rand.New(rand.NewPCG(seed, 0)), 0
+		defer func() { w.Stop() }()
+		var table []*channel.Channel
+		apply := func(letters string) {
+			next := Steps(letters, egress.Policy{Retry: 100, Delay: 5 * time.Second, Backoff: egress.Linear})
+			next[len(next)-1].Subscriptions[0].Reply = ToURL("end")
+			for _, c := range next {
+				c.Ordered = true
+			}
+			for _, c := range table[min(len(next), len(table)):] {
+				lost := *c
+				lost.Draining, next = true, append(next, &lost)
+			}
+			table = next
+			w.Apply(table...)
+		}
+		post := func() {
+			for range 6 {
+				n++
+				w.Publish("c0", Keyed(fmt.Sprintf("%03d", n), fmt.Sprint(r.IntN(2))))
+			}
+			time.Sleep(3 * time.Second)
+		}
+		w.Heal("b")
+		apply("abc")
+		for _, step := range []string{"http://c", "http://b", "http://a"} { // events queue at each step, which fails or is slow
+			if w.Step(step, Status(500, "")); r.IntN(2) == 0 {
+				w.Step(step, After(4*time.Second, PassOn(0)))
+			}
+			post()
+		}
+		for letters := range strings.FieldsSeq(edits[int(seed)%len(edits)]) {
+			if r.IntN(3) == 0 {
+				w.Stop()
+				w.Backend = w.Store.Connect()
+				w.Start()
+			}
+			apply(letters)
+			post()
+			time.Sleep(time.Minute)
+		}
+		for _, i := range r.Perm(3) {
+			w.Heal("abc"[i : i+1])
+			post()
+		}
+		time.Sleep(10 * time.Minute)
+		for _, step := range "abcxy" {
+			wantInOrder(w.World, string(step), 0)
+		}
+		if got := wantInOrder(w.World, "end", 0); got != n {
+			t.Errorf("%d of %d events have ended in order", got, n)
+		}
+	})
+}
+
+func TestOrder_SurvivesARedriveByAnotherProcess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newOrdered(t)
+		defer o.Dispatcher.Close(t.Context())
+		o.Start(func(c *channel.Config) { c.Backend = o.Store.Connect() })
+		defer o.Stop()
+		o.Apply(o.table...)
+		for range 2 { // the second time, the leader has seen its side log empty
+			o.Step("http://s0", Status(400, ""))
+			for i := range 20 {
+				o.Publish("c0", Keyed(fmt.Sprintf("%02d", i), "k"))
+			}
+			time.Sleep(time.Second)
+			before := len(o.Called("http://s0"))
+			o.Step("http://s0", Status(503, ""))
+			o.RedriveAll()
+			time.Sleep(30 * time.Second)
+			o.Step("http://s0", Accept)
+			time.Sleep(100 * time.Second)
+			if n := wantInOrder(o.World, "s0", before); n != 20 {
+				t.Errorf("%d events came in order, want 20", n)
+			}
+		}
+	})
+}
+
+func TestOrder_AKeyWithASteadySenderCatchesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newOrdered(t, func(c *channel.Config) { c.Window = 16 })
+		defer o.Stop()
+		o.Step("http://s0", After(300*time.Millisecond, o.Steps["http://s0"]))
+		time.AfterFunc(10*time.Second, o.accept)
+		for i := range 1000 {
+			o.Publish("c0", Keyed(fmt.Sprint(i+1), "bad"))
+			time.Sleep(500 * time.Millisecond)
+		}
+		if n := o.count(); n != 1000 {
+			t.Errorf("the step has taken %d of 1000 events", n)
 		}
 	})
 }

@@ -22,7 +22,7 @@ func (o *order) prepare(side *runner) error {
 	if err != nil {
 		return errNotDue
 	}
-	if l.known.Load() {
+	if l.known.Load() && o.findRedriven(side.fetch, l) == 0 {
 		_, due := l.left()
 		if due := time.Unix(0, due); due.After(side.due) {
 			return errNotDue
@@ -30,6 +30,20 @@ func (o *order) prepare(side *runner) error {
 	}
 	side.keyQueues = l
 	return nil
+}
+
+// findRedriven returns how many records the side log has beyond the queued events, because any process may redrive into it. It
+// returns 0 if a scan has already looked for that many: they are duplicates then.
+func (o *order) findRedriven(ctx context.Context, l *keyQueues) int {
+	before, _ := l.left()
+	lag, err := o.main.eng.Backend.Lag(ctx, o.log(), o.main.uid)
+	events, _ := l.left()
+	surplus := max(0, lag.Records-int64(max(before, events)))
+	if err != nil || surplus == l.surplus.Load() {
+		return 0
+	}
+	l.surplus.Store(0)
+	return int(surplus)
 }
 
 // scan is the progress of one pass through the side log.
@@ -140,7 +154,10 @@ func (o *order) awaitDue(side *runner, last *scan) error {
 	began := time.Now()
 	next := began
 	if moved := l.moved.Load(); last.total > 0 {
-		took := max(next.Sub(last.began), time.Duration(moved)*minReadCost)
+		took := time.Duration(moved) * minReadCost
+		if moved >= maxRequeued*l.done.Load() {
+			took = max(took, next.Sub(last.began))
+		}
 		next = next.Add(time.Duration(readRest * float64(took) * float64(moved) / float64(last.total)))
 	}
 	for {
@@ -165,6 +182,15 @@ func (o *order) awaitDue(side *runner, last *scan) error {
 		select {
 		case <-l.sooner:
 		case <-wait.C:
+			if pause <= readPause || time.Now().Before(next) {
+				break
+			}
+			if n := o.findRedriven(side.session, l); n > 0 {
+				*last = scan{began: time.Now(), total: events + n, left: events + n}
+				l.surplus.Store(int64(n))
+				l.beginScan()
+				return nil
+			}
 		case <-side.session.Done():
 		}
 		wait.Stop()

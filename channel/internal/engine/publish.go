@@ -279,6 +279,9 @@ type writer struct {
 
 // publish stores e directly in the log of channel c.
 func (out *writer) publish(s *flow.Step, leg flow.Leg, c *flow.Channel, e *event.Event, extra ...backend.Header) error {
+	if leg == flow.ToSpill && inOrderedSequence(s) && s.Part.Number == 0 {
+		extra = append(extra, backend.Header{Name: aheadHeader, Value: "1"})
+	}
 	return out.publishFor("", out.r.eng.capacityFor(s, c), s, leg, c, e, extra...)
 }
 

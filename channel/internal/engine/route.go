@@ -107,6 +107,7 @@ func (t *task) route(s *flow.Step, o Outcome) action {
 		}
 		return EndAs(flow.Cancelled).action
 	case Dropped:
+		lettersEngine{t.r.eng}.Dropped(s, at.Event)
 		t.caller.failCaller(s, egress.Result{Err: errDropped})
 		return EndAs(flow.Completed).action
 	case Acted:

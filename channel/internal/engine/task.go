@@ -111,6 +111,7 @@ func (t *task) run() {
 	acked := ending != flow.GivenBack && t.ack()
 	t.releasePayloads(ending, acked)
 	if t.r.order != nil {
+		t.noteStray(ending)
 		t.queue.leaveQueue(ending)
 	}
 	if !t.queue.requeued {
@@ -175,7 +176,7 @@ func (t *task) releasePayloads(ending flow.Ending, acked bool) {
 	if t.in.head == nil {
 		return
 	}
-	if !acked || t.in.rec.Redelivered || t.sender.sawCopy() {
+	if !acked || t.in.rec.Redelivered && !t.chain.OwnsInput || t.sender.sawCopy() {
 		ending = flow.GivenBack // keep the payload: the record will be redelivered, or another task may have forwarded the payload
 	}
 	from := payload.Settled{Log: t.r.log, Source: t.r.source, Group: t.r.uid, Stored: t.in.rec.Stored}

@@ -42,6 +42,7 @@ type Chain struct {
 	Started     time.Time // the start time for Tuning.CheckpointAfter
 	RepliesLeft int       // how many more times the current event may return to a Broker
 	Replay      string    // the value of the event's letters.ReplayAttribute; usually ""
+	OwnsInput   bool      // no earlier delivery of the record can have passed its payload on
 }
 
 // Chain returns the task's Chain, for the subsystem to keep up to date.

@@ -137,6 +137,9 @@ func (w *activation) output(step workflow.Step) (*event.Event, error) {
 // releaseFiles returns a function that deletes a finished run's files, to be called once outcome o is durable. It returns nil if
 // there is nothing to delete. A run that failed keeps its files for its dead letter.
 func (w *activation) releaseFiles(o *engine.Outcome) func() error {
+	if o.Verdict == engine.Failed && o.Position.Event == nil && w.run != nil && len(w.files().Owned(w.run.Files())) < len(w.run.Files()) {
+		w.SetEvent(w.At().Event.With(event.Attribute{Name: endedAttribute, Value: "true"})) // see Dropped
+	}
 	if o.Verdict != engine.Answered && o.Verdict != engine.Cancelled || w.run == nil || w.run.Files() == nil {
 		return nil
 	}
@@ -149,6 +152,10 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 	if o.Verdict == engine.Cancelled && w.At().Event.Type == flow.StoredRunType {
 		// Keep the cancellation from deleting the files that the stored run lists, because that list is out of date.
 		w.SetEvent(runfiles.WithoutFiles(w.At().Event))
+	}
+	// After a crash, the call log has told us all that the run did with its input.
+	if in := payload.Object(w.Input().Event.Payload); w.log != nil && owned[in] != nil && (o.Answer == nil || payload.Object(o.Answer.Payload) != in) {
+		w.Chain().OwnsInput = true
 	}
 	isInputAtHand := w.At().Event.Type != flow.StoredRunType
 	return func() error {
@@ -169,6 +176,18 @@ func (w *activation) releaseFiles(o *engine.Outcome) func() error {
 			}
 		}
 		return nil
+	}
+}
+
+// Dropped deletes the files of a run that an operator has dropped. e is the stored run or, if the run never got that far, its input.
+func (rt *Runtime) Dropped(ctx context.Context, s *flow.Step, e *event.Event) {
+	if s.Workflow == nil || e.Get(endedAttribute) != "" { // the run went on after e was stored, and may have shared its files
+		return
+	}
+	if e.Type == flow.StoredRunType {
+		runfiles.Discarder{Claims: rt.Claims, Signer: rt.Signer, Discards: rt.Discards}.Cancelled(ctx, s.Channel, e)
+	} else if _, shared, _ := payload.ClaimOf(e.Payload); !shared && !s.Channel.Shared {
+		rt.Discards.Add(e.Payload, payload.Settled{})
 	}
 }
 

@@ -1,0 +1,149 @@
+package engine
+
+import (
+	"hash/crc32"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/sidestep-dev/sidestep/channel/backend"
+	"github.com/sidestep-dev/sidestep/channel/flow"
+	"github.com/sidestep-dev/sidestep/channel/sidelog"
+)
+
+// In an ordered Sequence, the older events of a key are in the later logs. An edit makes strays of them: they were stored for
+// another version, and may have to move. Three rules keep their order:
+//
+//   - An event waits while a later log has a stray of its key. So the oldest move first, and no two logs wait for each other.
+//   - A stray moves to the end of its step's log. In the first log it goes ahead of the events that are new to the flow.
+//   - A new event also waits for those, and for events that still follow an old version, whose steps may be in another order.
+//
+// Each log may have another leader, so a leader finds strays by reading the logs: once after a start or an edit, and then again
+// while events wait for them.
+
+// aheadHeader marks a record that an edit has sent back to the first log of its Sequence.
+const aheadHeader = "sidestep-ahead"
+
+// The pauses of an event that waits for strays. Even the shortest is spent in the side log, where a stray can pass it.
+const (
+	minStrayPause = ShortWait + editPoll
+	maxStrayPause = 15 * time.Second
+)
+
+// strays is what the leader of one log knows about the strays of its Sequence.
+type strays struct {
+	none atomic.Uint64 // the epoch of a table for which there are none
+
+	turn         chan struct{}   // a lock for the fields below
+	keys         map[uint32]bool // by hashOfKey; false if only new events have to wait
+	edited       time.Time       // the edit that keys refers to
+	since, again time.Time       // when keys was first read for that edit, and when it may be read again
+}
+
+func hashOfKey(key string) uint32 { return crc32.ChecksumIEEE([]byte(key)) }
+
+// isAhead reports whether r goes before the events that are new to its flow.
+func isAhead(r *backend.Record) bool {
+	if text, _, queued := strings.Cut(flow.HeaderValue(r, numberHeader), ";"); queued {
+		number, _ := strconv.ParseUint(text, 10, 64)
+		return number < aheadBelow
+	}
+	return flow.HeaderValue(r, aheadHeader) != ""
+}
+
+// keepsOrderAt reports whether the task's event has a key, and s is a step of an ordered Sequence.
+func (t *task) keepsOrderAt(s *flow.Step) bool {
+	return t.r.order != nil && t.in.rec.Key != "" && inOrderedSequence(s)
+}
+
+func inOrderedSequence(s *flow.Step) bool {
+	return s.Channel.Ordered && s.Part.Flow != "" && !s.Part.Parallel
+}
+
+// awaitStrays makes the event wait if it could overtake a stray. Otherwise it returns Undecided.
+func (t *task) awaitStrays(s *flow.Step) Outcome {
+	o := t.r.order
+	if !t.keepsOrderAt(s) || o.strays.none.Load() == t.view.Epoch() || s.UID != t.r.uid || t.at.Leg == flow.ToSpill ||
+		!o.usable() || t.r.eng.Sides.IsShut() || t.in.view().IsRedriven() {
+		return Outcome{}
+	}
+	x := &o.strays
+	x.turn <- struct{}{}
+	defer func() { <-x.turn }()
+	if edited := t.r.eng.Edits(s.UID).Last; x.since.IsZero() || !edited.Equal(x.edited) {
+		x.keys, x.edited, x.since, x.again = nil, edited, time.Now(), time.Time{}
+	}
+	waits := func() bool {
+		all, found := x.keys[hashOfKey(t.in.rec.Key)]
+		return x.keys == nil || all || found && !isAhead(&t.in.rec.Record)
+	}
+	if began := time.Now(); waits() && !began.Before(x.again) {
+		x.keys = t.findStrays(s)
+		x.again = time.Now().Add(max(editPoll, readRest*time.Since(began)))
+	}
+	if waits() {
+		return WaitFor(max(min(time.Since(x.since)/8, maxStrayPause), minStrayPause, time.Until(t.at.Tried.NotBefore)))
+	}
+	if len(x.keys) == 0 {
+		x.none.Store(t.view.Epoch())
+	}
+	return Outcome{}
+}
+
+// findStrays reads the logs after that of s, and returns strays.keys. It returns nil if a log cannot be read.
+func (t *task) findStrays(s *flow.Step) map[uint32]bool {
+	v, first, keys := t.r.eng.Tables.Current(), s.Part.Number == 0, map[uint32]bool{}
+	var steps []*flow.Step
+	for at := range v.Steps() {
+		if inOrderedSequence(at) && at.Namespace == s.Namespace && at.Part.Flow == s.Part.Flow && (first || at.Part.Number > s.Part.Number) {
+			steps = append(steps, at)
+		}
+	}
+	slices.SortFunc(steps, func(a, b *flow.Step) int { return a.Part.Number - b.Part.Number })
+	if first && len(v.Versions(s)) > 1 {
+		steps = slices.Repeat(steps, 2) // a stray may move to a log that has just been read
+	}
+	for _, at := range steps {
+		g := sidelog.Group{Log: at.Channel.LogName(), UID: at.UID}
+		for partition := range max(at.Channel.Partitions, 1) {
+			queues := sidelog.Queues(partition)
+			if at.Channel.Partitions == s.Channel.Partitions && queues != t.r.order.purpose {
+				continue
+			}
+			for _, in := range []sidelog.Source{{Group: g, Name: backend.Partition(g.Log, partition)}, {Group: g, Name: sidelog.Name(at, queues), Purpose: queues}} {
+				for rec, err := range t.r.eng.Sides.Unsettled(t.r.session, in, backend.Position{}) {
+					if err != nil {
+						return nil
+					}
+					run, _ := flow.StoredRun(&rec.Record)
+					were, key, later := flow.RecordedSteps(&rec.Record), hashOfKey(rec.Key), at.UID != s.UID
+					if stray := later && !at.Unedited(were, flow.Way{}); stray || first && (isAhead(&rec.Record) || later && !at.Unedited(were, run.Way)) {
+						keys[key] = keys[key] || stray
+					}
+				}
+			}
+		}
+	}
+	return keys
+}
+
+// noteStray makes the next event of the key look for strays again, if the task may have stored one.
+func (t *task) noteStray(ending flow.Ending) {
+	if t.view == nil {
+		return
+	}
+	s, now := t.view.Step(t.r.uid), t.r.eng.Tables.Current()
+	if s == nil || !t.keepsOrderAt(s) {
+		return
+	}
+	if stray := now != t.view && now.HasEdited(s); stray || ending == flow.Spilled && s.Part.Number == 0 {
+		x, key := &t.r.order.strays, hashOfKey(t.in.rec.Key)
+		x.turn <- struct{}{}
+		defer func() { <-x.turn }()
+		if x.none.Store(0); x.keys != nil {
+			x.keys[key] = x.keys[key] || stray
+		}
+	}
+}

@@ -17,6 +17,7 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/payload"
 	"github.com/sidestep-dev/sidestep/channel/sidelog"
 	"github.com/sidestep-dev/sidestep/internal/base/budget"
+	"github.com/sidestep-dev/sidestep/internal/trap"
 )
 
 // toStep makes one attempt to deliver the event to step s.
@@ -57,7 +58,9 @@ func (t *task) callURL(s *flow.Step) Outcome {
 	if t.wantsTurn(s) {
 		return waitFor(action{turnAt: s.Subscriber})
 	}
-	t.turn = false
+	if t.turn = false; s.Subscriber.PerPodIgnored {
+		t.r.eng.logTrap(s, trap.PerPodIgnored, t.at.Event)
+	}
 	t.sender.local.Enters(t.at.Event.Payload)
 	if s.Subscriber.PerKey.By != "" {
 		var o Outcome

@@ -86,6 +86,8 @@ type Step struct {
 	Paused bool `json:"paused"`
 	// Limit is the step's limit on events, or nil if it has none.
 	Limit *Limit `json:"limit,omitempty"`
+	// Servers lists the pods behind the step, or behind each target of its workflow.
+	Servers []Servers `json:"servers,omitempty"`
 	// Shadow is the address, if any, that receives a copy of the events for comparison.
 	Shadow string `json:"shadow,omitempty"`
 	// Next is the following step's subscription. It is set only if a pod that runs both steps may pass events on directly.
@@ -119,7 +121,9 @@ type Limit struct {
 	// InFlight is the maximum number of concurrent events, and Rate the maximum per second. Zero means unlimited.
 	InFlight int     `json:"inFlight,omitempty"`
 	Rate     float64 `json:"rate,omitempty"`
-	// By names an event attribute. The limits apply separately to each of its values.
+	// PerPod is the maximum number of concurrent events at each pod.
+	PerPod int `json:"perPod,omitempty"`
+	// By names an event attribute. InFlight and Rate apply separately to each of its values.
 	By string `json:"by,omitempty"`
 }
 

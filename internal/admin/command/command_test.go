@@ -90,6 +90,7 @@ func TestAnswersOfAllDispatchersAreJoined(t *testing.T) {
 			Namespace: "shop", Channel: "c", Subscription: "s", Dest: "http://print.shop.svc/", Status: 200, Attempt: 1,
 		}
 	}
+	step.Servers = []adminapi.Servers{{Pods: []adminapi.Pod{{Name: "p", Calls: 1, Rate: 2, LeftOut: "it failed"}}}}
 	first := served(t, "one", map[string][]any{
 		adminapi.FlowsPath: {step}, adminapi.ActivityPath: {busy},
 		adminapi.EventsPath: {adminapi.Seen{Since: begin, Events: []adminapi.Event{{Hops: []adminapi.Hop{hop(0, "a", "b")}}}}},
@@ -108,6 +109,9 @@ func TestAnswersOfAllDispatchersAreJoined(t *testing.T) {
 	}
 	if got.Lag != 7 || got.InFlight != 2 || got.Rate != 2 || got.Calls != 120 || got.Failed != 12 || got.Took != time.Second || got.RoundTrip != time.Millisecond {
 		t.Errorf("joined to %+v", got)
+	}
+	if lines := strings.Join(remarks(&got), "\n"); !strings.Contains(lines, "pod p: 2 under way, 4.0/s; left out, as it failed") {
+		t.Errorf("the remarks are %s", lines)
 	}
 	if !strings.Contains(notes, "three does not answer") || !strings.Contains(notes, "not today") {
 		t.Errorf("of the one that does not answer it says %q", notes)

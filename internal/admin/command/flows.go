@@ -267,6 +267,30 @@ func remarks(step *flowStep) (all []string) {
 	if step.InPod > 0 {
 		all = append(all, fmt.Sprintf("%.0f %% of calls in one pod with other steps, %s", 100*float64(step.InPod)/float64(step.Calls), step.Pod))
 	}
+	for _, s := range step.Servers {
+		for _, line := range podLines(&s) {
+			all = append(all, strings.TrimPrefix(s.Target+": "+line, ": "))
+		}
+	}
+	return all
+}
+
+func podLines(s *adminapi.Servers) (all []string) {
+	switch {
+	case s.Warning != "":
+		all = append(all, s.Warning)
+	case s.ByURL != "":
+		all = append(all, "is called by its URL: "+s.ByURL)
+	case len(s.Pods) == 0:
+		all = append(all, "has no ready pod")
+	}
+	for _, p := range s.Pods {
+		line := fmt.Sprintf("pod %s: %d under way, %s", p.Name, p.Calls, perSecond(p.Rate))
+		if p.LeftOut != "" {
+			line += "; left out, as " + p.LeftOut
+		}
+		all = append(all, line)
+	}
 	return all
 }
 
@@ -280,7 +304,10 @@ func limits(l *adminapi.Limit) string {
 		all = append(all, rateInWords(l.Rate))
 	}
 	if l.By != "" {
-		return cmp.Or(strings.Join(all, " and "), "a fair share") + " for each " + l.By
+		all = []string{cmp.Or(strings.Join(all, " and "), "a fair share") + " for each " + l.By}
+	}
+	if l.PerPod > 0 {
+		all = append(all, plural(int64(l.PerPod), "event", "events")+" at a time for each pod")
 	}
 	return strings.Join(all, " and ")
 }

@@ -55,6 +55,7 @@ func (a *app) steps(ctx context.Context, f *Fleet, choice adminapi.Choice) ([]ad
 				continue
 			}
 			all[i].InFlight += s.InFlight
+			all[i].Servers = adminapi.AddServers(all[i].Servers, s.Servers)
 			all[i].Unanswered, all[i].Unjoined = max(all[i].Unanswered, s.Unanswered), max(all[i].Unjoined, s.Unjoined)
 			all[i].Limited = max(all[i].Limited, s.Limited)
 			all[i].UnansweredFormer = all[i].UnansweredFormer || s.UnansweredFormer

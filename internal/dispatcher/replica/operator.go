@@ -70,7 +70,9 @@ func (o *operator) Flows(ctx context.Context, c adminapi.Choice) ([]adminapi.Ste
 			step.Edited, step.EditedBefore = edits.Last, edits.Before
 		}
 		if s := statuses[i].Subscription; s != nil {
-			step.Circle = o.Dispatcher.CircleOf(s)
+			if step.Circle = o.Dispatcher.CircleOf(s); !c.NamesOnly {
+				step.Servers = o.Servers(s)
+			}
 		}
 		if s := statuses[i].Subscription; s != nil && s.Subscriber != nil && !c.NamesOnly {
 			step.RoundTrip, step.Apart = o.sender.RoundTrip(s.Subscriber), whyApart(s)
@@ -171,10 +173,9 @@ func stepOf(s *channel.Status) adminapi.Step {
 	}
 	if sub.Subscriber != nil {
 		step.Destination = sub.Subscriber.Display()
-		if l := sub.Subscriber.PerKey; l.By != "" {
-			step.Limit = &adminapi.Limit{InFlight: l.MaxInFlight, Rate: l.Rate, By: l.By}
-		}
-		if l := (adminapi.Limit{InFlight: sub.Subscriber.MaxInFlight, Rate: sub.Subscriber.Rate}); l != (adminapi.Limit{}) {
+		t := sub.Subscriber
+		l := adminapi.Limit{InFlight: cmp.Or(t.MaxInFlight, t.PerKey.MaxInFlight), Rate: cmp.Or(t.Rate, t.PerKey.Rate), By: t.PerKey.By, PerPod: t.MaxInFlightPerPod}
+		if t.Limited() {
 			step.Limit = &l
 		}
 		if sub.Shadow != nil {

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -52,11 +53,11 @@ func TestWhoRunsAReplicaSeesItsFlowsAndSendsDeadLettersAgain(t *testing.T) {
 	s := flow(func(s *adminapi.Step) bool { return s.DeadLetters == 3 && s.Lag == 0 && s.InFlight == 0 })
 	s.RoundTrip = 0 // ignore the measured latency, which varies
 	part := strings.TrimPrefix(step.URL, "http://127.0.0.1") + "/pay"
-	if want := (adminapi.Step{Channel: "n/c", Subscription: "n/s", Name: "pay", PartName: part, Destination: step.URL + "/pay", DeadLetters: 3}); s != want {
+	if want := (adminapi.Step{Channel: "n/c", Subscription: "n/s", Name: "pay", PartName: part, Destination: step.URL + "/pay", DeadLetters: 3}); !reflect.DeepEqual(s, want) {
 		t.Errorf("got  %+v\nwant %+v", s, want)
 	}
 	names, err := api.Flows(t.Context(), adminapi.Choice{NamesOnly: true})
-	if want := (adminapi.Step{Channel: "n/c", Subscription: "n/s", Name: "pay", PartName: part, Destination: step.URL + "/pay"}); err != nil || len(names) != 1 || names[0] != want {
+	if want := (adminapi.Step{Channel: "n/c", Subscription: "n/s", Name: "pay", PartName: part, Destination: step.URL + "/pay"}); err != nil || len(names) != 1 || !reflect.DeepEqual(names[0], want) {
 		t.Errorf("the names are %+v, %v; want %+v", names, err, want)
 	}
 

@@ -1,0 +1,63 @@
+package standalone
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/sidestep-dev/sidestep/internal/admin/adminapi"
+	"github.com/sidestep-dev/sidestep/internal/testing/await"
+	"github.com/sidestep-dev/sidestep/sequence/manifest"
+)
+
+func TestRun_LetsEventsWaitForAFreePod(t *testing.T) {
+	t.Parallel()
+	const workflow = `---
+document: {dsl: '1.0.3', namespace: default, name: work, version: '1.0.0', metadata: {sidestep.dev/targets: {weak: {ref: {apiVersion: v1, kind: Service, name: weak}}}}}
+do: [{one: {call: event, with: {target: weak, event: {type: t}}}}]
+`
+	for _, limit := range []string{"max-in-flight-per-pod", `limit-by: id, sidestep.dev/repeatable: "false", sidestep.dev/max-in-flight-per-pod`} {
+		s := newSite(t)
+		a, b := s.step("pod"), s.step("pod")
+		release := s.stall("pod")
+		files := func(addresses string) {
+			s.write("a.yaml", strings.Replace(weakYAML(addresses, limit, "1"), "weak}}]", "weak}, delivery: {retry: 0}}]", 1)+workflow)
+		}
+		files("http://127.0.0.1:1")
+		r := s.start()
+		shows := func(path, text string, times int) {
+			t.Helper()
+			await.For(t, text, func() bool { _, got := r.get(path); return strings.Count(got, text) >= times })
+		}
+		r.accept("/default/flow-kn-sequence-0", "1", "2", "3", "4")
+		shows(adminapi.FlowsPath, "it cannot be reached", 2) // for the step, and for the workflow's target
+		files("http://127.0.0.1:1, " + a + "," + b)
+		shows(adminapi.FlowsPath, `"calls":1,`, 4)
+		shows(adminapi.EventsPath, `"pod":"`+strings.TrimPrefix(b, "http://"), 1)
+		if r.accept("/default/work", "5"); len(s.came) > 2 {
+			t.Errorf("two pods have %d events", len(s.came))
+		}
+		release()
+		await.For(t, "all events to arrive", func() bool { return len(s.got("pod")) == 5 })
+	}
+}
+
+func TestServers_AreAStepsLocalPodsOrAddresses(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	pod := func(name, at string) string {
+		return localPodYAML(t, name, "http://box:9300", map[string]string{"a": at})
+	}
+	s.write("a.yaml", strings.ReplaceAll(weakYAML("http://box:1,http://c,d", "max-in-flight-per-pod", "1"), "apiVersion: v1", "apiVersion: serving.knative.dev/v1")+
+		serviceYAML("a", "http://box:1", "true")+pod("one", "http://127.0.0.1:1")+pod("two", "http://127.0.0.1:2"))
+	set, err := manifest.Load([]string{s.dir})
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := set.Servers()
+	if all[0].Pods[1].Address != "box:2" || all[1].Pods[1].Host != "c,d" || all[0].Origins[0] == all[1].Origins[0] || all[1].Limited {
+		t.Errorf("got %+v", all)
+	}
+	if traps := set.Traps(); len(traps) != 1 || !strings.Contains(traps[0].Message, "containerConcurrency") {
+		t.Errorf("the warnings are %v", traps)
+	}
+}

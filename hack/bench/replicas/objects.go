@@ -24,12 +24,12 @@ func deployment(name, app string, replicas int, containers, more string) string 
 
 func container(role string, port, slowdown int) string {
 	return fmt.Sprintf(`{name: %s, image: %q, args: [-role=%[1]s, "-listen=:%[3]d", -slowdown=%d], readinessProbe: {tcpSocket: {port: %[3]d}, periodSeconds: 1},
-  env: [{name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}]},`, role, image, port, slowdown)
+  resources: {requests: {cpu: 40m}}, env: [{name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}]},`, role, image, port, slowdown)
 }
 
 // sidecar returns the part of a pod's spec that adds a sidecar, which lets each step have the given number of calls.
 func sidecar(calls int) string {
-	return fmt.Sprintf(`initContainers: [{name: sidestep, image: "registry.local/sidestep/sidecar:dev", restartPolicy: Always, ports: [{containerPort: 9300}],
+	return fmt.Sprintf(`initContainers: [{name: sidestep, image: "registry.local/sidestep/sidecar:dev", restartPolicy: Always, ports: [{containerPort: 9300}], resources: {requests: {cpu: 20m}},
   args: ["--listen=:9300", "--allow=8080,8081", --trust-keys=/trust/keys.pem, --await-keys, --pod-uid=$(UID), --claims=/claims, --max-in-flight=%d],
   env: [{name: UID, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}], volumeMounts: [{name: trust, mountPath: /trust}, {name: claims, mountPath: /claims}]}],
   volumes: [{name: trust, configMap: {name: sidestep-trust}}, {name: claims, emptyDir: {medium: Memory}}]`, calls)

@@ -99,7 +99,7 @@ func (p *part) step(w http.ResponseWriter, r *http.Request) {
 	}
 	time.Sleep(work * time.Duration(p.slowdown))
 	text, _ := json.Marshal(call{os.Getenv("POD"), time.Unix(0, due), time.Now(), p.role == "broken"})
-	p.reports.Go(func() { post("http://client/called", http.Header{}, text) })
+	p.reports.Go(func() { post("http://"+os.Getenv("CLIENT_SERVICE_HOST")+"/called", http.Header{}, text) })
 }
 
 // run sends a load, and answers with the calls once all events have arrived, or a minute after the last was sent.

@@ -2,6 +2,7 @@ package workflow
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 )
@@ -28,9 +29,14 @@ func (c *compiler) labels(n node) (all []label) {
 			value.problem("want a name of up to 63 letters, digits, '_', '-' and '.' that begins with a letter")
 		}
 		all = append(all, label{name, c.template(value)})
+		if names := &c.program.labelNames; len(*names) <= maxLabels && !slices.Contains(*names, name) {
+			*names = append(*names, name)
+		}
 	}
 	if len(all) > maxLabels {
 		n.problem("has %d labels, want %d at most", len(all), maxLabels)
+	} else if all != nil && len(c.program.labelNames) > maxLabels {
+		n.problem("want %d labels at most in the workflow and its tasks together", maxLabels)
 	}
 	return all
 }
@@ -40,6 +46,15 @@ func (p *Program) HasLabels() bool { return len(p.labels) > 0 }
 
 // MayHaveLabels reports whether a definition in JSON (Program.Text) mentions labels. It does not compile the text.
 func MayHaveLabels(text string) bool { return strings.Contains(text, `"`+LabelsKey+`":`) }
+
+// HasTaskLabels reports whether a task of a definition in JSON has labels, which older releases refuse.
+func HasTaskLabels(text string) bool {
+	if !MayHaveLabels(text) {
+		return false
+	}
+	p, err := Compile(text)
+	return err == nil && slices.ContainsFunc(p.tasks, func(t *task) bool { return t.labels != nil })
+}
 
 // Labels evaluates the run's labels on its raw input and calls set for each.
 func (r *Run) Labels(clock func() time.Time, set func(name, value string)) {

@@ -49,6 +49,7 @@ type Program struct {
 	tasks      []*task // all tasks, in source order
 	definition any
 	labels     []label
+	labelNames []string // also those of tasks
 	memory     int
 
 	unrepeatableBranch bool

@@ -333,6 +333,7 @@ func (at *activation) finish(raw *value) (_ *value, err error) {
 		return nil, err
 	}
 	at.state.Context = exported
+	at.label(t.labels, at.output, at.Labelled)
 	return at.output, nil
 }
 

@@ -26,6 +26,7 @@ type task struct {
 	answersWithin         time.Duration
 	retries               *Retries
 	limit                 *Limit
+	labels                []label
 	body                  body
 }
 
@@ -192,6 +193,8 @@ func (c *compiler) metadata(t *task, n node) {
 			} else if text != "true" {
 				entry.problem(`want "true" or "false"`)
 			}
+		case key == LabelsKey:
+			t.labels = c.labels(entry)
 		case key == RetryKey:
 			t.retries = c.retries(entry)
 		case key == parallelKey && !n.get("for").given:
@@ -213,7 +216,7 @@ func (c *compiler) metadata(t *task, n node) {
 				entry.problem("want a time from 1s to 366d, such as 2h or 3d")
 			}
 		case key != parallelKey && strings.HasPrefix(key, ownPrefix):
-			entry.problem("unknown key%s", hint(key, []string{parallelKey, repeatableKey, answersKey, RetryKey, LimitKey, KeepKey}))
+			entry.problem("unknown key%s", hint(key, []string{parallelKey, repeatableKey, answersKey, RetryKey, LimitKey, KeepKey, LabelsKey}))
 		}
 	}
 }

@@ -26,6 +26,7 @@ func TestOlderDispatchersGetNoDefinitionThatTheyWouldMisread(t *testing.T) {
 		"webhook":    ", metadata: {sidestep.dev/webhook: {scheme: github, secret: s}}}",
 		"limit":      "}\nuse: {functions: {f: {call: http, with: {method: get, endpoint: 'http://a'}, metadata: {sidestep.dev/limit: {name: a}}}}}",
 		"secrets":    "}\nuse: {secrets: [s], functions: {f: {call: openapi, with: {document: {endpoint: 'http://a'}, operationId: a, parameters: {k: '${ $secrets.s.k }'}}}}}",
+		"labels":     "}\nuse: {functions: {f: {wait: PT1S, metadata: {sidestep.dev/labels: {a: b}}}}}",
 		"after":      "}\nschedule: {after: PT1M}",
 		"repeatable": "}\nuse: {functions: {f: {fork: {branches: [a: {wait: PT1S, metadata: {sidestep.dev/repeatable: 'false'}}]}}}}",
 	} {
@@ -39,7 +40,8 @@ func TestOlderDispatchersGetNoDefinitionThatTheyWouldMisread(t *testing.T) {
 		}}
 		w := &v1alpha1.SidestepWorkflow{ObjectMeta: meta("w"), Spec: v1alpha1.SidestepWorkflowSpec{Definition: head + "}"}}
 		c := newCluster(t, pod, w)
-		r := &workflows{c.brokers.Shared, Options{Upgraded: reconcile.NewDispatchers(c.api, pod.Namespace, nil, port, slog.Default()).Upgraded}}
+		dispatchers := reconcile.NewDispatchers(c.api, pod.Namespace, nil, port, slog.Default())
+		r := &workflows{c.brokers.Shared, Options{Upgraded: dispatchers.Upgraded, TaskLabels: dispatchers.TaskLabels}}
 		applied := func() bool {
 			c.run(r, "w")
 			c.get(w, "w")
@@ -53,7 +55,7 @@ func TestOlderDispatchersGetNoDefinitionThatTheyWouldMisread(t *testing.T) {
 		if applied() || !strings.Contains(w.Conditions().GetTopLevelCondition().Message, "dispatcher d is of an older release") {
 			t.Errorf("%s does not wait for the upgrade: %+v", word, w.Status)
 		}
-		if answer.Store(`{"workflows": true, "webhooks": true}`); !applied() {
+		if answer.Store(`{"workflows": true, "webhooks": true, "taskLabels": true}`); !applied() {
 			t.Errorf("%s waits after the upgrade: %+v", word, w.Status)
 		}
 	}

@@ -30,6 +30,15 @@ func (w *work) mayRunWorkflow() error {
 
 // Upgraded returns an error unless all dispatchers report support for webhooks and schedule.after.
 func (r *Dispatchers) Upgraded(ctx context.Context) error {
+	return r.allSupport(ctx, func(a *dispatcherstatus.Answer) bool { return a.Webhooks })
+}
+
+// TaskLabels returns an error unless all dispatchers accept labels on a workflow's tasks.
+func (r *Dispatchers) TaskLabels(ctx context.Context) error {
+	return r.allSupport(ctx, func(a *dispatcherstatus.Answer) bool { return a.TaskLabels })
+}
+
+func (r *Dispatchers) allSupport(ctx context.Context, supports func(*dispatcherstatus.Answer) bool) error {
 	replicas, err := r.replicas(ctx)
 	if err != nil {
 		return fmt.Errorf("list dispatchers: %w", err)
@@ -41,7 +50,7 @@ func (r *Dispatchers) Upgraded(ctx context.Context) error {
 		if a.err != nil {
 			return fmt.Errorf("dispatcher %s does not answer", a.replica)
 		}
-		if !a.answer.Webhooks {
+		if !supports(a.answer) {
 			return fmt.Errorf("dispatcher %s %w", a.replica, dispatcherstatus.ErrOlder)
 		}
 	}

@@ -215,7 +215,8 @@ func TestHistory_RecordsDataOnlyIfEnabled(t *testing.T) {
 }
 
 func TestHistory_LabelsARunFromItsAcceptanceAndByItsTasks(t *testing.T) {
-	const tasks = `s: {wait: PT1M}, t: {try: [r: ` + raisesDeclined + `], catch: {do: [refund: {set: {is: back}}]}}`
+	const tasks = `s: {wait: PT1M}, t: {try: [r: ` + raisesDeclined + `], catch: {do: [refund: {set: {is: back}, metadata: {sidestep.dev/labels:
+  {huge: '${ "x" * 1e9 }', money: '${ .is }', why: '${ $error.status }'}}}]}}`
 	historyTest(t, "paused", orderWorkflow("sidestep.dev/labels: {customer: '${ .customer }', money: paid}", tasks), func(w *historyWorld) {
 		i := slices.IndexFunc(w.channels, (*channel.Channel).IsWorkflow)
 		paused, step := *w.channels[i], *w.channels[i].Subscriptions[0]
@@ -226,7 +227,7 @@ func TestHistory_LabelsARunFromItsAcceptanceAndByItsTasks(t *testing.T) {
 			w.T.Errorf("in its queue it has the labels %v", r.Labels)
 		}
 		w.Apply(w.channels...)
-		if r := w.wantStory(time.Hour, "wait s time, caught t/r, completed"); fmt.Sprint(r.Labels) != "map[customer:7 money:paid sidestep.dev/caught:true]" {
+		if r := w.wantStory(time.Hour, "wait s time, caught t/r, completed"); fmt.Sprint(r.Labels) != "map[customer:7 money:back sidestep.dev/caught:true why:402]" {
 			w.T.Errorf("in the end it has the labels %v", r.Labels)
 		}
 	})

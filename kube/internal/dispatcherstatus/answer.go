@@ -50,6 +50,8 @@ type Answer struct {
 	Workflows bool `json:"workflows,omitempty"`
 	// Webhooks is true if the replica verifies webhook signatures and supports schedule.after. Older releases omit it.
 	Webhooks bool `json:"webhooks,omitempty"`
+	// TaskLabels is true if the replica accepts labels on a workflow's tasks. Older releases omit it.
+	TaskLabels bool `json:"taskLabels,omitempty"`
 	// NotBesideFormer is the reason why an older release cannot run alongside the replica, or "" if it can. Releases that predate
 	// the field omit it.
 	NotBesideFormer *string `json:"notBesideFormer,omitempty"`

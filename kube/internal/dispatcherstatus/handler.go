@@ -107,7 +107,7 @@ func (r *Handler) Answer(c *Call) *Answer {
 	r.mu.Unlock()
 	// Read the epochs (routing table versions) after the channels, so that they are at least as new as the channel data.
 	a := &Answer{
-		Partitions: true, EarlySteps: true, Workflows: true, Webhooks: true,
+		Partitions: true, EarlySteps: true, Workflows: true, Webhooks: true, TaskLabels: true,
 		Epoch: r.table.Epoch(), Observed: r.table.Observed(), ObservedOf: r.table.ObservedOf(c.Channels...),
 		Channels: make(map[string]Channel, len(found)),
 	}

@@ -35,6 +35,8 @@ const (
 	// hangUpAfter is long enough for a gateway to pass the request on. A request that stayed until the pod is ready would count as
 	// load beside the event, and could start a second pod.
 	hangUpAfter = 250 * time.Millisecond
+	// hangUpAtActivator is shorter, so that the wakings of two dispatchers rarely overlap.
+	hangUpAtActivator = 50 * time.Millisecond
 )
 
 // Wake implements Waker.
@@ -43,15 +45,16 @@ func (c *Client) Wake(ctx context.Context, t *Target, via Activator) error {
 	if err != nil {
 		return err
 	}
+	stay := hangUpAtActivator
+	if !e.lean || via.Address == "" { // events go to the URL too
+		via, stay = Activator{}, hangUpAfter
+	}
 	request, hangUp := context.WithCancel(ctx)
 	defer hangUp()
 	method, agent := http.MethodGet, "Sidestep-Wake"
 	if t.Wake == "" {
 		method, agent = http.MethodOptions, probeAgent
-		request = httptrace.WithClientTrace(request, &httptrace.ClientTrace{WroteHeaders: func() { time.AfterFunc(hangUpAfter, hangUp) }})
-	}
-	if !e.lean {
-		via = Activator{} // events go to the URL too
+		request = httptrace.WithClientTrace(request, &httptrace.ClientTrace{WroteHeaders: func() { time.AfterFunc(stay, hangUp) }})
 	}
 	u, _ := url.Parse(t.URL) // c.endpoint has checked it
 	req, err := http.NewRequestWithContext(request, method, u.Scheme+"://"+cmp.Or(via.Address, u.Host)+cmp.Or(t.Wake, "/"), http.NoBody)

@@ -25,7 +25,8 @@ kind: Service
 metadata: {name: %s, annotations: {%s}}
 spec:
   template:
-    metadata: {annotations: {autoscaling.knative.dev/window: 30s}}
+    metadata: # at the default of 70 %%, a single request of any kind may start two pods
+      annotations: {autoscaling.knative.dev/window: 30s, autoscaling.knative.dev/target-utilization-percentage: "100"}
     spec:
       containerConcurrency: 1
       containers: [{image: %q, args: [answer], securityContext: %s}]
@@ -36,7 +37,7 @@ spec:
 	for name := range steps {
 		s.atZero(name)
 	}
-	f.post("--events", "10")
+	f.post("--events", "1")
 	for _, name := range []string{"direct", "gateway"} {
 		var seen work
 		await.For(t, name+" to be woken", func() error {

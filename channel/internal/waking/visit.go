@@ -35,13 +35,14 @@ func (w *Waker) visit(k key, e *event.Event, again bool, called *atomic.Int64) *
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if n.sleeper != nil {
+		w.giveWay(n.sleeper)
 		n.sleeper.callBegins(now)
 	}
 	switch {
 	case again: // a step that keeps failing must not keep the others awake
 	case w.Off.Load(), !n.step.Unedited("", flow.WayOf(e)):
 	case n.queued:
-		v.queue, v.timer = called, time.AfterFunc(tick, v.ring)
+		v.queue, v.timer = called, time.AfterFunc(tick/2, v.ring)
 	case v.returns != "" || now.Sub(n.settled) >= tick:
 		if v.look(); v.timer == nil {
 			n.settled = now
@@ -73,7 +74,7 @@ func (v *Visit) ring() {
 	switch {
 	case v.timer == nil || v.w.cancels == nil:
 	case v.queue != nil && v.queue.Load() == 0:
-		v.timer.Reset(tick)
+		v.timer.Reset(tick / 2)
 	default:
 		v.queue = nil
 		_ = panics.Contain(v.w.Logger, func() error { v.look(); return nil }) // a panic is logged

@@ -15,12 +15,15 @@ import (
 	"github.com/sidestep-dev/sidestep/channel/flow"
 	"github.com/sidestep-dev/sidestep/channel/internal/engine"
 	"github.com/sidestep-dev/sidestep/internal/base/panics"
+	"github.com/sidestep-dev/sidestep/internal/base/sleep"
 	"github.com/sidestep-dev/sidestep/internal/workflow"
 )
 
 const (
-	// One forecast serves all events that pass a node within tick. A call in a limit's queue is looked at as often.
+	// One forecast serves all events that pass a node within tick. A call in a limit's queue is looked at twice as often.
 	tick = 100 * time.Millisecond
+	// headStart is how long a waking waits for the event to get there itself, as it does after quick steps.
+	headStart = 25 * time.Millisecond
 	// wakeTimeout limits a waking, which waits for the server to start if it is a GET.
 	wakeTimeout = 5 * time.Minute
 	// maxOutliving limits the timers of each namespace's runs that have left memory to wait for another flow.
@@ -177,16 +180,11 @@ func (w *Waker) wakeDue(calls map[*sleeper]expected, age time.Duration) (next ti
 
 // wake starts the sleeper of n, if that is asleep. w.mu must be held.
 func (w *Waker) wake(n *node) {
-	s, now := n.sleeper, time.Now()
+	s := n.sleeper
 	sender, able := w.Sender.(egress.Waker)
-	if !able || w.cancels == nil || w.Off.Load() || n.target.Wake == egress.NoWake || !s.needsWaking(now) {
+	if !able || w.cancels == nil || w.Off.Load() || n.target.Wake == egress.NoWake || w.cancels[s] != nil || !s.needsWaking(time.Now()) {
 		return
 	}
-	if !s.unusedAt.IsZero() {
-		s.counts.Unused++
-	}
-	s.waking, s.asked, s.unusedAt = true, now, now.Add(s.lead()+idleAfter)
-	s.counts.Wakings++
 	var ways []egress.Activator
 	if u, err := url.Parse(n.target.URL); err == nil && s.scale.Activators != nil && !n.byURL {
 		ways = s.scale.Activators(u.Host)
@@ -198,6 +196,9 @@ func (w *Waker) wake(n *node) {
 	w.cancels[s] = cancel
 	w.running.Go(func() {
 		defer cancel()
+		if sleep.For(ctx, headStart); !w.begin(ctx, s) {
+			return
+		}
 		w.woken(s, panics.Contain(w.Logger, func() (err error) {
 			for _, via := range ways {
 				err = errors.Join(err, sender.Wake(ctx, n.target, via))
@@ -207,11 +208,35 @@ func (w *Waker) wake(n *node) {
 	})
 }
 
+// begin counts a waking, unless a call has come first.
+func (w *Waker) begin(ctx context.Context, s *sleeper) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if ctx.Err() != nil {
+		delete(w.cancels, s)
+		return false
+	}
+	if s.counts.Wakings++; !s.unusedAt.IsZero() {
+		s.counts.Unused++
+	}
+	s.waking, s.asked, s.unusedAt = true, time.Now(), time.Now().Add(s.lead()+idleAfter)
+	return true
+}
+
+// giveWay ends the waking of a sleeper that is about to be called, because the autoscaler would count two requests and start more
+// pods. A GET that has been sent goes on, as it measures the start. So does the waking of several revisions. w.mu must be held.
+func (w *Waker) giveWay(s *sleeper) {
+	if cancel := w.cancels[s]; cancel != nil && s.scale.Awake+s.scale.Asleep <= 1 && (s.scale.Host != "" || !s.waking) {
+		cancel()
+	}
+}
+
 func (w *Waker) woken(s *sleeper, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
-	case err != nil && w.cancels != nil:
+	case errors.Is(err, context.Canceled):
+	case err != nil:
 		if s.counts.Failed++; s.counts.Failed == 1 {
 			w.Logger.Warn("a step could not be woken ahead of its event; further failures are only counted", "namespace", s.namespace, "host", s.host, "error", err)
 		}

@@ -20,7 +20,7 @@ import (
 )
 
 // serving runs each step at http://NAME as a Knative Service that needs 4 s to start. The step "slow" works for ten minutes,
-// "drop" gives no answer, "fail" fails, and "deaf" cannot be woken.
+// "drop" gives no answer, "fail" fails, "warm" needs no start, and "deaf" cannot be woken.
 type serving struct {
 	*ct.World
 	mu     sync.Mutex
@@ -66,7 +66,7 @@ func (s *serving) start(t *egress.Target) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	host := t.URL[len("http://"):]
-	if s.ready[host].IsZero() {
+	if s.ready[host].IsZero() && host != "warm.ns" {
 		s.ready[host] = time.Now().Add(4 * time.Second)
 		time.AfterFunc(4*time.Second, func() {
 			s.mu.Lock()
@@ -195,6 +195,7 @@ func TestWaker_WakesWhatTheEventWillCallInTime(t *testing.T) {
 		want  string
 	}{
 		"a Sequence":        {sleepingSteps("a b c"), 0, 0, "b@0s c@0s a=4s"},
+		"a quick step":      {sleepingSteps("warm b c"), 0, 0, "c@0s b=4s"},
 		"a slow step":       {sleepingSteps("a slow c"), 1, 0, "c@9m58s slow@0s a=4s"},
 		"a delay":           {sleepingSteps("a b"), 1, 10 * time.Minute, "a@9m54s b@9m54s"},
 		"a paused step":     {sleepingSteps("a b paused c"), 0, 0, "b@0s a=4s"},

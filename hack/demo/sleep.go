@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -27,15 +27,20 @@ func (st *stage) openSleepers() error {
 		var steps string
 		for _, name := range sleepingSteps {
 			start := sync.OnceFunc(func() { time.Sleep(coldStart) })
-			s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			l, err := net.Listen("tcp", "127.0.0.1:0")
+			if err != nil {
+				return err
+			}
+			s := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				start()
 				for _, h := range []string{"Ce-Specversion", "Ce-Id", "Ce-Source", "Ce-Type", "Content-Type"} {
 					w.Header()[h] = r.Header[h]
 				}
 				_, _ = io.Copy(w, r.Body) // the dispatcher notices a broken answer
-			}))
+			})}
+			go func() { _ = s.Serve(l) }() // ends in strike
 			st.sleepers = append(st.sleepers, s)
-			fmt.Fprintf(&b, "---\napiVersion: v1\nkind: Service\nmetadata: {name: %s-%s, annotations: {sidestep.dev/address: %q, sidestep.dev/wake: %q}}\n", name, flow, s.URL, wake)
+			fmt.Fprintf(&b, "---\napiVersion: v1\nkind: Service\nmetadata: {name: %s-%s, annotations: {sidestep.dev/address: %q, sidestep.dev/wake: %q}}\n", name, flow, "http://"+l.Addr().String(), wake)
 			steps += fmt.Sprintf("  - ref: {apiVersion: v1, kind: Service, name: %s-%s}\n", name, flow)
 		}
 		fmt.Fprintf(&b, "---\napiVersion: flows.knative.dev/v1\nkind: Sequence\nmetadata: {name: %s}\nspec:\n  steps:\n%s", flow, steps)

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -26,7 +25,7 @@ type stage struct {
 
 	steps, dispatcher *child
 	shop              *shop
-	sleepers          []*httptest.Server
+	sleepers          []*http.Server
 	stopWatching      func()
 	urls              map[string]string // URLs that accept events, by Kind/name
 	admin             string            // URL of the admin server
@@ -74,7 +73,7 @@ func (st *stage) strike() error {
 	st.client.CloseIdleConnections()
 	err := errors.Join(st.dispatcher.stop(), st.steps.stop())
 	for _, s := range st.sleepers {
-		s.Close()
+		err = errors.Join(err, s.Close())
 	}
 	if st.shop != nil {
 		err = errors.Join(err, st.shop.server.Close())

@@ -2,11 +2,11 @@
 // subsystems. This package only exports their public names and wires them together (dispatcher.go). The logic is in:
 //
 //	internal/workflows  runs a workflow as a step, including its calls and their authentication
+//	internal/waking     starts steps that have scaled to zero, ahead of their events
 //	internal/recording  writes run history and emits lifecycle events
 //	internal/runs       finds and cancels runs
 //	internal/waits      waits for outside input: joins, late answers and workflow mailboxes
 //	internal/limits     enforces per-key rate and concurrency limits
-//	internal/waking     starts steps that have scaled to zero, ahead of their events
 //	internal/engine     fetches, delivers, retries, orders, stores and acks events
 //
 // Each package has a doc.go, and may not import the packages above it in this list. A subsystem lists the stores that it uses in

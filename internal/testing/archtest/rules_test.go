@@ -37,8 +37,8 @@ var (
 
 // subsystems lists the engine and its subsystems, lowest layer first.
 var subsystems = []string{
-	"channel/internal/engine", "channel/internal/waking", "channel/internal/limits", "channel/internal/waits",
-	"channel/internal/runs", "channel/internal/recording", "channel/internal/workflows",
+	"channel/internal/engine", "channel/internal/limits", "channel/internal/waits",
+	"channel/internal/runs", "channel/internal/recording", "channel/internal/waking", "channel/internal/workflows",
 }
 
 // subsystemRule forbids subsystems[i] to import the subsystems in higher layers.
@@ -169,16 +169,16 @@ var rules = []rule{
 		except: []string{"channel/internal/channeltest", "channel/internal/enginetest"},
 		never:  slices.Concat(backends, []string{"channel", "channel/ingress/...", "colocate/..."}),
 	},
-	subsystemRule(0), subsystemRule(1), subsystemRule(2), subsystemRule(3), subsystemRule(4),
+	subsystemRule(0), subsystemRule(1), subsystemRule(2), subsystemRule(3), subsystemRule(4), subsystemRule(5),
 	{
 		name:    "the engine imports nothing of workflows or joins",
 		instead: "put it into a subsystem, and ask that through engine.Hooks",
 		of:      subsystems[:1], never: []string{"channel/join", "internal/workflow"},
 	},
 	{
-		name:    "only the subsystem of workflows knows their language",
+		name:    "only the subsystems that run or forecast workflows know their language",
 		instead: "ask through an interface, as waits.Recipient does",
-		of:      subsystems[:len(subsystems)-1], deep: true, never: []string{"internal/workflow"},
+		of:      subsystems[:len(subsystems)-2], deep: true, never: []string{"internal/workflow"},
 	},
 	{
 		name:    "only package channel and the subsystems import the engine or a subsystem",

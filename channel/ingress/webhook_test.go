@@ -133,3 +133,17 @@ func TestTheResponseNamesTheRun(t *testing.T) {
 		}
 	}
 }
+
+func TestWebhook_ShowsARunItsHeadersButStartsNoneForAPing(t *testing.T) {
+	t.Parallel()
+	f := serveWorkflow(t, &flow.Webhook{Scheme: "github", Secret: "granted"}, `{"a": {"wait": "1.1s"}}, {"b": {"set": "$workflow.headers"}}`)
+	mac := hmac.New(sha256.New, []byte("old"))
+	mac.Write([]byte("{}"))
+	post := func(kind string) answer {
+		return f.postWith("{}", "X-Hub-Signature-256", fmt.Sprintf("sha256=%x", mac.Sum(nil)), "X-GitHub-Event", kind, "User-Agent", "u",
+			"Prefer", "wait=100", "Authorization", "s", "X-Gateway-User", "s", "X-GitHub-Token", "s", "Webhook-Signature", "s", "Ce-Webhookheaders", "{}")
+	}
+	post("ping").want(t, http.StatusOK, "")
+	f.wantStored(0)
+	post("push").want(t, http.StatusOK, "", `{"user-agent":"u","x-github-event":"push"}`)
+}

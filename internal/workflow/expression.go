@@ -84,6 +84,7 @@ func (c *compiler) template(n node) template {
 			c.spend(cost{bytes: 128 + len(n.field)})
 			c.program.Literals = append(c.program.Literals, n.place(""))
 		}
+		c.checkBraces(n, data)
 	case []any:
 		var items listTemplate
 		for _, item := range n.items() {
@@ -303,7 +304,11 @@ func (at *activation) lookUp(name string) any {
 			"input": at.frame.Raw.data, "output": cmp.Or(at.rawOutput, new(value)).data, "startedAt": at.frame.Started.data(),
 		}
 	case "$workflow":
-		return map[string]any{"id": at.state.ID, "definition": at.program.definition, "input": root.Raw.data, "startedAt": root.Started.data()}
+		about := map[string]any{"id": at.state.ID, "definition": at.program.definition, "input": root.Raw.data, "startedAt": root.Started.data()}
+		if at.Headers != "" && at.meter.spend(len(at.Headers)/16, 16*len(at.Headers)) == nil {
+			about["headers"], _ = decode([]byte(at.Headers))
+		}
+		return about
 	case "$runtime":
 		return map[string]any{"name": "Sidestep", "version": version.Number(), "metadata": map[string]any{}}
 	}

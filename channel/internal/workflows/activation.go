@@ -209,6 +209,7 @@ func (w *activation) load(e *event.Event, memory *memoryReservation) (err error)
 	}
 	if err == nil {
 		w.run.FileStore, w.run.UnrepeatableTargets = (*activationFiles)(w), w.step.Workflow.Unrepeatable
+		w.run.Headers = e.Get(workflow.HeadersAttribute)
 	}
 	w.recordOpening(e, data, file)
 	return err

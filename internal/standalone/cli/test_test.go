@@ -102,3 +102,41 @@ func TestTestAndCheck_PrintNoControlCharacters(t *testing.T) {
 		}
 	}
 }
+
+func TestCheck_WarnsOfSlips(t *testing.T) {
+	t.Chdir(t.TempDir())
+	const service = "\n---\n{apiVersion: v1, kind: Service, metadata: {name: pay, annotations: {sidestep.dev/address: 'http://127.0.0.1:1', "
+	for _, c := range []struct{ metadata, task, annotation, want string }{
+		{"sidestep.dev/labels: {c: .customer}", "wait: 1d", "", "write '${ .customer }'"},
+		{"", "set: {a: ['$context.id | tostring']}", "", "write '${ $context.id | tostring }'"},
+		{"example.dev/retry: 1", "set: {a: [.csv, ., ./a, $5, .NET is fine]}, timeout: {after: PT1M}", "", ""},
+		{"sidestep.io/retry: {}", "wait: 1d", "", "write sidestep.dev/retry"},
+		{"", "wait: 1d, metadata: {sidstep.dev/retry: {}}", "", "write sidestep.dev/retry"},
+		{"", "wait: 1d", "sidestep/repeatable: 'false'", "write sidestep.dev/repeatable"},
+		{"", "wait: P1M", "", "P30D"},
+		{"sidestep.dev/channel: {deduplicate: 1h, delivery: {retry: 1, backoffDelay: P1M}}", "wait: 1d", "", "PT1M"},
+		{"", "wait: 1d", "sidestep.dev/answers-within: P2M", "P30D"},
+		{
+			"sidestep.dev/targets: {pay: {ref: {apiVersion: v1, kind: Service, name: pay}}}",
+			"try: [b: {call: event, with: {target: pay, event: {type: t, data: 1}}}], catch: {retry: {}}", "sidestep.dev/repeatable: 'false'", "task b again",
+		},
+	} {
+		text := "document: {dsl: 1.0.3, namespace: default, name: w, version: 1.0.0, metadata: {" + c.metadata + "}}\ndo: [a: {" + c.task + "}]"
+		if err := os.WriteFile("w.yaml", []byte(text+service+c.annotation+"}}}"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if status, got := output(t, Check, "w.yaml"); status != ExitOK || !strings.Contains(got, c.want) || strings.Count(got, "w.yaml:") != min(1, len(c.want)) {
+			t.Errorf("%+v: status %d\n%s", c, status, got)
+		}
+	}
+}
+
+func TestTest_KeepsLeadingZerosAndGivesHeaders(t *testing.T) {
+	t.Chdir(t.TempDir())
+	err := errors.Join(
+		os.WriteFile("w.yaml", []byte("document: {dsl: 1.0.3, namespace: a, name: w, version: 1.0.0}\ndo: [a: {set: $workflow.headers.zip | tonumber}]"), 0o600),
+		os.WriteFile("w.test.yaml", []byte("{workflow: w.yaml, cases: [{name: a, headers: {Zip: 1234}, expect: {output: 01234}}]}"), 0o600))
+	if _, got := output(t, Test); err != nil || !strings.Contains(got, `got 1234, want "01234"`) {
+		t.Error(got, err)
+	}
+}

@@ -298,7 +298,7 @@ func (snd *sender) send(s *flow.Step, leg flow.Leg, target *egress.Target, e *ev
 		o = EndAs(delivered[leg])
 	case snd.r.work.Err() != nil:
 		o = EndAs(flow.GivenBack)
-	case res.Again, errors.Is(res.Err, errPaused), snd.permit != nil && egress.FoundNoPlace(&res):
+	case res.Again, errors.Is(res.Err, errPaused), errors.Is(res.Err, errCancelledInQueue), snd.permit != nil && egress.FoundNoPlace(&res):
 	case errors.Is(res.Err, ErrCopyFinished):
 		o = EndAs(flow.Repeated)
 	case errors.Is(res.Err, errCopyInFlight):
@@ -371,8 +371,29 @@ func (snd *sender) attempt(s *flow.Step, leg flow.Leg, target *egress.Target, e 
 	if err != nil {
 		return egress.Result{Err: fmt.Errorf("%w: %w", egress.ErrPayload, err)}, target.Reference
 	}
-	res = intent.Guard(snd.r.work, &req, func() egress.Result { return snd.hops.send(snd.r.work, s, &req, link) })
+	res = intent.Guard(snd.r.work, &req, func() egress.Result {
+		if leg == flow.ToStep && target.Limited() {
+			req.BeforeSend = snd.r.eng.unlessCancelled(s, snd.at.Event, req.BeforeSend)
+		}
+		return snd.hops.send(snd.r.work, s, &req, link)
+	})
 	return snd.takeReply(s, res, payload.Handed{Event: e, Link: ref, Owner: req.ReplyOwner}), ref != ""
+}
+
+// errCancelledInQueue ends an attempt that has sent nothing. It matches context.Canceled, so that observers do not count a failure.
+var errCancelledInQueue = fmt.Errorf("not sent, as its run has ended: %w", context.Canceled)
+
+// unlessCancelled wraps a request's BeforeSend, which may be nil. A run can be cancelled while its event waits for a limited step.
+func (eng *Engine) unlessCancelled(s *flow.Step, e *event.Event, next func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		if eng.hooks.Cancellations.IsCancelled(s, e) {
+			return errCancelledInQueue
+		}
+		if next == nil {
+			return nil
+		}
+		return next(ctx)
+	}
 }
 
 // send sends the request of the current attempt, on behalf of a step or a subsystem. The Sender chooses the server.

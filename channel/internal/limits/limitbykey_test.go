@@ -287,6 +287,28 @@ func TestLimitByKey_ListsCancelsPausesAndFollowsEdits(t *testing.T) {
 	})
 }
 
+func TestLimit_DoesNotCallForARunThatWasCancelledInTheQueue(t *testing.T) {
+	for _, once := range []bool{false, true} {
+		Bubble(t, fmt.Sprint("unrepeatable=", once), func(t *testing.T) {
+			w := newLimitWorld(t)
+			defer w.close()
+			w.takes = 10 * time.Second
+			both := []*channel.Channel{limitedStep(t, "c0", 0, 0), limitedStep(t, "c1", 0, 0)}
+			for _, c := range both {
+				c.Subscriptions[0].Subscriber, c.Subscriptions[0].Unrepeatable = &egress.Target{URL: "http://a", MaxInFlight: 1}, once
+			}
+			w.Apply(both...)
+			for _, c := range both {
+				w.post(c.Name, "k", 1)
+				w.Sleep(time.Second)
+			}
+			w.CancelRun("2")
+			w.wantDrained(both[1])
+			w.want("k", 1, 1, 0)
+		})
+	}
+}
+
 func TestLimitByKey_WorksWithAStepsOtherSettings(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *limitWorld, *channel.Channel){
 		"is turned off": func(t *testing.T, w *limitWorld, c *channel.Channel) {

@@ -50,6 +50,7 @@ func measuredFlow(t *testing.T, edit func(steps []adminapi.Step, active []admina
 	}
 	answers := map[string][]any{adminapi.EventsPath: {adminapi.Seen{Events: events}}, adminapi.ObjectsPath: {
 		json.RawMessage(`{"metadata": {"name": "small", "namespace": "shop", "annotations": {"sidestep.dev/address": "http://127.0.0.1:9100"}}}`),
+		json.RawMessage(`{"metadata": {"name": "two", "namespace": "shop", "annotations": {"sidestep.dev/address": "http://127.0.0.1:9200, http://127.0.0.1:9201"}}}`),
 	}}
 	for i := range steps {
 		answers[adminapi.FlowsPath] = append(answers[adminapi.FlowsPath], steps[i])
@@ -156,5 +157,9 @@ func TestColocate_PrintsALocalPodOfTheStepsThatFit(t *testing.T) {
 	}
 	if out, _, status := run(t, "kubectl-sidestep", f, "colocate", "photos", "2", "frame"); status != exitError || out != "" {
 		t.Errorf("with one step that fits: %d, %s", status, out)
+	}
+	f = measuredFlow(t, func(steps []adminapi.Step, _ []adminapi.Activity) { steps[0].Destination = "http://127.0.0.1:9200" })
+	if _, notes, _ := run(t, "kubectl-sidestep", f, "colocate", "photos"); !strings.Contains(notes, "is left out: it has several addresses") {
+		t.Errorf("with replicas: %s", notes)
 	}
 }

@@ -68,12 +68,18 @@ func colocateHere(ctx context.Context, f *Fleet, c *Colocation) error {
 	if err != nil {
 		return err
 	}
-	names, apart := make(map[string]any), make(map[string]bool) // by host
+	names, apart := make(map[string]any), make(map[string]string) // by host
 	for _, o := range objects {
 		meta, _ := o["metadata"].(map[string]any)
 		said, _ := meta["annotations"].(map[string]any)
-		if u, err := url.Parse(fmt.Sprint(said["sidestep.dev/address"])); err == nil && cmp.Or[any](meta["namespace"], "default") == c.Namespace {
-			names[u.Host], apart[u.Host] = meta["name"], said["sidestep.dev/colocate"] == "false"
+		first, _, several := strings.Cut(fmt.Sprint(said["sidestep.dev/address"]), ",")
+		if u, err := url.Parse(strings.TrimSpace(first)); err == nil && cmp.Or[any](meta["namespace"], "default") == c.Namespace {
+			names[u.Host] = meta["name"]
+			if said["sidestep.dev/colocate"] == "false" {
+				apart[u.Host] = `it has the annotation sidestep.dev/colocate: "false"`
+			} else if several {
+				apart[u.Host] = "it has several addresses, and each needs a LocalPod of its own"
+			}
 		}
 	}
 	var ports []string
@@ -81,9 +87,9 @@ func colocateHere(ctx context.Context, f *Fleet, c *Colocation) error {
 	left := len(c.Steps)
 	for _, s := range c.Steps {
 		switch host, port := s.URL.Host, s.URL.Port(); {
-		case apart[host]:
+		case apart[host] != "":
 			left--
-			c.LeaveOut(s.Name, `it has the annotation sidestep.dev/colocate: "false"`)
+			c.LeaveOut(s.Name, apart[host])
 		case !isHere(s.URL) || s.URL.Scheme != "http":
 			left--
 			c.LeaveOut(s.Name, "it takes no plain HTTP on this machine")

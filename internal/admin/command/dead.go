@@ -200,7 +200,9 @@ func (a *app) printLetter(f *Fleet, l *adminapi.DeadLetter) {
 	field("source", terminal.Text(l.Source))
 	field("failed", fmt.Sprintf("%s, after %s", l.Time.Local().Format("2 Jan 2006 15:04:05"), terminal.Count(l.Attempts, "attempt")))
 	what := letterStep(l)
-	if l.Answered {
+	if l.Answered && l.Cause == "not-joined" {
+		what = "the join"
+	} else if l.Answered {
 		what += ", whose answer " + timeline.Place(l.Destination) + " did not take"
 	}
 	field("at", what)

@@ -56,7 +56,9 @@ func OfLetter(l *adminapi.DeadLetter) adminapi.Now {
 	if l.Task != "" {
 		n.Tasks, n.Text = []string{l.Task}, "at "+withTasks(terminal.Text(l.Step), l.Task)
 	}
-	if l.Answered {
+	if l.Answered && l.Cause == "not-joined" { // A Parallel's join is kept at its first branch, which has not failed.
+		n.Text = "at the join"
+	} else if l.Answered {
 		n.Text += ", whose answer " + Place(l.Destination) + " did not take"
 	}
 	return n

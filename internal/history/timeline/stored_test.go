@@ -38,3 +38,10 @@ func TestStoredCauses_ReplaceACountOfTheBacklog(t *testing.T) {
 		t.Error(positions[0].Because)
 	}
 }
+
+func TestOfLetter_BlamesNoBranchForItsJoin(t *testing.T) {
+	n := OfLetter(&adminapi.DeadLetter{Step: "price", Answered: true, Cause: "not-joined"})
+	if want := "at the join"; n.Text != want {
+		t.Errorf("got %q, want %q", n.Text, want)
+	}
+}

@@ -33,10 +33,11 @@ export function list(letters, picked, payloads) {
  * @param {boolean} payloads
  */
 function details(l, payloads) {
+  const at = (l.step || place(l.destination)) + (l.answered ? `, whose answer ${place(l.destination)} did not take` : "");
   /** @type {[string, string][]} */
   const rows = [
     ["failed", `${clock(l.time)}, after ${count(l.attempts, "attempt")}`],
-    ["at", (l.step || place(l.destination)) + (l.answered ? `, whose answer ${place(l.destination)} did not take` : "")],
+    ["at", l.answered && l.cause === "not-joined" ? "the join" : at],
     ["task", l.task ?? ""],
     ["because", reason(l)],
     ["answer", (l.answer ?? "").trim()],

@@ -10,7 +10,7 @@ import (
 )
 
 func TestTheManualCountsTheSideLogsOfAStep(t *testing.T) {
-	page, err := os.ReadFile("../../docs/capacity.md")
+	page, err := os.ReadFile("../../docs/design/backends.md")
 	if err != nil {
 		t.Fatal(err)
 	}

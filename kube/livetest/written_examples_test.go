@@ -67,7 +67,7 @@ func TestTheAPIServerAcceptsTheManualsExamples(t *testing.T) {
 	}
 	pages, _ := filepath.Glob("../../docs/*.md")
 	tried := 0
-	for _, path := range append(pages, "../../README.md", "../../docs/design/upgrades.md") {
+	for _, path := range append(pages, "../../README.md", "../../docs/design/upgrades.md", "../../docs/design/operations.md") {
 		page, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)

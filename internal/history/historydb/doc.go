@@ -1,5 +1,5 @@
 // Package historydb is the history.Store on SQL: one schema and one set of queries for SQLite and PostgreSQL. It links no
-// driver; those are in with/sqlite and with/postgres. docs/history-database.md describes the tables.
+// driver; those are in with/sqlite and with/postgres. docs/design/history-database.md describes the tables.
 //
 //	db.go       opening, and a damaged file          dialect.go  all that differs between the two
 //	schema.go   tables and migrations                row.go      a run as a row

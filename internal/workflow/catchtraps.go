@@ -89,7 +89,7 @@ func (c *catchTraps) exposedCall(t *task) *task {
 		passing := (&Outcome{Status: 503}).fault()
 		if visit(b.tasks); exposed != nil && c.takes(t, b, passing) {
 			if b.retry == nil || !c.meets(t, b, b.retry.condition, passing) {
-				c.warn(b, "would take a passing 503 of the task %.40s with no retry before it: give that task or the document metadata: {%s: {retry: 5}}",
+				c.warn(b, "catches the first 503 of the task %.40s, even if the outage is brief. To retry first, give that task or the document metadata: {%s: {retry: 5}}",
 					exposed.name, RetryKey)
 			}
 			exposed = nil

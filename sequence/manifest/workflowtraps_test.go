@@ -31,7 +31,7 @@ func TestTheWorkflowsOfTheManualHaveNoTraps(t *testing.T) {
 			noticed += notices(strings.ReplaceAll(m[1], "sidestep.dev/retry", "other")).Error()
 		}
 	}
-	if want := "deliver.catch: would take a passing 503"; !strings.Contains(noticed, want) {
+	if want := "deliver.catch: catches the first 503"; !strings.Contains(noticed, want) {
 		t.Errorf("without their retries got the notices %q, want %s", noticed, want)
 	}
 }

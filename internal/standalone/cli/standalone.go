@@ -67,7 +67,7 @@ func (p Program) standaloneFlags(args []string) (standalone.Config, error) {
 	flags.StringVar(&c.Secrets, "secrets", "", "`FOLDER` with the files NAMESPACE/NAME/KEY of the secrets that workflows may use")
 	flags.Var((*Duration)(&c.Drain), "drain", "`DURATION` that what is in flight may take when told to stop")
 	flags.String(replayFlag, "", replayUsage) // defined only for the help text; runReplay parses this flag
-	flags.StringVar(&c.SlipKey, "slip-key", "", "`FILE` of the Ed25519 key that signs slips, made if it is absent")
+	flags.StringVar(&c.SlipKey, "slip-key", "", "`FILE` of the Ed25519 key that signs calls to sidecars; created if missing")
 	flags.StringVar(&c.Zone, "zone", "", "`NAME` of the zone that this is in; chains run in LocalPods of it, while they have room")
 	output := flags.String("output", "text", "`FORMAT` of the addresses that are printed: text or json")
 	level := flags.String("log-level", "info", "least `LEVEL` that is logged: debug, info, warn or error")
